@@ -6,6 +6,7 @@
 //!
 //! `docs/ARCHITECTURE.md` defines the terms.
 
+mod fair_queue;
 mod grpc;
 mod limits;
 mod partitions;

@@ -2,13 +2,37 @@
 
 use std::time::Duration;
 
-use hay_common::limits::{CHANGES_LONG_POLLS_MAX, CHANGES_POLL_INTERVAL, KIB, MIB};
+use hay_common::limits::{
+    CHANGES_LONG_POLLS_MAX, CHANGES_POLL_INTERVAL, GROUP_ATTEMPT_TIMEOUT, HTTP_REQUESTS_MAX, KIB, MIB,
+    PROPOSALS_QUEUED_MAX,
+};
 use hay_common::retry::RetryPolicy;
+use hay_proto::RPC_FILER_CALLS_MAX;
 
 // ---- filer ----
 
 /// Interval at which log time advances when no other command advances it.
 pub const LOG_TIME_TICK_INTERVAL: Duration = Duration::from_secs(10);
+
+// ---- filer, sharing between tenants ----
+
+/// Calls that may wait in one `FairQueue`. As many again are admitted from tenants within their equal share.
+pub const QUEUED_CALLS_MAX: usize = HTTP_REQUESTS_MAX;
+/// The longest wait in a `FairQueue`, in a Raft group of several filers.
+pub const QUEUE_WAIT_MAX: Duration = Duration::from_secs(2);
+const _: () = assert!(QUEUE_WAIT_MAX.as_millis() < GROUP_ATTEMPT_TIMEOUT.as_millis());
+/// Steps of bulk operations in flight. One can be written to the log while the other is applied.
+pub const BULK_STEPS_MAX: usize = 2;
+/// On a database, further steps for tenants that have none in flight.
+pub const POSTGRES_BULK_STEPS_RESERVE: usize = 3;
+const _: () = assert!(BULK_STEPS_MAX + POSTGRES_BULK_STEPS_RESERVE < POSTGRES_WRITES_MAX);
+/// Ordinary commands in flight that are not charged to a tenant. Any tenant may add as many again, and tenants
+/// within their equal share may add that many once more.
+pub const COMMANDS_UNCHARGED_MAX: usize = HTTP_REQUESTS_MAX;
+/// Tenants must fill neither the backend's queue nor the limit on calls, or administration would be refused. A
+/// filer has at most three fair queues.
+const _: () = assert!(3 * COMMANDS_UNCHARGED_MAX < PROPOSALS_QUEUED_MAX);
+const _: () = assert!(PROPOSALS_QUEUED_MAX + 3 * 2 * QUEUED_CALLS_MAX < RPC_FILER_CALLS_MAX);
 
 // ---- filer, garbage collection ----
 
@@ -80,8 +104,6 @@ pub const CHECK_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Entries of a pending rename that one background command moves. Commands are applied serially, so a large
 /// one delays all others.
 pub const RENAME_STEP_ENTRIES_MAX: u32 = 250;
-/// Directory renames of one tenant that may be queued. They run one at a time, and further ones are refused.
-pub const RENAMES_WAITING_MAX: usize = 16;
 /// Maximum size of an API key's encrypted secret.
 pub const ENCRYPTED_SECRET_BYTES_MAX: usize = 1_024;
 /// Default retention of daily usage records.
@@ -107,7 +129,11 @@ pub const MEMORY_BYTES_PER_CACHE_BYTE: u64 = 8;
 /// Maximum default size of the block cache and the entry cache together, in MiB.
 pub const CACHE_SIZE_MB_DEFAULT_MAX: usize = 16 * 1_024;
 /// Threads for blocking metadata reads.
-pub const METADATA_READS_MAX: usize = 16;
+pub const METADATA_READS_MAX: usize = CLIENT_READS_MAX + 4;
+/// The part of those threads that clients' queries may occupy.
+pub const CLIENT_READS_MAX: usize = 16;
+/// Rows that a client's listing or other large query may read on an async thread before it moves to a thread.
+pub const INLINE_ROWS_MAX: usize = 256;
 /// A lookup that misses the block cache and takes longer than this has probably waited for the disk.
 pub const FAST_MISS_DURATION_MAX: Duration = Duration::from_micros(100);
 /// Consecutive fast misses of the block cache after which async threads read missing blocks themselves.
@@ -174,8 +200,10 @@ pub const DISTRIBUTED_TRIALS_MAX: u32 = 24;
 pub const DISTRIBUTED_QUERY_RESTARTS_MAX: u32 = 64;
 /// Concurrent read queries per filer. Further ones wait.
 pub const POSTGRES_READS_MAX: usize = 10;
-/// Lookups by key that are queued for a statement or being read. Further ones wait.
-pub const POSTGRES_LOOKUPS_MAX: usize = 1_024;
+/// The part of those that clients' read transactions may occupy.
+pub const POSTGRES_CLIENT_READS_MAX: usize = POSTGRES_READS_MAX - 2;
+/// Lookups by key that are queued for a statement or being read: two batches for each worker. Further ones wait.
+pub const POSTGRES_LOOKUPS_MAX: usize = 2 * POSTGRES_LOOKUP_WORKERS_MAX * POSTGRES_LOOKUP_BATCH_MAX;
 /// Lookups that share one statement.
 pub const POSTGRES_LOOKUP_BATCH_MAX: usize = 32;
 /// Concurrent statements of lookups per filer. Each counts as a read query.
@@ -192,7 +220,7 @@ pub const POSTGRES_WRITES_MAX: usize = 7;
 /// conflicts.
 pub const POSTGRES_COMMANDS_MAX: usize = 16;
 /// Commands that one tenant may have queued on a filer. Exclusive commands have the same limit.
-pub const POSTGRES_TENANT_QUEUED_MAX: usize = hay_common::limits::PROPOSALS_QUEUED_MAX / 16;
+pub const POSTGRES_TENANT_QUEUED_MAX: usize = PROPOSALS_QUEUED_MAX / 16;
 /// How long the status reports a full database after it has refused a transaction.
 pub const POSTGRES_FULL_REPORT_PERIOD: Duration = Duration::from_secs(30);
 /// Copies per transaction of garbage collection. By default, PostgreSQL treats a transaction that reads 32 pages
@@ -234,12 +262,17 @@ pub const POSTGRES_LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(3);
 pub const CHANGES_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Interval at which a filer polls a shared database for changes, once for all waiting clients.
 pub const CHANGES_DATABASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Concurrent change-feed reads per filer. Further ones wait, so that busy feeds cannot starve other reads.
-pub const CHANGES_READS_MAX: usize = 4;
-const _: () = assert!(CHANGES_READS_MAX < POSTGRES_READS_MAX && CHANGES_READS_MAX < METADATA_READS_MAX);
-/// Cursors at the end of their change feed that a filer caches. Enough for several gateways with the maximum
-/// number of waiters.
-pub const CHANGES_WAITERS_CACHED_MAX: usize = 8 * CHANGES_LONG_POLLS_MAX;
+/// Calls that may wait for changes, and cursors at the end of their feed that a filer caches. Enough for one tenant
+/// with the maximum number of long polls on each of eight gateways.
+pub const CHANGES_WAITERS_MAX: usize = 8 * CHANGES_LONG_POLLS_MAX;
+/// Further waiting calls, for tenants within their equal share.
+pub const CHANGES_WAITERS_RESERVE: usize = 2 * CHANGES_WAITERS_MAX;
+const _: () = assert!(CHANGES_WAITERS_MAX + CHANGES_WAITERS_RESERVE < RPC_FILER_CALLS_MAX);
+/// How long after the end of its wait a call for changes still waits for a read.
+pub const CHANGES_READ_GRACE: Duration = Duration::from_millis(500);
+const _: () = assert!(
+    CHANGES_POLL_INTERVAL.as_millis() + CHANGES_READ_GRACE.as_millis() < GROUP_ATTEMPT_TIMEOUT.as_millis()
+);
 /// How long a caught-up cursor is remembered. A waiting gateway polls again within this time.
 pub const CHANGES_WAITER_TTL: Duration = Duration::from_secs(10);
 const _: () = assert!(CHANGES_POLL_INTERVAL.as_millis() * 2 < CHANGES_WAITER_TTL.as_millis());
@@ -280,7 +313,7 @@ pub const AUDIT_DENIALS_RETAINED_MAX: u32 = 100_000;
 pub const AUDIT_READ_DEDUP_WINDOW: Duration = Duration::from_secs(3600);
 /// Cross-tenant reads that one command records.
 pub const AUDIT_READS_PER_COMMAND_MAX: usize = 256;
-/// Capacity of the queue of reads to be recorded. Further readers wait to enqueue.
+/// Reads in one tree that may wait to be recorded. Further ones are refused.
 pub const AUDIT_READS_WAITING_MAX: usize = 4_096;
 /// Recently recorded cross-tenant reads that a filer remembers.
 pub const AUDIT_RECENT_READS_MAX: usize = 16 * 1_024;

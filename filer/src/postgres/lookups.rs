@@ -12,12 +12,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use deadpool_postgres::ClientWrapper;
+use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
+use hay_fair::{FairPool, Owner, Permit};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{Order, Rows, RowsError, Visit};
 use hay_namespace::schema::keys::{Family, Key};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use super::connect::PooledConnection;
 use super::failure::TransactionError;
@@ -26,6 +28,7 @@ use super::fetch::Fetch;
 use super::prediction::{Prediction, add_missed_key};
 use super::rows::{ReadCache, run_statement};
 use super::{Postgres, QUERY_ATTEMPTS_MAX};
+use crate::fair_queue::FairQueue;
 use crate::limits::{
     POSTGRES_LOOKUP_BATCH_MAX, POSTGRES_LOOKUP_ROUNDS_MAX, POSTGRES_LOOKUP_STALL,
     POSTGRES_LOOKUP_WORKERS_MAX, POSTGRES_LOOKUPS_MAX,
@@ -34,7 +37,8 @@ use crate::store::to_failure;
 
 /// The lookups that wait for a statement.
 pub(super) struct Lookups {
-    slots: Arc<Semaphore>,
+    /// Keeps `queue` short, because that is served in the order of arrival.
+    pub slots: FairQueue,
     queue: Mutex<Queue>,
 }
 
@@ -52,13 +56,7 @@ struct Queue {
 struct Waiting {
     keys: Vec<Key>,
     reply: oneshot::Sender<Result<Arc<ReadCache>, Failure>>,
-    _slot: OwnedSemaphorePermit,
-}
-
-impl Default for Lookups {
-    fn default() -> Self {
-        Self { slots: Arc::new(Semaphore::new(POSTGRES_LOOKUPS_MAX)), queue: Mutex::default() }
-    }
+    _slot: Permit,
 }
 
 /// A task that the queue needs.
@@ -68,6 +66,11 @@ enum Start {
 }
 
 impl Lookups {
+    pub fn new(clock: SharedClock) -> Self {
+        let slots = FairPool::strict(POSTGRES_LOOKUPS_MAX, clock.clone());
+        Self { slots: FairQueue::new("lookups", slots, clock), queue: Mutex::default() }
+    }
+
     /// Enqueues a lookup. A further worker starts at once only for a full batch, because a statement costs much
     /// more than a key.
     fn push(&self, lookup: Waiting) -> Option<Start> {
@@ -150,17 +153,17 @@ impl Postgres {
         Q: Fn(&dyn Rows) -> Result<T, Refusal> + Send + 'static,
     {
         let (mut missed, mut rounds_left) = (Vec::new(), POSTGRES_LOOKUP_ROUNDS_MAX);
-        let keys = loop {
+        let (owner, keys) = loop {
             let mut prediction = Prediction::new(&self.known_tokens);
             predict(&mut prediction);
-            let Prediction { mut keys, new_tokens, expects_scan, .. } = prediction;
+            let Prediction { mut keys, new_tokens, expects_scan, owner, .. } = prediction;
             keys.extend_from_slice(&missed);
             // On Citus, not even one statement has a common snapshot.
             if rounds_left == 0 || expects_scan || self.isolation.is_citus {
-                break keys;
+                break (owner, keys);
             }
             rounds_left -= 1;
-            let rows = self.fetch(keys).await?;
+            let rows = self.fetch(owner, keys).await?;
             self.known_tokens.learn(&new_tokens, &rows);
             let view = FetchedRows { rows: &rows, miss: Cell::new(None) };
             let outcome = query(&view);
@@ -171,19 +174,19 @@ impl Postgres {
                 Some(Miss::Scan) => rounds_left = 0,
             }
         };
-        self.query(move |rows| {
+        let query = move |rows: &dyn Rows| {
             rows.prefetch(keys.clone())?;
             query(rows)
-        })
-        .await
+        };
+        self.query(self.client_reads.admit(owner, query).await?).await
     }
 
     /// Reads `keys`, and those of other lookups, with a statement that is sent after this call.
-    async fn fetch(self: &Arc<Self>, keys: Vec<Key>) -> Result<Arc<ReadCache>, Failure> {
+    async fn fetch(self: &Arc<Self>, owner: Owner, keys: Vec<Key>) -> Result<Arc<ReadCache>, Failure> {
         if self.is_inactive.load(Ordering::Relaxed) {
             return Err(inactive_error());
         }
-        let slot = self.lookups.slots.clone().acquire_owned().await.map_err(|_| shutting_down())?;
+        let slot = self.lookups.slots.enter(owner).await?;
         let (reply, receiver) = oneshot::channel();
         match self.lookups.push(Waiting { keys, reply, _slot: slot }) {
             Some(Start::Worker) => drop(tokio::spawn(self.clone().run_lookups())),

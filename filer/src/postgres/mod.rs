@@ -52,13 +52,15 @@ use hay_common::limits::PROPOSAL_TIMEOUT;
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
+use hay_fair::FairPool;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 
+use crate::fair_queue::FairQueue;
 use crate::limits::{
-    DISTRIBUTED_COMMANDS_MAX, POSTGRES_COMMANDS_MAX, POSTGRES_CONFLICTS_MAX, POSTGRES_FULL_REPORT_PERIOD,
-    POSTGRES_READS_MAX,
+    DISTRIBUTED_COMMANDS_MAX, POSTGRES_CLIENT_READS_MAX, POSTGRES_COMMANDS_MAX, POSTGRES_CONFLICTS_MAX,
+    POSTGRES_FULL_REPORT_PERIOD, POSTGRES_READS_MAX,
 };
 
 use self::buckets::KnownBuckets;
@@ -123,6 +125,8 @@ pub(crate) struct Postgres {
     clock: SharedClock,
     random: SharedRandom,
     reads: Arc<Semaphore>,
+    /// Clients' read transactions pass this before they take one of `reads`.
+    pub client_reads: Arc<FairQueue>,
     writes: Semaphore,
     tenant_queues: Queues,
     background_queue: Queues,
@@ -197,11 +201,16 @@ impl Postgres {
             runtime: Handle::current(),
             isolation,
             reads: Arc::new(Semaphore::new(POSTGRES_READS_MAX)),
+            client_reads: Arc::new(FairQueue::new(
+                "queries",
+                FairPool::strict(POSTGRES_CLIENT_READS_MAX, clock.clone()),
+                clock.clone(),
+            )),
             writes: Semaphore::new(database.writes_max()),
             tenant_queues: Queues::new(database.writes_max(), commands_max),
             background_queue: Queues::new(1, 1),
             exclusive_queue: Queues::new(1, 1),
-            lookups: Lookups::default(),
+            lookups: Lookups::new(clock.clone()),
             known_tokens: KnownTokens::default(),
             known_buckets: KnownBuckets::default(),
             filer_id,
@@ -524,12 +533,17 @@ impl Postgres {
 
     /// Returns the token's tenant, or `None` if the token is unknown.
     async fn tenant_of(self: &Arc<Self>, token: TokenHash) -> Result<Option<TenantId>, Failure> {
+        Ok(self.token_row(token).await?.map(|row| row.tenant))
+    }
+
+    /// Returns the token's row as it was when first read.
+    pub async fn token_row(self: &Arc<Self>, token: TokenHash) -> Result<Option<TokenRow>, Failure> {
         if let Some(known) = self.known_tokens.get(&token) {
-            return Ok(Some(known.tenant));
+            return Ok(Some(known));
         }
         let query = move |rows: &dyn Rows| Ok(read::<TokenRow>(rows, &keys::token(&token))?);
         let row = Box::pin(self.lookup(|prediction| _ = prediction.token(token), query)).await?;
-        Ok(row.inspect(|row| self.known_tokens.insert(token, *row)).map(|row| row.tenant))
+        Ok(row.inspect(|row| self.known_tokens.insert(token, *row)))
     }
 
     /// Returns the highest state-machine version that this filer supports.
@@ -551,6 +565,11 @@ impl Postgres {
     #[cfg(test)]
     pub async fn block_reads(&self) -> tokio::sync::OwnedSemaphorePermit {
         self.reads.clone().acquire_many_owned(POSTGRES_READS_MAX as u32).await.unwrap()
+    }
+
+    #[cfg(test)]
+    pub fn lookup_slots(&self) -> &FairQueue {
+        &self.lookups.slots
     }
 
     /// Watches this filer's lease term, which is `None` while it does not hold the lease.

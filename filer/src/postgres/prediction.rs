@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 
 use hay_common::ids::{SessionId, TenantId};
+use hay_fair::Owner;
 use hay_metadata::lookup::ResolveItem;
-use hay_metadata::s3::S3Read;
+use hay_metadata::s3::{ANONYMOUS, S3Read};
 use hay_namespace::command::{Caller, NewContent, TokenHash};
 use hay_namespace::rows::add_path_keys;
 use hay_namespace::s3::prefetch::BucketLocation;
@@ -13,6 +14,7 @@ use hay_namespace::schema::values::{Row, TokenRow};
 use parking_lot::Mutex;
 
 use super::rows::ReadCache;
+use crate::fair_queue::owner_of;
 use crate::limits::HOT_ROWS_MAX;
 
 /// Ancestors that are added with an unpredicted entry, from the innermost outwards.
@@ -56,11 +58,19 @@ pub(crate) struct Prediction<'t> {
     pub(super) new_tokens: Vec<TokenHash>,
     /// True if the lookup will probably evaluate grants, which takes range scans.
     pub(super) expects_scan: bool,
+    /// The party that is charged for the lookup. Tokens that are not known yet together count as one tenant.
+    pub(super) owner: Owner,
 }
 
 impl<'t> Prediction<'t> {
     pub(super) fn new(known_tokens: &'t KnownTokens) -> Self {
-        Self { known_tokens, keys: vec![keys::log_time()], new_tokens: Vec::new(), expects_scan: false }
+        Self {
+            known_tokens,
+            keys: vec![keys::log_time()],
+            new_tokens: Vec::new(),
+            expects_scan: false,
+            owner: Owner::UNKNOWN,
+        }
     }
 
     /// Adds the keys that resolving `item` reads.
@@ -71,6 +81,13 @@ impl<'t> Prediction<'t> {
             (None, Some(tree)) => self.keys.push(keys::entry(tree, item.path.as_bytes())),
             (None, None) => {}
         }
+    }
+
+    /// Adds the keys that identifying a token reads. The lookup does not queue with those of the token's tenant.
+    pub fn whoami(&mut self, token: TokenHash) {
+        let known = self.token(token);
+        self.keys.extend(known.map(|row| keys::tenant(row.tenant)));
+        self.owner = owner_of(None, token);
     }
 
     /// Adds the keys that checking a put reads.
@@ -94,8 +111,11 @@ impl<'t> Prediction<'t> {
 
     /// Adds the keys that opening a bucket read when it was last found.
     pub(super) fn bucket(&mut self, token: TokenHash, bucket: Option<&BucketLocation>) {
-        self.keys.push(keys::token(&token));
+        self.token(token);
         if let Some(bucket) = bucket {
+            if token == ANONYMOUS {
+                self.owner = owner_of(Some(bucket.tenant), token);
+            }
             self.keys.extend_from_slice(&bucket.keys);
             self.expects_scan |= bucket.needs_scan;
         }
@@ -126,6 +146,7 @@ impl<'t> Prediction<'t> {
     pub(super) fn token(&mut self, token: TokenHash) -> Option<TokenRow> {
         self.keys.push(keys::token(&token));
         let known = self.known_tokens.get(&token);
+        self.owner = owner_of(known.map(|row| row.tenant), token);
         if known.is_none() {
             self.new_tokens.push(token);
         }

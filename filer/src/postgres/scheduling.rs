@@ -14,6 +14,15 @@ use super::transaction::TenantProposal;
 use crate::limits::POSTGRES_GC_COPIES_MAX;
 
 impl Postgres {
+    /// Whether a client's action needs the exclusive queue. No write that a revocation forbids may commit after it.
+    pub fn is_exclusive(&self, action: &Action) -> bool {
+        match action {
+            Action::Administer(_) => true,
+            Action::Sharing(Sharing { change: SharingChange::Revoke(_), .. }) => !self.is_distributed(),
+            _ => false,
+        }
+    }
+
     /// `tenant` is the tenant whose tree the command addresses, if any. In the distributed mode, the result only
     /// selects a queue.
     pub(super) fn lock_mode(&self, proposal: &Proposal, tenant: Option<TenantId>) -> LockMode {
@@ -21,16 +30,10 @@ impl Postgres {
             return LockMode::Exclusive;
         }
         if let Some(command) = client_command(proposal) {
-            return match &command.action {
-                // No write that a revocation forbids may commit after it.
-                Action::Administer(_) => LockMode::Exclusive,
-                Action::Sharing(Sharing { change: SharingChange::Revoke(_), .. })
-                    if !self.is_distributed() =>
-                {
-                    LockMode::Exclusive
-                }
+            return match self.is_exclusive(&command.action) {
+                true => LockMode::Exclusive,
                 // With an unknown token, the command will be rejected.
-                _ => LockMode::Tenant(tenant.unwrap_or(UNKNOWN_TENANT)),
+                false => LockMode::Tenant(tenant.unwrap_or(UNKNOWN_TENANT)),
             };
         }
         if let Some(tenant) = tenant {

@@ -55,7 +55,7 @@ impl Core {
         let (bytes, objects) = put.max_usage();
         let query = move |rows: &dyn Rows| certainly_fits_quota(rows, caller, bytes, objects);
         if put.file.condition == Condition::default()
-            && self.reader.query(Effort::Advisory, query).await == Ok(true)
+            && self.reader.query_for(caller.into(), Effort::Advisory, query).await == Ok(true)
         {
             return Ok(());
         }
@@ -63,11 +63,11 @@ impl Core {
         let check = move |rows: &dyn Rows| {
             check_put(rows, caller, &file, Some(&file.content), Some(command_id)).map(drop)
         };
-        if self.reader.query(Effort::Small, check.clone()).await.is_ok() {
+        if self.reader.query_for(caller.into(), Effort::Small, check.clone()).await.is_ok() {
             return Ok(());
         }
         // The failed check may have read stale rows. Confirm leadership and check again.
         self.backend.read_barrier().await?;
-        self.reader.query(Effort::Small, check).await
+        self.reader.query_for(caller.into(), Effort::Small, check).await
     }
 }

@@ -1,4 +1,4 @@
-//! Abstracts over the two backends for commands and reads: a Raft group with embedded engines, or a shared
+//! Abstracts over the two backends that order commands: a Raft group with embedded engines, or a shared
 //! PostgreSQL database.
 
 use std::sync::Arc;
@@ -8,15 +8,12 @@ use hay_common::clock::SharedClock;
 use hay_common::cluster::GroupMember;
 use hay_common::error::{ErrorCode, Failure};
 use hay_consensus::{Group, GroupCounters, GroupStatus};
-use hay_namespace::command::{Proposal, Reply, TokenHash, decode, encode};
-use hay_namespace::refusal::Refusal;
-use hay_namespace::rows::{ClockedRows, Rows};
-use hay_namespace::s3::prefetch::BucketLocation;
+use hay_fair::FairPool;
+use hay_namespace::command::{Action, Proposal, Reply, decode, encode};
 use tokio::sync::watch;
 
-use crate::postgres::{LeaseStatus, Postgres, Prediction};
-use crate::row_watch::RowWatches;
-use crate::store::{self, Effort};
+use crate::fair_queue::FairQueue;
+use crate::postgres::{LeaseStatus, Postgres};
 
 /// On a shared database, how often the lease holder polls for work left by other filers' commands.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -45,6 +42,24 @@ impl Backend {
                 decode(&reply).map_err(undecodable)
             }
             Self::Postgres(postgres) => Box::pin(postgres.propose(proposal)).await,
+        }
+    }
+
+    /// Whether the action stops all other writes while it is applied, although it is not large.
+    pub fn is_exclusive(&self, action: &Action) -> bool {
+        matches!(self, Self::Postgres(postgres) if postgres.is_exclusive(action))
+    }
+
+    /// Returns a queue in front of `running`. In a Raft group of several filers its waits are limited, because a
+    /// gateway takes one late reply for the failure of the leader, which would disturb all tenants.
+    pub fn fair_queue(&self, work: &'static str, running: FairPool, clock: &SharedClock) -> FairQueue {
+        let queue = FairQueue::new(work, running, clock.clone());
+        match self {
+            Self::Raft(group) => {
+                let group = group.clone();
+                queue.limiting_waits_if(move || group.status().members.len() > 1)
+            }
+            Self::Postgres(_) => queue,
         }
     }
 
@@ -189,91 +204,5 @@ fn postgres_status(postgres: &Postgres) -> GroupStatus {
         stopped: None,
         integrity: hay_consensus::Integrity::default(),
         counters: GroupCounters::default(),
-    }
-}
-
-/// Runs metadata queries, each on one snapshot and with this filer's wall clock. Expired credentials and
-/// grants are thus denied even when the log time lags.
-pub(crate) struct Reader {
-    pub rows: Storage,
-    pub clock: SharedClock,
-}
-
-/// The storage behind a [`Reader`].
-pub(crate) enum Storage {
-    /// This filer's embedded engine.
-    Store(store::Reader),
-    /// A shared database.
-    Postgres(Arc<Postgres>),
-}
-
-impl Reader {
-    /// Returns the rows that this filer's clients are watching.
-    pub fn watches(&self) -> &RowWatches {
-        match &self.rows {
-            Storage::Store(reader) => reader.watches(),
-            Storage::Postgres(postgres) => postgres.watches(),
-        }
-    }
-
-    /// On a shared database, polls the watched rows. An embedded engine notifies watchers as it writes.
-    pub async fn poll_watched_rows(&self) {
-        match &self.rows {
-            // Called for its side effect of removing rows without watchers.
-            Storage::Store(reader) => drop(reader.watches().keys()),
-            Storage::Postgres(postgres) => postgres.poll_watched_rows().await,
-        }
-    }
-
-    /// On a shared database, returns where the caller's bucket was last found, to predict a lookup's rows.
-    pub async fn known_bucket(&self, token: TokenHash, name: &str) -> Option<Arc<BucketLocation>> {
-        match &self.rows {
-            Storage::Store(_) => None,
-            Storage::Postgres(postgres) => Box::pin(postgres.known_bucket(token, name)).await,
-        }
-    }
-
-    /// Blocks every query that is not served from memory.
-    #[cfg(test)]
-    pub async fn block_reads(&self) -> tokio::sync::OwnedSemaphorePermit {
-        match &self.rows {
-            Storage::Store(reader) => reader.block_reads().await,
-            Storage::Postgres(postgres) => postgres.block_reads().await,
-        }
-    }
-
-    /// Runs a small `query` on one snapshot. It may be rerun on another snapshot. `predict` names the rows that
-    /// it will probably read, so that a shared database can read them together with those of other lookups.
-    ///
-    /// # Errors
-    /// As [`Reader::query`].
-    pub async fn lookup<T, Q>(&self, predict: impl Fn(&mut Prediction<'_>), query: Q) -> Result<T, Failure>
-    where
-        T: Send + 'static,
-        Q: Fn(&dyn Rows) -> Result<T, Refusal> + Send + 'static,
-    {
-        let clock_ms = self.clock.wall_ms();
-        let query = move |rows: &dyn Rows| query(&ClockedRows { rows, clock_ms });
-        match &self.rows {
-            Storage::Store(reader) => reader.query(Effort::Small, query).await,
-            Storage::Postgres(postgres) => Box::pin(postgres.lookup(predict, query)).await,
-        }
-    }
-
-    /// Runs `query` on one snapshot. It may be rerun on another snapshot.
-    ///
-    /// # Errors
-    /// Those of the query. Unreadable rows are logged and reported as `corrupt` or `internal`.
-    pub async fn query<T, Q>(&self, effort: Effort, query: Q) -> Result<T, Failure>
-    where
-        T: Send + 'static,
-        Q: Fn(&dyn Rows) -> Result<T, Refusal> + Send + 'static,
-    {
-        let clock_ms = self.clock.wall_ms();
-        let query = move |rows: &dyn Rows| query(&ClockedRows { rows, clock_ms });
-        match &self.rows {
-            Storage::Store(reader) => reader.query(effort, query).await,
-            Storage::Postgres(postgres) => postgres.query(query).await,
-        }
     }
 }

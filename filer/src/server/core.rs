@@ -9,11 +9,12 @@ use hay_common::clock::SharedClock;
 use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ManifestId, SessionId, TenantId};
-use hay_common::limits::{LIST_PAGE_INLINE_MAX, RPC_BATCH_ITEMS_MAX};
+use hay_common::limits::RPC_BATCH_ITEMS_MAX;
 use hay_common::model::{EntryInfo, LocatedChunk};
 use hay_common::random::SharedRandom;
 use hay_metadata::files::BeginPut;
 use hay_metadata::lookup::ResolveItem;
+use hay_metadata::s3::ANONYMOUS;
 use hay_metadata::status::{MergerStatus, ReconcilerTotals, StorageSizes};
 use hay_metadata::undo::ADDRESS_PREFIX;
 use hay_namespace::command::denials::Attempt;
@@ -32,23 +33,23 @@ use hay_namespace::rows::{Rows, RowsError};
 use hay_namespace::s3::AGREEMENT_SINCE;
 use hay_namespace::schema::shares::SharingAnswer;
 use hay_namespace::schema::values::{Answer, PERMISSIONS_SINCE};
-use hay_namespace::staging::authorize_put;
 use hay_namespace::undo::SINCE as UNDO_SINCE;
 use hay_namespace::uploads::{SINCE as UPLOADS_SINCE, UploadOp};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::audit::state::AuditState;
-use super::backend::{Backend, Reader};
+use super::backend::Backend;
 use super::backup_export::BackupExport;
+use super::command_gate::CommandGate;
 use super::feed_waiters::FeedWaiters;
 use super::free_space::FreeSpaceReserve;
 use super::gc_status::GcStatus;
 use super::jobs::hint_refresher::HintQueue;
 use super::losses::LossAudit;
 use super::offsite::OffsiteState;
+use super::reader::Reader;
 use super::staging::Staging;
-use super::tenant_locks::{TenantGuard, TenantLocks};
 use super::volume_clients::VolumeClients;
 use crate::store::{Effort, to_failure};
 
@@ -56,6 +57,7 @@ use crate::store::{Effort, to_failure};
 pub(crate) struct Core {
     pub backend: Backend,
     pub reader: Reader,
+    pub command_gate: CommandGate,
     pub clock: SharedClock,
     pub random: SharedRandom,
     pub reserve: FreeSpaceReserve,
@@ -71,8 +73,6 @@ pub(crate) struct Core {
     pub check_totals: Mutex<ReconcilerTotals>,
     /// Wakes the job that moves the rows of pending renames.
     pub rename_wakeup: Notify,
-    /// Serializes each tenant's directory renames.
-    pub rename_locks: TenantLocks,
     /// The highest state-machine version that this filer supports.
     pub state_version: u8,
     /// The active state-machine version when it was last read. See [`Core::is_version_active`].
@@ -216,6 +216,7 @@ impl Core {
         if addressed.command.action.grows() {
             self.reserve.check()?;
         }
+        let _permit = self.admit_command(&addressed.command).await?;
         if let Action::S3(command) = addressed.command.action {
             let ClientCommand { token, session, sequence, .. } = addressed.command;
             let envelope = move |action| ClientCommand { token, session, sequence, action };
@@ -257,10 +258,6 @@ impl Core {
                 | Action::RevokePublicLink { .. }
         );
         let audited_token = is_audited.then_some(command.token);
-        let _rename_guard = match is_rename {
-            true => Box::pin(self.lock_renames(&command, tree)).await?,
-            false => None,
-        };
         let op = match tree {
             None => Op::Client(command),
             Some(tree) => Op::ClientInTree { tree, command },
@@ -297,24 +294,6 @@ impl Core {
         }
     }
 
-    /// Serializes a tenant's directory renames. Each can cost as much as a thousand other commands, all of
-    /// which wait for it.
-    async fn lock_renames(
-        &self,
-        command: &ClientCommand,
-        tree: Option<TenantId>,
-    ) -> Result<Option<TenantGuard>, Failure> {
-        if !matches!(&command.action, Action::Rename(rename) if rename.from.ends_with('/')) {
-            return Ok(None);
-        }
-        let caller = Caller::new(command.token, tree);
-        match self.reader.query(Effort::Small, move |rows| authorize_put(rows, caller)).await {
-            Ok(tenant) => self.rename_locks.acquire(tenant).await.map(Some),
-            // The command itself will report the error, or this filer's state is stale.
-            Err(_) => Ok(None),
-        }
-    }
-
     /// Applies commands concurrently.
     pub async fn commit_all(
         &self,
@@ -339,12 +318,14 @@ impl Core {
                 let hint = ContentHint { known: content.as_ref(), size };
                 query::check_put(rows, caller, &put, hint, command_id)
             };
-            self.reader.lookup(|rows| rows.check_put(caller, path, content, command_id), check).await
+            self.reader
+                .lookup(caller.into(), |rows| rows.check_put(caller, path, content, command_id), check)
+                .await
         };
         self.audit_state.count_denial_in(caller, Attempt::WRITE, &put.path, &checked);
         let checked = checked?;
         if let Some(answer) = checked.stored_answer {
-            self.backend.wait_durable().await?;
+            Box::pin(self.wait_durable(caller.token)).await?;
             return Ok(BeginOutcome::Done(checked, answer));
         }
         self.reserve.check()?;
@@ -377,9 +358,12 @@ impl Core {
         let items = Arc::new(items);
         let requests = items.clone();
         let hint_queue = self.hint_queue.clone();
+        // Gateways send one item per call.
+        let token = requests.iter().flatten().next().map_or(ANONYMOUS, |item| item.caller.token);
         let resolved: Vec<Resolved> = self
             .reader
             .lookup(
+                token.into(),
                 |rows| requests.iter().flatten().for_each(|item| rows.resolve(item)),
                 move |rows| {
                     let resolve = |item: &Result<ResolveItem, Failure>| match item {
@@ -409,7 +393,7 @@ impl Core {
         allow_managers: bool,
     ) -> Result<TokenInfo, Failure> {
         self.backend.read_barrier().await?;
-        let info = self.reader.query(Effort::Small, move |rows| query::whoami(rows, &token)).await;
+        let info = self.reader.whoami(token).await;
         let info = info.and_then(|info| match operation {
             Some(_) if allow_managers && info.principal.manages(info.principal.tenant) => Ok(info),
             Some(_) if allow_managers => {
@@ -437,16 +421,15 @@ impl Core {
     ) -> Result<Vec<LocatedChunk>, Failure> {
         self.backend.read_barrier().await?;
         let read = move |rows: &dyn Rows| query::read_manifest(rows, caller, id, first_number, count);
-        self.reader.query(Effort::Small, read).await
+        self.reader.query_for(caller.into(), Effort::Small, read).await
     }
 
     /// Returns a page of a listing, and whether there are more entries.
     pub async fn list(&self, caller: Caller, request: ListQuery) -> Result<(Vec<EntryInfo>, bool), Failure> {
         self.backend.read_barrier().await?;
-        let small = (1..=LIST_PAGE_INLINE_MAX).contains(&request.limit);
-        let effort = if small { Effort::Small } else { Effort::Large };
         let path = request.directory.clone();
-        let found = self.reader.query(effort, move |rows| query::list(rows, caller, &request)).await;
+        let list = move |rows: &dyn Rows| query::list(rows, caller, &request);
+        let found = self.reader.query_for(caller.into(), Effort::Large, list).await;
         if let Err(failure) = &found {
             self.count_denied_lookup(caller, Attempt::READ, None, &path, failure).await;
         }

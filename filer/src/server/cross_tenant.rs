@@ -4,15 +4,15 @@ use hay_common::error::Failure;
 use hay_namespace::command::{Caller, NewContent, Op};
 use hay_namespace::cross_tenant::{SINCE, references_existing_copy};
 use hay_namespace::query::contents_exist;
+use hay_namespace::rows::Rows;
 
 use super::core::Core;
-use super::state_version::query_version;
 use crate::store::Effort;
 
 impl Core {
     /// Wraps `op` so that it may use other tenants' contents, if the state-machine version allows it.
     pub async fn allow_cross_tenant_dedup(&self, op: Op) -> Result<Op, Failure> {
-        match self.is_cross_tenant_dedup_active().await? {
+        match self.is_version_active(SINCE).await? {
             true => Ok(Op::AcrossTenants(Box::new(op))),
             false => Ok(op),
         }
@@ -39,11 +39,8 @@ impl Core {
             return Ok(false);
         };
         let hash = [chunk_ref.chunk.hash];
-        let found = self.reader.query(Effort::Small, move |rows| contents_exist(rows, caller, &hash)).await?;
+        let query = move |rows: &dyn Rows| contents_exist(rows, caller, &hash);
+        let found = self.reader.query_for(caller.into(), Effort::Small, query).await?;
         Ok(found == [true])
-    }
-
-    async fn is_cross_tenant_dedup_active(&self) -> Result<bool, Failure> {
-        Ok(self.reader.query(Effort::Small, query_version(self.state_version)).await? >= SINCE)
     }
 }

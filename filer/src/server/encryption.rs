@@ -50,7 +50,7 @@ impl Core {
             let required_secrets = query::required_secrets(rows, caller, relied_on.map(|(hash, _)| *hash))?;
             Ok(OwnedContents { owned, required_encryption, required_secrets })
         };
-        self.reader.query(Effort::Small, query).await
+        self.reader.query_for(caller.into(), Effort::Small, query).await
     }
 
     /// Returns the wrapped encryption key of the copy that a put without bytes would rely on. Only a gateway
@@ -63,7 +63,7 @@ impl Core {
     ) -> Result<Option<WrappedKey>, Failure> {
         let NewContent::Chunk(request) = content else { return Ok(None) };
         let query = move |rows: &dyn Rows| query::required_secrets(rows, caller, [request.chunk.hash]);
-        Ok(self.reader.query(Effort::Small, query).await?.pop())
+        Ok(self.reader.query_for(caller.into(), Effort::Small, query).await?.pop())
     }
 
     /// Returns true if a staged put is encrypted as its path requires. Other bytes must never enter the log.
@@ -73,7 +73,7 @@ impl Core {
         }
         let (path, codec) = (put.file.path.clone(), put.codec);
         let query = move |rows: &dyn Rows| query::satisfies_policy(rows, caller, &path, codec);
-        self.reader.query(Effort::Small, query).await == Ok(true)
+        self.reader.query_for(caller.into(), Effort::Small, query).await == Ok(true)
     }
 
     /// Returns the encryption policy in effect at `path`, and all such policies of its tree.

@@ -3,13 +3,16 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::clock::SharedClock;
+use hay_common::error::Failure;
+use hay_fair::{FairPool, Owner, Permit};
 use hay_namespace::command::Caller;
 use hay_namespace::feed::query::{ChangeCursor, ChangesPage};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
-use crate::limits::{CHANGES_READS_MAX, CHANGES_WAITER_TTL, CHANGES_WAITERS_CACHED_MAX};
+use crate::fair_queue::too_many;
+use crate::limits::{CHANGES_WAITER_TTL, CHANGES_WAITERS_MAX, CHANGES_WAITERS_RESERVE};
 use crate::row_watch::RowNotifier;
 
 /// A caller and its change-feed cursor.
@@ -17,58 +20,52 @@ pub(super) type WaiterKey = (Caller, ChangeCursor);
 
 /// Change-feed cursors that are caught up, each with a notifier that fires when new changes may exist.
 pub(crate) struct FeedWaiters {
-    waiters: Mutex<HashMap<WaiterKey, Waiter>>,
+    /// Each with its expiry on the monotonic clock. A waiting client polls again before then.
+    waiters: Mutex<HashMap<WaiterKey, (Waiter, Duration)>>,
     waiter_added: Notify,
-    /// Limits the number of concurrent change-feed reads.
-    pub read_permits: Semaphore,
+    /// The calls that are waiting. Several may share one cursor.
+    calls: FairPool,
 }
 
-impl Default for FeedWaiters {
-    fn default() -> Self {
-        let read_permits = Semaphore::new(CHANGES_READS_MAX);
-        Self { waiters: Mutex::default(), waiter_added: Notify::new(), read_permits }
-    }
-}
-
-struct Waiter {
+#[derive(Clone)]
+pub(super) struct Waiter {
+    pub owner: Owner,
     /// The empty page that was last returned.
-    page: ChangesPage,
-    notifier: RowNotifier,
-    /// Expiry on the monotonic clock. A waiting client polls again before then.
-    expires_at: Duration,
+    pub page: ChangesPage,
+    pub notifier: RowNotifier,
 }
 
 impl FeedWaiters {
-    /// Returns the cached page and notifier for a cursor, unless the notifier has fired. Extends the entry's
-    /// lifetime.
-    pub fn get(&self, key: WaiterKey, now: Duration) -> Option<(ChangesPage, RowNotifier)> {
-        let mut waiters = self.waiters.lock();
-        let waiter = waiters.get_mut(&key).filter(|waiter| !waiter.notifier.has_fired())?;
-        waiter.expires_at = now + CHANGES_WAITER_TTL;
-        Some((waiter.page.clone(), waiter.notifier.clone()))
+    pub fn new(clock: SharedClock) -> Self {
+        let calls = FairPool::elastic(CHANGES_WAITERS_MAX, CHANGES_WAITERS_RESERVE, clock);
+        Self { waiters: Mutex::default(), waiter_added: Notify::new(), calls }
     }
 
-    /// Caches a cursor's empty page for the next call.
+    /// Admits a call that is about to wait.
     ///
     /// # Errors
-    /// Returns `overloaded` if too many clients are waiting.
-    pub fn insert(
-        &self,
-        key: WaiterKey,
-        page: &ChangesPage,
-        notifier: &RowNotifier,
-        now: Duration,
-    ) -> Result<(), Failure> {
+    /// Returns `overloaded` if too many calls are waiting, and the tenant has its share of them.
+    pub fn admit(&self, owner: Owner) -> Result<Permit, Failure> {
+        self.calls.try_take(owner, 1).map_err(|_| too_many("long polls for changes"))
+    }
+
+    /// Returns the cached waiter for a cursor, unless its notifier has fired. Extends the entry's lifetime.
+    pub(super) fn get(&self, key: WaiterKey, now: Duration) -> Option<Waiter> {
         let mut waiters = self.waiters.lock();
-        if waiters.len() >= CHANGES_WAITERS_CACHED_MAX && !waiters.contains_key(&key) {
-            let text = "too many clients are waiting for changes on this filer; try again later";
-            return Err(Failure::new(ErrorCode::Overloaded, text));
+        let (waiter, expires_at) =
+            waiters.get_mut(&key).filter(|(waiter, _)| !waiter.notifier.has_fired())?;
+        *expires_at = now + CHANGES_WAITER_TTL;
+        Some(waiter.clone())
+    }
+
+    /// Caches a waiter for its next call. If the cache is full, that call reads the feed instead.
+    pub(super) fn insert(&self, key: WaiterKey, waiter: &Waiter, now: Duration) {
+        let mut waiters = self.waiters.lock();
+        if waiters.len() < CHANGES_WAITERS_MAX || waiters.contains_key(&key) {
+            waiters.insert(key, (waiter.clone(), now + CHANGES_WAITER_TTL));
         }
-        let (page, notifier) = (page.clone(), notifier.clone());
-        waiters.insert(key, Waiter { page, notifier, expires_at: now + CHANGES_WAITER_TTL });
         drop(waiters);
         self.waiter_added.notify_one();
-        Ok(())
     }
 
     pub fn remove(&self, key: WaiterKey) {
@@ -78,7 +75,7 @@ impl FeedWaiters {
     /// Removes entries that have expired or whose notifier has fired. Returns true if none is left.
     pub fn remove_stale(&self, now: Duration) -> bool {
         let mut waiters = self.waiters.lock();
-        waiters.retain(|_, waiter| waiter.expires_at > now && !waiter.notifier.has_fired());
+        waiters.retain(|_, (waiter, expires_at)| *expires_at > now && !waiter.notifier.has_fired());
         waiters.is_empty()
     }
 

@@ -16,8 +16,9 @@ use tokio::task::JoinHandle;
 
 use super::audit::reads::record_queued_reads;
 use super::audit::state::AuditState;
-use super::backend::{Backend, Reader, Storage};
+use super::backend::Backend;
 use super::backup_export::remove_leftovers;
+use super::command_gate::CommandGate;
 use super::config::{FilerConfig, FilerDeps, FilerNetwork};
 use super::core::Core;
 use super::feed_waiters::FeedWaiters;
@@ -41,9 +42,9 @@ use super::jobs::saved_sets::SavedSets;
 use super::jobs::ticker::Ticker;
 use super::losses::LossAudit;
 use super::offsite::OffsiteState;
+use super::reader::{Reader, Storage};
 use super::staging::Staging;
 use super::state_version::query_version;
-use super::tenant_locks::TenantLocks;
 use super::volume_clients::ReadReplicas;
 use crate::postgres::shared_content::background::SharedContentJob;
 use crate::postgres::{Address, OpenError, Postgres};
@@ -183,8 +184,10 @@ impl Filer {
         }
         let reserve = FreeSpaceReserve::new(disk, config.dir.clone(), config.free_space_reserve_bytes);
         let core = Arc::new(Core {
+            reader: Reader::new(rows, &backend, clock.clone()),
+            command_gate: CommandGate::new(&backend, &clock),
+            feed_waiters: FeedWaiters::new(clock.clone()),
             backend,
-            reader: Reader { rows, clock: clock.clone() },
             clock,
             random,
             reserve,
@@ -194,14 +197,12 @@ impl Filer {
             merge_status: Mutex::default(),
             check_totals: Mutex::default(),
             rename_wakeup: Notify::new(),
-            rename_locks: TenantLocks::default(),
             state_version: config.state_version,
             active_version_cache: AtomicU8::new(0),
             changes_retention: config.changes_retention,
             dedup_across_tenants: config.dedup_across_tenants,
             audit_state: AuditState::new(config.audit_retention),
             usage_retention: config.usage_retention,
-            feed_waiters: FeedWaiters::default(),
             backup: Mutex::default(),
             backup_wakeup: Notify::new(),
             volume_clients: Mutex::default(),

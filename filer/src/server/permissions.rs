@@ -67,7 +67,7 @@ impl Core {
         let location = |(tree, path)| TreeLocation { tree: Some(tree), path };
         let reply = self
             .reader
-            .query(effort, move |rows| match &query {
+            .query_for(caller.into(), effort, move |rows| match &query {
                 PermissionQuery::OpenTree { tenant, path, .. } => open(rows, &caller.token, tenant, path)
                     .map(|tree| PermissionReply::Location(location((tree, String::new())))),
                 PermissionQuery::Check { path, relation, other } => {

@@ -41,19 +41,26 @@ impl Core {
         query: impl Fn(&dyn Rows) -> OpResult<T> + Send + 'static,
     ) -> Result<T, Failure> {
         self.backend.read_barrier().await?;
-        let found = self.reader.query(effort, query).await;
+        let found = self.reader.query_for(caller.into(), effort, query).await;
         self.audit_state.count_denial_in(caller, attempt, "", &found);
         found
     }
 
-    /// Like [`Core::read_as`], for an administrative query that addresses no tree.
+    /// Like [`Core::read_as`], for an administrative query that addresses no tree. A cluster administrator's query
+    /// does not queue with those of the tenants.
     pub(super) async fn admin_read<T: Send + 'static>(
         &self,
         token: TokenHash,
         effort: Effort,
         query: impl Fn(&dyn Rows) -> OpResult<T> + Send + 'static,
     ) -> Result<T, Failure> {
-        self.read_as(Caller::from(&token), Attempt::ADMINISTER, effort, query).await
+        self.backend.read_barrier().await?;
+        let found = match self.reader.is_administrator(token).await? {
+            true => self.reader.query(effort, query).await,
+            false => self.reader.query_for(token.into(), effort, query).await,
+        };
+        self.audit_state.count_denial_in(Caller::from(&token), Attempt::ADMINISTER, "", &found);
+        found
     }
 
     /// Answers a query. The function that each arm calls checks the caller's access and the query's values.

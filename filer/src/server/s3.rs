@@ -17,6 +17,7 @@ use hay_namespace::schema::values::Answer;
 use super::backend::Backend;
 use super::core::{Core, unexpected_reply};
 use super::jobs::hint_refresher::HintQueue;
+use super::reader::Requester;
 use crate::limits::STAGED_BYTES_MAX;
 use crate::store::Effort;
 
@@ -64,15 +65,18 @@ impl Core {
                 Ok((s3::query(rows, &token, &query, &host)?, host.foreign_read.take()))
             }
         };
+        let requester = Requester { token, bucket: &query.bucket };
         let result = match query.op {
             S3Read::ListBuckets { .. }
             | S3Read::StoreSettings
             | S3Read::AccessRules { .. }
             | S3Read::Listing(_)
-            | S3Read::Multipart(_) => Box::pin(self.reader.query(Effort::Large, run)).await,
+            | S3Read::Multipart(_) => Box::pin(self.reader.query_for(requester, Effort::Large, run)).await,
             _ => {
                 let bucket = self.reader.known_bucket(token, &query.bucket).await;
-                self.reader.lookup(|rows| rows.s3_query(token, bucket.as_deref(), &query.op), run).await
+                self.reader
+                    .lookup(requester, |rows| rows.s3_query(token, bucket.as_deref(), &query.op), run)
+                    .await
             }
         };
         let (mut reply, foreign_read) = match result {
@@ -166,11 +170,17 @@ impl Core {
         if is_admitted {
             let checked = command.clone();
             let check = move |rows: &dyn Rows| s3::admit_staged(rows, &token, &checked);
+            let requester = Requester { token, bucket: &command.bucket };
             let result = match self.backend {
-                Backend::Raft(_) => self.reader.query(Effort::Advisory, check).await,
+                Backend::Raft(_) => self.reader.query_for(requester, Effort::Advisory, check).await,
                 Backend::Postgres(_) => {
                     let bucket = self.reader.known_bucket(token, &command.bucket).await;
-                    Box::pin(self.reader.lookup(|rows| rows.s3_put(token, bucket.as_deref()), check)).await
+                    Box::pin(self.reader.lookup(
+                        requester,
+                        |rows| rows.s3_put(token, bucket.as_deref()),
+                        check,
+                    ))
+                    .await
                 }
             };
             is_admitted = result == Ok(true);

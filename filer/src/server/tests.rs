@@ -29,6 +29,7 @@ mod charging;
 mod collecting;
 mod conversion;
 mod encoded;
+mod fairness;
 mod feed;
 mod hints;
 mod merging;

@@ -37,7 +37,7 @@ impl Core {
         let reply = self.read_as(caller, Attempt::READ, effort, run).await;
         if let Ok(UploadReply::One(UploadState::Done(_))) = &reply {
             // The completion must be durable first, because the client may then delete its source data.
-            self.backend.wait_durable().await?;
+            self.wait_durable(caller.token).await?;
         }
         reply
     }

@@ -20,6 +20,7 @@ mod machine;
 mod open;
 mod read_cache;
 mod reader;
+mod row_budget;
 mod shared;
 mod standby;
 #[cfg(test)]

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use super::cached_rows::SnapshotRows;
 use super::engine::{ReadMode, rows_corruption};
 use super::inline_reads::InlineReads;
+use super::row_budget::BudgetedRows;
 use super::shared::Shared;
 use crate::limits::METADATA_READS_MAX;
 use crate::row_watch::RowWatches;
@@ -34,7 +35,7 @@ pub enum Effort {
     /// Reads a few rows without a snapshot, which would cost more than the reads. Only for advisory checks
     /// that a command repeats.
     Advisory,
-    /// Reads so many rows that it would stall the async thread even if all were in memory.
+    /// May read so many rows that it would stall the async thread even if all were in memory.
     Large,
 }
 
@@ -87,26 +88,44 @@ impl Reader {
         T: Send + 'static,
         Q: Fn(&dyn Rows) -> Result<T, Refusal> + Send + 'static,
     {
-        if effort != Effort::Large {
-            let view = self.shared.view();
-            let rows = if effort == Effort::Advisory {
-                SnapshotRows::without_snapshot(&view, ReadMode::Memory)
-            } else {
-                SnapshotRows::new(&view, ReadMode::Memory)
-            };
-            let rows = rows.with_inline_reads(self.inline_reads.as_deref());
-            match query(&rows) {
-                Err(Refusal::Rows(RowsError::NotCached)) => {}
-                // The rerun reports the corruption.
-                _ if rows.has_damage() => {}
-                other => return other.map_err(to_failure),
-            }
+        if effort != Effort::Large
+            && let Some(result) = self.query_inline(effort, &query)
+        {
+            return result;
         }
         // Boxed because this path is rare and would enlarge the future, which is copied when moved.
         Box::pin(self.query_on_thread(effort, query)).await
     }
 
-    async fn query_on_thread<T, Q>(&self, effort: Effort, query: Q) -> Result<T, Failure>
+    /// Runs `query` on the calling thread. Returns `None` if it must be rerun with [`Reader::query_on_thread`],
+    /// because it needs the disk or, with [`Effort::Large`], too many rows.
+    pub(crate) fn query_inline<T>(
+        &self,
+        effort: Effort,
+        query: &impl Fn(&dyn Rows) -> Result<T, Refusal>,
+    ) -> Option<Result<T, Failure>> {
+        let view = self.shared.view();
+        let rows = if effort == Effort::Advisory {
+            SnapshotRows::without_snapshot(&view, ReadMode::Memory)
+        } else {
+            SnapshotRows::new(&view, ReadMode::Memory)
+        };
+        if effort == Effort::Large {
+            let rows = rows.filling_entry_cache(false);
+            let budgeted = BudgetedRows::new(&rows);
+            let result = query(&budgeted);
+            return (!budgeted.has_failed()).then(|| result.map_err(to_failure));
+        }
+        let rows = rows.with_inline_reads(self.inline_reads.as_deref());
+        match query(&rows) {
+            Err(Refusal::Rows(RowsError::NotCached)) => None,
+            // The rerun reports the corruption.
+            _ if rows.has_damage() => None,
+            other => Some(other.map_err(to_failure)),
+        }
+    }
+
+    pub(crate) async fn query_on_thread<T, Q>(&self, effort: Effort, query: Q) -> Result<T, Failure>
     where
         T: Send + 'static,
         Q: Fn(&dyn Rows) -> Result<T, Refusal> + Send + 'static,

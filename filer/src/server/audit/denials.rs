@@ -13,6 +13,7 @@ use hay_namespace::s3;
 use super::state::outcome;
 use crate::limits::{AUDIT_DENIALS_PER_COMMAND_MAX, AUDIT_DENIALS_RETAINED_MAX};
 use crate::server::core::Core;
+use crate::server::reader::Requester;
 use crate::store::Effort;
 
 impl Core {
@@ -32,7 +33,7 @@ impl Core {
             let query =
                 move |rows: &dyn Rows| denied_owner(rows, caller, tenant.as_deref(), &path, through_link);
             // If the owner cannot be determined, the denial is still counted for the caller.
-            self.reader.query(Effort::Small, query).await.ok().flatten()
+            self.reader.query_for(caller.into(), Effort::Small, query).await.ok().flatten()
         } else {
             caller.tree.map(|tree| (tree, path.to_owned()))
         };
@@ -58,10 +59,11 @@ impl Core {
         if failure.code != ErrorCode::Forbidden {
             return self.count_denied_lookup(Caller::from(&token), attempt, None, &path, failure).await;
         }
+        let requester = Requester { token, bucket };
         let (bucket, key) = (bucket.to_owned(), key.to_owned());
         let query = move |rows: &dyn Rows| s3::prefetch::denied_owner(rows, &token, &bucket, &key);
         // If the owner cannot be determined, the denial is still counted for the caller.
-        let owner = self.reader.query(Effort::Small, query).await.ok().flatten();
+        let owner = self.reader.query_for(requester, Effort::Small, query).await.ok().flatten();
         let owner = owner.as_ref().map(|(tree, path)| (*tree, path.as_str()));
         self.audit_state.count(token, attempt, outcome, Target::Own, &path, owner);
     }

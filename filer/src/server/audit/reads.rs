@@ -1,10 +1,12 @@
-//! Batches the audit records of cross-tenant reads. Reads that arrive while a command is in flight share the
-//! next one. Each read is recorded before its first byte is sent, and many readers cost little more than one.
+//! Batches the audit records of cross-tenant reads. Reads that arrive while their tree's command is in flight
+//! share the next one. Each read is recorded before its first byte is sent, and many readers cost little more than one.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use futures::future::{join_all, try_join_all};
+use futures::StreamExt;
+use futures::future::try_join_all;
+use futures::stream::FuturesUnordered;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
 use hay_namespace::audit::READS_SINCE;
@@ -12,7 +14,8 @@ use hay_namespace::command::{Audited, AuditedRead, CrossTenantRead, Op};
 use tokio::sync::oneshot;
 
 use super::state::QueuedRead;
-use crate::limits::AUDIT_READS_PER_COMMAND_MAX;
+use crate::fair_queue::too_many;
+use crate::limits::{AUDIT_READS_PER_COMMAND_MAX, AUDIT_READS_WAITING_MAX};
 use crate::server::core::Core;
 
 fn stopping() -> Failure {
@@ -48,20 +51,40 @@ impl Core {
 /// Records queued reads until the filer stops. Requests wait for this task, so it is not a background job.
 pub(in crate::server) async fn record_queued_reads(core: Arc<Core>) {
     let Some(mut receiver) = core.audit_state.read_queue.receiver.lock().take() else { return };
-    let mut batch = Vec::new();
-    while receiver.recv_many(&mut batch, AUDIT_READS_PER_COMMAND_MAX).await > 0 {
-        let mut trees: BTreeMap<TenantId, (Vec<AuditedRead>, Vec<_>)> = BTreeMap::new();
-        for QueuedRead { tree, read, done } in batch.drain(..) {
-            let (reads, waiting) = trees.entry(tree).or_default();
-            reads.push(read);
-            waiting.push(done);
+    // A tree has an entry while one of its commands is in flight. Trees never wait for each other.
+    let mut waiting: HashMap<TenantId, Vec<QueuedRead>> = HashMap::new();
+    let mut in_flight = FuturesUnordered::new();
+    let mut arrived = Vec::new();
+    let mut idle_trees = Vec::new();
+    loop {
+        tokio::select! {
+            Some(tree) = in_flight.next() => idle_trees.push(tree),
+            count = receiver.recv_many(&mut arrived, AUDIT_READS_WAITING_MAX) => if count == 0 { return },
         }
-        let record =
-            async |(tree, (reads, waiting)): (TenantId, (Vec<AuditedRead>, Vec<oneshot::Sender<_>>))| {
-                let result = core.record_batch(tree, reads).await;
-                // Send errors are ignored: the reader has stopped waiting.
-                waiting.into_iter().for_each(|done| drop(done.send(result.clone())));
-            };
-        join_all(trees.into_iter().map(record)).await;
+        for read in arrived.drain(..) {
+            let queue = waiting.entry(read.tree).or_insert_with(|| {
+                idle_trees.push(read.tree);
+                Vec::new()
+            });
+            if queue.len() < AUDIT_READS_WAITING_MAX {
+                queue.push(read);
+            } else {
+                read.done.send(Err(too_many("reads by other tenants"))).ok();
+            }
+        }
+        for tree in idle_trees.drain(..) {
+            let Some(mut batch) = waiting.remove(&tree).filter(|queue| !queue.is_empty()) else { continue };
+            waiting.insert(tree, batch.split_off(batch.len().min(AUDIT_READS_PER_COMMAND_MAX)));
+            in_flight.push(record_and_reply(&core, tree, batch));
+        }
     }
+}
+
+async fn record_and_reply(core: &Core, tree: TenantId, batch: Vec<QueuedRead>) -> TenantId {
+    let (reads, readers): (Vec<_>, Vec<_>) =
+        batch.into_iter().map(|queued| (queued.read, queued.done)).unzip();
+    let result = core.record_batch(tree, reads).await;
+    // Send errors are ignored: the reader has stopped waiting.
+    readers.into_iter().for_each(|done| drop(done.send(result.clone())));
+    tree
 }

@@ -104,12 +104,7 @@ async fn poll_all(filer: &Filer, watchers: &[Watcher], wait: Duration) -> Vec<Ch
 /// Polls until the filer has cached all the watchers' cursors.
 async fn poll_until_cached(filer: &Filer, watchers: &[Watcher]) {
     while filer.core.feed_waiters.len() < watchers.len() {
-        let wait = Duration::from_secs(2);
-        let polls = watchers.iter().map(|(caller, query)| filer.core.changes(*caller, query.clone(), wait));
-        // A slow filer sheds the reads that wait for a permit.
-        for failure in join_all(polls).await.into_iter().filter_map(Result::err) {
-            assert_eq!(failure.code, ErrorCode::Overloaded, "{failure:?}");
-        }
+        poll_all(filer, watchers, Duration::from_secs(2)).await;
     }
 }
 
@@ -135,7 +130,8 @@ async fn assert_waiters_need_no_read(filer: &Filer) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn caught_up_waiters_cause_no_reads() {
     let dir = tempfile::tempdir().unwrap();
-    let filer = start(config(dir.path())).await;
+    // LevelDB reads no feed inline.
+    let filer = start(FilerConfig { path_index_mode: PathIndexMode::LevelDb, ..config(dir.path()) }).await;
     assert_waiters_need_no_read(&filer).await;
     filer.shutdown().await.unwrap();
 }
@@ -152,9 +148,8 @@ async fn waiters_see_changes_of_another_filer_on_postgres() {
     assert_waiters_need_no_read(&filers[0]).await;
     filers[0].bootstrap("default", TOKEN).await.unwrap();
     let now = poll(&filers[0], None, 0).await.unwrap();
-    let waiting: Vec<_> = (0..crate::limits::CHANGES_READS_MAX)
-        .map(|_| tokio::spawn(next_page(filers[0].clone(), now.next.clone())))
-        .collect();
+    let waiting: Vec<_> =
+        (0..4).map(|_| tokio::spawn(next_page(filers[0].clone(), now.next.clone()))).collect();
     open_session(&filers[1]).await;
     put_empty(&filers[1], 1, "d/first").await;
     for page in join_all(waiting).await {

@@ -20,7 +20,7 @@ fn request<Op>(op: Op) -> BucketRequest<Op> {
     BucketRequest { bucket: "photos".into(), context: RequestContext::default(), op }
 }
 
-fn create_bucket() -> S3Command {
+pub(super) fn create_bucket() -> S3Command {
     let (entry_id, acl) = (EntryId::from_random(77), Acl::default());
     request(S3Write::CreateBucket(CreateBucket {
         entry_id,

@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::sender::Sender;
 use crate::limits::{CHANGES_BATCH_DELAY, WEBHOOK_CHECKPOINT_INTERVAL, WEBHOOK_RETRIES};
 use crate::server::core::Core;
+use crate::server::feed::feed_owner;
 use crate::store::Effort;
 
 /// Runs until the target changes, the cursor is removed or the metadata fails. The job then starts a new task
@@ -89,7 +90,8 @@ impl Delivery {
         // A leader that is cut off must not send to a target that has been changed meanwhile.
         self.core.backend.read_barrier().await?;
         let read = move |rows: &dyn Rows| pending(rows, &sender.target, tree, position);
-        let Some(page) = self.core.reader.query(Effort::Large, read).await? else { return Ok(None) };
+        let page = self.core.reader.query_as(feed_owner(Some(tree)), Effort::Large, read).await?;
+        let Some(page) = page else { return Ok(None) };
         self.current.position = page.span.start;
         if page.is_lost {
             self.current.lost = page.span.clone();
