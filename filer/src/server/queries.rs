@@ -120,15 +120,14 @@ impl Core {
                 self.read_as(caller, Attempt::READ, Effort::Small, read).await
             }
             MetadataQuery::CallerTenant => {
-                let read = move |rows: &dyn Rows| {
-                    caller_tenant(rows, &caller.token).map(MetadataReply::CallerTenant)
-                };
-                self.read_as(caller, Attempt::READ, Effort::Small, read).await
+                self.backend.read_barrier().await?;
+                self.reader.identify(caller.token, caller_tenant).await.map(MetadataReply::CallerTenant)
             }
+            // A suspension must reach the gateways whatever is queued.
             MetadataQuery::TenantStates(tenants) => {
-                let read =
-                    move |rows: &dyn Rows| tenant_states(rows, &tenants).map(MetadataReply::TenantStates);
-                self.read_as(caller, Attempt::READ, Effort::Small, read).await
+                self.backend.read_barrier().await?;
+                let states = self.reader.query(Effort::Small, move |rows| tenant_states(rows, &tenants));
+                states.await.map(MetadataReply::TenantStates)
             }
             MetadataQuery::BucketOwner(name) => {
                 let read = move |rows: &dyn Rows| bucket_owner(rows, &name).map(MetadataReply::BucketOwner);

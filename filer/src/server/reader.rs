@@ -11,7 +11,6 @@ use hay_common::ids::TenantId;
 use hay_fair::{FairPool, Owner};
 use hay_metadata::s3::ANONYMOUS;
 use hay_namespace::command::{Caller, TokenHash};
-use hay_namespace::query::{TokenInfo, whoami};
 use hay_namespace::refusal::{OpResult, Refusal};
 use hay_namespace::rows::{ClockedRows, Rows, read};
 use hay_namespace::s3::prefetch::{BucketLocation, locate};
@@ -184,10 +183,14 @@ impl Reader {
         }
     }
 
-    /// Identifies a token's holder. Gateways ask this before they admit a request, so it waits behind no tenant's
-    /// backlog, not even that of the token's own tenant.
-    pub async fn whoami(&self, token: TokenHash) -> Result<TokenInfo, Failure> {
-        let query = clocked(self.clock.wall_ms(), move |rows: &dyn Rows| whoami(rows, &token));
+    /// Runs a `query` that reads only a token's and its tenant's rows. Gateways identify callers before they admit
+    /// their requests, so it waits behind no tenant's backlog, not even that of the token's own tenant.
+    pub async fn identify<T: Send + 'static>(
+        &self,
+        token: TokenHash,
+        query: fn(&dyn Rows, &TokenHash) -> OpResult<T>,
+    ) -> Result<T, Failure> {
+        let query = clocked(self.clock.wall_ms(), move |rows: &dyn Rows| query(rows, &token));
         match &self.rows {
             Storage::Store(reader) => reader.query(Effort::Small, query).await,
             Storage::Postgres(postgres) => Box::pin(postgres.lookup(|rows| rows.whoami(token), query)).await,
