@@ -218,6 +218,8 @@ impl App {
 
     /// Returns the user of a verified identity.
     pub(crate) async fn sign_in(&self, request: SignIn) -> Result<SignedIn, Failure> {
+        // The request has not been admitted yet.
+        let _permit = self.admission.request_permit().await?;
         match self.deps.filer.query(Caller::from(&ANONYMOUS), &MetadataQuery::SignIn(request)).await? {
             MetadataReply::SignIn(user) => Ok(user),
             _ => Err(Failure::new(ErrorCode::Internal, "the filer's reply has an unexpected type")),

@@ -45,19 +45,11 @@ impl App {
         method: &Method,
         reply: &mut Reply,
     ) -> Result<(), Failure> {
-        let kind = admission.kind();
-        // The operator must get answers even if the own tenant's clients hold the memory.
-        if kind != RequestKind::Administration {
+        // The operator must get answers even if the clients of the same tenant hold the memory.
+        if admission.kind() != RequestKind::Administration {
             self.response_memory.charge(method, reply)?;
         }
-        let body = reply.body_mut();
-        if kind == RequestKind::Read {
-            // A bandwidth limit can delay even a short response.
-            if body.is_streamed() || admission.has_rate_limits() {
-                self.admission.begin_transfer(admission, 1)?;
-            }
-        }
-        Ok(())
+        self.admission.admit_response(admission, reply.body())
     }
 
     /// Returns how much the caller's reads count towards tier promotion: the weight of its own tenant,

@@ -48,7 +48,7 @@ pub(crate) async fn answer(
     // Authenticate before reading the body, so that an unauthenticated client costs no time or memory.
     let admitted = async {
         let caller = app.authenticate(request.headers()).await?;
-        app.admission.admit(admission, Some(Subject::Caller(&caller)), kind).await?;
+        app.admission.admit(admission, Some(Subject::Caller(&caller)), kind, true).await?;
         app.whoami(&caller).await.map_err(|failure| caller.explain_failure(failure))?;
         Ok(caller.over(connection))
     };

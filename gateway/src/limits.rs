@@ -193,7 +193,11 @@ pub const SHARE_PASSWORDS_WAITING_MAX: usize = 32;
 /// Tokens whose tenant a gateway caches.
 pub const CALLER_CACHE_ENTRIES_MAX: usize = 16 * 1024;
 /// How long a token or a bucket's name is attributed to a tenant before the filer is asked again.
-pub const CALLER_TENANT_TTL: Duration = Duration::from_secs(60);
+pub const CALLER_TENANT_TTL: Duration = Duration::from_secs(10);
+/// How long the answer is then kept, in case the next lookup fails.
+pub const CALLER_TENANT_RETENTION: Duration = Duration::from_secs(600);
+/// A response of up to this size needs no permit while it waits for an HTTP/2 client.
+pub const UNCOUNTED_RESPONSE_BYTES_MAX: u64 = 4 * KIB as u64;
 /// Interval at which a gateway reads the limits and suspensions of its active tenants.
 pub const TENANT_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an administrative request waits for the lookup of its caller before it continues without a tenant.

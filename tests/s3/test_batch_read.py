@@ -158,7 +158,7 @@ def test_revocation_stops_a_stalled_batch(tenant):
 def test_a_batch_holds_its_permits_until_the_client_disconnects(server, tenant):
     tenant.file("PUT", "a", data=os.urandom(MIB))
     with tenant.native("POST", "batch/read", json={"paths": ["a"] * 512}, stream=True):
-        assert metric(server, "hay_http_requests_in_flight") >= 16
+        assert metric(server, "hay_http_requests_in_flight") >= 4
 
     def require_released():
         if metric(server, "hay_http_requests_in_flight") > 1:

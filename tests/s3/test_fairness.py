@@ -123,7 +123,11 @@ def test_request_limit_is_a_refusal_that_clients_retry(server, tenant, bucket):
     with ThreadPoolExecutor(32) as pool:
         responses = list(pool.map(lambda _: key.request("GET", f"/{bucket}"), range(32)))
     refusal = next(response for response in responses if not response.ok)
-    assert (refusal.status_code, error_code(refusal), refusal.headers["Retry-After"]) == (503, "SlowDown", "1")
+    assert (refusal.status_code, error_code(refusal), refusal.headers["Retry-After"]) == (
+        503,
+        "SlowDown",
+        "1",
+    )
     assert "2 requests a second" in refusal.text
     patient = key.client(retries={"mode": "standard", "total_max_attempts": 20})
     assert patient.list_objects_v2(Bucket=bucket)["KeyCount"] == 0

@@ -75,7 +75,12 @@ def test_all_keys_of_a_tenant_reach_its_filer(cluster, gateways, filer):
         assert serving(cluster, gateways, key, bucket) == [filer]
     # The gateways now know the key's secret and its routes.
     assert serving(cluster, gateways, key, bucket, "query_s3") == [filer]
-    assert serving(cluster, gateways, key, bucket, "query") == []
+    # They only read the limits of their tenants now and then. Without routes, each request would need a query.
+    queries = [r'hay_rpc_calls_total\S*"query"']
+    before = sum(cluster.counters(n, queries)[0] for n in FILERS)
+    for _ in range(40):
+        native(gateways[0], key.token, "GET", f"list/{bucket}/")
+    assert sum(cluster.counters(n, queries)[0] for n in FILERS) - before < 40
 
 
 def test_writes_to_a_shared_directory_reach_the_owners_filer(cluster, gateways):

@@ -35,7 +35,7 @@ impl Size {
     /// Whether the reserve covers a request that does not fit within the capacity.
     pub(crate) fn reserve_covers(self, demand: Demand) -> bool {
         let left = (self.capacity + self.reserve).saturating_sub(demand.pool_held);
-        if self.reserve == 0 || demand.units > left {
+        if demand.units > left {
             return false;
         }
         if demand.tenant_held == 0 {

@@ -151,6 +151,9 @@ impl<W> State<W> {
     }
 
     fn reserve_covers(&self, owner: Owner, units: usize) -> bool {
+        if self.size.reserve == 0 {
+            return false;
+        }
         let tenant = self.tenants.get(&owner.tenant);
         let other_keys_held = tenant.and_then(|tenant| {
             let own = tenant.keys.get(&owner.key).map_or(0, |key| key.held);

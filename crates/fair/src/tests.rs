@@ -105,11 +105,12 @@ async fn bounded_wait_refuses_only_the_tenant_with_the_backlog() {
     let pool = FairPool::strict(2, ManualClock::at(0));
     let held = take_all(&pool, owner(1, 0));
     let _backlog = [queue(&pool, owner(1, 0), 1), queue(&pool, owner(1, 0), 1)];
-    let (timeout, started) = (Duration::from_secs(2), tokio::time::Instant::now());
-    assert_eq!(pool.take_within(owner(1, 0), 1, timeout).await.err(), Some(PoolFull));
-    assert_eq!(started.elapsed(), Duration::ZERO);
-    assert_eq!(pool.take_within(owner(2, 0), 1, timeout).await.err(), Some(PoolFull));
-    assert_eq!(started.elapsed(), timeout);
+    let timeout = Duration::from_secs(2);
+    let take =
+        |tenant, patience| tokio::time::timeout(patience, pool.take_within(owner(tenant, 0), 1, timeout));
+    assert!(matches!(take(1, Duration::ZERO).await, Ok(Err(PoolFull))), "it is refused at once");
+    assert!(take(2, timeout / 2).await.is_err(), "it still waits");
+    assert!(matches!(take(2, timeout * 2).await, Ok(Err(PoolFull))));
     let (admitted, ()) = tokio::join!(pool.take_within(owner(2, 0), 1, timeout), async { drop(held) });
     assert!(admitted.is_ok());
 }

@@ -156,7 +156,7 @@ pub struct RateLimits {
 /// What a gateway must know about a tenant to pace its requests and to end its transfers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantState {
-    /// Also true for a deleted tenant, until its data has been removed.
+    /// Also true for a deleted tenant.
     pub is_suspended: bool,
     pub limits: RateLimits,
 }

@@ -393,7 +393,7 @@ impl Core {
         allow_managers: bool,
     ) -> Result<TokenInfo, Failure> {
         self.backend.read_barrier().await?;
-        let info = self.reader.identify(token, hay_namespace::query::whoami).await;
+        let info = self.reader.identify(token, query::whoami).await;
         let info = info.and_then(|info| match operation {
             Some(_) if allow_managers && info.principal.manages(info.principal.tenant) => Ok(info),
             Some(_) if allow_managers => {

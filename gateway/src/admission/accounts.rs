@@ -84,18 +84,20 @@ impl Account {
         self.has_limits.load(Ordering::Relaxed)
     }
 
-    /// Counts a request, and returns how long it must wait.
+    /// Counts a request, and returns how long it must wait. A visitor may wait only half as long, so that visitors
+    /// cannot crowd out the tenant's own clients.
     ///
     /// # Errors
     /// Returns `overloaded` if the request, or the data that it would transfer, would wait too long.
-    pub(super) fn admit(&self, direction: Option<Direction>) -> Result<Duration, Failure> {
+    pub(super) fn admit(&self, direction: Option<Direction>, is_visitor: bool) -> Result<Duration, Failure> {
         if !self.has_limits() {
             return Ok(Duration::ZERO);
         }
         let (mut schedules, now) = (self.schedules.lock(), self.clock.monotonic());
+        let wait_max = if is_visitor { ADMISSION_WAIT_MAX / 2 } else { ADMISSION_WAIT_MAX };
         if let Some(direction) = direction
             && let Some(bandwidth) = schedules.bandwidth(direction)
-            && bandwidth.backlog(now) >= ADMISSION_WAIT_MAX
+            && bandwidth.backlog(now) >= wait_max
         {
             let (label, verb) = match direction {
                 Direction::Read => ("tenant_read_rate", "read"),
@@ -105,7 +107,7 @@ impl Account {
         }
         match &mut schedules.requests {
             None => Ok(Duration::ZERO),
-            Some(requests) if requests.backlog(now) < ADMISSION_WAIT_MAX => Ok(requests.schedule(1, now)),
+            Some(requests) if requests.backlog(now) < wait_max => Ok(requests.schedule(1, now)),
             Some(requests) => Err(refusal("tenant_requests", format_args!("{} requests", requests.per_s))),
         }
     }
@@ -149,15 +151,23 @@ mod tests {
         let account = Account::new(TenantId::from_random(1), clock.clone());
         let limits = RateLimits { requests_per_s: Some(10), ..RateLimits::default() };
         account.update(state(limits));
-        let admitted = || (0..1_000).filter_map(|_| account.admit(None).ok()).collect::<Vec<_>>();
+        let admitted = || (0..1_000).filter_map(|_| account.admit(None, false).ok()).collect::<Vec<_>>();
         let delays = admitted();
         assert_eq!((delays.len(), delays.last()), (30, Some(&ADMISSION_WAIT_MAX)));
-        assert!(account.admit(None).unwrap_err().message.contains("10 requests a second"));
+        assert!(account.admit(None, false).unwrap_err().message.contains("10 requests a second"));
         account.update(state(limits));
         clock.advance(Duration::from_secs(1));
         assert_eq!(admitted().len(), 10, "neither refusals nor a refresh change the schedule");
         account.update(state(RateLimits::default()));
         assert_eq!(admitted().len(), 1_000);
+    }
+
+    #[test]
+    fn visitors_leave_the_tenants_own_clients_a_place_in_the_queue() {
+        let account = Account::new(TenantId::from_random(1), ManualClock::at(0));
+        account.update(state(RateLimits { requests_per_s: Some(10), ..RateLimits::default() }));
+        let admitted = |is_visitor| (0..1_000).filter(|_| account.admit(None, is_visitor).is_ok()).count();
+        assert_eq!((admitted(true), admitted(false)), (20, 10));
     }
 
     #[test]
@@ -167,7 +177,7 @@ mod tests {
         assert_eq!(account.schedule_slice(Direction::Write, 1 << 20), (1 << 20, Duration::ZERO));
         assert_eq!(account.schedule_slice(Direction::Read, 1 << 20), (1_000, Duration::ZERO));
         while account.schedule_slice(Direction::Read, 1_000).1 < ADMISSION_WAIT_MAX {}
-        assert_eq!(account.admit(Some(Direction::Read)).unwrap_err().code, ErrorCode::Overloaded);
-        assert!(account.admit(Some(Direction::Write)).is_ok() && account.admit(None).is_ok());
+        assert_eq!(account.admit(Some(Direction::Read), false).unwrap_err().code, ErrorCode::Overloaded);
+        assert!(account.admit(Some(Direction::Write), false).is_ok() && account.admit(None, false).is_ok());
     }
 }

@@ -14,7 +14,9 @@ use sha2::{Digest, Sha256};
 
 use super::accounts::Account;
 use crate::auth::Authenticated;
-use crate::limits::{CALLER_CACHE_ENTRIES_MAX, CALLER_TENANT_TTL, TENANT_REFRESH_INTERVAL};
+use crate::limits::{
+    CALLER_CACHE_ENTRIES_MAX, CALLER_TENANT_RETENTION, CALLER_TENANT_TTL, TENANT_REFRESH_INTERVAL,
+};
 
 /// What determines the tenant of a request.
 #[derive(Clone, Copy)]
@@ -38,11 +40,18 @@ impl Subject<'_> {
         }
     }
 
+    /// Whether the sender has no credentials of the tenant, but only a URL.
+    pub(super) fn is_visitor(self) -> bool {
+        match self {
+            Self::Caller(caller) => caller.is_presigned(),
+            Self::Bucket(_) => true,
+        }
+    }
+
     /// Distinguishes a tenant's callers. The holders of a key's URLs are not that key's own client.
     pub(super) fn key(self) -> u64 {
         let (CacheKey::Token(hash) | CacheKey::Bucket(hash)) = self.cache_key();
-        let is_presigned = matches!(self, Self::Caller(caller) if caller.is_presigned());
-        u64::from_le_bytes(hash.first_chunk().copied().unwrap_or_default()) ^ u64::from(is_presigned)
+        u64::from_le_bytes(hash.first_chunk().copied().unwrap_or_default()) ^ u64::from(self.is_visitor())
     }
 }
 
@@ -68,8 +77,12 @@ impl Callers {
     }
 
     pub(super) fn cached(&self, subject: Subject<'_>) -> Option<KnownCaller> {
-        let caller = self.known.lock().get(&subject.cache_key())?.clone();
-        (self.clock.monotonic() < caller.expires_at && !caller.account.is_suspended()).then_some(caller)
+        self.outdated(subject).filter(|caller| self.clock.monotonic() < caller.expires_at)
+    }
+
+    /// Returns the last answer, even if it has expired.
+    pub(super) fn outdated(&self, subject: Subject<'_>) -> Option<KnownCaller> {
+        self.known.lock().get(&subject.cache_key()).filter(|caller| !caller.account.is_suspended()).cloned()
     }
 
     /// Asks the filer. Returns `None` unless the subject belongs to a tenant that is not suspended.
@@ -80,7 +93,10 @@ impl Callers {
             }
             Subject::Bucket(name) => self.bucket_tenant(name).await?,
         };
-        let Some(tenant) = found.filter(|tenant| !tenant.state.is_suspended) else { return Ok(None) };
+        let Some(tenant) = found.filter(|tenant| !tenant.state.is_suspended) else {
+            self.known.lock().remove(&subject.cache_key());
+            return Ok(None);
+        };
         let account = self.active_account(tenant.id);
         account.update(tenant.state);
         let expires_at = self.clock.monotonic() + CALLER_TENANT_TTL;
@@ -121,7 +137,7 @@ impl Callers {
 
     async fn refresh(&self) -> Result<(), Failure> {
         let now = self.clock.monotonic();
-        self.known.lock().retain(|_, caller| now < caller.expires_at);
+        self.known.lock().retain(|_, caller| now < caller.expires_at + CALLER_TENANT_RETENTION);
         let active: Vec<_> = {
             let mut accounts = self.accounts.lock();
             accounts.retain(|_, account| Arc::strong_count(account) > 1 && !account.is_suspended());

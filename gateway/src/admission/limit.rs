@@ -9,6 +9,7 @@ use hay_fair::{FairPool, Owner, Permit};
 use metrics::{Counter, counter};
 use parking_lot::Mutex;
 
+use super::Admission;
 use crate::limits::{ADMISSION_WAIT_MAX, OVERLOAD_REPORT_TIME};
 
 /// A gateway-wide limit. Its name appears in errors, the status and metrics.
@@ -62,6 +63,7 @@ impl Limit {
 
     fn refuse(&self, owner: Owner) -> Failure {
         self.refusals.increment(1);
+        Admission::current().mark_refused();
         *self.last_refusal.lock() = Some((self.clock.monotonic(), owner.tenant));
         let message = format!(
             "the gateway's limit on {} is reached, and this tenant has used its share; try again later",

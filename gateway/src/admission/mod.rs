@@ -2,7 +2,7 @@
 //! tenant's own rate limits. `docs/design/fairness.md` gives the reasons.
 //!
 //! A request holds a *request permit* while the gateway sets its pace. It holds a *transfer permit* instead
-//! while the client does: during an upload, a streamed response or a long poll.
+//! while the client does: if it has a body, a streamed response or a long poll.
 //!
 //! Attribution affects only scheduling. The filer still authorises every request.
 
@@ -22,7 +22,8 @@ use hay_common::limits::CHANGES_LONG_POLLS_MAX;
 use hay_fair::{Owner, Permit};
 
 use crate::config::{GatewayConfig, GatewayDeps};
-use crate::limits::{ADMINISTRATOR_LOOKUP_TIMEOUT, RESERVE_FACTOR};
+use crate::limits::{ADMINISTRATOR_LOOKUP_TIMEOUT, RESERVE_FACTOR, UNCOUNTED_RESPONSE_BYTES_MAX};
+use crate::reply::ReplyBody;
 use callers::{Callers, KnownCaller};
 
 pub(crate) use callers::Subject;
@@ -70,6 +71,7 @@ impl AdmissionControl {
         admission: &Admission,
         subject: Option<Subject<'_>>,
         kind: RequestKind,
+        has_body: bool,
     ) -> Result<(), Failure> {
         let caller = match subject.map(|subject| (subject, self.callers.cached(subject))) {
             None => None,
@@ -88,7 +90,9 @@ impl AdmissionControl {
             None => admission.owner(),
         };
         if let Some(account) = account.as_ref().filter(|_| kind != RequestKind::Administration) {
-            let delay = account.admit(kind.direction()).inspect_err(|_| admission.mark_rate_limited())?;
+            let delay = account
+                .admit(kind.direction(), subject.is_some_and(Subject::is_visitor))
+                .inspect_err(|_| admission.mark_rate_limited())?;
             if !delay.is_zero() {
                 Box::pin(tokio::time::sleep(delay)).await;
             }
@@ -96,51 +100,75 @@ impl AdmissionControl {
         admission.attribute(owner, account, kind);
         if kind == RequestKind::Upload {
             admission.mark_upload(Arc::clone(&self.uploads));
+        }
+        if kind == RequestKind::Upload || (has_body && kind != RequestKind::Administration) {
             return self.begin_transfer(admission, 1);
         }
-        let permit =
-            self.request_limit(kind).take(owner, 1).await.inspect_err(|_| admission.mark_refused())?;
-        admission.hold_request_permit(permit);
+        admission.hold_request_permit(self.request_limit(kind).take(owner, 1).await?);
         Ok(())
     }
 
+    /// Asks the filer. If that fails, an outdated answer is better than none: a request without a tenant would
+    /// escape its limits, and an administrator would compete with everyone.
     async fn look_up(
         &self,
         admission: &Admission,
         subject: Subject<'_>,
         kind: RequestKind,
     ) -> Result<Option<KnownCaller>, Failure> {
-        let permit = self.request_limit(kind).take(admission.owner(), 1).await;
-        let _permit = permit.inspect_err(|_| admission.mark_refused())?;
-        let lookup = self.callers.look_up(subject);
+        let outdated = self.callers.outdated(subject);
+        let owner = match &outdated {
+            Some(caller) => Owner { tenant: Some(caller.account.tenant), key: subject.key() },
+            None => admission.owner(),
+        };
+        let lookup = async {
+            let _permit = self.request_limit(kind).take(owner, 1).await?;
+            self.callers.look_up(subject).await
+        };
         if kind == RequestKind::Administration {
             // The status must report an unreachable filer within its own deadline.
             let found = tokio::time::timeout(ADMINISTRATOR_LOOKUP_TIMEOUT, lookup).await;
-            return Ok(found.ok().and_then(Result::ok).flatten());
+            return Ok(found.ok().and_then(Result::ok).unwrap_or(outdated));
         }
-        lookup.await.or_else(|failure| match failure.code {
-            // The handler would wait as long again for the same error.
-            ErrorCode::Unavailable | ErrorCode::NotLeader | ErrorCode::DeadlineExceeded => Err(failure),
-            // A filer of an earlier release cannot answer.
-            _ => Ok(None),
-        })
+        match (lookup.await, outdated) {
+            (Err(failure), Some(outdated)) if failure.code == ErrorCode::Overloaded => Ok(Some(outdated)),
+            // After other failures, the handler would wait as long again for the same error.
+            (found, _) => found,
+        }
     }
 
     fn request_limit(&self, kind: RequestKind) -> &Limit {
         if kind == RequestKind::Administration { &self.administration } else { &self.requests }
     }
 
-    /// Exchanges the request's permit for `units` transfer permits, unless it is already a transfer. It does not
-    /// wait, because a waiting request would occupy a connection too.
+    /// Exchanges the request's permit for `units` transfer permits, unless it has them. It does not wait, because
+    /// a waiting request would occupy a connection too.
     ///
     /// # Errors
     /// Returns `overloaded` if the tenant has its share of transfers.
     pub(crate) fn begin_transfer(&self, admission: &Admission, units: usize) -> Result<(), Failure> {
-        if !admission.is_transfer() {
-            let permit = self.transfers.try_take(admission.owner(), units);
-            admission.hold_transfer_permit(permit.inspect_err(|_| admission.mark_refused())?);
+        if admission.transfer_units() < units {
+            admission.hold_transfer_permit(self.transfers.try_take(admission.owner(), units)?);
         }
         Ok(())
+    }
+
+    /// Makes a read a transfer if its client can delay the response.
+    ///
+    /// # Errors
+    /// See [`AdmissionControl::begin_transfer`].
+    pub(crate) fn admit_response(&self, admission: &Admission, body: &ReplyBody) -> Result<(), Failure> {
+        match admission.kind() == RequestKind::Read && can_linger(admission, body) {
+            true => self.begin_transfer(admission, 1),
+            false => Ok(()),
+        }
+    }
+
+    /// Releases the permit of a request that is complete but for a response that takes little memory.
+    pub(crate) fn finish(admission: &Admission, body: &ReplyBody) {
+        if !can_linger(admission, body) {
+            admission.release_permit();
+        }
     }
 
     /// Takes a request permit for a step of the current request that the gateway paces, such as a commit.
@@ -168,4 +196,10 @@ impl AdmissionControl {
     pub(crate) async fn refresh_periodically(&self) {
         self.callers.refresh_periodically().await;
     }
+}
+
+/// Whether the gateway may have to keep a considerable part of a response until the client reads it.
+fn can_linger(admission: &Admission, body: &ReplyBody) -> bool {
+    let is_paced = admission.kind() == RequestKind::Read && admission.has_rate_limits();
+    body.is_streamed() || is_paced || (admission.is_http2 && body.length() > UNCOUNTED_RESPONSE_BYTES_MAX)
 }

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::services::FakeState;
-use super::sockets::{TestServer, read_until_closed, server, wait_until};
+use super::sockets::{PREFACE, TestServer, frame, h2_field, read_until_closed, server, wait_until};
 use super::*;
 use hay_fair::Owner;
 
@@ -90,6 +90,19 @@ async fn slow_uploads_and_long_polls_of_two_tenants_leave_a_third_its_share() {
         }
         assert_eq!(server.status(&put(4, 3), b"abc").await, 201);
     }
+}
+
+#[tokio::test]
+async fn unread_refusals_of_http2_requests_hold_no_permits() {
+    let server = server(GatewayConfig::default()).await;
+    // The client's settings leave every stream a window of zero.
+    let settings = frame(4, 0, 0, &[0, 4, 0, 0, 0, 0]);
+    let fields = [(":method", "GET"), (":scheme", "http"), (":path", "/api/nfs/whoami"), (":authority", "x")];
+    let fields = fields.into_iter().chain([("authorization", "Bearer unknown")]);
+    let fields: Vec<u8> = fields.flat_map(|(name, value)| h2_field(name, value)).collect();
+    let _connection = server.open(&[PREFACE, &settings, &frame(1, 5, 1, &fields)].concat()).await;
+    wait_until(|| server.services.0.lock().calls.contains(&"whoami")).await;
+    wait_until(|| server.app.admission.requests.held() == 0).await;
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use http_body_util::BodyExt;
 
 use super::compressed::{located, source, text};
 use super::*;
-use crate::admission::testing::{admission_of, as_tenant, in_request};
+use crate::admission::testing::{admission_of, as_tenant, in_request, runtime_clock};
 use crate::admission::{Admission, RequestKind};
 use crate::limits::COLD_READS_MAX;
 use crate::memory::gauge::BufferGauge;
@@ -56,10 +56,10 @@ async fn slow_downloads_hold_no_shared_memory_and_delay_no_fast_one() {
         for seconds in [1, 20] {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
             for tenant in [1, 9] {
-                let (started, mut pieces) = (tokio::time::Instant::now(), 0);
+                let (clock, mut pieces) = (runtime_clock(), 0);
                 consume(respond(download(), 32 * MIB, tenant).await, f64::INFINITY, |_| pieces += 1).await;
                 assert_eq!(
-                    started.elapsed(),
+                    clock.monotonic(),
                     Duration::ZERO,
                     "tenant {tenant} waited on the simulated clock"
                 );

@@ -75,12 +75,12 @@ const PUT: &str = "PUT /api/nfs/files/a/file HTTP/1.1\r\nHost: x\r\nAuthorizatio
 const PUT_WITH_BAD_TOKEN: &str =
     "PUT /api/nfs/files/a/file HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer unknown";
 
-fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
+pub(super) fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     let length = payload.len() as u32;
     [&length.to_be_bytes()[1..], &[kind, flags, 0, 0, 0, stream], payload].concat()
 }
 
-fn h2_field(name: &str, value: &str) -> Vec<u8> {
+pub(super) fn h2_field(name: &str, value: &str) -> Vec<u8> {
     [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat()
 }
 
@@ -102,7 +102,7 @@ fn h2_put_with(stream: u8, path: &str, extra_headers: &[u8]) -> Vec<u8> {
     frame(1, 4, stream, &[fields.as_slice(), extra_headers].concat())
 }
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const NO_ERROR: [u8; 4] = [0; 4];
 
 #[tokio::test]

@@ -231,7 +231,11 @@ where
                 Some(Reclaim::Spill) => buffer.spill().await,
                 None => buffer.mark_active(is_slow).map_err(|_| BufferError::Evicted),
             };
-            outcome.map_err(|cause| self.buffer_error(cause))?;
+            // A client that was held back must not be told that it was too slow.
+            let is_paced = |cause| cause == BufferError::Evicted && !pacing_delay.is_zero();
+            outcome.map_err(|cause| {
+                if is_paced(cause) { BodyError::OutOfMemory } else { self.buffer_error(cause) }
+            })?;
         }
         self.floor.record(bytes, waited).map_err(|_| self.buffer_error(BufferError::Evicted))?;
         Ok(next_frame)

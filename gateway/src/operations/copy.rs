@@ -127,6 +127,7 @@ async fn resolve_upload(
 /// Copies a file or a range of it, even if the client disconnects. The content type and user metadata are
 /// inherited unless `target` sets them.
 pub(crate) async fn copy_file(app: &Arc<App>, source: CopySource, target: Target) -> Result<Put, Failure> {
+    app.admission.mark_upload();
     let task_app = Arc::clone(app);
     let work = async move {
         let (app, overrides) = (&task_app, &target.put.attributes());
@@ -155,6 +156,7 @@ pub(crate) async fn concatenate_files(
     parts: Vec<Part>,
     target: Target,
 ) -> Result<Put, Failure> {
+    app.admission.mark_upload();
     let task_app = Arc::clone(app);
     let work = async move {
         let app = &task_app;

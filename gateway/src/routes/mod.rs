@@ -59,6 +59,7 @@ use std::sync::{Arc, LazyLock};
 
 use http::Request;
 use http::request::Parts;
+use http_body::Body;
 
 use crate::admission::{Admission, RequestKind, Subject};
 use crate::app::App;
@@ -191,7 +192,9 @@ async fn admit(
     };
     let operation = found.and_then(|found| found.route.operation(&request.head.method));
     let kind = operation.map_or(RequestKind::Other, Operation::request_kind);
-    app.admission.admit(admission, Some(Subject::Caller(&caller)), kind).await?;
+    app.admission
+        .admit(admission, Some(Subject::Caller(&caller)), kind, !request.body.is_end_stream())
+        .await?;
     Ok(caller)
 }
 

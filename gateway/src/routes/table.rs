@@ -325,7 +325,7 @@ impl Operation {
             AccessLevel::Viewer | AccessLevel::Editor | AccessLevel::Owner | AccessLevel::Presigned
         );
         match self.label {
-            RouteLabel::Put => RequestKind::Upload,
+            RouteLabel::Put if !matches!(self.body_type, BodyType::Json(_)) => RequestKind::Upload,
             RouteLabel::Get | RouteLabel::List => RequestKind::Read,
             RouteLabel::Admin | RouteLabel::Operations if !concerns_a_path => RequestKind::Administration,
             _ => RequestKind::Other,

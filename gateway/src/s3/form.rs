@@ -58,7 +58,7 @@ pub(super) async fn post_object(
     }
     check_anonymous(&request)?;
     // The request was admitted before its tenant was known.
-    app.admission.admit(&Admission::current(), subject(&request), RequestKind::Upload).await?;
+    app.admission.admit(&Admission::current(), subject(&request), RequestKind::Upload, true).await?;
 
     // The POST's own headers are not covered by the policy, so they must not describe the object.
     request.headers = form.to_headers()?;

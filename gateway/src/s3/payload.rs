@@ -230,18 +230,23 @@ impl Payload {
         let (app, length) =
             (Arc::clone(&self.0.app), self.declared_length().map_or(bytes_max, |n| n as usize));
         let (mut reader, verdict) = self.into_document_reader();
-        let (mut document, mut reservation) = (Vec::new(), None);
+        let (mut document, mut reservations, mut reserved_bytes) = (Vec::new(), Vec::new(), 0);
         while let Some(data) = reader.next(None).await.map_err(|error| verdict.explain(error.into()))? {
             check_length((document.len() + data.len()) as u64)?;
-            if reservation.is_none() && document.len() + data.len() > DOWNLOAD_PIECE_BYTES {
-                reservation = Some(app.response_memory.reserve(length)?);
-                document.reserve_exact(length.saturating_sub(document.len()));
+            let needed = document.len() + data.len();
+            // Memory is reserved as the data arrives, so that a slow client holds little.
+            if needed > DOWNLOAD_PIECE_BYTES.max(reserved_bytes) {
+                let size = (2 * needed).min(length).max(needed);
+                reservations.push(app.response_memory.reserve(size - reserved_bytes)?);
+                document.reserve_exact(size - document.len());
+                reserved_bytes = size;
             }
             document.extend_from_slice(&data);
         }
-        Ok(match reservation {
-            Some(reservation) => attach_guard(document.into(), reservation),
-            None => document.into(),
+        Ok(if reservations.is_empty() {
+            document.into()
+        } else {
+            attach_guard(document.into(), reservations)
         })
     }
 

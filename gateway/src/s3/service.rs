@@ -11,6 +11,7 @@ use hay_s3::params::Params;
 use http::header::{HOST, ORIGIN};
 use http::request::Parts;
 use http::{Method, Request, StatusCode};
+use http_body::Body;
 
 use super::auth::{Identity, authenticate};
 use super::payload::Payload;
@@ -80,6 +81,7 @@ async fn admit(
         head.headers.extend(authority.as_str().parse().ok().map(|host| (HOST, host)));
     }
     let operation = Operation::of(&head.method, &address, &params, &head.headers);
+    let has_body = !body.is_end_stream();
     let payload = Payload::new(app, body, &head, &identity);
     let mut request = S3Request {
         app: Arc::clone(app),
@@ -100,7 +102,7 @@ async fn admit(
     };
     // The sender of a form or a preflight request is not known yet.
     let is_unknown = matches!(operation, Ok(Operation::PostObject)) || request.method == Method::OPTIONS;
-    app.admission.admit(admission, subject(&request).filter(|_| !is_unknown), kind).await?;
+    app.admission.admit(admission, subject(&request).filter(|_| !is_unknown), kind, has_body).await?;
     request.derive_context()?;
     let request = Arc::new(request);
     // Rare paths are boxed, because a future is as large as its largest state and gets moved.

@@ -18,7 +18,7 @@ use tracing::Instrument;
 use super::activity::InFlight;
 use super::backlog::ClientBody;
 use super::request_id::{REQUEST_ID, id_digits, request_id};
-use crate::admission::Admission;
+use crate::admission::{Admission, AdmissionControl};
 use crate::app::App;
 use crate::limits::{HTTP_HEADER_BYTES_MAX, HTTP_HEADERS_MAX};
 use crate::meters::RouteLabel;
@@ -59,9 +59,9 @@ pub(crate) async fn serve(
         None => RouteLabel::of_s3(request.method()),
     };
     let (Port::Native { peer } | Port::S3 { peer }) = port;
-    let admission = Admission::new(Some(peer));
+    let is_http2 = request.version() == Version::HTTP_2;
+    let admission = Admission::new(Some(peer), is_http2, app.deps.clock.clone());
     let context = RequestContext::new(id).with_attachment(admission.clone());
-    let version = request.version();
     let span = tracing::debug_span!("http", request_id = %id, method = %request.method(), path = request.uri().path());
     let cors_origin = cors::matching(&app.config.cors_origins, request.headers());
     let mut reply = {
@@ -77,9 +77,10 @@ pub(crate) async fn serve(
         context.clone().scope(reply).instrument(span.clone()).await
     };
     // Clients that keep retrying must not occupy every connection.
-    if admission.is_refused() && version < Version::HTTP_2 {
+    if admission.is_refused() && !is_http2 {
         reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
+    AdmissionControl::finish(&admission, reply.body());
     let is_rate_limited = admission.is_rate_limited();
     reply.body_mut().send_to_client(in_flight, admission);
     if is_head {

@@ -9,22 +9,28 @@ use hay_metadata::tenants::{CallerTenant, TenantState};
 
 use super::FilerClient;
 
+/// Released filers refuse an unknown query as `overloaded`, so only the text tells that from real overload.
+fn is_from_older_filer(failure: &Failure) -> bool {
+    failure.code == ErrorCode::Overloaded && failure.message.contains("retry after upgrading")
+}
+
 fn invalid_reply() -> Failure {
     Failure::new(ErrorCode::Internal, "the filer's reply about tenants does not match the query")
 }
 
 impl FilerClient {
-    /// Returns the caller's tenant, or `None` if its token is refused. Unlike `whoami`, this audits no denial.
-    /// Fails with `overloaded`, without retries, if the filer is too old.
+    /// Returns the caller's tenant, or `None` if its token is refused or the filer is too old to say. Unlike
+    /// `whoami`, this audits no denial.
     pub async fn caller_tenant(&self, caller: Caller) -> Result<Option<CallerTenant>, Failure> {
-        match self.query(caller, &MetadataQuery::CallerTenant).await? {
-            MetadataReply::CallerTenant(tenant) => Ok(tenant),
-            _ => Err(invalid_reply()),
+        match self.query_if_known(caller, &MetadataQuery::CallerTenant).await? {
+            Some(MetadataReply::CallerTenant(tenant)) => Ok(tenant),
+            Some(_) => Err(invalid_reply()),
+            None => Ok(None),
         }
     }
 
-    /// Returns the states of at most [`super::TENANT_STATES_MAX`] tenants, in order. An id that names no tenant
-    /// is not suspended and has no limits. Fails with `overloaded`, without retries, if the filer is too old.
+    /// Returns the states of at most [`super::TENANT_STATES_MAX`] tenants, in order. Fails with `overloaded`,
+    /// without retries, if the filer is too old.
     pub async fn tenant_states(&self, tenants: &[TenantId]) -> Result<Vec<TenantState>, Failure> {
         match self.query(Caller::from(&ANONYMOUS), &MetadataQuery::TenantStates(tenants.to_vec())).await? {
             MetadataReply::TenantStates(states) if states.len() == tenants.len() => Ok(states),
@@ -32,12 +38,25 @@ impl FilerClient {
         }
     }
 
-    /// Returns the tenant whose bucket an unsigned S3 request for this name reaches. Fails with `overloaded`,
-    /// without retries, if the filer is too old.
+    /// Returns the tenant whose bucket an unsigned S3 request for this name reaches, or `None` if there is none or
+    /// the filer is too old to say.
     pub async fn bucket_owner(&self, bucket: &str) -> Result<Option<TenantId>, Failure> {
-        match self.query(Caller::from(&ANONYMOUS), &MetadataQuery::BucketOwner(bucket.to_owned())).await? {
-            MetadataReply::BucketOwner(owner) => Ok(owner),
-            _ => Err(invalid_reply()),
+        let query = MetadataQuery::BucketOwner(bucket.to_owned());
+        match self.query_if_known(Caller::from(&ANONYMOUS), &query).await? {
+            Some(MetadataReply::BucketOwner(owner)) => Ok(owner),
+            Some(_) => Err(invalid_reply()),
+            None => Ok(None),
+        }
+    }
+
+    async fn query_if_known(
+        &self,
+        caller: Caller,
+        query: &MetadataQuery,
+    ) -> Result<Option<MetadataReply>, Failure> {
+        match self.query(caller, query).await {
+            Err(failure) if is_from_older_filer(&failure) => Ok(None),
+            reply => reply.map(Some),
         }
     }
 }

@@ -39,7 +39,11 @@ fn limits_follow_their_tenant() {
     world.act(delete_tenant(tenant_id(2))).unwrap();
     assert_eq!(states(&world), [(false, NONE), (true, NONE)]);
     world.sweep();
-    assert_eq!(states(&world), [(false, NONE); 2]);
+    assert_eq!(
+        states(&world),
+        [(false, NONE), (true, NONE)],
+        "its transfers end even if it is purged at once"
+    );
     assert_eq!(world.act(set(2, LIMITS)), Err(ErrorCode::NotFound));
 }
 

@@ -56,7 +56,7 @@ pub(super) fn describe(limits: &RateLimits) -> String {
     format!("rate limits: {}", if set.is_empty() { "none".to_owned() } else { set.join(", ") })
 }
 
-/// Returns the states of `tenants`, in order. An id that names no tenant is not suspended and has no limits.
+/// Returns the states of `tenants`, in order. A tenant that no longer exists counts as suspended.
 ///
 /// # Errors
 /// `invalid_argument` for more than [`TENANT_STATES_MAX`] ids.
@@ -87,7 +87,7 @@ fn state_of(rows: &dyn Rows, tenant: TenantId) -> Result<TenantState, RowsError>
         return Ok(TenantState { is_suspended: row.suspended_ms.is_some(), limits: row.limits });
     }
     let deleted: Option<DeletedTenantRow> = read(rows, &keys::deleted_tenant(tenant))?;
-    let is_suspended = deleted.is_some_and(|row| !row.is_shared_namespace());
+    let is_suspended = deleted.is_none_or(|row| !row.is_shared_namespace());
     Ok(TenantState { is_suspended, limits: RateLimits::default() })
 }
 
