@@ -26,8 +26,7 @@ def limit(tenant, **limits):
 
 def downloads(tenant, data):
     """Stores `data` in several forms, and returns the URL and headers of each way to read it."""
-    server, bucket = tenant.server, tenant.new_bucket(ObjectOwnership="ObjectWriter")
-    tenant.s3.delete_public_access_block(Bucket=bucket)
+    server, bucket = tenant.server, tenant.new_bucket()
     tenant.s3.put_object(Bucket=bucket, Key="public", Body=data, ACL="public-read")
     tenant.s3.put_object(Bucket=bucket, Key="encrypted", Body=data, ServerSideEncryption="AES256")
     link = tenant.native("POST", "public-links", json={"path": f"/{bucket}/public"}).json()["url"]
