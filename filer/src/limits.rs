@@ -18,7 +18,7 @@ pub const LOG_TIME_TICK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Calls that may wait in one `FairQueue`. As many again are admitted from tenants within their equal share.
 pub const QUEUED_CALLS_MAX: usize = HTTP_REQUESTS_MAX;
-/// The longest wait in a `FairQueue`, in a Raft group of several filers.
+/// The longest wait in a `FairQueue`, if there are several filers.
 pub const QUEUE_WAIT_MAX: Duration = Duration::from_secs(2);
 const _: () = assert!(QUEUE_WAIT_MAX.as_millis() < GROUP_ATTEMPT_TIMEOUT.as_millis());
 /// Steps of bulk operations in flight. One can be written to the log while the other is applied.

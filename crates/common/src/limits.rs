@@ -174,7 +174,7 @@ pub const DOWNLOAD_BUDGET_BYTES: usize = 32 * MIB;
 
 // ---- filer: queries and background jobs ----
 
-/// Listing pages with more entries than this are built on the blocking pool.
+/// Entries per listing page of an archive. A filer usually builds so small a page without its blocking pool.
 pub const LIST_PAGE_INLINE_MAX: usize = 100;
 /// Maximum entries that a rename moves per commit. A larger rename continues in further commits.
 pub const RENAME_BATCH_ENTRIES_MAX: usize = 1_000;

@@ -1,6 +1,7 @@
 //! Classifies transaction failures and maps them to the errors that callers see.
 
 use hay_common::error::{ErrorCode, Failure};
+use hay_namespace::command::Reply;
 use hay_namespace::rows::RowsError;
 use tokio::task::JoinError;
 use tokio_postgres::Error;
@@ -123,5 +124,33 @@ impl TransactionError {
                 Failure::new(ErrorCode::Unavailable, format!("the metadata database is unavailable: {text}"))
             }
         }
+    }
+}
+
+/// Adjusts a reply from the rerun of a transaction that may have committed. A client takes a refused ticket as proof
+/// that the command was not applied, and would send it again with another ticket.
+pub(super) fn rerun_reply(reply: Result<Reply, Failure>) -> Result<Reply, Failure> {
+    match reply {
+        Ok(Reply::Client(Err(refusal)))
+            if matches!(refusal.code, ErrorCode::SequencePassed | ErrorCode::SessionExpired) =>
+        {
+            let text = "lost the connection to the metadata database, so the command's outcome is unknown";
+            Err(Failure::new(ErrorCode::DeadlineExceeded, text))
+        }
+        reply => reply,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refused_ticket_proves_nothing_after_a_lost_connection() {
+        let rerun = |code| rerun_reply(Ok(Reply::Client(Err(Failure::new(code, "refused")))));
+        for code in [ErrorCode::SequencePassed, ErrorCode::SessionExpired] {
+            assert_eq!(rerun(code).unwrap_err().code, ErrorCode::DeadlineExceeded);
+        }
+        assert!(matches!(rerun(ErrorCode::NotFound), Ok(Reply::Client(Err(_)))));
     }
 }

@@ -12,9 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use deadpool_postgres::ClientWrapper;
-use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
-use hay_fair::{FairPool, Owner, Permit};
+use hay_fair::{Owner, Permit};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{Order, Rows, RowsError, Visit};
 use hay_namespace::schema::keys::{Family, Key};
@@ -30,8 +29,7 @@ use super::rows::{ReadCache, run_statement};
 use super::{Postgres, QUERY_ATTEMPTS_MAX};
 use crate::fair_queue::FairQueue;
 use crate::limits::{
-    POSTGRES_LOOKUP_BATCH_MAX, POSTGRES_LOOKUP_ROUNDS_MAX, POSTGRES_LOOKUP_STALL,
-    POSTGRES_LOOKUP_WORKERS_MAX, POSTGRES_LOOKUPS_MAX,
+    POSTGRES_LOOKUP_BATCH_MAX, POSTGRES_LOOKUP_ROUNDS_MAX, POSTGRES_LOOKUP_STALL, POSTGRES_LOOKUP_WORKERS_MAX,
 };
 use crate::store::to_failure;
 
@@ -66,9 +64,8 @@ enum Start {
 }
 
 impl Lookups {
-    pub fn new(clock: SharedClock) -> Self {
-        let slots = FairPool::strict(POSTGRES_LOOKUPS_MAX, clock.clone());
-        Self { slots: FairQueue::new("lookups", slots, clock), queue: Mutex::default() }
+    pub fn new(slots: FairQueue) -> Self {
+        Self { slots, queue: Mutex::default() }
     }
 
     /// Enqueues a lookup. A further worker starts at once only for a full batch, because a statement costs much

@@ -60,7 +60,7 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use crate::fair_queue::FairQueue;
 use crate::limits::{
     DISTRIBUTED_COMMANDS_MAX, POSTGRES_CLIENT_READS_MAX, POSTGRES_COMMANDS_MAX, POSTGRES_CONFLICTS_MAX,
-    POSTGRES_FULL_REPORT_PERIOD, POSTGRES_READS_MAX,
+    POSTGRES_FULL_REPORT_PERIOD, POSTGRES_LOOKUPS_MAX, POSTGRES_READS_MAX,
 };
 
 use self::buckets::KnownBuckets;
@@ -70,7 +70,7 @@ use self::connect::{Object, Pool, with_connection};
 pub(crate) use self::distributed::offline::OfflineTable;
 use self::distributed::{Commands, Distributed};
 pub use self::error::OpenError;
-use self::failure::TransactionError;
+use self::failure::{TransactionError, rerun_reply};
 use self::fence::Fence;
 use self::lookups::Lookups;
 use self::prediction::KnownTokens;
@@ -139,7 +139,7 @@ pub(crate) struct Postgres {
     filer_id: i64,
     address: String,
     term: watch::Sender<Option<u64>>,
-    lease_status: Mutex<LeaseStatus>,
+    lease_status: Arc<Mutex<LeaseStatus>>,
     /// When the database last refused a transaction for lack of space, and its message.
     last_full: Mutex<Option<(Duration, String)>>,
     /// True if the metadata was moved to a filer's directory, so the database is stale.
@@ -194,6 +194,9 @@ impl Postgres {
         let filer_id = i64::try_from(random.u64() >> 12).unwrap_or(1);
         let is_distributed = database.is_distributed();
         let commands_max = if is_distributed { DISTRIBUTED_COMMANDS_MAX } else { POSTGRES_COMMANDS_MAX };
+        let lease_status = Arc::default();
+        let client_reads = FairPool::strict(POSTGRES_CLIENT_READS_MAX, clock.clone());
+        let lookups = FairPool::strict(POSTGRES_LOOKUPS_MAX, clock.clone());
         Ok(Arc::new(Self {
             distributed: is_distributed
                 .then(|| Distributed::new(pool.clone(), filer_id, clock.clone(), random.clone())),
@@ -201,22 +204,18 @@ impl Postgres {
             runtime: Handle::current(),
             isolation,
             reads: Arc::new(Semaphore::new(POSTGRES_READS_MAX)),
-            client_reads: Arc::new(FairQueue::new(
-                "queries",
-                FairPool::strict(POSTGRES_CLIENT_READS_MAX, clock.clone()),
-                clock.clone(),
-            )),
+            client_reads: Arc::new(fair_queue("queries", client_reads, &lease_status, &clock)),
             writes: Semaphore::new(database.writes_max()),
             tenant_queues: Queues::new(database.writes_max(), commands_max),
             background_queue: Queues::new(1, 1),
             exclusive_queue: Queues::new(1, 1),
-            lookups: Lookups::new(clock.clone()),
+            lookups: Lookups::new(fair_queue("lookups", lookups, &lease_status, &clock)),
             known_tokens: KnownTokens::default(),
             known_buckets: KnownBuckets::default(),
             filer_id,
             address: address.to_owned(),
             term: watch::Sender::new(None),
-            lease_status: Mutex::default(),
+            lease_status,
             last_full: Mutex::default(),
             is_inactive: AtomicBool::new(false),
             watches: RowWatches::default(),
@@ -366,9 +365,11 @@ impl Postgres {
         }
         let (started, mut conflicts, mut attempt) = (self.clock.monotonic(), 0, 0);
         let contended = ContendedTenants::default();
+        let mut may_be_applied = false;
         loop {
             let result = self.clone().try_apply(commands.clone(), lock_mode, fence, contended.clone()).await;
             let failed = match result {
+                Ok(replies) if may_be_applied => return Ok(replies.into_iter().map(rerun_reply).collect()),
                 Ok(replies) => return Ok(replies),
                 Err(failed) => failed,
             };
@@ -404,6 +405,7 @@ impl Postgres {
                     continue;
                 }
                 TransactionError::Disconnected(reason) => {
+                    may_be_applied = true;
                     if self.clock.monotonic().saturating_sub(started) > PROPOSAL_TIMEOUT {
                         let text = format!(
                             "lost the connection to the metadata database, so the command's outcome is unknown: {reason}"
@@ -582,8 +584,24 @@ impl Postgres {
         self.lease_status.lock().clone()
     }
 
+    /// See [`crate::server::backend::Backend::fair_queue`].
+    pub(crate) fn fair_queue(&self, work: &'static str, running: FairPool) -> FairQueue {
+        fair_queue(work, running, &self.lease_status, &self.clock)
+    }
+
     /// Returns this filer's id.
     pub fn member(&self) -> MemberId {
         MemberId(self.filer_id.unsigned_abs())
     }
+}
+
+fn fair_queue(
+    work: &'static str,
+    running: FairPool,
+    lease_status: &Arc<Mutex<LeaseStatus>>,
+    clock: &SharedClock,
+) -> FairQueue {
+    let lease_status = lease_status.clone();
+    FairQueue::new(work, running, clock.clone())
+        .limiting_waits_if(move || lease_status.lock().filers.len() > 1)
 }

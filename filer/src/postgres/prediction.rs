@@ -83,11 +83,11 @@ impl<'t> Prediction<'t> {
         }
     }
 
-    /// Adds the keys that identifying a token reads. The lookup does not queue with those of the token's tenant.
+    /// Adds the keys that identifying a token reads. The lookup does not queue behind the token's other lookups.
     pub fn whoami(&mut self, token: TokenHash) {
         let known = self.token(token);
         self.keys.extend(known.map(|row| keys::tenant(row.tenant)));
-        self.owner = owner_of(None, token);
+        self.owner.key = !self.owner.key;
     }
 
     /// Adds the keys that checking a put reads.

@@ -50,16 +50,16 @@ impl Backend {
         matches!(self, Self::Postgres(postgres) if postgres.is_exclusive(action))
     }
 
-    /// Returns a queue in front of `running`. In a Raft group of several filers its waits are limited, because a
-    /// gateway takes one late reply for the failure of the leader, which would disturb all tenants.
+    /// Returns a queue in front of `running`. With several filers its waits are limited, because a gateway takes
+    /// one late reply for the failure of the filer, which would disturb all tenants.
     pub fn fair_queue(&self, work: &'static str, running: FairPool, clock: &SharedClock) -> FairQueue {
-        let queue = FairQueue::new(work, running, clock.clone());
         match self {
             Self::Raft(group) => {
                 let group = group.clone();
-                queue.limiting_waits_if(move || group.status().members.len() > 1)
+                FairQueue::new(work, running, clock.clone())
+                    .limiting_waits_if(move || group.status().members.len() > 1)
             }
-            Self::Postgres(_) => queue,
+            Self::Postgres(postgres) => postgres.fair_queue(work, running),
         }
     }
 

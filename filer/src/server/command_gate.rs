@@ -40,9 +40,10 @@ impl CommandGate {
 }
 
 /// Held until the command has been applied.
-pub(super) struct CommandPermit<'c> {
-    _uncharged: Option<SemaphorePermit<'c>>,
-    _charged: Option<Permit>,
+pub(super) enum CommandPermit<'c> {
+    Uncharged(SemaphorePermit<'c>),
+    /// `None` for an administrator, who needs no permit.
+    Charged(Option<Permit>),
 }
 
 /// Whether the action can cost as much as a thousand ordinary commands.
@@ -65,9 +66,9 @@ impl Core {
     pub(super) async fn admit_command(&self, command: &ClientCommand) -> Result<CommandPermit<'_>, Failure> {
         let is_ordinary = !is_bulk_step(&command.action) && !self.backend.is_exclusive(&command.action);
         if is_ordinary && let Ok(permit) = self.command_gate.uncharged.try_acquire() {
-            return Ok(CommandPermit { _uncharged: Some(permit), _charged: None });
+            return Ok(CommandPermit::Uncharged(permit));
         }
-        Ok(CommandPermit { _uncharged: None, _charged: Box::pin(self.charge_command(command)).await? })
+        Ok(CommandPermit::Charged(Box::pin(self.charge_command(command)).await?))
     }
 
     async fn charge_command(&self, command: &ClientCommand) -> Result<Option<Permit>, Failure> {

@@ -12,6 +12,7 @@ use hay_common::ids::{ManifestId, SessionId, TenantId};
 use hay_common::limits::RPC_BATCH_ITEMS_MAX;
 use hay_common::model::{EntryInfo, LocatedChunk};
 use hay_common::random::SharedRandom;
+use hay_fair::Permit;
 use hay_metadata::files::BeginPut;
 use hay_metadata::lookup::ResolveItem;
 use hay_metadata::s3::ANONYMOUS;
@@ -41,7 +42,7 @@ use tokio::sync::Notify;
 use super::audit::state::AuditState;
 use super::backend::Backend;
 use super::backup_export::BackupExport;
-use super::command_gate::CommandGate;
+use super::command_gate::{CommandGate, CommandPermit};
 use super::feed_waiters::FeedWaiters;
 use super::free_space::FreeSpaceReserve;
 use super::gc_status::GcStatus;
@@ -212,11 +213,31 @@ impl Core {
     }
 
     /// Applies a client command to the caller's own tree or to the one that it names.
-    pub async fn commit(&self, addressed: AddressedCommand) -> Result<Answer, Failure> {
+    pub async fn commit(self: &Arc<Self>, addressed: AddressedCommand) -> Result<Answer, Failure> {
         if addressed.command.action.grows() {
             self.reserve.check()?;
         }
-        let _permit = self.admit_command(&addressed.command).await?;
+        match self.admit_command(&addressed.command).await? {
+            CommandPermit::Uncharged(_permit) => self.commit_admitted(addressed).await,
+            CommandPermit::Charged(permit) => self.commit_holding(permit, addressed).await,
+        }
+    }
+
+    /// Keeps `permit` until the command is applied, even if the caller goes away: the backend still does the work.
+    fn commit_holding(
+        self: &Arc<Self>,
+        permit: Option<Permit>,
+        addressed: AddressedCommand,
+    ) -> impl Future<Output = Result<Answer, Failure>> + use<> {
+        let core = self.clone();
+        let task = tokio::spawn(async move {
+            let _permit = permit;
+            core.commit_admitted(addressed).await
+        });
+        async { task.await.map_err(|_| Failure::new(ErrorCode::Unavailable, "the command did not finish"))? }
+    }
+
+    async fn commit_admitted(&self, addressed: AddressedCommand) -> Result<Answer, Failure> {
         if let Action::S3(command) = addressed.command.action {
             let ClientCommand { token, session, sequence, .. } = addressed.command;
             let envelope = move |action| ClientCommand { token, session, sequence, action };
@@ -296,7 +317,7 @@ impl Core {
 
     /// Applies commands concurrently.
     pub async fn commit_all(
-        &self,
+        self: &Arc<Self>,
         mut commands: Vec<Result<AddressedCommand, Failure>>,
     ) -> Vec<Result<Answer, Failure>> {
         let commit = async |command: Result<_, _>| self.commit(command?).await;
@@ -308,7 +329,7 @@ impl Core {
     }
 
     /// Checks a put before its bytes are transferred, and commits it if it needs no bytes.
-    pub async fn begin(&self, request: BeginPut) -> Result<BeginOutcome, Failure> {
+    pub async fn begin(self: &Arc<Self>, request: BeginPut) -> Result<BeginOutcome, Failure> {
         let BeginPut { caller, put, content, size, ticket: command_id, md5, .. } = request;
         self.backend.read_barrier().await?;
         let put = Arc::new(put);

@@ -131,7 +131,8 @@ impl Core {
             }
             MetadataQuery::BucketOwner(name) => {
                 let read = move |rows: &dyn Rows| bucket_owner(rows, &name).map(MetadataReply::BucketOwner);
-                self.read_as(caller, Attempt::READ, Effort::Small, read).await
+                self.backend.read_barrier().await?;
+                self.reader.lookup(caller.into(), |_| (), read).await
             }
             MetadataQuery::Route { bucket } => Ok(MetadataReply::Route(match &self.backend {
                 Backend::Raft(_) => Route::Leader,

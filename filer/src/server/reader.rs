@@ -184,7 +184,7 @@ impl Reader {
     }
 
     /// Runs a `query` that reads only a token's and its tenant's rows. Gateways identify callers before they admit
-    /// their requests, so it waits behind no tenant's backlog, not even that of the token's own tenant.
+    /// their requests, so it waits behind no backlog, not even that of the same token.
     pub async fn identify<T: Send + 'static>(
         &self,
         token: TokenHash,

@@ -29,12 +29,14 @@ impl FilerClient {
         }
     }
 
-    /// Returns the states of at most [`super::TENANT_STATES_MAX`] tenants, in order. Fails with `overloaded`,
-    /// without retries, if the filer is too old.
+    /// Returns the states of at most [`super::TENANT_STATES_MAX`] tenants, in order. Returns none if the filer is too
+    /// old to know them.
     pub async fn tenant_states(&self, tenants: &[TenantId]) -> Result<Vec<TenantState>, Failure> {
-        match self.query(Caller::from(&ANONYMOUS), &MetadataQuery::TenantStates(tenants.to_vec())).await? {
-            MetadataReply::TenantStates(states) if states.len() == tenants.len() => Ok(states),
-            _ => Err(invalid_reply()),
+        let query = MetadataQuery::TenantStates(tenants.to_vec());
+        match self.query_if_known(Caller::from(&ANONYMOUS), &query).await? {
+            Some(MetadataReply::TenantStates(states)) if states.len() == tenants.len() => Ok(states),
+            Some(_) => Err(invalid_reply()),
+            None => Ok(Vec::new()),
         }
     }
 
