@@ -18,7 +18,7 @@ use http::header::CONTENT_TYPE;
 use tonic::codegen::Service as _;
 use tonic::{Request, Response, Status};
 
-use crate::admission::{Admission, RequestKind, Subject};
+use crate::admission::{Admission, Api, RequestKind, Subject};
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::limits::{BODY_RATE_WINDOW, CHANGES_REQUEST_BYTES_MAX, CHANGES_WAIT_MAX};
@@ -48,7 +48,7 @@ pub(crate) async fn answer(
     // Authenticate before reading the body, so that an unauthenticated client costs no time or memory.
     let admitted = async {
         let caller = app.authenticate(request.headers()).await?;
-        app.admission.admit(admission, Some(Subject::Caller(&caller)), kind, true).await?;
+        app.admission.admit(admission, Api::Native, Some(Subject::Caller(&caller)), kind, true).await?;
         app.whoami(&caller).await.map_err(|failure| caller.explain_failure(failure))?;
         Ok(caller.over(connection))
     };

@@ -202,8 +202,8 @@ pub const UNCOUNTED_RESPONSE_BYTES_MAX: u64 = 4 * KIB as u64;
 pub const TENANT_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an administrative request waits for the lookup of its caller before it continues without a tenant.
 pub const ADMINISTRATOR_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a request waits for a permit, or for its turn under a rate limit, before it gets 503. The AWS SDK for
-/// C++ gives up after three seconds of silence.
+/// How long a request waits for a permit, or usually for its turn under a rate limit, before it gets 503. The AWS SDK
+/// for C++ gives up after three seconds of silence.
 pub const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The reserve of a limit that only counts requests, as a multiple of its capacity. It covers the equal shares of
 /// about 25 tenants that each arrive at a full pool.

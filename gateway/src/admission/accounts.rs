@@ -13,9 +13,14 @@ use metrics::counter;
 use parking_lot::Mutex;
 
 use super::rate::RateSchedule;
+use super::request::Api;
 use crate::limits::ADMISSION_WAIT_MAX;
 
 const REQUEST_BURST: Duration = Duration::from_secs(1);
+/// Even under a low limit, this many native requests may wait, because clients send dozens at once and retry only briefly.
+const WAITING_REQUESTS: u64 = 64;
+/// Well below the time for which native clients wait for a response.
+const REQUEST_WAIT_MAX: Duration = Duration::from_secs(20);
 const BANDWIDTH_BURST: Duration = Duration::from_millis(250);
 /// Limited data flows in this many slices a second, so that a tenant's transfers take turns.
 const SLICES_PER_S: u64 = 64;
@@ -89,15 +94,20 @@ impl Account {
     ///
     /// # Errors
     /// Returns `overloaded` if the request, or the data that it would transfer, would wait too long.
-    pub(super) fn admit(&self, direction: Option<Direction>, is_visitor: bool) -> Result<Duration, Failure> {
+    pub(super) fn admit(
+        &self,
+        direction: Option<Direction>,
+        is_visitor: bool,
+        api: Api,
+    ) -> Result<Duration, Failure> {
         if !self.has_limits() {
             return Ok(Duration::ZERO);
         }
         let (mut schedules, now) = (self.schedules.lock(), self.clock.monotonic());
-        let wait_max = if is_visitor { ADMISSION_WAIT_MAX / 2 } else { ADMISSION_WAIT_MAX };
+        let allowed = |wait_max: Duration| if is_visitor { wait_max / 2 } else { wait_max };
         if let Some(direction) = direction
             && let Some(bandwidth) = schedules.bandwidth(direction)
-            && bandwidth.backlog(now) >= wait_max
+            && bandwidth.backlog(now) >= allowed(ADMISSION_WAIT_MAX)
         {
             let (label, verb) = match direction {
                 Direction::Read => ("tenant_read_rate", "read"),
@@ -107,7 +117,9 @@ impl Account {
         }
         match &mut schedules.requests {
             None => Ok(Duration::ZERO),
-            Some(requests) if requests.backlog(now) < wait_max => Ok(requests.schedule(1, now)),
+            Some(requests) if requests.backlog(now) < allowed(request_wait_max(requests, api)) => {
+                Ok(requests.schedule(1, now))
+            }
             Some(requests) => Err(refusal("tenant_requests", format_args!("{} requests", requests.per_s))),
         }
     }
@@ -122,6 +134,13 @@ impl Account {
         let slice_max = usize::try_from(bandwidth.per_s.div_ceil(SLICES_PER_S)).unwrap_or(usize::MAX);
         let slice = bytes.min(slice_max).min(SLICE_BYTES_MAX);
         (slice, bandwidth.schedule(slice as u64, self.clock.monotonic()))
+    }
+}
+
+fn request_wait_max(requests: &RateSchedule, api: Api) -> Duration {
+    match api {
+        Api::Native => requests.time_for(WAITING_REQUESTS).clamp(ADMISSION_WAIT_MAX, REQUEST_WAIT_MAX),
+        Api::S3 => ADMISSION_WAIT_MAX,
     }
 }
 
@@ -151,10 +170,11 @@ mod tests {
         let account = Account::new(TenantId::from_random(1), clock.clone());
         let limits = RateLimits { requests_per_s: Some(10), ..RateLimits::default() };
         account.update(state(limits));
-        let admitted = || (0..1_000).filter_map(|_| account.admit(None, false).ok()).collect::<Vec<_>>();
+        let admitted =
+            || (0..1_000).filter_map(|_| account.admit(None, false, Api::S3).ok()).collect::<Vec<_>>();
         let delays = admitted();
         assert_eq!((delays.len(), delays.last()), (30, Some(&ADMISSION_WAIT_MAX)));
-        assert!(account.admit(None, false).unwrap_err().message.contains("10 requests a second"));
+        assert!(account.admit(None, false, Api::S3).unwrap_err().message.contains("10 requests a second"));
         account.update(state(limits));
         clock.advance(Duration::from_secs(1));
         assert_eq!(admitted().len(), 10, "neither refusals nor a refresh change the schedule");
@@ -166,8 +186,23 @@ mod tests {
     fn visitors_leave_the_tenants_own_clients_a_place_in_the_queue() {
         let account = Account::new(TenantId::from_random(1), ManualClock::at(0));
         account.update(state(RateLimits { requests_per_s: Some(10), ..RateLimits::default() }));
-        let admitted = |is_visitor| (0..1_000).filter(|_| account.admit(None, is_visitor).is_ok()).count();
+        let admitted =
+            |is_visitor| (0..1_000).filter(|_| account.admit(None, is_visitor, Api::S3).is_ok()).count();
         assert_eq!((admitted(true), admitted(false)), (20, 10));
+    }
+
+    #[test]
+    fn low_limits_queue_native_requests_for_longer_than_high_ones() {
+        for (per_s, expected) in
+            [(1, REQUEST_WAIT_MAX), (16, Duration::from_secs(4)), (100, ADMISSION_WAIT_MAX)]
+        {
+            let account = Account::new(TenantId::from_random(1), ManualClock::at(0));
+            account.update(state(RateLimits { requests_per_s: Some(per_s), ..RateLimits::default() }));
+            assert_eq!(
+                (0..1_000).filter_map(|_| account.admit(None, false, Api::Native).ok()).max(),
+                Some(expected)
+            );
+        }
     }
 
     #[test]
@@ -177,7 +212,13 @@ mod tests {
         assert_eq!(account.schedule_slice(Direction::Write, 1 << 20), (1 << 20, Duration::ZERO));
         assert_eq!(account.schedule_slice(Direction::Read, 1 << 20), (1_000, Duration::ZERO));
         while account.schedule_slice(Direction::Read, 1_000).1 < ADMISSION_WAIT_MAX {}
-        assert_eq!(account.admit(Some(Direction::Read), false).unwrap_err().code, ErrorCode::Overloaded);
-        assert!(account.admit(Some(Direction::Write), false).is_ok() && account.admit(None, false).is_ok());
+        assert_eq!(
+            account.admit(Some(Direction::Read), false, Api::S3).unwrap_err().code,
+            ErrorCode::Overloaded
+        );
+        assert!(
+            account.admit(Some(Direction::Write), false, Api::S3).is_ok()
+                && account.admit(None, false, Api::S3).is_ok()
+        );
     }
 }

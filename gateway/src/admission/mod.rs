@@ -29,7 +29,7 @@ use callers::{Callers, KnownCaller};
 pub(crate) use callers::Subject;
 pub(crate) use limit::{Limit, Overload};
 pub(crate) use meter::{Meter, Suspended};
-pub(crate) use request::{Admission, RequestKind, current_owner};
+pub(crate) use request::{Admission, Api, RequestKind, current_owner};
 
 /// The limits that all requests of a gateway share.
 pub(crate) struct AdmissionControl {
@@ -69,6 +69,7 @@ impl AdmissionControl {
     pub(crate) async fn admit(
         &self,
         admission: &Admission,
+        api: Api,
         subject: Option<Subject<'_>>,
         kind: RequestKind,
         has_body: bool,
@@ -91,7 +92,7 @@ impl AdmissionControl {
         };
         if let Some(account) = account.as_ref().filter(|_| kind != RequestKind::Administration) {
             let delay = account
-                .admit(kind.direction(), subject.is_some_and(Subject::is_visitor))
+                .admit(kind.direction(), subject.is_some_and(Subject::is_visitor), api)
                 .inspect_err(|_| admission.mark_rate_limited())?;
             if !delay.is_zero() {
                 Box::pin(tokio::time::sleep(delay)).await;

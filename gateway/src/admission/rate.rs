@@ -25,11 +25,15 @@ impl RateSchedule {
         self.busy_until.saturating_sub(now + self.burst)
     }
 
+    /// How long `units` take at the rate.
+    pub(super) fn time_for(&self, units: u64) -> Duration {
+        let nanos = u128::from(units) * 1_000_000_000 / u128::from(self.per_s);
+        Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+    }
+
     /// Schedules `units`, and returns how long they must wait.
     pub(super) fn schedule(&mut self, units: u64, now: Duration) -> Duration {
-        let nanos = u128::from(units) * 1_000_000_000 / u128::from(self.per_s);
-        let cost = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
-        self.busy_until = self.busy_until.max(now).saturating_add(cost);
+        self.busy_until = self.busy_until.max(now).saturating_add(self.time_for(units));
         self.backlog(now)
     }
 }

@@ -15,6 +15,13 @@ use super::accounts::{Account, Direction};
 use crate::limits::DOWNLOAD_FAST_BYTES_PER_S;
 use crate::memory::pace::{ClientPace, Speed};
 
+/// Determines how long a request may wait for a rate limit, because the APIs' clients differ in patience.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Api {
+    Native,
+    S3,
+}
+
 /// Determines which limits apply to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequestKind {

@@ -2,6 +2,7 @@
 //!
 //! The fake filer knows the token `t`, and the tokens `t1` to `t9` of nine further tenants.
 
+use futures::stream::FuturesUnordered;
 use hay_client::filer::{CallerTenant, MetadataQuery, MetadataReply, RateLimits, TenantState};
 use hay_common::ids::TenantId;
 use hay_proto::convert::{from_postcard, to_postcard};
@@ -149,8 +150,13 @@ async fn request_rate_refuses_only_its_tenant_with_a_retryable_error() {
     let server = server(GatewayConfig::default()).await;
     server.set_state(1, false, RateLimits { requests_per_s: Some(1), ..RateLimits::default() });
     let (limited, other) = (head("GET /api/nfs/whoami", 1), head("GET /api/nfs/whoami", 2));
-    let responses = futures::future::join_all((0..50).map(|_| server.request(&limited, b""))).await;
-    let refusal = responses.iter().find(|response| !response.starts_with("HTTP/1.1 200")).unwrap();
+    let mut responses: FuturesUnordered<_> = (0..50).map(|_| server.request(&limited, b"")).collect();
+    let refusal = loop {
+        let response = responses.next().await.unwrap();
+        if !response.starts_with("HTTP/1.1 200") {
+            break response;
+        }
+    };
     for expected in ["HTTP/1.1 503", "retry-after: 1", "overloaded", "limit of 1 requests a second"] {
         assert!(refusal.contains(expected), "{refusal}");
     }

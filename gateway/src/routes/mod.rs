@@ -61,7 +61,7 @@ use http::Request;
 use http::request::Parts;
 use http_body::Body;
 
-use crate::admission::{Admission, RequestKind, Subject};
+use crate::admission::{Admission, Api, RequestKind, Subject};
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::grpc;
@@ -193,7 +193,7 @@ async fn admit(
     let operation = found.and_then(|found| found.route.operation(&request.head.method));
     let kind = operation.map_or(RequestKind::Other, Operation::request_kind);
     app.admission
-        .admit(admission, Some(Subject::Caller(&caller)), kind, !request.body.is_end_stream())
+        .admit(admission, Api::Native, Some(Subject::Caller(&caller)), kind, !request.body.is_end_stream())
         .await?;
     Ok(caller)
 }

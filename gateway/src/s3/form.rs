@@ -24,7 +24,7 @@ use super::payload::{Payload, Verdict};
 use super::request::S3Request;
 use super::response::{self, set_header};
 use super::service::{check_anonymous, subject};
-use crate::admission::{Admission, RequestKind};
+use crate::admission::{Admission, Api, RequestKind};
 use crate::auth::Authenticated;
 use crate::ingest::body::BodyReader;
 use crate::reply::Reply;
@@ -58,7 +58,7 @@ pub(super) async fn post_object(
     }
     check_anonymous(&request)?;
     // The request was admitted before its tenant was known.
-    app.admission.admit(&Admission::current(), subject(&request), RequestKind::Upload, true).await?;
+    app.admission.admit(&Admission::current(), Api::S3, subject(&request), RequestKind::Upload, true).await?;
 
     // The POST's own headers are not covered by the policy, so they must not describe the object.
     request.headers = form.to_headers()?;

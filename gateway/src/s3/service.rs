@@ -17,7 +17,7 @@ use super::auth::{Identity, authenticate};
 use super::payload::Payload;
 use super::request::S3Request;
 use super::{buckets, cors, dispatch, form, response, sts};
-use crate::admission::{Admission, RequestKind, Subject};
+use crate::admission::{Admission, Api, RequestKind, Subject};
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::reply::{HttpError, Reply};
@@ -102,7 +102,9 @@ async fn admit(
     };
     // The sender of a form or a preflight request is not known yet.
     let is_unknown = matches!(operation, Ok(Operation::PostObject)) || request.method == Method::OPTIONS;
-    app.admission.admit(admission, subject(&request).filter(|_| !is_unknown), kind, has_body).await?;
+    app.admission
+        .admit(admission, Api::S3, subject(&request).filter(|_| !is_unknown), kind, has_body)
+        .await?;
     request.derive_context()?;
     let request = Arc::new(request);
     // Rare paths are boxed, because a future is as large as its largest state and gets moved.
