@@ -83,7 +83,8 @@ fn pbkdf2_hash(salt: &[u8], password: &[u8]) -> [u8; 32] {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::{Arc, mpsc};
 
     use futures::FutureExt;
     use hay_common::clock::SystemClock;
@@ -112,6 +113,33 @@ mod tests {
         for (n, next) in waiting.into_iter().enumerate() {
             assert_eq!(next.await, Ok(n));
         }
+    }
+
+    #[tokio::test]
+    async fn two_tenants_that_fill_the_queue_do_not_hold_back_a_third() {
+        let passwords = Passwords::new(&SystemClock::shared());
+        let tenant = |number| Owner::tenant(TenantId::from_random(number));
+        let running = passwords.workers.take(tenant(1), 1).await;
+        let hashed = Arc::new(AtomicUsize::new(0));
+        let count = || {
+            let hashed = hashed.clone();
+            move || hashed.fetch_add(1, Ordering::Relaxed)
+        };
+        let mut backlog = Vec::new();
+        for heavy in [1, 2] {
+            loop {
+                let mut next = Box::pin(passwords.run_limited(tenant(heavy), count()));
+                match next.as_mut().now_or_never() {
+                    None => backlog.push(next),
+                    Some(refused) => break assert_eq!(refused.unwrap_err().code, ErrorCode::Overloaded),
+                }
+            }
+        }
+        let mut light = Box::pin(passwords.run_limited(tenant(3), count()));
+        assert!(light.as_mut().now_or_never().is_none());
+        drop(running);
+        let (hashed_before, _) = tokio::join!(light, futures::future::join_all(backlog));
+        assert!(hashed_before.unwrap() <= 2, "each heavy tenant gets one turn at most");
     }
 
     #[tokio::test]
