@@ -77,6 +77,7 @@ use self::prediction::KnownTokens;
 pub(crate) use self::prediction::Prediction;
 use self::queues::{QueuedCommand, Queues};
 use self::rows::TransactionRows;
+use self::scheduling::fair_queue;
 pub use self::shared_content::{SharedContent, StepError, Steps};
 use hay_namespace::command::{
     Action, ClientCommand, CrossTenantRead, LossChange, Op, Proposal, Reply, TokenHash,
@@ -584,24 +585,8 @@ impl Postgres {
         self.lease_status.lock().clone()
     }
 
-    /// See [`crate::server::backend::Backend::fair_queue`].
-    pub(crate) fn fair_queue(&self, work: &'static str, running: FairPool) -> FairQueue {
-        fair_queue(work, running, &self.lease_status, &self.clock)
-    }
-
     /// Returns this filer's id.
     pub fn member(&self) -> MemberId {
         MemberId(self.filer_id.unsigned_abs())
     }
-}
-
-fn fair_queue(
-    work: &'static str,
-    running: FairPool,
-    lease_status: &Arc<Mutex<LeaseStatus>>,
-    clock: &SharedClock,
-) -> FairQueue {
-    let lease_status = lease_status.clone();
-    FairQueue::new(work, running, clock.clone())
-        .limiting_waits_if(move || lease_status.lock().filers.len() > 1)
 }

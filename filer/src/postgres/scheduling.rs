@@ -2,18 +2,39 @@
 
 use std::sync::Arc;
 
+use hay_common::clock::SharedClock;
 use hay_common::error::Failure;
 use hay_common::ids::TenantId;
+use hay_fair::FairPool;
 use hay_metadata::shares::{Sharing, SharingChange};
 use hay_namespace::command::{Action, Op, Proposal, Reply, client_command};
+use parking_lot::Mutex;
 
-use super::Postgres;
 use super::fence::Fence;
 use super::locks::{LockMode, UNKNOWN_TENANT};
 use super::transaction::TenantProposal;
+use super::{LeaseStatus, Postgres};
+use crate::fair_queue::FairQueue;
 use crate::limits::POSTGRES_GC_COPIES_MAX;
 
+/// Returns a queue in front of `running`, whose waits are limited while several filers share the database.
+pub(super) fn fair_queue(
+    work: &'static str,
+    running: FairPool,
+    lease_status: &Arc<Mutex<LeaseStatus>>,
+    clock: &SharedClock,
+) -> FairQueue {
+    let lease_status = lease_status.clone();
+    FairQueue::new(work, running, clock.clone())
+        .limiting_waits_if(move || lease_status.lock().filers.len() > 1)
+}
+
 impl Postgres {
+    /// See [`fair_queue`].
+    pub(crate) fn fair_queue(&self, work: &'static str, running: FairPool) -> FairQueue {
+        fair_queue(work, running, &self.lease_status, &self.clock)
+    }
+
     /// Whether a client's action needs the exclusive queue. No write that a revocation forbids may commit after it.
     pub fn is_exclusive(&self, action: &Action) -> bool {
         match action {
