@@ -114,8 +114,7 @@ impl Fixture {
             .collect()
     }
 
-    /// Fills `queue` with the calls of heavy tenants. `bypass` must then finish although no permit is free, and the
-    /// light call must get the first permit that is released.
+    /// Runs [`Fixture::assert_overtakes_callers`] with one heavy tenant, and with two.
     async fn assert_overtakes(
         &self,
         queue: &FairQueue,
@@ -124,19 +123,32 @@ impl Fixture {
         bypass: impl AsyncFn(),
     ) {
         for heavy in [&HEAVY[..1], &HEAVY[..]] {
-            let mut permits = self.occupy(queue, heavy).await;
-            let mut backlog = Vec::new();
-            for caller in heavy.iter().cycle().take(6) {
-                backlog.push(enqueue(queue, heavy_call(*caller)).await.expect("a heavy call must wait"));
-            }
-            tokio::time::timeout(HANG_TIMEOUT, bypass()).await.expect("the call must not be queued");
-            if let Some(light) = enqueue(queue, light_call()).await {
-                permits.pop();
-                tokio::time::timeout(HANG_TIMEOUT, light).await.expect("the light call must be served first");
-            }
-            drop(permits);
-            join_all(backlog).await;
+            self.assert_overtakes_callers(heavy, queue, &heavy_call, &light_call, &bypass).await;
         }
+    }
+
+    /// Fills `queue` with the calls of the `heavy` callers. `bypass` must then finish although no permit is free, and
+    /// the light call must get the first permit that is released.
+    async fn assert_overtakes_callers(
+        &self,
+        heavy: &[Caller],
+        queue: &FairQueue,
+        heavy_call: impl AsyncFn(Caller),
+        light_call: impl AsyncFn(),
+        bypass: impl AsyncFn(),
+    ) {
+        let mut permits = self.occupy(queue, heavy).await;
+        let mut backlog = Vec::new();
+        for caller in heavy.iter().cycle().take(6) {
+            backlog.push(enqueue(queue, heavy_call(*caller)).await.expect("a heavy call must wait"));
+        }
+        tokio::time::timeout(HANG_TIMEOUT, bypass()).await.expect("the call must not be queued");
+        if let Some(light) = enqueue(queue, light_call()).await {
+            permits.pop();
+            tokio::time::timeout(HANG_TIMEOUT, light).await.expect("the light call must be served first");
+        }
+        drop(permits);
+        join_all(backlog).await;
     }
 }
 
@@ -196,10 +208,13 @@ async fn lookups_and_whoami_overtake_a_backlog_of_lookups() {
         let resolve = async |caller| {
             fixture.client.resolve(caller, "d/f".into(), ChunkRange::default()).await.unwrap();
         };
-        let whoami = async || drop(fixture.client.whoami(HEAVY[0]).await.unwrap());
+        let whoami = async |caller| drop(fixture.client.whoami(caller).await.unwrap());
         let queue = postgres.lookup_slots();
         fixture.assert_overtakes(queue, &resolve, async || resolve(LIGHT).await, async || {}).await;
-        fixture.assert_overtakes(queue, &resolve, whoami, async || {}).await;
+        fixture.assert_overtakes(queue, &resolve, async || whoami(LIGHT).await, async || {}).await;
+        // A heavy tenant's own `whoami` takes turns with other tenants, but overtakes the lookups of its token.
+        let own = async || whoami(HEAVY[0]).await;
+        fixture.assert_overtakes_callers(&HEAVY[..1], queue, &resolve, own, async || {}).await;
         fixture.filer.shutdown().await.unwrap();
     }
 }
