@@ -47,7 +47,11 @@ fn status_and_metrics_show_an_absent_a_current_and_an_overdue_copy() {
     wait_for_overdue_metric(&server, 0.0);
     assert!(server.metrics().sum("hay_filer_offsite_uploaded_bytes_total") > 0.0);
 
-    std::fs::rename(&bucket, temp.path().join("unmounted")).unwrap();
+    // An upload in progress would create a missing directory again, so a file takes its place.
+    eventually("a file replaces the bucket", START_TIMEOUT, || {
+        std::fs::rename(&bucket, tempfile::tempdir_in(temp.path()).unwrap().keep()).unwrap();
+        std::fs::File::create_new(&bucket).map_err(|error| error.to_string())
+    });
     wait_for(&server, "offsite status", 1, &["is overdue", "it resumes once"]);
     wait_for(&server, "cluster status", 0, &["degraded: the off-site copy is overdue"]);
     wait_for_overdue_metric(&server, 1.0);
