@@ -159,8 +159,18 @@ mod tests {
     use hay_common::clock::SystemClock;
 
     use super::*;
-    use crate::admission::testing::as_tenant;
+    use crate::admission::testing::{LightWait, as_tenant, assert_pool_is_fair, runtime_clock};
     use crate::memory::uploads::UploadMemory;
+
+    #[tokio::test(start_paused = true)]
+    async fn threads_and_output_memory_are_shared_fairly() {
+        let contexts = ContextPool::<()>::new(&runtime_clock());
+        assert_pool_is_fair(LightWait::OneRelease, async || Some(contexts.thread_permit().await)).await;
+        let codec = ChunkCodec::new(&GatewayConfig::default(), BufferGauge::default(), &runtime_clock());
+        let output =
+            async || Some(codec.output_budget.take(current_owner(), stored_bytes_max(1 << 20)).await);
+        assert_pool_is_fair(LightWait::OneRelease, output).await;
+    }
 
     #[test]
     fn memory_stays_charged_until_the_thread_finishes() {

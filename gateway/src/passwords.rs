@@ -90,6 +90,17 @@ mod tests {
     use hay_common::clock::SystemClock;
 
     use super::*;
+    use crate::admission::current_owner;
+    use crate::admission::testing::{LightWait, assert_pool_is_fair, runtime_clock};
+
+    #[tokio::test(start_paused = true)]
+    async fn queue_and_workers_are_shared_fairly() {
+        let passwords = Passwords::new(&runtime_clock());
+        assert_pool_is_fair(LightWait::Never, async || passwords.limit.try_take(current_owner(), 1).ok())
+            .await;
+        let worker = async || Some(passwords.workers.take(current_owner(), 1).await);
+        assert_pool_is_fair(LightWait::OneRelease, worker).await;
+    }
 
     #[tokio::test]
     async fn disconnect_does_not_free_the_worker_and_waiters_are_limited() {

@@ -1,6 +1,6 @@
 //! The holdings and queues of one pool. Time is passed in, and waiters are opaque.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use hay_common::ids::TenantId;
@@ -29,7 +29,7 @@ struct Tenant<W> {
     waiting: usize,
     /// The sum of units multiplied by the microseconds for which they were held.
     used: u128,
-    keys: HashMap<u64, Key<W>>,
+    keys: BTreeMap<u64, Key<W>>,
 }
 
 impl<W> Tenant<W> {
@@ -45,8 +45,8 @@ pub(crate) struct State<W> {
     pub(crate) size: Size,
     pub(crate) held: usize,
     pub(crate) waiting: usize,
-    /// Only tenants and keys that hold units or wait have an entry.
-    tenants: HashMap<Option<TenantId>, Tenant<W>>,
+    /// Only tenants and keys that hold units or wait have an entry. They are few, so a search costs less than a hash.
+    tenants: BTreeMap<Option<TenantId>, Tenant<W>>,
     waiting_tenants: BTreeSet<Option<TenantId>>,
     /// The use at which a tenant starts, so that an idle tenant saves no credit.
     used_floor: u128,
@@ -59,7 +59,7 @@ impl<W> State<W> {
             size,
             held: 0,
             waiting: 0,
-            tenants: HashMap::new(),
+            tenants: BTreeMap::new(),
             waiting_tenants: BTreeSet::new(),
             used_floor: 0,
             next_ticket: 1,
@@ -178,7 +178,7 @@ impl<W> State<W> {
 
     fn tenant(&mut self, owner: Owner) -> &mut Tenant<W> {
         let used = self.used_floor;
-        let new = || Tenant { held: 0, waiting: 0, used, keys: HashMap::new() };
+        let new = || Tenant { held: 0, waiting: 0, used, keys: BTreeMap::new() };
         self.tenants.entry(owner.tenant).or_insert_with(new)
     }
 

@@ -7,6 +7,7 @@ mod encrypted;
 mod fairness;
 mod handshakes;
 mod hints;
+mod pools;
 mod services;
 mod slow_downloads;
 mod sockets;

@@ -132,6 +132,15 @@ mod tests {
     use hay_common::clock::SystemClock;
 
     use super::*;
+    use crate::admission::current_owner;
+    use crate::admission::testing::{LightWait, assert_pool_is_fair, runtime_clock};
+
+    #[tokio::test(start_paused = true)]
+    async fn rechunking_is_shared_fairly() {
+        let rereads = Rereads::new(runtime_clock());
+        let permit = async || Some(rereads.rechunk_permits.take(current_owner(), 1).await);
+        assert_pool_is_fair(LightWait::Never, permit).await;
+    }
 
     #[tokio::test]
     async fn digest_check_is_exclusive_and_ends_on_disconnect() {

@@ -1,4 +1,5 @@
 use super::*;
+use crate::admission::testing::{LightWait, assert_pool_is_fair};
 use crate::ingest::body::tests::rules;
 use crate::ingest::body::{BodyError, BodyReader};
 use crate::ingest::chunk::{Chunker, Start};
@@ -288,4 +289,15 @@ async fn slow_sender_keeps_only_a_small_buffer_once_it_has_been_spilled() {
     }
     assert_eq!(tight_budget.gauge.peak(), SMALL_BODY_BYTES_MAX as u64);
     assert!(buffer.finish().await.unwrap().0 == sent);
+}
+
+#[tokio::test(start_paused = true)]
+async fn turns_to_spill_are_shared_fairly() {
+    let tight_budget = tight_budget();
+    let take_turn = async || {
+        let mut allocation = tight_budget.memory.new_allocation();
+        allocation.set_lagging(true);
+        allocation.spill_turn().await
+    };
+    assert_pool_is_fair(LightWait::OneRelease, take_turn).await;
 }
