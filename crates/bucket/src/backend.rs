@@ -32,9 +32,23 @@ impl Backend {
         }
     }
 
+    /// See [`Directory::upload`].
+    pub async fn upload<T>(
+        &self,
+        path: &Path,
+        upload: impl Future<Output = Result<T, Cause>>,
+        is_written: impl FnOnce(&T) -> bool,
+    ) -> Result<T, Cause> {
+        match self.directory() {
+            Some(directory) => directory.upload(path, upload, is_written).await,
+            None => upload.await,
+        }
+    }
+
     /// Returns the version id that the store has given the object, if any.
     pub async fn put(&self, path: &Path, payload: PutPayload) -> Result<Option<String>, Cause> {
-        let stored = self.store().await?.put(path, payload).await.map_err(missing_as_unexpected)?;
+        let put = async { self.store().await?.put(path, payload).await.map_err(missing_as_unexpected) };
+        let stored = self.upload(path, put, |_| true).await?;
         if let Some(directory) = self.directory() {
             directory.mark_in_use();
         }

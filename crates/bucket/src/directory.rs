@@ -5,16 +5,21 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use hay_common::ids::ClusterId;
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
+use parking_lot::Mutex;
 
 use crate::error::Cause;
+
+/// The device and inode of the cluster's subdirectory, if it exists.
+type Identity = Option<(u64, u64)>;
 
 pub(crate) struct Directory {
     root: PathBuf,
@@ -22,11 +27,13 @@ pub(crate) struct Directory {
     /// The cluster's subdirectory is known to exist. Nothing deletes it, so its absence then means that
     /// `root` is an empty mount point.
     in_use: AtomicBool,
+    /// The subdirectory in which the uploads in progress began. Each of them holds a strong reference.
+    uploading_to: Mutex<Weak<Identity>>,
 }
 
 impl Directory {
     pub fn new(root: PathBuf, cluster: ClusterId) -> Self {
-        Self { root, cluster, in_use: AtomicBool::new(false) }
+        Self { root, cluster, in_use: AtomicBool::new(false), uploading_to: Mutex::default() }
     }
 
     pub fn mark_in_use(&self) {
@@ -52,6 +59,58 @@ impl Directory {
             self.mark_in_use();
         }
         Ok(Arc::new(store))
+    }
+
+    /// Runs the upload of `path`. If the directory is unmounted meanwhile, the store creates the parents again in the
+    /// mount point, where they would pass for the bucket. This removes them, and fails the upload.
+    ///
+    /// `is_written` tells from the upload's result whether it has created the object.
+    pub async fn upload<T>(
+        &self,
+        path: &Path,
+        upload: impl Future<Output = Result<T, Cause>>,
+        is_written: impl FnOnce(&T) -> bool,
+    ) -> Result<T, Cause> {
+        let before = self.begin_upload(self.identity().await?)?;
+        let result = upload.await;
+        if before.is_none() || self.identity().await? == *before {
+            return result;
+        }
+        let root = self.root.clone();
+        let object = root.join(path.as_ref());
+        let is_written = result.as_ref().is_ok_and(is_written);
+        let remove = move || {
+            if is_written {
+                ignore_not_found(fs::remove_file(&object))?;
+            }
+            // A parent that is not empty stays. The last of the concurrent uploads removes it.
+            for parent in object.ancestors().skip(1).take_while(|parent| *parent != root) {
+                drop(fs::remove_dir(parent));
+            }
+            Ok(())
+        };
+        blocking(remove).await?;
+        Err(Cause::Unmounted(self.cluster.to_string()))
+    }
+
+    /// Refuses a subdirectory that an upload in progress may have created again.
+    fn begin_upload(&self, found: Identity) -> Result<Arc<Identity>, Cause> {
+        let mut uploading_to = self.uploading_to.lock();
+        match uploading_to.upgrade().filter(|expected| expected.is_some()) {
+            Some(expected) if *expected == found => Ok(expected),
+            Some(_) => Err(Cause::Unmounted(self.cluster.to_string())),
+            None => {
+                let found = Arc::new(found);
+                *uploading_to = Arc::downgrade(&found);
+                Ok(found)
+            }
+        }
+    }
+
+    async fn identity(&self) -> Result<Identity, Cause> {
+        let path = self.root.join(self.cluster.to_string());
+        // The upload itself reports why the subdirectory cannot be reached.
+        blocking(move || Ok(fs::metadata(path).ok().map(|found| (found.dev(), found.ino())))).await
     }
 
     /// Deletes the interrupted uploads in `folder` whose object's name matches.

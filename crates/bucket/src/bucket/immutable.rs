@@ -61,6 +61,7 @@ impl Bucket {
                 },
             }
         };
+        let request = self.backend.upload(&path, request, |is_new| *is_new);
         self.call(Operation::Put { bytes }, &path, request.boxed()).await
     }
 

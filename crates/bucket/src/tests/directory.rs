@@ -3,6 +3,8 @@
 use std::fs;
 
 use super::*;
+use crate::directory::Directory;
+use crate::error::Cause;
 
 fn files_in(dir: &std::path::Path) -> Vec<String> {
     let entries = fs::read_dir(dir).unwrap();
@@ -49,6 +51,27 @@ async fn empty_mount_point_is_not_written_to() {
     for bucket in [running, restarted] {
         assert_eq!(bucket.get(VOLUME, name(1), 0..4).await.unwrap(), "kept");
     }
+}
+
+#[tokio::test]
+async fn upload_does_not_recreate_a_directory_that_is_unmounted_meanwhile() {
+    use object_store::ObjectStoreExt;
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().join("archive");
+    fs::create_dir_all(root.join(cluster().to_string())).unwrap();
+    let directory = Directory::new(root.clone(), cluster());
+    let path = object_store::path::Path::from(format!("{}/folder/object", cluster()));
+    let interrupted = async {
+        let store = directory.open().await?;
+        fs::rename(&root, dir.path().join("unmounted")).unwrap();
+        fs::create_dir(&root).unwrap();
+        store.put(&path, "data".into()).await.unwrap();
+        let concurrent = directory.upload(&path, std::future::ready(Ok(())), |()| false).await;
+        assert!(matches!(concurrent, Err(Cause::Unmounted(_))));
+        Ok(())
+    };
+    assert!(matches!(directory.upload(&path, interrupted, |()| true).await, Err(Cause::Unmounted(_))));
+    assert_eq!(files_in(&root), [""; 0]);
 }
 
 #[tokio::test]
