@@ -384,6 +384,17 @@ pub const OFFSITE_CLAIM_INTERVALS: u32 = 3;
 pub const OFFSITE_SCAN_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// The same while some copies are unreadable, in intervals between points.
 pub const OFFSITE_RESCAN_INTERVALS: u32 = 20;
+/// The bytes that the audit of the off-site copy reads in each interval between points, on average. Metadata and
+/// contents each have this budget.
+pub const OFFSITE_AUDIT_BYTES: usize = 512 << 10;
+/// The same for requests.
+pub const OFFSITE_AUDIT_READS: usize = 32;
+/// The pause between two passes of that audit, in intervals between points.
+pub const OFFSITE_AUDIT_PAUSE_INTERVALS: u32 = 10;
+/// How long a stopping filer waits for its last recovery point.
+pub const OFFSITE_LAST_POINT_TIMEOUT: Duration = Duration::from_secs(20);
+/// The interval at which a restored store checks the age of its hold.
+pub const OFFSITE_HOLD_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Fewer bytes of commands never cause a base before its time.
 pub const OFFSITE_LOG_BYTES_PER_BASE_MIN: u64 = 256 << 20;
 /// The needles of one off-site object that are read or stored at a time.

@@ -23,6 +23,27 @@ Examples:
 
 Without --from, the exit code is 1 if the recovery point is overdue or incomplete.", mut_arg("from", |from| from.env(None)))]
     Status(Source),
+    /// Have the running store publish a recovery point with all writes so far, and wait for it
+    #[command(after_help = "\
+Example:
+  hay offsite wait --timeout 10m
+
+Run this after the last write, before you move a store by restoring it elsewhere.")]
+    Wait(WaitArgs),
+    /// Make lost files readable again, with contents from the off-site copy
+    #[command(after_help = "\
+Example:
+  hay offsite heal
+
+It heals what `hay lost --all` lists, and changes no readable file. The exit code is 1 if some contents stay lost.")]
+    Heal,
+    /// Have the running store read its entire off-site copy now, and ship again what is damaged
+    #[command(after_help = "\
+Example:
+  hay offsite audit
+
+The store does the same in the background, at a limited rate. `hay job list` shows the progress.")]
+    Audit,
     /// Create a store's directory from the bucket. The contents follow once it runs
     #[command(after_help = "\
 Examples:
@@ -62,8 +83,7 @@ Example:
   hay offsite prune --from s3://backup/hay \\
       --cluster-key cluster.key --keep 30d --yes
 
-Only this command needs the right to delete. Do not prune a point while a store that was restored from it
-is still fetching its contents.")]
+Only this command needs the right to delete. It spares the points that a restore holds.")]
     Prune(PruneArgs),
 }
 
@@ -88,6 +108,13 @@ pub struct Selection {
     /// Use the newest point up to this time (2026-01-31T08:15:00Z) or of at least this age (2h) [default: the newest]
     #[arg(long, value_name = "TIME", value_parser = parse_time_bound)]
     pub at: Option<TimeBound>,
+}
+
+#[derive(Debug, Args)]
+pub struct WaitArgs {
+    /// Maximum time to wait
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_duration)]
+    pub timeout: Duration,
 }
 
 #[derive(Debug, Args)]

@@ -1,6 +1,8 @@
-//! `hay offsite`. Except for the running store's status, these commands need only the bucket and the cluster key.
+//! `hay offsite`. The commands in `status` and `online` call a running store. The others need only the bucket and
+//! the cluster key.
 
 mod flags;
+mod online;
 mod open;
 mod rebuild;
 mod restore;
@@ -19,6 +21,9 @@ pub fn run(command: OffsiteCommand, global: &Global) -> Result<Exit, CommandErro
             block_on(status::status(global.context()?))
         }
         OffsiteCommand::Status(source) => block_on(upkeep::status(&source, out)),
+        OffsiteCommand::Wait(args) => block_on(online::wait(&args, global.context()?)),
+        OffsiteCommand::Audit => block_on(online::audit(global.context()?)),
+        OffsiteCommand::Heal => block_on(online::heal(global.context()?)),
         OffsiteCommand::Restore(args) => block_on(restore::restore(&args, out)),
         OffsiteCommand::Open(args) => open::open(*args, out),
         OffsiteCommand::Follow(args) => block_on(restore::follow(&args, out)),

@@ -11,8 +11,8 @@ use hay_server::flags::{FileEngineFlag, LayoutFlag};
 use hay_server::{roles, standalone};
 
 use super::flags::OpenArgs;
-use super::rebuild::temporary;
-use super::restore::restore_to;
+use super::rebuild::{now_ms, temporary};
+use super::restore::Restore;
 use crate::environment::{block_on, random, server_exit};
 use crate::flags::RestoreArgs;
 use crate::offline::{local_error, restore_backup};
@@ -40,25 +40,37 @@ pub(super) fn open(args: OpenArgs, out: Output) -> Result<Exit, CommandError> {
     if let Some(backup) = args.backup.clone() {
         return open_backup(args, &backup, dir, out);
     }
+    let mode = PathIndexMode::default();
+    let restore = Restore { dir, selection: &args.point, mode, allow_missing: true, take_over: false, out };
+    let mut hold = None;
     block_on(async {
-        let (point, _) =
-            Box::pin(restore_to(dir, &args.point, PathIndexMode::default(), true, false, out)).await?;
+        let restored = restore.run().await?;
         out.note(format_args!(
             "serving the store as of {}; for an administrator's access, add --credentials {}",
-            rfc3339(point.time_ms),
+            rfc3339(restored.point.time_ms),
             dir.join("credentials.toml").display()
         ));
+        hold = Some(restored.hold.incarnation);
         Ok(Exit::Ok)
     })?;
-    let (http, master_key) = (args.http, args.master_key);
-    server_exit(standalone::run(standalone::Args {
+    let served = standalone::run(standalone::Args {
         dir: dir.to_owned(),
-        http,
-        master_key,
+        http: args.http,
+        master_key: args.master_key,
         is_past_state: true,
         free_space_reserve: Some(0),
         ..defaults(&[])?
-    }))
+    });
+    // The earlier client's connections have ended with its runtime.
+    let repository = args.point.source.connect()?;
+    block_on(async {
+        if let Some(holder) = hold {
+            // Otherwise the hold expires.
+            drop(repository.release_hold(holder, now_ms()).await);
+        }
+        Ok(Exit::Ok)
+    })?;
+    server_exit(served)
 }
 
 fn open_backup(args: OpenArgs, backup: &Path, dir: &Path, out: Output) -> Result<Exit, CommandError> {

@@ -4,8 +4,9 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use hay_command::{CommandError, Progress};
+use hay_command::{CommandError, Output, Progress};
 use hay_common::clock::SystemClock;
+use hay_common::date::rfc3339;
 use hay_common::disk::RealDisk;
 use hay_common::units::pluralize;
 use hay_filer::store::{Detached, Standby};
@@ -15,8 +16,11 @@ use tempfile::TempDir;
 
 use super::flags::{Selection, Source};
 use crate::environment::random;
-
 use crate::offline::local_error;
+
+pub(super) fn now_ms() -> u64 {
+    SystemClock::shared().wall_ms()
+}
 
 impl Source {
     pub(super) fn key_path(&self) -> Result<&Path, CommandError> {
@@ -45,7 +49,7 @@ impl Source {
 
 impl Selection {
     pub(super) async fn find(&self, catalog: &Catalog<'_>) -> Result<Point, CommandError> {
-        let at_ms = self.at.map(|at| at.unix_ms(SystemClock::shared().wall_ms()));
+        let at_ms = self.at.map(|at| at.unix_ms(now_ms()));
         with_advice(catalog, u32::MAX, catalog.find(at_ms).await).await
     }
 }
@@ -111,11 +115,35 @@ pub(super) async fn rebuild(
     catalog: &Catalog<'_>,
     point: &Point,
     timeline: u128,
-) -> Result<Detached, CommandError> {
-    let incarnation = random()?.u128();
-    let detached =
-        async { catch_up(dir, catalog, point).await?.detach(catalog, point, timeline, incarnation).await };
-    with_advice(catalog, point.number, Box::pin(detached).await).await
+    incarnation: u128,
+) -> Result<Detached, OffsiteError> {
+    let standby = Box::pin(catch_up(dir, catalog, point)).await?;
+    Box::pin(standby.detach(catalog, point, timeline, incarnation)).await
+}
+
+/// Returns what to rebuild after `damage` has stopped the rebuild of the point with this number. That is the same point
+/// from an earlier base if possible, or else with `may_go_back` the newest that is intact.
+pub(super) async fn substitute(
+    catalog: &Catalog<'_>,
+    number: u32,
+    damage: &OffsiteError,
+    may_go_back: bool,
+    out: Output,
+) -> Result<Point, CommandError> {
+    match catalog.restorable(number).await.map_err(local_error)? {
+        Some(point) if point.number == number => {
+            out.note(format_args!(
+                "hay: warning: {damage}; using an earlier copy of the metadata and its commands"
+            ));
+            Ok(point)
+        }
+        Some(point) if may_go_back => {
+            let time = rfc3339(point.time_ms);
+            out.note(format_args!("hay: warning: {damage}; the writes after {time} cannot be restored"));
+            Ok(point)
+        }
+        _ => Err(CommandError::local(catalog.advise(damage, number).await)),
+    }
 }
 
 /// Why the point lacks contents, and the number of the newest point that may be whole.
@@ -139,7 +167,7 @@ pub(super) async fn describe_missing(
 ) -> Option<String> {
     let (cause, mut last) = fault(detached, point)?;
     while let Ok(Some(earlier)) = catalog.restorable(last).await
-        && let Ok(rebuilt) = rebuild(&dir.join("earlier"), catalog, &earlier, 0).await
+        && let Ok(rebuilt) = rebuild(&dir.join("earlier"), catalog, &earlier, 0, 0).await
         && let Some((_, next)) = fault(&rebuilt, &earlier)
     {
         last = next;

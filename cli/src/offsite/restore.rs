@@ -6,16 +6,18 @@ use std::time::Duration;
 use hay_command::{CommandError, Exit, Output};
 use hay_common::date::rfc3339;
 use hay_common::disk::{RealDisk, atomic_publish};
-use hay_common::units::{format_bytes, pluralize};
+use hay_common::units::{format_bytes, format_duration, pluralize};
 use hay_filer::PathIndexMode;
-use hay_filer::store::RestoredContents;
-use hay_offsite::{OffsiteError, Point};
+use hay_filer::store::{Detached, RestoredContents};
+use hay_offsite::limits::HOLD_TIME;
+use hay_offsite::{Catalog, OffsiteError, Point, Repository};
 use hay_proto::rpc::credential::ClusterKey;
 use hay_server::directory::{DataDirectory, STANDBY_SUBDIR};
 use serde_json::json;
 
 use super::flags::{FollowArgs, RestoreArgs, Selection};
-use super::rebuild::{catch_up, describe_missing, rebuild};
+use super::rebuild::{catch_up, describe_missing, now_ms, rebuild, substitute};
+use crate::environment::random;
 use crate::offline::local_error;
 
 /// The shortest pause between two listings of the bucket.
@@ -43,47 +45,151 @@ fn open_target(dir: &Path, given: &ClusterKey) -> Result<DataDirectory, CommandE
     if directory.is_new() { Ok(directory) } else { refuse("is not empty: a server has used it") }
 }
 
-/// Makes `dir` the directory of a `hay server` or a filer.
-pub(super) async fn restore_to(
-    dir: &Path,
-    selection: &Selection,
-    mode: PathIndexMode,
-    allow_missing: bool,
-    take_over: bool,
-    out: Output,
-) -> Result<(Point, RestoredContents), CommandError> {
-    let repository = selection.source.connect()?;
-    let catalog = repository.catalog(0).await.map_err(local_error)?;
-    let point = selection.find(&catalog).await?;
-    let directory = open_target(dir, &selection.source.key()?).map_err(|error| {
-        CommandError::local(format!(
-            "cannot restore the point of {}: {}",
-            rfc3339(point.time_ms),
-            error.message
-        ))
-    })?;
-    let standby = directory.join(STANDBY_SUBDIR);
-    let newest = catalog.readable(u32::MAX).await.map_err(local_error)?;
-    if newest == Some(point) && point.number < catalog.last() {
-        out.note("hay: warning: later points are unreadable; check that the cluster key file is the newest");
+/// What to restore, and where.
+pub(super) struct Restore<'a> {
+    pub dir: &'a Path,
+    pub selection: &'a Selection,
+    pub mode: PathIndexMode,
+    pub allow_missing: bool,
+    pub take_over: bool,
+    pub out: Output,
+}
+
+pub(super) struct Restored {
+    pub point: Point,
+    pub contents: RestoredContents,
+    /// The number of later points that are damaged.
+    pub skipped_points: u32,
+    pub hold: Hold,
+}
+
+/// Keeps pruning away from the restored point. The restored store takes it over under its incarnation.
+pub(super) struct Hold {
+    repository: Repository,
+    pub incarnation: u128,
+    is_written: bool,
+}
+
+impl Hold {
+    /// Read-only credentials get a warning instead, because drills use them.
+    async fn write(&mut self, listed: &Catalog<'_>, point: &Point, out: Output) -> Result<(), OffsiteError> {
+        let written = self.repository.hold(self.incarnation, point.base).await;
+        self.is_written = written.is_ok();
+        if let Err(error) = written {
+            out.note(format_args!(
+                "hay: warning: cannot hold the point against pruning ({error}); suspend `hay offsite prune` until the \
+                 store has fetched its contents"
+            ));
+        }
+        // Pruning deletes the points first, and then looks for new holds once more.
+        let first = point.base.point();
+        if listed.contains(first) && !self.repository.catalog(first).await?.contains(first) {
+            return Err(OffsiteError::other("the point has just been pruned; choose a later one"));
+        }
+        Ok(())
     }
-    let succeeded = newest.filter(|_| take_over);
-    let detached = rebuild(&standby, &catalog, &point, succeeded.map_or(0, |newest| newest.timeline)).await?;
-    let contents = detached.contents.clone();
-    if !allow_missing && let Some(problem) = describe_missing(&detached, &standby, &catalog, &point).await {
-        return Err(CommandError::local(format!(
-            "{problem}. To restore all other files, add --allow-missing"
-        )));
+
+    async fn release(&self) {
+        // Otherwise it expires.
+        drop(self.repository.release_hold(self.incarnation, now_ms()).await);
     }
-    if contents.missing + contents.unshipped > 0 {
-        out.note("hay: warning: the bucket lacks some contents; `hay lost` lists their files, and `hay volume abandon` gives them up");
+}
+
+impl Restore<'_> {
+    /// Makes `dir` the directory of a `hay server` or a filer.
+    pub(super) async fn run(&self) -> Result<Restored, CommandError> {
+        let repository = self.selection.source.connect()?;
+        let catalog = repository.catalog(0).await.map_err(local_error)?;
+        let selected = self.select(&catalog).await?;
+        let directory = open_target(self.dir, &self.selection.source.key()?).map_err(|error| {
+            let time = rfc3339(selected.time_ms);
+            CommandError::local(format!("cannot restore the point of {time}: {}", error.message))
+        })?;
+        let mut hold =
+            Hold { repository: repository.clone(), incarnation: random()?.u128(), is_written: false };
+        let written = Box::pin(self.write(&directory, &catalog, selected, &mut hold)).await;
+        if written.is_err() {
+            hold.release().await;
+        }
+        let (point, contents) = written?;
+        let skipped_points = if self.selection.at.is_none() { catalog.last() - point.number } else { 0 };
+        Ok(Restored { point, contents, skipped_points, hold })
     }
-    // `hay server` looks for its key here, and would otherwise create another.
-    let key = std::fs::read(selection.source.key_path()?).map_err(local_error)?;
-    atomic_publish(&RealDisk, &directory.join("cluster.key"), &key).map_err(local_error)?;
-    detached.promote(&directory.join("filer"), mode, repository.key.cluster).map_err(local_error)?;
-    directory.end_standby().map_err(local_error)?;
-    Ok((point, contents))
+
+    async fn select(&self, catalog: &Catalog<'_>) -> Result<Point, CommandError> {
+        let last = catalog.last();
+        // Several unreadable points in a row suggest an outdated key file, which must not pass for damage.
+        if self.selection.at.is_none()
+            && let Err(damage @ OffsiteError::Damaged { .. }) = catalog.find(None).await
+            && catalog.repository.point(last.saturating_sub(1)).await.is_ok()
+        {
+            return substitute(catalog, last, &damage, true, self.out).await;
+        }
+        self.selection.find(catalog).await
+    }
+
+    /// Returns the point that it has restored.
+    async fn write(
+        &self,
+        directory: &DataDirectory,
+        catalog: &Catalog<'_>,
+        selected: Point,
+        hold: &mut Hold,
+    ) -> Result<(Point, RestoredContents), CommandError> {
+        let standby = directory.join(STANDBY_SUBDIR);
+        let (point, detached) = self.rebuild_furthest(&standby, catalog, selected, hold).await?;
+        let contents = detached.contents.clone();
+        if !self.allow_missing
+            && let Some(problem) = describe_missing(&detached, &standby, catalog, &point).await
+        {
+            return Err(CommandError::local(format!(
+                "{problem}. To restore all other files, add --allow-missing"
+            )));
+        }
+        if contents.missing + contents.unshipped > 0 {
+            self.out.note(
+                "hay: warning: the bucket lacks some contents; `hay lost` lists their files, and `hay volume abandon` \
+                 gives them up",
+            );
+        }
+        // `hay server` looks for its key here, and would otherwise create another.
+        let key = std::fs::read(self.selection.source.key_path()?).map_err(local_error)?;
+        atomic_publish(&RealDisk, &directory.join("cluster.key"), &key).map_err(local_error)?;
+        detached
+            .promote(&directory.join("filer"), self.mode, catalog.repository.key.cluster)
+            .map_err(local_error)?;
+        directory.end_standby().map_err(local_error)?;
+        Ok((point, contents))
+    }
+
+    /// Rebuilds the metadata of `point`. After damage, it uses whatever intact material reaches furthest.
+    async fn rebuild_furthest(
+        &self,
+        standby: &Path,
+        catalog: &Catalog<'_>,
+        mut point: Point,
+        hold: &mut Hold,
+    ) -> Result<(Point, Detached), CommandError> {
+        let newest = catalog.readable(u32::MAX).await.map_err(local_error)?;
+        if newest == Some(point) && point.number < catalog.last() {
+            self.out.note(
+                "hay: warning: later points are unreadable; check that the cluster key file is the newest",
+            );
+        }
+        let succeeded_timeline = newest.filter(|_| self.take_over).map_or(0, |newest| newest.timeline);
+        let mut is_substitute = false;
+        loop {
+            hold.write(catalog, &point, self.out).await.map_err(local_error)?;
+            match rebuild(standby, catalog, &point, succeeded_timeline, hold.incarnation).await {
+                Err(damage @ OffsiteError::Damaged { .. }) if !is_substitute => {
+                    let may_go_back = self.selection.at.is_none();
+                    point = substitute(catalog, point.number, &damage, may_go_back, self.out).await?;
+                    is_substitute = true;
+                }
+                rebuilt => return Ok((point, rebuilt.map_err(local_error)?)),
+            }
+        }
+    }
 }
 
 pub(super) async fn restore(args: &RestoreArgs, out: Output) -> Result<Exit, CommandError> {
@@ -91,21 +197,39 @@ pub(super) async fn restore(args: &RestoreArgs, out: Output) -> Result<Exit, Com
         .path_index_mode
         .with_layout(args.path_index_layout)
         .map_err(|error| CommandError::usage(error.to_string()))?;
-    let (point, contents) =
-        Box::pin(restore_to(&args.dir, &args.point, mode, args.allow_missing, args.take_over, out)).await?;
-    let (time, missing) = (rfc3339(point.time_ms), contents.missing + contents.unshipped);
+    let RestoreArgs { allow_missing, take_over, .. } = *args;
+    let restore = Restore { dir: &args.dir, selection: &args.point, mode, allow_missing, take_over, out };
+    let Restored { point, contents, skipped_points, hold } = restore.run().await?;
+    let time = rfc3339(point.time_ms);
     if out.json() {
-        out.value(&json!({ "time": time, "point": point.number, "dir": args.dir, "contents": contents.copies, "bytes": contents.bytes, "missing": missing }))?;
-    } else {
-        out.line(format_args!("restored the store as of {time} to {}", args.dir.display()))?;
+        out.value(&json!({
+            "time": time,
+            "point": point.number,
+            "dir": args.dir,
+            "contents": contents.copies,
+            "bytes": contents.bytes,
+            "missing": contents.missing + contents.unshipped,
+            "skipped_points": skipped_points,
+            "held": hold.is_written,
+        }))?;
+        return Ok(Exit::Ok);
+    }
+    out.line(format_args!("restored the store as of {time} to {}", args.dir.display()))?;
+    out.line(format_args!(
+        "Start `hay server` or one filer there, with {} and the bucket's credentials. It serves all files at \
+         once, and fetches {} ({}) in the background.",
+        mode.flags(),
+        pluralize(contents.copies, "content", "contents"),
+        format_bytes(contents.bytes)
+    ))?;
+    if hold.is_written {
+        let hold_time = format_duration(HOLD_TIME.as_millis() as u64);
         out.line(format_args!(
-            "Start `hay server` or one filer there, with {} and the bucket's credentials. It serves all files at \
-             once, and fetches {} ({}) in the background.",
-            mode.flags(),
-            pluralize(contents.copies, "content", "contents"),
-            format_bytes(contents.bytes)
+            "Pruning spares this point until then, if the store starts within {hold_time}."
         ))?;
-        out.line(match args.take_over { true => "Do not prune this prefix until that is done and the store has a new recovery point.", false => "Do not prune this point until that is done. For its own off-site copy, the store needs an empty prefix.", })?;
+    }
+    if !take_over {
+        out.line("For its own off-site copy, the store needs an empty prefix.")?;
     }
     Ok(Exit::Ok)
 }

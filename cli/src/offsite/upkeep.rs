@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use hay_command::{CommandError, Exit, Output, Progress};
-use hay_common::clock::SystemClock;
 use hay_common::date::rfc3339;
 use hay_common::units::{format_bytes, format_duration, pluralize};
 use hay_offsite::{Catalog, OffsiteError, Point};
@@ -11,7 +10,7 @@ use indicatif::ProgressBar;
 use serde_json::json;
 
 use super::flags::{PruneArgs, Source, VerifyArgs};
-use super::rebuild::{catch_up, describe_missing, rebuild, temporary, with_advice};
+use super::rebuild::{catch_up, describe_missing, now_ms, rebuild, substitute, temporary, with_advice};
 use crate::offline::local_error;
 use crate::prompt::confirm;
 
@@ -21,8 +20,9 @@ pub(super) async fn status(source: &Source, out: Output) -> Result<Exit, Command
     let newest = with_advice(&catalog, u32::MAX, catalog.find(None).await).await?;
     let oldest = catalog.oldest().await.map_err(local_error)?.unwrap_or(newest);
     let bytes: u64 = repository.list_data().await.map_err(local_error)?.0.values().sum();
-    let age_ms = SystemClock::shared().wall_ms().saturating_sub(newest.time_ms);
-    let (point, [newest, oldest]) = (newest.number, [newest.time_ms, oldest.time_ms].map(rfc3339));
+    let age_ms = now_ms().saturating_sub(newest.time_ms);
+    let point = newest.number;
+    let [newest, oldest] = [newest.time_ms, oldest.time_ms].map(rfc3339);
     if out.json() {
         out.value(&json!({ "newest": newest, "oldest": oldest, "point": point, "age_ms": age_ms, "data_bytes": bytes }))?;
     } else {
@@ -42,37 +42,48 @@ async fn compare_bases(dir: &Path, catalog: &Catalog<'_>, point: &Point) -> Resu
             && (catalog.first()..earlier.number).contains(&earlier.base.point())
     };
     let Some(earlier) = earlier.filter(has_other_base) else { return Ok(false) };
-    let replayed = match catch_up(dir, catalog, &earlier).await {
-        Err(OffsiteError::Damaged { .. }) => {
-            return std::fs::remove_dir_all(dir).map(|()| false).map_err(OffsiteError::other);
-        }
-        other => other?,
+    let is_equal = async {
+        let replayed = catch_up(dir, catalog, &earlier).await?;
+        let digest = replayed.digest()?;
+        replayed.clear()?;
+        let loaded = catch_up(dir, catalog, &Point { base: point.base, ..earlier }).await?;
+        Ok(loaded.digest()? == digest)
     };
-    let digest = replayed.digest()?;
-    replayed.clear()?;
-    if catch_up(dir, catalog, &Point { base: point.base, ..earlier }).await?.digest()? == digest {
-        return Ok(true);
+    match is_equal.await {
+        Ok(true) => Ok(true),
+        Ok(false) => Err(OffsiteError::other(format!(
+            "the commands in the bucket do not reproduce the metadata of {}; run `hay fsck --cluster` on the store",
+            rfc3339(earlier.time_ms)
+        ))),
+        Err(OffsiteError::Damaged { .. }) => {
+            std::fs::remove_dir_all(dir).map(|()| false).map_err(OffsiteError::other)
+        }
+        Err(other) => Err(other),
     }
-    Err(OffsiteError::other(format!(
-        "the commands in the bucket do not reproduce the metadata of {}; run `hay fsck --cluster` on the store",
-        rfc3339(earlier.time_ms)
-    )))
+}
+
+fn with_remedy(problem: String) -> CommandError {
+    CommandError::local(format!(
+        "{problem}\nIf the store still runs, `hay offsite audit` has it ship replacements. Leave the damaged objects \
+         in the bucket, because earlier points need their intact parts."
+    ))
 }
 
 pub(super) async fn verify(args: &VerifyArgs, out: Output) -> Result<Exit, CommandError> {
     let repository = args.point.source.connect()?;
     let catalog = repository.catalog(0).await.map_err(local_error)?;
-    let (point, (temp, _lock)) = (args.point.find(&catalog).await?, temporary(&args.temp_dir)?);
+    let point = args.point.find(&catalog).await?;
+    let (temp, _lock) = temporary(&args.temp_dir)?;
     let dir = temp.path().join("metadata");
     let is_compared =
         with_advice(&catalog, point.number, Box::pin(compare_bases(&dir, &catalog, &point)).await).await?;
-    let with_remedy = |problem: String| {
-        CommandError::local(format!(
-            "{problem}\nIf the store still runs, delete any altered data object and restart its leading filer, which then ships what is missing."
-        ))
-    };
-    let mut detached =
-        rebuild(&dir, &catalog, &point, 0).await.map_err(|error| with_remedy(error.message))?;
+    let mut rebuilt = rebuild(&dir, &catalog, &point, 0, 0).await;
+    if let Err(damage @ OffsiteError::Damaged { .. }) = &rebuilt {
+        let from_earlier_base = substitute(&catalog, point.number, damage, false, out).await;
+        let from_earlier_base = from_earlier_base.map_err(|error| with_remedy(error.message))?;
+        rebuilt = rebuild(&dir, &catalog, &from_earlier_base, 0, 0).await;
+    }
+    let mut detached = rebuilt.map_err(local_error)?;
     if args.data {
         let progress = Progress::new("reading contents");
         progress.expect(detached.contents.bytes);
@@ -83,12 +94,13 @@ pub(super) async fn verify(args: &VerifyArgs, out: Output) -> Result<Exit, Comma
     if let Some(problem) = describe_missing(&detached, &dir, &catalog, &point).await {
         return Err(with_remedy(problem));
     }
-    let (time, contents) = (rfc3339(point.time_ms), &detached.contents);
+    let time = rfc3339(point.time_ms);
+    let contents = &detached.contents;
     if out.json() {
         out.value(&json!({ "time": time, "point": point.number, "contents": contents.copies, "bytes": contents.bytes, "data_read": args.data, "bases_compared": is_compared }))?;
     } else {
-        let (count, bytes) =
-            (pluralize(contents.copies, "content", "contents"), format_bytes(contents.bytes));
+        let count = pluralize(contents.copies, "content", "contents");
+        let bytes = format_bytes(contents.bytes);
         let check = if args.data { "read" } else { "present; --data reads them" };
         out.line(format_args!("the point of {time} can be restored: {count} ({bytes}) {check}"))?;
     }
@@ -98,10 +110,16 @@ pub(super) async fn verify(args: &VerifyArgs, out: Output) -> Result<Exit, Comma
 pub(super) async fn prune(args: &PruneArgs, out: Output) -> Result<Exit, CommandError> {
     let repository = args.source.connect()?;
     let catalog = repository.catalog(0).await.map_err(local_error)?;
-    let since_ms = SystemClock::shared().wall_ms().saturating_sub(args.keep.as_millis() as u64);
-    let plan = with_advice(&catalog, u32::MAX, Box::pin(catalog.plan_prune(since_ms)).await).await?;
-    let (points, objects, dry_run) =
-        (plan.points.len() as u64, plan.objects.len() as u64, args.confirmation.dry_run);
+    let since_ms = now_ms().saturating_sub(args.keep.as_millis() as u64);
+    let plan =
+        with_advice(&catalog, u32::MAX, Box::pin(catalog.plan_prune(since_ms, now_ms())).await).await?;
+    let points = plan.points.len() as u64;
+    let objects = plan.objects.len() as u64;
+    let dry_run = args.confirmation.dry_run;
+    let held_until = plan.held_until_ms.map(rfc3339);
+    if let Some(time) = &held_until {
+        out.note(format_args!("hay: a restore holds older points until it has finished, or until {time}"));
+    }
     let amount = format!(
         "{} and {} ({})",
         pluralize(points, "recovery point", "recovery points"),
@@ -117,12 +135,12 @@ pub(super) async fn prune(args: &PruneArgs, out: Output) -> Result<Exit, Command
             "nothing was deleted",
         )?;
         let bar = ProgressBar::new(points + objects);
-        let pruned = catalog.prune(&plan, &|objects| bar.inc(objects)).await;
+        let pruned = catalog.prune(&plan, now_ms(), &|objects| bar.inc(objects)).await;
         bar.finish_and_clear();
         pruned.map_err(local_error)?;
     }
     if out.json() {
-        out.value(&json!({ "points": points, "objects": objects, "bytes": plan.bytes, "dry_run": dry_run }))?;
+        out.value(&json!({ "points": points, "objects": objects, "bytes": plan.bytes, "dry_run": dry_run, "held_until": held_until }))?;
     } else {
         out.line(format_args!("{} {amount}", if dry_run { "would delete" } else { "deleted" }))?;
     }

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct OffsiteStatus {
     /// The bucket that the store writes to. Null for a restored store that makes no copy.
     pub url: Option<String>,
-    /// The time of the newest recovery point, in Unix milliseconds. Null until the first copy is complete.
+    /// The time of the newest recovery point that can be restored, in Unix milliseconds. Null until the first copy is
+    /// complete, or while damage leaves none.
     pub point_ms: Option<u64>,
     pub point_age_ms: Option<u64>,
     pub point_age_ms_max: u64,
@@ -24,6 +25,28 @@ pub struct OffsiteStatus {
     pub unfetched_bytes: u64,
     /// Why some of those cannot be fetched.
     pub fetch_problem: Option<String>,
+}
+
+/// The reply to a request that starts work on the off-site copy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct OffsiteRequested {
+    /// When the request arrived, in Unix milliseconds. A later recovery point holds every earlier write.
+    pub time_ms: u64,
+}
+
+/// The progress of healing lost contents from the off-site copy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct OffsiteHealing {
+    pub finished: bool,
+    /// Number of lost contents that are readable again.
+    pub healed: u64,
+    pub healed_bytes: u64,
+    /// Number of lost contents of which the bucket has no intact copy.
+    pub missing: u64,
+    /// Why healing ended early.
+    pub problem: Option<String>,
 }
 
 // The console recognises these messages by "the off-site copy", and splits them at the first semicolon.
@@ -72,8 +95,7 @@ impl OffsiteStatus {
         };
         let fetch = (self.unfetched > 0).then(|| {
             format!(
-                "the restored store has yet to fetch {} ({}) from the off-site copy; until then, keep the bucket \
-                 and do not prune it",
+                "the restored store has yet to fetch {} ({}) from the off-site copy; keep the bucket until then",
                 pluralize(self.unfetched, "content", "contents"),
                 format_bytes(self.unfetched_bytes)
             )

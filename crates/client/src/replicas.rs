@@ -91,6 +91,11 @@ impl ReplicaReader {
         grpc::losses::faults(&self.master).await
     }
 
+    /// Whether the volume servers hold data in volumes that the masters do not know.
+    pub async fn has_unmapped_data(&self) -> Result<bool, Failure> {
+        Ok(grpc::master::cluster_status(&self.master).await?.unmapped_data)
+    }
+
     /// Lists the next page of a sealed volume's needles on the server at `address`. Restarts from the
     /// beginning if the file was rewritten since the previous page.
     pub async fn list(

@@ -58,6 +58,7 @@ mod maintenance;
 pub mod mock;
 mod namespaces;
 mod nodes;
+mod offsite;
 mod permissions;
 mod policies;
 mod pools;

@@ -194,6 +194,13 @@ pub fn adopt_volumes(dry_run: bool, merge: bool) -> String {
     format!("{VOLUMES}/adopt?dry_run={dry_run}{merge}")
 }
 
+/// Requests a recovery point.
+pub const OFFSITE_POINT: &str = "/api/nfs/offsite/point";
+/// Starts an audit of the off-site copy.
+pub const OFFSITE_AUDIT: &str = "/api/nfs/offsite/audit";
+/// The healing of lost contents from the off-site copy.
+pub const OFFSITE_HEAL: &str = "/api/nfs/offsite/heal";
+
 /// Starts a resumable upload.
 pub const BEGIN_UPLOAD: &str = "/api/nfs/upload/init";
 /// An unfinished upload.

@@ -31,3 +31,36 @@ pub struct OffsiteStatus {
     /// Why some of those cannot be fetched.
     pub fetch_problem: Option<String>,
 }
+
+/// What an administrator asks of the leading filer's off-site jobs. The work continues after the reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OffsiteRequest {
+    /// Publishes a recovery point now.
+    Point,
+    /// Reads everything that the newest point needs, without the usual limit on the rate.
+    Audit,
+    /// Starts to heal lost contents from the bucket, unless that is in progress.
+    Heal,
+    /// Starts nothing.
+    Progress,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OffsiteReply {
+    /// When the request arrived, by the clock that dates recovery points.
+    pub time_ms: u64,
+    /// The latest healing under this leader.
+    pub healing: Option<Healing>,
+}
+
+/// The progress of healing lost contents from the bucket.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Healing {
+    pub is_finished: bool,
+    pub healed: u64,
+    pub healed_bytes: u64,
+    /// Lost contents of which the bucket has no intact copy.
+    pub missing: u64,
+    /// Why healing ended early.
+    pub problem: Option<String>,
+}

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::events::{TargetInfo, TreeRules};
 use crate::lookup::{SearchPage, SearchQuery};
-use crate::offsite::{OffsiteStatus, PlacedContent};
+use crate::offsite::{OffsiteReply, OffsiteRequest, OffsiteStatus, PlacedContent};
 use crate::presigned::{PublicLinkPage, PublicLinkQuery};
 use crate::principals::{SignIn, SignedIn};
 use crate::s3::{EntryTraits, TraitsQuery};
@@ -64,6 +64,8 @@ pub enum MetadataQuery {
     /// The caller's tenant, or `None` if its token is refused. No denial is audited, because the request that
     /// the gateway is admitting will be.
     CallerTenant,
+    /// Needs an administrator.
+    Offsite(OffsiteRequest),
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -88,6 +90,7 @@ pub enum MetadataReply {
     TenantStates(Vec<TenantState>),
     BucketOwner(Option<TenantId>),
     CallerTenant(Option<CallerTenant>),
+    Offsite(OffsiteReply),
 }
 
 /// How a gateway chooses the filer for a request.

@@ -5,19 +5,26 @@
 //! - A *base* is a stream of all metadata rows. A point's metadata is its base plus the commands since then.
 //! - A *chain* is a series of points without a gap in the commands. It starts with a base.
 //! - A *timeline* is the points of one store's history. A restored store starts a new one.
+//! - A *hold* keeps a point from being pruned while a restore needs it.
 
+mod audit;
+mod catalog;
 mod cipher;
 mod error;
+mod holds;
 pub mod limits;
 mod points;
 mod prune;
 mod repository;
+mod salvage;
 mod stream;
 
+pub use audit::ChainAudit;
+pub use catalog::Catalog;
 pub use cipher::{OffsiteKey, extent};
 pub use error::{OffsiteError, blocking};
 pub use hay_bucket::{BucketConfig, CredentialSource};
-pub use points::{Base, Catalog, Point};
+pub use points::{Base, LogPosition, Point};
 pub use prune::PrunePlan;
 pub use repository::{DataListing, Repository};
 pub use stream::{Part, Stream};

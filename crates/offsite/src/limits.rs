@@ -1,5 +1,7 @@
 //! The limits of this crate.
 
+use std::time::Duration;
+
 use hay_common::limits::MIB;
 
 /// A data object takes no further content once it has this many bytes.
@@ -16,3 +18,7 @@ pub(crate) const PART_BYTES_MAX: usize = 32 * MIB;
 pub(crate) const POINT_BYTES_MAX: usize = MIB;
 /// The points, and the parts, that a restore reads ahead.
 pub(crate) const READ_AHEAD_MAX: usize = 16;
+/// A hold expires this long after it was last written.
+pub const HOLD_TIME: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// A store that still needs its hold writes it again at this age.
+pub const HOLD_RENEWAL_AGE: Duration = Duration::from_secs(24 * 3_600);

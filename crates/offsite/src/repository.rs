@@ -83,8 +83,11 @@ impl Repository {
 
     /// Stores a point or a part. Returns false if it exists.
     pub(crate) async fn put(&self, name: String, plain: Vec<u8>) -> Result<bool, OffsiteError> {
-        let (key, salt, bound_name) = (self.key.clone(), self.random.u128(), name.clone());
-        self.create(&name, blocking(move || key.encrypt(&bound_name, salt, &plain)).await?).await
+        let key = self.key.clone();
+        let salt = self.random.u128();
+        let bound_name = name.clone();
+        let object = blocking(move || key.encrypt(&bound_name, salt, &plain)).await?;
+        self.create(&name, object).await
     }
 
     /// Starts to read a point or a part. The read continues while the caller is busy with an earlier one.
@@ -131,12 +134,8 @@ impl Repository {
             return Ok(Bytes::new());
         }
         let span = frames(content, &range);
-        self.key.decrypt_content(
-            content,
-            &range,
-            span.start,
-            &self.fetch(content.placement.object, span).await?,
-        )
+        let fetched = self.fetch(content.placement.object, span.clone()).await?;
+        self.key.decrypt_content(content, &range, span.start, &fetched)
     }
 
     /// Reads contents of one object with one request. They must be in the object's order. Damage is reported

@@ -304,6 +304,8 @@ impl Filer {
     /// this filer's vote.
     pub async fn hand_over(&self) {
         if let Some(group) = self.group() {
+            // The successor may be about to stop as well.
+            self.core.ship_last_point().await;
             // Only the leader can write them.
             self.core.flush_denials_at_shutdown().await;
             group.hand_over().await;
@@ -315,6 +317,7 @@ impl Filer {
     /// # Errors
     /// Returns `unavailable` if the log did not shut down cleanly. The filer has stopped regardless.
     pub async fn shutdown(&self) -> Result<(), Failure> {
+        self.core.ship_last_point().await;
         self.stop.send_replace(true);
         let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {

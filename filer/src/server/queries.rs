@@ -139,6 +139,11 @@ impl Core {
                 Backend::Postgres(postgres) => postgres.route(caller, &bucket).await?,
             })),
             MetadataQuery::OffsiteStatus => self.offsite_status().await.map(MetadataReply::OffsiteStatus),
+            MetadataQuery::Offsite(request) => {
+                let authorize = move |rows: &dyn Rows| hay_namespace::offsite::authorize(rows, &caller.token);
+                self.admin_read(caller.token, Effort::Small, authorize).await?;
+                self.request_offsite(request).await.map(MetadataReply::Offsite)
+            }
             MetadataQuery::ReadOffsite(content, range) => {
                 Ok(MetadataReply::ReadOffsite(StagedData::new(self.read_offsite(&content, range).await?)))
             }

@@ -56,6 +56,9 @@ pub trait ReadReplicas: Send + Sync {
     /// Returns the volumes in which, as far as the masters know, a read may fail.
     fn faults(&self) -> BoxFuture<'_, Result<Vec<VolumeFault>, Failure>>;
 
+    /// Whether the volume servers hold data in volumes that the masters do not know.
+    fn has_unmapped_data(&self) -> BoxFuture<'_, Result<bool, Failure>>;
+
     /// Reads a needle's data from the server at `address`.
     fn read<'a>(&'a self, address: &'a str, needle: NeedleRange) -> BoxFuture<'a, Result<Bytes, Failure>>;
 
@@ -76,6 +79,10 @@ impl ReadReplicas for hay_client::ReplicaReader {
 
     fn faults(&self) -> BoxFuture<'_, Result<Vec<VolumeFault>, Failure>> {
         Box::pin(hay_client::ReplicaReader::faults(self))
+    }
+
+    fn has_unmapped_data(&self) -> BoxFuture<'_, Result<bool, Failure>> {
+        Box::pin(hay_client::ReplicaReader::has_unmapped_data(self))
     }
 
     fn read<'a>(&'a self, address: &'a str, needle: NeedleRange) -> BoxFuture<'a, Result<Bytes, Failure>> {

@@ -19,7 +19,7 @@ use hay_namespace::schema::keys::{self, Key};
 use hay_namespace::schema::offsite::Shipment;
 use hay_namespace::schema::values::{CopyRow, Row};
 use hay_offsite::limits::OBJECTS_IN_FLIGHT_MAX;
-use hay_offsite::{Catalog, OffsiteError, Point, Repository};
+use hay_offsite::{Catalog, LogPosition, OffsiteError, Point, Repository};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -38,8 +38,7 @@ const BATCH_ROWS: usize = 8_192;
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Position {
     chain: ObjectId,
-    /// See [`Repository::read_log`].
-    next: (u32, u32),
+    next: LogPosition,
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>, OffsiteError> {
@@ -82,28 +81,28 @@ impl Standby {
         target: &Point,
         progress: &dyn Fn(u64),
     ) -> Result<Self, OffsiteError> {
-        let (chain, end) = (target.chain, (target.number + 1, 0));
+        let chain = target.chain;
+        let end = LogPosition::start_of(target.number + 1);
         let report = |records: &[Bytes]| progress(records.iter().map(|record| record.len() as u64).sum());
         let stored = self.machine.applied().map_err(OffsiteError::other)?;
         let position = stored.and_then(|bytes| postcard::from_bytes::<Position>(&bytes).ok());
         // Rows from before the base are dropped too, because the commands up to it may be pruned or damaged.
-        let after_base = (target.base.point() + 1, 0);
-        let start = match position.filter(|position| {
-            position.chain == chain && ((target.base.point(), 0)..=end).contains(&position.next)
-        }) {
-            Some(position) => position.next,
-            None => {
-                self = self.clear()?;
-                let load = |records: Vec<Bytes>| {
-                    report(&records);
-                    let rows =
-                        records.as_chunks().0.iter().map(|[key, value]| (key.to_vec(), Some(value.to_vec())));
-                    self.machine.write_rows(&rows.collect()).map_err(OffsiteError::other)
-                };
-                catalog.repository.read_stream(target.base.rows, load).await?;
-                after_base
-            }
-        };
+        let usable = LogPosition::start_of(target.base.point())..=end;
+        let start =
+            match position.filter(|position| position.chain == chain && usable.contains(&position.next)) {
+                Some(position) => position.next,
+                None => {
+                    self = self.clear()?;
+                    let load = |records: Vec<Bytes>| {
+                        report(&records);
+                        let (rows, _) = records.as_chunks();
+                        let rows = rows.iter().map(|[key, value]| (key.to_vec(), Some(value.to_vec())));
+                        self.machine.write_rows(&rows.collect()).map_err(OffsiteError::other)
+                    };
+                    catalog.repository.read_stream(target.base.rows, load).await?;
+                    LogPosition::start_of(target.base.point() + 1)
+                }
+            };
         let mut apply = |next, commands: Vec<Bytes>| {
             report(&commands);
             self.machine
@@ -212,7 +211,7 @@ impl Detached {
             let page = unfetched(&db.latest(), &cursor.take()?).map_err(OffsiteError::other);
             Some(page.map(|(rows, next)| {
                 cursor = next;
-                Vec::from_iter(rows.iter().map(|(row, _)| row.content))
+                Vec::from_iter(rows.iter().map(|(row, _)| row.fetch.content))
             }))
         });
         let reads = stream::iter(objects)

@@ -27,6 +27,7 @@ mod list;
 mod losses;
 mod maintenance;
 mod namespaces;
+mod offsite;
 mod page;
 mod patch;
 mod permissions;
@@ -122,6 +123,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Cluster", volumes::operations()),
         ("Cluster", maintenance::operations()),
         ("Cluster", jobs::operations()),
+        ("Cluster", offsite::operations()),
         ("Tiers", tiers::operations()),
         ("Cluster", consistency::operations()),
         ("Cluster", losses::operations()),

@@ -65,6 +65,8 @@ async fn savings(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpEr
 const CROSS_TENANT_DEDUP_WARNING: &str = "the filer runs with --dedup-across-tenants, so a tenant can infer from the latency of a PUT \
                               whether another tenant stores the same file";
 
+const HEALING_ADVICE: &str = "the off-site bucket may have the lost contents; run `hay offsite heal`";
+
 pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
     let started = app.deps.clock.monotonic();
     within(STATUS_TIMEOUT, "filer", app.administrator(caller)).await?;
@@ -148,6 +150,10 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         offsite.iter().flat_map(api::OffsiteStatus::warnings).chain(webhook_warnings.unwrap_or_default())
     {
         warnings.get_or_insert_default().push(warning);
+    }
+    let has_losses = losses.as_ref().is_some_and(|losses| losses.unreadable + losses.abandoned > 0);
+    if has_losses && offsite.as_ref().is_some_and(|offsite| offsite.url.is_some()) {
+        warnings.get_or_insert_default().push(HEALING_ADVICE.to_owned());
     }
     let volumes = volumes.ok().filter(|_| cluster.is_some_and(|status| !status.servers_unknown));
     let abandoned = losses.as_ref().map_or(0, |losses| losses.abandoned);

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::caller::{Caller, TokenHash};
-use hay_metadata::offsite::{OffsiteStatus, PlacedContent};
+use hay_metadata::offsite::{OffsiteReply, OffsiteRequest, OffsiteStatus, PlacedContent};
 use hay_metadata::query::{MetadataQuery, MetadataReply};
 
 use super::FilerClient;
@@ -21,6 +21,17 @@ impl FilerClient {
     pub async fn offsite_status(&self) -> Result<OffsiteStatus, Failure> {
         match self.query(NO_CALLER, &MetadataQuery::OffsiteStatus).await? {
             MetadataReply::OffsiteStatus(status) => Ok(status),
+            _ => Err(invalid_reply()),
+        }
+    }
+
+    pub async fn request_offsite(
+        &self,
+        caller: Caller,
+        request: OffsiteRequest,
+    ) -> Result<OffsiteReply, Failure> {
+        match self.query(caller, &MetadataQuery::Offsite(request)).await? {
+            MetadataReply::Offsite(reply) => Ok(reply),
             _ => Err(invalid_reply()),
         }
     }

@@ -16,6 +16,17 @@ pub enum OffsiteOp {
     Shipped { epoch: u64, copies: Vec<Shipped> },
     /// Points restored copies at their new needles, and removes them from the fetch queue.
     Fetched(Vec<Fetched>),
+    /// Points lost copies at new needles. See [`crate::features::offsite::HEALING_SINCE`].
+    Healed(Vec<Healed>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Healed {
+    pub hash: ContentHash,
+    /// The copy as it was when its bytes were read from the bucket.
+    pub lost: Copy,
+    /// The new needle. Its id goes to whichever of the two needles is collected.
+    pub needle: Copy,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! The rows of the off-site copy. See [`crate::features::offsite`].
 
 use hay_common::ids::{ContentHash, CopyId};
-use hay_common::model::Copy;
+use hay_common::model::{Copy, Location};
 use hay_common::offsite::Placement;
 use hay_metadata::offsite::PlacedContent;
 use serde::{Deserialize, Serialize};
@@ -106,6 +106,14 @@ pub struct FetchRow {
     pub copy: CopyId,
 }
 
+/// The value of a row in the fetch queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueuedFetchRow {
+    pub fetch: FetchRow,
+    /// Where the lost store kept the copy. That volume may have survived.
+    pub origin: Option<Location>,
+}
+
 impl Row for ShipperRow {
     const NAME: &'static str = "shipper";
 }
@@ -114,8 +122,16 @@ impl Row for SourceRow {
     const NAME: &'static str = "off-site source";
 }
 
-impl Row for FetchRow {
+impl Row for QueuedFetchRow {
     const NAME: &'static str = "fetch";
+    const VERSION: u8 = 2;
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        match bytes {
+            [1, rest @ ..] => decode_fields(Self::NAME, rest).map(|fetch| Self { fetch, origin: None }),
+            _ => decode_current(bytes),
+        }
+    }
 }
 
 pub fn shipper() -> Key {

@@ -87,7 +87,7 @@ pub const FORMAT_VERSION: u32 = 2;
 ///
 /// Version 15 adds rate limits ([`crate::tenants::rate_limits::SINCE`]), and counts open uploads against the quota
 /// ([`crate::contents::open_uploads::SINCE`]).
-pub const STATE_VERSION: u8 = 15;
+pub const STATE_VERSION: u8 = 16;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
 

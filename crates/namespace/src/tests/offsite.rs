@@ -4,7 +4,8 @@ use hay_common::model::Location;
 use hay_common::offsite::{ObjectId, Placement};
 
 use super::*;
-use crate::command::offsite::{Fetched, OffsiteOp, Shipped};
+use crate::command::offsite::{Fetched, Healed, OffsiteOp, Shipped};
+use crate::features::offsite::healing::lost_copies;
 use crate::features::offsite::restore::{Origin, detach};
 use crate::features::offsite::{queued, shipper_row, unfetched};
 use crate::schema::keys::Family;
@@ -78,7 +79,9 @@ fn restored_copy_is_fetched_once() {
     });
     let contents = contents.unwrap();
     assert_eq!((contents.copies, contents.unshipped, world.counters().copies), (1, 1, 2));
-    let (row, restored) = unfetched(&world.rows, &Vec::new()).unwrap().0[0];
+    let (queued, restored) = unfetched(&world.rows, &Vec::new()).unwrap().0[0];
+    let row = queued.fetch;
+    assert_eq!(queued.origin, Some(copy(101).location));
     assert_eq!(restored.unwrap().location, Location::Offsite(PLACEMENT));
 
     // A retry changes nothing, and a deposed leader's needle becomes garbage.
@@ -91,4 +94,26 @@ fn restored_copy_is_fetched_once() {
         (copy(201).location, Some(row.content))
     );
     assert_eq!((collect(&mut world), SourceRow::decode(&world.rows[&source()]).unwrap().copies), (1, 0));
+}
+
+#[test]
+fn lost_copy_is_healed_once_and_its_old_needle_is_collected() {
+    let mut world = shipping();
+    let shipped = queue(&world);
+    world.op(Op::Offsite(OffsiteOp::Shipped { epoch: 1, copies: shipped.clone() }));
+    let lost = |world: &World| lost_copies(&world.rows, &Vec::new(), 10).unwrap().0;
+    assert_eq!(lost(&world), []);
+    let Shipped { hash, copy: id, .. } = shipped[0];
+    world.op(Op::RecordLosses(vec![crate::command::LossChange::Found { hash, copy: id }]));
+    let [(_, row)] = lost(&world)[..] else { panic!("the copy is not listed as lost") };
+
+    // A retry changes nothing, and a deposed leader's needle becomes garbage.
+    for needle in [201, 201, 202] {
+        world.op(Op::Offsite(OffsiteOp::Healed(vec![Healed { hash, lost: row.copy, needle: copy(needle) }])));
+    }
+    let healed = CopyRow::decode(&world.rows[&keys::copy(&hash, id)]).unwrap();
+    assert_eq!(healed, CopyRow { copy: hay_common::model::Copy { id, ..copy(201) }, ..row });
+    assert_eq!((lost(&world), queue(&world).len()), (vec![], 1));
+    advance(&mut world, 2, 0);
+    assert_eq!(collect(&mut world), 2);
 }

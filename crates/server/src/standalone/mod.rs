@@ -4,6 +4,7 @@ mod args;
 mod offline;
 mod read_ports;
 mod roles;
+mod surviving;
 mod volumes;
 
 use std::io::Write;

@@ -155,6 +155,9 @@ impl Roles {
         let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());
         let needles = Writer::new(lease_client, VolumeClient::new(filer_peers), env.random.clone());
         if !args.is_past_state {
+            if filer.has_unfetched_contents().await == Ok(true) {
+                super::surviving::adopt(&master, &volumes).await;
+            }
             filer.ship(replicas, needles.clone());
             filer.deliver_events(env.key.clone());
             filer.reencrypt_secrets(&env.key);

@@ -36,7 +36,7 @@ impl ServerSlot {
     }
 
     /// Whether the disk has failed at any time since the process started.
-    pub(super) fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.has_failed.load(Ordering::Relaxed)
     }
 

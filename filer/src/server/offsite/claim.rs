@@ -11,60 +11,152 @@ use crate::limits::OFFSITE_LOG_BYTES_PER_BASE_MIN;
 pub(super) enum Claim {
     /// This metadata wrote the newest point.
     Continue,
-    /// The prefix is empty, or this metadata is an earlier state of a store that has stopped writing.
+    /// The prefix is empty, or an operator has restored this metadata and the previous writer has stopped.
     NewTimeline,
-    /// That store may still be alive.
+    /// The bucket has lost this store's newest points, and no other store has written since.
+    Damaged,
+    /// The previous writer may still be alive.
     Wait,
+    /// This metadata is an old copy of the writer's, and nothing says that an operator has chosen it.
+    Outdated,
     /// Another store writes there, or has taken the prefix over.
     Conflict,
 }
 
-/// `foreign` is the id of the first point that this process found to be another writer's.
-pub(super) fn decide(
-    row: &ShipperRow,
-    incarnation: u128,
-    newest: Option<&Point>,
-    foreign: Option<u128>,
-    now_ms: u64,
-) -> Claim {
-    let Some(newest) = newest else { return Claim::NewTimeline };
-    let is_known = newest.id == row.attempted || row.published.is_some_and(|point| point.id == newest.id);
-    if is_known && newest.incarnation == incarnation {
-        Claim::Continue
-    } else if !(is_known || newest.timeline == row.timeline) || foreign.is_some_and(|id| id != newest.id) {
-        Claim::Conflict
-    } else if now_ms < newest.claimed_until_ms {
-        Claim::Wait
-    } else {
-        Claim::NewTimeline
+/// What the store knows about its own part in the prefix.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Claimant<'a> {
+    pub row: &'a ShipperRow,
+    pub incarnation: u128,
+    /// Whether a power loss can take the record of the last attempt with it.
+    pub may_forget_attempt: bool,
+    /// The id of the first point that this process found to be another writer's.
+    pub first_foreign: Option<u128>,
+}
+
+impl Claimant<'_> {
+    /// The highest number that this store can have given a point.
+    pub fn last_number(&self) -> u32 {
+        let published = self.row.published;
+        let has_open_attempt = self.row.attempted != published.map_or(0, |point| point.id);
+        let number = published.map_or(0, |point| point.number);
+        number.saturating_add(u32::from(has_open_attempt || self.may_forget_attempt))
+    }
+
+    /// `newest` is the newest readable point, and `last_listed` the highest number in the bucket.
+    pub fn decide(&self, newest: Option<&Point>, last_listed: u32, now_ms: u64) -> Claim {
+        let published = self.row.published;
+        let may_own_all = last_listed <= self.last_number();
+        let Some(newest) = newest else {
+            return match (may_own_all, published) {
+                (true, None) => Claim::NewTimeline,
+                (true, Some(_)) => Claim::Damaged,
+                // The writer may have a newer cluster key.
+                (false, _) => Claim::Conflict,
+            };
+        };
+        let is_own = newest.id == self.row.attempted || published.is_some_and(|point| point.id == newest.id);
+        let is_restored = newest.incarnation != self.incarnation;
+        if is_own && !is_restored && newest.number == last_listed {
+            return Claim::Continue;
+        }
+        let precedes_own =
+            published.is_some_and(|point| newest.number < point.number && newest.time_ms <= point.time_ms);
+        if may_own_all && (precedes_own || is_own && !is_restored) {
+            return Claim::Damaged;
+        }
+        let is_ancestor = is_own || newest.timeline == self.row.timeline;
+        let is_writer_alive = self.first_foreign.is_some_and(|id| id != newest.id);
+        let is_forgotten = self.may_forget_attempt && may_own_all;
+        if is_ancestor && !is_restored && !is_forgotten {
+            Claim::Outdated
+        } else if !is_ancestor || is_writer_alive {
+            Claim::Conflict
+        } else if now_ms < newest.claimed_until_ms {
+            Claim::Wait
+        } else {
+            Claim::NewTimeline
+        }
     }
 }
 
 /// A base is also due once the commands are larger than the last one, which bounds the time of a restore.
 pub(super) fn is_base_due(head: &Point, base_every: Duration, now_ms: u64) -> bool {
-    u128::from(now_ms.abs_diff(head.base.time_ms)) >= base_every.as_millis()
-        || head.log_bytes.saturating_sub(head.base.log_bytes)
-            >= head.base.rows.bytes.max(OFFSITE_LOG_BYTES_PER_BASE_MIN)
+    let age_ms = now_ms.abs_diff(head.base.time_ms);
+    let log_bytes = head.log_bytes.saturating_sub(head.base.log_bytes);
+    u128::from(age_ms) >= base_every.as_millis()
+        || log_bytes >= head.base.rows.bytes.max(OFFSITE_LOG_BYTES_PER_BASE_MIN)
 }
 
 #[cfg(test)]
 mod tests {
+    use hay_namespace::schema::offsite::PublishedPoint;
+
     use super::*;
 
-    #[test]
-    fn only_a_descendant_succeeds_a_writer_that_has_stopped() {
+    const TIMELINE: u128 = 3;
+
+    /// A point's id and time equal its number.
+    fn point(number: u32) -> Point {
         let zeros: Point = postcard::from_bytes(&[0; 128]).unwrap();
-        let newest = Point { id: 7, timeline: 3, claimed_until_ms: 100, ..zeros };
-        for (attempted, timeline, incarnation, foreign, now_ms, expected) in [
-            (7, 0, 0, None, 0, Claim::Continue),
-            (7, 3, 1, None, 100, Claim::NewTimeline),
-            (6, 3, 0, None, 99, Claim::Wait),
-            (6, 3, 0, Some(7), 100, Claim::NewTimeline),
-            (6, 3, 0, Some(5), 100, Claim::Conflict),
-            (6, 2, 0, None, 100, Claim::Conflict),
+        let (id, time_ms) = (number.into(), number.into());
+        Point { number, id, time_ms, timeline: TIMELINE, claimed_until_ms: 100, ..zeros }
+    }
+
+    fn row_at(number: u32) -> ShipperRow {
+        let Point { id, time_ms, .. } = point(number);
+        let published = Some(PublishedPoint { id, number, time_ms, log_index: 0 });
+        ShipperRow { attempted: id, timeline: TIMELINE, published, ..ShipperRow::default() }
+    }
+
+    fn claimant(row: &ShipperRow) -> Claimant<'_> {
+        Claimant { row, incarnation: 0, may_forget_attempt: false, first_foreign: None }
+    }
+
+    #[test]
+    fn old_copy_never_succeeds_the_writer() {
+        let row = row_at(5);
+        for (newest, last_listed, expected) in [
+            (Some(5), 5, Claim::Continue),
+            (Some(6), 6, Claim::Outdated),
+            (Some(5), 6, Claim::Outdated),
+            (Some(4), 6, Claim::Outdated),
+            (None, 6, Claim::Conflict),
         ] {
-            let row = ShipperRow { attempted, timeline, ..ShipperRow::default() };
-            assert_eq!(decide(&row, incarnation, Some(&newest), foreign, now_ms), expected, "{row:?}");
+            assert_eq!(claimant(&row).decide(newest.map(point).as_ref(), last_listed, 100), expected);
+        }
+        let forgetful = Claimant { may_forget_attempt: true, ..claimant(&row) };
+        assert_eq!(forgetful.decide(Some(&point(6)), 6, 100), Claim::NewTimeline);
+        assert_eq!(forgetful.decide(Some(&point(7)), 7, 100), Claim::Outdated);
+    }
+
+    #[test]
+    fn writer_continues_after_an_unrecorded_point_or_the_loss_of_its_points() {
+        let row = ShipperRow { attempted: 6, ..row_at(5) };
+        assert_eq!(claimant(&row).decide(Some(&point(6)), 6, 0), Claim::Continue);
+        let earlier_timeline = Point { timeline: 2, ..point(3) };
+        for (newest, last_listed) in
+            [(Some(point(5)), 6), (Some(point(4)), 5), (Some(earlier_timeline), 3), (None, 0)]
+        {
+            assert_eq!(claimant(&row).decide(newest.as_ref(), last_listed, 0), Claim::Damaged);
+        }
+        let of_later_store = Point { time_ms: 9, ..earlier_timeline };
+        assert_eq!(claimant(&row).decide(Some(&of_later_store), 3, 100), Claim::Conflict);
+    }
+
+    #[test]
+    fn only_a_restored_descendant_succeeds_a_writer_that_has_stopped() {
+        let detached = |timeline| ShipperRow { timeline, ..ShipperRow::default() };
+        for (row, first_foreign, now_ms, expected) in [
+            (row_at(7), None, 99, Claim::Wait),
+            (row_at(7), None, 100, Claim::NewTimeline),
+            (row_at(5), None, 100, Claim::NewTimeline),
+            (detached(TIMELINE), Some(7), 100, Claim::NewTimeline),
+            (detached(TIMELINE), Some(5), 100, Claim::Conflict),
+            (detached(0), None, 100, Claim::Conflict),
+        ] {
+            let restored = Claimant { incarnation: 1, first_foreign, ..claimant(&row) };
+            assert_eq!(restored.decide(Some(&point(7)), 7, now_ms), expected, "{row:?}");
         }
     }
 }

@@ -9,35 +9,73 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use hay_client::Writer;
-use hay_common::ids::CopyId;
+use hay_common::ids::{ContentHash, CopyId};
 use hay_common::model::{Copy, CopyState, Location};
 use hay_jobs::{Job, Next, Progress};
 use hay_namespace::command::LossChange;
 use hay_namespace::command::offsite::{Fetched, OffsiteOp};
 use hay_namespace::offsite::unfetched;
 use hay_namespace::schema::keys::Key;
-use hay_namespace::schema::offsite::FetchRow;
+use hay_namespace::schema::offsite::{FetchRow, QueuedFetchRow};
 use hay_offsite::OffsiteError;
 use hay_offsite::limits::OBJECTS_IN_FLIGHT_MAX;
 
+use super::hold::HoldKeeper;
+use super::reuse::SurvivingVolumes;
 use super::{propose, query, source_row};
 use crate::limits::{OFFSITE_FETCH_RETRY_DELAY_MAX, OFFSITE_NEEDLES_IN_FLIGHT_MAX};
 use crate::server::core::Core;
 use crate::server::jobs::leadership::{Leadership, RETRY_DELAY, STANDBY};
+use crate::server::volume_clients::ReadReplicas;
 use crate::store::Effort;
+
+/// Stores the bytes of `copy` in a new needle, and returns that with a new id.
+pub(super) async fn store_needle(
+    core: &Core,
+    writer: &Writer,
+    hash: &ContentHash,
+    copy: Copy,
+    data: Bytes,
+) -> Result<Copy, OffsiteError> {
+    let stored = Box::pin(writer.store(copy.codec.needle_key(hash), copy.codec, data)).await?;
+    Ok(needle_at(core, copy, Location::Volume { volume: stored.volume, cookie: stored.cookie }))
+}
+
+fn needle_at(core: &Core, copy: Copy, location: Location) -> Copy {
+    Copy { id: CopyId::from_random(core.random.u128()), location, state: CopyState::Live, ..copy }
+}
+
+/// The queued copies of one object, by what they need.
+#[derive(Default)]
+struct Sorted {
+    /// Deleted, abandoned, or still in their old volume.
+    done: Vec<Fetched>,
+    to_download: Vec<(FetchRow, Copy)>,
+}
 
 pub(super) struct Fetcher {
     core: Arc<Core>,
+    replicas: Arc<dyn ReadReplicas>,
     writer: Writer,
     leadership: Leadership,
+    hold: HoldKeeper,
     cursor: Key,
     /// The first damage in this pass over the queue. It does not hold up the other objects.
     damage: Option<OffsiteError>,
 }
 
 impl Fetcher {
-    pub fn new(core: Arc<Core>, writer: Writer) -> Self {
-        Self { leadership: Leadership::watch(&core), core, writer, cursor: Key::new(), damage: None }
+    pub fn new(core: Arc<Core>, replicas: Arc<dyn ReadReplicas>, writer: Writer) -> Self {
+        let leadership = Leadership::watch(&core);
+        Self {
+            core,
+            replicas,
+            writer,
+            leadership,
+            hold: HoldKeeper::default(),
+            cursor: Key::new(),
+            damage: None,
+        }
     }
 
     async fn step(&mut self, progress: &Progress) -> Result<Next, OffsiteError> {
@@ -47,12 +85,13 @@ impl Fetcher {
         metrics::gauge!("hay_filer_offsite_unfetched_contents").set(remaining as f64);
         if remaining == 0 {
             self.damage = None;
-            return Ok(if is_leader { Next::Idle(Duration::MAX) } else { STANDBY });
+            return if is_leader { self.hold.release(&self.core).await } else { Ok(STANDBY) };
         }
         progress.set_detail(format!("{remaining} contents left"));
-        // While commands fail, the same contents would be stored over and over.
-        propose(&self.core, OffsiteOp::Fetched(Vec::new())).await?;
-        let (mut next, mut fetches) = (Some(self.cursor.clone()), Vec::new());
+        self.hold.renew(&self.core).await;
+        self.check_preconditions().await?;
+        let mut next = Some(self.cursor.clone());
+        let mut fetches = Vec::new();
         while let Some(from) = next.clone().filter(|_| fetches.len() < OBJECTS_IN_FLIGHT_MAX) {
             let (object, rest) = query(&self.core, Effort::Large, move |rows| unfetched(rows, &from)).await?;
             fetches.push(self.fetch(object));
@@ -64,58 +103,84 @@ impl Fetcher {
                 other => other?,
             }
         }
+        let is_pass_complete = next.is_none();
         self.cursor = next.unwrap_or_default();
-        self.damage.take_if(|_| self.cursor.is_empty()).map_or(Ok(Next::Continue), Err)
+        self.damage.take_if(|_| is_pass_complete).map_or(Ok(Next::Continue), Err)
+    }
+
+    /// Fails while a fetch would store contents in vain.
+    async fn check_preconditions(&self) -> Result<(), OffsiteError> {
+        // While commands fail, the same contents would be stored over and over.
+        propose(&self.core, OffsiteOp::Fetched(Vec::new())).await?;
+        if self.replicas.has_unmapped_data().await? {
+            return Err(OffsiteError::other(
+                "the volume servers hold volumes of the lost store, whose contents need not be fetched; start all \
+                 surviving servers, and run `hay cluster adopt-volumes`",
+            ));
+        }
+        Ok(())
     }
 
     /// Records every copy of one object that can be stored, and then reports the first failure.
-    async fn fetch(&self, object: Vec<(FetchRow, Option<Copy>)>) -> Result<(), OffsiteError> {
-        let (mut fetched, mut wanted) = (Vec::new(), Vec::new());
-        for (row, copy) in object {
-            match copy.filter(|copy| copy.state != CopyState::Abandoned) {
-                Some(copy) => wanted.push((row, copy)),
-                None => fetched.push(Fetched { row, needle: None }),
-            }
-        }
-        let contents = wanted.iter().map(|(row, _)| row.content).collect();
-        let data = self.core.offsite_source().await?.read_all(contents).await?;
-        let damaged = wanted
-            .iter()
-            .zip(&data)
-            .filter(|(wanted, data)| data.is_err() && wanted.1.state == CopyState::Live);
-        let found: Vec<_> = damaged
-            .map(|((row, _), _)| LossChange::Found { hash: row.content.hash, copy: row.copy })
-            .collect();
-        self.core.record_losses(&found).await?;
-        let stores: Vec<_> =
-            wanted.into_iter().zip(data).map(|((row, copy), data)| self.store(row, copy, data)).collect();
-        let (mut stores, mut outcome) =
-            (stream::iter(stores).buffer_unordered(OFFSITE_NEEDLES_IN_FLIGHT_MAX), Ok(()));
-        while !matches!(outcome, Err(OffsiteError::Failed(_)))
-            && let Some(result) = stores.next().await
-        {
-            match result {
-                Ok(stored) => fetched.push(stored),
-                Err(error) => outcome = Err(error),
-            }
-        }
-        drop(stores);
-        propose(&self.core, OffsiteOp::Fetched(fetched)).await.and(outcome)
+    async fn fetch(&self, object: Vec<(QueuedFetchRow, Option<Copy>)>) -> Result<(), OffsiteError> {
+        let Sorted { mut done, to_download } = self.sort(object).await?;
+        let outcome = self.download(to_download, &mut done).await;
+        propose(&self.core, OffsiteOp::Fetched(done)).await?;
+        outcome
     }
 
-    async fn store(
+    async fn sort(&self, object: Vec<(QueuedFetchRow, Option<Copy>)>) -> Result<Sorted, OffsiteError> {
+        let origins = object.iter().filter_map(|(queued, _)| queued.origin).collect();
+        let surviving = SurvivingVolumes::look_up(&*self.replicas, origins).await?;
+        let mut sorted = Sorted::default();
+        for (QueuedFetchRow { fetch: row, origin }, copy) in object {
+            let Some(copy) = copy.filter(|copy| copy.state != CopyState::Abandoned) else {
+                sorted.done.push(Fetched { row, needle: None });
+                continue;
+            };
+            match origin.map(|origin| needle_at(&self.core, copy, origin)) {
+                Some(old) if surviving.has(&row.content.hash, &old).await => {
+                    sorted.done.push(Fetched { row, needle: Some(old) });
+                }
+                _ => sorted.to_download.push((row, copy)),
+            }
+        }
+        Ok(sorted)
+    }
+
+    /// Adds the copies that it has stored to `done`. Damage to some does not stop the others.
+    async fn download(
         &self,
-        row: FetchRow,
-        copy: Copy,
-        data: Result<Bytes, OffsiteError>,
-    ) -> Result<Fetched, OffsiteError> {
-        let stored =
-            Box::pin(self.writer.store(copy.codec.needle_key(&row.content.hash), copy.codec, data?)).await?;
-        let (id, location) = (
-            CopyId::from_random(self.core.random.u128()),
-            Location::Volume { volume: stored.volume, cookie: stored.cookie },
-        );
-        Ok(Fetched { row, needle: Some(Copy { id, location, state: CopyState::Live, ..copy }) })
+        wanted: Vec<(FetchRow, Copy)>,
+        done: &mut Vec<Fetched>,
+    ) -> Result<(), OffsiteError> {
+        let contents = wanted.iter().map(|(row, _)| row.content).collect();
+        let reads = self.core.offsite_source().await?.read_all(contents).await?;
+        let mut outcome = Ok(());
+        let mut new_losses = Vec::new();
+        let mut stores = Vec::new();
+        for ((row, copy), read) in wanted.into_iter().zip(reads) {
+            match read {
+                Ok(data) => stores.push(self.store(row, copy, data)),
+                Err(damage) => {
+                    if copy.state == CopyState::Live {
+                        new_losses.push(LossChange::Found { hash: row.content.hash, copy: row.copy });
+                    }
+                    outcome = Err(damage);
+                }
+            }
+        }
+        self.core.record_losses(&new_losses).await?;
+        let mut stores = stream::iter(stores).buffer_unordered(OFFSITE_NEEDLES_IN_FLIGHT_MAX);
+        while let Some(stored) = stores.next().await {
+            done.push(stored?);
+        }
+        outcome
+    }
+
+    async fn store(&self, row: FetchRow, copy: Copy, data: Bytes) -> Result<Fetched, OffsiteError> {
+        let needle = store_needle(&self.core, &self.writer, &row.content.hash, copy, data).await?;
+        Ok(Fetched { row, needle: Some(needle) })
     }
 }
 

@@ -1,10 +1,17 @@
 //! Ships the store to its off-site bucket, and serves a store that was restored from one
 //! (docs/design/offsite.md). The crate `hay-offsite` defines the terms.
 
+mod audit;
 mod capture;
 mod claim;
 mod fetcher;
+mod healer;
+mod hold;
 mod monitor;
+mod publish;
+mod repair;
+mod requests;
+mod reuse;
 mod scan;
 mod session;
 mod shipper;
@@ -22,11 +29,15 @@ use hay_namespace::command::Op;
 use hay_namespace::command::offsite::OffsiteOp;
 use hay_namespace::offsite::shipper_row;
 use hay_namespace::rows::{Rows, RowsError, read};
+use hay_namespace::schema::keys;
 use hay_namespace::schema::offsite::{SourceRow, source};
+use hay_namespace::schema::values::RestoredRow;
 use hay_offsite::{BucketConfig, OffsiteError, OffsiteKey, Repository};
 use parking_lot::Mutex;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, watch};
 
+use self::requests::Requests;
+use self::shipper::{NewestPoint, Report};
 use super::backend::Backend;
 use super::core::Core;
 use super::filer::Filer;
@@ -57,7 +68,8 @@ pub struct OffsiteTarget {
 pub(crate) struct OffsiteState {
     config: OffsiteConfig,
     source: OnceCell<Repository>,
-    problem: Mutex<Option<String>>,
+    report: watch::Sender<Report>,
+    requests: Requests,
     fetch_problem: Mutex<Option<String>>,
 }
 
@@ -70,11 +82,17 @@ impl OffsiteState {
 impl Filer {
     /// Starts the jobs of the off-site copy. They stop with the filer.
     pub fn ship(&self, replicas: Arc<dyn ReadReplicas>, writer: Writer) {
-        self.start_job(shipper::Shipper::new(self.core.clone(), replicas, self.config.dir.clone()));
-        self.start_job(fetcher::Fetcher::new(self.core.clone(), writer));
-        if self.config.offsite.target.is_some() {
+        self.start_job(shipper::Shipper::new(self.core.clone(), replicas.clone(), &self.config));
+        self.start_job(fetcher::Fetcher::new(self.core.clone(), replicas, writer.clone()));
+        if let Some(target) = &self.config.offsite.target {
             self.start_job(monitor::Monitor::new(self.core.clone()));
+            self.start_job(healer::Healer::new(self.core.clone(), target.repository.clone(), writer));
         }
+    }
+
+    /// Whether the store was restored from an off-site copy, and some contents are not in volumes yet.
+    pub async fn has_unfetched_contents(&self) -> Result<bool, Failure> {
+        Ok(source_row(&self.core).await?.is_some_and(|row| row.copies > 0))
     }
 }
 
@@ -97,22 +115,36 @@ async fn source_row(core: &Core) -> Result<Option<SourceRow>, Failure> {
     query(core, Effort::Small, |rows| read(rows, &source())).await
 }
 
+/// The random number of the metadata's last restore, or 0.
+async fn incarnation(core: &Core) -> Result<u128, Failure> {
+    let restored = query(core, Effort::Small, |rows| read::<RestoredRow>(rows, &keys::restored())).await?;
+    Ok(restored.map_or(0, |row| row.incarnation))
+}
+
 /// The status without the jobs' problems, which only the leader knows.
 async fn stored_status(core: &Core) -> Result<OffsiteStatus, Failure> {
-    let (unfetched, unfetched_bytes) = source_row(core).await?.map_or((0, 0), |row| (row.copies, row.bytes));
-    let status = OffsiteStatus { unfetched, unfetched_bytes, ..OffsiteStatus::default() };
+    let mut status = OffsiteStatus::default();
+    if let Some(source) = source_row(core).await? {
+        status.unfetched = source.copies;
+        status.unfetched_bytes = source.bytes;
+    }
     let Some(target) = &core.offsite.config.target else { return Ok(status) };
-    let (row, url) =
-        (query(core, Effort::Small, shipper_row).await?, Some(target.repository.config.url.clone()));
-    let without_log =
-        if matches!(core.backend, Backend::Postgres(_)) { target.base_every } else { Duration::ZERO };
-    Ok(OffsiteStatus {
-        point_ms: row.published.filter(|_| row.url == url).map(|point| point.time_ms),
-        point_age_ms_max: (target.every * OFFSITE_OVERDUE_INTERVALS + without_log).as_millis() as u64,
-        unreadable: row.unreadable,
-        url,
-        ..status
-    })
+    // The report is read first. A repair ends only after the row names a sound point.
+    let newest_point = core.offsite.report.borrow().newest_point;
+    let row = query(core, Effort::Small, shipper_row).await?;
+    let mut age_max = target.every * OFFSITE_OVERDUE_INTERVALS;
+    if matches!(core.backend, Backend::Postgres(_)) {
+        age_max += target.base_every;
+    }
+    status.url = Some(target.repository.config.url.clone());
+    status.point_age_ms_max = age_max.as_millis() as u64;
+    status.unreadable = row.unreadable;
+    status.point_ms = match newest_point {
+        NewestPoint::Published if row.url == status.url => row.published.map(|point| point.time_ms),
+        NewestPoint::Earlier { time_ms } => Some(time_ms),
+        NewestPoint::Published | NewestPoint::None => None,
+    };
+    Ok(status)
 }
 
 impl Core {
@@ -122,10 +154,9 @@ impl Core {
         if status != OffsiteStatus::default() {
             self.backend.check_leader()?;
         }
-        let OffsiteState { problem, fetch_problem, .. } = &self.offsite;
         Ok(OffsiteStatus {
-            problem: problem.lock().clone(),
-            fetch_problem: fetch_problem.lock().clone(),
+            problem: self.offsite.report.borrow().problem.clone(),
+            fetch_problem: self.offsite.fetch_problem.lock().clone(),
             ..status
         })
     }

@@ -1,5 +1,5 @@
 //! Compares all copies with the bucket's listing, and ships those that it lacks. This makes the first copy of an
-//! existing store, and later replaces lost objects.
+//! existing store, and later replaces lost and damaged objects.
 //!
 //! A second pass ships the copies in mostly unused objects again, so that pruning can delete those objects.
 
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use hay_common::ids::ContentHash;
 use hay_common::model::{CopyState, Location};
-use hay_common::offsite::ObjectId;
+use hay_common::offsite::{ObjectId, Placement};
 use hay_namespace::offsite::{copies, is_shippable};
 use hay_namespace::schema::keys::Key;
 use hay_namespace::schema::offsite::Shipment;
@@ -26,6 +26,10 @@ pub(super) struct Scan {
     listing: DataListing,
     /// Objects from this point on may be newer than the listing.
     unlisted_from: u32,
+    /// The contents that an audit could not read. The rest of their objects is shipped again too.
+    damaged: Vec<Placement>,
+    /// The oldest object that was found missing or truncated since the caller last took this.
+    pub missing: Option<(ObjectId, OffsiteError)>,
     /// The bytes in use in each object. The second pass keeps only the mostly unused objects here.
     used: BTreeMap<ObjectId, u64>,
     pub is_repacking: bool,
@@ -38,9 +42,19 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    pub fn new(listing: DataListing, unlisted_from: u32, recounted: u64) -> Self {
-        let (used, cursor, pending) = (BTreeMap::new(), Some(Key::new()), Vec::new());
-        Self { listing, unlisted_from, used, is_repacking: false, cursor, pending, scanned: 0, recounted }
+    pub fn new(listing: DataListing, unlisted_from: u32, damaged: Vec<Placement>, recounted: u64) -> Self {
+        Self {
+            listing,
+            unlisted_from,
+            damaged,
+            missing: None,
+            used: BTreeMap::new(),
+            is_repacking: false,
+            cursor: Some(Key::new()),
+            pending: Vec::new(),
+            scanned: 0,
+            recounted,
+        }
     }
 
     /// Returns whether the pass is complete. A step can be repeated after a failure.
@@ -50,7 +64,8 @@ impl Scan {
             Some(from) => {
                 let (page, next) =
                     query(uploader.core, Effort::Large, move |rows| copies(rows, &from, PAGE_COPIES)).await?;
-                (self.scanned, self.cursor) = (self.scanned + page.len() as u64, next);
+                self.scanned += page.len() as u64;
+                self.cursor = next;
                 page.into_iter().for_each(|(hash, row)| self.visit(hash, row));
             }
             None => {
@@ -65,21 +80,33 @@ impl Scan {
         if !is_shippable(&hash, &row.copy) || matches!(row.shipment, Some(Shipment::Queued(_))) {
             return;
         }
-        match row.placed(hash) {
-            placed if self.is_repacking => {
-                let is_local =
-                    row.copy.state == CopyState::Live && matches!(row.copy.location, Location::Volume { .. });
-                if is_local && placed.is_some_and(|content| self.used.contains_key(&content.placement.object))
-                {
-                    self.pending.push((hash, row));
-                }
+        let placed = row.placed(hash);
+        if self.is_repacking {
+            let is_local =
+                row.copy.state == CopyState::Live && matches!(row.copy.location, Location::Volume { .. });
+            if is_local && placed.is_some_and(|content| self.used.contains_key(&content.placement.object)) {
+                self.pending.push((hash, row));
             }
-            Some(content) if content.placement.object.point >= self.unlisted_from => {}
-            Some(content) if self.listing.check(&content).is_ok() => {
-                let extent = extent(&content);
-                *self.used.entry(content.placement.object).or_default() += extent.end - extent.start;
+            return;
+        }
+        // If the volumes cannot serve a copy, its row keeps the placement that it is shipped with here.
+        let without_placement = CopyRow { shipment: None, ..row };
+        let Some(content) = placed.filter(|content| !self.damaged.contains(&content.placement)) else {
+            return self.pending.push((hash, without_placement));
+        };
+        let object = content.placement.object;
+        if object.point < self.unlisted_from
+            && let Err(cause) = self.listing.check(&content)
+        {
+            if self.missing.as_ref().is_none_or(|(oldest, _)| object < *oldest) {
+                self.missing = Some((object, cause));
             }
-            _ => self.pending.push((hash, CopyRow { shipment: None, ..row })),
+            self.pending.push((hash, without_placement));
+        } else if self.damaged.iter().any(|placement| placement.object == object) {
+            self.pending.push((hash, row));
+        } else if object.point < self.unlisted_from {
+            let extent = extent(&content);
+            *self.used.entry(object).or_default() += extent.end - extent.start;
         }
     }
 

@@ -1,6 +1,5 @@
 //! The leader's job that publishes recovery points.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,25 +10,53 @@ use hay_offsite::OffsiteError;
 
 use super::capture::EXPORT_FILE;
 use super::query;
-use super::session::{Session, advance, retargeted};
+use super::session::{Session, Settings, advance, retargeted};
+use crate::server::config::FilerConfig;
 use crate::server::core::Core;
 use crate::server::jobs::leadership::{Leadership, RETRY_DELAY, STANDBY};
 use crate::server::volume_clients::ReadReplicas;
 use crate::store::Effort;
 
+/// What only the shipping filer knows about the off-site copy.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Report {
+    /// Whether this filer is the leader and has a bucket.
+    pub is_shipping: bool,
+    /// Whether the last step failed.
+    pub has_failed: bool,
+    pub problem: Option<String>,
+    pub newest_point: NewestPoint,
+    /// The last request for a point that has been served.
+    pub served_request: u64,
+}
+
+/// The newest point that can be restored.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum NewestPoint {
+    /// The one that the metadata records.
+    #[default]
+    Published,
+    /// Damage affects the later ones.
+    Earlier {
+        time_ms: u64,
+    },
+    None,
+}
+
 pub(super) struct Shipper {
     core: Arc<Core>,
     replicas: Arc<dyn ReadReplicas>,
-    dir: PathBuf,
+    settings: Settings,
     leadership: Leadership,
     session: Option<Session>,
 }
 
 impl Shipper {
-    pub fn new(core: Arc<Core>, replicas: Arc<dyn ReadReplicas>, dir: PathBuf) -> Self {
+    pub fn new(core: Arc<Core>, replicas: Arc<dyn ReadReplicas>, config: &FilerConfig) -> Self {
         // An interrupted export may have left it.
-        drop(std::fs::remove_file(dir.join(EXPORT_FILE)));
-        Self { leadership: Leadership::watch(&core), core, replicas, dir, session: None }
+        drop(std::fs::remove_file(config.dir.join(EXPORT_FILE)));
+        let settings = Settings { dir: config.dir.clone(), durability: config.durability };
+        Self { leadership: Leadership::watch(&core), core, replicas, settings, session: None }
     }
 
     async fn step(&mut self, progress: &Progress) -> Result<Next, OffsiteError> {
@@ -45,7 +72,8 @@ impl Shipper {
         if !core.is_version_active(SINCE).await? && core.raise_version().await? < SINCE {
             return Err(OffsiteError::other("some filers run an older release; upgrade them"));
         }
-        let new = || Session::new(core.clone(), self.replicas.clone(), target.clone(), self.dir.clone());
+        let new = || Session::new(core.clone(), self.replicas.clone(), target.clone(), self.settings.clone());
+        core.offsite.report.send_modify(|report| report.is_shipping = true);
         Box::pin(self.session.get_or_insert_with(new).step(progress)).await
     }
 }
@@ -60,15 +88,23 @@ impl Job for Shipper {
             result = self.step(progress).await;
         }
         if self.core.backend.leading().borrow().is_none() {
-            (self.session, result) = (None, Ok(STANDBY));
+            self.session = None;
+            result = Ok(STANDBY);
         }
-        let base_problem = self.session.as_ref().and_then(|session| session.base_problem.as_ref());
-        *self.core.offsite.problem.lock() = result.as_ref().err().or(base_problem).map(ToString::to_string);
+        let mut report = self.session.as_ref().map(Session::report).unwrap_or_default();
+        if let Err(error) = &result {
+            report.has_failed = true;
+            report.problem = Some(error.to_string());
+        }
+        self.core.offsite.report.send_replace(report);
         result
     }
 
     async fn wakeup(&mut self) {
-        self.leadership.changed().await;
+        tokio::select! {
+            () = self.leadership.changed() => {}
+            () = self.core.offsite.requests.shipper_wakeup.notified() => {}
+        }
     }
 
     fn retry_delay(&self, failures: u32) -> Duration {

@@ -69,6 +69,10 @@ fn caller(tenant: usize) -> Option<v1::Caller> {
 }
 
 impl ReadReplicas for Servers {
+    fn has_unmapped_data(&self) -> BoxFuture<'_, Result<bool, Failure>> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
+
     fn faults(&self) -> BoxFuture<'_, Result<Vec<hay_client::master::VolumeFault>, Failure>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }

@@ -29,6 +29,10 @@ struct Server {
 }
 
 impl ReadReplicas for Server {
+    fn has_unmapped_data(&self) -> BoxFuture<'_, Result<bool, Failure>> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
+
     fn faults(&self) -> BoxFuture<'_, Result<Vec<hay_client::master::VolumeFault>, Failure>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }

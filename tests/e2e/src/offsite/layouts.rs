@@ -119,14 +119,15 @@ async fn restore_between_databases(mode: &str) {
     let url_file = site.dirs.path_text("postgres.url");
     fs::write(&url_file, Postgres::shared().database()).unwrap();
     fs::set_permissions(&url_file, Permissions::from_mode(0o600)).unwrap();
-    let flags = ["--path-index-mode", mode, "--postgres-url-file", &url_file, "--offsite-base-every=500ms"];
+    let flags = ["--path-index-mode", mode, "--postgres-url-file", &url_file];
     let mut files = Vec::new();
     // The second round shows that a converted store continues in the same prefix.
     for (dir, next_dir) in [("first", "second"), ("second", "third")] {
         let server = site.start_shipping(dir, &flags);
         let admin = Admin(server.endpoint());
         files.extend(put_files(&admin, dir).await);
-        site.wait_point(&admin);
+        // Without the request, the next point would be an hour away.
+        admin.run(&["offsite", "wait"]);
         destroy(server);
 
         fs::write(&url_file, Postgres::shared().database()).unwrap();

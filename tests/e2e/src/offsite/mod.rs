@@ -3,6 +3,7 @@
 #[cfg(feature = "interop")]
 mod guide;
 mod layouts;
+mod partial;
 mod scale;
 
 use hay_common::clock::SystemClock;

@@ -11,17 +11,6 @@ use crate::tiers::admin::{Admin, TIMEOUT, list};
 
 const RESTORE: &str = "restore --dir ./restored";
 
-fn damage(site: &Site, name: &str, kind: &str) {
-    let mut bytes = HISTORY.objects[name].clone();
-    let middle = bytes.len() / 2;
-    match kind {
-        "missing" => return fs::remove_file(site.path(name)).unwrap(),
-        "truncated" => bytes.truncate(middle),
-        _ => bytes[middle] ^= 1,
-    }
-    site.set_object(name, &bytes);
-}
-
 #[test]
 fn offsite_commands_refuse_a_wrong_prefix_time_or_directory() {
     let (site, other) = (Site::on_directory().with_history(), Site::on_directory());
@@ -55,10 +44,12 @@ fn offsite_damage_names_the_newest_point_that_can_be_restored() {
         .map(|folder| ["missing", "truncated", "altered"].map(|kind| (folder, kind)));
     for (case, (folder, kind)) in (0..).zip(cases.concat()) {
         let (site, name) = (Site::on_directory().with_history(), format!("{folder}/{point:010}"));
-        site.objects(&name).iter().for_each(|name| damage(&site, name, kind));
-        // A restore only lists the data objects.
-        let line = if (folder, kind) == ("data", "altered") { "verify --data" } else { RESTORE };
-        let error = site.run(line).assert_fails_with(&[&name, kind, "can still be restored is --at "]).stderr;
+        site.objects(&name).iter().for_each(|name| site.damage(name, kind));
+        let error = site
+            .run("verify --data")
+            .assert_fails_with(&[&name, kind, "can still be restored is --at "])
+            .stderr;
+        assert!(error.contains("hay offsite audit") && !error.contains("delete"), "{error}");
         let at = error.split("--at ").nth(1).unwrap().split_inclusive('Z').next().unwrap();
         assert_eq!(named.get_or_insert_with(|| at.to_owned()), at, "{error}");
         if case == served || is_soak_run() {
@@ -69,9 +60,43 @@ fn offsite_damage_names_the_newest_point_that_can_be_restored() {
 }
 
 #[test]
+fn offsite_restore_uses_the_intact_material_that_reaches_furthest() {
+    let restore = |site: &Site, warning: &str| {
+        let restored = site.run(&format!("{RESTORE} --json")).ok();
+        assert!(restored.stderr.contains(warning), "{}", restored.stderr);
+        fs::remove_dir_all(site.path("restored")).unwrap();
+        restored.json()["point"].as_u64().unwrap()
+    };
+    let site = Site::on_directory().with_history();
+    let (last, with_last_file) = (site.last_point(), point_of(HISTORY.last_data_object()));
+    let prunable = site.run("prune --keep 0s --dry-run --json").ok().json()["points"].as_u64().unwrap();
+    let beside_second_base = site.objects(&format!("metadata/{:010}", prunable + 1));
+    let second_base = beside_second_base.iter().max_by_key(|name| HISTORY.objects[*name].len()).unwrap();
+    site.damage(second_base, "altered");
+    assert_eq!(restore(&site, "using an earlier copy of the metadata"), last);
+    site.run("prune --keep 0s --yes").ok();
+    site.run("verify --data").ok();
+
+    let points = site.objects("/points/");
+    site.damage(&points[points.len() - 1], "truncated");
+    assert_eq!(restore(&site, "cannot be restored"), last - 1);
+    site.objects(&format!("metadata/{with_last_file:010}"))
+        .iter()
+        .for_each(|name| site.damage(name, "missing"));
+    assert_eq!(restore(&site, "cannot be restored"), with_last_file - 1);
+    let later = &HISTORY.times[3];
+    site.run(&format!("{RESTORE} --at {later}")).assert_fails_with(&["can still be restored is --at"]);
+    site.assert_restores("", &files_after(3));
+
+    // An outdated key file looks like this.
+    site.damage(&points[points.len() - 2], "altered");
+    site.run(RESTORE).assert_fails_with(&["newer cluster key file"]);
+}
+
+#[test]
 fn offsite_copy_without_an_intact_base_offers_no_point() {
     let site = Site::on_directory().with_history();
-    site.objects("/metadata/").iter().for_each(|name| damage(&site, name, "altered"));
+    site.objects("/metadata/").iter().for_each(|name| site.damage(name, "altered"));
     site.run(RESTORE).assert_fails_with(&["metadata/", "altered", "no earlier point"]);
     site.run("prune --keep 0s --yes");
     assert_eq!(site.objects("").len(), HISTORY.objects.len());
@@ -80,7 +105,7 @@ fn offsite_copy_without_an_intact_base_offers_no_point() {
 #[test]
 fn offsite_altered_content_is_never_served() {
     let site = Site::on_directory().with_history();
-    damage(&site, HISTORY.last_data_object(), "altered");
+    site.damage(HISTORY.last_data_object(), "altered");
     site.run(RESTORE).ok();
     let (server, mut files) = (site.serve("restored", &[]), files_after(4));
     wait_problem(&server, "altered");
@@ -95,7 +120,7 @@ fn offsite_content_that_cannot_be_fetched_is_lost_until_it_returns_or_is_abandon
     for returns in [true, false] {
         let (site, object) = (Site::on_directory().with_history(), HISTORY.last_data_object());
         site.run(RESTORE).ok();
-        damage(&site, object, "missing");
+        site.damage(object, "missing");
         let server = site.serve("restored", &[]);
         let admin = Admin(server.endpoint());
         let wait_listed = |expected: bool| {
@@ -124,7 +149,7 @@ fn offsite_content_that_cannot_be_fetched_is_lost_until_it_returns_or_is_abandon
 #[test]
 fn offsite_restore_with_missing_contents_lists_the_lost_files() {
     let site = Site::on_directory().with_history();
-    damage(&site, HISTORY.last_data_object(), "missing");
+    site.damage(HISTORY.last_data_object(), "missing");
     site.run(RESTORE).assert_fails_with(&["--allow-missing"]);
     let missing = site.run(&format!("{RESTORE} --allow-missing --json")).ok().json()["missing"].clone();
     let (server, mut files) = (site.serve("restored", &[]), files_after(4));
@@ -150,7 +175,7 @@ fn offsite_standby_serves_only_after_a_restore() {
     let site = Site::on_directory().with_history();
     let mut later = site.objects("/points/");
     later.retain(|name| point_of(name) >= point_of(HISTORY.last_data_object()));
-    later.iter().for_each(|name| damage(&site, name, "missing"));
+    later.iter().for_each(|name| site.damage(name, "missing"));
     let reached = site.run("follow --once --json --dir ./restored").ok().json()["point"].as_u64().unwrap();
     let dir = site.path("restored").display().to_string();
     hay_with_timeout(TIMEOUT, &["server", "--dir", &dir, "--http", "127.0.0.1:0"])
@@ -159,7 +184,7 @@ fn offsite_standby_serves_only_after_a_restore() {
     // The restore needs none of the metadata that the standby has read.
     later.iter().for_each(|name| site.set_object(name, &HISTORY.objects[name]));
     for name in site.objects("/metadata/").iter().filter(|name| point_of(name) <= reached) {
-        damage(&site, name, "missing");
+        site.damage(name, "missing");
     }
     site.assert_restores("", &files_after(4));
 }

@@ -20,6 +20,13 @@ fn steps(count: usize) -> impl Iterator<Item = usize> {
     chosen.inspect(move |step| println!("step {step} of {count}"))
 }
 
+#[track_caller]
+fn assert_unchanged(site: &Site) {
+    let mut objects = site.mock().objects();
+    objects.retain(|name, _| !name.contains("/holds/"));
+    assert!(objects == HISTORY.objects);
+}
+
 fn kill_command(site: &Site, line: &str, start: &'static str, step: usize) {
     site.proxy().pause_at(start, step);
     let command = site.spawn(line);
@@ -90,7 +97,7 @@ fn offsite_restoring_survives_a_kill_at_each_step() {
         kill_command(&site, RESTORE, "", step);
         site.assert_restores("", &files_after(4));
     }
-    assert!(site.mock().objects() == HISTORY.objects);
+    assert_unchanged(&site);
 
     // The steps without a request show in the directory.
     let created = ["standby", "standby/rows", "standby/detached", "cluster.key", "filer"];
@@ -133,6 +140,6 @@ fn offsite_fetching_survives_a_kill_at_each_step() {
         wait_fetched(&server);
         site.mock().set_fault(Some(Fault::Status(403)));
         files.assert_served(&server);
-        assert!(site.mock().objects() == HISTORY.objects);
+        assert_unchanged(&site);
     }
 }

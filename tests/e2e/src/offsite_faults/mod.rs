@@ -3,8 +3,11 @@
 mod bad_input;
 mod fixture;
 mod history;
+mod holds;
 mod kill;
 mod proxy;
+mod random;
+mod repairs;
 mod shipping;
 mod site;
 mod writers;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::UNIX_EPOCH;
 
 use hay_bucket_mock::GcsMock;
 use hay_common::date::rfc3339;
@@ -75,6 +76,12 @@ pub fn wait_problem(server: &Server, text: &str) {
     wait_status(server, &format!("the status reports {text:?}"), |status| status.to_string().contains(text));
 }
 
+/// Requests a point, and returns its time.
+#[track_caller]
+pub fn request_point(server: &Server) -> String {
+    Admin(server.endpoint()).json(&["offsite", "wait"])["time"].as_str().unwrap().to_owned()
+}
+
 /// The number of the point that an object was written for.
 pub fn point_of(name: &str) -> u64 {
     name.rsplit('/').next().unwrap()[..10].parse().unwrap()
@@ -118,8 +125,37 @@ impl Site {
         self.dir.path().join(name)
     }
 
-    /// The sorted names that contain `part`. In a directory, they are arguments for [`Site::path`].
+    /// The sorted names that contain `part`, without holds. In a directory, they are arguments for [`Site::path`].
     pub fn objects(&self, part: &str) -> Vec<String> {
+        let mut names = self.names(part);
+        names.retain(|name| !name.contains("/holds/"));
+        names
+    }
+
+    pub fn holds(&self) -> Vec<String> {
+        self.names("/holds/")
+    }
+
+    /// The mock has no timestamps, so its holds are always expired.
+    pub fn expire_holds(&self) {
+        for name in self.holds().iter().filter(|_| self.remote.is_none()) {
+            fs::File::open(self.path(name)).unwrap().set_modified(UNIX_EPOCH).unwrap();
+        }
+    }
+
+    /// Makes an object in a directory `missing`, `truncated` or `altered`.
+    pub fn damage(&self, name: &str, kind: &str) {
+        let mut bytes = fs::read(self.path(name)).unwrap();
+        let middle = bytes.len() / 2;
+        match kind {
+            "missing" => return fs::remove_file(self.path(name)).unwrap(),
+            "truncated" => bytes.truncate(middle),
+            _ => bytes[middle] ^= 1,
+        }
+        self.set_object(name, &bytes);
+    }
+
+    fn names(&self, part: &str) -> Vec<String> {
         let mut names: Vec<String> = match &self.remote {
             Some((mock, _)) => mock.objects().into_keys().collect(),
             None => regular_files(&self.path("bucket"))
@@ -159,6 +195,11 @@ impl Site {
 
     pub fn shipping_args(&self) -> [&str; 3] {
         ["--offsite-url", &self.url, "--offsite-every=200ms"]
+    }
+
+    /// Starts a server that publishes its first point, and then only the requested ones.
+    pub fn ship_on_request(&self, dir: &str) -> Server {
+        self.serve(dir, &["--offsite-url", &self.url, "--offsite-every=1h"])
     }
 
     pub fn ship(&self, dir: &str, args: &[&str]) -> Server {
@@ -236,5 +277,6 @@ impl Site {
         self.run(&format!("restore --dir ./restored {flags}")).ok();
         files.assert_served(&self.serve("restored", &[]));
         fs::remove_dir_all(self.path("restored")).unwrap();
+        self.expire_holds();
     }
 }

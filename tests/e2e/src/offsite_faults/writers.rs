@@ -1,6 +1,7 @@
 //! Only one store at a time writes to a prefix.
 
 use std::fs;
+use std::process::Command;
 use std::time::UNIX_EPOCH;
 
 use super::history::{HISTORY, files_after};
@@ -32,8 +33,7 @@ fn offsite_prefix_refuses_another_store_and_a_wrong_key() {
 fn offsite_restored_store_leaves_the_prefix_to_its_running_original() {
     let (site, mut files) = (Site::on_directory(), Files::default());
     // The original publishes one point at each start, and its claim outlasts the test.
-    let [flag, url, _] = site.shipping_args();
-    let mut original = site.serve("original", &[flag, url, "--offsite-every=1h"]);
+    let mut original = site.ship_on_request("original");
     site.wait_number(1);
     site.run("restore --take-over --dir ./second").ok();
     let second = site.ship("second", &[]);
@@ -48,6 +48,39 @@ fn offsite_restored_store_leaves_the_prefix_to_its_running_original() {
 }
 
 #[test]
+fn offsite_clean_stop_ships_a_last_point_that_an_old_copy_cannot_replace() {
+    let (site, mut files) = (Site::on_directory(), Files::default());
+    let mut store = site.ship_on_request("store");
+    site.wait_number(1);
+    assert!(store.stop().success());
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .args([site.path("store"), site.path("copy")])
+            .status()
+            .unwrap()
+            .success()
+    );
+    // With this interval, the store's claim has soon expired.
+    let mut store = site.ship("store", &[]);
+    files.put(&store.endpoint(), "missing-from-the-copy");
+    assert!(store.stop().success());
+
+    let last_point = site.last_point();
+    let mut copy = site.ship("copy", &[]);
+    wait_problem(&copy, "is an old copy of the store");
+    assert!(copy.stop().success());
+    assert!(copy.log().contains("stopping without a last recovery point"));
+    assert_eq!(site.last_point(), last_point);
+
+    let mut store = site.ship_on_request("store");
+    site.wait_number(last_point + 1);
+    files.put(&store.endpoint(), "written-before-the-stop");
+    assert!(store.stop().success());
+    site.assert_restores("", &files);
+}
+
+#[test]
 fn offsite_pruning_keeps_the_old_objects_of_a_store_restored_to_an_earlier_point() {
     let (site, mut files) = (Site::on_directory().with_history(), files_after(1));
     for name in site.objects("/points/") {
@@ -58,6 +91,7 @@ fn offsite_pruning_keeps_the_old_objects_of_a_store_restored_to_an_earlier_point
     files.put(&server.endpoint(), "later");
     site.wait_point();
     server.kill();
+    site.expire_holds();
     assert!(HISTORY.objects.iter().all(|(name, bytes)| fs::read(site.path(name)).unwrap() == *bytes));
     // The first cut is at a base of the original, which had dropped the contents that the restore brought back.
     for keep in ["1d", "0s"] {

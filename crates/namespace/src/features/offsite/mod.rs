@@ -2,6 +2,7 @@
 //!
 //! To *ship* a copy is to upload its bytes to the bucket. A restored store *fetches* them back into volumes.
 
+pub mod healing;
 pub mod restore;
 
 use std::ops::Range;
@@ -10,14 +11,15 @@ use hay_common::backup::BackupPart;
 use hay_common::ids::ContentHash;
 use hay_common::model::{Copy, CopyState, Location};
 
+use crate::access::authentication::{authenticate, require_administrator};
 use crate::command::offsite::{Fetched, OffsiteOp, Shipped};
-use crate::command::{Context, Reply};
+use crate::command::{Context, Reply, TokenHash};
 use crate::contents::losses::{Readability, readability};
 use crate::contents::references::{queue_for_merge, record_unused_copy};
 use crate::contents::shipping::dequeue;
-use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, just_after, read};
+use crate::rows::{OpResult, Order, Rows, RowsError, Walk, collect_keys, just_after, read};
 use crate::schema::keys::{self, Family, Key};
-use crate::schema::offsite::{FetchRow, Shipment, SourceRow, fetch_queue, shipper, source};
+use crate::schema::offsite::{FetchRow, QueuedFetchRow, Shipment, SourceRow, fetch_queue, shipper, source};
 use crate::schema::values::{CopyRow, LogTimeRow, Row};
 use crate::tree::hints;
 
@@ -25,6 +27,13 @@ pub use crate::contents::shipping::shipper_row;
 
 /// First state-machine version with the off-site copy.
 pub const SINCE: u8 = 12;
+/// First state-machine version that heals lost copies from the off-site copy.
+pub const HEALING_SINCE: u8 = 16;
+
+/// Only a cluster administrator may direct the jobs of the off-site copy.
+pub fn authorize(rows: &dyn Rows, token: &TokenHash) -> OpResult<()> {
+    require_administrator(&authenticate(rows, token)?)
+}
 
 pub(crate) fn apply(context: &mut Context<'_, '_>, op: &OffsiteOp) -> Result<Reply, RowsError> {
     let current = shipper_row(context.batch)?.epoch;
@@ -36,6 +45,7 @@ pub(crate) fn apply(context: &mut Context<'_, '_>, op: &OffsiteOp) -> Result<Rep
         }
         OffsiteOp::Shipped { epoch, copies } if *epoch == current => record_shipped(context, copies)?,
         OffsiteOp::Fetched(copies) => record_fetched(context, copies)?,
+        OffsiteOp::Healed(copies) => healing::record_healed(context, copies)?,
         OffsiteOp::Advance(_) | OffsiteOp::Shipped { .. } => {
             return Ok(Reply::Progress { done: 0, more: false });
         }
@@ -136,18 +146,20 @@ pub fn copies(rows: &dyn Rows, from: &Key, max: usize) -> Result<Page<(ContentHa
 
 /// Returns the next object's rows of the fetch queue in the order of their bytes, each with its copy unless that
 /// has been deleted.
-pub fn unfetched(rows: &dyn Rows, from: &Key) -> Result<Page<(FetchRow, Option<Copy>)>, RowsError> {
-    let (mut found, mut next) = (Vec::<FetchRow>::new(), None);
+pub fn unfetched(rows: &dyn Rows, from: &Key) -> Result<Page<(QueuedFetchRow, Option<Copy>)>, RowsError> {
+    let object_of = |row: &QueuedFetchRow| row.fetch.content.placement.object;
+    let mut found = Vec::new();
+    let mut next = None;
     rows.walk(&rest_of(Family::FetchQueue, from), Order::Forward, &mut |key, value| {
-        let row = FetchRow::decode(value)?;
-        if found.first().is_some_and(|first| first.content.placement.object != row.content.placement.object) {
+        let row = QueuedFetchRow::decode(value)?;
+        if found.first().is_some_and(|first| object_of(first) != object_of(&row)) {
             next = Some(key.to_vec());
             return Ok(Walk::Stop);
         }
         found.push(row);
         Ok(Walk::Continue)
     })?;
-    let key_of = |row: &FetchRow| keys::copy(&row.content.hash, row.copy);
+    let key_of = |row: &QueuedFetchRow| keys::copy(&row.fetch.content.hash, row.fetch.copy);
     rows.prefetch(found.iter().map(key_of).collect())?;
     let with_copy = |row| Ok((row, read::<CopyRow>(rows, &key_of(&row))?.map(|row| row.copy)));
     Ok((found.into_iter().map(with_copy).collect::<Result<_, RowsError>>()?, next))

@@ -12,7 +12,7 @@ use crate::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::encryption::encrypted_needle;
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::losses::{VolumeLoss, volume_loss};
-use crate::schema::offsite::{FetchRow, ShipperRow, SourceRow, fetch_queue, shipper, source};
+use crate::schema::offsite::{FetchRow, QueuedFetchRow, ShipperRow, SourceRow, fetch_queue, shipper, source};
 use crate::schema::values::{CopyRow, Counters, GcCountersRow, LogTimeRow, RestoredRow, Row, STATE_VERSION};
 
 /// These rows describe the lost store's log, gateways or volumes.
@@ -106,9 +106,12 @@ fn detach_copies(
         }
         let placed = row.placed(hash).filter(|_| is_shippable(&hash, &row.copy));
         if let Some(content) = placed.filter(is_listed) {
+            let origin = Some(row.copy.location).filter(|_| row.copy.state == CopyState::Live);
+            let queued = QueuedFetchRow { fetch: FetchRow { content, copy: id }, origin };
+            write(fetch_queue(&content.placement), Some(queued.encode()))?;
             // The bucket may have a copy that the volumes had lost.
-            (row.copy.location, row.copy.state) = (Location::Offsite(content.placement), CopyState::Live);
-            write(fetch_queue(&content.placement), Some(FetchRow { content, copy: id }.encode()))?;
+            row.copy.state = CopyState::Live;
+            row.copy.location = Location::Offsite(content.placement);
             contents.copies += 1;
             contents.bytes += u64::from(content.stored_bytes);
         } else if is_held(rows, id)? {

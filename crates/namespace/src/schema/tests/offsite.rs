@@ -4,7 +4,7 @@ use hay_common::offsite::{ObjectId, Placement};
 use hay_metadata::offsite::PlacedContent;
 
 use super::*;
-use crate::command::offsite::{Fetched, OffsiteOp, Shipped};
+use crate::command::offsite::{Fetched, Healed, OffsiteOp, Shipped};
 use crate::schema::offsite::*;
 
 #[test]
@@ -35,6 +35,10 @@ fn offsite_encodings_are_stable() {
         unreadable: 8,
     };
     let row = FetchRow { content: PlacedContent { hash, placement, stored_bytes: 5 }, copy: copy.id };
+    let fetch = format!("{h}{p}0510{M}");
+    check(QueuedFetchRow { fetch: row, origin: Some(copy.location) }, &format!("02{fetch}010003effdb6f50d"));
+    let first_version = [&[1][..], &postcard::to_extend(&row, Vec::new()).unwrap()].concat();
+    assert_eq!(QueuedFetchRow::decode(&first_version).unwrap(), QueuedFetchRow { fetch: row, origin: None });
     let copies = vec![Shipped { hash, copy: copy.id, placement: Some(placement) }];
     for (op, expected) in [
         (OffsiteOp::Advance(Box::new(state)), "0009010175010203010405060708".to_owned()),
@@ -42,6 +46,10 @@ fn offsite_encodings_are_stable() {
         (
             OffsiteOp::Fetched(vec![Fetched { row, needle: Some(copy) }]),
             format!("0201{h}{p}0510{M}01{needle}"),
+        ),
+        (
+            OffsiteOp::Healed(vec![Healed { hash, lost: copy, needle: copy }]),
+            format!("0301{h}{needle}{needle}"),
         ),
     ] {
         check(Proposal { wall_ms: 5, op: Op::Offsite(op) }, &format!("010523{expected}"));

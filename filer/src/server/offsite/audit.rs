@@ -1,0 +1,238 @@
+//! Reads back what the newest point needs, within a budget for each interval between points.
+//!
+//! The metadata and the contents have separate passes, because one damaged metadata object spoils every later point,
+//! and must not wait for a pass over all contents.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use hay_common::ids::{ContentHash, CopyId};
+use hay_common::random::Random;
+use hay_jobs::Progress;
+use hay_metadata::offsite::PlacedContent;
+use hay_namespace::offsite::{copies, is_shippable};
+use hay_namespace::schema::keys::{self, Key};
+use hay_offsite::limits::{OBJECT_BYTES, OBJECTS_IN_FLIGHT_MAX};
+use hay_offsite::{ChainAudit, OffsiteError, Point, Repository};
+
+use super::repair::Repair;
+use super::upload::count_for;
+use super::{OffsiteTarget, query};
+use crate::limits::{OFFSITE_AUDIT_BYTES, OFFSITE_AUDIT_PAUSE_INTERVALS, OFFSITE_AUDIT_READS};
+use crate::server::core::Core;
+use crate::store::Effort;
+
+/// The bytes that one step of a full audit reads. Points are published only between steps.
+const FULL_STEP_BYTES: usize = OBJECTS_IN_FLIGHT_MAX * OBJECT_BYTES;
+
+/// Sets the pace of one kind of pass.
+#[derive(Default)]
+struct Pace {
+    /// On the monotonic clock.
+    due: Duration,
+    /// An administrator has asked for this pass, so it has no budget.
+    is_full: bool,
+}
+
+impl Pace {
+    /// The bytes that a step may begin to read now, if one is due.
+    fn budget(&self, now: Duration) -> Option<usize> {
+        if self.is_full { Some(FULL_STEP_BYTES) } else { (now >= self.due).then_some(OFFSITE_AUDIT_BYTES) }
+    }
+
+    /// An object is read whole, so a step that exceeds its budget delays the next one in proportion.
+    fn record_step(&mut self, started: Duration, every: Duration, bytes: usize) {
+        let intervals = if self.is_full { 1 } else { bytes.div_ceil(OFFSITE_AUDIT_BYTES).max(1) };
+        self.due = started + every.saturating_mul(intervals.try_into().unwrap_or(u32::MAX));
+    }
+
+    fn record_pass(&mut self, objects: &'static str, every: Duration) {
+        metrics::counter!("hay_filer_offsite_audit_passes_total", "objects" => objects).increment(1);
+        self.due += every * OFFSITE_AUDIT_PAUSE_INTERVALS;
+        self.is_full = false;
+    }
+}
+
+pub(super) struct Audit {
+    chain: Option<ChainAudit>,
+    metadata_pace: Pace,
+    /// The key of the next copy.
+    cursor: Key,
+    /// The first pass begins at a random copy, so that frequent restarts leave no part of the contents unread.
+    is_pass_partial: bool,
+    contents_pace: Pace,
+    examined: u64,
+    /// Why the bucket could not be read. That is no evidence of damage.
+    metadata_problem: Option<OffsiteError>,
+    contents_problem: Option<OffsiteError>,
+}
+
+impl Audit {
+    pub fn new(random: &dyn Random) -> Self {
+        let mut hash = ContentHash([0; 32]);
+        random.fill(&mut hash.0);
+        Self {
+            chain: None,
+            metadata_pace: Pace::default(),
+            cursor: keys::copy(&hash, CopyId::from_random(0)),
+            is_pass_partial: true,
+            contents_pace: Pace::default(),
+            examined: 0,
+            metadata_problem: None,
+            contents_problem: None,
+        }
+    }
+
+    /// Begins both passes again, without a budget.
+    pub fn begin_full(&mut self) {
+        self.chain = None;
+        self.metadata_pace.is_full = true;
+        self.contents_pace.is_full = true;
+        self.begin_contents();
+    }
+
+    fn begin_contents(&mut self) {
+        self.cursor = Key::new();
+        self.is_pass_partial = false;
+        self.examined = 0;
+    }
+
+    /// Whether a full audit can continue at once.
+    pub fn is_full(&self) -> bool {
+        (self.metadata_pace.is_full || self.contents_pace.is_full) && self.problem().is_none()
+    }
+
+    pub fn problem(&self) -> Option<&OffsiteError> {
+        self.metadata_problem.as_ref().or(self.contents_problem.as_ref())
+    }
+
+    /// Does the work that is due, and returns the damage that it has found.
+    pub async fn step(
+        &mut self,
+        core: &Core,
+        target: &OffsiteTarget,
+        head: &Point,
+        progress: &Progress,
+    ) -> Option<Repair> {
+        let now = core.clock.monotonic();
+        if let Some(budget) = self.metadata_pace.budget(now) {
+            let found = self.read_metadata(target, head, now, budget).await;
+            self.metadata_problem = found.as_ref().err().cloned();
+            if let Ok(Some(repair)) = found {
+                return Some(repair);
+            }
+        }
+        let budget = self.contents_pace.budget(now)?;
+        progress.set_detail(format!("auditing the bucket: {} contents examined", self.examined));
+        let found = self.read_contents(core, target, now, budget).await;
+        self.contents_problem = found.as_ref().err().cloned();
+        found.ok().flatten()
+    }
+
+    async fn read_metadata(
+        &mut self,
+        target: &OffsiteTarget,
+        head: &Point,
+        now: Duration,
+        budget: usize,
+    ) -> Result<Option<Repair>, OffsiteError> {
+        self.chain.take_if(|chain| chain.base() != head.base);
+        let chain = self.chain.get_or_insert_with(|| ChainAudit::new(head.base));
+        let mut bytes = 0;
+        let mut last_read = Ok(Some(0));
+        for _ in 0..OFFSITE_AUDIT_READS {
+            last_read = chain.read_next(&target.repository, head).await;
+            let Ok(Some(read)) = last_read else { break };
+            bytes += read;
+            if bytes >= budget {
+                break;
+            }
+        }
+        self.metadata_pace.record_step(now, target.every, bytes);
+        match last_read {
+            Ok(Some(_)) => {}
+            Ok(None) => {
+                self.chain = None;
+                self.metadata_pace.record_pass("metadata", target.every);
+            }
+            Err(damage @ OffsiteError::Damaged { .. }) => {
+                return Ok(self.chain.take().map(|chain| Repair::of_metadata(chain.point(), &damage)));
+            }
+            Err(other) => return Err(other),
+        }
+        Ok(None)
+    }
+
+    /// The rows are current, so pruning cannot have deleted the objects that they name.
+    async fn read_contents(
+        &mut self,
+        core: &Core,
+        target: &OffsiteTarget,
+        now: Duration,
+        budget: usize,
+    ) -> Result<Option<Repair>, OffsiteError> {
+        let from = self.cursor.clone();
+        let (mut page, mut next) =
+            query(core, Effort::Large, move |rows| copies(rows, &from, OFFSITE_AUDIT_READS)).await?;
+        let count = count_for(&page, budget);
+        if let Some((hash, row)) = page.get(count) {
+            next = Some(keys::copy(hash, row.copy.id));
+        }
+        page.truncate(count);
+        let shippable = page.iter().filter(|(hash, row)| is_shippable(hash, &row.copy));
+        let contents: Vec<_> = shippable.filter_map(|(hash, row)| row.placed(*hash)).collect();
+        let bytes = contents.iter().map(|content| content.stored_bytes as usize).sum();
+        self.contents_pace.record_step(now, target.every, bytes);
+        let repair = check_contents(&target.repository, &contents).await?;
+        self.examined += count as u64;
+        match next {
+            Some(next) => self.cursor = next,
+            None => {
+                if !self.is_pass_partial {
+                    self.contents_pace.record_pass("contents", target.every);
+                }
+                self.begin_contents();
+            }
+        }
+        Ok(repair)
+    }
+}
+
+async fn check_contents(
+    repository: &Repository,
+    contents: &[PlacedContent],
+) -> Result<Option<Repair>, OffsiteError> {
+    let reads = contents.iter().map(|content| repository.read_all(vec![*content]));
+    let mut damaged = Vec::new();
+    let mut first_cause = None;
+    for (content, read) in contents.iter().zip(join_all(reads).await) {
+        if let Some(Err(cause)) = read?.pop() {
+            damaged.push(content.placement);
+            first_cause.get_or_insert(cause);
+        }
+    }
+    Ok(first_cause.map(|cause| Repair::of_contents(damaged, &cause)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn audit_keeps_to_its_budget_on_average_unless_it_was_requested() {
+        let every = Duration::from_secs(30);
+        let mut pace = Pace::default();
+        let mut total = 0;
+        for now in (0..160).map(|interval| every * interval) {
+            if pace.budget(now).is_some() {
+                total += OBJECT_BYTES;
+                pace.record_step(now, every, OBJECT_BYTES);
+            }
+        }
+        assert_eq!(total, 160 * OFFSITE_AUDIT_BYTES);
+        pace.is_full = true;
+        assert_eq!(pace.budget(Duration::ZERO), Some(FULL_STEP_BYTES));
+        pace.record_pass("contents", every);
+        assert_eq!(pace.budget(every * 160), None);
+    }
+}

@@ -1,0 +1,98 @@
+//! Passes an administrator's requests to the jobs, and has a stopping filer ship its last point.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use hay_common::error::{ErrorCode, Failure};
+use hay_metadata::offsite::{Healing, OffsiteReply, OffsiteRequest};
+use hay_namespace::offsite::HEALING_SINCE;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::limits::OFFSITE_LAST_POINT_TIMEOUT;
+use crate::server::core::Core;
+
+#[derive(Default)]
+pub(super) struct Requests {
+    /// The number of points that have been requested. A point serves the requests that precede its start.
+    points: AtomicU64,
+    is_audit_requested: AtomicBool,
+    pub shipper_wakeup: Notify,
+    /// An unfinished healing is a request to the healer.
+    pub healing: Mutex<Option<Healing>>,
+    pub healer_wakeup: Notify,
+}
+
+impl Requests {
+    /// Returns the request's number.
+    fn request_point(&self) -> u64 {
+        let number = self.points.fetch_add(1, Ordering::SeqCst) + 1;
+        self.shipper_wakeup.notify_one();
+        number
+    }
+
+    pub fn points(&self) -> u64 {
+        self.points.load(Ordering::SeqCst)
+    }
+
+    pub fn take_audit_request(&self) -> bool {
+        self.is_audit_requested.swap(false, Ordering::SeqCst)
+    }
+}
+
+impl Core {
+    /// The caller has checked that an administrator asks.
+    pub(in crate::server) async fn request_offsite(
+        &self,
+        request: OffsiteRequest,
+    ) -> Result<OffsiteReply, Failure> {
+        self.backend.check_leader()?;
+        if self.offsite.config.target.is_none() {
+            let text = "the store makes no off-site copy; set offsite.url on every filer";
+            return Err(Failure::new(ErrorCode::PreconditionFailed, text));
+        }
+        let requests = &self.offsite.requests;
+        let time_ms = self.clock.wall_ms();
+        match request {
+            OffsiteRequest::Point => drop(requests.request_point()),
+            OffsiteRequest::Audit => {
+                requests.is_audit_requested.store(true, Ordering::SeqCst);
+                requests.shipper_wakeup.notify_one();
+            }
+            OffsiteRequest::Heal => self.start_healing().await?,
+            OffsiteRequest::Progress => {}
+        }
+        Ok(OffsiteReply { time_ms, healing: requests.healing.lock().clone() })
+    }
+
+    async fn start_healing(&self) -> Result<(), Failure> {
+        if !self.is_version_active(HEALING_SINCE).await? && self.raise_version().await? < HEALING_SINCE {
+            let text = "healing requires all filers to run the current release; upgrade them";
+            return Err(Failure::new(ErrorCode::PreconditionFailed, text));
+        }
+        let mut healing = self.offsite.requests.healing.lock();
+        if healing.as_ref().is_none_or(|healing| healing.is_finished) {
+            *healing = Some(Healing::default());
+            self.offsite.requests.healer_wakeup.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Publishes a point with all acknowledged writes, if this filer ships. It gives up after a deadline, or at once if
+    /// shipping fails, because a stop must not depend on the bucket.
+    pub(in crate::server) async fn ship_last_point(&self) {
+        let mut reports = self.offsite.report.subscribe();
+        let request = self.offsite.requests.request_point();
+        let settled = reports
+            .wait_for(|report| !report.is_shipping || report.has_failed || report.served_request >= request);
+        // The report shows the outcome.
+        drop(tokio::time::timeout(OFFSITE_LAST_POINT_TIMEOUT, settled).await);
+        let report = self.offsite.report.borrow();
+        if report.is_shipping && report.served_request < request {
+            let reason = report.problem.as_deref().unwrap_or("the deadline has passed");
+            tracing::warn!(
+                reason,
+                "stopping without a last recovery point; the off-site copy lacks the latest writes"
+            );
+        }
+    }
+}

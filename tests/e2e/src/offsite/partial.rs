@@ -1,0 +1,115 @@
+//! Disasters that leave part of the store, with erasure coding, encryption, the trash and snapshots in use.
+
+use std::fs;
+
+use super::{Procedure, Site, destroy, wait_fetched};
+use crate::harness::{Server, hay, regular_files, seed};
+use crate::tiers::admin::{Admin, TIMEOUT, list};
+use crate::tiers::files::{File, LARGE_BYTES, SMALL_BYTES};
+use crate::tiers::store::MANUAL_TIERING;
+
+const HOT: [&str; 2] = ["hot-1", "hot-2"];
+const WARM: [&str; 3] = ["warm-1", "warm-2", "warm-3"];
+
+/// Starts a server whose volumes are all outside its `--dir`.
+fn start(site: &Site) -> Server {
+    let [config, master_key] = ["tiers.yaml", "master.key"].map(|name| site.dirs.path_text(name));
+    if !site.dirs.path("master.key").exists() {
+        hay(&["encryption", "new-master-key", &master_key], &[]).ok();
+    }
+    let (hot, warm) = (HOT.map(|dir| site.dirs.path_text(dir)), WARM.map(|dir| site.dirs.path_text(dir)));
+    let text = format!(
+        "storage: {{tiers: {{hot: {{dirs: {hot:?}}}, warm: {{dirs: {warm:?}}}}}}}\n\
+         tiering: {{erasure: 2+1, pressure_percent: 100, {MANUAL_TIERING}}}\n"
+    );
+    fs::write(&config, text).unwrap();
+    let args = ["--config", &config, "--master-key-file", &master_key, "--replicas=2", "--stage-max=0"];
+    site.start_shipping("store", &args)
+}
+
+/// Returns a replicated, a coded and an encrypted file, and one that only a snapshot has.
+async fn fill(admin: &Admin) -> Vec<File> {
+    let (api, seed) = (admin.api(), seed());
+    admin.wait_scheme_fits();
+    admin.run(&["trash", "period", "1d"]);
+    let mut files = vec![File::random(&api, seed, "coded", LARGE_BYTES).await];
+    admin.move_volumes(admin.volumes_of(&files), "coded");
+    admin.run(&["mkdir", "/secret"]);
+    admin.run(&["encryption", "set", "/secret", "tenant"]);
+    for path in ["replicated", "secret/file"] {
+        files.push(File::random(&api, seed, path, SMALL_BYTES).await);
+    }
+    let earlier = File::random(&api, seed, "dataset/file", SMALL_BYTES).await;
+    admin.run(&["snapshot", "create", "v1", "/dataset"]);
+    files.push(File { path: "tenant:/@v1/dataset/file".to_owned(), ..earlier });
+    files.push(File::random(&api, seed ^ 1, "dataset/file", SMALL_BYTES).await);
+    admin.run(&["offsite", "wait"]);
+    files
+}
+
+#[tokio::test]
+async fn offsite_restore_reuses_the_disks_that_have_survived() {
+    let site = Site::on_directory();
+    let server = start(&site);
+    let admin = Admin(server.endpoint());
+    let files = fill(&admin).await;
+    let needles =
+        |admin: &Admin| admin.volumes().iter().filter_map(|volume| volume["needles"].as_u64()).sum::<u64>();
+    let stored = admin.until("all needles are reported", || {
+        let stored = needles(&admin);
+        if stored == files.len() as u64 { Ok(stored) } else { Err(stored.to_string()) }
+    });
+    destroy(server);
+
+    let mut steps = Procedure::read(&site, &admin, "Restore one server");
+    steps.run("hay offsite restore", &[("./data", &site.dirs.path_text("store"))]);
+    steps.finish();
+    // Any download would now fail.
+    let bucket = site.dirs.path("bucket");
+    let data =
+        regular_files(&bucket).into_iter().filter(|file| file.relative.to_string_lossy().contains("/data/"));
+    data.for_each(|file| fs::remove_file(bucket.join(file.relative)).unwrap());
+    let server = start(&site);
+    let admin = Admin(server.endpoint());
+    wait_fetched(&admin);
+    admin.assert_intact(&files, "after the restore").await;
+    admin.run(&["offsite", "wait"]);
+    admin.run(&["wait", "--healthy"]);
+    assert_eq!(needles(&admin), stored);
+}
+
+#[tokio::test]
+async fn offsite_heals_lost_files_with_one_command() {
+    let site = Site::on_directory();
+    let mut server = start(&site);
+    let files = fill(&Admin(server.endpoint())).await;
+    server.kill();
+    // Both replicas and two of three shards are lost, and the disks are replaced.
+    for disk in [&HOT[..], &WARM[1..]].concat() {
+        fs::remove_dir_all(site.dirs.path(disk)).unwrap();
+        fs::create_dir_all(site.dirs.path(disk).join("volume")).unwrap();
+    }
+    server.restart();
+    let admin = Admin(server.endpoint());
+    admin.until_reply("the status suggests healing", "cluster/status", |status| {
+        let is_complete = status["losses"]["unreadable_contents"] == files.len();
+        is_complete && status["warnings"].to_string().contains("hay offsite heal")
+    });
+    admin.run(&["tenant", "create", "other"]);
+    let token = admin.json(&["key", "create", "other", "app"])["token"].as_str().unwrap().to_owned();
+    let other = Admin(crate::harness::Endpoint { token, ..server.endpoint() });
+    other.try_run(TIMEOUT, &["offsite", "audit"]).assert_fails_with(&["administrator"]);
+
+    let mut steps = Procedure::read(&site, &admin, "Heal lost files");
+    let healed = steps.run("hay offsite heal", &[]).text();
+    assert!(healed.contains(&format!("healed {} contents", files.len())), "{healed}");
+    admin.assert_intact(&files, "after healing").await;
+    assert_eq!(list(&admin.json(&["lost", "--all"])["files"]).len(), 0);
+    steps.finish();
+    admin.until("the empty volumes are given up", || {
+        admin.try_run(TIMEOUT, &["volume", "abandon", "--all", "--yes"]);
+        let status = admin.get("cluster/status")?;
+        if status["health"] == "healthy" { Ok(()) } else { Err(status["health_reasons"].to_string()) }
+    });
+    admin.assert_intact(&files, "after abandoning the old volumes").await;
+}
