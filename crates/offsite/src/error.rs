@@ -3,6 +3,8 @@
 use hay_bucket::{BucketError, ObjectFault};
 use hay_common::error::{ErrorCode, Failure};
 
+const ALTERED: &str = "is truncated or altered, or needs a newer cluster key file";
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OffsiteError {
     /// The bucket works, but one object is unusable.
@@ -21,10 +23,12 @@ impl OffsiteError {
     }
 
     pub(crate) fn altered(name: &str) -> Self {
-        Self::Damaged {
-            name: name.to_owned(),
-            cause: "is truncated or altered, or needs a newer cluster key file",
-        }
+        Self::Damaged { name: name.to_owned(), cause: ALTERED }
+    }
+
+    /// Whether the bytes were read, and failed authentication.
+    pub fn is_altered(&self) -> bool {
+        matches!(self, Self::Damaged { cause: ALTERED, .. })
     }
 
     pub(crate) fn of_read(name: &str, error: BucketError) -> Self {

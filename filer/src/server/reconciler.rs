@@ -153,6 +153,11 @@ impl Filer {
     /// Refuses to remove orphans after a restore. Contents stored since the backup have no metadata, and must
     /// be kept until an operator releases the backup.
     async fn check_orphans_removable(&self) -> Result<(), Failure> {
+        if self.has_unfetched_contents().await? {
+            let text = "cannot remove orphans: the store was restored from the off-site copy, and may yet reuse them; \
+                        wait until `hay offsite status` shows nothing left to fetch";
+            return Err(Failure::new(ErrorCode::PreconditionFailed, text));
+        }
         match self.restored_from().await? {
             None => Ok(()),
             Some(source) => {

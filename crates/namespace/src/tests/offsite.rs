@@ -113,7 +113,7 @@ fn lost_copy_is_healed_once_and_its_old_needle_is_collected() {
     }
     let healed = CopyRow::decode(&world.rows[&keys::copy(&hash, id)]).unwrap();
     assert_eq!(healed, CopyRow { copy: hay_common::model::Copy { id, ..copy(201) }, ..row });
-    assert_eq!((lost(&world), queue(&world).len()), (vec![], 1));
+    assert_eq!(lost(&world), []);
     advance(&mut world, 2, 0);
     assert_eq!(collect(&mut world), 2);
 }

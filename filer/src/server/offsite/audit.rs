@@ -3,15 +3,16 @@
 //! The metadata and the contents have separate passes, because one damaged metadata object spoils every later point,
 //! and must not wait for a pass over all contents.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
 use hay_common::ids::{ContentHash, CopyId};
 use hay_common::random::Random;
 use hay_jobs::Progress;
-use hay_metadata::offsite::PlacedContent;
 use hay_namespace::offsite::{copies, is_shippable};
 use hay_namespace::schema::keys::{self, Key};
+use hay_namespace::schema::values::CopyRow;
 use hay_offsite::limits::{OBJECT_BYTES, OBJECTS_IN_FLIGHT_MAX};
 use hay_offsite::{ChainAudit, OffsiteError, Point, Repository};
 
@@ -179,11 +180,10 @@ impl Audit {
             next = Some(keys::copy(hash, row.copy.id));
         }
         page.truncate(count);
-        let shippable = page.iter().filter(|(hash, row)| is_shippable(hash, &row.copy));
-        let contents: Vec<_> = shippable.filter_map(|(hash, row)| row.placed(*hash)).collect();
-        let bytes = contents.iter().map(|content| content.stored_bytes as usize).sum();
+        page.retain(|(hash, row)| is_shippable(hash, &row.copy) && row.placed(*hash).is_some());
+        let bytes = page.iter().map(|(_, row)| row.copy.stored_bytes as usize).sum();
         self.contents_pace.record_step(now, target.every, bytes);
-        let repair = check_contents(&target.repository, &contents).await?;
+        let repair = check_contents(&target.repository, &page).await?;
         self.examined += count as u64;
         match next {
             Some(next) => self.cursor = next,
@@ -200,18 +200,23 @@ impl Audit {
 
 async fn check_contents(
     repository: &Repository,
-    contents: &[PlacedContent],
+    copies: &[(ContentHash, CopyRow)],
 ) -> Result<Option<Repair>, OffsiteError> {
-    let reads = contents.iter().map(|content| repository.read_all(vec![*content]));
-    let mut damaged = Vec::new();
+    let placed: Vec<_> = copies.iter().filter_map(|(hash, row)| Some((row.placed(*hash)?, *row))).collect();
+    let reads = join_all(placed.iter().map(|(content, _)| repository.read_all(vec![*content]))).await;
+    let mut damaged_objects = BTreeSet::new();
+    let mut altered_copies = Vec::new();
     let mut first_cause = None;
-    for (content, read) in contents.iter().zip(join_all(reads).await) {
-        if let Some(Err(cause)) = read?.pop() {
-            damaged.push(content.placement);
-            first_cause.get_or_insert(cause);
+    for ((content, row), read) in placed.into_iter().zip(reads) {
+        let Some(Err(cause)) = read?.pop() else { continue };
+        damaged_objects.insert(content.placement.object);
+        if cause.is_altered() {
+            // The placement is useless, even if the volumes cannot serve the copy either.
+            altered_copies.push((content.hash, CopyRow { shipment: None, ..row }));
         }
+        first_cause.get_or_insert(cause);
     }
-    Ok(first_cause.map(|cause| Repair::of_contents(damaged, &cause)))
+    Ok(first_cause.map(|cause| Repair::of_contents(damaged_objects, altered_copies, &cause)))
 }
 
 #[cfg(test)]

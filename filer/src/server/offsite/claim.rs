@@ -58,7 +58,8 @@ impl Claimant<'_> {
         let is_own = newest.id == self.row.attempted || published.is_some_and(|point| point.id == newest.id);
         let is_restored = newest.incarnation != self.incarnation;
         if is_own && !is_restored && newest.number == last_listed {
-            return Claim::Continue;
+            // Without a record of it, shipping may have been off since, and have queued nothing.
+            return if published.is_some() { Claim::Continue } else { Claim::NewTimeline };
         }
         let precedes_own =
             published.is_some_and(|point| newest.number < point.number && newest.time_ms <= point.time_ms);
@@ -67,8 +68,8 @@ impl Claimant<'_> {
         }
         let is_ancestor = is_own || newest.timeline == self.row.timeline;
         let is_writer_alive = self.first_foreign.is_some_and(|id| id != newest.id);
-        let is_forgotten = self.may_forget_attempt && may_own_all;
-        if is_ancestor && !is_restored && !is_forgotten {
+        // An upload that an earlier leader gave up can still arrive, under the number of the open attempt.
+        if is_ancestor && !is_restored && !may_own_all {
             Claim::Outdated
         } else if !is_ancestor || is_writer_alive {
             Claim::Conflict
@@ -134,6 +135,11 @@ mod tests {
     fn writer_continues_after_an_unrecorded_point_or_the_loss_of_its_points() {
         let row = ShipperRow { attempted: 6, ..row_at(5) };
         assert_eq!(claimant(&row).decide(Some(&point(6)), 6, 0), Claim::Continue);
+        let late = Point { id: 66, ..point(6) };
+        assert_eq!(claimant(&row).decide(Some(&late), 6, 100), Claim::NewTimeline);
+        let paused = crate::server::offsite::session::retargeted(&row_at(5), None);
+        assert_eq!(claimant(&paused).decide(Some(&point(5)), 5, 0), Claim::NewTimeline);
+        assert_eq!(claimant(&paused).decide(Some(&point(6)), 6, 100), Claim::Outdated);
         let earlier_timeline = Point { timeline: 2, ..point(3) };
         for (newest, last_listed) in
             [(Some(point(5)), 6), (Some(point(4)), 5), (Some(earlier_timeline), 3), (None, 0)]

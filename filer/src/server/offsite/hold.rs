@@ -35,13 +35,16 @@ impl HoldKeeper {
 
     /// Called once all contents are fetched. The store's first point reuses the old objects, so it must exist too.
     pub async fn release(&mut self, core: &Core) -> Result<Next, OffsiteError> {
-        if self.checked_at.is_none() {
+        let target = core.offsite.config.target.as_ref();
+        let lacks_point =
+            target.is_some() && query(core, Effort::Small, shipper_row).await?.published.is_none();
+        // A store that was restored long ago must not depend on its source any more.
+        if self.checked_at.is_none() && !lacks_point {
             return Ok(Next::Idle(Duration::MAX));
         }
-        let source = core.offsite_source().await?;
-        let target = core.offsite.config.target.as_ref();
+        let Ok(source) = core.offsite_source().await else { return Ok(Next::Idle(Duration::MAX)) };
         if let Some(target) = target.filter(|target| target.repository.config.url == source.config.url)
-            && query(core, Effort::Small, shipper_row).await?.published.is_none()
+            && lacks_point
         {
             self.renew(core).await;
             return Ok(Next::Idle(target.every));

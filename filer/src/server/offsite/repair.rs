@@ -4,7 +4,11 @@
 //! ships damaged contents again under new names, and a new chain then replaces all metadata. Every point in the current
 //! chain is therefore free of the damage that was known when the chain began.
 
-use hay_common::offsite::{ObjectId, Placement};
+use std::collections::BTreeSet;
+
+use hay_common::ids::ContentHash;
+use hay_common::offsite::ObjectId;
+use hay_namespace::schema::values::CopyRow;
 use hay_offsite::{OffsiteError, Point, Repository};
 
 use super::shipper::NewestPoint;
@@ -13,8 +17,10 @@ pub(super) struct Repair {
     cause: String,
     /// The number of the first point that may need the damaged object.
     first_affected: u32,
-    /// The contents that an audit could not read.
-    damaged_contents: Vec<Placement>,
+    /// The data objects in which an audit could not read a content.
+    damaged_objects: BTreeSet<ObjectId>,
+    /// The copies whose bytes in the bucket are wrong, until they have been shipped again.
+    pub altered_copies: Vec<(ContentHash, CopyRow)>,
     needs_scan: bool,
     /// `None` until the search for it has succeeded.
     earlier_point: Option<NewestPoint>,
@@ -22,8 +28,14 @@ pub(super) struct Repair {
 
 impl Repair {
     pub fn of_metadata(first_affected: u32, cause: &OffsiteError) -> Self {
-        let cause = cause.to_string();
-        Self { cause, first_affected, damaged_contents: Vec::new(), needs_scan: false, earlier_point: None }
+        Self {
+            cause: cause.to_string(),
+            first_affected,
+            damaged_objects: BTreeSet::new(),
+            altered_copies: Vec::new(),
+            needs_scan: false,
+            earlier_point: None,
+        }
     }
 
     /// The next point starts a timeline, which has a scan of its own.
@@ -38,10 +50,13 @@ impl Repair {
         Self { needs_scan: true, ..Self::of_metadata(object.point, &cause) }
     }
 
-    pub fn of_contents(damaged_contents: Vec<Placement>, cause: &OffsiteError) -> Self {
-        let first_affected =
-            damaged_contents.iter().map(|placement| placement.object.point).min().unwrap_or(0);
-        Self { damaged_contents, needs_scan: true, ..Self::of_metadata(first_affected, cause) }
+    pub fn of_contents(
+        damaged_objects: BTreeSet<ObjectId>,
+        altered_copies: Vec<(ContentHash, CopyRow)>,
+        cause: &OffsiteError,
+    ) -> Self {
+        let first_affected = damaged_objects.first().map_or(0, |object| object.point);
+        Self { damaged_objects, altered_copies, needs_scan: true, ..Self::of_metadata(first_affected, cause) }
     }
 
     /// Adds damage that the scan has found meanwhile.
@@ -58,8 +73,8 @@ impl Repair {
         format!("{}, and the store is shipping a replacement", self.cause)
     }
 
-    pub fn damaged_contents(&self) -> Vec<Placement> {
-        self.damaged_contents.clone()
+    pub fn damaged_objects(&self) -> BTreeSet<ObjectId> {
+        self.damaged_objects.clone()
     }
 
     pub fn needs_scan(&self) -> bool {

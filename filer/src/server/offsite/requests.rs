@@ -16,6 +16,8 @@ pub(super) struct Requests {
     /// The number of points that have been requested. A point serves the requests that precede its start.
     points: AtomicU64,
     is_audit_requested: AtomicBool,
+    /// A filer that fails to hand over its leadership tries its last point twice, but waits in vain only once.
+    has_last_point_timed_out: AtomicBool,
     pub shipper_wakeup: Notify,
     /// An unfinished healing is a request to the healer.
     pub healing: Mutex<Option<Healing>>,
@@ -80,12 +82,16 @@ impl Core {
     /// Publishes a point with all acknowledged writes, if this filer ships. It gives up after a deadline, or at once if
     /// shipping fails, because a stop must not depend on the bucket.
     pub(in crate::server) async fn ship_last_point(&self) {
+        let has_timed_out = &self.offsite.requests.has_last_point_timed_out;
+        if has_timed_out.load(Ordering::SeqCst) {
+            return;
+        }
         let mut reports = self.offsite.report.subscribe();
         let request = self.offsite.requests.request_point();
         let settled = reports
             .wait_for(|report| !report.is_shipping || report.has_failed || report.served_request >= request);
-        // The report shows the outcome.
-        drop(tokio::time::timeout(OFFSITE_LAST_POINT_TIMEOUT, settled).await);
+        let is_late = tokio::time::timeout(OFFSITE_LAST_POINT_TIMEOUT, settled).await.is_err();
+        has_timed_out.store(is_late, Ordering::SeqCst);
         let report = self.offsite.report.borrow();
         if report.is_shipping && report.served_request < request {
             let reason = report.problem.as_deref().unwrap_or("the deadline has passed");

@@ -3,11 +3,11 @@
 //!
 //! A second pass ships the copies in mostly unused objects again, so that pruning can delete those objects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use hay_common::ids::ContentHash;
+use hay_common::ids::{ContentHash, CopyId};
 use hay_common::model::{CopyState, Location};
-use hay_common::offsite::{ObjectId, Placement};
+use hay_common::offsite::ObjectId;
 use hay_namespace::offsite::{copies, is_shippable};
 use hay_namespace::schema::keys::Key;
 use hay_namespace::schema::offsite::Shipment;
@@ -26,10 +26,13 @@ pub(super) struct Scan {
     listing: DataListing,
     /// Objects from this point on may be newer than the listing.
     unlisted_from: u32,
-    /// The contents that an audit could not read. The rest of their objects is shipped again too.
-    damaged: Vec<Placement>,
-    /// The oldest object that was found missing or truncated since the caller last took this.
-    pub missing: Option<(ObjectId, OffsiteError)>,
+    /// The objects in which an audit has found damage. All their contents are shipped again.
+    damaged: BTreeSet<ObjectId>,
+    /// The oldest missing or truncated object that has not been reported yet.
+    missing: Option<(ObjectId, OffsiteError)>,
+    /// The copies in such objects that have not been shipped again.
+    unreplaced: BTreeSet<CopyId>,
+    has_replaced: bool,
     /// The bytes in use in each object. The second pass keeps only the mostly unused objects here.
     used: BTreeMap<ObjectId, u64>,
     pub is_repacking: bool,
@@ -38,16 +41,23 @@ pub(super) struct Scan {
     pending: Vec<(ContentHash, CopyRow)>,
     pub scanned: u64,
     /// The count of unreadable copies at the start. The first pass counts those again.
-    pub recounted: u64,
+    recounted: u64,
 }
 
 impl Scan {
-    pub fn new(listing: DataListing, unlisted_from: u32, damaged: Vec<Placement>, recounted: u64) -> Self {
+    pub fn new(
+        listing: DataListing,
+        unlisted_from: u32,
+        damaged: BTreeSet<ObjectId>,
+        recounted: u64,
+    ) -> Self {
         Self {
             listing,
             unlisted_from,
             damaged,
             missing: None,
+            unreplaced: BTreeSet::new(),
+            has_replaced: false,
             used: BTreeMap::new(),
             is_repacking: false,
             cursor: Some(Key::new()),
@@ -69,7 +79,9 @@ impl Scan {
                 page.into_iter().for_each(|(hash, row)| self.visit(hash, row));
             }
             None => {
-                uploader.ship(self.pending.split_at(count).0).await?;
+                for shipped in uploader.ship(self.pending.split_at(count).0).await? {
+                    self.has_replaced |= self.unreplaced.remove(&shipped.copy);
+                }
                 self.pending.drain(..count);
             }
         }
@@ -89,25 +101,39 @@ impl Scan {
             }
             return;
         }
-        // If the volumes cannot serve a copy, its row keeps the placement that it is shipped with here.
-        let without_placement = CopyRow { shipment: None, ..row };
-        let Some(content) = placed.filter(|content| !self.damaged.contains(&content.placement)) else {
-            return self.pending.push((hash, without_placement));
-        };
+        let Some(content) = placed else { return self.pending.push((hash, row)) };
         let object = content.placement.object;
-        if object.point < self.unlisted_from
-            && let Err(cause) = self.listing.check(&content)
-        {
+        let is_damaged = self.damaged.contains(&object);
+        if object.point >= self.unlisted_from && !is_damaged {
+            return;
+        }
+        if let Err(cause) = self.listing.check(&content) {
+            if row.copy.state == CopyState::Abandoned {
+                return self.pending.push((hash, CopyRow { shipment: None, ..row }));
+            }
             if self.missing.as_ref().is_none_or(|(oldest, _)| object < *oldest) {
                 self.missing = Some((object, cause));
             }
-            self.pending.push((hash, without_placement));
-        } else if self.damaged.iter().any(|placement| placement.object == object) {
+            // If the volumes cannot serve the copy either, it keeps its placement, because the object may return.
+            self.unreplaced.insert(row.copy.id);
             self.pending.push((hash, row));
-        } else if object.point < self.unlisted_from {
+        } else if is_damaged {
+            self.pending.push((hash, row));
+        } else {
             let extent = extent(&content);
             *self.used.entry(object).or_default() += extent.end - extent.start;
         }
+    }
+
+    /// Returns a missing object that calls for a repair. While some copies cannot be shipped at all, every scan finds
+    /// their objects missing, and only a replacement is news.
+    pub fn take_new_damage(&mut self) -> Option<(ObjectId, OffsiteError)> {
+        self.missing.take_if(|_| self.recounted == 0 || self.has_replaced)
+    }
+
+    /// Corrects the count of unreadable copies at the end of a pass, which has counted them again.
+    pub fn recount(&self, unreadable: u64) -> u64 {
+        unreadable.saturating_sub(self.recounted) + self.unreplaced.len() as u64
     }
 
     /// Returns the second pass, if this was the first and found work for it.
@@ -118,6 +144,8 @@ impl Scan {
             cursor: Some(Key::new()),
             scanned: 0,
             recounted: 0,
+            unreplaced: BTreeSet::new(),
+            missing: None,
             ..self
         })
     }

@@ -32,9 +32,11 @@ pub(super) async fn advance(core: &Core, row: ShipperRow) -> Result<ShipperRow, 
     Ok(row)
 }
 
-/// Forgets the points in the previous bucket.
+/// Forgets the points in the previous bucket. The newest one's id stays, by which the store recognises that bucket if
+/// shipping to it resumes, or if it has only moved.
 pub(super) fn retargeted(row: &ShipperRow, url: Option<String>) -> ShipperRow {
-    ShipperRow { url, held_below: 0, attempted: 0, published: None, ..row.clone() }
+    let attempted = row.published.map_or(row.attempted, |point| point.id);
+    ShipperRow { url, held_below: 0, attempted, published: None, ..row.clone() }
 }
 
 /// The filer's settings that shipping depends on.
@@ -117,8 +119,8 @@ impl Session {
             has_failed: false,
             problem: repair.map(Repair::describe).or(background_problem.map(ToString::to_string)),
             newest_point: match repair {
+                _ if self.is_point_disowned && self.state.head.is_none() => NewestPoint::None,
                 Some(repair) => repair.newest_point(),
-                None if self.is_point_disowned && self.state.head.is_none() => NewestPoint::None,
                 None => NewestPoint::Published,
             },
             served_request: self.served_request,
@@ -162,7 +164,7 @@ impl Session {
     pub async fn record_head(&mut self, point: Point) -> Result<(), OffsiteError> {
         let Point { id, number, time_ms, log_index, timeline, .. } = point;
         let published = Some(PublishedPoint { id, number, time_ms, log_index });
-        self.update(|row| *row = ShipperRow { timeline, published, attempted: id, ..row.clone() }).await?;
+        self.update(|row| *row = ShipperRow { timeline, published, ..row.clone() }).await?;
         self.state.head = Some(point);
         self.state.next_point = number.saturating_add(1);
         self.first_foreign = None;
@@ -173,7 +175,7 @@ impl Session {
     async fn fence(&mut self) -> Result<(), OffsiteError> {
         let row = query(&self.core, Effort::Small, shipper_row).await?;
         if row.epoch != self.state.row.epoch {
-            self.state = State::default();
+            self.state = State { repair: self.state.repair.take(), ..State::default() };
         }
         let url = Some(self.target.repository.config.url.clone());
         self.state.incarnation = incarnation(&self.core).await?;
@@ -228,7 +230,8 @@ impl Session {
     fn leave_timeline(&mut self, next_point: u32) {
         if self.state.head.is_some() {
             let row = self.state.row.clone();
-            self.state = State { row, incarnation: self.state.incarnation, ..State::default() };
+            let repair = self.state.repair.take();
+            self.state = State { row, repair, incarnation: self.state.incarnation, ..State::default() };
         }
         self.state.next_point = next_point;
         self.is_point_disowned = true;
@@ -248,9 +251,9 @@ impl Session {
                 rfc3339(newest.map_or(0, |point| point.claimed_until_ms))
             ),
             Claim::Outdated => format!(
-                "this metadata is an old copy of the store that has written to {bucket:?}{up_to}; stop this store, and \
-                 start the current one or run `hay offsite restore --take-over`. To keep this state instead, set \
-                 offsite.url to an empty prefix"
+                "this metadata is an old copy of the store that has written to {bucket:?}{up_to}. If this store has \
+                 the data that you want, set offsite.url to an empty prefix. Otherwise stop it, and start the current \
+                 store or run `hay offsite restore --take-over`"
             ),
             Claim::Conflict => format!(
                 "another store with this cluster key, or an earlier history of this one, has written to \
@@ -305,12 +308,19 @@ impl Session {
     async fn begin_scan(&self) -> Result<Scan, OffsiteError> {
         // Before a timeline's first point, placements may name the objects of another bucket.
         let unlisted_from = self.state.head.map_or(u32::MAX, |_| self.state.next_point);
-        let damaged = self.state.repair.as_ref().map(Repair::damaged_contents).unwrap_or_default();
+        let damaged = self.state.repair.as_ref().map(Repair::damaged_objects).unwrap_or_default();
         let listing = self.target.repository.list_data().await?;
         Ok(Scan::new(listing, unlisted_from, damaged, self.state.row.unreadable))
     }
 
     async fn scan(&mut self, progress: &Progress) -> Result<Next, OffsiteError> {
+        // A scan compares only sizes, so a change of leader would lose the knowledge of altered contents.
+        if let Some(repair) = &self.state.repair {
+            self.uploader().ship(&repair.altered_copies).await?;
+        }
+        if let Some(repair) = &mut self.state.repair {
+            repair.altered_copies.clear();
+        }
         let mut scan = match self.state.scan.take() {
             Some(scan) => scan,
             None => self.begin_scan().await?,
@@ -318,11 +328,11 @@ impl Session {
         progress.set_detail(format!("copying existing contents: {} examined", scan.scanned));
         let started = self.now();
         let is_complete = scan.step(&self.uploader()).await;
-        if let Some((object, cause)) = scan.missing.take().filter(|_| self.state.head.is_some()) {
+        if let Some((object, cause)) = scan.take_new_damage().filter(|_| self.state.head.is_some()) {
             self.begin_repair(Repair::of_missing_object(object, cause));
         }
         if is_complete == Ok(true) {
-            self.update(|row| row.unreadable = row.unreadable.saturating_sub(scan.recounted)).await?;
+            self.update(|row| row.unreadable = scan.recount(row.unreadable)).await?;
             self.state.is_scan_confirmed |= self.state.head.is_some() && !scan.is_repacking;
             self.state.scanned_at = Some(started);
             self.state.scan = scan.next_pass();
@@ -350,6 +360,10 @@ impl Session {
             return self.audit.is_full();
         };
         if repair.needs_scan() {
+            // The status is degraded already, and the frequent scans look for missing objects.
+            if repair.altered_copies.is_empty() && self.state.row.unreadable > 0 {
+                return self.audit.is_full();
+            }
             // A scan in progress has an older listing, and may have passed the damaged contents.
             self.state.scan = None;
             self.state.scanned_at = None;

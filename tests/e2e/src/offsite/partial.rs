@@ -89,8 +89,15 @@ async fn offsite_heals_lost_files_with_one_command() {
         fs::remove_dir_all(site.dirs.path(disk)).unwrap();
         fs::create_dir_all(site.dirs.path(disk).join("volume")).unwrap();
     }
+    // An absence of the objects must not make the store forget them.
+    let cluster_dir = fs::read_dir(site.dirs.path("bucket")).unwrap().next().unwrap().unwrap().path();
+    fs::rename(cluster_dir.join("data"), site.dirs.path("away")).unwrap();
     server.restart();
     let admin = Admin(server.endpoint());
+    admin.until_reply("the objects are missed", "cluster/status", |status| {
+        status["offsite"]["unreadable"] == files.len()
+    });
+    fs::rename(site.dirs.path("away"), cluster_dir.join("data")).unwrap();
     admin.until_reply("the status suggests healing", "cluster/status", |status| {
         let is_complete = status["losses"]["unreadable_contents"] == files.len();
         is_complete && status["warnings"].to_string().contains("hay offsite heal")
@@ -106,6 +113,8 @@ async fn offsite_heals_lost_files_with_one_command() {
     admin.assert_intact(&files, "after healing").await;
     assert_eq!(list(&admin.json(&["lost", "--all"])["files"]).len(), 0);
     steps.finish();
+    admin.run(&["offsite", "wait"]);
+    assert_eq!(site.run(&["verify", "--data"]).ok().json()["contents"], files.len());
     admin.until("the empty volumes are given up", || {
         admin.try_run(TIMEOUT, &["volume", "abandon", "--all", "--yes"]);
         let status = admin.get("cluster/status")?;

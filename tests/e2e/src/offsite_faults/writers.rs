@@ -73,6 +73,10 @@ fn offsite_clean_stop_ships_a_last_point_that_an_old_copy_cannot_replace() {
     assert!(copy.log().contains("stopping without a last recovery point"));
     assert_eq!(site.last_point(), last_point);
 
+    // The store also recognises its prefix after it has run without one.
+    let mut store = site.serve("store", &[]);
+    files.put(&store.endpoint(), "written-without-shipping");
+    assert!(store.stop().success());
     let mut store = site.ship_on_request("store");
     site.wait_number(last_point + 1);
     files.put(&store.endpoint(), "written-before-the-stop");

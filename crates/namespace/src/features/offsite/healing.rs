@@ -11,7 +11,6 @@ use crate::command::offsite::Healed;
 use crate::contents::gc::is_held;
 use crate::contents::losses::{Readability, readability_in, record};
 use crate::contents::references::{queue_for_merge, record_unused_copy};
-use crate::contents::shipping::dequeue;
 use crate::rows::{Rows, RowsError};
 use crate::schema::keys::{self, Key};
 use crate::schema::values::CopyRow;
@@ -51,11 +50,7 @@ pub(super) fn record_healed(context: &mut Context<'_, '_>, copies: &[Healed]) ->
                 let copy = Copy { id: lost.id, ..*needle };
                 context.batch.put(key, &CopyRow { copy, ..row });
                 queue_for_merge(context, hash, &copy);
-                collect_lost_needle(
-                    context,
-                    hash,
-                    CopyRow { copy: Copy { id: needle.id, ..row.copy }, ..row },
-                )?;
+                collect_lost_needle(context, hash, Copy { id: needle.id, ..row.copy })?;
             }
             _ => record_unused_copy(context, hash, needle)?,
         }
@@ -63,18 +58,12 @@ pub(super) fn record_healed(context: &mut Context<'_, '_>, copies: &[Healed]) ->
     Ok(())
 }
 
-/// Hands the lost needle to garbage collection, because its volume may return or hold it in a corrupt state. It keeps
-/// its placement, so that the shipper does not try to read it.
+/// Hands the lost needle to garbage collection, because its volume may return or hold it in a corrupt state. It counts as
+/// abandoned, so that no write relies on it, and the shipper does not try to read it.
 fn collect_lost_needle(
     context: &mut Context<'_, '_>,
     hash: &ContentHash,
-    row: CopyRow,
+    lost: Copy,
 ) -> Result<(), RowsError> {
-    let key = keys::copy(hash, row.copy.id);
-    record_unused_copy(context, hash, &row.copy)?;
-    if let Some(mut recorded) = context.read::<CopyRow>(&key)? {
-        dequeue(context, hash, &mut recorded);
-    }
-    context.batch.put(key, &row);
-    Ok(())
+    record_unused_copy(context, hash, &Copy { state: CopyState::Abandoned, ..lost })
 }
