@@ -1,5 +1,6 @@
 //! The commands that bring back earlier states of files: `hay trash`, `hay versions` and `hay snapshot`.
 
+mod grants;
 pub mod restore;
 pub mod snapshots;
 mod steps;

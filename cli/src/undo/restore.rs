@@ -10,6 +10,7 @@ use hay_http_client::UndoOperation;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
+use super::grants::{FormerGrants, GrantMode};
 use super::steps::{describe, run_steps};
 use crate::admin::display::{print, text};
 
@@ -27,6 +28,8 @@ pub struct RestoreFlags {
     /// Only show what would be restored
     #[arg(short = 'n', long)]
     pub dry_run: bool,
+    #[arg(skip = GrantMode::Ignore)]
+    pub(super) grant_mode: GrantMode,
 }
 
 /// Restores `path` from `addresses`, whose original paths are at or below it. `default` applies if no flag
@@ -57,8 +60,17 @@ pub async fn restore(
         let to = below.map_or_else(|| Ok(target.clone()), |below| target.join(below))?;
         requests.push(RestoreRequest { from: address.absolute(), to: Some(to.absolute()), existing });
     }
+    let mut grants = FormerGrants::plan(&requests, flags.grant_mode, context).await?;
     if flags.dry_run {
-        return dry_run(&requests, context).await;
+        return dry_run(&requests, &grants, context).await;
+    }
+    grants.announce(flags.grant_mode, context);
+    if let Some(request) = requests.first_mut() {
+        // Another writer may create the target meanwhile, and its files must not get the grants.
+        let to = request.to.as_deref().unwrap_or_default();
+        if grants.reaches(to) && !exists(&RemotePath::parse(to)?, context).await? {
+            request.existing = OnExisting::Refuse;
+        }
     }
     let advice =
         if flags.replace { "check the rest with --dry-run" } else { "run it again with --skip-existing" };
@@ -68,17 +80,27 @@ pub async fn restore(
         Err(error) if error.code == ErrorCode::AlreadyExists.as_str() => return Err(target_exists(&target)),
         outcome => outcome?,
     };
-    print(context.out, &json!({ "dry_run": false, "to": target.absolute(), "restored": outcome }), |_| {
-        format!("restored {} ({})", target.display(), describe(outcome.totals))
-    })?;
+    grants.restore(context).await?;
+    let mut lines = vec![format!("restored {} ({})", target.display(), describe(outcome.totals))];
+    lines.extend(grants.lines("restored"));
+    let result = json!({ "dry_run": false, "to": target.absolute(), "restored": outcome, "grants": grants });
+    print(context.out, &result, |_| lines.join("\n"))?;
     if outcome.skipped > 0 {
         let count = pluralize(outcome.skipped, "entry", "entries");
-        context.out.note(format_args!("skipped {count} whose path is taken, or denied by a bucket's policy"));
+        let lost = if flags.replace { ", or whose data is lost; see `hay lost --all`" } else { "" };
+        context
+            .out
+            .note(format_args!("skipped {count} whose path is taken, or denied by a bucket's policy{lost}"));
     }
-    Ok(if outcome.skipped > 0 && !flags.skip_existing { Exit::Partial } else { Exit::Ok })
+    let lacks_grants = flags.grant_mode == GrantMode::Restore && !grants.are_all_restored();
+    Ok(if outcome.skipped > 0 && !flags.skip_existing || lacks_grants { Exit::Partial } else { Exit::Ok })
 }
 
-async fn dry_run(requests: &[RestoreRequest], context: &Context) -> Result<Exit, CommandError> {
+async fn dry_run(
+    requests: &[RestoreRequest],
+    grants: &FormerGrants,
+    context: &Context,
+) -> Result<Exit, CommandError> {
     let mut lines = Vec::new();
     for RestoreRequest { from, to, existing } in requests {
         if !exists(&RemotePath::parse(from)?, context).await? {
@@ -93,7 +115,10 @@ async fn dry_run(requests: &[RestoreRequest], context: &Context) -> Result<Exit,
         };
         lines.push(format!("would restore {} to {}{effect}", text(from), to.display()));
     }
-    print(context.out, &json!({ "dry_run": true, "would_restore": requests }), |_| lines.join("\n"))
+    lines.extend(grants.lines("would restore"));
+    print(context.out, &json!({ "dry_run": true, "would_restore": requests, "grants": grants }), |_| {
+        lines.join("\n")
+    })
 }
 
 /// Whether there is an entry at `path`, even one that cannot be read.

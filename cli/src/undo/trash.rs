@@ -8,6 +8,7 @@ use hay_http_client::UndoOperation;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
+use super::grants::GrantMode;
 use super::restore::{RestoreFlags, exists, is_within, not_found, restore};
 use super::steps::{describe, run_steps};
 use crate::admin::display::{print, table_of, text};
@@ -50,6 +51,7 @@ Examples:
     #[command(after_help = "\
 Examples:
   hay trash restore /photos                       undo `hay rm -r /photos`
+  hay trash restore /team --grants                also give its grantees their access back
   hay trash restore /photos/cat.jpg --to /cat.jpg
   hay trash restore /notes.txt --id 7 --replace   undo an overwrite
   hay trash restore /photos --since 1h            undo many single deletes, as S3 tools make them
@@ -70,6 +72,9 @@ repeated command does not bring back the files that it replaced.")]
         /// With --since, leave out the items that are newer than this one
         #[arg(long, value_name = "ID", requires = "since")]
         until_id: Option<u64>,
+        /// Also restore the grants that ended with the delete, on paths that do not exist now
+        #[arg(long)]
+        grants: bool,
         #[command(flatten)]
         flags: RestoreFlags,
     },
@@ -99,10 +104,13 @@ pub async fn run(command: TrashCommand, context: Context) -> Result<Exit, Comman
     match command {
         Period { period, .. } => set_period(path, period, context).await,
         List { .. } => list(path, context).await,
-        Restore { since: Some(since), until_id, flags, .. } => {
-            restore_since(path, since, until_id, &flags, context).await
+        Restore { id, since, until_id, grants, mut flags, .. } => {
+            flags.grant_mode = if grants { GrantMode::Restore } else { GrantMode::Name };
+            match since {
+                Some(since) => restore_since(path, since, until_id, &flags, context).await,
+                None => restore_newest(path, id, &flags, context).await,
+            }
         }
-        Restore { id, flags, .. } => restore_newest(path, id, &flags, context).await,
         Empty { id, confirmation, .. } => empty(path, id, confirmation, context).await,
     }
 }

@@ -145,9 +145,22 @@ pub struct RestoreRequest {
 pub struct UndoResult {
     #[serde(flatten)]
     pub totals: EntryTotals,
-    /// Entries that were not restored, because their path is taken or a bucket's policy denies it.
+    /// Entries that were not restored, because their path is taken or a bucket's policy denies it. A file whose
+    /// data is lost never replaces another.
     pub skipped: u64,
     /// Repeat the request with this as `step` to continue. Null when the operation is complete.
+    pub next: Option<String>,
+}
+
+/// A page of the grants that ended when their entries were deleted. It can be empty although more follow.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct FormerGrantPage {
+    /// The grants that have not expired, with the original paths.
+    pub permissions: Vec<crate::Grant>,
+    /// Some entries had more grants than their delete could record.
+    pub incomplete: bool,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
 }
 

@@ -32,6 +32,16 @@ impl Client {
         self.json(Method::GET, &routes::page_at(routes::TRASH, path, after)).await
     }
 
+    /// Returns a page of the grants that the entries at and below an `address` in the trash had when they were deleted.
+    pub async fn former_grants(
+        &self,
+        address: &RemotePath,
+        after: &str,
+    ) -> Result<api::FormerGrantPage, ApiError> {
+        self.json(Method::GET, &routes::page_at(&format!("{}/former", routes::PERMISSIONS), address, after))
+            .await
+    }
+
     /// Sets the trash period of the tenant or shared namespace with this root. 0 turns the trash off.
     pub async fn set_trash(&self, root: &RemotePath, period_s: u64) -> Result<(), ApiError> {
         let request = api::SetTrashRequest { period_s: Some(period_s) };

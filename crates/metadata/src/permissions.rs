@@ -148,7 +148,7 @@ pub enum GrantSelector {
 }
 
 /// A grant as shown in listings.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantInfo {
     /// The entry's current path, or its path when the grant was made. See [`GrantSelector`].
     pub path: String,

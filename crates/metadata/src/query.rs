@@ -15,7 +15,10 @@ use crate::principals::{SignIn, SignedIn};
 use crate::s3::{EntryTraits, TraitsQuery};
 use crate::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
 use crate::tenants::{CallerTenant, InitialItem, TenantState};
-use crate::undo::{DeletedPage, DeletedQuery, SavedPage, SavedQuery, VersionsPage, VersionsQuery};
+use crate::undo::{
+    DeletedPage, DeletedQuery, FormerGrantsPage, FormerGrantsQuery, SavedPage, SavedQuery, VersionsPage,
+    VersionsQuery,
+};
 
 /// A read from one snapshot, on behalf of a caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +69,7 @@ pub enum MetadataQuery {
     CallerTenant,
     /// Needs an administrator.
     Offsite(OffsiteRequest),
+    FormerGrants(FormerGrantsQuery),
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -91,6 +95,7 @@ pub enum MetadataReply {
     BucketOwner(Option<TenantId>),
     CallerTenant(Option<CallerTenant>),
     Offsite(OffsiteReply),
+    FormerGrants(FormerGrantsPage),
 }
 
 /// How a gateway chooses the filer for a request.

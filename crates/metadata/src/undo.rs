@@ -9,6 +9,7 @@ use hay_common::model::EntryInfo;
 use serde::{Deserialize, Serialize};
 
 use crate::caller::Idempotency;
+use crate::permissions::GrantInfo;
 use crate::s3::VersionId;
 
 /// The start of every address.
@@ -155,7 +156,8 @@ impl Totals {
 pub struct UndoProgress {
     /// What was restored, saved or removed.
     pub totals: Totals,
-    /// Entries that were not restored, because their path is taken or a bucket's policy denies it.
+    /// Entries that were not restored, because their path is taken or a bucket's policy denies it. A file whose
+    /// data is lost never replaces another.
     pub skipped: u64,
     /// Set if another step must follow.
     pub resume: Option<u64>,
@@ -213,6 +215,25 @@ pub enum SavedKind {
     Overwritten,
     /// A snapshot with this name.
     Snapshot(String),
+}
+
+/// Lists the grants that the entries of a trash item had when they were deleted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerGrantsQuery {
+    pub item: u64,
+    /// The original path of a file or directory in the item.
+    pub path: String,
+    /// The previous page's `next`.
+    pub from: String,
+}
+
+/// A page of former grants. It can be empty although more follow.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerGrantsPage {
+    pub grants: Vec<GrantInfo>,
+    /// Some entries had more grants than their delete could record.
+    pub is_incomplete: bool,
+    pub next: Option<String>,
 }
 
 /// Lists the versions of one file, newest first.

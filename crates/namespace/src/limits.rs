@@ -212,6 +212,8 @@ pub const PERMISSION_READS_MAX: u32 = 10_000;
 pub const GRANTS_PER_ENTRY_MAX: usize = 1_000;
 /// Grants in one page of a tenant's list of grants.
 pub const GRANTS_LISTED_MAX: usize = 1_000;
+/// Grants that one command of a delete records in the trash.
+pub const FORMER_GRANTS_MAX: usize = 4 * GRANTS_PER_ENTRY_MAX;
 /// Work for one page of "shared with me". A scanned row costs 1, plus 1 for each KiB of its value.
 pub const SHARED_WITH_ME_PAGE_COST_MAX: usize = 20_000;
 /// The cost of examining one candidate item, which takes several lookups or permission checks.

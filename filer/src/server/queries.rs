@@ -25,7 +25,7 @@ use hay_namespace::shares::query::list as list_shares;
 use hay_namespace::tenants::query::{TenantInfo, tenant_keys, tenants};
 use hay_namespace::tenants::rate_limits::{bucket_owner, caller_tenant, tenant_states};
 use hay_namespace::tenants::was_created;
-use hay_namespace::undo::query::{deleted, saved, versions};
+use hay_namespace::undo::query::{deleted, former_grants, saved, versions};
 
 use super::backend::Backend;
 use super::core::{Core, unexpected_reply};
@@ -74,6 +74,12 @@ impl Core {
             }
             MetadataQuery::Saved(query) => {
                 let list = move |rows: &dyn Rows| saved(rows, caller, &query).map(MetadataReply::Saved);
+                self.read_as(caller, Attempt::READ, Effort::Large, list).await
+            }
+            MetadataQuery::FormerGrants(query) => {
+                let list = move |rows: &dyn Rows| {
+                    former_grants(rows, caller, &query).map(MetadataReply::FormerGrants)
+                };
                 self.read_as(caller, Attempt::READ, Effort::Large, list).await
             }
             MetadataQuery::Versions(query) => {

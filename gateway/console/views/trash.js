@@ -11,15 +11,35 @@ import { ApiError, call } from '../lib/api.js';
 import { formatBytes, formatCount, formatDuration, formatTime, plural, visible } from '../lib/format.js';
 import { nameOf } from '../lib/paths.js';
 import { html } from '../lib/preact.js';
-import { usePages } from '../lib/query.js';
+import { usePages, useQuery } from '../lib/query.js';
 import { managesTenant, me } from '../lib/session.js';
 import { useTenant } from './account/tenant-picker.js';
 import { TrashPeriodDialog, useTrashPeriod } from './account/trash-period.js';
 
 const PAGE_SIZE = 100;
+const GRANTS_SHOWN_MAX = 10;
 
 const canWrite = () => me().access !== 'read';
 const canManage = () => canWrite() && managesTenant();
+
+/**
+ * Names the first grants that ended with the delete. Only an owner may list them.
+ * @type {(props: { item: Api.TrashItem }) => View}
+ */
+const FormerGrants = ({ item }) => {
+  const { data } = useQuery(
+    (signal) => call('GET permissions/former', { query: { path: item.address }, signal }),
+    [item.address],
+  );
+  if (data?.permissions.length === 0 && !data.next) return null;
+  const grants = data?.permissions.slice(0, GRANTS_SHOWN_MAX) ?? [];
+  return html`
+    <p>Permissions end with a delete. To restore them too, use <code>hay trash restore --grants</code> instead.</p>
+    <ul>
+      ${grants.map(({ to, permission, path }) => html`<li>${visible(`${to}: ${permission} of /${path}`)}</li>`)}
+    </ul>
+  `;
+};
 
 /** @type {(props: { item: Api.TrashItem }) => View} */
 const RestoreDialog = ({ item }) => {
@@ -48,6 +68,7 @@ const RestoreDialog = ({ item }) => {
           <option value="replace">Replace the existing files</option>
         </select>
       <//>
+      <${FormerGrants} item=${item} />
     <//>
   `;
 };

@@ -196,7 +196,7 @@ pub(super) async fn list(
 }
 
 /// `tree_prefix` is how the request addressed another tenant or a shared namespace, such as `tenant:NAME/`.
-fn grant_json(grant: &GrantInfo, tree_prefix: &str) -> api::Grant {
+pub(super) fn grant_json(grant: &GrantInfo, tree_prefix: &str) -> api::Grant {
     let (to, principal) = match &grant.to {
         Grantee::Everybody => (EVERYBODY.to_owned(), None),
         Grantee::Tenant { name: tenant } => (format!("{TENANT}{tenant}"), None),

@@ -2,8 +2,8 @@
 
 use hay_api as api;
 use hay_client::filer::undo::{
-    DeletedQuery, Existing, FileVersion, Restore, SavedItem, SavedKind, SavedList, SavedPage, SavedQuery,
-    Source, Totals, Undo, UndoOp, VersionsQuery,
+    DeletedQuery, Existing, FileVersion, FormerGrantsQuery, Restore, SavedItem, SavedKind, SavedList,
+    SavedPage, SavedQuery, Source, Totals, Undo, UndoOp, VersionsQuery,
 };
 use hay_client::filer::{Idempotency, Intent, MetadataQuery, MetadataReply};
 use hay_common::error::{ErrorCode, Failure};
@@ -11,6 +11,7 @@ use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use http::StatusCode;
 use http::request::Parts;
 
+use super::permissions::grant_json;
 use super::policy_path::open_for_policy;
 use super::table::{AFTER, AccessLevel, Call, LIMIT, Operation, Parameter, handler};
 use super::tree;
@@ -45,6 +46,16 @@ pub(super) fn operations() -> Vec<Operation> {
             .json_response::<api::TrashPage>(200)
             .summary("Returns the trash period, and the items whose original path the caller may read.")
             .query([FILTER, AFTER, LIMIT]),
+        Operation::get("/api/nfs/permissions/former", "listFormerGrants", AccessLevel::Owner)
+            .handler(handler!(call => former_grants(call)))
+            .json_response::<api::FormerGrantPage>(200)
+            .summary(
+                "Lists the grants that the entries of a trash item had. A restore does not bring them back.",
+            )
+            .query([
+                Parameter::text("path", "The `address` of a trash item, or a path below it.").required(),
+                AFTER,
+            ]),
         Operation::put("/api/nfs/trash", "setTrash", AccessLevel::TenantWriter)
             .handler(handler!(call => set_trash(call)))
             .json_body::<api::SetTrashRequest>()
@@ -130,6 +141,25 @@ async fn saved(call: Call<'_>, list: SavedList) -> Result<(SavedPage, String), F
     let is_sibling = |rest: &str| !path.is_directory() && !rest.is_empty() && !rest.starts_with('/');
     page.items.retain(|item| !item.path.strip_prefix(path.as_str()).is_some_and(is_sibling));
     Ok((page, path.tree_prefix()))
+}
+
+async fn former_grants(call: Call<'_>) -> Result<Reply, HttpError> {
+    let Call { app, caller, request, .. } = call;
+    app.whoami(&caller).await?;
+    let (original, Some(Source::Trash(item))) = selected_path(&request.head)?.split_source() else {
+        let message = "parameter \"path\" is not in the trash; use a listed `address`";
+        return Err(HttpError::new(ErrorCode::InvalidArgument, message));
+    };
+    let from = Query::parse(request.head.uri.query())?.text("after").unwrap_or_default().to_owned();
+    let (original, caller) = tree::open(app, caller, original).await?;
+    let query = FormerGrantsQuery { item, path: original.as_str().to_owned(), from };
+    let mut found = app.deps.filer.former_grants(token(&caller), query).await?;
+    found.grants.retain(|grant| grant.expires_ms.is_none_or(|end_ms| end_ms > app.deps.clock.wall_ms()));
+    let mut page = api::FormerGrantPage::default();
+    page.permissions = found.grants.iter().map(|grant| grant_json(grant, &original.tree_prefix())).collect();
+    page.incomplete = found.is_incomplete;
+    page.next = found.next;
+    Ok(reply::json(StatusCode::OK, &page))
 }
 
 async fn list_trash(call: Call<'_>) -> Result<Reply, HttpError> {

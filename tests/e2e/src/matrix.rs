@@ -126,6 +126,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("job", "4000000000"),
     ("hash", "0000000000000000000000000000000000000000000000000000000000000000"),
     ("listPermissions.path", "tenant:matrix-a/common/file"),
+    ("listFormerGrants.path", "tenant:/@trash=TRASH_ITEM/tenant:matrix-a/common/trashed"),
     ("number", "0"),
     ("getConsoleFile.file", "main.js"),
     ("Upload-Complete", "?0"),
@@ -282,7 +283,7 @@ fn calls(document: &Value) -> Vec<Call<'_>> {
     calls
 }
 
-async fn send(document: &Document, call: &Call<'_>, caller: &str, api: &Api) -> Response {
+async fn send(document: &Document, call: &Call<'_>, caller: &str, api: &Api, trash_item: &str) -> Response {
     let (mut path, mut query, mut headers) = (call.path.to_owned(), Vec::new(), Vec::new());
     for parameter in call.operation["parameters"].as_array().into_iter().flatten() {
         let name = parameter["name"].as_str().expect("a name");
@@ -306,6 +307,7 @@ async fn send(document: &Document, call: &Call<'_>, caller: &str, api: &Api) -> 
         None => String::new(),
     };
     let path = if query.is_empty() { path } else { format!("{path}?{}", query.join("&")) };
+    let path = path.replace("TRASH_ITEM", trash_item);
     let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
     api.send(call.method.clone(), &path, &headers, body).await
 }
@@ -401,17 +403,26 @@ async fn clients(admin: &Api) -> BTreeMap<&'static str, Api> {
     clients_by_caller
 }
 
+/// Moves a file to the tenant's trash, and returns the item's id.
+async fn trash_item(tenant: &Api) -> String {
+    tenant.send(Method::PUT, "/api/nfs/trash", &[], json!({ "period_s": "1d" }).to_string()).await.ok();
+    tenant.put("common/trashed", "x").await.ok();
+    tenant.delete("common/trashed").await.ok();
+    tenant.send(Method::GET, "/api/nfs/trash", &[], "").await.ok().json()["items"][0]["id"].to_string()
+}
+
 #[tokio::test]
 async fn matrix_every_operation_follows_its_access_rule() {
     let server = shared_server();
     let admin = server.api();
     let document = Document(admin.send(Method::GET, "/api/nfs/openapi.json", &[], "").await.ok().json());
     let (clients, calls) = (clients(&admin).await, calls(&document.0));
+    let trash_item = trash_item(&clients["tenant"]).await;
     let (mut violations, mut checked) = (BTreeMap::<_, Vec<String>>::new(), 0);
     for (caller_index, caller) in CALLERS.iter().enumerate() {
         for call in &calls {
             let expected_outcome = expected_outcome(call, caller_index);
-            let response = send(&document, call, caller, &clients[caller]).await;
+            let response = send(&document, call, caller, &clients[caller], &trash_item).await;
             checked += 1;
             let violations = violations.entry(call.id).or_default();
             if !matches_outcome(&response, expected_outcome, call) {

@@ -5,7 +5,10 @@ use hay_common::hashing::content_hash;
 use hay_metadata::action::Action;
 use hay_metadata::caller::{Caller, Idempotency};
 use hay_metadata::query::{MetadataQuery, MetadataReply};
-use hay_metadata::undo::{SavedPage, SavedQuery, Undo, UndoOp, UndoProgress, VersionsPage, VersionsQuery};
+use hay_metadata::undo::{
+    FormerGrantsPage, FormerGrantsQuery, SavedPage, SavedQuery, Undo, UndoOp, UndoProgress, VersionsPage,
+    VersionsQuery,
+};
 use hay_proto::convert::required;
 
 use super::FilerClient;
@@ -44,6 +47,17 @@ impl FilerClient {
     pub async fn saved(&self, caller: Caller, query: SavedQuery) -> Result<SavedPage, Failure> {
         match self.query(caller, &MetadataQuery::Saved(query)).await? {
             MetadataReply::Saved(page) => Ok(page),
+            _ => Err(wrong_reply()),
+        }
+    }
+
+    pub async fn former_grants(
+        &self,
+        caller: Caller,
+        query: FormerGrantsQuery,
+    ) -> Result<FormerGrantsPage, Failure> {
+        match self.query(caller, &MetadataQuery::FormerGrants(query)).await? {
+            MetadataReply::FormerGrants(page) => Ok(page),
             _ => Err(wrong_reply()),
         }
     }

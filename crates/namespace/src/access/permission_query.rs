@@ -214,25 +214,29 @@ fn page(
     })?;
     let last = grant_rows.last().map(|(key, _)| key.clone()).filter(|_| more);
     for (key, row) in grant_rows {
-        let (_, tuple) = grants::parse_grant(&key).ok_or_else(|| RowsError::truncated_key(Family::Grant))?;
-        let to = match (tuple.subject, principal_in(&tuple.subject)) {
-            (Subject::Everybody, _) => Grantee::Everybody,
-            (_, None) => Grantee::Tenant { name: name_of(rows, row.holder)? },
-            (_, Some(principal)) => match principal_by_id(rows, row.holder, principal)? {
-                Some(found) if names_visible_in == Some(row.holder) => Grantee::Named(found),
-                _ => Grantee::Key { tenant: name_of(rows, row.holder)?, principal },
-            },
-        };
-        let GrantRow { expires_ms, created_ms, granted_by, path: granted_path, .. } = row;
-        let path = path.map_or(granted_path, str::to_owned);
-        found.push(GrantInfo {
-            path,
-            relation: tuple.userset.relation,
-            to,
-            expires_ms,
-            created_ms,
-            granted_by,
-        });
+        found.push(grant_info(rows, &key, row, path, names_visible_in)?);
     }
     Ok(last)
+}
+
+/// Describes the grant with this key, under `path` if that is given.
+pub(crate) fn grant_info(
+    rows: &dyn Rows,
+    key: &[u8],
+    row: GrantRow,
+    path: Option<&str>,
+    names_visible_in: Option<TenantId>,
+) -> Result<GrantInfo, RowsError> {
+    let (_, tuple) = grants::parse_grant(key).ok_or_else(|| RowsError::truncated_key(Family::Grant))?;
+    let to = match (tuple.subject, principal_in(&tuple.subject)) {
+        (Subject::Everybody, _) => Grantee::Everybody,
+        (_, None) => Grantee::Tenant { name: name_of(rows, row.holder)? },
+        (_, Some(principal)) => match principal_by_id(rows, row.holder, principal)? {
+            Some(found) if names_visible_in == Some(row.holder) => Grantee::Named(found),
+            _ => Grantee::Key { tenant: name_of(rows, row.holder)?, principal },
+        },
+    };
+    let GrantRow { expires_ms, created_ms, granted_by, path: granted_path, .. } = row;
+    let path = path.map_or(granted_path, str::to_owned);
+    Ok(GrantInfo { path, relation: tuple.userset.relation, to, expires_ms, created_ms, granted_by })
 }

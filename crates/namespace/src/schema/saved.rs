@@ -9,11 +9,14 @@ use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::undo::{SavedKind, SavedList, Source, Totals};
 use serde::{Deserialize, Serialize};
 
+use super::grants::GrantRow;
 use super::keys::{Family, ID_BYTES, Key, key, under};
 use super::values::{PendingRename, Row};
 
 /// First state-machine version with the trash and snapshots.
 pub const SINCE: u8 = 12;
+/// First state-machine version in which the trash records grants, and a lost file replaces no other.
+pub const SAFE_RESTORE_SINCE: u8 = 16;
 
 /// The due time of the task that completes a snapshot.
 pub const CAPTURE: u64 = 0;
@@ -88,6 +91,15 @@ impl SetRow {
     pub fn is_capturing(&self) -> bool {
         self.due_ms == Some(CAPTURE)
     }
+}
+
+/// The grants of a deleted entry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerGrants {
+    /// The keys and rows that they had, without the rows' paths.
+    pub rows: Vec<(Key, GrantRow)>,
+    /// The delete met more grants than one command may record.
+    pub is_incomplete: bool,
 }
 
 /// Leads from a snapshot's name, or from a partly deleted directory, to its set.

@@ -410,6 +410,8 @@ pub enum Attribute {
     Object(Box<ObjectAttributes>),
     /// The directory exists only as the parent of S3 objects, and is removed with the last of them.
     Implicit,
+    /// Only in the trash: the grants that ended when the entry was deleted. They give no access.
+    FormerGrants(super::saved::FormerGrants),
 }
 
 /// SHA-256 of the empty input.
@@ -491,6 +493,7 @@ impl EntryRow {
                 | Attribute::StoredTarget(_)
                 | Attribute::ReadOnly
                 | Attribute::HasSettings
+                | Attribute::FormerGrants(_)
                 | Attribute::Object(_)
                 | Attribute::Implicit
                 | Attribute::LocationHint(_) => {}

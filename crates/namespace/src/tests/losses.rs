@@ -2,11 +2,12 @@
 
 use hay_common::ids::VolumeId;
 use hay_metadata::losses::*;
+use hay_metadata::undo::{Existing, Source};
 
 use super::*;
 use crate::command::LossChange;
 use crate::contents::losses::record;
-use crate::model::undo_suite::{TRASH_ON, step};
+use crate::model::undo_suite::{TRASH_ON, restore, step};
 use crate::tree::lost_files::lost_files;
 
 const VOLUME: VolumeId = VolumeId(3);
@@ -192,4 +193,28 @@ fn lost_file_in_the_trash_is_listed_by_its_address() {
     world.set_loss(Some(offline()));
     world.act(delete("a", false)).unwrap();
     assert_eq!(world.lost(TOKEN, LossScope::Path(String::new())).unwrap().0, ["tenant:/@trash=1/a"]);
+}
+
+#[test]
+fn restore_replaces_no_file_with_a_lost_one() {
+    let mut world = World::new();
+    world.op(Op::ActivateVersion { version: STATE_VERSION });
+    world.act(step(TRASH_ON, None, 0)).unwrap();
+    world.put("d/lost", with_copy(1, 100)).unwrap();
+    world.put("d/intact", with_copy(2, 200)).unwrap();
+    world.act(delete("d/", true)).unwrap();
+    world.put("d/lost", with_copy(3, 300)).unwrap();
+    world.put("d/intact", with_copy(4, 400)).unwrap();
+    world.set_loss(Some(VolumeLoss { is_audited: true, abandoned: 1, ..VolumeLoss::suspected("") }));
+    world.set_state(1, 100, CopyState::Abandoned);
+    let size = |world: &World, path| {
+        query::resolve(&world.rows, &TOKEN, path, ChunkRange::default()).unwrap().0.size
+    };
+
+    world.act(step(restore(Source::Trash(1), None, Existing::Replace), None, 1 << 64)).unwrap();
+    assert_eq!([size(&world, "d/lost"), size(&world, "d/intact")], [103, 102]);
+    // It stays in the trash, and can be restored once its data has returned.
+    world.set_state(1, 100, CopyState::Live);
+    world.act(step(restore(Source::Trash(1), None, Existing::Replace), None, 2 << 64)).unwrap();
+    assert_eq!(size(&world, "d/lost"), 101);
 }

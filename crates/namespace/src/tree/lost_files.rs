@@ -71,7 +71,7 @@ pub(crate) fn check_manifest(rows: &dyn Rows, tenant: TenantId, manifest: Manife
     refuse(code, format!("some of the file's data, in volume {volume}, cannot be read; {advice}"))
 }
 
-fn affecting_files(rows: &dyn Rows, only: Option<VolumeId>) -> Result<Record, RowsError> {
+pub(crate) fn affecting_files(rows: &dyn Rows, only: Option<VolumeId>) -> Result<Record, RowsError> {
     let mut record = record(rows)?;
     record.retain(|volume, row| row.may_affect_files() && only.is_none_or(|only| only == *volume));
     Ok(record)
@@ -192,6 +192,27 @@ impl<'s> Scan<'s> {
         }
         Ok(())
     }
+}
+
+/// Returns whether `record` lists any chunk of a file as lost, and the number of chunks examined. A file with too many
+/// to examine counts as lost.
+pub(crate) fn may_be_lost(
+    rows: &dyn Rows,
+    record: &Record,
+    tenant: TenantId,
+    content: &Content,
+) -> Result<(bool, usize), RowsError> {
+    let hashes = match content {
+        _ if record.is_empty() => return Ok((false, 0)),
+        Content::Chunk(chunk) => vec![chunk.hash],
+        Content::Manifest { id, .. } => chunks(rows, tenant, *id, 0, PUBLISH_CHECK_CHUNKS_MAX + 1)?.0,
+        Content::Directory | Content::Empty | Content::Link | Content::Mount => Vec::new(),
+    };
+    if hashes.len() > PUBLISH_CHECK_CHUNKS_MAX {
+        return Ok((true, hashes.len()));
+    }
+    prefetch(rows, tenant, &hashes)?;
+    Ok((worst_loss(rows, record, tenant, &hashes, false)?.is_some(), hashes.len()))
 }
 
 /// The address of a saved entry, or `None` if its set has been discarded.

@@ -213,7 +213,14 @@ pub(crate) fn store_entry(
     let (version, replaced) =
         supersede(context, tenant, path, existing, versioning, entry_id.0.as_u128() as u64)?;
     if let Some(old) = replaced.as_ref().filter(|old| old.content.hash() != content.hash()) {
-        trash::keep_file(context, tenant, SavedKind::Overwritten, path, old)?;
+        // The new file takes over the grants, so none end here.
+        trash::keep_file(
+            context,
+            tenant,
+            SavedKind::Overwritten,
+            path,
+            &super::saved::detached(old.clone()),
+        )?;
     }
     let old_size = replaced.as_ref().map_or(0, |row| row.content.size());
     let logical_bytes = quota::total_bytes_after(context, tenant, old_size, content.size())?;

@@ -1,5 +1,6 @@
 //! The trash and snapshots give no access that the original path does not give.
 
+use reqwest::Method;
 use serde_json::json;
 
 use super::Caller;
@@ -81,4 +82,48 @@ async fn undo_works_in_a_shared_namespace() {
     t.run("trash restore /shared/undo-lab/d").ok();
     t.run("snapshot delete v1 /shared/undo-lab --yes").ok();
     t.api.get("shared/undo-lab/d/f").await.ok();
+}
+
+#[tokio::test]
+async fn undo_names_the_grants_of_a_deleted_folder_and_restores_them_on_request() {
+    let server = shared_server();
+    let admin = Caller::admin(&server);
+    let (owner, partner) = (admin.tenant("undo-former"), admin.tenant("undo-former-partner"));
+    let status = async |path: &str| partner.api.get(&format!("tenant:undo-former/{path}")).await.is_success();
+    owner.put_all(&["top/team/a", "top/private"]).await;
+    owner.run("permission grant /top/team --to tenant:undo-former-partner --expires 7d").ok();
+
+    owner.run("rm -r --yes /top").ok();
+    let address = owner.trash("/top", "address")[0].replace("/top/", "/tenant:undo-former/top/");
+    let listed =
+        partner.api.send(Method::GET, &format!("/api/nfs/permissions/former?path={address}"), &[], "").await;
+    listed.refused(404, "not_found");
+    let named = owner.run("trash restore /top").ok().text();
+    assert!(!status("top/team/a").await);
+    let command = named.lines().find_map(|line| line.strip_prefix("  hay ")).expect(&named);
+    owner.run(&command.replace('\'', "")).ok();
+    assert!(status("top/team/a").await);
+
+    owner.run("rm -r --yes /top").ok();
+    let restored = owner.json("trash restore /top/team --to /moved --grants");
+    assert!(restored["grants"]["restored"][0]["expires_at"].is_string(), "{restored}");
+    assert!(status("moved/a").await);
+
+    // A file that was deleted before its folder is in an item of its own.
+    owner.put_all(&["singly/a", "singly/b"]).await;
+    for line in [
+        "permission grant /singly/a --to tenant:undo-former-partner",
+        "rm /singly/a",
+        "rm -r --yes /singly",
+        "trash restore /singly --since 1h --grants",
+    ] {
+        owner.run(line).ok();
+    }
+    assert!(status("singly/a").await && !status("singly/b").await);
+
+    // Another folder has taken the name, and must stay private.
+    owner.run("rm -r --yes /moved").ok();
+    owner.put_all(&["moved/new"]).await;
+    assert_eq!(owner.run("trash restore /moved --skip-existing --grants").code, Some(6));
+    assert!(!status("moved/new").await);
 }

@@ -105,7 +105,16 @@ fn detach_copies(
             return Ok(Walk::Continue);
         }
         let placed = row.placed(hash).filter(|_| is_shippable(&hash, &row.copy));
-        if let Some(content) = placed.filter(is_listed) {
+        let is_in_bucket = placed.as_ref().is_some_and(is_listed);
+        let is_lacking = !is_in_bucket && is_held(rows, id)?;
+        if is_lacking && row.copy.state != CopyState::Abandoned {
+            *if placed.is_some() { &mut contents.missing } else { &mut contents.unshipped } += 1;
+            let missing = contents.first_missing.into_iter().chain(placed);
+            contents.first_missing = missing.min_by_key(|content| content.placement.object);
+        }
+        // A copy whose object is missing may still be in a volume that has survived.
+        let may_survive = is_lacking && row.copy.state == CopyState::Live;
+        if let Some(content) = placed.filter(|_| is_in_bucket || may_survive) {
             let origin = Some(row.copy.location).filter(|_| row.copy.state == CopyState::Live);
             let queued = QueuedFetchRow { fetch: FetchRow { content, copy: id }, origin };
             write(fetch_queue(&content.placement), Some(queued.encode()))?;
@@ -114,12 +123,7 @@ fn detach_copies(
             row.copy.location = Location::Offsite(content.placement);
             contents.copies += 1;
             contents.bytes += u64::from(content.stored_bytes);
-        } else if is_held(rows, id)? {
-            if row.copy.state != CopyState::Abandoned {
-                *if placed.is_some() { &mut contents.missing } else { &mut contents.unshipped } += 1;
-                let missing = contents.first_missing.into_iter().chain(placed);
-                contents.first_missing = missing.min_by_key(|content| content.placement.object);
-            }
+        } else if is_lacking {
             (row.copy.location, row.shipment) =
                 (Location::Volume { volume: LOST_VOLUME, cookie: Cookie(0) }, None);
             let loss = VolumeLoss::suspected("the off-site copy lacked these contents");

@@ -492,7 +492,7 @@ fn describes_content(attribute: &Attribute) -> bool {
         Attribute::LocationHint(_) => false,
         // Only a part of the S3 state is imported.
         Attribute::Object(_) => false,
-        Attribute::Implicit | Attribute::HasSettings => false,
+        Attribute::Implicit | Attribute::HasSettings | Attribute::FormerGrants(_) => false,
     }
 }
 

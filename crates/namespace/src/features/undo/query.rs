@@ -5,26 +5,28 @@ use hay_common::limits::LIST_PAGE_DEFAULT;
 use hay_common::model::EntryInfo;
 use hay_metadata::s3::{S3Action, VersionId};
 use hay_metadata::undo::{
-    DeletedPage, DeletedQuery, FileVersion, SavedItem, SavedPage, SavedQuery, Source, VersionsPage,
-    VersionsQuery,
+    DeletedPage, DeletedQuery, FileVersion, FormerGrantsPage, FormerGrantsQuery, SavedItem, SavedPage,
+    SavedQuery, Source, VersionsPage, VersionsQuery,
 };
 use hay_permissions::Relation;
 
+use super::require_set;
 use crate::access::buckets::Denials;
 use crate::access::buckets::scope::is_granted;
-use crate::access::permissions::{RequiredAccess, identify};
+use crate::access::permission_query::grant_info;
+use crate::access::permissions::{RequiredAccess, identify, resolve_grantee};
 use crate::command::Caller;
 use crate::contents::imports::check_import_readable;
 use crate::features::query::redact_entry;
-use crate::limits::{DENIAL_STEPS_MAX, SAVED_BATCH_MAX};
+use crate::limits::{DENIAL_STEPS_MAX, GRANTS_LISTED_MAX, SAVED_BATCH_MAX};
 use crate::rows::entry_cache::EntryCache;
-use crate::rows::{OpResult, Rows, TreeView, entry_at, read, refuse};
+use crate::rows::{OpResult, Refusal, Rows, TreeView, entry_at, read, refuse};
 use crate::schema::keys;
 use crate::schema::path::EntryPath;
 use crate::schema::s3::objects::{history, history_in, history_of, history_under};
 use crate::schema::saved::{self, SetRow};
-use crate::schema::values::{EntryRow, TenantRow};
-use crate::tree::saved::scan;
+use crate::schema::values::{Attribute, EntryRow, TenantRow};
+use crate::tree::saved::{Scanned, scan, scan_entries};
 
 fn page_size(limit: u32) -> usize {
     SAVED_BATCH_MAX.min(if limit == 0 { LIST_PAGE_DEFAULT } else { limit as usize })
@@ -152,4 +154,56 @@ pub fn deleted(rows: &dyn Rows, caller: Caller, query: &DeletedQuery) -> OpResul
         page.next = Some(path);
     }
     Ok(DeletedPage { next: found.next.and(page.next), ..page })
+}
+
+/// Returns a page of the grants that ended with the entries of a trash item.
+///
+/// # Errors
+/// `not_found` or `forbidden` unless the caller may read the item, and grant access to its original path.
+pub fn former_grants(
+    rows: &dyn Rows,
+    caller: Caller,
+    query: &FormerGrantsQuery,
+) -> OpResult<FormerGrantsPage> {
+    let requester = identify(rows, caller)?;
+    let tenant = requester.auth.tenant;
+    let source = Source::Trash(query.item);
+    EntryPath::stored(&query.path)?;
+    requester.authorize_now(rows, RequiredAccess::Share(&query.path))?;
+    requester.authorize_now(rows, RequiredAccess::Read(&source.address(&query.path)))?;
+    let root = saved::entry(tenant, require_set(rows, tenant, &source)?.id, b"");
+    let scan_directory = |path: &str| scan_entries(rows, &root, path, query.from.as_bytes(), SAVED_BATCH_MAX);
+    let found = match read::<EntryRow>(rows, &[&root, query.path.as_bytes()].concat())? {
+        _ if query.path.is_empty() || query.path.ends_with('/') => scan_directory(&query.path)?,
+        Some(file) => Scanned { rows: vec![(query.path.clone().into_bytes(), file)], next: None },
+        None => scan_directory(&format!("{}/", query.path))?,
+    };
+    let names_visible_in = (!requester.is_foreign()).then_some(tenant);
+    let tree = TreeView::new(rows, tenant)?;
+    let mut denials = Denials::new(&tree, &requester);
+    let next = found.next.map(|path| String::from_utf8_lossy(&path).into_owned());
+    let mut page = FormerGrantsPage { next, ..FormerGrantsPage::default() };
+    for (path, entry) in found.rows {
+        let path = String::from_utf8_lossy(&path);
+        if page.grants.len() >= GRANTS_LISTED_MAX || denials.steps > DENIAL_STEPS_MAX {
+            return Ok(FormerGrantsPage { next: Some(path.into_owned()), ..page });
+        }
+        for attribute in entry.attributes {
+            if let Attribute::FormerGrants(former) = attribute
+                && !denials.hides(&source.address(&path))?
+            {
+                page.is_incomplete |= former.is_incomplete;
+                for (key, row) in former.rows {
+                    let grant = grant_info(rows, &key, row, Some(&path), names_visible_in)?;
+                    match resolve_grantee(&grant.to, rows, tenant) {
+                        Ok(_) => page.grants.push(grant),
+                        // The grantee has been deleted since.
+                        Err(Refusal::Failure(_)) => {}
+                        Err(error) => return Err(error),
+                    }
+                }
+            }
+        }
+    }
+    Ok(page)
 }

@@ -12,6 +12,7 @@ use crate::access::buckets::{Denials, settings_at};
 use crate::access::invitation::check_not_reserved;
 use crate::access::permissions::{Requester, RequiredAccess};
 use crate::command::Context;
+use crate::contents::losses::Record;
 use crate::contents::manifest::{drop_content, keep_content};
 use crate::contents::{encryption, quota};
 use crate::limits::{DELETE_BATCH_MAX, DENIAL_STEPS_PER_FILE, RESTORE_GRACE, RESTORES_KEPT_MAX};
@@ -22,6 +23,7 @@ use crate::schema::path::EntryPath;
 use crate::schema::saved::{self, SetRow};
 use crate::schema::values::{Attribute, Content, EntryRow, UsageRow};
 use crate::tree::directory::{make_parents, missing_parents, track_path_size};
+use crate::tree::lost_files::{affecting_files, may_be_lost};
 use crate::tree::pending_renames::check_name_available;
 use crate::tree::put::{EntryWrite, store_entry};
 use crate::tree::saved::{
@@ -78,7 +80,10 @@ pub(super) fn restore(
     context.batch.prefetch(target_keys)?;
     prefetch_contents(context.batch, tenant, &found.rows)?;
     let usage_before = quota::usage(context.batch, tenant)?;
+    let checks_losses = request.existing == Existing::Replace && context.version >= saved::SAFE_RESTORE_SINCE;
+    let losses = if checks_losses { affecting_files(context.batch, None)? } else { Record::new() };
     let mut run = Run {
+        losses,
         requester,
         request,
         set,
@@ -187,6 +192,8 @@ struct Run<'r> {
     request: &'r Restore,
     set: Option<SetRow>,
     usage_before: UsageRow,
+    /// The known losses, if existing files may be replaced.
+    losses: Record,
     next_id: u128,
     /// The entries handled so far, plus the cost of their parents and policy checks.
     work: usize,
@@ -288,6 +295,16 @@ impl Run<'_> {
         };
         if !is_free {
             return refuse(ErrorCode::AlreadyExists, format!("{to:?} already exists"));
+        }
+        if existing.is_some_and(|old| old.content != entry.content) {
+            let (is_lost, chunks) = may_be_lost(rows, &self.losses, tenant, &entry.content)?;
+            self.work += chunks;
+            if is_lost {
+                let text = format!(
+                    "{to:?} is kept, because the data of the saved file may be lost; see `hay lost --all`, or restore to another path"
+                );
+                return refuse(ErrorCode::PreconditionFailed, text);
+            }
         }
         missing_parents(rows, tenant, path)
     }

@@ -91,7 +91,7 @@ pub(crate) fn advance(
 
     prefetch_contents(context.batch, tenant, &live.rows)?;
     for (path, entry) in live.rows {
-        save(context, tenant, id, &path, entry)?;
+        save(context, tenant, id, &path, entry, None)?;
     }
     for (path, _) in early.rows.iter().filter(|(_, entry)| entry.delete_marker) {
         context.batch.remove(saved::entry(tenant, id, path));
@@ -156,7 +156,7 @@ fn preserve(
         if !context.exists(&saved::entry(tenant, capture.id, &path))? {
             let old = old.as_deref().map(EntryRow::decode).transpose()?.filter(|entry| !entry.is_link());
             let gap = EntryRow { delete_marker: true, ..EntryRow::directory(EntryId::from_random(0), 0) };
-            save(context, tenant, capture.id, &path, old.unwrap_or(gap))?;
+            save(context, tenant, capture.id, &path, old.unwrap_or(gap), None)?;
         }
     }
     Ok(())

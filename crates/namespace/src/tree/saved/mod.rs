@@ -19,7 +19,7 @@ use crate::limits::SAVED_BATCH_BYTES_MAX;
 use crate::rows::saved::SavedView;
 use crate::rows::{Order, Rows, RowsError, Walk, entry_at};
 use crate::schema::keys::{self, Key};
-use crate::schema::saved::{self, PURGE, SavedStateRow, SetNameRow, SetRow, Task, TaskRow};
+use crate::schema::saved::{self, FormerGrants, PURGE, SavedStateRow, SetNameRow, SetRow, Task, TaskRow};
 use crate::schema::values::{Attribute, Content, EntryRow, Row, TenantRow, UsageRow};
 use crate::tree::versioning::history::find_version;
 
@@ -106,7 +106,13 @@ pub(crate) fn detached(mut entry: EntryRow) -> EntryRow {
         if let Attribute::Object(object) = attribute {
             (object.acl, object.retention, object.legal_hold) = (Acl::default(), None, None);
         }
-        !matches!(attribute, Attribute::HasGrants | Attribute::HasSettings | Attribute::LocationHint(_))
+        !matches!(
+            attribute,
+            Attribute::HasGrants
+                | Attribute::HasSettings
+                | Attribute::FormerGrants(_)
+                | Attribute::LocationHint(_)
+        )
     });
     entry
 }
@@ -118,11 +124,14 @@ fn save(
     set: u64,
     path: &[u8],
     entry: EntryRow,
+    grants: Option<FormerGrants>,
 ) -> Result<(), RowsError> {
     keep_content(context, tenant, &entry.content)?;
     // A share is bound to an id, and must not pass to a later snapshot of the same name.
     let id = EntryId::from_random(entry.id.0.as_u128() ^ (u128::from(set) << 80));
-    context.batch.put(saved::entry(tenant, set, path), &EntryRow { id, ..detached(entry) });
+    let mut entry = EntryRow { id, ..detached(entry) };
+    entry.attributes.extend(grants.map(Attribute::FormerGrants));
+    context.batch.put(saved::entry(tenant, set, path), &entry);
     Ok(())
 }
 

@@ -5,19 +5,36 @@ use std::time::Duration;
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::undo::{SavedKind, SavedList, Totals};
 
-use super::{count, new_set, prefetch_contents, save, store, totals_of, unlink};
+use super::{count, new_set, prefetch_contents, save, scan, store, totals_of, unlink};
+use crate::access::permissions::object_of;
 use crate::command::Context;
 use crate::contents::encryption;
-use crate::limits::ENCRYPTION_POLICIES_MAX;
+use crate::limits::{ENCRYPTION_POLICIES_MAX, FORMER_GRANTS_MAX};
 use crate::rows::{Rows, RowsError};
+use crate::schema::grants::{GrantRow, grants_on};
 use crate::schema::keys::{self, Key};
-use crate::schema::saved::{self, SetNameRow, SetRow};
+use crate::schema::saved::{self, FormerGrants, SetNameRow, SetRow};
 use crate::schema::values::{Content, EntryRow, TenantRow};
 
 /// When an item that is created now expires, or `None` if the tree has no trash.
 fn expiry(context: &Context<'_, '_>, tenant: TenantId) -> Result<Option<u64>, RowsError> {
     let keep_ms = context.read::<TenantRow>(&keys::tenant(tenant))?.and_then(|row| row.trash_keep_ms);
     Ok(keep_ms.map(|ms| context.expiry_after(Duration::from_millis(ms))))
+}
+
+/// Reads up to `max` grants of an entry that is about to be deleted.
+fn former_grants(
+    context: &Context<'_, '_>,
+    tenant: TenantId,
+    entry: &EntryRow,
+    max: usize,
+) -> Result<Option<FormerGrants>, RowsError> {
+    if !entry.has_grants() || context.version < saved::SAFE_RESTORE_SINCE {
+        return Ok(None);
+    }
+    let mut found = scan::<GrantRow>(context.batch, b"", &grants_on(tenant, &object_of(entry)), max)?;
+    found.rows.iter_mut().for_each(|(_, row)| row.path.clear());
+    Ok(Some(FormerGrants { rows: found.rows, is_incomplete: found.next.is_some() }))
 }
 
 /// Keeps a file or link as an item of its own. Ignores other entries.
@@ -34,7 +51,8 @@ pub(crate) fn keep_file(
         return Ok(());
     }
     let mut set = SetRow { due_ms, ..new_set(context, tenant, kind, path)? };
-    save(context, tenant, set.id, path.as_bytes(), entry.clone())?;
+    let grants = former_grants(context, tenant, entry, FORMER_GRANTS_MAX)?;
+    save(context, tenant, set.id, path.as_bytes(), entry.clone(), grants)?;
     count(context, tenant, &mut set, Totals::plus, totals_of(entry))?;
     store(context, tenant, &set);
     Ok(())
@@ -60,13 +78,16 @@ pub(crate) fn keep_directory(
     context.batch.prefetch(saved_keys.clone())?;
     prefetch_contents(context.batch, tenant, entries)?;
     let policies = encryption::tree_row(context.batch, tenant)?.unwrap_or_default().directories;
+    let mut grants_left = FORMER_GRANTS_MAX;
     for ((key, entry), saved_key) in entries.iter().zip(saved_keys) {
         let path = String::from_utf8_lossy(keys::entry_path(key));
         if context.exists(&saved_key)? {
             // The path was written again after an earlier command had deleted it.
             keep_file(context, tenant, SavedKind::Deleted, &path, entry)?;
         } else if !entry.is_mount() {
-            save(context, tenant, set.id, path.as_bytes(), entry.clone())?;
+            let grants = former_grants(context, tenant, entry, grants_left)?;
+            grants_left -= grants.as_ref().map_or(0, |grants| grants.rows.len());
+            save(context, tenant, set.id, path.as_bytes(), entry.clone(), grants)?;
             count(context, tenant, &mut set, Totals::plus, totals_of(entry))?;
             let policy = policies
                 .iter()
