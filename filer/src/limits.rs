@@ -70,6 +70,10 @@ pub const ORPHAN_AGE: Duration = Duration::from_secs(2 * 24 * 3600);
 pub const FAULT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The same while the masters have no answer. Until they have, uploads may rely on lost copies.
 pub const FAULT_POLL_RETRY: Duration = Duration::from_millis(200);
+/// A filer that has run for longer than this before its first write takes over a current record of losses.
+pub const FIRST_FAULTS_PERIOD: Duration = Duration::from_secs(60);
+/// How long the first writes may wait for the masters' list of faults.
+pub const FIRST_FAULTS_WAIT: Duration = Duration::from_secs(5);
 /// Changes to the record of losses in one command.
 pub const LOSS_CHANGES_MAX: usize = 256;
 /// Copies examined in one step of an audit of losses.
@@ -403,3 +407,5 @@ pub const OFFSITE_NEEDLES_IN_FLIGHT_MAX: usize = 16;
 pub const OFFSITE_FETCH_RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// With less free space than this above the reserve, the Raft log is not kept for the off-site copy.
 pub const OPTIONAL_SPACE_BYTES_MIN: u64 = 1 << 30;
+/// After this many failed audit steps in a row, the status names no recovery point.
+pub const OFFSITE_AUDIT_FAILURES_MAX: u32 = 3;

@@ -6,12 +6,13 @@ use futures::future::join_all;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::limits::PROPOSAL_COMMANDS_MAX;
+use hay_common::maintenance::AdoptionMode;
 
 use crate::core::MasterCore;
 use crate::error::ChangeError;
 use crate::format::comma_list;
 use crate::limits::{ADOPTION_VOLUMES_MAX, STATUS_VOLUMES_MAX};
-use crate::plan::{Adoption, AdoptionPlan, View, adoptions, merges, skip_ids};
+use crate::plan::{Adoption, AdoptionPlan, View, adoptions, forced_salvages, merges, skip_ids};
 use crate::state::{Command, Rejection};
 
 /// The result of an adoption or of its dry run.
@@ -68,15 +69,22 @@ impl From<AdoptError> for Failure {
 }
 
 fn summary(view: &View<'_>, plan: &AdoptionPlan) -> Adopted {
-    let AdoptionPlan { adopted, skipped } = plan;
+    let AdoptionPlan { adopted, salvaged, skipped } = plan;
     let batch = || adopted.iter().take(ADOPTION_VOLUMES_MAX);
     let (reporting, unreported_servers): (Vec<_>, Vec<_>) =
         view.state.nodes.iter().partition(|(node, _)| view.live.is_reporting(**node, view.now));
     Adopted {
-        volumes: batch().count(),
-        first_ids: batch().map(|adoption| adoption.volume).take(STATUS_VOLUMES_MAX).collect(),
+        volumes: batch().count() + salvaged.len(),
+        first_ids: batch()
+            .map(|adoption| adoption.volume)
+            .chain(salvaged.iter().map(|(id, _)| *id))
+            .take(STATUS_VOLUMES_MAX)
+            .collect(),
         needles: batch().map(|adoption| adoption.needles).sum(),
-        size_bytes: batch().map(|adoption| adoption.size_bytes).sum(),
+        size_bytes: batch()
+            .map(|adoption| adoption.size_bytes)
+            .chain(salvaged.iter().map(|(_, data)| data.size_bytes()))
+            .sum(),
         under_replicated: batch().filter(|adoption| adoption.is_under_replicated).count(),
         skipped: skipped.len(),
         first_skipped: skipped
@@ -96,13 +104,12 @@ fn summary(view: &View<'_>, plan: &AdoptionPlan) -> Adopted {
 
 impl MasterCore {
     /// Adds the volumes that servers report but the map does not contain, or with `dry_run` only lists them.
-    /// A repeated call adds those reported since. With `merge`, it instead merges replicas that non-members
-    /// hold under the ids of existing volumes.
+    /// A repeated call adds those reported since.
     ///
     /// # Errors
     /// See [`AdoptError`].
-    pub async fn adopt_volumes(&self, dry_run: bool, merge: bool) -> Result<Adopted, AdoptError> {
-        let (_, summary, skip_command) = self.plan_adoption(merge)?;
+    pub async fn adopt_volumes(&self, dry_run: bool, mode: AdoptionMode) -> Result<Adopted, AdoptError> {
+        let (_, summary, skip_command) = self.plan_adoption(mode)?;
         if dry_run {
             return Ok(summary);
         }
@@ -115,7 +122,10 @@ impl MasterCore {
         // reflects all earlier log entries, including those of a cancelled adoption.
         let skip_command = skip_command.unwrap_or(Command::SkipIds { upto: VolumeId(0) });
         self.change_unless_stale(&skip_command).await?;
-        let (plan, summary, _) = self.plan_adoption(merge)?;
+        let (plan, summary, _) = self.plan_adoption(mode)?;
+        for (id, data) in plan.salvaged {
+            self.live.lock().salvages.request(id, data, mode == AdoptionMode::DeleteDamaged);
+        }
         let adopted: Vec<Adoption> = plan.adopted.into_iter().take(ADOPTION_VOLUMES_MAX).collect();
         for chunk in adopted.chunks(PROPOSAL_COMMANDS_MAX) {
             let changes = chunk.iter().map(|adoption| self.change_unless_stale(&adoption.command));
@@ -128,13 +138,20 @@ impl MasterCore {
 
     /// Returns the current adoption plan, its summary, and the command that skips past the reported ids, if
     /// one is needed.
-    fn plan_adoption(&self, merge: bool) -> Result<(AdoptionPlan, Adopted, Option<Command>), AdoptError> {
+    fn plan_adoption(
+        &self,
+        mode: AdoptionMode,
+    ) -> Result<(AdoptionPlan, Adopted, Option<Command>), AdoptError> {
         if !self.is_leader() {
             return Err(AdoptError::NotLeader);
         }
         let (state, live) = (self.shared.state.read(), self.live.lock());
         let view = self.view(&state, &live);
-        let plan = if merge { merges(&view) } else { adoptions(&view) };
+        let plan = match mode {
+            AdoptionMode::Missing => adoptions(&view),
+            AdoptionMode::Merge => merges(&view),
+            AdoptionMode::DeleteDamaged => forced_salvages(&view),
+        };
         let summary = summary(&view, &plan);
         Ok((plan, summary, skip_ids(&view)))
     }

@@ -2,6 +2,7 @@
 
 use hay_common::ids::NodeId;
 use hay_common::maintenance::Drain;
+use hay_common::tiers::Tier;
 
 use crate::core::MasterCore;
 use crate::maintenance::{MaintenanceError, check_reported, volume_count};
@@ -9,7 +10,7 @@ use crate::plan::{View, check_drain, drain_problem, holdings};
 use crate::state::Command;
 
 /// The server with the id or address `name`, and all servers that the name stands for. An address stands for
-/// every server that is registered with it, and for all directories of its process.
+/// every server that is registered with it, and usually for all directories of its process.
 fn resolve(view: &View<'_>, name: &str) -> Result<(NodeId, Vec<NodeId>), MaintenanceError> {
     let servers = &view.state.nodes;
     if let Some(node) = servers.keys().find(|node| node.to_string() == name) {
@@ -19,9 +20,23 @@ fn resolve(view: &View<'_>, name: &str) -> Result<(NodeId, Vec<NodeId>), Mainten
     let Some(named) = at_address.max_by_key(|node| view.live.is_reporting(*node, view.now)) else {
         return Err(MaintenanceError::UnknownServer(name.chars().take(80).collect()));
     };
-    let all =
-        servers.iter().filter(|(node, info)| info.address == name || view.live.share_process(named, **node));
+    let is_process = names_process(view, named, name);
+    let all = servers
+        .iter()
+        .filter(|(node, info)| info.address == name || is_process && view.live.share_process(named, **node));
     Ok((named, all.map(|(node, _)| *node).collect()))
+}
+
+/// Whether an address stands for the whole process of the server `named`. It does not in `hay server`, which has no
+/// other process, or if it belongs to a read-only disk and is not the process's main address.
+fn names_process(view: &View<'_>, named: NodeId, address: &str) -> bool {
+    let servers = view.state.nodes.iter().filter(|(node, _)| view.live.is_reporting(**node, view.now));
+    let port = |address: &str| address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    let own = servers.filter(|(node, _)| view.live.share_process(named, **node));
+    let main =
+        own.min_by_key(|(_, info)| (Tier::from_label(&info.tier) != Some(Tier::Hot), port(&info.address)));
+    let is_extra_disk = main.is_some_and(|(_, info)| info.address != address);
+    !(view.policy.is_standalone || is_extra_disk && view.live.is_read_only(named))
 }
 
 /// Describes what `nodes` still hold, under the name of the server `named`.

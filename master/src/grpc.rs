@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
+use hay_common::maintenance::AdoptionMode;
 use hay_consensus::grpc::scrub_members;
 use hay_proto::convert::{WireId, job_action, replica_count, size_class};
 use hay_proto::rpc::{self, BoxStream, to_status, with_leader};
@@ -139,8 +140,8 @@ impl master_server::Master for MasterCore {
         &self,
         request: Request<v1::AdoptVolumesRequest>,
     ) -> Result<Response<v1::AdoptVolumesReply>, Status> {
-        let v1::AdoptVolumesRequest { dry_run, merge } = request.into_inner();
-        let adopted = self.adopt_volumes(dry_run, merge).await;
+        let v1::AdoptVolumesRequest { dry_run, merge, delete_damaged } = request.into_inner();
+        let adopted = self.adopt_volumes(dry_run, AdoptionMode::from_flags(merge, delete_damaged)).await;
         Ok(Response::new(encode_adopted(adopted.map_err(|error| self.to_error_status(error.into()))?)))
     }
 

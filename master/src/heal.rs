@@ -63,6 +63,7 @@ impl MasterCore {
         if now >= schedule.next_stale_scan && !self.release_stale(&mut schedule.stale_cursor).await {
             schedule.next_stale_scan = now + SURVEY_EVERY;
         }
+        self.advance_salvages().await;
         false
     }
 
@@ -150,6 +151,9 @@ impl MasterCore {
     async fn release_stale(&self, cursor: &mut Option<NodeId>) -> bool {
         let Ok(scan) = self.with_view(|view| scan_stale(view, *cursor)) else { return false };
         *cursor = scan.last;
+        for (id, data) in scan.salvages {
+            self.live.lock().salvages.offer(id, data);
+        }
         for (node, command) in scan.server_commands {
             self.live.lock().send(node, command, self.clock.monotonic());
         }

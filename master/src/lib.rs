@@ -59,6 +59,7 @@ mod moves;
 pub mod plan;
 mod planner;
 mod replica_count;
+mod salvage;
 mod servers;
 mod shards;
 mod standalone_id;

@@ -115,6 +115,14 @@ pub const HEAL_ATTEMPTS_MAX: u32 = 3;
 pub const HEAL_CANCELLED_PAUSE: Duration = Duration::from_hours(1);
 /// Maximum pending releases on one server, above which its other stale files wait.
 pub const STALE_RELEASES_PER_SERVER: usize = 64;
+/// Volumes that wait for a salvage, or are in one. Every planning pass examines them all.
+pub const SALVAGES_MAX: usize = 1_024;
+/// Salvages that copy or decode at a time.
+pub const SALVAGES_RUNNING_MAX: usize = 4;
+/// The wait after a failed step of a salvage. It doubles up to `SALVAGE_RETRY_MAX`.
+pub const SALVAGE_RETRY: Duration = Duration::from_secs(5);
+/// The longest wait between two attempts.
+pub const SALVAGE_RETRY_MAX: Duration = Duration::from_secs(6 * 3_600);
 /// Maximum replaced replicas that the leader remembers as fully copied.
 pub const SUPERSEDED_REPLICAS_MAX: usize = VOLUMES_MAX;
 

@@ -22,8 +22,12 @@ use crate::plan::{
 };
 use crate::state::{Command, Goal, MoveStep, Rejection};
 
-/// The version that this master announces to the others. Version 5 supports hosts and erasure coding.
-pub(crate) const STATE_VERSION: u8 = 5;
+/// The version that this master announces to the others.
+pub(crate) const STATE_VERSION: u8 = REVIVAL_VERSION;
+/// The first version that can return a dropped volume to the map.
+pub(crate) const REVIVAL_VERSION: u8 = 6;
+/// The first version that supports hosts and erasure coding.
+pub(crate) const CODING_VERSION: u8 = 5;
 /// The first version that supports giving up volumes and lost members.
 pub(crate) const LOSSES_VERSION: u8 = 4;
 /// The first version that supports maintenance commands.

@@ -17,7 +17,7 @@ use crate::format::comma_list;
 use crate::heal::HealSchedule;
 use crate::limits::{PLAN_PAUSE_MIN, PLAN_PAUSE_PER_OPEN_VOLUME, SURVEY_EVERY, VERSION_CHECK_RETRY};
 use crate::mixed::ReconcileState;
-use crate::moves::{STATE_VERSION, Schedule};
+use crate::moves::{CODING_VERSION, Schedule};
 use crate::plan::{Plan, catch_up, decide, host_changes};
 use crate::replica_count::SurplusScan;
 use crate::shards::ShardSchedule;
@@ -255,7 +255,7 @@ async fn execute_plans(core: &MasterCore, next_host_check: &mut Duration) -> Res
                 false => (Plan { commands, ..Plan::default() }, 0, state.hosts.is_empty()),
             }
         };
-        if is_first_host && core.check_version(STATE_VERSION).await.is_err() {
+        if is_first_host && core.check_version(CODING_VERSION).await.is_err() {
             *next_host_check = core.clock.monotonic() + VERSION_CHECK_RETRY;
             continue;
         }

@@ -16,9 +16,9 @@ use crate::limits::{STATUS_VOLUMES_MAX, SURVEY_STEP_VOLUMES};
 use crate::live::LiveState;
 use crate::plan::{
     Excluded, HealthTracker, StaleReplicas, Survey, View, absent_mixed_members, bucket_problems,
-    bucket_warning, dead_empty_servers, excluded, foreign_shard_warnings, retired_shards_warning,
-    returned_volumes, select, server_usage, shortage, stale_replicas, storage_full, survey, unknown_volumes,
-    unmapped_volumes,
+    bucket_warning, dead_empty_servers, disk_warnings, excluded, foreign_shard_warnings,
+    retired_shards_warning, returned_volumes, salvage_problem, select, server_usage, shortage,
+    stale_replicas, storage_full, survey, unknown_volumes, unmapped_volumes,
 };
 use crate::state::State;
 
@@ -231,6 +231,7 @@ fn exclusion_reason(view: &View<'_>, node: NodeId, reason: Excluded) -> String {
         Excluded::Draining => {
             "it is a retired directory, and its volumes move to other directories".to_owned()
         }
+        Excluded::ReadOnly => "its file system is read-only".to_owned(),
         Excluded::NoSpace => "its free space is at or near the reserve".to_owned(),
         Excluded::Broken(volumes) => format!(
             "{volumes} of its volumes have failed because of local faults; check its log and disk, and \
@@ -330,7 +331,7 @@ divergent, incomplete,
         bucket_warning(view).filter(|_| group.leading),
     ];
     let storage_warnings = if group.leading {
-        [failed_disk_warnings(view), bucket_problems(view), foreign_shard_warnings(view)].concat()
+        [disk_warnings(view), bucket_problems(view), foreign_shard_warnings(view)].concat()
     } else {
         Vec::new()
     };
@@ -339,19 +340,6 @@ divergent, incomplete,
         .flatten()
         .chain(storage_warnings)
         .chain(stale_replicas.iter().map(|stale_replicas| stale_replicas_warning(view, stale_replicas)))
-        .collect()
-}
-
-fn failed_disk_warnings(view: &View<'_>) -> Vec<String> {
-    let failed = view.live.failed_disks(view.now).into_iter().take(STATUS_VOLUMES_MAX);
-    failed
-        .map(|(reporter, disk)| {
-            // With disks as failure domains, the reporter's host also names its own directory.
-            let host = view.live.node(reporter).and_then(|live| live.host.split([':', '/']).next());
-            let place =
-                host.filter(|host| !host.is_empty()).map(|host| format!(" on {host}")).unwrap_or_default();
-            format!("the disk {}{place} is out of service: {}", disk.dir, disk.reason)
-        })
         .collect()
 }
 
@@ -438,23 +426,21 @@ fn returned_volumes_warning(view: &View<'_>) -> Option<String> {
 }
 
 fn stale_replicas_warning(view: &View<'_>, stale_replicas: &StaleReplicas) -> String {
-    let StaleReplicas { node, count, first_ids, bytes } = stale_replicas;
+    let StaleReplicas { node, count, first_ids, bytes, may_predate_masters } = stale_replicas;
     let first: Vec<String> = first_ids.iter().map(ToString::to_string).collect();
     let more = if *count > first.len() { ", …" } else { "" };
-    let reason = match view.state.skipped_ids.is_empty() {
-        true if view.policy.healing.after.is_none() => {
-            "They were left by repairs, and are not deleted while automatic repair is off"
-        }
-        true => {
-            "They were left by repairs, and are deleted automatically once their volumes are healthy. A file \
-             that stays may hold needles that the current replicas lack; check with `hay fsck --cluster`"
-        }
+    let problem = first_ids.iter().find_map(|id| salvage_problem(view, *id));
+    let reason = if *may_predate_masters {
         // Two volumes with the same id may both hold data, and readers can reach only one.
-        false => {
-            "They were either left by repairs, or are DIFFERENT VOLUMES from earlier masters whose ids were \
-             reused, and whose data is unreadable. Do not delete them before running `hay cluster \
-             adopt-volumes --merge --dry-run`"
-        }
+        "They were either left by repairs, or are DIFFERENT VOLUMES from earlier masters whose ids were reused, and \
+         whose data is unreadable. Do not delete them; start with `hay cluster adopt-volumes --merge --dry-run`"
+    } else if view.policy.healing.after.is_none() && !view.is_draining(*node) {
+        "They were left by repairs. Automatic repair is off, so run `hay cluster adopt-volumes --merge` to remove them"
+    } else {
+        problem.as_deref().unwrap_or(
+            "They were left by repairs. Once their volumes are healthy, the replicas copy any needles that they lack, \
+             and the files are deleted automatically",
+        )
     };
     format!(
         "{} holds stale replica files of {count} volumes ({} MiB): {}{more}. {reason}",

@@ -167,3 +167,6 @@ pub const BATCH_CONCURRENT_READS_MAX: usize = 8;
 pub(crate) const SHARD_ROW_BYTES: usize = if cfg!(test) { 32 * KIB } else { MIB };
 /// An unfinished shard is synced at this interval, so that its last sync fits into one call.
 pub(crate) const SHARD_SYNC_BYTES: u64 = 32 * SHARD_ROW_BYTES as u64;
+/// How long after a start the masters wait for the first audits of the bucket. A bucket that has not answered by then
+/// counts as failing.
+pub const BUCKET_FIRST_CHECK_TIME: Duration = Duration::from_secs(3);

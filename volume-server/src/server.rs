@@ -7,10 +7,10 @@ use futures::future::BoxFuture;
 use hay_client::Peers;
 use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
-use hay_common::ids::NodeId;
+use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::HEARTBEAT_TIMEOUT;
 use hay_common::random::SharedRandom;
-use hay_common::tiers::{CODED_LABEL, CODED_TARGET, Tier};
+use hay_common::tiers::{CODED_LABEL, CODED_TARGET, StripeLayout, Tier};
 use hay_jobs::JobBoard;
 use hay_proto::rpc::DynMaster;
 use hay_proto::rpc::credential::PublicKey;
@@ -203,6 +203,11 @@ impl VolumeServer {
             return Err(self.store.describe_full());
         }
         Ok(())
+    }
+
+    /// Where this index server believes the shards of a volume to be.
+    pub fn stripe_layout(&self, volume: VolumeId) -> Option<Arc<StripeLayout>> {
+        self.tiers.coded.as_ref()?.layout(volume).ok()
     }
 
     /// Like [`VolumeServer::ready`], but a full disk does not count.

@@ -12,7 +12,7 @@ use tokio::task::JoinError;
 use crate::limits::STORE_STATS_EVERY;
 use crate::store::Store;
 
-/// Closes replaced files and refreshes the free space until `stopped` is set.
+/// Notices a read-only disk, closes replaced files and refreshes the free space until `stopped` is set.
 pub(crate) fn refresh_space(
     board: &JobBoard,
     store: Arc<Store>,
@@ -45,6 +45,7 @@ impl StoreCall for RefreshSpace {
     const INTERVAL: Duration = FREE_SPACE_CHECK_INTERVAL;
 
     fn call(store: &Store) {
+        store.detect_read_only();
         store.refresh_space();
     }
 }

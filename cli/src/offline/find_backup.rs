@@ -21,9 +21,9 @@ use hay_command::{CommandError, Exit, Output, Progress};
 use hay_common::backup::BackupPart;
 use hay_common::clock::SystemClock;
 use hay_common::disk::{RealDisk, atomic_publish};
-use hay_common::error::Failure;
+use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{BackupId, Cookie, NodeId, VolumeId};
-use hay_common::model::SizeClass;
+use hay_common::model::{SizeClass, VolumeState};
 use hay_common::random::SharedRandom;
 use hay_common::text::escape_controls;
 use hay_common::units::{format_bytes, pluralize};
@@ -119,7 +119,9 @@ async fn find(args: &FindBackupArgs, reader: &ReplicaReader, out: Output) -> Res
     };
     let mut volumes = reader.volumes().await.map_err(masters_error)?;
     volumes.retain(|volume| {
-        volume.class == SizeClass::Large && (args.volumes.is_empty() || args.volumes.contains(&volume.id.0))
+        volume.class == SizeClass::Large
+            && volume.state != VolumeState::Creating
+            && (args.volumes.is_empty() || args.volumes.contains(&volume.id.0))
     });
     let (parts, unscanned) = scan_volumes(reader, &volumes, out).await;
     for (volume, cause) in &unscanned {
@@ -166,6 +168,12 @@ async fn scan_volumes(
             Ok(locations) => locations
                 .into_iter()
                 .for_each(|(part, location)| parts.entry(part).or_default().push(location)),
+            // The masters drop empty volumes at any time.
+            Err(_)
+                if reader
+                    .volume(volume)
+                    .await
+                    .is_err_and(|error| error.code == ErrorCode::VolumeNotFound) => {}
             Err(cause) => unscanned.push((volume, cause)),
         }
     }

@@ -7,6 +7,27 @@ use serde::{Deserialize, Serialize};
 use crate::ids::NodeId;
 use crate::tiers::Job;
 
+/// What `hay cluster adopt-volumes` takes over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AdoptionMode {
+    /// The volumes, replicas and shards that are missing from the map.
+    Missing,
+    /// The files that non-members hold under the ids of known volumes.
+    Merge,
+    /// What is readable in unused shards, and in stale files whose salvage has failed. They are then deleted.
+    DeleteDamaged,
+}
+
+impl AdoptionMode {
+    pub fn from_flags(merge: bool, delete_damaged: bool) -> Self {
+        match (merge, delete_damaged) {
+            (true, _) => Self::Merge,
+            (false, true) => Self::DeleteDamaged,
+            (false, false) => Self::Missing,
+        }
+    }
+}
+
 /// The drain of one volume server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Drain {

@@ -36,6 +36,11 @@ pub const LOG_CACHE_BYTES: usize = 16 * MIB;
 pub const REPLICATION_MESSAGE_BYTES_MAX: usize = 2 * MIB;
 /// Size of the first log segment. Each later one is four times larger, up to `LOG_SEGMENT_BYTES`.
 pub const LOG_SEGMENT_BYTES_FIRST: u64 = MIB as u64;
+/// A new segment takes at most this fraction of the free space. A start on a full disk has only a few MiB, and serves
+/// nothing until its first entry is in the log.
+pub const LOG_SEGMENT_FREE_SPACE_DIVISOR: u64 = 8;
+/// The size of a segment on a disk that has almost no space.
+pub const LOG_SEGMENT_BYTES_MIN: u64 = 64 << 10;
 /// Maximum empty log segments kept for reuse: as many as [`SNAPSHOT_EVERY_LOG_BYTES`] fill. With fewer, a busy
 /// log deletes segments at each purge and then has to fill new ones with zeros.
 pub const LOG_SEGMENTS_SPARE: usize = 8;

@@ -186,6 +186,13 @@ impl Client {
         self.json(Method::POST, &routes::adopt_volumes(dry_run, merge)).await
     }
 
+    /// Copies what is readable from damaged stale files and unused shards, and deletes them. With `dry_run`, only
+    /// lists their volumes.
+    pub async fn delete_damaged_old_data(&self, dry_run: bool) -> Result<api::AdoptionResult, ApiError> {
+        self.json(Method::POST, &format!("{}&delete_damaged=true", routes::adopt_volumes(dry_run, false)))
+            .await
+    }
+
     /// Promotes a non-voting master or filer, given by ID or address, to a voter.
     pub async fn add_voter(
         &self,

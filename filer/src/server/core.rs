@@ -216,6 +216,7 @@ impl Core {
     pub async fn commit(self: &Arc<Self>, addressed: AddressedCommand) -> Result<Answer, Failure> {
         if addressed.command.action.grows() {
             self.reserve.check()?;
+            self.await_first_faults().await?;
         }
         match self.admit_command(&addressed.command).await? {
             CommandPermit::Uncharged(_permit) => self.commit_admitted(addressed).await,
@@ -331,6 +332,7 @@ impl Core {
     /// Checks a put before its bytes are transferred, and commits it if it needs no bytes.
     pub async fn begin(self: &Arc<Self>, request: BeginPut) -> Result<BeginOutcome, Failure> {
         let BeginPut { caller, put, content, size, ticket: command_id, md5, .. } = request;
+        self.await_first_faults().await?;
         self.backend.read_barrier().await?;
         let put = Arc::new(put);
         let checked = {

@@ -271,6 +271,7 @@ impl Filer {
 
     /// Starts the jobs that keep the record of losses. They stop with the filer.
     pub fn audit_losses(&self, replicas: Arc<dyn ReadReplicas>) {
+        self.core.loss_audit.started_at.get_or_init(|| self.core.clock.monotonic());
         self.core.loss_audit.replicas.get_or_init(|| replicas.clone());
         self.start_job(FaultPoller::new(self.core.clone(), replicas.clone()));
         self.start_job(LossAuditor::new(self.core.clone(), replicas));

@@ -64,6 +64,10 @@ pub(crate) fn check_not_abandoned(located: &LocatedChunk) -> Result<(), Failure>
             let message = format!("the file's data was lost with volume {volume}; upload the file again");
             Err(Failure::new(ErrorCode::DataLost, message))
         }
+        Location::Offsite(_) if located.copy.state == CopyState::Abandoned => Err(Failure::new(
+            ErrorCode::DataLost,
+            "the file's data was lost from the off-site copy; upload the file again",
+        )),
         _ => Ok(()),
     }
 }
@@ -370,6 +374,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
     fn read_offsite(&self, stored: Range<u32>) -> Option<BoxFuture<'a, Result<Bytes, Failure>>> {
         let LocatedChunk { chunk, copy, .. } = &self.range.located;
         let Location::Offsite(placement) = copy.location else { return None };
+        check_not_abandoned(&self.range.located).ok()?;
         let content = PlacedContent { hash: chunk.hash, placement, stored_bytes: copy.stored_bytes };
         Some(self.app.deps.filer.read_offsite(content, stored).boxed())
     }

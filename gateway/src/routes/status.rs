@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
-use hay_client::filer::Usage;
+use hay_client::filer::{FilerStatus, Usage};
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
@@ -65,6 +65,8 @@ async fn savings(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpEr
 const CROSS_TENANT_DEDUP_WARNING: &str = "the filer runs with --dedup-across-tenants, so a tenant can infer from the latency of a PUT \
                               whether another tenant stores the same file";
 
+const UNPROTECTED_METADATA_WARNING: &str = "the metadata is only on the disk of --dir, whose loss would lose the files on all \
+    other disks too; set --backup-every or an off-site copy, and keep a copy of cluster.key elsewhere";
 const HEALING_ADVICE: &str = "the off-site bucket may have the lost contents; run `hay offsite heal`";
 
 pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
@@ -188,6 +190,9 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
             buffer_peak_bytes: app.buffers.peak(),
         },
     };
+    if filer.is_some_and(|filer| is_metadata_unprotected(&status, filer)) {
+        status.warnings.get_or_insert_default().push(UNPROTECTED_METADATA_WARNING.to_owned());
+    }
     status.assess();
     if let Some(reason) = unknown_losses.filter(|_| status.health == Some(api::Health::Healthy)) {
         (status.health, status.health_reasons) = (Some(api::Health::Degraded), vec![reason]);
@@ -202,6 +207,17 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     let servers = cluster.into_iter().flat_map(|status| &status.nodes);
     let server_usage = servers.filter_map(|server| Some((server.node.to_string(), server.usage?))).collect();
     Ok(reply::json(StatusCode::OK, &api::ClusterReport { status, server_usage }))
+}
+
+/// Whether files on several disks depend on one instance of the metadata. A database has its own backups.
+fn is_metadata_unprotected(status: &api::ClusterStatus, filer: &FilerStatus) -> bool {
+    let is_single =
+        !matches!(filer.path_index_mode.as_str(), "postgres" | "distributed") && filer.filers.len() <= 1;
+    is_single
+        && filer.copies > 0
+        && status.nodes.as_ref().is_some_and(|nodes| nodes.len() > 1)
+        && status.backups.as_ref().is_some_and(|backups| backups.newest_age_s.is_none())
+        && status.offsite.as_ref().is_none_or(|offsite| offsite.url.is_none())
 }
 
 /// Describes the limits of this gateway that requests are running into.

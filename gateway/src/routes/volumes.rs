@@ -10,6 +10,7 @@ use hay_client::volume::{VolumeJob, VolumeJobState};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::limits::VOLUMES_PER_CREATE_MAX;
+use hay_common::maintenance::AdoptionMode;
 use hay_common::model::{SizeClass, VolumeState};
 use hay_common::tiers::COMPACTION_TARGET;
 use http::StatusCode;
@@ -43,7 +44,7 @@ pub(super) fn operations() -> Vec<Operation> {
                 Parameter::flag(
                     "merge",
                     "Instead merges each volume whose ID was reused into the registered volume with that ID.",
-                ),
+                ), Parameter::flag("delete_damaged", "Instead copies what is readable from damaged stale files and unused shards, and deletes them."),
             ]),
         Operation::post("/api/nfs/volumes/{volume}/seal", "sealVolume", AccessLevel::Administrator)
             .handler(handler!(call => seal(call.app, &call.caller, call.params.0, call.query())))
@@ -135,11 +136,14 @@ pub(super) async fn adopt(
 ) -> Result<Reply, HttpError> {
     let admin_id = app.administrator(caller).await?.principal.id;
     let query = Query::parse(query)?;
-    let (dry_run, merge) = (query.flag("dry_run")?, query.flag("merge")?);
+    let dry_run = query.flag("dry_run")?;
+    let merge = query.flag("merge")?;
+    let delete_damaged = query.flag("delete_damaged")?;
     if !dry_run {
-        tracing::info!(by = %admin_id, merge, "volume adoption requested");
+        tracing::info!(by = %admin_id, merge, delete_damaged, "volume adoption requested");
     }
-    let adopted = app.deps.master.adopt_volumes(dry_run, merge).await?;
+    let adopted =
+        app.deps.master.adopt_volumes(dry_run, AdoptionMode::from_flags(merge, delete_damaged)).await?;
     let skipped_volume = |(volume, reason)| api::SkippedVolume { volume, reason };
     let adopted = api::AdoptionResult {
         dry_run,

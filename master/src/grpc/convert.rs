@@ -107,7 +107,9 @@ pub(super) fn encode_command(server_command: ServerCommand, lease_key: Bytes) ->
             move_options,
             bytes_per_s,
             stripe,
+            salvage,
         } => Command::Fill(v1::FillVolume {
+            salvage: salvage.map(|source| (*source).into()),
             index_source: stripe.as_ref().map_or(0, |(_, source)| v1::IndexSource::from(*source).into()),
             stripe: stripe.map(|(layout, _)| layout.into()),
             volume: volume.0,

@@ -5,7 +5,8 @@ use std::time::Duration;
 use hay_common::ids::{Epoch, Incarnation, NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
 use hay_common::tiers::{
-    Cleanup, HeatSettings, IndexSource, MoveOptions, ServerTiering, ShardCommand, StripeLayout, VolumeTiering,
+    Cleanup, HeatSettings, IndexSource, MoveOptions, SalvageSource, ServerTiering, ShardCommand,
+    StripeLayout, VolumeTiering,
 };
 
 use super::ShardChanges;
@@ -145,6 +146,8 @@ pub enum ServerCommand {
         bytes_per_s: u64,
         /// Set for an index server.
         stripe: Option<(StripeLayout, IndexSource)>,
+        /// Old data from which to copy after the sources.
+        salvage: Option<Box<SalvageSource>>,
     },
     /// Rebuild or delete a shard.
     Shard(ShardCommand),

@@ -9,6 +9,7 @@ mod messages;
 mod moves;
 mod repairs;
 mod reported_volumes;
+mod salvages;
 mod shards;
 mod suspicion;
 mod tiering;
@@ -36,6 +37,7 @@ use crate::state::NewVolume;
 pub use messages::{Confirmed, Report, ServerCommand, VolumeReport};
 pub use moves::MoveHistory;
 pub use repairs::{RepairHistory, RepairSummary};
+pub use salvages::{ForeignStripe, OldData, Salvage, Salvages};
 pub use shards::{RebuildSummary, ReportedShards, ShardChanges, ShardHistory};
 
 /// A server that has reported in the current term.
@@ -163,6 +165,7 @@ pub struct LiveState {
     changed_volumes: BTreeSet<VolumeId>,
     pub moves: MoveHistory,
     pub repairs: RepairHistory,
+    pub salvages: Salvages,
     pub shards: ShardHistory,
 }
 
@@ -280,6 +283,10 @@ impl LiveState {
         live_node.tiering = report.tiering;
         live_node.host = report.info.host;
         live_node.shards.update(report.full, report.shards, &mut self.changed_volumes);
+        report
+            .finished_cleanups
+            .iter()
+            .for_each(|cleanup| self.salvages.record_finished(report.node, cleanup));
         live_node.finished_cleanups.retain(|_, at| now.saturating_sub(*at) < CLEANUP_RETENTION);
         live_node
             .finished_cleanups

@@ -19,6 +19,10 @@ impl LiveState {
         self.tiering(node).is_some_and(|tiering| tiering.draining)
     }
 
+    pub fn is_read_only(&self, node: NodeId) -> bool {
+        self.tiering(node).is_some_and(|tiering| tiering.read_only_dir.is_some())
+    }
+
     /// Whether two servers are directories of one process.
     pub fn share_process(&self, one: NodeId, other: NodeId) -> bool {
         let process =

@@ -14,9 +14,10 @@ use hay_common::model::{SizeClass, VolumeState};
 use super::abandon::is_abandoned_file;
 use super::replicas::{ReplicaState, replica_states};
 use super::shards::adopt::{adopt_from_shards, indexed_stripes, unmapped_volumes};
+use super::shards::foreign::shard_salvages;
 use super::shards::health::is_serving;
 use super::view::View;
-use crate::live::VolumeReport;
+use crate::live::{OldData, VolumeReport};
 use crate::state::{Command, State, Volume};
 
 /// Why a volume is skipped.
@@ -50,6 +51,8 @@ pub enum SkipReason {
     /// An index server has not read its stubs yet.
     #[error("a server is still reading the volume's index; try again")]
     IndexUnread,
+    #[error("the shards of too many volumes are being copied; try again when they have finished")]
+    TooManySalvages,
 }
 
 /// The adoption of one volume.
@@ -71,7 +74,9 @@ pub struct Adoption {
 pub struct Plan {
     /// Volumes to adopt, in id order.
     pub adopted: Vec<Adoption>,
-    /// Skipped volumes, in id order.
+    /// Volumes whose old data is salvaged in the background.
+    pub salvaged: Vec<(VolumeId, OldData)>,
+    /// Skipped volumes.
     pub skipped: Vec<(VolumeId, SkipReason)>,
 }
 
@@ -226,6 +231,21 @@ pub fn adoptions(view: &View<'_>) -> Plan {
             Err(reason) => plan.skipped.push((id, reason)),
         }
     }
+    let shards = shard_salvages(view, &plan, false);
+    plan.salvaged = shards.salvaged;
+    plan.skipped.extend(shards.skipped);
+    plan
+}
+
+/// Plans `hay cluster adopt-volumes --delete-damaged`: the foreign shards, and the stale files whose salvage is failing.
+pub fn forced_salvages(view: &View<'_>) -> Plan {
+    let mut plan = shard_salvages(view, &adoptions(view), true);
+    let failing = view
+        .live
+        .salvages
+        .all()
+        .filter(|(_, salvage)| salvage.is_failing() && matches!(salvage.data, OldData::File { .. }));
+    plan.salvaged.extend(failing.map(|(id, salvage)| (id, salvage.data.clone())));
     plan
 }
 

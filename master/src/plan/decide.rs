@@ -16,6 +16,7 @@ use super::growth::{growth, superseded};
 use super::last_resort::last_resort;
 use super::leftovers::forget_replaced;
 use super::replicas::{has_sealed, is_repairing_in_place, reports, sources};
+use super::salvage::salvage_source;
 use super::view::{FillLevel, View};
 use super::{cleanup, confirm, moves, shards};
 use crate::limits::VOLUME_CREATE_TIMEOUT;
@@ -107,7 +108,8 @@ fn plan_creation(view: &View<'_>, id: VolumeId, volume: &Volume, plan: &mut Plan
 fn cannot_create(view: &View<'_>, id: VolumeId, node: NodeId) -> bool {
     let requested = view.live.create_requested_at(node, id);
     let is_late = requested.is_some_and(|at| view.now.saturating_sub(at) >= VOLUME_CREATE_TIMEOUT);
-    view.live.report(node, id, view.now).is_none() && (!view.live.alive(node, view.now) || is_late)
+    view.live.report(node, id, view.now).is_none()
+        && (!view.live.alive(node, view.now) || view.live.is_read_only(node) || is_late)
 }
 
 /// Seals a writable volume if it is full, is due for a seal, or was already sealed by a member. Also seals
@@ -214,12 +216,19 @@ fn plan_backfill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option
         return;
     }
     let accept_loss = view.state.is_accepting_loss(id, target);
-    if accept_loss && volume.replicas().any(|node| view.live.report(node, id, view.now).is_none()) {
+    let salvage = salvage_source(view, id, target);
+    // The member of a revived volume starts without a file.
+    let is_revived = view.state.is_being_revived(id, volume);
+    if accept_loss
+        && !is_revived
+        && volume.replicas().any(|node| view.live.report(node, id, view.now).is_none())
+    {
         // Only needles that no remaining member has were given up.
         return;
     }
     if is_repairing_in_place(volume, target)
         && !accept_loss
+        && salvage.is_none()
         && report.is_some_and(|report| report.state == VolumeState::Sealed && report.is_healthy())
         && !still_needs_repair(view, id, volume, target)
     {
@@ -231,13 +240,14 @@ fn plan_backfill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option
         return;
     }
     let mixed = accept_loss || view.state.mixed.contains(&id);
-    if mixed && is_repairing_in_place(volume, target) && report.is_none() {
+    if mixed && !is_revived && is_repairing_in_place(volume, target) && report.is_none() {
         // A new file would be mistaken for the one that the target has lost or cannot open.
         return;
     }
     let sources = sources(view, id, volume, target);
     // A corrupt or unwritable replica is rebuilt, from its own readable needles if there is no other source.
-    let can_rebuild_locally = accept_loss || report.is_some_and(VolumeReport::needs_rebuild);
+    let can_rebuild_locally =
+        accept_loss || salvage.is_some() || report.is_some_and(VolumeReport::needs_rebuild);
     let stripe = shards::index::fill_stripe(view, id, volume, target);
     if sources.is_empty() && !can_rebuild_locally && !matches!(stripe, Some((_, IndexSource::Restore)))
         || !view.live.is_command_due(target, id, volume.epoch, view.now)
@@ -257,6 +267,7 @@ fn plan_backfill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option
         mixed,
         accept_loss,
         move_options: None,
+        salvage: salvage.map(Box::new),
         stripe,
         bytes_per_s: view.policy.healing.bytes_per_s,
     };

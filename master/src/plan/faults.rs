@@ -154,7 +154,7 @@ fn fault(view: &View<'_>, id: VolumeId, volume: &Volume) -> Fault {
     Fault { volume: id, offline, reason: reasons.join("; "), fingerprint: hasher.finish() }
 }
 
-/// The address of a server that holds volumes and may be running, but has yet to report them.
+/// The address of a server that holds volumes and may be running, but has yet to report them or to check its bucket.
 fn awaited_server(view: &View<'_>) -> Option<String> {
     let servers = &view.state.nodes;
     let is_taken = |address: &str| {
@@ -163,7 +163,13 @@ fn awaited_server(view: &View<'_>) -> Option<String> {
     let mut due = servers
         .iter()
         .filter(|(node, _)| view.state.holds_data(**node) && view.live.is_report_due(**node, view.now));
-    due.find(|(_, info)| !is_taken(&info.address)).map(|(_, info)| info.address.clone())
+    let is_checking = |node: NodeId| {
+        Reach::of(view, node) == Reach::Serving
+            && view.live.tiering(node).is_some_and(|tiering| tiering.is_checking_bucket)
+    };
+    due.find(|(_, info)| !is_taken(&info.address))
+        .or_else(|| servers.iter().find(|(node, _)| is_checking(**node)))
+        .map(|(_, info)| info.address.clone())
 }
 
 /// The faults of up to `count_max` volumes with ids above `after`. The survey must be complete.

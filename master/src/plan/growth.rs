@@ -210,6 +210,8 @@ pub(super) fn new_volume(view: &View<'_>, size: SizeClass, nodes: Vec<NodeId>) -
 /// Why a server gets no new volumes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Excluded {
+    /// Its file system is read-only.
+    ReadOnly,
     /// It is unresponsive or has not finished its full report.
     Unresponsive,
     /// It is being drained, or is a retired directory.
@@ -229,6 +231,9 @@ pub fn excluded(view: &View<'_>, node: NodeId) -> Option<Excluded> {
     }
     if view.is_draining(node) {
         return Some(Excluded::Draining);
+    }
+    if view.live.is_read_only(node) {
+        return Some(Excluded::ReadOnly);
     }
     // Do not count volumes that a repair has moved to another server.
     let is_member = |id: &VolumeId| {

@@ -229,7 +229,7 @@ pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
             continue;
         }
         let tier = tiers.entry(&info.tier).or_default();
-        let is_broken = matches!(reason, Some(Excluded::Broken(_)));
+        let is_broken = matches!(reason, Some(Excluded::Broken(_) | Excluded::ReadOnly));
         let is_full = reason == Some(Excluded::NoSpace) && (is_demoting || !has_some_space(view, *node));
         let mut is_first =
             |with_space| counted.insert((&info.tier, with_space, view.live.failure_unit(*node)));

@@ -8,7 +8,7 @@ use super::successors::Successors;
 use super::view::View;
 use crate::limits::STATUS_VOLUMES_MAX;
 use crate::live::VolumeReport;
-use crate::state::Command;
+use crate::state::{Command, State};
 
 /// Whether a server is dead and a member of no volume, so that removing it from the registry loses nothing.
 fn is_dead_and_empty(view: &View<'_>, node: NodeId) -> bool {
@@ -43,9 +43,11 @@ pub struct StaleReplicas {
     pub first_ids: Vec<VolumeId>,
     /// Total size of their files.
     pub bytes: u64,
+    /// Whether one of them may be another volume from lost masters, and so waits for an operator.
+    pub may_predate_masters: bool,
 }
 
-/// The stale replicas on all reporting servers. Automatic repair releases those that are certainly redundant.
+/// The stale replicas on all reporting servers. Automatic repair releases or salvages them.
 pub fn stale_replicas(view: &View<'_>) -> Vec<StaleReplicas> {
     let on_server = |node: NodeId| {
         let mut stale = stale_reports(view, node)?;
@@ -54,6 +56,9 @@ pub fn stale_replicas(view: &View<'_>) -> Vec<StaleReplicas> {
         (!stale.is_empty()).then(|| StaleReplicas {
             node,
             count: stale.len(),
+            may_predate_masters: stale
+                .iter()
+                .any(|report| view.state.may_predate_masters(report.id, report.epoch)),
             first_ids: stale.iter().map(|report| report.id).take(STATUS_VOLUMES_MAX).collect(),
             bytes: stale.iter().map(|report| report.size_bytes).sum(),
         })
@@ -69,15 +74,16 @@ pub(super) fn stale_reports<'a>(view: &View<'a>, node: NodeId) -> Option<Vec<&'a
     if live_node.volumes.count() <= view.state.volume_count_on(node) {
         return None;
     }
-    let is_stale = |report: &&VolumeReport| {
-        let is_member = view.state.volumes.get(&report.id).is_some_and(|volume| volume.has_member(node));
-        let has_pending_release = view.state.moves.releases.contains_key(&(report.id, node));
-        !is_member
-            && !has_pending_release
-            && !is_unknown(view.state, report)
-            && !is_abandoned_file(view.state, node, report)
-    };
-    let mut stale: Vec<_> = live_node.volumes.all().filter(is_stale).collect();
+    let mut stale: Vec<_> =
+        live_node.volumes.all().filter(|report| is_stale(view.state, node, report)).collect();
     stale.sort_unstable_by_key(|report| report.id);
     Some(stale)
+}
+
+/// Whether a file is no replica, and awaits neither its release nor an adoption.
+pub(super) fn is_stale(state: &State, node: NodeId, report: &VolumeReport) -> bool {
+    !state.volumes.get(&report.id).is_some_and(|volume| volume.has_member(node))
+        && !state.moves.releases.contains_key(&(report.id, node))
+        && !is_unknown(state, report)
+        && !is_abandoned_file(state, node, report)
 }

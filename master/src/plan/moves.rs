@@ -461,6 +461,7 @@ fn advance_copy(
             size_bytes: bytes_in_tier(view, id, volume, &goal.tier),
             mixed: false,
             accept_loss: false,
+            salvage: None,
             stripe: index::fill_stripe(view, id, volume, target),
             move_options: Some(MoveOptions { bytes_per_s, heat }),
             bytes_per_s,

@@ -23,6 +23,7 @@ use super::compare::due_for_catch_up;
 use super::mixed::{is_awaiting_report, next_catch_up};
 use super::repair_plan::{Cancelled, Irreparable, Repair, RepairStep};
 use super::replicas::{ReplicaHealth, ReplicaState, has_not_started, is_repairing_in_place, replica_states};
+use super::salvage::salvage_source;
 use super::shards::health;
 use super::targets::Targets;
 use super::view::View;
@@ -199,7 +200,10 @@ impl<'a> Planner<'a> {
             let target_replica = self.replicas.iter().find(|replica| replica.node == target).copied();
             let in_place = target_replica.is_some();
             if target_replica.is_some_and(|target_replica| {
-                target_replica.is_present() && !target_replica.needs_rebuild && !self.has_other_source(target)
+                target_replica.is_present()
+                    && !target_replica.needs_rebuild
+                    && !self.has_other_source(target)
+                    && salvage_source(self.view, self.id, target).is_none()
             }) {
                 let reason = "no source replica is available".to_owned();
                 self.plan.cancel.push(Cancelled { target, reason, remains_member: true });

@@ -21,7 +21,7 @@ use super::replicas::reports;
 use super::shards::health::{shard_bytes, tolerated_failures};
 use super::view::View;
 use crate::limits::{HEAT_VOLUME_BYTES_MIN, MOVE_UP_AFTER, TIER_STEP_VOLUMES};
-use crate::live::VolumeReport;
+use crate::live::{Salvage, VolumeReport};
 use crate::state::{Goal, State, Volume};
 
 /// Where a volume can be, from the fastest and most expensive place.
@@ -262,6 +262,7 @@ impl<'a> Candidate<'a> {
                 && report.tiering.bucket.as_ref().is_none_or(|bucket| bucket.stored_bytes == 0)
         };
         if is_moving_or_delayed
+            || view.live.salvages.get(id).is_some_and(Salvage::is_advancing)
             || view.is_empty(id, volume)
             || reports(view, id, volume).all(is_empty)
             || copy_blocker(view, id, volume).is_some()

@@ -40,6 +40,8 @@ pub struct Policy {
     pub healing: HealingPolicy,
     /// Whether balance and placement moves start without an operator's request.
     pub auto_balance: bool,
+    /// Whether all servers are directories of the one `hay server` that also runs this master.
+    pub is_standalone: bool,
 }
 
 /// The settings of automatic repair.
@@ -71,6 +73,7 @@ impl Default for Policy {
             tiering: None,
             healing: HealingPolicy::default(),
             auto_balance: true,
+            is_standalone: false,
         }
     }
 }

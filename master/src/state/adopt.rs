@@ -108,6 +108,50 @@ impl State {
         Ok(Outcome::Done)
     }
 
+    /// Like an adoption, but the volume's other old files keep their status.
+    pub(super) fn revive(
+        &mut self,
+        id: VolumeId,
+        size: SizeClass,
+        epoch: Epoch,
+        node: NodeId,
+    ) -> Result<Outcome, Rejection> {
+        if self.volumes.contains_key(&id) {
+            return Err(Rejection::Stale);
+        }
+        let skipped_ids = self.skipped_ids.clone();
+        let was_abandoned = self.losses.abandoned.contains_key(&id);
+        self.adopt(id, size, self.configuration.replicas, epoch, true, vec![node])?;
+        self.skipped_ids = skipped_ids;
+        if was_abandoned {
+            self.losses.abandoned.insert(id, skip_epochs(epoch));
+        }
+        self.maintenance.raised.insert(id);
+        self.start_acceptance_step(id, vec![node]);
+        Ok(Outcome::Done)
+    }
+
+    /// Whether the first repair of a revived volume is running. The same repair after an abandonment runs in the epoch
+    /// that the abandonment has recorded.
+    pub fn is_being_revived(&self, id: VolumeId, volume: &Volume) -> bool {
+        self.losses.accepting.contains_key(&id)
+            && volume.members.len() == 1
+            && self.losses.abandoned.get(&id) != Some(&volume.epoch)
+    }
+
+    /// Whether a file of `epoch` may have been written under lost masters, so that it may be another volume with the
+    /// same id. Such a loss skips many ids at once, and the adoptions after it skip many epochs.
+    pub fn may_predate_masters(&self, id: VolumeId, epoch: Epoch) -> bool {
+        let current = self.volumes.get(&id).map(|volume| volume.epoch);
+        let is_loss =
+            |(first, last): &(VolumeId, VolumeId)| id <= *last && last.0 - first.0 + 1 >= VOLUME_IDS_SKIPPED;
+        let follows_adoption = |current: Epoch| {
+            epoch.0 >= VOLUME_EPOCHS_SKIPPED && current.0 - epoch.0 < VOLUME_EPOCHS_SKIPPED / 2
+        };
+        current.is_some_and(|current| epoch > current)
+            || self.skipped_ids.iter().any(is_loss) && !current.is_some_and(follows_adoption)
+    }
+
     /// Adds members that reported after the volume was adopted, or that replaced its members without these
     /// masters' knowledge. If they are the only holders left, their report also seals the volume, because its
     /// members can no longer be asked.

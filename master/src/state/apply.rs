@@ -63,6 +63,7 @@ impl State {
             Command::Adopt { volume, size, replicas, epoch, is_sealed, nodes } => {
                 self.adopt(volume, size, replicas, epoch, is_sealed, nodes)
             }
+            Command::Revive { volume, size, epoch, node } => self.revive(volume, size, epoch, node),
             Command::ForceRecovery => self.force_recovery(),
             Command::Merge { volume, epoch, nodes } => self.merge(volume, epoch, &nodes),
             Command::AdoptUnreconciled { volume, size, replicas, epoch, is_sealed, nodes } => {

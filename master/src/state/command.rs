@@ -21,8 +21,10 @@ const MAINTENANCE_FORMAT: u8 = 6;
 const LOSS_FORMAT: u8 = 7;
 /// The format of the commands about hosts and shards.
 const CODING_FORMAT: u8 = 8;
+/// The format of [`Command::Revive`].
+const REVIVAL_FORMAT: u8 = 9;
 /// The newest format.
-pub(crate) const FORMAT: u8 = CODING_FORMAT;
+pub(crate) const FORMAT: u8 = REVIVAL_FORMAT;
 
 /// A volume to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -229,6 +231,9 @@ pub enum Command {
     SetHost { node: NodeId, host: String },
     /// A change to the shards of a volume.
     Shard { volume: VolumeId, step: ShardStep },
+    /// Returns a dropped volume to the map as sealed, so that its old data of up to `epoch` can be salvaged. Its one
+    /// member counts as complete with whatever it gets, because the volume had no needles.
+    Revive { volume: VolumeId, size: SizeClass, epoch: Epoch, node: NodeId },
 }
 
 /// Why a command was rejected. A rejected command changes nothing.
@@ -310,6 +315,7 @@ impl Command {
             | Self::ReleaseStale { .. } => MAINTENANCE_FORMAT,
             Self::DropLost { .. } | Self::AcceptLoss { .. } | Self::RemoveLostSurplus { .. } => LOSS_FORMAT,
             Self::SetHost { .. } | Self::Shard { .. } => CODING_FORMAT,
+            Self::Revive { .. } => REVIVAL_FORMAT,
             _ => FIRST_FORMAT,
         }
     }

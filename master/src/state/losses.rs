@@ -81,7 +81,7 @@ impl State {
     }
 
     /// Starts the repair of the first of `survivors`, if any.
-    fn start_acceptance_step(&mut self, id: VolumeId, survivors: Vec<NodeId>) {
+    pub(super) fn start_acceptance_step(&mut self, id: VolumeId, survivors: Vec<NodeId>) {
         if let Some((volume, first)) = self.volumes.get(&id).zip(survivors.first())
             && self.repair_in_place(id, volume.epoch, *first).is_ok()
         {

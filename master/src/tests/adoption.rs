@@ -36,7 +36,7 @@ async fn new_masters_adopt_volumes_on_request() {
     assert_eq!((unknown.volumes.len(), unknown.last_assigned), (0, 0), "the volume must not look dropped");
 
     let adopt = async |dry_run| {
-        let request = v1::AdoptVolumesRequest { dry_run, merge: false };
+        let request = v1::AdoptVolumesRequest { dry_run, ..Default::default() };
         admin.adopt_volumes(Request::new(request)).await.unwrap().into_inner()
     };
     let dry_run_reply = adopt(true).await;
@@ -52,7 +52,7 @@ async fn new_masters_adopt_volumes_on_request() {
     assert_eq!(find().await.volumes.len(), 0, "the dry run changed nothing");
     {
         let _concurrent_adoption = harness.core.adopting.lock().await;
-        let request = v1::AdoptVolumesRequest { dry_run: false, merge: false };
+        let request = v1::AdoptVolumesRequest { dry_run: false, ..Default::default() };
         let refused = admin.adopt_volumes(Request::new(request)).await.unwrap_err();
         assert_eq!(to_failure(&refused).code, ErrorCode::Overloaded, "concurrent adoptions are rejected");
         assert_eq!(adopt(true).await, dry_run_reply, "a dry run needs no lock");

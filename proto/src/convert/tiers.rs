@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::tiers::{
     BucketUse, Cleanup, CleanupKind, DiskReport, FailedDisk, Heat, HeatSettings, Job, JobAction, JobList,
-    JobState, MoveOptions, MoveReason, ServerTiering, Tier, TierStatus, TierUsage,
+    JobState, MoveOptions, MoveReason, SalvageSource, ServerTiering, Tier, TierStatus, TierUsage,
 };
 
 use super::{ConvertError, WireId, array, optional, unknown};
@@ -68,6 +68,10 @@ impl From<ServerTiering> for v1::ServerTiering {
             bucket_warning: server.bucket_warning,
             has_archived_objects: server.has_archived_objects,
             accepts_shards: server.accepts_shards,
+            can_salvage: server.can_salvage,
+            read_only_dir: server.read_only_dir,
+            device: server.device,
+            is_checking_bucket: server.is_checking_bucket,
             is_opening: server.disks.is_opening,
             failed_disks: server.disks.failed.into_iter().map(Into::into).collect(),
             replaced_servers: server.disks.replaced.iter().map(|node| node.to_wire()).collect(),
@@ -96,6 +100,10 @@ impl TryFrom<v1::ServerTiering> for ServerTiering {
             bucket_warning: server.bucket_warning,
             has_archived_objects: server.has_archived_objects,
             accepts_shards: server.accepts_shards,
+            can_salvage: server.can_salvage,
+            read_only_dir: server.read_only_dir,
+            device: server.device,
+            is_checking_bucket: server.is_checking_bucket,
             disks: DiskReport {
                 is_opening: server.is_opening,
                 failed: server.failed_disks.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
@@ -141,14 +149,52 @@ impl From<v1::MoveOptions> for MoveOptions {
 
 impl From<Cleanup> for v1::Cleanup {
     fn from(Cleanup { kind, volume, epoch }: Cleanup) -> Self {
-        Self { volume: volume.0, epoch: epoch.0, purge: kind == CleanupKind::Purge }
+        Self {
+            volume: volume.0,
+            epoch: epoch.0,
+            purge: kind == CleanupKind::Purge,
+            salvage: kind == CleanupKind::Salvage,
+        }
     }
 }
 
 impl From<v1::Cleanup> for Cleanup {
-    fn from(v1::Cleanup { volume, epoch, purge }: v1::Cleanup) -> Self {
-        let kind = if purge { CleanupKind::Purge } else { CleanupKind::Release };
+    fn from(v1::Cleanup { volume, epoch, purge, salvage }: v1::Cleanup) -> Self {
+        let kind = match (purge, salvage) {
+            (true, _) => CleanupKind::Purge,
+            (false, true) => CleanupKind::Salvage,
+            (false, false) => CleanupKind::Release,
+        };
         Self { kind, volume: VolumeId(volume), epoch: Epoch(epoch) }
+    }
+}
+
+impl From<SalvageSource> for v1::SalvageSource {
+    fn from(source: SalvageSource) -> Self {
+        match source {
+            SalvageSource::File { node, address, needles, is_forced } => {
+                Self { node: node.to_wire(), address, needles, is_forced, shards: None }
+            }
+            SalvageSource::Shards { layout, is_forced } => {
+                Self { shards: Some(layout.into()), is_forced, ..Self::default() }
+            }
+        }
+    }
+}
+
+impl TryFrom<v1::SalvageSource> for SalvageSource {
+    type Error = ConvertError;
+
+    fn try_from(source: v1::SalvageSource) -> Result<Self, ConvertError> {
+        Ok(match source.shards {
+            Some(layout) => Self::Shards { layout: layout.try_into()?, is_forced: source.is_forced },
+            None => Self::File {
+                node: NodeId::from_wire("salvage_source.node", &source.node)?,
+                address: source.address,
+                needles: source.needles,
+                is_forced: source.is_forced,
+            },
+        })
     }
 }
 

@@ -8,5 +8,5 @@ mod kill;
 mod lifecycle;
 mod outages;
 mod recovery;
-mod setup;
-mod shards;
+pub mod setup;
+pub mod shards;

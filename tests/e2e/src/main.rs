@@ -106,6 +106,8 @@ mod permissions;
 #[cfg(test)]
 mod quota;
 #[cfg(test)]
+mod recovery;
+#[cfg(test)]
 mod released_names;
 #[cfg(test)]
 mod rename;

@@ -33,6 +33,7 @@ pub(crate) struct Cursor {
 /// One page of a source's needle names.
 pub(crate) struct Page {
     pub names: Vec<Name>,
+    pub is_first: bool,
     /// `None` on the last page.
     pub next: Option<Cursor>,
     pub incomplete: bool,
@@ -47,20 +48,23 @@ pub(crate) struct Copied {
 }
 
 /// Lists one page. Restarts from the first page if the source has compacted the volume, which changes its
-/// offsets.
+/// offsets. The source must be a sealed, confirmed replica, unless `allow_stale` is set.
 pub(crate) async fn list(
     source: &DynVolume,
     volume: VolumeId,
     from: Option<Cursor>,
+    allow_stale: bool,
 ) -> Result<Page, Failure> {
     let limit = LIST_NEEDLES_PAGE_MAX as u32;
     let page = |from| async move {
-        let request = v1::ListNeedlesRequest { volume: volume.0, from, limit, ..Default::default() };
+        let request =
+            v1::ListNeedlesRequest { volume: volume.0, from, limit, allow_stale, ..Default::default() };
         let reply = source.list_needles(Request::new(request)).await;
         reply.map(tonic::Response::into_inner).map_err(|status| to_failure(&status))
     };
     let mut reply = page(from.as_ref().map_or(0, |cursor| cursor.offset)).await?;
-    if from.is_some_and(|cursor| cursor.incarnation != reply.incarnation) {
+    let is_first = from.as_ref().is_none_or(|cursor| cursor.incarnation != reply.incarnation);
+    if is_first && from.is_some() {
         reply = page(0).await?;
     }
     let name = |needle: v1::ListedNeedle| -> Result<Name, Failure> {
@@ -70,7 +74,7 @@ pub(crate) async fn list(
     let names = reply.needles.into_iter().map(name).collect::<Result<_, _>>()?;
     let incarnation = reply.incarnation;
     let next = reply.next.map(|offset| Cursor { incarnation, offset });
-    Ok(Page { names, next, incomplete: reply.incomplete })
+    Ok(Page { names, next, is_first, incomplete: reply.incomplete })
 }
 
 /// Whether a sealed, confirmed replica may be missing needles. Fails for any other replica.

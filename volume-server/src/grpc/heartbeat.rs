@@ -193,6 +193,7 @@ fn command(message: v1::HeartbeatCommand) -> Result<Command, Failure> {
             size_bytes: fill.size_bytes,
             mixed: fill.mixed,
             accept_loss: fill.accept_loss,
+            salvage: fill.salvage.map(TryInto::try_into).transpose()?,
             move_options: fill.move_options.map(Into::into),
             bytes_per_s: Some(fill.bytes_per_s).filter(|rate| *rate > 0),
         }),

@@ -30,7 +30,8 @@ const _: () = assert!(4 * RPC_MESSAGE_BYTES_MAX <= READ_BATCHES_BYTES_MAX / 2);
 pub(super) struct ReadRequest {
     pub id: NeedleId,
     pub span: Span,
-    checksum: bool,
+    /// Set by a server that copies the needle.
+    pub checksum: bool,
     /// How much the read counts towards tiering decisions. `None` unless a client is reading.
     pub tiering_weight: Option<u32>,
     pub is_from_filer: bool,
@@ -79,11 +80,11 @@ impl VolumeServer {
     /// Looks up the needle in the index.
     pub(super) async fn locate(&self, request: &ReadRequest) -> Result<Located, Failure> {
         let located = self.store.locate(request.id.volume, request.id.key, request.id.cookie).await;
-        located.map_err(|error| self.read_failure(error))
+        located.map_err(|error| self.read_failure(error, request.checksum))
     }
 
-    pub(super) fn read_failure(&self, error: ReadError) -> Failure {
-        read_failure(&self.store, &self.replication, error)
+    pub(super) fn read_failure(&self, error: ReadError, is_copy: bool) -> Failure {
+        read_failure(&self.store, &self.replication, error, is_copy)
     }
 
     /// Each item succeeds or fails independently.
@@ -146,7 +147,8 @@ impl VolumeServer {
         {
             return Ok(request.result(needle));
         }
-        let needle = located.read(request.span).await.map_err(|error| self.read_failure(error))?;
+        let needle =
+            located.read(request.span).await.map_err(|error| self.read_failure(error, request.checksum))?;
         self.count_read(&request, &needle);
         Ok(request.result(needle))
     }
@@ -201,12 +203,14 @@ impl VolumeServer {
         };
         Ok(match permit {
             Some(permit) => {
-                let needle = located.read(span).await.map_err(|error| self.read_failure(error))?;
+                let needle =
+                    located.read(span).await.map_err(|error| self.read_failure(error, request.checksum))?;
                 self.count_read(request, &needle);
                 Source::Memory { codec: needle.codec, data: with_permit(needle.data, permit) }
             }
             None => {
-                let parts = located.parts(span).await.map_err(|error| self.read_failure(error))?;
+                let parts =
+                    located.parts(span).await.map_err(|error| self.read_failure(error, request.checksum))?;
                 if let Some(weight) = request.tiering_weight {
                     self.tiers.count_read(request.id, weight, parts.range_len(), parts.length(), None);
                 }
@@ -216,6 +220,7 @@ impl VolumeServer {
                     budget,
                     store: self.store.clone(),
                     replication: self.replication.clone(),
+                    is_copy: request.checksum,
                 }
             }
         })
@@ -252,14 +257,14 @@ impl VolumeServer {
 
 /// Converts a read error. A caller records a needle as lost when every replica reports it corrupt or absent,
 /// so only a confirmed replica may report that. What an unconfirmed one has lost may be intact on the current
-/// members.
-fn read_failure(store: &Store, replication: &Replication, error: ReadError) -> Failure {
+/// members. A server that copies this file always learns of corruption, because a retry is then useless.
+fn read_failure(store: &Store, replication: &Replication, error: ReadError, is_copy: bool) -> Failure {
     failure::read(match error {
         ReadError::Absent(id) if !replication.may_report_absent(id) => ReadError::Unconfirmed(id),
         // The volume is being copied here, so the caller should ask its sources.
         ReadError::Lost(id) if store.fill_epoch(id).is_some() => ReadError::Unconfirmed(id),
         ReadError::Lost(id) | ReadError::Corrupt { volume: id, .. }
-            if !replication.may_report_corrupt(id) =>
+            if !is_copy && !replication.may_report_corrupt(id) =>
         {
             ReadError::Unconfirmed(id)
         }
@@ -301,6 +306,7 @@ enum Source {
         budget: Arc<Semaphore>,
         store: Arc<Store>,
         replication: Arc<Replication>,
+        is_copy: bool,
     },
 }
 
@@ -325,11 +331,11 @@ impl Source {
             Self::Memory { data, .. } => {
                 Ok(data.slice(range.start..range.start + range.len().min(RPC_BULK_PART_BYTES)))
             }
-            Self::Parts { parts, budget, store, replication } => {
+            Self::Parts { parts, budget, store, replication, is_copy } => {
                 let permit = budget.clone().try_acquire_many_owned(READ_PART_BYTES as u32).ok();
                 let part_bytes_max = if permit.is_some() { READ_PART_BYTES } else { 0 };
                 let read = parts.read(range.start, part_bytes_max).await;
-                let data = read.map_err(|error| read_failure(store, replication, error))?;
+                let data = read.map_err(|error| read_failure(store, replication, error, *is_copy))?;
                 Ok(match permit {
                     Some(permit) => with_permit(data, permit),
                     None => data,

@@ -125,7 +125,8 @@ impl VolumeServer {
         request: &ReadRequest,
         located: Located,
     ) -> Result<Resolved<B::Stub>, Failure> {
-        let stored = located.read(Span::ALL).await.map_err(|error| self.read_failure(error))?;
+        let stored =
+            located.read(Span::ALL).await.map_err(|error| self.read_failure(error, request.checksum))?;
         let range = |length| request.span.within(length).map_err(failure::read);
         if stored.codec != STUB_CODEC {
             return Ok(Resolved::Local(Needle { data: stored.data.slice(range(stored.length)?), ..stored }));

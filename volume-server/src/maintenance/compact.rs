@@ -130,7 +130,7 @@ async fn needles_in_gaps(task: &TaskContext<'_>, progress: (u64, u64)) -> Result
         let mut from = None;
         loop {
             let started_at = task.now();
-            let Ok(Page { names, next, .. }) = copy::list(&server, id, from).await else { break };
+            let Ok(Page { names, next, .. }) = copy::list(&server, id, from, false).await else { break };
             // A lower bound on the bytes that the replica scanned for this page.
             let scanned_bytes = names.iter().map(|name| u64::from(name.2)).sum();
             found.extend(task.blocking(move |store| store.lost_in_compaction(names)).await?);

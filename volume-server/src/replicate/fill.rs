@@ -16,7 +16,7 @@ use hay_common::limits::{
     RPC_BATCH_ITEMS_MAX, RPC_MESSAGE_BYTES_MAX, SMALL_CONTENT_BYTES_MAX,
 };
 use hay_common::model::SizeClass;
-use hay_common::tiers::{IndexSource, MoveOptions, StripeLayout};
+use hay_common::tiers::{Cleanup, CleanupKind, IndexSource, MoveOptions, SalvageSource, StripeLayout};
 use hay_proto::rpc::DynVolume;
 use tokio::sync::watch;
 
@@ -54,11 +54,13 @@ pub(crate) struct Fill {
     pub bytes_per_s: Option<u64>,
     /// Set if this server keeps the index of a coded volume.
     pub stripe: Option<(StripeLayout, IndexSource)>,
+    /// Old data from which to copy after the sources.
+    pub salvage: Option<SalvageSource>,
 }
 
 /// Whether a source's listing covered all needles of the volume.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Listing {
+pub(super) enum Listing {
     Complete,
     Incomplete,
 }
@@ -173,6 +175,10 @@ impl Replication {
         {
             return Err(FillError::Unreadable(progress.unreadable.len(), reason.clone()));
         }
+        // Appends in place are durable already, but a rebuild can still be discarded.
+        if Box::pin(self.salvage(fill)).await && start == FillStart::Filling {
+            self.report_cleanup(Cleanup { kind: CleanupKind::Salvage, volume, epoch });
+        }
         // A replica that was complete before the fill stays complete, even if its sources are not.
         let was_complete =
             start == FillStart::Filling && self.store.state(volume).is_some_and(|state| !state.incomplete);
@@ -192,6 +198,7 @@ impl Replication {
             cold.audit(volume, Depth::Listing).await?;
         }
         self.blocking(move |this| this.store.finish_fill(volume, epoch, incomplete)).await?;
+
         for (key, cookie, _) in progress.unreadable.keys() {
             tracing::error!(%volume, %key, cookie = cookie.0, "needle unreadable on all replicas");
         }
@@ -251,7 +258,7 @@ impl Replication {
             ));
         }
         Box::pin(self.finish_coding(fill, progress)).await?;
-        self.verify_copy(volume, epoch).await?;
+        self.verify_copy(fill).await?;
         self.check_not_cancelled(volume, epoch)?;
         self.blocking(move |this| {
             this.tiers.inherit_heat(volume, options.heat);
@@ -277,7 +284,9 @@ impl Replication {
                 local
             }
             // A sole replica has no source, and keeps what it has.
-            FillStart::Filling | FillStart::Done => fill.accept_loss.then_some(Listing::Incomplete),
+            FillStart::Filling | FillStart::Done => {
+                (fill.accept_loss || fill.salvage.is_some()).then_some(Listing::Incomplete)
+            }
         };
         // In a mixed volume, another replica being complete does not mean that it has this copy's needles.
         let needs_local_listing = fill.mixed && start == FillStart::Rebuilding;
@@ -360,7 +369,7 @@ impl Replication {
 
     /// Copies every needle that the source lists and this server lacks. The inner error is the source's, so
     /// another source may succeed.
-    async fn fill_from(
+    pub(super) async fn fill_from(
         self: &Arc<Self>,
         source: &Member,
         progress: &mut FillProgress,
@@ -373,7 +382,7 @@ impl Replication {
         let (mut from, mut attempts) = (None, 1);
         let mut incomplete = false;
         loop {
-            let mut page = match copy::list(&server, volume, from.clone()).await {
+            let mut page = match copy::list(&server, volume, from.clone(), progress.has_stale_source).await {
                 Ok(page) => page,
                 Err(failure) if failure.code == ErrorCode::Unavailable && attempts < LIST_ATTEMPTS => {
                     attempts += 1;
@@ -382,6 +391,7 @@ impl Replication {
                 }
                 Err(failure) => return Ok(Err(failure)),
             };
+            progress.listed = page.names.len() as u64 + if page.is_first { 0 } else { progress.listed };
             incomplete |= page.incomplete;
             if progress.encoding.is_some() && page.next.is_none() {
                 // Parity is as long as the longest data shard. With the smallest needles last, the shards end evenly.
@@ -459,7 +469,7 @@ impl Replication {
 
     /// Appends needles. A cold-tier server collects them into bucket objects and appends only their stubs.
     /// `flush` uploads the object that is being collected, even if it is small.
-    async fn store_needles(
+    pub(super) async fn store_needles(
         &self,
         progress: &mut FillProgress,
         needles: Vec<NewNeedle>,

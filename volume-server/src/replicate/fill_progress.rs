@@ -123,12 +123,16 @@ pub(super) struct FillProgress {
     pub volume: VolumeId,
     pub epoch: Epoch,
     pub copied: u64,
+    /// The number of names in the last listing of a source.
+    pub listed: u64,
     /// Needles that a source could not supply, with the error message if the failure may be transient.
     pub unreadable: BTreeMap<Name, Option<String>>,
     /// More needles failed than `unreadable` can hold.
     pub has_overflowed: bool,
     /// The needles being copied belong to a mixed volume: two volumes with the same id that are being merged.
     pub is_mixed: bool,
+    /// The source is the file of a former member.
+    pub has_stale_source: bool,
     /// The merged volume has reached its maximum size, regardless of free disk space.
     pub is_full: bool,
     /// Set if the fill is part of a move.
@@ -145,9 +149,11 @@ impl FillProgress {
             volume,
             epoch,
             copied: 0,
+            listed: 0,
             unreadable: BTreeMap::new(),
             has_overflowed: false,
             is_mixed: false,
+            has_stale_source: false,
             is_full: false,
             move_options: None,
             repair_bytes_per_s: None,

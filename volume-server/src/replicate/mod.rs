@@ -11,6 +11,7 @@ mod fetch;
 mod fill;
 mod fill_progress;
 mod moves;
+mod salvage;
 mod send_queue;
 pub(crate) mod status;
 #[cfg(test)]

@@ -11,7 +11,7 @@ use hay_common::tiers::{Cleanup, CleanupKind};
 use tokio::sync::watch;
 
 use super::fill_progress::FillError;
-use super::{Member, Replication};
+use super::{Fill, Member, Replication};
 use crate::grpc::copy;
 use crate::shutdown::stopping;
 use crate::store::rules::{Rule, is_disabled};
@@ -29,12 +29,9 @@ pub(crate) struct CleanupCommand {
 }
 
 impl Replication {
-    /// Reads a moved copy back from the disk and, if it consists of stubs, from the bucket.
-    pub(super) async fn verify_copy(
-        self: &Arc<Self>,
-        volume: VolumeId,
-        epoch: Epoch,
-    ) -> Result<(), FillError> {
+    /// Reads a filled replica back from the disk and, if it consists of stubs, from the bucket.
+    pub(super) async fn verify_copy(self: &Arc<Self>, fill: &Fill) -> Result<(), FillError> {
+        let Fill { volume, epoch, .. } = *fill;
         if is_disabled(Rule::CopyVerified) {
             return Ok(());
         }
@@ -55,7 +52,10 @@ impl Replication {
             return Err(unverified(&pass.result()));
         }
         if let Some(cold) = &self.tiers.cold {
-            cold.delete_unused(volume).await?;
+            // Other replicas may refer to the objects of an existing member.
+            if fill.move_options.is_some() {
+                cold.delete_unused(volume).await?;
+            }
             let mut progress = Verification::default();
             while !progress.is_finished {
                 self.check_not_cancelled(volume, epoch)?;
@@ -81,19 +81,22 @@ impl Replication {
                 done = this.run_cleanup(&command) => done,
             };
             match done {
-                Ok(()) => {
-                    let mut cleaned = this.cleaned.lock();
-                    if cleaned.len() < HEARTBEAT_VOLUMES_MAX {
-                        cleaned.push(cleanup);
-                    }
-                    this.report_now.notify_one();
-                }
+                Ok(()) => this.report_cleanup(cleanup),
                 Err(reason) => {
                     tracing::warn!(volume = %cleanup.volume, reason, "cleanup after move failed; will retry")
                 }
             }
             this.running_cleanups.lock().remove(&cleanup);
         });
+    }
+
+    /// Names a finished command in the next report.
+    pub(super) fn report_cleanup(&self, cleanup: Cleanup) {
+        let mut cleaned = self.cleaned.lock();
+        if cleaned.len() < HEARTBEAT_VOLUMES_MAX {
+            cleaned.push(cleanup);
+        }
+        self.report_now.notify_one();
     }
 
     /// Takes the commands that have finished since the last call.
@@ -105,6 +108,7 @@ impl Replication {
         let Cleanup { kind, volume, epoch } = command.cleanup;
         match kind {
             CleanupKind::Release => self.release(volume, epoch, command.members.as_deref()).await,
+            CleanupKind::Salvage => Err("a salvage runs only as part of a fill".to_owned()),
             CleanupKind::Purge => {
                 let cold = self.tiers.cold.as_ref().ok_or("this server has no bucket")?;
                 tracing::info!(%volume, %epoch, "purge started");

@@ -46,6 +46,7 @@ impl Store {
         members: &[NodeId],
         size_bytes: u64,
     ) -> Result<FillStart, StoreError> {
+        self.check_writable()?;
         let _no_compaction = self.block_compaction(id);
         let rebuild =
             || self.begin_rebuild(id, epoch, class, members, size_bytes).map(|()| FillStart::Rebuilding);
@@ -76,7 +77,7 @@ impl Store {
             );
             return Err(StoreError::NotFillable { volume: id, reason });
         }
-        // An unresolved rewrite refuses the rebuild. A later switch would discard needles filled in place.
+        // A later switch to an unresolved rewrite would discard needles filled in place.
         if !is_healthy || self.unresolved_rewrites.read().contains_key(&id) {
             return rebuild();
         }

@@ -33,6 +33,7 @@ mod names;
 mod parts;
 mod queue;
 mod read;
+mod read_only;
 mod read_polling;
 mod rebuild;
 mod recover;
@@ -70,6 +71,7 @@ pub use names::{Name, Names};
 pub use parts::NeedleParts;
 pub use queue::{AppendResults, NewNeedle};
 pub use read::{Located, Needle};
+pub use read_only::is_read_only;
 pub use recover::BrokenVolume;
 pub use scrub::{ScrubPass, ScrubStep};
 pub use shard_file::check_shards;
@@ -107,7 +109,7 @@ pub struct Store {
     /// is too slow to do on a read path.
     replaced: Mutex<Vec<Arc<Volume>>>,
     /// Volumes with files of an interrupted rewrite (`.anew.*`) that could not be resolved, and the reason.
-    /// Those files stay untouched until the next startup.
+    /// Those files stay untouched until the next startup, or until the masters rebuild or release the replica.
     unresolved_rewrites: RwLock<BTreeMap<VolumeId, String>>,
     /// The `.replaced` files found at startup, which are kept for the operator.
     kept_old_files: BTreeMap<VolumeId, PathBuf>,
@@ -146,15 +148,20 @@ impl Store {
             std::io::ErrorKind::WouldBlock => StoreError::InUse(dir.clone()),
             _ => StoreError::Io { path: dir.join("lock"), source },
         })?;
+        let is_read_only = is_read_only(disk.as_ref(), &dir);
         // A killed process may have left renames that are visible but not durable. Sync them before relying
         // on them.
-        if !is_disabled(Rule::RenamesSyncedAtStart) {
+        if !is_read_only && !is_disabled(Rule::RenamesSyncedAtStart) {
             disk.sync_dir(&dir).at(&dir)?;
         }
         let node = layout::node(disk.as_ref(), &dir, config.cluster, random.as_ref())?;
         let space = FreeSpace::new(disk.clone(), dir.clone(), config.reserve_bytes).at(&dir)?;
+        if is_read_only {
+            tracing::error!(dir = %dir.display(), "disk is read-only");
+            space.mark_read_only();
+        }
         let unresolved_rewrites = rebuild::resolve_rewrites(disk.as_ref(), &dir)?;
-        let index_db = IndexDb::open(&config, &disk)?;
+        let index_db = if is_read_only { None } else { IndexDb::open(&config, &disk)? };
         let shared = Arc::new(Shared::new(config, disk, clock, space, index_db));
         let kept_old_files = layout::replaced(shared.disk.as_ref(), &dir)?;
         for (volume, file) in &kept_old_files {
@@ -229,6 +236,7 @@ impl Store {
         filling: bool,
     ) -> Result<(), StoreError> {
         let _guard = self.creation.lock();
+        self.check_writable()?;
         let paths = VolumePaths::new(&self.shared.config.dir, id);
         if let Some(broken) = self.broken.read().get(&id) {
             return Err(StoreError::Unusable { path: paths.data, reason: broken.reason.clone() });
@@ -389,6 +397,8 @@ impl Store {
         let unresolved_rewrites = self.unresolved_rewrites.read();
         let mut infos: Vec<_> = self.volumes.read().values().map(|volume| volume.info()).collect();
         for info in &mut infos {
+            // Such a replica refuses deletes, so the masters must repair it.
+            info.read_only = info.read_only.take().or_else(|| unresolved_rewrites.get(&info.id).cloned());
             let kept_old_files = || {
                 self.kept_old_files
                     .get(&info.id)
@@ -532,7 +542,7 @@ fn open_all(
             inventory.insert(id);
         }
     }
-    if inventory.len() > inventory_len {
+    if inventory.len() > inventory_len && !shared.space.is_read_only() {
         // These volumes were created just before a crash.
         layout::write_inventory(disk, dir, &inventory)?;
     }

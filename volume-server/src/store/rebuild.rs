@@ -46,6 +46,9 @@ impl Store {
         size_bytes: u64,
     ) -> Result<(), StoreError> {
         let _guard = self.creation.lock();
+        if self.volume(id).is_some_and(|old| is_intact(&old)) {
+            self.discard_unresolved_rewrite(id)?;
+        }
         if let Some(reason) = self.unresolved_rewrites.read().get(&id) {
             // Those files may be all that is left of an earlier rebuild.
             let reason = format!("unusable files remain from an earlier rewrite: {reason}");
@@ -80,6 +83,15 @@ impl Store {
             }
             Opened::Broken(broken) => Err(StoreError::Unusable { path: paths.data, reason: broken.reason }),
         }
+    }
+
+    /// Deletes the files of the volume's unresolved rewrite, if any. The caller holds the `creation` lock.
+    pub(super) fn discard_unresolved_rewrite(&self, id: VolumeId) -> Result<(), StoreError> {
+        if self.unresolved_rewrites.read().contains_key(&id) {
+            discard(self.shared.disk.as_ref(), &VolumePaths::rewrite(&self.shared.config.dir, id))?;
+            self.unresolved_rewrites.write().remove(&id);
+        }
+        Ok(())
     }
 
     /// Seals the new file and replaces the old one with it.
@@ -150,6 +162,12 @@ impl Store {
         rebuild.delete_index_rows();
         Ok(())
     }
+}
+
+/// Whether a file is in place and has every needle, so that an unresolved rewrite of it adds nothing.
+fn is_intact(volume: &Volume) -> bool {
+    let state = volume.state.load();
+    state.read_only.is_none() && !state.incomplete && !volume.is_damaged()
 }
 
 /// Stops all work on a volume's files, so that another volume object can take them over.

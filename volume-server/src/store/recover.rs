@@ -77,8 +77,8 @@ pub(crate) fn is_created(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<bo
 }
 
 fn try_open(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) -> Result<Opened, StoreError> {
-    let data = shared.disk.open(&paths.data, OpenMode::ReadWrite).at(&paths.data)?;
-    let background_file = shared.disk.open(&paths.data, OpenMode::ReadWrite).at(&paths.data)?;
+    let data = shared.disk.open(&paths.data, shared.open_mode()).at(&paths.data)?;
+    let background_file = shared.disk.open(&paths.data, shared.open_mode()).at(&paths.data)?;
     let (superblock, has_superblock) = match read_superblock(shared, id, &paths, data.as_ref())? {
         Ok(found) => found,
         Err(reason) => return Ok(broken(id, reason)),
@@ -100,6 +100,9 @@ fn try_open(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) -> Result<Op
         volume.record_corrupt_superblock();
     }
     volume.checkpoint_at.store(covered, Ordering::Relaxed);
+    if shared.space.is_read_only() {
+        volume.mark_read_only();
+    }
     match handle_outcome(&volume, &outcome, covered) {
         Ok(()) => {}
         // The volume itself is healthy, and the next startup may find enough space.

@@ -60,6 +60,13 @@ impl Store {
         if self.has_reached_epoch(id, epoch) {
             return Ok(false);
         }
+        if self.is_read_only() {
+            // The files return at the next start, and the masters then release them again.
+            self.rebuilds.write().remove(&id).iter().for_each(|rebuild| retire(rebuild));
+            self.close_volume(id);
+            return Ok(true);
+        }
+        self.discard_unresolved_rewrite(id)?;
         if let Some(active_rebuild) = self.active_rebuild(id) {
             self.discard_rebuild(&active_rebuild)?;
         }
@@ -115,6 +122,14 @@ impl Store {
         let mut inventory = layout::inventory(disk, dir)?;
         inventory.remove(&id);
         layout::write_inventory(disk, dir, &inventory)?;
+        self.close_volume(id);
+        self.remove_files(&VolumePaths::new(dir, id), others)?;
+        self.refresh_space();
+        Ok(())
+    }
+
+    /// Stops serving and reporting a volume.
+    fn close_volume(&self, id: VolumeId) {
         if let Some(volume) = self.volume(id) {
             retire(&volume);
             // Wait for a running delete, which could create the journal.
@@ -124,9 +139,6 @@ impl Store {
             self.replaced.lock().push(volume);
         }
         self.broken.write().remove(&id);
-        self.remove_files(&VolumePaths::new(dir, id), others)?;
-        self.refresh_space();
-        Ok(())
     }
 
     /// Deletes a volume's files, the data first, and then `others`.

@@ -334,9 +334,12 @@ impl Shards {
             return Ok(());
         }
         writers.remove(&id);
-        self.remove(self.temporary_path(id))?;
-        self.remove(self.path(id))?;
-        self.shared.disk.sync_dir(&self.shared.config.dir)?;
+        // On a read-only disk, the file returns at the next start, and the masters then repeat the command.
+        if !self.shared.space.is_read_only() {
+            self.remove(self.temporary_path(id))?;
+            self.remove(self.path(id))?;
+            self.shared.disk.sync_dir(&self.shared.config.dir)?;
+        }
         let removed = self.entries.write().remove(&id);
         if removed.is_some() {
             tracing::info!(volume = %id.volume, shard = id.number, "shard deleted");

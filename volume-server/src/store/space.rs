@@ -3,7 +3,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use hay_common::disk::{SharedDisk, Space};
 
@@ -14,12 +14,20 @@ pub struct FreeSpace {
     reserve: u64,
     free: AtomicU64,
     total: AtomicU64,
+    is_read_only: AtomicBool,
 }
 
 impl FreeSpace {
     /// Creates the tracker and queries the file system.
     pub fn new(disk: SharedDisk, dir: PathBuf, reserve: u64) -> io::Result<Self> {
-        let space = Self { disk, dir, reserve, free: AtomicU64::new(0), total: AtomicU64::new(0) };
+        let space = Self {
+            disk,
+            dir,
+            reserve,
+            free: AtomicU64::new(0),
+            total: AtomicU64::new(0),
+            is_read_only: AtomicBool::new(false),
+        };
         space.refresh()?;
         Ok(space)
     }
@@ -27,7 +35,7 @@ impl FreeSpace {
     /// Queries the file system again. After an error, the old values remain. Blocks.
     pub fn refresh(&self) -> io::Result<()> {
         let now = self.disk.space(&self.dir)?;
-        self.free.store(now.free, Ordering::Relaxed);
+        self.free.store(if self.is_read_only() { 0 } else { now.free }, Ordering::Relaxed);
         self.total.store(now.total, Ordering::Relaxed);
         Ok(())
     }
@@ -58,6 +66,16 @@ impl FreeSpace {
     /// Sets the free space to zero until the next refresh, after a write found the disk full.
     pub fn mark_exhausted(&self) {
         self.free.store(0, Ordering::Relaxed);
+    }
+
+    /// Sets the free space to zero for good.
+    pub fn mark_read_only(&self) {
+        self.is_read_only.store(true, Ordering::Relaxed);
+        self.mark_exhausted();
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.is_read_only.load(Ordering::Relaxed)
     }
 
     /// The current estimate.

@@ -43,6 +43,9 @@ impl Store {
 
     /// Tells a writer why the disk accepts no more data.
     pub fn describe_full(&self) -> String {
+        if let Err(error) = self.check_writable() {
+            return error.to_string();
+        }
         describe_full("a volume server", self.space().free, self.shared.config.reserve_bytes)
     }
 

@@ -54,7 +54,7 @@ impl Journal {
         index: &mut dyn IndexWriter,
     ) -> Result<(Self, u64), StoreError> {
         let path = &paths.tombstones;
-        let file = match shared.disk.open(path, OpenMode::ReadWrite) {
+        let file = match shared.disk.open(path, shared.open_mode()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((Self::default(), 0)),
             opened => opened.at(path)?,
         };
@@ -63,7 +63,8 @@ impl Journal {
             shared.metrics.corrupt.increment(outcome.corrupt_count);
             tracing::error!(file = %path.display(), ranges = outcome.corrupt_count, "deletion journal corrupt");
         }
-        if let Some(offset) = outcome.torn {
+        let is_writable = !shared.space.is_read_only();
+        if let Some(offset) = outcome.torn.filter(|_| is_writable) {
             // The tail holds no content, so it is not quarantined. A corrupt last batch looks the same, and
             // its needles then reappear.
             shared.metrics.torn_tails.increment(1);
@@ -72,7 +73,7 @@ impl Journal {
         }
         // Corrupt records and those of a newer program cannot be rewritten. The volume becomes read-only
         // instead.
-        if outcome.corrupt_count == 0 {
+        if is_writable && outcome.corrupt_count == 0 {
             rewrite_and_sync(
                 file.as_ref(),
                 seeds.for_journal(),

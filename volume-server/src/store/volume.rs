@@ -225,7 +225,7 @@ impl Volume {
         state.read_only.clone().or_else(|| if state.sealed.is_none() { self.damage() } else { None })
     }
 
-    /// Persists a state change, then makes it visible. Blocks.
+    /// Persists a state change, unless the disk is [read-only](super::read_only), then makes it visible. Blocks.
     pub fn change_state(&self, change: impl FnOnce(&mut State)) -> io::Result<()> {
         let _guard = self.state_change.lock();
         if self.retired.load(Ordering::Acquire) {
@@ -234,7 +234,8 @@ impl Volume {
         let mut next = State::clone(&self.state.load());
         change(&mut next);
         if next != **self.state.load() {
-            if !is_disabled(Rule::StatePersisted) {
+            let stays_in_memory = next.read_only.is_some() && self.shared.space.is_read_only();
+            if !stays_in_memory && !is_disabled(Rule::StatePersisted) {
                 atomic_publish(self.shared.disk.as_ref(), &self.paths.state, &next.encode())?;
             }
             self.state.store(Arc::new(next));

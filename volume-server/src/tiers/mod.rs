@@ -63,6 +63,8 @@ pub struct TierRole {
     pub shares_cache: bool,
     /// The machine or disk that the directory fails with. Empty if unknown.
     pub host: String,
+    /// The device number of the directory's file system, if known.
+    pub device: Option<u64>,
     /// The process has erasure coding on, or still holds coded data.
     pub accepts_shards: bool,
     /// The state of the process's directories, which all its servers share.
@@ -260,6 +262,10 @@ impl Tiers {
             has_archived_objects: self.cold.as_ref().is_some_and(Cold::has_archived_objects),
             accepts_shards: self.role.accepts_shards,
             disks: self.role.disks.lock().clone(),
+            is_checking_bucket: self.cold.as_ref().is_some_and(Cold::is_checking),
+            can_salvage: true,
+            read_only_dir: self.store.is_read_only().then(|| self.store.config().dir.display().to_string()),
+            device: self.role.device,
         }
     }
 

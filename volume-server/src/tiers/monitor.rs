@@ -18,7 +18,8 @@ use super::audit::{Audited, Depth};
 use super::cold::{Cold, ColdError, all_blocks, first_block};
 use super::findings::Damage;
 use crate::limits::{
-    BUCKET_AUDIT_EVERY, BUCKET_AUDIT_POLL, BUCKET_PROBE_EVERY, RECHECK_FAILURES_MAX, RECHECK_INTERVAL_MIN,
+    BUCKET_AUDIT_EVERY, BUCKET_AUDIT_POLL, BUCKET_FIRST_CHECK_TIME, BUCKET_PROBE_EVERY, RECHECK_FAILURES_MAX,
+    RECHECK_INTERVAL_MIN,
 };
 use crate::store::VolumeInfo;
 
@@ -35,9 +36,15 @@ pub(super) struct ColdState {
     /// On the monotonic clock.
     probed_at: Option<Duration>,
     pub is_probe_due: bool,
+    /// When those masters first answered, on the monotonic clock.
+    connected_at: Option<Duration>,
 }
 
 impl ColdState {
+    fn is_starting(&self, now: Duration) -> bool {
+        self.connected_at.is_none_or(|at| now.saturating_sub(at) < BUCKET_FIRST_CHECK_TIME)
+    }
+
     fn has_left(&self, volume: VolumeId) -> bool {
         self.is_member.get(&volume) == Some(&false)
     }
@@ -54,6 +61,7 @@ impl Cold {
         if state.owner != owner {
             *state = ColdState { owner, probed_at: state.probed_at, ..ColdState::default() };
         }
+        state.connected_at.get_or_insert_with(|| self.clock.monotonic());
     }
 
     pub fn set_member(&self, volume: VolumeId, is_member: bool) {
@@ -102,6 +110,12 @@ impl Cold {
     pub fn problem(&self) -> Option<String> {
         self.bucket.problem().or_else(|| {
             let state = self.state.lock();
+            if state.probed_at.is_none()
+                && !self.startup_volumes.is_empty()
+                && !state.is_starting(self.clock.monotonic())
+            {
+                return Some("the bucket has not answered since the server started".to_owned());
+            }
             let volumes = self.startup_volumes.iter().filter(|volume| !state.has_left(**volume));
             let audits = volumes.filter_map(|volume| state.audited.get(volume));
             let mut audits = audits.filter(|last| last.live_bytes > 0).peekable();
@@ -109,6 +123,17 @@ impl Cold {
                 format!("{EMPTY_BUCKET_PROBLEM}; check storage.tiers.cold.url, or restore the objects")
             })
         })
+    }
+
+    /// Whether the first audits after the start are still to come.
+    pub fn is_checking(&self) -> bool {
+        let has_problem = self.problem().is_some();
+        let state = self.state.lock();
+        let is_unchecked =
+            |volume: &VolumeId| !state.has_left(*volume) && !state.audited.contains_key(volume);
+        !has_problem
+            && state.is_starting(self.clock.monotonic())
+            && self.startup_volumes.iter().any(is_unchecked)
     }
 
     pub fn has_archived_objects(&self) -> bool {

@@ -17,6 +17,9 @@ pub struct AdoptArgs {
     /// Merge left-over volumes into the volumes that reused their ids
     #[arg(long)]
     pub merge: bool,
+    /// Copy what is readable from damaged stale files and unused shards, then delete them
+    #[arg(long, conflicts_with = "merge")]
+    pub delete_damaged: bool,
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub yes: bool,
@@ -26,8 +29,15 @@ pub struct AdoptArgs {
 /// whose ID has since been reused, by merging each into the registered volume with that ID. Shows a dry run
 /// before asking for confirmation.
 pub async fn adopt_volumes(args: AdoptArgs, context: Context) -> Result<Exit, CommandError> {
-    let AdoptArgs { dry_run, merge, yes } = args;
-    let plan = context.client.adopt_volumes(true, merge).await?;
+    let AdoptArgs { dry_run, merge, delete_damaged, yes } = args;
+    let adopt = async |dry_run| match delete_damaged {
+        true => context.client.delete_damaged_old_data(dry_run).await,
+        false => context.client.adopt_volumes(dry_run, merge).await,
+    };
+    let plan = adopt(true).await?;
+    if delete_damaged && plan.volumes > 0 {
+        context.out.note("--delete-damaged copies what is readable into these volumes, and then deletes their old data for good");
+    }
     if dry_run || plan.volumes == 0 {
         let exit = if dry_run { Exit::Ok } else { exit_code(&plan, Exit::Failed) };
         return report(&[plan], true, &context).map(|()| exit);
@@ -37,6 +47,9 @@ pub async fn adopt_volumes(args: AdoptArgs, context: Context) -> Result<Exit, Co
     }
     let question = match merge {
         true => "Merge these left-over volumes into the registered volumes with the same IDs?",
+        false if delete_damaged => {
+            "Delete the stale files or unused shards of these volumes? What cannot be read from them now is then lost for good."
+        }
         false => {
             "Register these volumes with the masters? Do this only if the masters that created them are permanently lost."
         }
@@ -45,7 +58,7 @@ pub async fn adopt_volumes(args: AdoptArgs, context: Context) -> Result<Exit, Co
     confirm(yes, question, no_terminal, "no volumes were adopted")?;
     let mut batches = Vec::new();
     loop {
-        let batch = context.client.adopt_volumes(false, merge).await?;
+        let batch = adopt(false).await?;
         let (has_more, exit) = (batch.more && batch.volumes > 0, exit_code(&batch, Exit::Partial));
         batches.push(batch);
         if !has_more {
@@ -132,7 +145,8 @@ mod tests {
     async fn requests(responses: &[&Value], dry_run: bool, merge: bool) -> Vec<String> {
         let gateway = MockGateway::start(responses.iter().copied().cloned()).await;
         assert_eq!(
-            adopt_volumes(AdoptArgs { dry_run, merge, yes: true }, gateway.context()).await,
+            adopt_volumes(AdoptArgs { dry_run, merge, yes: true, ..AdoptArgs::default() }, gateway.context())
+                .await,
             Ok(Exit::Ok)
         );
         gateway.requests()
@@ -156,7 +170,11 @@ mod tests {
         {
             let gateway = MockGateway::start(vec![batch(volumes, 1, false); 2]).await;
             assert_eq!(
-                adopt_volumes(AdoptArgs { dry_run, merge: false, yes: true }, gateway.context()).await,
+                adopt_volumes(
+                    AdoptArgs { dry_run, merge: false, yes: true, ..AdoptArgs::default() },
+                    gateway.context()
+                )
+                .await,
                 Ok(exit)
             );
         }

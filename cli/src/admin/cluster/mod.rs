@@ -150,7 +150,10 @@ If the new masters reused a volume id before they heard from the server with the
 volumes share that id, and the status reports one as left over. After adopting the other volumes, use
 --merge to combine the two. Their contents become readable immediately, and the replicas copy missing
 needles from each other. Repair replaces none of these replicas until they all match. --merge also
-includes stale replica files left by repairs. From then on, the masters keep more such files.
+includes the stale replica files that the masters do not remove by themselves.
+
+Also use this when a disk returns after `hay volume abandon`. Data in returned shards is copied in the
+background. The shards are then deleted, unless some are missing or corrupt; see --delete-damaged.
 
 Never adopt volumes while the original masters still exist: start those instead of the new ones.")]
     AdoptVolumes(AdoptArgs),

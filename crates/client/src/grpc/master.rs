@@ -5,6 +5,7 @@ use futures::stream::BoxStream;
 use hay_common::cluster::{ClusterStatus, MemberScrub, MembersChange, MembersChanged};
 use hay_common::error::Failure;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
+use hay_common::maintenance::AdoptionMode;
 use hay_common::model::SizeClass;
 use hay_proto::convert::{ConvertError, WireId, optional, size_class, volume_state};
 use hay_proto::rpc::{DynMaster, to_failure};
@@ -180,9 +181,13 @@ pub(crate) async fn forget_server(
 pub(crate) async fn adopt_volumes(
     master: &DynMaster,
     dry_run: bool,
-    merge: bool,
+    mode: AdoptionMode,
 ) -> Result<AdoptedVolumes, Failure> {
-    let request = Request::new(v1::AdoptVolumesRequest { dry_run, merge });
+    let request = Request::new(v1::AdoptVolumesRequest {
+        dry_run,
+        merge: mode == AdoptionMode::Merge,
+        delete_damaged: mode == AdoptionMode::DeleteDamaged,
+    });
     let reply = master.adopt_volumes(request).await.map_err(|status| to_failure(&status))?.into_inner();
     let skipped = |skipped: v1::SkippedVolume| (VolumeId(skipped.volume), skipped.reason);
     Ok(AdoptedVolumes {

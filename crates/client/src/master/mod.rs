@@ -13,6 +13,7 @@ use hay_common::clock::SharedClock;
 use hay_common::cluster::{ClusterStatus, MemberScrub, MembersChange, MembersChanged};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{NodeId, VolumeId};
+use hay_common::maintenance::AdoptionMode;
 use hay_common::model::{LeasedVolume, SizeClass};
 use hay_common::random::SharedRandom;
 use hay_proto::rpc::DynMaster;
@@ -163,11 +164,10 @@ impl MasterClient {
         grpc::forget_server(&self.0.master, name, dry_run).await
     }
 
-    /// Adds volumes to the map that volume servers hold but the masters do not know. With `merge`, instead
-    /// merges replicas that non-members hold under the ids of known volumes. With `dry_run`, only reports the
-    /// volumes.
-    pub async fn adopt_volumes(&self, dry_run: bool, merge: bool) -> Result<AdoptedVolumes, Failure> {
-        grpc::adopt_volumes(&self.0.master, dry_run, merge).await
+    /// Adds volumes to the map that volume servers hold but the masters do not know. With `dry_run`, only
+    /// reports the volumes.
+    pub async fn adopt_volumes(&self, dry_run: bool, mode: AdoptionMode) -> Result<AdoptedVolumes, Failure> {
+        grpc::adopt_volumes(&self.0.master, dry_run, mode).await
     }
 
     /// Returns the servers from which `volume` can be read. Without a master quorum the result may be stale,

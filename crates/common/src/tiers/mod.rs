@@ -18,8 +18,8 @@ pub use erasure::{Erasure, ErasureStatus, ParseErasureError, Scheme, ShardStatus
 pub use heat::Heat;
 pub use object::{ObjectName, ParseObjectNameError};
 pub use reports::{
-    BucketUse, Cleanup, CleanupKind, DiskReport, FailedDisk, HeatSettings, MoveOptions, ServerTiering,
-    VolumeTiering,
+    BucketUse, Cleanup, CleanupKind, DiskReport, FailedDisk, HeatSettings, MoveOptions, SalvageSource,
+    ServerTiering, VolumeTiering,
 };
 pub use shards::{IndexSource, ShardCommand, ShardId, ShardReport, StripeId, StripeLayout, StripeSummary};
 pub use status::{Job, JobAction, JobList, JobState, MoveReason, TierStatus, TierUsage};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Heat, StripeId};
+use super::{Heat, StripeId, StripeLayout};
 use crate::ids::{Epoch, NodeId, VolumeId};
 
 /// A volume server's tiering report. Servers of releases that cannot move volumes send none. Counters start
@@ -31,6 +31,8 @@ pub struct ServerTiering {
     pub moved_bytes: u64,
     pub bucket_requests: u64,
     pub bucket_problem: Option<String>,
+    /// The server has just started, and does not know yet whether its objects are in the bucket.
+    pub is_checking_bucket: bool,
     /// A setting of the bucket that an operator should know of, although the bucket works.
     pub bucket_warning: Option<String>,
     /// Some objects cannot be read until they are restored, so more data must not be sent to the bucket.
@@ -38,6 +40,12 @@ pub struct ServerTiering {
     /// Whether the server may be given shards: its process has erasure coding on, or still holds coded data.
     pub accepts_shards: bool,
     pub disks: DiskReport,
+    /// Whether the server can copy needles from stale files and foreign shards. Older ones cannot.
+    pub can_salvage: bool,
+    /// The server's directory, if its file system is read-only.
+    pub read_only_dir: Option<String>,
+    /// The device number of that file system. It can be compared only within a process.
+    pub device: Option<u64>,
 }
 
 /// What a process knows about its other directories. Each of its servers reports this.
@@ -113,4 +121,16 @@ pub enum CleanupKind {
     Release,
     /// Delete the volume's objects in the bucket, up to the command's epoch.
     Purge,
+    /// Copy the missing needles from old data, so that the masters can delete it.
+    Salvage,
+}
+
+/// Old data of a volume, from which a member copies the needles that it lacks. With `is_forced`, an operator has
+/// given up the parts that cannot be read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SalvageSource {
+    /// The stale file of a former member.
+    File { node: NodeId, address: String, needles: u64, is_forced: bool },
+    /// The shards of a stripe that is not in use. With fewer than K, only the data shards among them are read.
+    Shards { layout: StripeLayout, is_forced: bool },
 }

@@ -122,6 +122,11 @@ impl StreamParser {
 
     /// Returns the needles that `bytes` completes, or `None` if the stream is invalid.
     pub fn feed(&mut self, bytes: &[u8]) -> Option<Vec<CodedEntry>> {
+        Some(self.feed_with_data(bytes)?.into_iter().map(|(entry, _)| entry).collect())
+    }
+
+    /// Like `feed`, but also returns each needle's data.
+    pub fn feed_with_data(&mut self, bytes: &[u8]) -> Option<Vec<(CodedEntry, Bytes)>> {
         self.pending.extend_from_slice(bytes);
         let mut entries = Vec::new();
         while let Some(rest) = self.pending.strip_prefix(&[MARKER]) {
@@ -136,13 +141,10 @@ impl StreamParser {
             let checksums =
                 Some(BlockChecksums::of([data])).filter(|sums| sums.total() == crc)?.blocks().collect();
             let (stripe, shard, offset) = (self.id.stripe, self.id.number, self.offset + PREFIX_BYTES as u64);
-            entries.push(CodedEntry {
-                key,
-                cookie,
-                stub: CodedStub { codec, length, stripe, shard, offset, checksums },
-            });
+            let stub = CodedStub { codec, length, stripe, shard, offset, checksums };
             self.offset = offset + u64::from(length);
-            self.pending.advance(PREFIX_BYTES + length as usize);
+            self.pending.advance(PREFIX_BYTES);
+            entries.push((CodedEntry { key, cookie, stub }, self.pending.split_to(length as usize).freeze()));
         }
         let is_padding = all_zero(&self.pending);
         // One zero stays, so that nothing can follow the padding.

@@ -8,6 +8,7 @@ mod surviving;
 mod volumes;
 
 use std::io::Write;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -21,6 +22,7 @@ use tokio::net::TcpListener;
 use crate::directory::{Credentials, DataDirectory};
 use crate::restart::restart;
 use crate::roles::operations;
+use crate::tiers::Tiers;
 use crate::{process, signals};
 
 pub use args::Args;
@@ -33,6 +35,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     args.oidc.config()?;
     args.master_key.keys()?;
     let tiers = args.resolved_tiers(&args.dir)?;
+    check_mounted(&args.dir, &tiers)?;
     args.tiering.policy()?;
     args.weights.by_tenant()?;
     args.backups.schedule()?;
@@ -41,6 +44,22 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     }
     let workers = if args.workers == 0 { process::cores() } else { args.workers };
     process::run(args.log_format, workers, tiers.disks(), serve(args))
+}
+
+/// Refuses to create a store beside tier directories that already belong to one. Its new key would be left in the mount
+/// point of the missing disk, and could be mistaken for the real key.
+fn check_mounted(dir: &Path, tiers: &Tiers) -> anyhow::Result<()> {
+    let is_new =
+        ["format", "cluster.key"].iter().all(|name| matches!(dir.join(name).try_exists(), Ok(false)));
+    match is_new.then(|| tiers.used_directory()).flatten() {
+        Some(used) => anyhow::bail!(
+            "{} belongs to an existing store, but {} has neither its metadata nor its cluster.key. Mount the disk of --dir, \
+             or recover as docs/operations/disks.md describes. A new store needs empty directories",
+            used.display(),
+            dir.display()
+        ),
+        None => Ok(()),
+    }
 }
 
 async fn serve(args: Args) -> anyhow::Result<()> {

@@ -23,6 +23,10 @@ use super::volumes;
 use crate::directory::DataDirectory;
 use crate::tiers::{Layout, VolumeServers};
 
+/// How long the directories may take to report. Reads of what is still missing then fail with their own errors.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 /// A data directory's master and volume servers, running in this process without a port.
 pub struct OfflineStore {
     /// Reads needles from the volumes.
@@ -66,6 +70,7 @@ impl OfflineStore {
                 return Err(error);
             }
         };
+        let _ = tokio::time::timeout(REPORT_TIMEOUT, wait_until_readable(&master, &volumes)).await;
         let peer = Peer { role: Role::Filer, node: NodeId::from_random(env.random.u128()) };
         let peers = volumes::peers(volumes.slots(), &guard, peer);
         let reader = ReplicaReader::new(direct_master(master.clone(), guard, peer), peers);
@@ -76,6 +81,23 @@ impl OfflineStore {
     pub async fn close(self) {
         self.volumes.shutdown().await;
         self.master.shutdown().await;
+    }
+}
+
+/// Waits until the master knows the servers' present addresses, and has told the index server where the shards are.
+async fn wait_until_readable(master: &MasterCore, volumes: &VolumeServers) {
+    let has_layouts = || {
+        let state = master.state();
+        let state = state.read();
+        let servers = volumes.slots().iter().filter_map(|slot| slot.get());
+        servers.filter(|server| state.is_index_server(server.node())).all(|server| {
+            let mut indexes =
+                state.volumes_on(server.node()).filter(|id| server.store().state(*id).is_some());
+            indexes.all(|id| server.stripe_layout(id).as_deref() == state.stripe_layout(id).as_ref())
+        })
+    };
+    while volumes.ready_to_read().is_err() || !has_layouts() {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

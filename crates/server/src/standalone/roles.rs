@@ -11,6 +11,7 @@ use hay_common::random::SharedRandom;
 use hay_common::tiers::TieringPolicy;
 use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, PackerConfig, TokenHash};
 use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners, ReadyCheck};
+use hay_master::plan::Policy;
 use hay_master::{Master, MasterConfig, MasterCore, MasterDeps};
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::{Guard, Peer, ReadOnly, Role, direct_filer, direct_master};
@@ -275,6 +276,7 @@ pub(super) async fn start_master(
         replicas: args.replicas.or((!directory.is_multi_disk()).then_some(1)),
         tiering,
         integrity: args.integrity.config(),
+        policy: Policy { is_standalone: true, ..Policy::default() },
         ..MasterConfig::standalone(directory.role_dir(env.disk.as_ref(), "master")?)
     };
     let deps = MasterDeps { disk: env.disk.clone(), clock: env.clock.clone(), key: env.key.clone() };

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use hay_common::maintenance::AdoptionMode;
 use hay_master::MasterCore;
 
 use crate::tiers::VolumeServers;
@@ -24,15 +25,19 @@ async fn try_adopt(master: &MasterCore, volumes: &VolumeServers) -> anyhow::Resu
     let running = volumes.slots().iter().filter(|slot| !slot.has_failed()).count();
     let reported = async {
         // A replica that is reported after its volume's adoption would count as stale.
-        while !master.adopt_volumes(true, false).await.is_ok_and(|plan| plan.servers >= running) {
+        while !master
+            .adopt_volumes(true, AdoptionMode::Missing)
+            .await
+            .is_ok_and(|plan| plan.servers >= running)
+        {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     if tokio::time::timeout(REPORT_TIMEOUT, reported).await.is_err() {
         anyhow::bail!("some directories have not reported their volumes");
     }
-    while master.adopt_volumes(true, false).await?.volumes > 0
-        && master.adopt_volumes(false, false).await?.more
+    while master.adopt_volumes(true, AdoptionMode::Missing).await?.volumes > 0
+        && master.adopt_volumes(false, AdoptionMode::Missing).await?.more
     {}
     Ok(())
 }

@@ -137,6 +137,12 @@ impl TierFlags {
 }
 
 impl Tiers {
+    /// A separate tier directory in which a volume server has run before. Blocks.
+    pub(crate) fn used_directory(&self) -> Option<&Path> {
+        let mut roots = self.directories.iter().map(|dir| dir.root.as_path());
+        roots.find(|root| *root != self.data_dir && root.join(super::VOLUME).join("node").exists())
+    }
+
     /// The directory of a `file://` cold tier.
     pub fn bucket_directory(&self) -> Option<PathBuf> {
         self.bucket.as_ref().and_then(BucketConfig::directory)

@@ -22,6 +22,9 @@ struct Entry {
     failure: Option<String>,
     /// Whether a disk is mounted at the directory itself, rather than above it.
     is_mount_point: bool,
+    /// The disk became read-only, so its promoted copies have missed erasures.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    was_read_only: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -64,8 +67,9 @@ impl Health {
     }
 
     pub fn mark_open(&mut self, dir: &Path, node: NodeId, is_mount_point: bool) {
-        let previous =
-            self.entries.insert(dir.to_owned(), Entry { node: Some(node), failure: None, is_mount_point });
+        let previous = self
+            .entries
+            .insert(dir.to_owned(), Entry { node: Some(node), is_mount_point, ..Entry::default() });
         self.departed.extend(previous.and_then(|entry| entry.node));
         // The disk may have been mounted at another directory before.
         for (other, entry) in &mut self.entries {
@@ -86,6 +90,15 @@ impl Health {
 
     pub fn failure(&self, dir: &Path) -> Option<&str> {
         self.entries.get(dir)?.failure.as_deref()
+    }
+
+    pub fn mark_read_only(&mut self, dir: &Path) {
+        self.entries.entry(dir.to_owned()).or_default().was_read_only = true;
+    }
+
+    /// Whether the promoted copies on the directory's disk may include deleted needles.
+    pub fn has_missed_erasures(&self, dir: &Path) -> bool {
+        self.entries.get(dir).is_some_and(|entry| entry.was_read_only || entry.failure.is_some())
     }
 
     pub fn was_mount_point(&self, dir: &Path) -> bool {

@@ -6,6 +6,7 @@ use futures::future::join_all;
 use hay_client::Peers;
 use hay_common::ids::NodeId;
 use hay_proto::rpc::DynMaster;
+use hay_volume_server::store::is_read_only;
 use hay_volume_server::{Promoted, TierRole, VolumeServer};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -185,15 +186,18 @@ async fn start_cache(
         layout.directories().first().filter(|first| !layout.failures.contains_key(&first.path))?.clone();
     let (dir, shared) = (first.path.clone(), shared.clone());
     let (probe, has_missed_erasures) =
-        (Probe::new(&shared.disk, &dir), layout.health.failure(&dir).is_some());
+        (Probe::new(&shared.disk, &dir), layout.health.has_missed_erasures(&dir));
     let open = blocking(move || {
+        if is_read_only(shared.disk.as_ref(), &first.path) {
+            return Ok(None);
+        }
         if has_missed_erasures {
             delete_cache(&path)?;
         }
         let limited = limited_disk(&first, &shared)?;
-        Ok((open_cache(&path, size, limited.as_deref(), &shared)?, limited))
+        Ok(Some((open_cache(&path, size, limited.as_deref(), &shared)?, limited)))
     });
-    probe.guard(open).await.map_err(|error| layout.failures.insert(dir, format!("{error:#}"))).ok()
+    probe.guard(open).await.map_err(|error| layout.failures.insert(dir, format!("{error:#}"))).ok()?
 }
 
 async fn wait_for_masters(server: &VolumeServer) -> anyhow::Result<()> {

@@ -1,13 +1,14 @@
 //! Runs the volume server of one directory: stops it when its disk fails, and starts another when the disk
 //! returns or is replaced.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use hay_common::disk::SharedDisk;
-use hay_volume_server::store::StoreError;
+use hay_volume_server::store::{StoreError, is_read_only};
 use hay_volume_server::{Deps, TierRole, VolumeServer, VolumeServerConfig};
 use parking_lot::Mutex;
 
@@ -41,6 +42,16 @@ impl Process {
         let result = change(&mut health);
         *self.role.disks.lock() = health.report();
         result
+    }
+
+    /// A read-only cache would fail every delete of a needle that it holds.
+    async fn stop_promotion_when_read_only(self: &Arc<Self>, server: &VolumeServer) {
+        while !server.store().is_read_only() {
+            tokio::time::sleep(DISK_PROBE_INTERVAL).await;
+        }
+        self.update_health(|health| health.mark_read_only(&server.store().config().dir));
+        self.record_servers().await;
+        self.role.promoted.iter().for_each(|promoted| promoted.disable());
     }
 
     /// Follows every change of the set of running servers.
@@ -118,6 +129,9 @@ impl Supervisor {
             let serving = async {
                 wait_until_reported(&server).await;
                 self.process.update_health(|health| health.mark_reported(&self.directory.path));
+                if self.cache.is_some() {
+                    self.process.stop_promotion_when_read_only(&server).await;
+                }
                 std::future::pending::<()>().await;
             };
             let reason = tokio::select! {
@@ -198,10 +212,13 @@ impl Supervisor {
         let (process, planned) = (self.process.clone(), directory.clone());
         // The cache has missed the erasures since the failure.
         let stale_cache = self.cache.clone().filter(|_| self.connections.slot.has_failed());
-        let (store, limited) = blocking(move || {
-            stale_cache.as_deref().map_or(Ok(()), delete_cache)?;
+        let (store, limited, device) = blocking(move || {
+            if !is_read_only(process.shared.disk.as_ref(), &planned.path) {
+                stale_cache.as_deref().map_or(Ok(()), delete_cache)?;
+            }
+            let device = planned.path.metadata().ok().map(|metadata| metadata.dev());
             let limited = if limited.is_some() { limited } else { limited_disk(&planned, &process.shared)? };
-            Ok((store_config(&planned, &process.layout, &process.shared)?, limited))
+            Ok((store_config(&planned, &process.layout, &process.shared)?, limited, device))
         })
         .await?;
         let ServerConnections { slot, master, peers } = self.connections.clone();
@@ -226,6 +243,7 @@ impl Supervisor {
             bucket: layout.bucket.clone().filter(|_| directory.purpose == Purpose::Stubs),
             shares_cache: self.cache.is_none() || slot.has_failed(),
             host: layout.host(directory, shared),
+            device,
             ..self.process.role.clone()
         };
         let server = VolumeServer::start_in_tier(config, deps, role).await?;

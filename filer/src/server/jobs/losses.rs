@@ -15,7 +15,7 @@ use crate::limits::{
     LOSS_AUDIT_FAILING_INTERVAL, LOSS_AUDIT_SETTLED_INTERVAL, LOSS_AUDIT_THROTTLE_FACTOR,
 };
 use crate::server::core::Core;
-use crate::server::losses::audit::Audit;
+use crate::server::losses::audit::{Audit, VolumeVersions};
 use crate::server::volume_clients::ReadReplicas;
 
 /// Updates the record from the masters. Returns `None` if the filers or the masters are not ready for that,
@@ -80,6 +80,7 @@ pub(in crate::server) struct LossAuditor {
     complete_at: Duration,
     /// When the last audit ended, and how long it took.
     last: (Duration, Duration),
+    versions: VolumeVersions,
 }
 
 impl LossAuditor {
@@ -90,11 +91,17 @@ impl LossAuditor {
             replicas,
             complete_at: Duration::ZERO,
             last: Default::default(),
+            versions: VolumeVersions::new(),
         }
     }
 
-    async fn audit(&self, record: Record, is_complete: bool, progress: &Progress) -> Result<(), Failure> {
-        let mut audit = Audit::new(&self.core, self.replicas.as_ref(), record, is_complete);
+    async fn audit(
+        &self,
+        record: Record,
+        is_complete: bool,
+        progress: &Progress,
+    ) -> Result<VolumeVersions, Failure> {
+        let mut audit = Audit::new(&self.core, self.replicas.as_ref(), record, is_complete, &self.versions);
         let mut failures = 0;
         loop {
             let started = self.core.clock.monotonic();
@@ -130,7 +137,7 @@ impl LossAuditor {
             return Ok(Next::Idle(pause));
         }
         progress.set_detail("looking for unreadable copies");
-        self.audit(record, is_complete, progress).await?;
+        self.versions = self.audit(record, is_complete, progress).await?;
         let (record, now) = (self.core.loss_record().await?, self.core.clock.monotonic());
         let took = now.saturating_sub(began);
         self.last = (now, took);

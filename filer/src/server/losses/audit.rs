@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt, stream};
 use hay_client::master::VolumeInfo;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{ContentHash, VolumeId};
+use hay_common::ids::{ContentHash, Epoch, VolumeId};
 use hay_common::model::{Copy, CopyState};
 use hay_common::tiers::Tier;
 use hay_metadata::losses::{Abandonment, Extent, VolumeLoss};
@@ -40,6 +40,9 @@ struct Verdict {
     failure: Option<Failure>,
 }
 
+/// The epoch and needle count of recorded volumes. A salvage, which can bring abandoned needles back, changes them.
+pub(in crate::server) type VolumeVersions = BTreeMap<VolumeId, (Epoch, u64)>;
+
 pub(in crate::server) struct Audit<'a> {
     core: &'a Core,
     replicas: &'a dyn ReadReplicas,
@@ -52,12 +55,21 @@ pub(in crate::server) struct Audit<'a> {
     locations_since: Duration,
     findings: BTreeMap<VolumeId, Findings>,
     after: Option<ContentHash>,
+    /// As the previous audit and this one first met them.
+    previous_versions: &'a VolumeVersions,
+    versions: VolumeVersions,
 }
 
 impl<'a> Audit<'a> {
     /// With `is_complete`, the audit also reads one copy of every other volume. This finds volumes that the
     /// masters do not have, or that are not the ones in which the metadata's copies were stored.
-    pub fn new(core: &'a Core, replicas: &'a dyn ReadReplicas, record: Record, is_complete: bool) -> Self {
+    pub fn new(
+        core: &'a Core,
+        replicas: &'a dyn ReadReplicas,
+        record: Record,
+        is_complete: bool,
+        previous_versions: &'a VolumeVersions,
+    ) -> Self {
         Self {
             core,
             replicas,
@@ -67,6 +79,8 @@ impl<'a> Audit<'a> {
             locations_since: core.clock.monotonic(),
             findings: BTreeMap::new(),
             after: None,
+            previous_versions,
+            versions: VolumeVersions::new(),
         }
     }
 
@@ -94,7 +108,7 @@ impl<'a> Audit<'a> {
     }
 
     /// Writes the counts to the record.
-    pub async fn finish(mut self) -> Result<(), Failure> {
+    pub async fn finish(mut self) -> Result<VolumeVersions, Failure> {
         let mut changes = Vec::new();
         for (volume, row) in self.record {
             let mut after = rules::audited(&row, self.findings.remove(&volume).unwrap_or_default());
@@ -108,7 +122,8 @@ impl<'a> Audit<'a> {
                 changes.push(LossChange::Volume { volume, before: Some(row), after });
             }
         }
-        self.core.record_losses(&changes).await
+        self.core.record_losses(&changes).await?;
+        Ok(self.versions)
     }
 
     async fn locate(&mut self, volume: VolumeId) -> Result<Option<&VolumeInfo>, Failure> {
@@ -135,6 +150,9 @@ impl<'a> Audit<'a> {
             Some(_) => Extent::Partial,
         };
         self.findings.entry(volume).or_default().extent.get_or_insert(extent);
+        if let Some(version) = self.location(volume).map(|info| (info.epoch, info.needles)) {
+            self.versions.entry(volume).or_insert(version);
+        }
         Ok(())
     }
 
@@ -202,9 +220,10 @@ impl<'a> Audit<'a> {
             return unread();
         };
         let is_settled = row.is_audited && row.extent == Extent::Partial;
+        let is_unchanged = self.versions.get(volume) == self.previous_versions.get(volume);
         match copy.state {
             CopyState::Live if is_settled => return verdict(None),
-            CopyState::Abandoned if is_settled && self.sampled.is_none() => return unread(),
+            CopyState::Abandoned if is_settled && is_unchanged && self.sampled.is_none() => return unread(),
             _ => {}
         }
         // Corruption that one read has met may also affect other needles. The masters may know that an object

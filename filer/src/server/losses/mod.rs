@@ -5,6 +5,7 @@ mod rules;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
@@ -20,7 +21,9 @@ use tokio::sync::{Notify, watch};
 use super::core::Core;
 use super::filer::Filer;
 use super::volume_clients::ReadReplicas;
-use crate::limits::{LOSS_CHANGES_MAX, LOSS_REPORT_WAIT};
+use crate::limits::{
+    FAULT_POLL_RETRY, FIRST_FAULTS_PERIOD, FIRST_FAULTS_WAIT, LOSS_CHANGES_MAX, LOSS_REPORT_WAIT,
+};
 use crate::store::Effort;
 
 /// Connects the audit job with the requests that wait for it.
@@ -31,6 +34,13 @@ pub(crate) struct LossAudit {
     pub(super) latest: watch::Sender<Option<Duration>>,
     /// The client of the volume servers, if this filer keeps the record.
     pub(super) replicas: std::sync::OnceLock<Arc<dyn ReadReplicas>>,
+    /// When the filer started, and when its first write arrived, on the monotonic clock.
+    pub(super) started_at: std::sync::OnceLock<Duration>,
+    first_write_at: std::sync::OnceLock<Duration>,
+    /// Writes no longer wait for the masters' list of faults.
+    admits_writes: AtomicBool,
+    /// Held by the one write that asks for that list.
+    asking: tokio::sync::Mutex<()>,
 }
 
 impl Core {
@@ -42,6 +52,37 @@ impl Core {
         for batch in changes.chunks(LOSS_CHANGES_MAX) {
             self.propose(Op::RecordLosses(batch.to_vec())).await?;
         }
+        Ok(())
+    }
+
+    /// Delays the first writes after a start until the record covers what was lost while the store was down. They would
+    /// otherwise discard their bytes in favour of a copy that cannot be read.
+    pub(super) async fn await_first_faults(&self) -> Result<(), Failure> {
+        match self.loss_audit.admits_writes.load(Ordering::Acquire) {
+            true => Ok(()),
+            false => Box::pin(self.record_first_faults()).await,
+        }
+    }
+
+    async fn record_first_faults(&self) -> Result<(), Failure> {
+        let LossAudit { replicas, started_at, first_write_at, admits_writes, asking, .. } = &self.loss_audit;
+        let Some((replicas, started_at)) = replicas.get().zip(started_at.get()) else { return Ok(()) };
+        self.backend.read_barrier().await?;
+        let now = self.clock.monotonic();
+        let deadline = *first_write_at.get_or_init(|| now) + FIRST_FAULTS_WAIT;
+        if now < *started_at + FIRST_FAULTS_PERIOD && self.is_version_active(losses::SINCE).await? {
+            let record = async {
+                let _asking = asking.lock().await;
+                while !admits_writes.load(Ordering::Acquire)
+                    && self.record_faults(replicas.as_ref()).await.is_err()
+                {
+                    tokio::time::sleep(FAULT_POLL_RETRY).await;
+                }
+            };
+            // Writes must continue without the masters.
+            let _ = tokio::time::timeout(deadline.saturating_sub(now), record).await;
+        }
+        admits_writes.store(true, Ordering::Release);
         Ok(())
     }
 
@@ -60,11 +101,9 @@ impl Core {
             (after != before).then_some(LossChange::Volume { volume, before, after })
         };
         let changes: Vec<_> = faults.into_iter().filter_map(change).collect();
-        if changes.is_empty() {
-            return Ok(record);
-        }
         self.record_losses(&changes).await?;
-        self.loss_record().await
+        self.loss_audit.admits_writes.store(true, Ordering::Release);
+        if changes.is_empty() { Ok(record) } else { self.loss_record().await }
     }
 }
 

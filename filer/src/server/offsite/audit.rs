@@ -19,7 +19,9 @@ use hay_offsite::{ChainAudit, OffsiteError, Point, Repository};
 use super::repair::Repair;
 use super::upload::count_for;
 use super::{OffsiteTarget, query};
-use crate::limits::{OFFSITE_AUDIT_BYTES, OFFSITE_AUDIT_PAUSE_INTERVALS, OFFSITE_AUDIT_READS};
+use crate::limits::{
+    OFFSITE_AUDIT_BYTES, OFFSITE_AUDIT_FAILURES_MAX, OFFSITE_AUDIT_PAUSE_INTERVALS, OFFSITE_AUDIT_READS,
+};
 use crate::server::core::Core;
 use crate::store::Effort;
 
@@ -33,6 +35,8 @@ struct Pace {
     due: Duration,
     /// An administrator has asked for this pass, so it has no budget.
     is_full: bool,
+    /// The steps in a row that could not read the bucket.
+    failures: u32,
 }
 
 impl Pace {
@@ -45,6 +49,10 @@ impl Pace {
     fn record_step(&mut self, started: Duration, every: Duration, bytes: usize) {
         let intervals = if self.is_full { 1 } else { bytes.div_ceil(OFFSITE_AUDIT_BYTES).max(1) };
         self.due = started + every.saturating_mul(intervals.try_into().unwrap_or(u32::MAX));
+    }
+
+    fn record_outcome(&mut self, has_failed: bool) {
+        self.failures = if has_failed { self.failures.saturating_add(1) } else { 0 };
     }
 
     fn record_pass(&mut self, objects: &'static str, every: Duration) {
@@ -103,6 +111,11 @@ impl Audit {
         (self.metadata_pace.is_full || self.contents_pace.is_full) && self.problem().is_none()
     }
 
+    /// Whether the bucket keeps refusing an object, as it would in a restore.
+    pub fn is_stuck(&self) -> bool {
+        self.metadata_pace.failures.max(self.contents_pace.failures) >= OFFSITE_AUDIT_FAILURES_MAX
+    }
+
     pub fn problem(&self) -> Option<&OffsiteError> {
         self.metadata_problem.as_ref().or(self.contents_problem.as_ref())
     }
@@ -119,6 +132,7 @@ impl Audit {
         if let Some(budget) = self.metadata_pace.budget(now) {
             let found = self.read_metadata(target, head, now, budget).await;
             self.metadata_problem = found.as_ref().err().cloned();
+            self.metadata_pace.record_outcome(found.is_err());
             if let Ok(Some(repair)) = found {
                 return Some(repair);
             }
@@ -127,6 +141,7 @@ impl Audit {
         progress.set_detail(format!("auditing the bucket: {} contents examined", self.examined));
         let found = self.read_contents(core, target, now, budget).await;
         self.contents_problem = found.as_ref().err().cloned();
+        self.contents_pace.record_outcome(found.is_err());
         found.ok().flatten()
     }
 

@@ -140,6 +140,9 @@ mod tests {
         let paused = crate::server::offsite::session::retargeted(&row_at(5), None);
         assert_eq!(claimant(&paused).decide(Some(&point(5)), 5, 0), Claim::NewTimeline);
         assert_eq!(claimant(&paused).decide(Some(&point(6)), 6, 100), Claim::Outdated);
+        let resumed = crate::server::offsite::session::with_ended_timeline(&paused, &point(5));
+        let failed = ShipperRow { attempted: 66, ..resumed };
+        assert_eq!(claimant(&failed).decide(Some(&point(5)), 5, 100), Claim::NewTimeline);
         let earlier_timeline = Point { timeline: 2, ..point(3) };
         for (newest, last_listed) in
             [(Some(point(5)), 6), (Some(point(4)), 5), (Some(earlier_timeline), 3), (None, 0)]

@@ -86,6 +86,8 @@ impl Core {
         if has_timed_out.load(Ordering::SeqCst) {
             return;
         }
+        // The bucket may be back since the last step.
+        self.offsite.report.send_modify(|report| report.has_failed = false);
         let mut reports = self.offsite.report.subscribe();
         let request = self.offsite.requests.request_point();
         let settled = reports

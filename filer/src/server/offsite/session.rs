@@ -39,6 +39,18 @@ pub(super) fn retargeted(row: &ShipperRow, url: Option<String>) -> ShipperRow {
     ShipperRow { url, held_below: 0, attempted, published: None, ..row.clone() }
 }
 
+/// Records how far this store has written, when `attempted` is the only sign of it and the next attempt will overwrite
+/// that. The point's id is left out, so that its timeline is never continued.
+pub(super) fn with_ended_timeline(row: &ShipperRow, own: &Point) -> ShipperRow {
+    let Point { number, time_ms, log_index, timeline, .. } = *own;
+    ShipperRow {
+        timeline,
+        attempted: 0,
+        published: Some(PublishedPoint { id: 0, number, time_ms, log_index }),
+        ..row.clone()
+    }
+}
+
 /// The filer's settings that shipping depends on.
 #[derive(Clone)]
 pub(super) struct Settings {
@@ -121,6 +133,7 @@ impl Session {
             newest_point: match repair {
                 _ if self.is_point_disowned && self.state.head.is_none() => NewestPoint::None,
                 Some(repair) => repair.newest_point(),
+                None if self.audit.is_stuck() => NewestPoint::None,
                 None => NewestPoint::Published,
             },
             served_request: self.served_request,
@@ -214,6 +227,11 @@ impl Session {
             None => {
                 self.leave_timeline(next_point);
                 self.refuse_unless_free(claim, newest)?;
+                if let Some(own) =
+                    newest.filter(|point| published == 0 && point.id == self.state.row.attempted)
+                {
+                    self.update(|row| *row = with_ended_timeline(row, &own)).await?;
+                }
                 is_new_damage = claim == Claim::Damaged && self.state.repair.is_none();
             }
         }

@@ -2,7 +2,8 @@
 //!
 //! Complete members hold every acknowledged needle, so an old file can add only deleted and unacknowledged
 //! ones. The exception is a member that was restored from an old disk image unnoticed, and the copies made from
-//! it. A file that holds more than the members is therefore kept, unless the difference is explained.
+//! it. A file that holds more than the members is therefore [salvaged](crate::plan::salvage) first, unless the
+//! difference is explained.
 //!
 //! A file in the cold tier holds only stubs, which point to the bucket. It is never writable, so it starts with
 //! the needles of all members, and the cold members that succeed it start with its needles.
@@ -14,7 +15,7 @@ use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::VolumeState;
 
 use crate::limits::{HEAL_STEP_WORK, STALE_RELEASES_PER_SERVER};
-use crate::live::{ServerCommand, VolumeReport};
+use crate::live::{OldData, ServerCommand, VolumeReport};
 use crate::plan::leftovers::stale_reports;
 use crate::plan::repair_plan::Repair;
 use crate::plan::replicas::{has_sealed, replica_states};
@@ -66,10 +67,13 @@ pub(in crate::plan) fn is_expendable(
     }
     // After a loss of the masters, a non-member's file may be a different volume with the same id.
     let is_same_volume = view.state.skipped_ids.is_empty() || volume.has_member(node);
-    let is_stale_index = view.state.holds_stubs(node) && !volume.has_member(node);
+    let is_stale_index = view.state.holds_stubs(node)
+        && !volume.has_member(node)
+        && (is_same_volume || !view.state.may_predate_masters(id, old.epoch));
     is_equal
         || view.live.repairs.is_superseded(id, node)
-        || is_same_volume && (is_stale_index || members().any(|member| accounts_for(member, old)))
+        || is_stale_index
+        || is_same_volume && members().any(|member| accounts_for(member, old))
 }
 
 /// Whether a member holds as many needles as an old file, or has deleted enough to explain the difference.
@@ -108,6 +112,8 @@ pub struct StaleScan {
     /// A release for each file that is useless whatever the state of the members, or holds only stubs. It needs no
     /// entry in the masters' state, because the next search repeats it.
     pub server_commands: Vec<(NodeId, ServerCommand)>,
+    /// The files that must be salvaged before they can be deleted.
+    pub salvages: Vec<(VolumeId, OldData)>,
     /// The last server searched, or `None` if no more remain.
     pub last: Option<NodeId>,
 }
@@ -120,6 +126,7 @@ pub fn scan_stale(view: &View<'_>, after: Option<NodeId>) -> StaleScan {
     // A command raises the volume's epoch, so only one for each volume can succeed.
     let (mut commands, mut work, mut last) = (BTreeMap::new(), 0, None);
     let mut server_commands = Vec::new();
+    let mut salvages = Vec::new();
     let later = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
     for node in view.state.nodes.range(later).map(|(node, _)| *node) {
         if view.policy.healing.after.is_none() && !view.is_draining(node) {
@@ -137,7 +144,11 @@ pub fn scan_stale(view: &View<'_>, after: Option<NodeId>) -> StaleScan {
             let epoch = Epoch(report.epoch.0.saturating_add(1));
             server_commands.push((node, ServerCommand::Release { volume: report.id, epoch, members: None }));
         }
-        stale.retain(|report| is_releasable(view, node, report));
+        let kept = stale.extract_if(.., |report| !is_releasable(view, node, report));
+        salvages.extend(
+            kept.filter(|report| needs_salvage(view, node, report))
+                .map(|report| (report.id, OldData::file(node, report))),
+        );
         let count_max = STALE_RELEASES_PER_SERVER.saturating_sub(pending.get(&node).copied().unwrap_or(0));
         for volume in stale.into_iter().take(count_max).map(|report| report.id) {
             let epoch = view.state.volumes.get(&volume).map(|found| found.epoch).unwrap_or_default();
@@ -149,7 +160,7 @@ pub fn scan_stale(view: &View<'_>, after: Option<NodeId>) -> StaleScan {
             break;
         }
     }
-    StaleScan { commands: commands.into_values().collect(), server_commands, last }
+    StaleScan { commands: commands.into_values().collect(), server_commands, salvages, last }
 }
 
 /// Whether a stale file is an index of objects that have been purged, or is a redundant file of a volume that
@@ -185,4 +196,18 @@ fn is_releasable(view: &View<'_>, node: NodeId, stale: &VolumeReport) -> bool {
         // A server refuses to delete a complete file while a member is incomplete.
         && (stale.incomplete || !members.iter().any(is_incomplete))
         && is_expendable(view, stale.id, node, &members)
+}
+
+/// Whether a file that is not releasable would stay for ever. While its volume is unhealthy, it is too early to tell.
+fn needs_salvage(view: &View<'_>, node: NodeId, stale: &VolumeReport) -> bool {
+    let is_stuck = match view.state.volumes.get(&stale.id) {
+        Some(volume) => {
+            view.state.is_settled(stale.id, volume)
+                && volume.class.size == stale.class
+                && volume.members.len() >= usize::from(volume.class.replicas)
+                && volume.replicas().all(|member| is_usable_replica(view, stale.id, member))
+        }
+        None => !stale.is_empty(),
+    };
+    is_stuck && !view.state.holds_stubs(node) && !view.state.may_predate_masters(stale.id, stale.epoch)
 }

@@ -3,6 +3,7 @@
 
 pub(super) mod adopt;
 pub(super) mod cleanup;
+pub(super) mod foreign;
 pub(super) mod health;
 pub(super) mod index;
 pub(super) mod placement;

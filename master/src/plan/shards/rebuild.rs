@@ -65,7 +65,13 @@ pub fn advance(view: &View<'_>, plan: &mut Plan) {
 }
 
 /// A server with an intact file of the shard. It may be one that was replaced and has returned.
+///
+/// An abandoned shard never rejoins its stripe. The index has lost its needles, so a compaction would delete them.
 pub fn intact_copy(view: &View<'_>, id: ShardId) -> Option<NodeId> {
+    let holder = view.state.stripe(id.volume).and_then(|stripe| stripe.holders.get(usize::from(id.number)));
+    if holder == Some(&Stripe::no_holder()) && view.state.losses.abandoned.contains_key(&id.volume) {
+        return None;
+    }
     let holders = view.live.nodes().filter(|(_, live)| live.shards.files.contains_key(&id));
     holders.map(|(node, _)| node).find(|node| is_confirmed(view, id, *node))
 }

@@ -3,14 +3,11 @@
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::NEEDLE_BYTES_MAX;
 use hay_common::tiers::{Erasure, ErasureStatus, Job, JobState, MoveReason, ShardStatus, Tier, VolumeCoding};
-use hay_common::units::pluralize;
 
-use super::cleanup::extra_shards;
 use super::health::{lost, problem, shard_bytes, tolerated_failures};
 use super::placement::Holders;
 use super::relocate::check_shard_drain;
-use crate::format::comma_list;
-use crate::limits::{DRAIN_STEP_WORK, STATUS_VOLUMES_MAX};
+use crate::limits::DRAIN_STEP_WORK;
 use crate::plan::replicas::reports;
 use crate::plan::view::View;
 use crate::state::{Domain, Stripe};
@@ -90,28 +87,6 @@ pub fn erasure_status(view: &View<'_>) -> Option<ErasureStatus> {
         status.saved_bytes += saved_bytes;
     }
     Some(status)
-}
-
-/// Warnings about the shards that these masters will never delete.
-pub fn foreign_shard_warnings(view: &View<'_>) -> Vec<String> {
-    let warning = |node: NodeId| {
-        let foreign: Vec<_> =
-            extra_shards(view, node).map(|shard| shard.id).filter(|id| view.state.is_foreign(*id)).collect();
-        let names = foreign
-            .iter()
-            .take(STATUS_VOLUMES_MAX)
-            .map(|id| format!("{:08}-{:016x}-*", id.volume.0, id.stripe.0));
-        (!foreign.is_empty()).then(|| {
-            format!(
-                "{} holds {} of earlier masters or abandoned volumes, starting with: {}. Run `hay cluster \
-                 adopt-volumes`. If they remain and `hay fsck --cluster` finds no loss, stop the server and delete them",
-                view.state.peer(node).address,
-                pluralize(foreign.len() as u64, "shard", "shards"),
-                comma_list(names)
-            )
-        })
-    };
-    view.live.nodes().filter_map(|(node, _)| warning(node)).take(STATUS_VOLUMES_MAX).collect()
 }
 
 /// Why the directories that were removed from their configurations cannot be emptied of shards.

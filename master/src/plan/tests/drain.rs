@@ -4,7 +4,7 @@ use hay_common::tiers::MoveReason;
 
 use super::*;
 use crate::limits::MOVES_PER_SERVER;
-use crate::state::MoveStep;
+use crate::state::{Class, MoveStep, NewVolume};
 
 impl World {
     /// A cluster of single-directory servers that support moves, with a needle in every volume.
@@ -205,4 +205,15 @@ fn drain_is_refused_if_the_other_servers_are_too_few_or_too_small() {
     let mut world = World::tiered(1, 1);
     world.write();
     assert!(check(&world).unwrap_err().to_string().contains("1 of the hot tier's servers, but 0"));
+}
+
+#[test]
+fn volume_that_a_read_only_disk_cannot_create_is_dropped_at_once() {
+    let mut world = World::new(0, 1);
+    let tiering = ServerTiering { read_only_dir: Some("/disk".to_owned()), ..ServerTiering::default() };
+    world.directories.insert(0, ("", tiering));
+    world.connect(0, BTreeMap::new());
+    let class = Class { size: SizeClass::Small, replicas: 1, tier: String::new(), collection: String::new() };
+    world.state.apply(Command::Create(vec![NewVolume { class, nodes: vec![node_id(0)] }]));
+    assert_eq!(decide(&world.view()).commands, [Command::Abandon { volume: VolumeId(1), epoch: Epoch(1) }]);
 }

@@ -4,6 +4,7 @@
 mod causes;
 mod lost;
 mod pacing;
+mod salvage;
 mod stale;
 
 use super::*;

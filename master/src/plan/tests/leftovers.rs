@@ -49,7 +49,13 @@ fn stale_replicas_are_reported_and_kept() {
     world.servers.get_mut(&0).unwrap().volumes.insert(volume, partial_replica);
     world.report(0);
     world.settle();
-    let expected = StaleReplicas { node: node_id(0), count: 1, first_ids: vec![volume], bytes: 900 };
+    let expected = StaleReplicas {
+        may_predate_masters: false,
+        node: node_id(0),
+        count: 1,
+        first_ids: vec![volume],
+        bytes: 900,
+    };
     assert_eq!(stale_replicas(&world.view()), [expected]);
     world.now += HEARTBEAT_TIMEOUT;
     assert_eq!(stale_replicas(&world.view()), [], "dead servers are ignored");

@@ -22,6 +22,8 @@ fn golden_bytes_of_loss_commands() {
     assert_eq!(accept.encode().unwrap(), [&[7, 31, 7, 2, 1, 16][..], &[9; 16]].concat());
     let remove = Command::RemoveLostSurplus { volume, epoch, node };
     assert_eq!(remove.encode().unwrap(), [&[7, 32, 7, 2, 16][..], &[9; 16]].concat());
+    let revive = Command::Revive { volume, size: SizeClass::Large, epoch, node };
+    assert_eq!(revive.encode().unwrap(), [&[9, 35, 7, 1, 2, 16][..], &[9; 16]].concat());
 }
 
 #[test]

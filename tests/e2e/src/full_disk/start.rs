@@ -71,6 +71,37 @@ async fn full_disk_without_a_free_byte_or_ballast_lets_the_server_start() {
     restart_server_on_full_disk("rocksdb", false).await;
 }
 
+/// The log's next segment would be larger than the space that the ballast gives.
+#[tokio::test]
+async fn full_disk_gets_a_smaller_log_segment() {
+    let disk = SmallDisk::new(DISK_BYTES, RESERVE);
+    let args = vec![format!("--free-space-reserve={}", disk.reserve())];
+    let mut server = Server::start_with(StartOptions {
+        dir: Some(disk.path().join("data")),
+        args,
+        wait_for_port_only: true,
+    });
+    server.wait_ready();
+    let mut files = put_files(&server.api()).await;
+    // These are staged in the log, and reach its second segment.
+    for n in 0..150 {
+        server.api().put(&format!("staged/{n}"), Pattern::new(seed() + n, 8_000).bytes()).await.ok();
+    }
+    server.kill();
+    let log = server.dir().join("filer/raft/log");
+    for prepared in ["log-0000000000000003", "log-0000000000000003.new"] {
+        drop(std::fs::remove_file(log.join(prepared)));
+    }
+    // The second segment has 4 MiB, so the third would have 16.
+    let is_full = disk.fill();
+    server.restart();
+    read_and_delete(&server.api(), &mut files).await;
+    let next = eventually_async("the next segment is prepared", DETECTION_TIMEOUT, async || {
+        std::fs::metadata(log.join("log-0000000000000003")).map_err(|error| error.to_string())
+    });
+    assert_eq!(next.await.len() < 16 * MIB, is_full);
+}
+
 #[tokio::test]
 async fn full_disk_of_a_tier_lets_the_server_start() {
     let disk = SmallDisk::new(DISK_BYTES, RESERVE);

@@ -3,46 +3,18 @@
 use std::fs;
 
 use super::{Procedure, Site, destroy, wait_fetched};
-use crate::harness::{Server, hay, regular_files, seed};
+use crate::harness::{Server, regular_files};
+use crate::recovery::{self, HOT, WARM};
 use crate::tiers::admin::{Admin, TIMEOUT, list};
-use crate::tiers::files::{File, LARGE_BYTES, SMALL_BYTES};
-use crate::tiers::store::MANUAL_TIERING;
+use crate::tiers::files::File;
 
-const HOT: [&str; 2] = ["hot-1", "hot-2"];
-const WARM: [&str; 3] = ["warm-1", "warm-2", "warm-3"];
-
-/// Starts a server whose volumes are all outside its `--dir`.
 fn start(site: &Site) -> Server {
-    let [config, master_key] = ["tiers.yaml", "master.key"].map(|name| site.dirs.path_text(name));
-    if !site.dirs.path("master.key").exists() {
-        hay(&["encryption", "new-master-key", &master_key], &[]).ok();
-    }
-    let (hot, warm) = (HOT.map(|dir| site.dirs.path_text(dir)), WARM.map(|dir| site.dirs.path_text(dir)));
-    let text = format!(
-        "storage: {{tiers: {{hot: {{dirs: {hot:?}}}, warm: {{dirs: {warm:?}}}}}}}\n\
-         tiering: {{erasure: 2+1, pressure_percent: 100, {MANUAL_TIERING}}}\n"
-    );
-    fs::write(&config, text).unwrap();
-    let args = ["--config", &config, "--master-key-file", &master_key, "--replicas=2", "--stage-max=0"];
-    site.start_shipping("store", &args)
+    let flags = recovery::flags(&site.dirs);
+    site.start_shipping("store", &Vec::from_iter(flags.iter().map(String::as_str)))
 }
 
-/// Returns a replicated, a coded and an encrypted file, and one that only a snapshot has.
 async fn fill(admin: &Admin) -> Vec<File> {
-    let (api, seed) = (admin.api(), seed());
-    admin.wait_scheme_fits();
-    admin.run(&["trash", "period", "1d"]);
-    let mut files = vec![File::random(&api, seed, "coded", LARGE_BYTES).await];
-    admin.move_volumes(admin.volumes_of(&files), "coded");
-    admin.run(&["mkdir", "/secret"]);
-    admin.run(&["encryption", "set", "/secret", "tenant"]);
-    for path in ["replicated", "secret/file"] {
-        files.push(File::random(&api, seed, path, SMALL_BYTES).await);
-    }
-    let earlier = File::random(&api, seed, "dataset/file", SMALL_BYTES).await;
-    admin.run(&["snapshot", "create", "v1", "/dataset"]);
-    files.push(File { path: "tenant:/@v1/dataset/file".to_owned(), ..earlier });
-    files.push(File::random(&api, seed ^ 1, "dataset/file", SMALL_BYTES).await);
+    let files = recovery::fill(admin).await;
     admin.run(&["offsite", "wait"]);
     files
 }
@@ -64,11 +36,13 @@ async fn offsite_restore_reuses_the_disks_that_have_survived() {
     let mut steps = Procedure::read(&site, &admin, "Restore one server");
     steps.run("hay offsite restore", &[("./data", &site.dirs.path_text("store"))]);
     steps.finish();
-    // Any download would now fail.
+    // The volumes also make up for missing objects.
     let bucket = site.dirs.path("bucket");
     let data =
         regular_files(&bucket).into_iter().filter(|file| file.relative.to_string_lossy().contains("/data/"));
     data.for_each(|file| fs::remove_file(bucket.join(file.relative)).unwrap());
+    fs::remove_dir_all(site.dirs.path("store")).unwrap();
+    site.restore("store", &["--take-over", "--allow-missing"]);
     let server = start(&site);
     let admin = Admin(server.endpoint());
     wait_fetched(&admin);

@@ -1,7 +1,7 @@
 //! A restore holds its point against pruning until the store no longer needs it, or the hold expires.
 
 use std::fs;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -25,8 +25,9 @@ fn offsite_hold_is_renewed_during_the_fetch_and_released_after_it() {
     let pruned = prune(&site);
     assert!(pruned["points"] == 0 && pruned["held_until"].is_string(), "{pruned}");
 
-    let two_days_ago = SystemTime::now() - Duration::from_secs(48 * 3_600);
-    fs::File::open(site.path(&site.holds()[0])).unwrap().set_modified(two_days_ago).unwrap();
+    let hold = fs::File::open(site.path(&site.holds()[0])).unwrap();
+    let two_days_ago = hold.metadata().unwrap().modified().unwrap() - Duration::from_secs(48 * 3_600);
+    hold.set_modified(two_days_ago).unwrap();
     let late = site.objects("/data/")[0].clone();
     site.damage(&late, "missing");
     let server = site.serve("store", &[]);

@@ -57,3 +57,20 @@ fn offsite_altered_object_is_replaced_and_stays_for_earlier_points() {
     site.run(&format!("verify --data --at {earlier}")).assert_fails_with(&["lacks 1 content"]);
     site.assert_restores("", &files);
 }
+
+#[test]
+fn offsite_status_names_no_point_while_an_object_cannot_be_read() {
+    let (site, mut files) = (Site::on_directory(), Files::default());
+    let [flag, url, _] = site.shipping_args();
+    let server = site.serve("store", &[flag, url, "--offsite-every=100ms"]);
+    files.put(&server.endpoint(), "file");
+    request_point(&server);
+    // A link to itself gives an error that proves no damage, as an archived object does.
+    let object = site.path(&site.objects("/data/")[0]);
+    std::os::unix::fs::symlink(&object, site.path("link")).unwrap();
+    fs::copy(&object, site.path("saved")).unwrap();
+    fs::rename(site.path("link"), &object).unwrap();
+    Admin(server.endpoint()).wait_cluster_health("degraded");
+    fs::rename(site.path("saved"), &object).unwrap();
+    Admin(server.endpoint()).wait_cluster_health("healthy");
+}

@@ -7,7 +7,7 @@ use std::slice::from_ref;
 use super::admin::{Admin, TIMEOUT, list};
 use super::files::{File, LARGE_BYTES, SMALL_BYTES};
 use super::store::{MANUAL_TIERING, Store, TierDirs};
-use crate::harness::{cluster_permit, hay, seed};
+use crate::harness::{Pattern, cluster_permit, hay, seed};
 
 pub const RESTORE: &str = "--restore-cold-index";
 
@@ -119,6 +119,20 @@ async fn tiers_lost_cold_directory_is_restored_under_the_same_master() {
         }
     });
     admin.run(&["volume", "verify", &id.to_string(), "--wait"]);
+}
+
+#[tokio::test]
+async fn tiers_first_upload_after_a_start_does_not_rely_on_an_unmounted_bucket() {
+    let mut store = Store::on_directory();
+    let bytes = Pattern::new(seed(), SMALL_BYTES).bytes().to_vec();
+    let file = File::put(&store.server.api(), "file", bytes.clone()).await;
+    store.admin().move_files(from_ref(&file), "cold");
+    assert!(store.server.stop().success());
+    std::fs::rename(store.tier_dirs.path("archive"), store.tier_dirs.path("unmounted")).unwrap();
+    std::fs::create_dir(store.tier_dirs.path("archive")).unwrap();
+    store.server.restart();
+    let again = File::put(&store.server.api(), "again", bytes).await;
+    store.admin().assert_intact(&[again, file], "without the bucket").await;
 }
 
 #[test]

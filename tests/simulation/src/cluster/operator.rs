@@ -32,6 +32,10 @@ pub async fn operate(world: Arc<World>, core: Arc<MasterCore>, seed: u64) {
 async fn command(world: &World, core: &MasterCore, rng: &mut StdRng) -> Result<String, Failure> {
     let (layout, cancel) = (&world.layout, rng.random_bool(0.3));
     let volume = world.history.random_needle(rng).map(|needle| needle.volume);
+    let has_shards = !core.state().read().coding.stripes.is_empty();
+    if has_shards && rng.random_bool(0.4) {
+        return drain(world, core, layout.hot_servers + layout.warm_servers, false).await;
+    }
     if let Some(volume) = volume.filter(|_| layout.scheme.is_some() && rng.random_bool(0.5)) {
         let coded = core.state().read().coding.stripes.keys().copied().choose(rng).filter(|_| !cancel);
         let (volume, tier) = coded.map_or((volume, CODED_TARGET), |coded| (coded, "hot"));
@@ -40,12 +44,9 @@ async fn command(world: &World, core: &MasterCore, rng: &mut StdRng) -> Result<S
     }
     match (rng.random_range(0..10), volume) {
         (0..2, _) => {
-            // Always the same host, so that enough others remain.
             let tier_starts = [0, layout.hot_servers, layout.hot_servers + layout.warm_servers];
             let first = layout.scheme.map_or(0, |_| tier_starts[rng.random_range(0..tier_starts.len())]);
-            let server = world.servers[first + 1].address();
-            core.drain(&server, cancel, false).await?;
-            Ok(format!("drain {server}, cancel {cancel}"))
+            drain(world, core, first, cancel).await
         }
         (2..5, Some(volume)) => {
             let (volumes, replicas) =
@@ -63,4 +64,11 @@ async fn command(world: &World, core: &MasterCore, rng: &mut StdRng) -> Result<S
             Ok(format!("balance, cancel {cancel}"))
         }
     }
+}
+
+/// Drains the second server of the tier that starts at `first`: always the same host, so that enough others remain.
+async fn drain(world: &World, core: &MasterCore, first: usize, cancel: bool) -> Result<String, Failure> {
+    let server = world.servers[first + 1].address();
+    core.drain(&server, cancel, false).await?;
+    Ok(format!("drain {server}, cancel {cancel}"))
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use hay_common::ids::{Epoch, NodeId, VolumeId};
+use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 use hay_common::tiers::{CODED_LABEL, MoveReason, ShardId};
 use hay_master::MasterCore;
@@ -15,7 +15,7 @@ use hay_master::state::{Job, MemberRole, State, Transfer};
 
 use super::World;
 use super::clients::Client;
-use super::compare::{healthy_needle_count, names, server};
+use super::compare::{healthy_needle_count, names};
 use super::machine::Machine;
 use super::shards::{self, Stripes, has_whole_stripe, shard_files, shard_id};
 
@@ -24,8 +24,6 @@ const DISK_CHECK_EVERY: Duration = Duration::from_millis(200);
 /// Time limit for the masters to finish all repairs and moves once the faults have ended. A server that is
 /// suspected for the fourth time receives no copy for 240 s, and each server starts one catch-up every 10 s.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(300);
-/// The operator leaves stale files to the masters for this long.
-const STALE_FILE_PATIENCE: Duration = Duration::from_secs(60);
 /// The cluster has converged once nothing has been left to do for this long.
 const CONVERGED_AFTER: Duration = Duration::from_secs(2);
 
@@ -166,6 +164,7 @@ fn leader(world: &World) -> Option<Arc<MasterCore>> {
 fn unfinished_work(world: &World) -> Option<String> {
     let Some(leader) = leader(world) else { return Some("no leader".to_owned()) };
     let (moves, state) = (leader.job_list(false).map(|list| list.jobs).unwrap_or_default(), leader.state());
+    let stale_files = leader.status().warnings.into_iter().find(|text| text.contains("stale replica files"));
     let state = state.read();
     let wiped = *world.wiped.lock();
     if !state.jobs.is_empty() || !state.moves.jobs.is_empty() || !state.moves.releases.is_empty() {
@@ -190,6 +189,7 @@ fn unfinished_work(world: &World) -> Option<String> {
         return Some(format!("the lost server {node} is still registered"));
     }
     shards::unfinished_work(world, &state)
+        .or(stale_files)
         .or_else(|| state.maintenance.balancing.then(|| "balancing has not ended".to_owned()))
 }
 
@@ -220,39 +220,8 @@ async fn follow_request(world: &World, client: &Client) {
     world.trace.record(format_args!("checker: volume {id} gives up its lost member: {result:?}"));
 }
 
-/// Deletes each stale file that a move or a drain says it waits for, as the manual tells an operator to. The masters
-/// may keep such a file only if it has more needles than the members.
-async fn delete_blocking_files(world: &World) {
-    let Some(leader) = leader(world) else { return };
-    let moves = leader.job_list(false).map(|list| list.jobs).unwrap_or_default();
-    let mut problems: Vec<_> = moves
-        .iter()
-        .filter_map(|job| Some(format!("volume {}: {}", job.volume, job.problem.as_ref()?)))
-        .collect();
-    let draining = leader.state().read().maintenance.draining.clone();
-    for node in draining {
-        problems
-            .extend(leader.drain(&node.to_string(), false, true).await.ok().and_then(|drain| drain.problem));
-    }
-    let state = leader.state();
-    let state = state.read();
-    let count = |node, id| server(world, node).and_then(|server| names(&server, id)).map(|names| names.len());
-    for (id, volume) in &state.volumes {
-        for node in state.nodes.keys().copied().filter(|node| !volume.has_member(*node)) {
-            let request = format!("volume {id}: {} could take it, but", state.peer(node).address);
-            if problems.iter().any(|problem| problem.starts_with(&request))
-                && volume.replicas().all(|member| count(member, *id) < count(node, *id))
-            {
-                let result =
-                    server(world, node).map(|server| server.store().release(*id, Epoch(volume.epoch.0 + 1)));
-                world.trace.record(format_args!("checker: stale file of volume {id} on {node}: {result:?}"));
-            }
-        }
-    }
-}
-
 /// Waits until every volume has exactly its number of healthy replicas, drained servers are empty, a
-/// lost server is forgotten, and balancing has ended.
+/// lost server is forgotten, no stale file is left, and balancing has ended.
 pub async fn check_convergence(world: &World, client: &Client) {
     let (started, mut last_busy) = (world.time.now(), world.time.now());
     while world.time.now() - last_busy < CONVERGED_AFTER {
@@ -262,9 +231,6 @@ pub async fn check_convergence(world: &World, client: &Client) {
                 return world.history.violation(format_args!("the cluster did not repair itself: {work}"));
             }
             follow_request(world, client).await;
-            if last_busy - started > STALE_FILE_PATIENCE {
-                delete_blocking_files(world).await;
-            }
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     }

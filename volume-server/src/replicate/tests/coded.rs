@@ -91,6 +91,7 @@ impl Cluster {
     ) -> Result<(), String> {
         self.epoch.0 += 1;
         let fill = Fill {
+            salvage: None,
             volume: VOLUME,
             epoch: self.epoch,
             class: SizeClass::Small,

@@ -25,6 +25,7 @@ impl TestCluster {
             size_bytes: 0,
             mixed: false,
             accept_loss: false,
+            salvage: None,
             stripe: None,
             move_options: None,
             bytes_per_s: None,

@@ -14,6 +14,7 @@ mod histories;
 mod links;
 mod mixed;
 mod moves;
+mod salvage;
 mod wire;
 
 use std::path::Path;

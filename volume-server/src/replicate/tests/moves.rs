@@ -182,6 +182,7 @@ impl Cluster {
         let target = self.target.unwrap();
         let after: Vec<usize> = self.members.iter().map(|n| if *n == source { target } else { *n }).collect();
         let fill = Fill {
+            salvage: None,
             volume: VOLUME,
             epoch: self.epoch,
             class: SizeClass::Small,

@@ -10,6 +10,7 @@ use hay_common::disk::{DiskFile, OpenMode, SharedDisk};
 use hay_common::ids::ClusterId;
 
 use super::segment::{self, FIRST_RECORD, Segment};
+use crate::limits::{LOG_SEGMENT_BYTES_MIN, LOG_SEGMENT_FREE_SPACE_DIVISOR};
 
 /// A request to prepare one segment.
 #[derive(Debug, Clone)]
@@ -17,7 +18,7 @@ pub(crate) struct SegmentSpec {
     pub(crate) generation: u64,
     /// Random value chosen for this segment only.
     pub(crate) salt: u64,
-    /// Size to preallocate.
+    /// Size to preallocate, unless the disk is nearly full.
     pub(crate) bytes: u64,
     /// An empty segment to reuse, if available.
     pub(crate) spare: Option<PathBuf>,
@@ -67,7 +68,8 @@ fn initialize(
     let path = dir.join(segment::live_name(spec.generation));
     segment::write_header(file.as_ref(), cluster, spec.generation, spec.salt)?;
     let written = file.len()?.max(FIRST_RECORD);
-    let capacity = spec.bytes.max(written);
+    let affordable = disk.space(dir).map_or(u64::MAX, |space| space.free / LOG_SEGMENT_FREE_SPACE_DIVISOR);
+    let capacity = spec.bytes.min(affordable.max(LOG_SEGMENT_BYTES_MIN)).max(written);
     // Syncs the header too.
     file.preallocate_zeros(written, capacity)?;
     disk.rename(from, &path)?;

@@ -175,16 +175,20 @@ fn old_state_does_not_finish_a_rewrite_at_startup() {
         assert_eq!((machine.unreadable, machine.has_broken()), (0, false));
         assert!(machine.disk.image().paths().any(|path| path == new.data), "the rewrite's files stay");
         let id = InitialState::Sealed.volume();
-        let fill = machine.call_store(|store| {
-            let state = store.state(id).unwrap();
-            store.begin_fill(id, hay_common::ids::Epoch(state.epoch.0 + 1), state.class, &state.members, 0)
-        });
-        assert!(fill.unwrap_err().to_string().contains("anew.state"), "a later switch would undo the fill");
         let refusal = machine.call_store(|store| Ok(store.delete(id, Vec::new())));
         assert!(
             refusal.unwrap().unwrap_err().to_string().contains("anew.state"),
             "a later switch would undo deletes"
         );
+        let fill = machine.call_store(|store| {
+            assert!(
+                store.infos().iter().any(|info| info.read_only.is_some()),
+                "the masters must learn of the refusal"
+            );
+            let state = store.state(id).unwrap();
+            store.begin_fill(id, hay_common::ids::Epoch(state.epoch.0 + 1), state.class, &state.members, 0)
+        });
+        assert!(matches!(fill.unwrap(), crate::store::FillStart::Rebuilding));
     }
 }
 
