@@ -55,7 +55,8 @@ async fn disks_one_machine_survives_a_dead_disk_and_takes_a_new_one() {
     let disk = lost["host"].as_str().unwrap();
     fs::rename(disk, store.tier_dirs.path("dead")).unwrap();
     fs::create_dir(disk).unwrap();
-    wait_warning(&admin, disk, true);
+    let out_of_service = format!("the disk {disk}");
+    wait_warning(&admin, &out_of_service, true);
     admin.assert_intact(&files, "with a dead disk").await;
     files.extend(File::many(&admin.api(), seed + 1, "after", 4, SMALL_BYTES).await);
     wait_on_two_hosts(&admin, &files, disk);
@@ -63,14 +64,14 @@ async fn disks_one_machine_survives_a_dead_disk_and_takes_a_new_one() {
     store.server.kill();
     store.server.restart();
     let admin = store.admin();
-    wait_warning(&admin, disk, true);
+    wait_warning(&admin, &out_of_service, true);
     assert_eq!(fs::read_dir(disk).unwrap().count(), 0, "the mount point was written to");
     fs::create_dir(format!("{disk}/volume")).unwrap();
     admin.until_reply("a new server has replaced the old one", "cluster/status", |status| {
         let nodes = list(&status["nodes"]);
         nodes.len() == 3 && nodes.iter().all(|node| node["alive"] == true && node["node"] != lost["node"])
     });
-    wait_warning(&admin, disk, false);
+    wait_warning(&admin, &out_of_service, false);
     admin.assert_intact(&files, "with a new disk").await;
 }
 

@@ -50,7 +50,8 @@ fn stale_replicas_are_reported_and_kept() {
     world.report(0);
     world.settle();
     let expected = StaleReplicas {
-        may_predate_masters: false,
+        // The volume is open, so a file with needles on another server suggests a reused id.
+        may_predate_masters: true,
         node: node_id(0),
         count: 1,
         first_ids: vec![volume],

@@ -8,7 +8,7 @@ fn with_longer_stale_file() -> (Site, VolumeId) {
     for n in 0..3 {
         site.world
             .directories
-            .insert(n, ("", ServerTiering { can_salvage: true, ..ServerTiering::default() }));
+            .insert(n, ("hot", ServerTiering { can_salvage: true, ..ServerTiering::default() }));
         site.restart(n);
     }
     let id = site.add_volume(&[1, 2]);
