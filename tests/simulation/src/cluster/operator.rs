@@ -10,6 +10,7 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 
+use super::shards::{shard_files, shard_id};
 use super::{Stage, World};
 
 /// Runs inside a master's process, and sends commands while that master leads.
@@ -32,9 +33,11 @@ pub async fn operate(world: Arc<World>, core: Arc<MasterCore>, seed: u64) {
 async fn command(world: &World, core: &MasterCore, rng: &mut StdRng) -> Result<String, Failure> {
     let (layout, cancel) = (&world.layout, rng.random_bool(0.3));
     let volume = world.history.random_needle(rng).map(|needle| needle.volume);
-    let has_shards = !core.state().read().coding.stripes.is_empty();
-    if has_shards && rng.random_bool(0.4) {
-        return drain(world, core, layout.hot_servers + layout.warm_servers, false).await;
+    // A drain at a random time seldom finds a shard to move.
+    let shard_tier = if layout.warm_servers > 0 { layout.hot_servers } else { 0 };
+    let has_shards = shard_files(&world.servers[shard_tier + 1]).iter().any(|name| shard_id(name).is_some());
+    if has_shards && rng.random_bool(0.5) {
+        return drain(world, core, shard_tier, false).await;
     }
     if let Some(volume) = volume.filter(|_| layout.scheme.is_some() && rng.random_bool(0.5)) {
         let coded = core.state().read().coding.stripes.keys().copied().choose(rng).filter(|_| !cancel);

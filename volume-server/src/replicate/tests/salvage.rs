@@ -20,7 +20,7 @@ async fn salvage_skips_corrupt_needles_but_not_unlisted_ones() {
     let (member, epoch) = (cluster.server_core(1), Epoch(3));
     member.store().begin_fill(VOLUME, epoch, SizeClass::Small, &[], 0).unwrap();
     let Member { node, address } = cluster.members().remove(0);
-    let fill = cluster.fill_command(epoch, &[], &[1]);
+    let fill = cluster.fill_command(epoch, &[], &[]);
     let salvage = async |needles, is_forced| {
         let salvage = Some(SalvageSource::File { node, address: address.clone(), needles, is_forced });
         member.replication.salvage(&Fill { salvage, ..fill.clone() }).await
