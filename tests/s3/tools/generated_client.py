@@ -65,6 +65,22 @@ def check_sharing():
     sharing.create_share(api.NewShare(path="/docs/"))
 
 
+def trash_address():
+    undo = api.UndoApi(client)
+    undo.set_trash(api.SetTrashRequest(period_s=3600))
+    files.write_file("tus", b"replaced")
+    return undo.list_trash().items[0].address
+
+
+def check_healing_without_offsite_copy():
+    try:
+        api.ClusterApi(client).get_offsite_healing()
+    except api.ApiException as error:
+        assert error.data.error.code == "precondition_failed"
+    else:
+        raise AssertionError("a store without an off-site copy reported a healing")
+
+
 def check_every_get():
     """Calls each GET whose required parameters have a sample. The client validates the response."""
     samples = {
@@ -79,8 +95,10 @@ def check_every_get():
         arguments = {p["name"]: samples.get(p["name"]) for p in operation["parameters"] if p["required"]}
         if name in ("list_directory", "list_lost_files"):
             arguments["path"] = "docs/"
-        # Only a sealed volume can be compared.
-        if None not in arguments.values() and name != "compare_volume":
+        if name == "list_former_grants":
+            arguments["path"] = trash_address()
+        # Only a sealed volume can be compared, and healing needs an off-site copy.
+        if None not in arguments.values() and name not in ("compare_volume", "get_offsite_healing"):
             (call,) = (getattr(group, name) for group in groups if hasattr(group, name))
             assert call(**arguments) is not None, name
 
@@ -88,4 +106,5 @@ def check_every_get():
 check_files()
 check_uploads()
 check_sharing()
+check_healing_without_offsite_copy()
 check_every_get()
