@@ -58,8 +58,15 @@ async fn offsite_heals_lost_files_with_one_command() {
     let mut server = start(&site);
     let files = fill(&Admin(server.endpoint())).await;
     server.kill();
-    // Both replicas and two of three shards are lost, and the disks are replaced.
-    for disk in [&HOT[..], &WARM[1..]].concat() {
+    // Both replicas and both data shards are lost, and the disks are replaced. A data shard could serve a file alone.
+    let has_parity = |disk: &str| {
+        regular_files(&site.dirs.path(disk))
+            .iter()
+            .any(|file| file.relative.to_string_lossy().ends_with("-02.shard"))
+    };
+    let lost = Vec::from_iter(HOT.into_iter().chain(WARM).filter(|disk| !has_parity(disk)));
+    assert_eq!(lost.len(), 5);
+    for disk in lost {
         fs::remove_dir_all(site.dirs.path(disk)).unwrap();
         fs::create_dir_all(site.dirs.path(disk).join("volume")).unwrap();
     }
