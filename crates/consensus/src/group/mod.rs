@@ -170,7 +170,10 @@ impl Group {
         let metrics = self.inner.raft.server_metrics();
         let current = metrics.borrow();
         let mut voters = current.membership_config.voter_ids();
-        ready.is_some()
+        // The channel closes when openraft stops. `ready` is cleared only later, by another task.
+        let is_running = metrics.has_changed().is_ok();
+        is_running
+            && ready.is_some()
             && current.state.is_leader()
             && voters.next() == Some(self.inner.member.0)
             && voters.next().is_none()
