@@ -18,6 +18,8 @@ pub type SharedClock = Arc<dyn Clock>;
 
 /// The operating system's clock.
 #[derive(Debug)]
+// Each request changes the reference count, so `start` must not share its cache line.
+#[repr(align(64))]
 pub struct SystemClock {
     start: Instant,
 }

@@ -165,11 +165,14 @@ impl AdmissionControl {
         }
     }
 
-    /// Releases the permit of a request that is complete but for a response that takes little memory.
-    pub(crate) fn finish(admission: &Admission, body: &ReplyBody) {
-        if !can_linger(admission, body) {
-            admission.release_permit();
+    /// Returns the meter for a response, which keeps the request's permit. A response that takes little memory and
+    /// is not paced needs neither.
+    pub(crate) fn finish(admission: Arc<Admission>, body: &ReplyBody) -> Option<Meter> {
+        if can_linger(&admission, body) {
+            return Some(Meter::for_response(admission));
         }
+        admission.release_permit();
+        None
     }
 
     /// Takes a request permit for a step of the current request that the gateway paces, such as a commit.

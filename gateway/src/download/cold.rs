@@ -26,7 +26,10 @@ impl ColdReads {
 
     /// Waits for the turn of one read, if the volume is cold.
     pub(crate) async fn take(&self, replicas: &ReplicaAddresses) -> Option<Permit> {
-        let server = replicas.all().iter().min().filter(|_| replicas.is_cold())?;
+        if !replicas.is_cold() {
+            return None;
+        }
+        let server = replicas.all().iter().min()?;
         let pool = {
             let mut pools = self.pools.lock();
             if !pools.contains_key(server) {

@@ -6,7 +6,7 @@ use http_body_util::BodyExt;
 use super::compressed::{located, source, text};
 use super::*;
 use crate::admission::testing::{admission_of, as_tenant, in_request, runtime_clock};
-use crate::admission::{Admission, RequestKind};
+use crate::admission::{Admission, Meter, RequestKind};
 use crate::limits::COLD_READS_MAX;
 use crate::memory::gauge::BufferGauge;
 use crate::reply::ReplyBody;
@@ -19,7 +19,10 @@ async fn respond(download: Download, length: usize, tenant: u128) -> ReplyBody {
     let admission: Arc<Admission> = admission_of(tenant, RequestKind::Read);
     let stream = in_request(Arc::clone(&admission), download.start()).await.unwrap();
     let mut body = ReplyBody::sized(length as u64, stream);
-    body.send_to_client(Activity::new(BufferGauge::default(), ManualClock::at(0)).begin(), admission);
+    body.send_to_client(
+        Activity::new(BufferGauge::default(), ManualClock::at(0)).begin(),
+        Some(Meter::for_response(admission)),
+    );
     body
 }
 

@@ -1,7 +1,6 @@
 //! Response bodies.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -9,14 +8,14 @@ use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use tokio::sync::oneshot;
 
-use crate::admission::{Admission, Meter};
+use crate::admission::Meter;
 use crate::download::producer::{PartStream, StreamError};
 use crate::server::activity::InFlight;
 
 /// A response body. Its length is known, except for archives, batch reads and gRPC replies.
 pub(crate) struct ReplyBody {
     inner: Inner,
-    /// Set once the body goes to a client. The request then keeps its permit until the body is dropped.
+    /// Set if a client can delay the body. The request then keeps its permit until the body is dropped.
     meter: Option<Meter>,
     _in_flight: Option<InFlight>,
 }
@@ -50,8 +49,9 @@ impl ReplyBody {
     }
 
     /// Marks the body as a client's. Its connection is busy until the body is dropped.
-    pub(crate) fn send_to_client(&mut self, in_flight: InFlight, admission: Arc<Admission>) {
-        (self._in_flight, self.meter) = (Some(in_flight), Some(Meter::for_response(admission)));
+    pub(crate) fn send_to_client(&mut self, in_flight: InFlight, meter: Option<Meter>) {
+        self._in_flight = Some(in_flight);
+        self.meter = meter;
     }
 
     pub(crate) fn empty() -> Self {

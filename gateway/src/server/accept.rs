@@ -5,9 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryFutureExt;
-use http::header::CONNECTION;
-use http::{HeaderValue, Request, Version};
+use http::Request;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -200,14 +198,7 @@ async fn connection(
         // The connection always reserves space for the handler's future. Boxing it keeps idle connections
         // small.
         move |request: Request<_>| {
-            let is_last = app.is_stopping() && request.version() == Version::HTTP_11;
-            let request = backlog.track(request);
-            Box::pin(serve(Arc::clone(&app), activity.begin(), port, request).map_ok(move |mut reply| {
-                if is_last {
-                    reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-                }
-                reply
-            }))
+            Box::pin(serve(Arc::clone(&app), activity.begin(), port, backlog.track(request)))
         }
     });
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));

@@ -7,7 +7,6 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use futures::future::Either;
 use hay_client::filer::Connection;
 use hay_common::error::ErrorCode;
 use hay_proto::rpc::RequestContext;
@@ -60,29 +59,31 @@ pub(crate) async fn serve(
     };
     let (Port::Native { peer } | Port::S3 { peer }) = port;
     let is_http2 = request.version() == Version::HTTP_2;
+    let is_last = app.is_stopping() && request.version() == Version::HTTP_11;
     let admission = Admission::new(Some(peer), is_http2, app.deps.clock.clone());
     let context = RequestContext::new(id).with_attachment(admission.clone());
     let span = tracing::debug_span!("http", request_id = %id, method = %request.method(), path = request.uri().path());
     let cors_origin = cors::matching(&app.config.cors_origins, request.headers());
-    let mut reply = {
-        // Pinned, so that the wrappers move a pointer instead of the whole future.
-        let reply = pin!(match port {
-            Port::Native { peer } => {
-                let connection = Connection { peer, is_tls: app.config.certificate.is_some() };
-                Either::Left(check_and_route(&app, &in_flight, &admission, connection, found, request))
-            }
-            Port::S3 { peer } =>
-                Either::Right(s3::answer(&app, &in_flight, &admission, Some(peer), request).boxed()),
-        });
-        context.clone().scope(reply).instrument(span.clone()).await
+    let mut reply = match port {
+        Port::Native { peer } => {
+            let connection = Connection { peer, is_tls: app.config.certificate.is_some() };
+            // Pinned, so that the wrappers move a pointer instead of the whole future.
+            let reply = pin!(check_and_route(&app, &in_flight, &admission, connection, found, request));
+            context.clone().scope(reply).instrument(span.clone()).await
+        }
+        Port::S3 { peer } => {
+            let reply = s3::answer(&app, &in_flight, &admission, Some(peer), request).boxed();
+            context.clone().scope(reply).instrument(span.clone()).await
+        }
     };
     // Clients that keep retrying must not occupy every connection.
-    if admission.is_refused() && !is_http2 {
+    if is_last || (admission.is_refused() && !is_http2) {
         reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    AdmissionControl::finish(&admission, reply.body());
+
     let is_rate_limited = admission.is_rate_limited();
-    reply.body_mut().send_to_client(in_flight, admission);
+    let meter = AdmissionControl::finish(admission, reply.body());
+    reply.body_mut().send_to_client(in_flight, meter);
     if is_head {
         into_length_only(&mut reply);
     }
