@@ -48,7 +48,12 @@ fn new_pool(target: &Target, silence_timeout: Duration) -> Result<reqwest::Clien
     let builder = || http_builder(target).tcp_user_timeout(silence_timeout);
     let pool = if target.servers.iter().all(|server| is_plain_http(server)) {
         // Only a proxy can need CA certificates, and plain HTTP must work on a machine without them.
-        builder().build().or_else(|_| builder().tls_certs_only([]).build())
+        let without_certificates = || builder().tls_certs_only([]).build();
+        if may_use_proxy(target) {
+            builder().build().or_else(|_| without_certificates())
+        } else {
+            without_certificates()
+        }
     } else {
         let config = hay_tls::client_config(target.ca_file.as_deref())
             .map_err(|error| ApiError::Tls { server: target.servers.join(", "), cause: error.to_string() })?;
@@ -73,8 +78,12 @@ fn http_builder(target: &Target) -> reqwest::ClientBuilder {
         // Following a redirect could leak the token.
         .redirect(reqwest::redirect::Policy::none())
         .user_agent(concat!("hay/", env!("CARGO_PKG_VERSION")));
-    // Proxy settings from the environment are not meant for loopback addresses.
-    if target.servers.iter().all(|server| is_local(server)) { builder.no_proxy() } else { builder }
+    if may_use_proxy(target) { builder } else { builder.no_proxy() }
+}
+
+/// Proxy settings from the environment are not meant for loopback addresses.
+fn may_use_proxy(target: &Target) -> bool {
+    !target.servers.iter().all(|server| is_local(server))
 }
 
 /// Repeats a name's addresses. The connector divides its timeout among them, and a load balancer chooses a gateway
