@@ -30,7 +30,7 @@ fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
 /// Finds the volume file and offset of a stored file's data, which is incompressible and thus stored
 /// verbatim.
 fn locate_data(dir: &Path, pattern: &Pattern) -> Option<(PathBuf, u64)> {
-    let prefix = &pattern.bytes()[..64];
+    let prefix = &Pattern::new(pattern.seed, 64).bytes();
     files(dir, "vol").into_iter().find_map(|path| {
         // A compaction may be replacing the file right now.
         let bytes = std::fs::read(&path).ok()?;

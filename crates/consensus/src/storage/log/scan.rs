@@ -91,7 +91,9 @@ pub(super) fn scan(bytes: &[u8], mark: u64) -> Result<Vec<Found>, u16> {
 /// Classifies the `length` bytes at `at`, whose checksum failed.
 fn unreadable(bytes: &[u8], at: usize, length: usize) -> Condition {
     let last_page = (at + length - UNWRITTEN_BYTES_MIN) / PAGE_BYTES * PAGE_BYTES;
-    let is_zero = |rest: &[u8]| rest.iter().all(|byte| *byte == 0);
+    // Comparing blocks is much faster than comparing bytes, and a segment ends in megabytes of zeros.
+    static ZEROS: [u8; 4096] = [0; 4096];
+    let is_zero = |rest: &[u8]| rest.chunks(ZEROS.len()).all(|block| ZEROS.starts_with(block));
     match last_page > at && bytes.get(last_page..at + length).is_some_and(is_zero) {
         true => Condition::Partial,
         false => Condition::Damaged,

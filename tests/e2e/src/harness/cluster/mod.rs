@@ -2,6 +2,7 @@
 
 mod process;
 mod proxy;
+pub(crate) mod sockets;
 
 use std::fs::File;
 use std::io::Write;

@@ -16,6 +16,8 @@ use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use super::sockets::caller_of;
+
 /// Maximum bytes forwarded at a time.
 const SEGMENT_BYTES_MAX: usize = 64 << 10;
 /// Maximum segments in flight in one direction of a connection.
@@ -252,30 +254,4 @@ async fn wait_for_link(
             Condition::Cut => links.changed().await.map_err(io::Error::other)?,
         }
     }
-}
-
-/// Returns the name of the process that owns the socket connected from `from` to `to`.
-fn caller_of(from: SocketAddr, to: SocketAddr, processes: &Mutex<HashMap<u32, String>>) -> Option<String> {
-    // The kernel formats only the part of the table that is read.
-    let table = io::BufReader::new(std::fs::File::open("/proc/net/tcp").ok()?);
-    let (from, to) = (hex(from), hex(to));
-    let inode = io::BufRead::lines(table).map_while(Result::ok).find_map(|line| {
-        let mut fields = line.split_ascii_whitespace().skip(1);
-        let (local, remote) = (fields.next()?, fields.next()?);
-        let inode = fields.nth(6)?;
-        (local == from && remote == to).then(|| format!("socket:[{inode}]"))
-    })?;
-    let processes: Vec<_> = processes.lock().unwrap().iter().map(|(p, n)| (*p, n.clone())).collect();
-    processes.into_iter().find(|(pid, _)| owns_socket(*pid, &inode)).map(|(_, name)| name)
-}
-
-fn owns_socket(pid: u32, socket: &str) -> bool {
-    let Ok(open) = std::fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
-    open.flatten().any(|fd| std::fs::read_link(fd.path()).is_ok_and(|target| target.as_os_str() == socket))
-}
-
-/// Formats an IPv4 address as in /proc/net/tcp.
-fn hex(address: SocketAddr) -> String {
-    let SocketAddr::V4(address) = address else { return String::new() };
-    format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port())
 }
