@@ -5,8 +5,6 @@ cd "$(dirname "$0")/.."
 profile=$1
 target=${CARGO_TARGET_DIR:-target}
 build=(cargo build --locked --profile "$profile" -p hay-cli)
-# With the tests' features of third-party crates, `make test` need not compile those crates again.
-[ "$profile" = release ] || build+=(-p hay-features)
 
 sh scripts/setup.sh packages
 sh scripts/dependency-cache.sh restore "$profile"
