@@ -10,8 +10,8 @@ use hay_common::units::parse_size;
 use hay_csi::{Controller, Mounter, NodePlugin};
 use tokio::net::UnixListener;
 
-use crate::environment::{Global, random};
 use crate::mount::stop_signal;
+use crate::support::environment::{Global, random};
 
 #[derive(Debug, Subcommand)]
 pub enum CsiCommand {

@@ -1,23 +1,31 @@
 //! The `hay` command line: flags, and the file, administration and offline commands.
 //!
-//! `flags` parses the arguments, and `run` calls the command, or its group in `admin`. A command returns an
-//! exit code or an error; nothing else ends the process. Servers are started by `hay-server`, and benchmarks
-//! by `hay-bench`.
+//! A command returns an exit code or an error; nothing else ends the process. Servers are started by `hay-server`,
+//! and benchmarks by `hay-bench`.
+//!
+//! # Layers
+//!
+//! A module imports only from its own layer and those before it.
+//!
+//! 1. `limits`, `support`, `flags`: what several commands share.
+//! 2. `files`, `mount`, `csi`, `offline`, `profiles`, `sso`: the commands for files, mounts, stopped stores and
+//!    sign-in.
+//! 3. `admin`, `offsite`, `undo`: the commands for administration and recovery.
+//! 4. `syntax`, `run`: parses the command line, and calls its command.
 
 mod admin;
 mod csi;
-mod environment;
 mod files;
 mod flags;
 mod limits;
-mod lookup;
 mod mount;
 mod offline;
 mod offsite;
 mod profiles;
-mod prompt;
 mod run;
 mod sso;
+mod support;
+mod syntax;
 #[cfg(test)]
 mod tests;
 mod undo;

@@ -11,10 +11,10 @@ use hay_http_client::config::{
 };
 use serde_json::json;
 
-use crate::admin::display::{optional, print, table_of, text};
 use crate::flags::{LoginArgs, LogoutArgs, ProfileCommand};
 use crate::limits::TOKEN_INPUT_BYTES_MAX;
 use crate::sso;
+use crate::support::display::{optional, print, table_of, text};
 
 /// Stands in for the token until the user has signed in or entered one.
 const NO_TOKEN: &str = "none-yet";

@@ -17,8 +17,10 @@ use hay_server::{roles, standalone};
 use crate::admin::keys::{KeyCommand, NewKeyFlags};
 use crate::admin::permissions::PermissionCommand;
 use crate::admin::shares::{ShareArgs, ShareCommand};
-use crate::environment::{Global, block_on, connect, random, server_exit};
-use crate::flags::{Cli, Command, UploadCommand, parse_arguments, with_tidy_help};
+use crate::flags::UploadCommand;
+use crate::support::environment::{Global, block_on, connect, random, server_exit};
+use crate::syntax::fallback::parse_arguments;
+use crate::syntax::{Cli, Command, with_tidy_help, with_tidy_help_for};
 use crate::{admin, csi, files, mount, offline, offsite, profiles, undo};
 
 /// Runs the command given in the process's arguments.
@@ -43,7 +45,7 @@ pub fn main() -> ExitCode {
 
 /// Parses the arguments. For help and usage errors, clap prints the message and exits with 0 or 2.
 fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
-    let command = with_tidy_help(roles::with_settings(Cli::command(), &arguments)?);
+    let command = with_tidy_help_for(roles::with_settings(Cli::command(), &arguments)?, &arguments);
     let matches = parse_arguments(command, &arguments).unwrap_or_else(|error| error.exit());
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // An explicit `--credentials` overrides `HAY_TOKEN`, which may belong to another tenant.

@@ -16,8 +16,8 @@ use reqwest::Url;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::admin::display::text;
 use crate::limits::{SSO_CONNECTIONS_MAX, SSO_RESPONSE_BYTES_MAX, SSO_TIMEOUT};
+use crate::support::display::text;
 
 /// The code, or the issuer's error.
 type Outcome = Result<String, String>;

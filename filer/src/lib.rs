@@ -1,10 +1,18 @@
 //! The filer: path index, manifests, contents and references, as a state machine behind a replicated log.
 //!
-//! The state machine itself is the `hay-namespace` crate. `store` keeps its rows in an embedded engine, and
-//! `postgres` in a database that several filers share. `server` runs the filer, and `grpc` converts its
-//! messages.
+//! The state machine itself is the `hay-namespace` crate.
 //!
 //! `docs/ARCHITECTURE.md` defines the terms.
+//!
+//! # Layers
+//!
+//! A module imports only from its own layer and those before it.
+//!
+//! 1. `limits`, `partitions`, `row_watch`, `fair_queue`: what both backends share.
+//! 2. `store`: keeps the rows in an embedded engine.
+//! 3. `postgres`: keeps them in a database that several filers share.
+//! 4. `server`: runs the filer on either.
+//! 5. `grpc`: converts its messages.
 
 mod fair_queue;
 mod grpc;
@@ -16,8 +24,12 @@ pub mod server;
 pub mod store;
 
 pub use hay_namespace::command::{Bootstrapped, TokenHash};
-pub use postgres::{Address as PostgresAddress, AddressError as PostgresAddressError};
-pub use postgres::{SharedContent, Steps as SharedContentSteps};
-pub use server::{CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PathIndexMode, StartError};
-pub use server::{ConversionError, Progress, force_single_node, from_postgres, into_postgres, mark_restored};
-pub use server::{OffsiteConfig, OffsiteTarget, PackerConfig, StoreNeedles};
+pub use postgres::{
+    Address as PostgresAddress, AddressError as PostgresAddressError, SharedContent,
+    Steps as SharedContentSteps,
+};
+pub use server::{
+    CollectorConfig, ConversionError, Filer, FilerConfig, FilerDeps, FilerNetwork, OffsiteConfig,
+    OffsiteTarget, PackerConfig, PathIndexMode, Progress, StartError, StoreNeedles, force_single_node,
+    from_postgres, into_postgres, mark_restored,
+};

@@ -1,5 +1,8 @@
 //! Gateway configuration. The defaults come from `hay_common::limits`; tests use smaller values.
 
+pub(crate) mod backups;
+pub(crate) mod cors;
+
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -19,21 +22,20 @@ use hay_proto::rpc::credential::ClusterKey;
 use hay_tls::ReloadingCertificate;
 use metrics_exporter_prometheus::PrometheusHandle;
 
-use crate::backup_schedule::BackupSchedule;
-use crate::cors::CorsOrigin;
+use crate::admission::Capacities;
 use crate::encryption::MasterKeys;
+use crate::identity::oidc::OidcConfig;
 use crate::limits::{
     BODY_BYTES_PER_S_MIN, BODY_EVICT_AFTER_IDLE, BODY_MEMORY_TIMEOUT, BODY_PRESSURE_BYTES_PER_S,
     BODY_PRESSURE_WINDOW, BODY_RATE_WINDOW, BODY_SPILL_AFTER_IDLE, CHUNK_BUDGET_CODEC_PERCENT,
     CHUNK_BUDGET_GROWING_PERCENT, HTTP_IDLE_TIMEOUT, HTTP_TRANSFERS_MAX, RESPONSE_BUDGET_BYTES,
     SHUTDOWN_GRACE, SMALL_BODY_BYTES_MAX, SPILL_BYTES_MAX, SPILL_PREFERRED_BYTES_MIN, SPILL_RETRY_PAUSE,
-    SPILL_STUCK_AFTER, SPILL_WRITES_MAX, TLS_HANDSHAKE_TIMEOUT,
+    SPILL_STUCK_AFTER, SPILL_WRITES_MAX,
 };
 use crate::memory::ledger::{LedgerLimits, SpillLimits};
 use crate::memory::rate::RateLimits;
-use crate::oidc::OidcConfig;
-use crate::s3::S3Config;
-use crate::server::tls::Acceptor;
+use backups::BackupSchedule;
+use cors::CorsOrigin;
 
 /// Operator settings.
 #[derive(Debug, Clone)]
@@ -148,9 +150,12 @@ impl GatewayConfig {
         }
     }
 
-    pub(crate) fn tls_acceptor(&self) -> Result<Option<Acceptor>, rustls::Error> {
-        let timeout = TLS_HANDSHAKE_TIMEOUT.min(self.header_timeout);
-        self.certificate.clone().map(|certificate| Acceptor::new(certificate, timeout)).transpose()
+    pub(crate) fn capacities(&self) -> Capacities {
+        Capacities {
+            requests: self.requests_max,
+            transfers: self.transfers_max,
+            connections: self.connections_max,
+        }
     }
 
     pub(crate) fn rate(&self) -> RateLimits {
@@ -227,4 +232,19 @@ pub struct GatewayDeps {
     pub metrics: PrometheusHandle,
     /// Further (role, check) pairs for `/readyz`, besides the filer and the master.
     pub ready: Vec<(String, ReadyCheck)>,
+}
+
+/// Operator settings of the S3 API.
+#[derive(Debug, Clone, Default)]
+pub struct S3Config {
+    /// Lower-case domains below which a host name selects a bucket.
+    pub domains: Vec<String>,
+    /// Whether bucket policies and ACLs can admit unsigned requests.
+    pub allow_anonymous: bool,
+    /// How long a copy or completion may take before its response begins. `None` selects the default.
+    pub keep_alive_after: Option<std::time::Duration>,
+    /// The endpoint to show to users, where a proxy or port mapping hides `port`.
+    pub public_url: Option<String>,
+    /// The listening port. The gateway sets it when it starts.
+    pub port: Option<u16>,
 }

@@ -6,8 +6,7 @@ mod transcode;
 use std::sync::Arc;
 
 use futures::stream;
-use hay_client::filer::Connection;
-use hay_client::filer::{ChangeKind, ChangesQuery, FeedChange, Since};
+use hay_client::filer::{ChangeKind, ChangesQuery, Connection, FeedChange, Since};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_PAGE_DEFAULT;
 use hay_proto::api::v1;
@@ -20,14 +19,14 @@ use tonic::{Request, Response, Status};
 
 use crate::admission::{Admission, Api, RequestKind, Subject};
 use crate::app::App;
-use crate::auth::Authenticated;
+use crate::identity::auth::Authenticated;
 use crate::limits::{BODY_RATE_WINDOW, CHANGES_REQUEST_BYTES_MAX, CHANGES_WAIT_MAX};
-use crate::reply::{Reply, ReplyBody};
-use crate::request::conditions::entity_tag;
-use crate::request::path::TreePath;
+use crate::message::backlog::ClientBody;
+use crate::message::reply::{Reply, ReplyBody};
+use crate::message::request::conditions::entity_tag;
+use crate::message::request::path::TreePath;
 use crate::routes::changes::{encode_page, next_page, since};
 use crate::routes::tree;
-use crate::server::backlog::ClientBody;
 
 /// Whether a request is a gRPC call. It must be a POST, because an uploaded file may have any content type.
 pub(crate) fn is_call<B>(request: &http::Request<B>) -> bool {

@@ -1,243 +1,55 @@
 //! The gateway: a stateless, streaming HTTP server in front of the internal services.
 //!
-//! A request is given an ID and a span (`server`), routed and authenticated (`routes`, `auth`), counted against
-//! its tenant (`admission`), and parsed and validated (`request`). A protocol-neutral operation (`operations`)
-//! then receives (`ingest`) or sends (`download`) data within the budgets of `memory`. The gateway asks the
-//! filer about files on every request, and caches no access decisions.
+//! The gateway asks the filer about files on every request, and caches no access decisions.
 //!
 //! `docs/ARCHITECTURE.md` defines the terms that all crates share. Each module defines its own.
+//!
+//! # Layers
+//!
+//! A module imports only from its own layer and those before it.
+//!
+//! 1. `limits`, `meters`, `outbound`, `tasks`: constants, metrics, HTTP clients and detached tasks.
+//! 2. `encryption`, `identity`: the keys of contents, and the credentials of callers.
+//! 3. `admission`, `memory`, `config`: the budgets that tenants share, and their settings.
+//! 4. `transfer`: the write path and the read path, each with its own state.
+//! 5. `message`: parses HTTP requests, and formats responses.
+//! 6. `app`: holds the state of all lower layers.
+//! 7. `operations`, `jobs`: file operations that know no protocol, and background work.
+//! 8. `routes`, `s3`, `grpc`: the three APIs.
+//! 9. `server`: accepts connections, and passes each request to its API.
 
-mod access_keys;
 mod admission;
 mod app;
-mod archive;
-mod auth;
-mod backup_schedule;
-mod caller_limits;
-mod chunk_codec;
-mod compose;
 mod config;
-mod cors;
-mod download;
 mod encryption;
 #[cfg(test)]
 mod faults;
-mod fingerprint;
 mod grpc;
-mod ingest;
-mod initial;
+mod identity;
+mod jobs;
 mod limits;
 mod memory;
+mod message;
 mod meters;
-mod oidc;
-mod openapi;
 mod operations;
 mod outbound;
-mod passwords;
-mod path_locks;
-mod presigned;
-mod reply;
-mod request;
-mod resumable;
 mod routes;
 mod s3;
 mod server;
-mod space;
 mod tasks;
-mod tenant_cache;
-mod tokens;
+mod transfer;
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
-
-use futures::future::BoxFuture;
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
-
-use backup_schedule::ScheduledBackups;
-use memory::spill::SpillDir;
-
-pub use access_keys::AccessKey;
-pub use backup_schedule::{BackupSchedule, BackupScheduleError};
-pub use config::{GatewayConfig, GatewayDeps, ReadyCheck};
-pub use cors::{CorsOrigin, ParseCorsOriginError};
+pub use config::backups::{BackupSchedule, BackupScheduleError};
+pub use config::cors::{CorsOrigin, ParseCorsOriginError};
+pub use config::{GatewayConfig, GatewayDeps, ReadyCheck, S3Config};
 pub use encryption::{
     BackupDecryptor, LocalKeys, LocalKeysError, MasterKeys, VaultConfig, VaultError, VaultKeys,
 };
-pub use initial::InitialSetup;
+pub use identity::access_keys::AccessKey;
+pub use identity::oidc::{Algorithm, OidcConfig, OidcConfigError, OidcRule, ParseAlgorithmError, SsoClient};
 pub use limits::READ_CACHE_BYTES;
-pub use oidc::{Algorithm, OidcConfig, OidcConfigError, OidcRule, ParseAlgorithmError, SsoClient};
-pub use openapi::openapi;
 pub use outbound::{CaBundle, CaBundleError};
-pub use s3::S3Config;
+pub use routes::openapi::openapi;
 pub use server::accept::Listeners;
-
-/// Interval of histogram upkeep, which keeps the histograms small when metrics are not scraped.
-const METRICS_UPKEEP: Duration = Duration::from_secs(5);
-
-/// Why a gateway failed to start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The listener's address could not be determined.
-    #[error("cannot use the HTTP listener: {0}")]
-    Listener(#[from] std::io::Error),
-    /// The spill directory is unusable.
-    #[error("cannot use {0} as the spill directory: {1}")]
-    SpillDir(PathBuf, std::io::Error),
-    /// The gateway would serve unencrypted HTTP on a non-loopback address.
-    #[error(
-        "{0} is reachable from other machines and the gateway has no TLS certificate; pass --tls-cert and \
-         --tls-key, listen on 127.0.0.1, or pass --insecure-no-tls"
-    )]
-    InsecureAddress(SocketAddr),
-    /// The TLS library refused its settings.
-    #[error("cannot configure TLS: {0}")]
-    Tls(#[from] rustls::Error),
-}
-
-/// A running gateway.
-pub struct Gateway {
-    address: SocketAddr,
-    s3_address: Option<SocketAddr>,
-    app: Arc<app::App>,
-    shutdown: CancellationToken,
-    task: JoinHandle<()>,
-}
-
-impl Gateway {
-    /// Serves HTTP or HTTPS on `listeners` until `shutdown` is cancelled. The metrics recorder must already be
-    /// installed.
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    pub fn start(
-        config: GatewayConfig,
-        deps: GatewayDeps,
-        listeners: Listeners,
-        shutdown: CancellationToken,
-    ) -> BoxFuture<'static, Result<Self, StartError>> {
-        // Boxed, so that this code is compiled once with this crate instead of in every program that starts a
-        // gateway.
-        Box::pin(Self::serve(config, deps, listeners, shutdown))
-    }
-
-    async fn serve(
-        config: GatewayConfig,
-        deps: GatewayDeps,
-        listeners: Listeners,
-        shutdown: CancellationToken,
-    ) -> Result<Self, StartError> {
-        let address = listeners.http.local_addr()?;
-        let s3_address = listeners.s3.as_ref().map(|listener| listener.local_addr()).transpose()?;
-        let tls = config.tls_acceptor()?;
-        let is_https = tls.is_some();
-        let addresses = std::iter::once(address).chain(s3_address);
-        for address in addresses.filter(|address| !is_https && !address.ip().is_loopback()) {
-            if !config.allow_insecure_http {
-                return Err(StartError::InsecureAddress(address));
-            }
-            tracing::warn!(
-                %address,
-                "serving HTTP without TLS on a non-loopback address; tokens and files can be intercepted"
-            );
-        }
-        let spill = spill_dir(&config, &deps).await?;
-        let computes_md5 = config.computes_md5 || s3_address.is_some();
-        let s3 = S3Config { port: s3_address.map(|address| address.port()), ..config.s3 };
-        let config = GatewayConfig { computes_md5, s3, ..config };
-        let app = app::App::new(config, deps, spill, shutdown.clone());
-        let jobs = run_background_jobs(Arc::clone(&app), shutdown.clone());
-        let serving = server::accept::run(Arc::clone(&app), listeners, tls, shutdown.clone());
-        let task = tokio::spawn(async move {
-            tokio::join!(serving, jobs);
-        });
-        tracing::info!(%address, https = is_https, "gateway listening");
-        Ok(Self { address, s3_address, app, shutdown, task })
-    }
-
-    /// The listening address.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
-
-    /// The listening address of the S3 API, if it is enabled.
-    pub fn s3_address(&self) -> Option<SocketAddr> {
-        self.s3_address
-    }
-
-    /// Checks that every role the gateway depends on is ready.
-    ///
-    /// # Errors
-    /// Returns the roles that are not ready, with the reasons.
-    pub async fn ready(&self) -> Result<(), String> {
-        let reasons = routes::health::not_ready_reasons(&self.app).await;
-        if reasons.is_empty() {
-            return Ok(());
-        }
-        Err(reasons
-            .into_iter()
-            .map(|(role, reason)| format!("{role}: {reason}"))
-            .collect::<Vec<_>>()
-            .join("; "))
-    }
-
-    /// Stops accepting connections, and waits up to the grace period for requests in flight.
-    pub async fn shutdown(self) {
-        self.shutdown.cancel();
-        if let Err(error) = self.task.await {
-            tracing::error!(%error, "gateway task failed");
-        }
-    }
-}
-
-async fn spill_dir(config: &GatewayConfig, deps: &GatewayDeps) -> Result<Option<SpillDir>, StartError> {
-    let Some(dir) = config.spill_dir.clone() else { return Ok(None) };
-    let (disk, reserve) = (deps.disk.clone(), config.free_space_reserve_bytes);
-    let opening = tokio::task::spawn_blocking({
-        let dir = dir.clone();
-        move || SpillDir::open(disk, dir, reserve)
-    });
-    let opened = opening.await.unwrap_or_else(|join_error| Err(std::io::Error::other(join_error)));
-    opened.map(Some).map_err(|error| StartError::SpillDir(dir, error))
-}
-
-async fn run_background_jobs(app: Arc<app::App>, shutdown: CancellationToken) {
-    let upkeep = async {
-        loop {
-            if let Some(cache) = &app.read_cache {
-                cache.free_expired(app.deps.clock.monotonic());
-            }
-            // For the operations port, which renders the metrics without calling the gateway.
-            routes::health::sample_metrics(&app);
-            tokio::time::sleep(METRICS_UPKEEP).await;
-            app.deps.metrics.run_upkeep();
-        }
-    };
-    let certificate_reload = async {
-        match app.config.certificate.clone() {
-            Some(certificate) => certificate.watch().await,
-            None => std::future::pending().await,
-        }
-    };
-    // The job stops when this function drops it.
-    let (_running, stop) = tokio::sync::watch::channel(false);
-    let backups = async {
-        match app.config.backups {
-            Some(schedule) => app.jobs.run(ScheduledBackups::new(Arc::clone(&app), schedule), stop).await,
-            None => std::future::pending().await,
-        }
-    };
-    tokio::select! {
-        () = shutdown.cancelled() => {}
-        () = backups => {}
-        () = certificate_reload => {}
-        () = upkeep => {}
-        () = app.admission.refresh_periodically() => {}
-        () = app.issuers.refresh_periodically() => {}
-        () = encryption::rewrap_periodically(&app) => {}
-        () = encryption::monitor(&app) => {}
-        () = app.secrets.renew_credentials() => {}
-    }
-}
+pub use server::initial::InitialSetup;
+pub use server::start::{Gateway, StartError};

@@ -3,9 +3,8 @@
 use hay_common::error::{ErrorCode, Failure};
 use hay_proto::rpc::RequestContext;
 use tokio::task::JoinHandle;
+use tokio_util::task::TaskTracker;
 use tracing::Instrument;
-
-use crate::app::App;
 
 /// Runs `work` in its own task and waits for it. hyper drops a handler when its client disconnects, but work
 /// that has started must finish.
@@ -13,21 +12,21 @@ use crate::app::App;
 /// # Errors
 /// Returns `internal` if the task panics or is cancelled.
 pub(crate) async fn run_detached<T: Send + 'static>(
-    app: &App,
+    tasks: &TaskTracker,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, Failure> {
-    spawn_detached(app, work).await.map_err(|_| task_failed())
+    spawn_detached(tasks, work).await.map_err(|_| task_failed())
 }
 
 /// Like `run_detached`, without waiting for the result.
 pub(crate) fn spawn_detached<T: Send + 'static>(
-    app: &App,
+    tasks: &TaskTracker,
     work: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {
     let work = work.instrument(tracing::Span::current());
     match RequestContext::current() {
-        Some(context) => app.tasks.spawn(context.scope(work)),
-        None => app.tasks.spawn(work),
+        Some(context) => tasks.spawn(context.scope(work)),
+        None => tasks.spawn(work),
     }
 }
 

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::core::MasterCore;
-use crate::heartbeat::Session;
+use crate::operations::heartbeat::Session;
 use crate::plan::cancel_repair;
 use crate::state::Peer;
 use convert::{encode_adopted, encode_faults, encode_lease, encode_page, encode_repair, encode_volume};

@@ -1,8 +1,19 @@
 //! The master service: the volume map and server registry, replicated by Raft, and write leases.
 //!
-//! [`state`] and [`plan`] do no I/O. [`live`] is the soft state that the leader builds from heartbeats and
-//! discards when its term ends. The core connects them to Raft, and one background job plans and executes
-//! changes. A master never connects to a volume server; it sends commands on the heartbeat streams.
+//! A master never connects to a volume server; it sends commands on the heartbeat streams.
+//!
+//! # Layers
+//!
+//! A module imports only from its own layer and those before it.
+//!
+//! 1. `format`, `info`, `limits`, `standalone_id`: constants and plain types.
+//! 2. `state`, `live`, `machine`: the replicated state, the soft state that the leader builds from heartbeats, and
+//!    the Raft state machine.
+//! 3. `plan`: decisions, without I/O.
+//! 4. `config`, `error`, `core`, `forced_recovery`: the running master, which connects the state to
+//!    Raft.
+//! 5. `operations`: what the leader does on request, or in a step of its planner.
+//! 6. `grpc`, `planner`, `start`: the service, the background job and startup.
 //!
 //! # Terms
 //!
@@ -36,51 +47,36 @@
 //!   its destination, and each replacement is a *transfer*. Two *cleanups* follow: a *release* deletes the
 //!   replica on a former member, and a *purge* deletes the volume's objects from the bucket.
 
-mod adopt;
-mod balance;
 mod config;
 mod core;
-mod drain;
 mod error;
 mod forced_recovery;
 mod format;
-mod gauges;
 mod grpc;
-mod heal;
-mod heartbeat;
 mod info;
 mod limits;
 pub mod live;
-mod losses;
 mod machine;
-mod maintenance;
-mod mixed;
-mod moves;
+mod operations;
 pub mod plan;
 mod planner;
-mod replica_count;
-mod salvage;
-mod servers;
-mod shards;
 mod standalone_id;
 mod start;
 pub mod state;
-mod status;
-mod volumes;
 
 #[cfg(test)]
 mod tests;
 
-pub use adopt::{AdoptError, Adopted};
 pub use config::{MasterConfig, MasterDeps, MasterNetwork};
 pub use core::MasterCore;
 pub use error::{ChangeError, HeartbeatError, LeaseError, MapError, RepairError, StartError};
 pub use forced_recovery::{force_single_node, forced_recovery};
 pub use info::{MapPage, MemberInfo, VolumeInfo, WriteLease};
-pub use losses::AbandonError;
 pub use machine::SnapshotVerifier;
-pub use maintenance::MaintenanceError;
-pub use moves::MoveError;
-pub use servers::ForgetError;
+pub use operations::adopt::{AdoptError, Adopted};
+pub use operations::losses::AbandonError;
+pub use operations::maintenance::MaintenanceError;
+pub use operations::moves::MoveError;
+pub use operations::servers::ForgetError;
+pub use operations::volumes::{CreateError, SealError};
 pub use start::Master;
-pub use volumes::{CreateError, SealError};

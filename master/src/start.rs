@@ -11,7 +11,7 @@ use crate::core::MasterCore;
 use crate::error::StartError;
 use crate::limits::RECOVERY_COPY_RESERVE_BYTES;
 use crate::machine::Machine;
-use crate::moves::STATE_VERSION;
+use crate::operations::moves::STATE_VERSION;
 use crate::planner::Planner;
 use crate::standalone_id::load_or_create;
 

@@ -352,10 +352,15 @@ async fn watch_version_advances_past_dropped_volume() {
     let dir = tempfile::tempdir().unwrap();
     let harness = Harness::start(dir.path()).await;
     let text = |text: &str| text.to_owned();
-    let info =
-        Node { address: text("here:1"), rack: text(""), host: text(""), zone: text(""), tier: text("") };
+    let info = Node {
+        address: text("here:1"),
+        rack: text(""),
+        host: text(""),
+        zone: text(""),
+        tier: text("").into(),
+    };
     harness.core.change(&state::Command::Register { node: node(1), info }).await.unwrap();
-    let class = Class { size: SizeClass::Small, replicas: 1, tier: text(""), collection: text("") };
+    let class = Class { size: SizeClass::Small, replicas: 1, tier: text("").into(), collection: text("") };
     let new_volume = NewVolume { class, nodes: vec![node(1)] };
     let created = harness.core.change(&state::Command::Create(vec![new_volume])).await.unwrap();
     let Outcome::Created(ids) = created else { panic!("{created:?}") };

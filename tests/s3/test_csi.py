@@ -53,7 +53,7 @@ class Driver:
     def call(self, service, method, key=None, **request):
         request |= {"secrets": {"token": key.token}} if key else {}
         command = [ROOT / ".cache/grpcurl/bin/grpcurl", "-plaintext", "-authority=localhost", "-d=@"]
-        command += [f"-import-path={ROOT}/crates/csi/proto", "-proto=csi.proto"]
+        command += [f"-import-path={ROOT}/clients/csi/proto", "-proto=csi.proto"]
         command += [f"unix://{self.directory / service.lower()}", f"csi.v1.{service}/{method}"]
         result = subprocess.run(
             command, input=json.dumps(request), capture_output=True, text=True, check=False

@@ -4,6 +4,8 @@
 //! Each stream starts with a full report. Changes follow every second, or as soon as a command completes.
 //! Volumes that have only been read take turns, so that reads do not multiply the masters' work.
 
+pub(crate) mod grpc;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,11 +26,11 @@ use tokio::sync::{mpsc, watch};
 
 use crate::command_queue::{CommandQueue, QueuedCommand};
 use crate::config::VolumeServerConfig;
-use crate::grpc::heartbeat::{self as wire, Command, Report};
 use crate::maintenance::Maintenance;
 use crate::replicate::{Confirmation, Replication};
 use crate::shutdown::stopping;
 use crate::store::{Store, VolumeInfo};
+use grpc::{Command, Report};
 
 /// The backoff for reconnecting to a master. The server retries forever.
 const RECONNECT: RetryPolicy = RetryPolicy {
@@ -160,7 +162,7 @@ impl Heartbeat {
         self.queue.begin();
         let first = self.reports(true, &HashSet::new());
         // Send and open concurrently: the first report may need more messages than the channel can buffer.
-        let opened = async { tokio::join!(send(&reports, first), wire::open(master, outgoing)) };
+        let opened = async { tokio::join!(send(&reports, first), grpc::open(master, outgoing)) };
         let opened = tokio::select! {
             () = stopping(stopped) => return StreamEnd::Stopping,
             opened = opened => opened,

@@ -1,9 +1,19 @@
 //! The volume server: needle storage, group commit, recovery and heartbeats.
 //!
-//! `store` manages the volumes of one directory and does no networking. `server` is the core that implements
-//! the service trait. `heartbeat` reports to the masters, and `command_queue` executes their commands.
-//! `maintenance` compacts and scrubs volumes, `tiers` implements storage tiering, and `erasure` erasure coding.
-//! Wire types stay in `grpc`.
+//! Wire types stay in `grpc` modules and in `peers`.
+//!
+//! # Layers
+//!
+//! A module imports only from its own layer and those before it.
+//!
+//! 1. `limits`, `pacing`, `shutdown`: constants, and helpers for background work.
+//! 2. `store`, `store_jobs`, `config`: the volumes of one directory, without networking.
+//! 3. `failure`, `peers`: error codes, and calls to other volume servers.
+//! 4. `erasure`, `tiers`: volumes whose data is in shards or in a bucket.
+//! 5. `replicate`, `maintenance`: replication, repair, compaction and scrubbing.
+//! 6. `command_queue`, `heartbeat`: executes the masters' commands, and reports to them.
+//! 7. `server`: starts and owns all of these.
+//! 8. `grpc`: the handlers of the volume service.
 //!
 //! # Terms
 //!
@@ -25,10 +35,13 @@
 mod command_queue;
 mod config;
 mod erasure;
+mod failure;
 mod grpc;
 mod heartbeat;
 mod limits;
 mod maintenance;
+mod pacing;
+mod peers;
 mod replicate;
 mod server;
 mod shutdown;

@@ -5,7 +5,7 @@ use hay_common::text::escape_controls;
 use hay_common::units::format_time;
 use hay_http_client::{ApiError, Client};
 
-use super::display::table;
+use crate::support::display::table;
 
 /// Returns no servers if the gateway runs a release without this route.
 pub(super) async fn fetch(client: &Client) -> Result<Vec<ServerJobs>, ApiError> {

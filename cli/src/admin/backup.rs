@@ -14,10 +14,10 @@ use hay_common::ids::{BackupId, VolumeId};
 use hay_common::units::{format_bytes, format_duration, format_time};
 use serde_json::json;
 
-use super::display::{comma_separated, optional, print, text};
 use crate::flags::BackupArgs;
 use crate::offline::{BackupDirectory, MANIFEST, Manifest, ROWS, sha256_file};
-use crate::prompt::confirm;
+use crate::support::display::{comma_separated, optional, print, text};
+use crate::support::prompt::confirm;
 
 /// Polling interval while the filer writes a backup.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -277,7 +277,7 @@ mod tests {
     use super::*;
     use crate::admin::filer::FilerCommand;
     use crate::admin::testing::{MockGateway, NO_CONTENT, TIME, merged, parse, parse_command, uuid};
-    use crate::flags::Command;
+    use crate::syntax::Command;
 
     const ID: &str = "0b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40";
 

@@ -6,9 +6,9 @@ use hay_command::{CommandError, Context, Exit};
 use hay_common::chunking::Chunking;
 use hay_http_client::remote::RemotePath;
 
-use super::display::{print, text};
 use super::policies::{policy_line, with_policy_table};
-use crate::lookup::with_directory_slash;
+use crate::support::display::{print, text};
+use crate::support::lookup::with_directory_slash;
 
 /// `hay chunking …`.
 #[derive(Debug, Clone, Subcommand)]

@@ -3,7 +3,7 @@
 use hay_common::tiers::{CODED_TARGET, ErasureStatus, Job, VolumeCoding};
 use hay_common::units::{format_bytes, pluralize};
 
-use super::display::text;
+use crate::support::display::text;
 
 /// Where a move starts, as `hay volume move --to` would name it.
 pub fn source(job: &Job) -> &'static str {

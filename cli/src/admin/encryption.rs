@@ -15,11 +15,11 @@ use hay_gateway::LocalKeys;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
-use super::display::{print, table, table_of, text};
 use super::policies::{policy_line, with_policy_table};
-use crate::environment::Global;
 use crate::limits::SECRET_FILE_BYTES_MAX;
-use crate::lookup::with_directory_slash;
+use crate::support::display::{print, table, table_of, text};
+use crate::support::environment::Global;
+use crate::support::lookup::with_directory_slash;
 
 /// `hay encryption …`.
 #[derive(Debug, Clone, Subcommand)]

@@ -7,9 +7,9 @@ use hay_server::roles::{FilerArgs, run_filer};
 
 use super::backup::backup;
 use super::metadata_scrub::compact_filers;
-use crate::environment::{Global, block_on, random, server_exit};
 use crate::flags::{BackupArgs, ConvertArgs, FindBackupArgs, RestoreArgs, RestoredArgs, SharedContentArgs};
 use crate::offline;
+use crate::support::environment::{Global, block_on, random, server_exit};
 
 /// `hay filer`: runs a filer or one of the metadata maintenance subcommands.
 #[derive(Debug)]

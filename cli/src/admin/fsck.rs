@@ -5,17 +5,18 @@ use hay_command::{CommandError, Context, Exit};
 use hay_common::error::ErrorCode;
 use hay_common::ids::VolumeId;
 use hay_common::model::VolumeState;
+use hay_common::offsite::LossSite;
 use hay_common::units::{format_bytes, pluralize};
 use serde::Serialize;
 use serde_json::json;
 
-use super::display::{print, text};
+use super::lost_files::LostFiles;
 use super::metadata_scrub::{Scrubbed, scrub_metadata};
-use super::paging::select_volumes;
-use super::volume::abandon::LostFiles;
 use crate::flags::FsckArgs;
 use crate::limits::UNREADABLE_SAMPLE_MAX;
-use crate::prompt::is_confirmed;
+use crate::support::display::{print, text};
+use crate::support::paging::select_volumes;
+use crate::support::prompt::is_confirmed;
 
 /// Totals of the scan for orphan needles, which no metadata references.
 #[derive(Debug, Default)]
@@ -208,7 +209,7 @@ fn report(scan: &OrphanScan, volumes: usize, contents: &ContentScan) -> String {
         lines.push(format!(
             "  {} in volume {} {state}: {}",
             text(&copy.hash),
-            copy.volume,
+            LossSite::from(copy.volume),
             text(&copy.problem)
         ));
     }

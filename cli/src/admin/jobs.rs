@@ -6,8 +6,8 @@ use hay_common::text::escape_controls;
 use hay_common::tiers::{Job, JobAction, JobList, JobState};
 use hay_common::units::format_bytes;
 
-use super::display::{print_unsorted, table};
 use super::{background_jobs, coding};
+use crate::support::display::{print_unsorted, table};
 
 /// `hay job …`.
 #[derive(Debug, Clone, Subcommand)]

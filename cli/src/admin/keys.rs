@@ -18,10 +18,10 @@ use hay_server::key_file;
 use serde::Serialize;
 use serde_json::json;
 
-use super::display::{optional, print, table_of, text, variant_name};
 use super::own_tenant;
-use super::paging::all_pages;
-use crate::prompt::{Confirmation, confirm, dry_run_help};
+use crate::support::display::{optional, print, table_of, text, variant_name};
+use crate::support::paging::all_pages;
+use crate::support::prompt::{Confirmation, confirm, dry_run_help};
 
 /// The owner, name and limits of a new key.
 #[derive(Debug, Clone, clap::Args)]

@@ -5,8 +5,8 @@ use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_http_client::remote::RemotePath;
 
-use super::display::{print, text};
 use super::permissions::Permission;
+use crate::support::display::{print, text};
 
 /// `hay link`.
 #[derive(Debug, Clone, Args)]

@@ -8,8 +8,8 @@ use hay_common::units::format_bytes;
 use hay_http_client::ApiError;
 use serde::Serialize;
 
-use super::display::{print, text};
 use crate::limits::METADATA_SCRUB_POLL_INTERVAL;
+use crate::support::display::{print, text};
 
 /// The result of one server's scrub, or of a whole group's if the call failed.
 #[derive(Debug, Serialize)]

@@ -8,12 +8,12 @@ use hay_common::text::escape_controls;
 use hay_common::units::{format_bytes, pluralize};
 use serde_json::json;
 
-use super::display::{optional, print, table_of, text};
-use super::paging::all_pages;
 use super::permissions::Permission;
 use super::quota::{QuotaArgs, with_limits};
 use super::usage::print_usage;
-use crate::prompt::{Confirmation, confirm, dry_run_help};
+use crate::support::display::{optional, print, table_of, text};
+use crate::support::paging::all_pages;
+use crate::support::prompt::{Confirmation, confirm, dry_run_help};
 
 /// `hay namespace …`.
 #[derive(Debug, Clone, Subcommand)]
@@ -268,7 +268,7 @@ async fn delete(
 mod tests {
     use super::*;
     use crate::admin::testing::{MockGateway, TIME, parse_command, sample_usage, uuid};
-    use crate::flags::Command;
+    use crate::syntax::Command;
 
     #[tokio::test]
     async fn commands_send_their_arguments() {

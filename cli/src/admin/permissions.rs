@@ -9,9 +9,9 @@ use hay_http_client::Grantee;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
-use super::display::{optional, print, table_of, text};
-use super::paging::all_pages;
 use super::shared_with_me::suggest_shared;
+use crate::support::display::{optional, print, table_of, text};
+use crate::support::paging::all_pages;
 
 /// A level of access to a file, or to a directory and everything below it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -226,7 +226,7 @@ fn rules_table(rules: &[api::S3AccessRule]) -> impl std::fmt::Display {
 mod tests {
     use super::*;
     use crate::admin::testing::{MockGateway, NO_CONTENT, parse_command};
-    use crate::flags::Command;
+    use crate::syntax::Command;
 
     #[tokio::test]
     async fn commands_send_their_arguments() {

@@ -2,7 +2,7 @@
 
 use hay_common::text::escape_controls;
 
-use super::display::{table_of, text};
+use crate::support::display::{table_of, text};
 
 /// Describes the policy that applies to `path`. `set_on` is the directory that sets it.
 pub fn policy_line(path: &str, policy: &str, set_on: Option<&str>) -> String {

@@ -10,8 +10,8 @@ use hay_http_client::ApiError;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
-use super::display::{optional, print, table_of, text, variant_name};
-use super::paging::all_pages;
+use crate::support::display::{optional, print, table_of, text, variant_name};
+use crate::support::paging::all_pages;
 
 /// `hay public-link …`.
 #[derive(Debug, Clone, Subcommand)]

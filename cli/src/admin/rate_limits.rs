@@ -5,8 +5,8 @@ use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::units::{UnitError, parse_rate};
 
-use super::display::{print, text};
 use super::quota::{Limit, format_like_limit};
+use crate::support::display::{print, text};
 
 fn parse_requests(text: &str) -> Result<Limit, &'static str> {
     if text == "none" {

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 
-use super::display::print;
+use crate::support::display::print;
 
 /// `hay s3 …`.
 #[derive(Debug, Clone, Subcommand)]

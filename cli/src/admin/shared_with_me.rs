@@ -7,8 +7,8 @@ use hay_common::error::ErrorCode;
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use super::display::{optional, print, table_of, text};
-use super::paging::all_pages;
+use crate::support::display::{optional, print, shell_word, table_of, text};
+use crate::support::paging::all_pages;
 
 /// `hay shared`.
 #[derive(Debug, Clone, Args)]
@@ -79,14 +79,6 @@ fn next_step(item: &api::SharedItem) -> String {
             format!("ask the owner for the reference{also}, then: hay import REFERENCE {target}{flag}")
         }
         _ => String::new(),
-    }
-}
-
-/// Quotes a word for a POSIX shell. Other tenants choose these names, and users paste the commands.
-pub fn shell_word(word: &str) -> String {
-    match word.chars().all(|c| c.is_alphanumeric() || "/:._-".contains(c)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
     }
 }
 

@@ -15,11 +15,11 @@ use hay_http_client::ApiError;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
-use super::display::{comma_separated, optional, print, table_of, text, variant_name};
-use super::paging::all_pages;
 use crate::limits::SECRET_FILE_BYTES_MAX;
-use crate::lookup::stat_file_or_directory;
-use crate::prompt::{Confirmation, confirm, dry_run_help};
+use crate::support::display::{comma_separated, optional, print, table_of, text, variant_name};
+use crate::support::lookup::stat_file_or_directory;
+use crate::support::paging::all_pages;
+use crate::support::prompt::{Confirmation, confirm, dry_run_help};
 
 /// `hay share …`.
 #[derive(Debug, Clone, Subcommand)]

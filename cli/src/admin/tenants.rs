@@ -10,12 +10,12 @@ use hay_http_client::ApiError;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
-use super::display::{optional, print, table_of, text};
-use super::paging::all_pages;
 use super::quota::{QuotaArgs, with_limits};
 use super::rate_limits::{self, RateLimitArgs};
 use super::usage::print_usage;
-use crate::prompt::{Confirmation, confirm, dry_run_help};
+use crate::support::display::{optional, print, table_of, text};
+use crate::support::paging::all_pages;
+use crate::support::prompt::{Confirmation, confirm, dry_run_help};
 
 /// Polling interval while a deleted tenant's files are removed.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -11,8 +11,8 @@ use hay_http_client::mock::{RequestLog, Step, response, start_mock};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::flags::{Cli, Command};
-use crate::prompt::Confirmation;
+use crate::support::prompt::Confirmation;
+use crate::syntax::{Cli, Command};
 
 /// Stands for a 204 response in [`MockGateway::start`].
 pub const NO_CONTENT: Value = Value::Null;

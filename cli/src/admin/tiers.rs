@@ -9,7 +9,7 @@ use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
 
 use super::coding;
-use super::display::{comma_separated, print, print_unsorted, table, text};
+use crate::support::display::{comma_separated, print, print_unsorted, table, text};
 
 /// `hay tier …`.
 #[derive(Debug, Clone, Subcommand)]

@@ -11,9 +11,9 @@ use hay_common::units::{format_bytes, parse_date};
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
-use super::display::{optional_size, print, table, text};
-use super::paging::all_pages;
 use super::quota::format_like_limit;
+use crate::support::display::{optional_size, print, table, text};
+use crate::support::paging::all_pages;
 
 /// `hay usage`.
 #[derive(Debug, Clone, Args)]

@@ -5,10 +5,10 @@ use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use serde_json::json;
 
-use super::display::{optional, print, table_of, text, variant_name};
 use super::own_tenant;
-use super::paging::all_pages;
-use crate::prompt::{Confirmation, confirm, dry_run_help};
+use crate::support::display::{optional, print, table_of, text, variant_name};
+use crate::support::paging::all_pages;
+use crate::support::prompt::{Confirmation, confirm, dry_run_help};
 
 /// A user's role within the tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -389,7 +389,7 @@ mod tests {
 
     use super::*;
     use crate::admin::testing::{MockGateway, NO_CONTENT, error_body, parse_command, uuid};
-    use crate::flags::Command;
+    use crate::syntax::Command;
 
     async fn run(gateway: &MockGateway, arguments: &[&str]) -> Result<Exit, CommandError> {
         match parse_command(arguments) {

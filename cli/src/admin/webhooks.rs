@@ -7,9 +7,9 @@ use hay_common::units::pluralize;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
-use super::display::{optional, print, table_of, text};
-use crate::prompt::{Confirmation, confirm};
-use crate::undo::restore::not_found;
+use crate::support::display::{optional, print, table_of, text};
+use crate::support::lookup::not_found;
+use crate::support::prompt::{Confirmation, confirm};
 
 /// `hay webhook …`.
 #[derive(Debug, Clone, Subcommand)]

@@ -4,7 +4,7 @@ use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use serde::Serialize;
 
-use super::display::{optional, print, text, variant_name};
+use crate::support::display::{optional, print, text, variant_name};
 
 #[derive(Serialize)]
 struct Report<'a> {

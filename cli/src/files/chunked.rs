@@ -28,8 +28,8 @@ use super::destination::{Destination, UploadError, blocking, compare};
 use super::get::expected_content;
 use super::source::{self, OpenFile, Source, SourceError};
 use super::unchanged::are_equal;
-use crate::admin::display::{optional, optional_size, print, table_of, text};
-use crate::admin::paging::all_pages;
+use crate::support::display::{optional, optional_size, print, table_of, text};
+use crate::support::paging::all_pages;
 
 const CHUNK_BYTES: u64 = CHUNK_BYTES_MAX as u64;
 /// Number of chunks of one file that are read or sent concurrently.

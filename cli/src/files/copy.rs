@@ -14,10 +14,10 @@ use tokio::task::JoinSet;
 use super::get::{name_clash_error, name_clashes, relative_to};
 use super::rename::resolve_destination;
 use super::totals::{Summary, Totals};
-use crate::admin::shared_with_me::shell_word;
 use crate::flags::{ConcatArgs, CpArgs};
 use crate::limits::JOBS_MAX;
-use crate::lookup::stat_file_or_directory;
+use crate::support::display::shell_word;
+use crate::support::lookup::stat_file_or_directory;
 
 /// Copies a file or a directory's contents on the server.
 pub async fn copy(args: CpArgs, context: Context) -> Result<Exit, CommandError> {

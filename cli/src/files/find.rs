@@ -65,7 +65,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::flags::{Cli, Command};
+    use crate::syntax::{Cli, Command};
 
     #[test]
     fn all_conditions_must_hold() {

@@ -10,7 +10,7 @@ use hay_common::units::{format_time, parse_timestamp};
 
 use super::scan::{self, JsonList, Start};
 use crate::flags::LsArgs;
-use crate::undo::snapshots::explain_missing;
+use crate::support::snapshots::explain_missing;
 
 /// Lists a directory one page at a time, without holding the full listing in memory.
 pub async fn list(args: LsArgs, context: Context) -> Result<Exit, CommandError> {

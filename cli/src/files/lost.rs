@@ -1,23 +1,19 @@
-//! `hay lost`, and the lookups with which uploads avoid skipping a file whose stored data is lost.
+//! `hay lost`.
 
-use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write};
 
-use hay_api::LostFile;
 use hay_command::{CommandError, Context, Exit};
-use hay_common::error::ErrorCode;
 use hay_common::ids::VolumeId;
-use hay_common::text::escape_controls;
-use hay_common::units::format_bytes;
+use hay_http_client::LostFilter;
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{Client, LostFilter};
 
 use super::scan::JsonList;
 use crate::flags::LostArgs;
+use crate::support::lost::{Listed, for_each, line};
 
 /// Lists the files that cannot be read. Finding some is not an error.
 pub async fn lost(args: LostArgs, context: Context) -> Result<Exit, CommandError> {
-    let (client, volume) = (&context.client, args.volume.map(VolumeId));
+    let (client, volume) = (&context.client, args.volume.map(VolumeId::from));
     let mut path = None;
     if !args.all {
         let named = RemotePath::parse_argument(&args.path)?;
@@ -41,64 +37,4 @@ pub async fn lost(args: LostArgs, context: Context) -> Result<Exit, CommandError
         context.out.note("no lost files are known");
     }
     Ok(Exit::Ok)
-}
-
-#[derive(Default)]
-pub struct Listed {
-    count: u64,
-    is_auditing: bool,
-}
-
-/// Calls `visit` for each lost file.
-pub async fn for_each(
-    client: &Client,
-    filter: &LostFilter<'_>,
-    mut visit: impl FnMut(LostFile) -> io::Result<()>,
-) -> Result<Listed, CommandError> {
-    let (mut listed, mut after) = (Listed::default(), Some(String::new()));
-    while let Some(cursor) = after {
-        let page = client.lost_files(filter, &cursor).await?;
-        listed.is_auditing |= page.auditing;
-        listed.count += page.files.len() as u64;
-        page.files.into_iter().try_for_each(&mut visit)?;
-        after = page.next;
-    }
-    Ok(listed)
-}
-
-/// Describes a file. Its path is in the form that other commands accept.
-pub fn line(file: &LostFile) -> String {
-    let tree = match file.tenant.as_deref() {
-        Some(namespace) if namespace.contains('/') => format!("/{namespace}"),
-        Some(tenant) => format!("/tenant:{tenant}"),
-        None => String::new(),
-    };
-    let version = file.version.as_ref().map(|version| format!("  version {version}")).unwrap_or_default();
-    let state = if file.abandoned { "abandoned" } else { "unreadable" };
-    let path = format!("{tree}/{}{version}", file.path);
-    format!(
-        "{state:<10}  volume {:<5} {:>10}  {}",
-        file.volume.0,
-        format_bytes(file.size),
-        escape_controls(&path)
-    )
-}
-
-/// Returns the paths, relative to `path`, of the current files there that cannot be read, or are in doubt.
-///
-/// # Errors
-/// An older server, or a caller who may only write, gets an empty set.
-pub async fn relative_paths(client: &Client, path: &RemotePath) -> Result<BTreeSet<String>, CommandError> {
-    let mut paths = BTreeSet::new();
-    let filter = LostFilter { path: Some(path), volume: None, doubtful: true };
-    let listed = for_each(client, &filter, |file| {
-        let relative = file.path.strip_prefix(path.as_str()).filter(|_| file.version.is_none());
-        paths.extend(relative.map(str::to_owned));
-        Ok(())
-    });
-    let tolerated = [ErrorCode::NotFound, ErrorCode::Forbidden, ErrorCode::PreconditionFailed];
-    match listed.await {
-        Err(error) if !tolerated.iter().any(|code| error.code == code.as_str()) => Err(error),
-        _ => Ok(paths),
-    }
 }

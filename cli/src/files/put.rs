@@ -1,6 +1,7 @@
 //! `hay put`.
 
 use crate::limits::JOBS_MAX;
+use crate::support::lost;
 
 mod sources;
 
@@ -23,7 +24,6 @@ use tokio::task::JoinSet;
 use self::sources::PlannedSource;
 use super::destination::Destination;
 use super::listed::ListingCursor;
-use super::lost;
 use super::rename::resolve_destination;
 use super::stream::upload_stream;
 use super::totals::{Summary, Totals};

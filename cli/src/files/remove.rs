@@ -11,10 +11,10 @@ use hay_http_client::remote::RemotePath;
 use serde::Serialize;
 
 use super::stat::GONE_CODE;
-use crate::admin::shared_with_me::shell_word;
 use crate::flags::RmArgs;
-use crate::lookup::stat_file_or_directory;
-use crate::prompt::confirm;
+use crate::support::display::shell_word;
+use crate::support::lookup::stat_file_or_directory;
+use crate::support::prompt::confirm;
 
 /// The removal has succeeded, so a failing server must not delay the exit for the sake of a hint.
 const HINT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,7 +6,7 @@ use hay_http_client::remote::RemotePath;
 
 use super::stat::GONE_CODE;
 use crate::flags::MvArgs;
-use crate::lookup::stat_file_or_directory;
+use crate::support::lookup::stat_file_or_directory;
 
 /// Renames a file or a directory, or moves it into another directory.
 pub async fn rename(args: MvArgs, context: Context) -> Result<Exit, CommandError> {

@@ -8,7 +8,7 @@ use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
 
 use crate::flags::StatArgs;
-use crate::lookup::stat_file_or_directory;
+use crate::support::lookup::stat_file_or_directory;
 
 /// Error code of a HEAD request for a revoked import or a broken link, which can only be removed or renamed.
 /// HEAD responses have no body with a more specific code.

@@ -21,17 +21,16 @@ use hay_common::text::escape_controls;
 use hay_http_client::remote::{RemotePath, STORED_PREFIX};
 
 use self::apply::{Applier, Outcome, Writer};
-pub use self::guard::DeleteLimit;
 use self::plan::{Action, Direction, Node, Options, Plan, Step, Tree};
 use self::renamed::OldPaths;
 use self::report::Report;
 use self::scan::Unreadable;
 use self::verified::Verified;
-use super::filter::parents;
 use super::get::{open_root, sync_directories};
-use super::lost;
 use super::put::jobs;
 use crate::flags::SyncArgs;
+use crate::support::filter::parents;
+use crate::support::lost;
 
 /// Makes one directory equal to another, of which one is local and one is stored.
 pub async fn sync(args: SyncArgs, context: Context) -> Result<Exit, CommandError> {

@@ -14,8 +14,9 @@ use hay_mount::attributes::FileAttributes;
 
 use super::destination::{UploadError, blocking};
 use super::get::expected_content;
+use super::ranged;
 use super::source::{self, Source, SourceError};
-use super::{lost, ranged};
+use crate::support::lost;
 
 /// The type with which the server returns a file that has none.
 const DEFAULT_CONTENT_TYPE: &str = "application/octet-stream";

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use hay_common::offsite::LossSite;
 use hay_common::units::{parse_duration, parse_size, parse_timestamp};
 
-use crate::files::Pattern;
+use crate::support::filter::Pattern;
 
 /// `hay du`.
 #[derive(Debug, Clone, Args)]
@@ -46,9 +47,9 @@ pub struct LostArgs {
     /// List the files of all tenants and shared namespaces; needs an administrator
     #[arg(long)]
     pub all: bool,
-    /// List only the files with lost data in this volume
+    /// List only the files with lost data in this volume, or `offsite`
     #[arg(long, value_name = "ID")]
-    pub volume: Option<u32>,
+    pub volume: Option<LossSite>,
 }
 
 /// `hay find`.

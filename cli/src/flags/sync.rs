@@ -2,11 +2,11 @@
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::str::FromStr;
 
 use clap::Args;
 
 use super::files::{JOBS, parse_bandwidth};
-use crate::files::DeleteLimit;
 
 /// `hay sync`.
 #[derive(Debug, Clone, Args)]
@@ -61,4 +61,23 @@ pub struct SyncArgs {
     /// Maximum bytes per second, e.g. 10MiB
     #[arg(long, value_name = "RATE", value_parser = parse_bandwidth)]
     pub bandwidth: Option<u64>,
+}
+
+/// The value of `--max-delete`.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum DeleteLimit {
+    Files(usize),
+    Percent(f64),
+}
+
+impl FromStr for DeleteLimit {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let limit = match text.strip_suffix('%') {
+            Some(percent) => percent.parse().ok().filter(|p| (0.0..=100.0).contains(p)).map(Self::Percent),
+            None => text.parse().ok().map(Self::Files),
+        };
+        limit.ok_or("give a number of files, such as 100, or a percentage up to 100%, such as 10%")
+    }
 }

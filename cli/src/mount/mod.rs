@@ -23,7 +23,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 pub use self::flags::MountArgs;
 use self::flags::MountCommand;
-use crate::environment::Global;
+use crate::support::environment::Global;
 
 const TOKEN_READ_INTERVAL: Duration = Duration::from_secs(1);
 /// Each file that is being written has a spill file.

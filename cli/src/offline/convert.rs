@@ -21,8 +21,8 @@ use serde_json::json;
 use super::backup_directory::ROWS;
 use super::errors::local_error;
 use super::restore::read_backup;
-use crate::environment::random;
 use crate::flags::{ConvertArgs, SourceEngine};
+use crate::support::environment::random;
 
 /// The result of a conversion: both engines, the filer's new flags, and a summary of the rows (`None` if
 /// there was nothing to convert).

@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 
 use super::errors::local_error;
 use crate::limits::LOST_MEMBER_PROBE_TIMEOUT;
-use crate::prompt::confirm;
+use crate::support::prompt::confirm;
 
 /// `hay cluster force-recover`.
 #[derive(Debug, Clone, Args)]

@@ -18,7 +18,7 @@ use serde::Serialize;
 use super::errors::unreadable;
 use super::fsck_metadata::{Checked, FindingJson, Member, MemberJson, open_members, uses_database};
 use crate::flags::FsckArgs;
-use crate::prompt::is_confirmed;
+use crate::support::prompt::is_confirmed;
 
 /// The JSON report. `findings` and `volumes` combine all directories, so that a script that reads only these
 /// sees every finding.

@@ -13,7 +13,7 @@ use hay_filer::store;
 use serde::Serialize;
 
 use super::errors::{local_error, unreadable};
-use crate::prompt::is_confirmed;
+use crate::support::prompt::is_confirmed;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]

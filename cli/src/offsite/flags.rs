@@ -11,7 +11,7 @@ use hay_server::flags::{FileEngineFlag, LayoutFlag};
 use hay_server::roles::{InternalTlsFlags, MasterKeyFlags, OffsiteAccessFlags};
 
 use crate::flags::{TimeBound, parse_time_bound};
-use crate::prompt::Confirmation;
+use crate::support::prompt::Confirmation;
 
 #[derive(Debug, Subcommand)]
 pub enum OffsiteCommand {

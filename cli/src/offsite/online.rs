@@ -11,7 +11,7 @@ use hay_common::units::{format_bytes, pluralize};
 use serde_json::json;
 
 use super::flags::WaitArgs;
-use crate::admin::display::print;
+use crate::support::display::print;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A request for a point is repeated at this interval, because a new leader knows nothing of it.

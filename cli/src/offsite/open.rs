@@ -13,9 +13,9 @@ use hay_server::{roles, standalone};
 use super::flags::OpenArgs;
 use super::rebuild::{now_ms, temporary};
 use super::restore::Restore;
-use crate::environment::{block_on, random, server_exit};
 use crate::flags::RestoreArgs;
 use crate::offline::{local_error, restore_backup};
+use crate::support::environment::{block_on, random, server_exit};
 
 /// A server's default flags. The environment is ignored, because it may name the live store's disks and buckets.
 fn defaults<A: Args>(arguments: &[&str]) -> Result<A, CommandError> {

@@ -15,8 +15,8 @@ use hay_proto::rpc::credential::ClusterKey;
 use tempfile::TempDir;
 
 use super::flags::{Selection, Source};
-use crate::environment::random;
 use crate::offline::local_error;
+use crate::support::environment::random;
 
 pub(super) fn now_ms() -> u64 {
     SystemClock::shared().wall_ms()

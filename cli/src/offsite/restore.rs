@@ -17,8 +17,8 @@ use serde_json::json;
 
 use super::flags::{FollowArgs, RestoreArgs, Selection};
 use super::rebuild::{catch_up, describe_missing, now_ms, rebuild, substitute};
-use crate::environment::random;
 use crate::offline::local_error;
+use crate::support::environment::random;
 
 /// The shortest pause between two listings of the bucket.
 const FOLLOW_PAUSE_MIN: Duration = Duration::from_millis(100);

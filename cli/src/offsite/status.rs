@@ -6,7 +6,7 @@ use hay_common::date::rfc3339;
 use hay_common::text::escape_controls;
 use hay_common::units::format_duration;
 
-use crate::admin::display::print;
+use crate::support::display::print;
 
 /// Fails unless the store has a current and complete recovery point.
 pub(super) async fn status(context: Context) -> Result<Exit, CommandError> {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{CommandFactory, FromArgMatches};
 use hay_server::roles::with_settings;
 
-use crate::flags::{Cli, with_tidy_help};
+use crate::syntax::{Cli, with_tidy_help};
 
 fn deploy() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy")

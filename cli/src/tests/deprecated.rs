@@ -7,7 +7,7 @@ use clap::{CommandFactory, FromArgMatches};
 use hay_server::roles::with_settings;
 
 use crate::admin::filer::FilerCommand;
-use crate::flags::{Cli, Command};
+use crate::syntax::{Cli, Command};
 
 const GATEWAY: &str = "gateway --cluster-key k --masters a:1 --filers b:1";
 const FILER: &str = "filer --dir d --cluster-key k --masters a:1";

@@ -9,7 +9,7 @@ use clap::CommandFactory;
 use hay_common::error::ErrorCode;
 use serde_json::Value;
 
-use crate::flags::Cli;
+use crate::syntax::Cli;
 
 /// Checks `current_names` against the list `file` of every release, or writes that list into `HAY_FIXTURE`.
 fn assert_released_names_exist(file: &str, current_names: &BTreeSet<String>) {

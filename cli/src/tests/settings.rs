@@ -10,7 +10,7 @@ use hay_server::roles::{GatewayArgs, with_settings};
 use hay_server::standalone::Args;
 
 use crate::admin::filer::FilerCommand;
-use crate::flags::{Cli, Command};
+use crate::syntax::{Cli, Command};
 
 fn parse_role(role: &str, file: &str, flags: &[&str]) -> Result<Command, String> {
     parse_file("settings.toml", role, file, flags)

@@ -9,8 +9,7 @@ use hay_http_client::remote::RemotePath;
 use serde::Serialize;
 
 use super::restore::exists;
-use crate::admin::display::text;
-use crate::admin::shared_with_me::shell_word;
+use crate::support::display::{shell_word, text};
 
 /// What a restore does about former grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,7 +12,8 @@ use serde_json::json;
 
 use super::grants::{FormerGrants, GrantMode};
 use super::steps::{describe, run_steps};
-use crate::admin::display::{print, text};
+use crate::support::display::{print, text};
+use crate::support::lookup::not_found;
 
 #[derive(Debug, Clone, Args)]
 pub struct RestoreFlags {
@@ -128,15 +129,6 @@ pub async fn exists(path: &RemotePath, context: &Context) -> Result<bool, Comman
         Err(error) => Ok(CommandError::from(error).exit != Exit::NotFound),
         Ok(_) => Ok(true),
     }
-}
-
-/// Whether a listed path is `path` itself or below it.
-pub fn is_within(listed: &str, path: &RemotePath) -> bool {
-    listed == path.as_str() || listed.starts_with(path.as_directory().as_str())
-}
-
-pub fn not_found(message: String) -> CommandError {
-    CommandError { exit: Exit::NotFound, code: ErrorCode::NotFound.as_str().into(), message }
 }
 
 fn target_exists(target: &RemotePath) -> CommandError {

@@ -6,15 +6,15 @@ use clap::Subcommand;
 use hay_api::{CreateSnapshotRequest, OnExisting, Snapshot};
 use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::units::format_bytes;
+use hay_http_client::UndoOperation;
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{ApiError, UndoOperation};
 use serde_json::json;
 
-use super::restore::{RestoreFlags, is_within, not_found, restore};
+use super::restore::{RestoreFlags, restore};
 use super::steps::describe;
-use crate::admin::display::{print, table_of, text};
-use crate::admin::paging::all_pages;
-use crate::prompt::{Confirmation, confirm};
+use crate::support::display::{print, table_of, text};
+use crate::support::prompt::{Confirmation, confirm};
+use crate::support::snapshots::{find, snapshots};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -94,30 +94,6 @@ pub async fn run(command: SnapshotCommand, context: Context) -> Result<Exit, Com
             restore(&part, &[part.in_source(&name)?], OnExisting::Refuse, &flags, context).await
         }
     }
-}
-
-async fn snapshots(path: &RemotePath, context: &Context) -> Result<Vec<Snapshot>, ApiError> {
-    all_pages(async |after| {
-        context.client.snapshots(path, after).await.map(|page| (page.snapshots, page.next))
-    })
-    .await
-}
-
-/// Explains that `path` was not found in the snapshot `name`, if the snapshot is of a directory below it.
-pub async fn explain_missing(name: &str, path: &str, context: &Context) -> Option<CommandError> {
-    let path = RemotePath::parse_argument(path).ok()?.as_directory();
-    let root = RemotePath::parse(&find(name, &path, context).await.ok()?.path).ok()?;
-    (root.as_str() != path.as_str()).then(|| {
-        not_found(format!("snapshot {name:?} holds only {}; give that path or one below it", root.display()))
-    })
-}
-
-/// Finds a snapshot whose directory is at or below `path`.
-async fn find(name: &str, path: &RemotePath, context: &Context) -> Result<Snapshot, CommandError> {
-    let mut all = snapshots(path, context).await?.into_iter();
-    all.find(|snapshot| snapshot.name == name && is_within(&snapshot.path, path)).ok_or_else(|| {
-        not_found(format!("{} has no snapshot {name:?}; see `hay snapshot list`", path.display()))
-    })
 }
 
 fn summary(snapshot: &Snapshot) -> String {

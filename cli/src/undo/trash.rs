@@ -9,12 +9,13 @@ use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
 use super::grants::GrantMode;
-use super::restore::{RestoreFlags, exists, is_within, not_found, restore};
+use super::restore::{RestoreFlags, exists, restore};
 use super::steps::{describe, run_steps};
-use crate::admin::display::{print, table_of, text};
-use crate::admin::paging::all_pages;
 use crate::admin::tenants::parse_trash_period;
-use crate::prompt::{Confirmation, confirm};
+use crate::support::display::{print, table_of, text};
+use crate::support::lookup::{is_within, not_found};
+use crate::support::paging::all_pages;
+use crate::support::prompt::{Confirmation, confirm};
 
 /// `hay trash …`.
 #[derive(Debug, Clone, Subcommand)]

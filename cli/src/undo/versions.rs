@@ -10,11 +10,12 @@ use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
-use super::restore::{RestoreFlags, not_found, restore};
-use crate::admin::display::{print, table_of, text};
-use crate::admin::paging::all_pages;
+use super::restore::{RestoreFlags, restore};
 use crate::files;
 use crate::flags::{GetArgs, SnapshotFlag};
+use crate::support::display::{print, table_of, text};
+use crate::support::lookup::not_found;
+use crate::support::paging::all_pages;
 
 /// `hay versions …`.
 #[derive(Debug, Clone, Subcommand)]

@@ -8,7 +8,7 @@ use crate::timestamp::Timestamp;
 /// The start of an *address*: a read-only path into a snapshot, a trash item or a version. It continues with
 /// `NAME/`, `trash=ID/` or `version=ID/`, and ends with the original path. No tenant has an empty name, so no
 /// ordinary path starts like this.
-pub const ADDRESS_PREFIX: &str = "tenant:/@";
+pub const ADDRESS_PREFIX: &str = hay_common::model::ADDRESS_PREFIX;
 
 /// The size of a set of entries.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -216,6 +216,9 @@ fn mix(n: u64) -> u64 {
     n ^ (n >> 31)
 }
 
+/// The start of the address of an entry in a snapshot, a trash item or a version.
+pub const ADDRESS_PREFIX: &str = "tenant:/@";
+
 #[cfg(test)]
 mod tests {
     use super::*;

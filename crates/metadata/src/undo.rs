@@ -5,15 +5,12 @@
 
 use std::fmt;
 
-use hay_common::model::EntryInfo;
+use hay_common::model::{ADDRESS_PREFIX, EntryInfo};
 use serde::{Deserialize, Serialize};
 
 use crate::caller::Idempotency;
 use crate::permissions::GrantInfo;
 use crate::s3::VersionId;
-
-/// The start of every address.
-pub const ADDRESS_PREFIX: &str = "tenant:/@";
 
 /// Where an earlier state of a path is kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,9 +53,52 @@ impl fmt::Display for Source {
     }
 }
 
-/// The original path in an address. Any other text is returned unchanged.
-pub fn original_path(text: &str) -> &str {
-    Source::split(text).map_or(text, |(_, path)| path)
+/// What a read names: an entry of the tree, or an earlier state of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Address<'a> {
+    /// `None` for the tree itself.
+    pub source: Option<Source>,
+    pub original: OriginalPath<'a>,
+}
+
+impl<'a> Address<'a> {
+    /// Text that is not a valid address is taken as a path.
+    pub fn parse(text: &'a str) -> Self {
+        match Source::split(text) {
+            Some((source, path)) => Self { source: Some(source), original: OriginalPath(path) },
+            None => Self { source: None, original: OriginalPath(text) },
+        }
+    }
+
+    /// Whether `text` starts like an address, even if it is not a valid one.
+    pub fn has_prefix(text: &str) -> bool {
+        text.starts_with(ADDRESS_PREFIX)
+    }
+
+    /// The path, if this names the tree itself.
+    pub fn in_tree(&self) -> Option<OriginalPath<'a>> {
+        (self.source.is_none() && !Self::has_prefix(self.original.0)).then_some(self.original)
+    }
+
+    pub fn is_version(&self) -> bool {
+        matches!(self.source, Some(Source::Version(_)))
+    }
+}
+
+/// The path whose grants and denials govern an [`Address`]. Only [`Address::parse`] makes one, so a check that takes
+/// it cannot be given an unresolved address. It is not validated: malformed text stays as it is, and names no entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OriginalPath<'a>(&'a str);
+
+impl<'a> OriginalPath<'a> {
+    pub fn as_str(self) -> &'a str {
+        self.0
+    }
+
+    /// Splits off the top-level directory, which S3 sees as a bucket.
+    pub fn split_bucket(self) -> Option<(&'a str, &'a str)> {
+        self.0.split_once('/')
+    }
 }
 
 /// Whether a snapshot can have this name. S3 clients must accept it at the end of a bucket's name.

@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use hay_common::model::Location;
 use hay_common::offsite::ObjectId;
+use hay_namespace::schema::copies::Shipment;
 use hay_namespace::schema::keys::Family;
-use hay_namespace::schema::offsite::Shipment;
 use hay_namespace::schema::values::{CopyRow, Row};
 
 use crate::catalog::Catalog;

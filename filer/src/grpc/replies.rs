@@ -36,7 +36,7 @@ use hay_namespace::uploads::query::{self as upload_query, UploadState};
 use hay_proto::convert::Paged;
 
 use super::commands::ReplyContext;
-use crate::server::backup_export::{BackupExport, ExportState};
+use crate::server::state::backup_export::{BackupExport, ExportState};
 use crate::server::{GcStatus, Staging};
 
 /// Converts the items of a page, and keeps its cursor or `more` flag.

@@ -24,9 +24,10 @@ use tonic::{Request, Response, Status};
 use super::commands::{ReplyContext, decode_command};
 use super::replies;
 use crate::server::Filer;
-use crate::server::core::{AddressedCommand, BeginOutcome, check_batch_size};
-use crate::server::permissions::PermissionReply;
-use crate::server::uploads::UploadReply;
+use crate::server::core::{AddressedCommand, check_batch_size};
+use crate::server::dispatch::commands::BeginOutcome;
+use crate::server::requests::permissions::PermissionReply;
+use crate::server::requests::uploads::UploadReply;
 
 type Reply<T> = Result<Response<T>, Status>;
 

@@ -3,6 +3,7 @@
 //! `syntax` splits a connection string, `options` interprets it, `tls` verifies servers, and `hosts` fails
 //! over between them.
 
+pub(crate) mod distributed;
 mod error;
 mod hosts;
 mod options;
@@ -22,14 +23,11 @@ use std::time::Duration;
 use deadpool::managed::{self, BuildError, Metrics, RecycleError, RecycleResult};
 use deadpool_postgres::{ClientWrapper, Runtime};
 use hay_common::model::Durability;
-use tokio::runtime::Handle;
 
 pub use self::error::AddressError;
 pub(super) use self::hosts::ConnectError;
 use self::hosts::Hosts;
 use self::setup::Setup;
-use super::distributed::sql;
-use super::failure::TransactionError;
 use crate::limits::{
     DISTRIBUTED_WRITES_MAX, POSTGRES_CONNECTIONS_MAX, POSTGRES_KEEPALIVE_IDLE, POSTGRES_KEEPALIVE_INTERVAL,
     POSTGRES_KEEPALIVE_RETRIES, POSTGRES_PREPARED_MAX, POSTGRES_STATEMENT_TIMEOUT, POSTGRES_WRITES_MAX,
@@ -80,9 +78,9 @@ impl Address {
         match self.is_distributed {
             true => Setup {
                 checks_pooler: false,
-                required: sql::settings(),
-                optional: sql::optional_settings().into(),
-                health_check: sql::HEALTH_CHECK,
+                required: distributed::settings(),
+                optional: distributed::optional_settings().into(),
+                health_check: distributed::HEALTH_CHECK,
             },
             false => Setup {
                 checks_pooler: false,
@@ -116,15 +114,8 @@ impl Address {
     }
 }
 
-/// Blocks until a connection is free. The wait is a task, which a shutdown of the runtime cancels. Its timer would
-/// panic if this thread polled it then.
-pub(super) fn acquire_blocking(pool: &Pool, runtime: &Handle) -> Result<Object, TransactionError> {
-    let pool = pool.clone();
-    Ok(runtime.block_on(runtime.spawn(async move { pool.get().await }))??)
-}
-
 /// Opens the pool's connections.
-pub(super) struct Manager {
+pub(crate) struct Manager {
     hosts: Arc<Hosts>,
     settings: Setup,
 }

@@ -1,6 +1,9 @@
 //! Classifies transaction failures and maps them to the errors that callers see.
 
+use std::time::Duration;
+
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::retry::RetryPolicy;
 use hay_namespace::command::Reply;
 use hay_namespace::rows::RowsError;
 use tokio::task::JoinError;
@@ -12,7 +15,7 @@ use super::error::{OpenError, describe};
 
 /// Why a transaction failed.
 #[derive(Debug)]
-pub(super) enum TransactionError {
+pub(crate) enum TransactionError {
     /// A serialization conflict or deadlock. Nothing was written, and a retry may succeed.
     Conflict(String),
     /// A row that was assumed to be new already exists. Nothing was written, and an exclusive rerun will look
@@ -140,6 +143,13 @@ pub(super) fn rerun_reply(reply: Result<Reply, Failure>) -> Result<Reply, Failur
         reply => reply,
     }
 }
+
+/// Backoff between transaction attempts. The retry loop limits their number itself.
+pub(crate) const RETRY: RetryPolicy = RetryPolicy {
+    attempts_max: u32::MAX,
+    initial_delay: Duration::from_millis(2),
+    max_delay: Duration::from_millis(500),
+};
 
 #[cfg(test)]
 mod tests {

@@ -8,7 +8,7 @@ use super::connect::Address;
 use super::distributed::{open, sql};
 use super::error::OpenError;
 
-/// Advisory lock held during migration, so that filers that start together take turns. See [`super::locks`]
+/// Advisory lock held during migration, so that filers that start together take turns. See [`super::access::locks`]
 /// for the other locks.
 const MIGRATION_LOCK: i64 = 0x6861_795f_7461_626c;
 

@@ -13,7 +13,8 @@ use hay_namespace::command::{Action, Proposal, Reply, decode, encode};
 use tokio::sync::watch;
 
 use crate::fair_queue::FairQueue;
-use crate::postgres::{LeaseStatus, Postgres};
+use crate::postgres::access::fence::LeaseStatus;
+use crate::postgres::database::Postgres;
 
 /// On a shared database, how often the lease holder polls for work left by other filers' commands.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

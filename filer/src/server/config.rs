@@ -7,8 +7,8 @@ use hay_common::limits::{
     FREE_SPACE_RESERVE_BYTES, FULL_SIZE_MEMORY_BYTES, LOG_SEGMENT_BYTES, SNAPSHOT_EVERY_ENTRIES,
 };
 use hay_common::resources::MemoryLimit;
+use hay_offsite::{OffsiteKey, Repository};
 
-use super::offsite::OffsiteConfig;
 use crate::limits::{
     AUDIT_RETENTION, CACHE_SIZE_MB_DEFAULT_MAX, CHANGES_RETENTION, MEMORY_BYTES_PER_CACHE_BYTE,
     USAGE_RETENTION,
@@ -124,6 +124,24 @@ pub struct FilerDeps {
     pub clock: SharedClock,
     /// The source of random ids.
     pub random: SharedRandom,
+}
+
+/// A filer's settings for the off-site copy.
+#[derive(Debug, Clone, Default)]
+pub struct OffsiteConfig {
+    /// A restored store needs it even without a target.
+    pub key: Option<OffsiteKey>,
+    pub target: Option<OffsiteTarget>,
+}
+
+/// The bucket to ship to.
+#[derive(Debug, Clone)]
+pub struct OffsiteTarget {
+    pub repository: Repository,
+    /// The interval between points.
+    pub every: Duration,
+    /// The longest interval between bases.
+    pub base_every: Duration,
 }
 
 #[cfg(test)]

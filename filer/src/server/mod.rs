@@ -1,51 +1,47 @@
 //! The filer service: startup, request handling, background jobs and shutdown.
+//!
+//! # Layers
+//!
+//! A module imports only from its own layer and those before it.
+//!
+//! 1. `backend`, `config`, `reader`, `volumes`: the metadata, the settings and the volume servers.
+//! 2. `state`, `core`: what requests and jobs share, and the basic queries and commands.
+//! 3. `requests`, `merge`: the features of clients, and the merging of copies.
+//! 4. `filer`: the handle that owns the core and the running jobs.
+//! 5. `losses`, `jobs`, `offsite`, `webhooks`: background work.
+//! 6. `dispatch`, `admin`: the entry points for clients and administrators.
+//! 7. `start`, `stop`, `offline`: startup, shutdown, and commands on a stopped filer.
 
-mod admission;
-mod audit;
+pub(crate) mod admin;
 mod backend;
-mod backup;
-pub(crate) mod backup_export;
-mod bootstrap;
-mod charging;
-mod command_gate;
 mod config;
-mod conversion;
 pub(crate) mod core;
-mod cross_tenant;
-pub(crate) mod encryption;
-mod feed;
-mod feed_waiters;
+pub(crate) mod dispatch;
 mod filer;
-mod forced_recovery;
-mod free_space;
-mod gc_status;
 mod jobs;
 mod losses;
+pub(crate) mod merge;
+pub(crate) mod offline;
 mod offsite;
-pub(crate) mod permissions;
-mod probe;
-mod queries;
 mod reader;
-mod reconciler;
-mod restored;
-mod s3;
-mod staging;
-mod state_version;
-mod status;
+pub(crate) mod requests;
+pub(crate) mod start;
+pub(crate) mod state;
+pub(crate) mod stop;
 #[cfg(test)]
 mod tests;
-pub(crate) mod uploads;
-mod volume_clients;
+pub(crate) mod volumes;
 mod webhooks;
 
 pub use self::config::{FilerConfig, FilerDeps, FilerNetwork, PathIndexMode, default_cache_size_mb};
-pub use self::conversion::{ConversionError, Move, Moved, Progress, from_postgres, into_postgres};
-pub use self::filer::{Filer, StartError};
-pub use self::forced_recovery::{force_single_node, forced_recovery};
-pub(crate) use self::gc_status::GcStatus;
 pub use self::jobs::collector::CollectorConfig;
 pub use self::jobs::packer::PackerConfig;
-pub use self::offsite::{OffsiteConfig, OffsiteTarget};
-pub use self::restored::mark_restored;
-pub(crate) use self::staging::Staging;
-pub use self::volume_clients::{ReadReplicas, RemoveNeedles, Removed, StoreNeedles};
+pub use config::{OffsiteConfig, OffsiteTarget};
+pub use filer::Filer;
+pub use offline::conversion::{ConversionError, Move, Moved, Progress, from_postgres, into_postgres};
+pub use offline::forced_recovery::{force_single_node, forced_recovery};
+pub use offline::restored::mark_restored;
+pub use start::StartError;
+pub(crate) use state::gc_status::GcStatus;
+pub(crate) use state::staging::Staging;
+pub use volumes::clients::{ReadReplicas, RemoveNeedles, Removed, StoreNeedles};

@@ -20,7 +20,8 @@ use hay_namespace::schema::values::TokenRow;
 use super::backend::Backend;
 use crate::fair_queue::{FairQueue, owner_of};
 use crate::limits::CLIENT_READS_MAX;
-use crate::postgres::{Postgres, Prediction};
+use crate::postgres::Prediction;
+use crate::postgres::database::Postgres;
 use crate::row_watch::RowWatches;
 use crate::store::{self, Effort};
 

@@ -85,7 +85,7 @@ mod tests {
     fn decision_key(path: &str) -> DecisionKey {
         let auth_row = TokenRow::new(hay_common::ids::PrincipalId::from_random(7), tenant(1), Access::Read);
         Requester { auth: auth_row, restricted_home: Some(tenant(2)), connection: None }
-            .decision_key(tenant(2), path)
+            .decision_key(tenant(2), hay_metadata::undo::Address::parse(path).original)
     }
 
     #[test]

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::accounts::Account;
-use crate::auth::Authenticated;
+use crate::identity::auth::Authenticated;
 use crate::limits::{
     CALLER_CACHE_ENTRIES_MAX, CALLER_TENANT_RETENTION, CALLER_TENANT_TTL, TENANT_REFRESH_INTERVAL,
 };

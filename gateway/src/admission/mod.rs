@@ -10,6 +10,7 @@ mod accounts;
 mod callers;
 mod limit;
 mod meter;
+pub(crate) mod pace;
 mod rate;
 mod request;
 #[cfg(test)]
@@ -17,19 +18,37 @@ pub(crate) mod testing;
 
 use std::sync::Arc;
 
+use hay_client::FilerClient;
+use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_LONG_POLLS_MAX;
 use hay_fair::{Owner, Permit};
 
-use crate::config::{GatewayConfig, GatewayDeps};
 use crate::limits::{ADMINISTRATOR_LOOKUP_TIMEOUT, RESERVE_FACTOR, UNCOUNTED_RESPONSE_BYTES_MAX};
-use crate::reply::ReplyBody;
 use callers::{Callers, KnownCaller};
 
 pub(crate) use callers::Subject;
 pub(crate) use limit::{Limit, Overload};
 pub(crate) use meter::{Meter, Suspended};
 pub(crate) use request::{Admission, Api, RequestKind, current_owner};
+
+/// How many of each a gateway serves at once.
+#[derive(Clone, Copy)]
+pub(crate) struct Capacities {
+    pub(crate) requests: usize,
+    pub(crate) transfers: usize,
+    pub(crate) connections: usize,
+}
+
+/// How much of a response the gateway holds.
+#[derive(Clone, Copy)]
+pub(crate) enum ResponseSize {
+    /// The data is produced while the client reads it.
+    Streamed,
+    Buffered {
+        bytes: u64,
+    },
+}
 
 /// The limits that all requests of a gateway share.
 pub(crate) struct AdmissionControl {
@@ -45,16 +64,16 @@ pub(crate) struct AdmissionControl {
 }
 
 impl AdmissionControl {
-    pub(crate) fn new(config: &GatewayConfig, deps: &GatewayDeps) -> Self {
-        let counted = |name, capacity| Limit::new(name, capacity, RESERVE_FACTOR * capacity, &deps.clock);
+    pub(crate) fn new(capacities: Capacities, filer: &FilerClient, clock: &SharedClock) -> Self {
+        let counted = |name, capacity| Limit::new(name, capacity, RESERVE_FACTOR * capacity, clock);
         // A transfer can occupy a connection. With the reserve, they leave a sixteenth of the connections free.
-        let transfers = config.transfers_max.min(config.connections_max.div_ceil(2));
+        let transfers = capacities.transfers.min(capacities.connections.div_ceil(2));
         Self {
-            requests: counted("requests", config.requests_max),
-            transfers: Limit::new("transfers", transfers, transfers * 7 / 8, &deps.clock),
+            requests: counted("requests", capacities.requests),
+            transfers: Limit::new("transfers", transfers, transfers * 7 / 8, clock),
             watchers: counted("watchers", CHANGES_LONG_POLLS_MAX),
-            administration: counted("administration", config.requests_max),
-            callers: Callers::new(deps.filer.clone(), deps.clock.clone()),
+            administration: counted("administration", capacities.requests),
+            callers: Callers::new(filer.clone(), clock.clone()),
             uploads: Arc::default(),
         }
     }
@@ -158,8 +177,8 @@ impl AdmissionControl {
     ///
     /// # Errors
     /// See [`AdmissionControl::begin_transfer`].
-    pub(crate) fn admit_response(&self, admission: &Admission, body: &ReplyBody) -> Result<(), Failure> {
-        match admission.kind() == RequestKind::Read && can_linger(admission, body) {
+    pub(crate) fn admit_response(&self, admission: &Admission, size: ResponseSize) -> Result<(), Failure> {
+        match admission.kind() == RequestKind::Read && can_linger(admission, size) {
             true => self.begin_transfer(admission, 1),
             false => Ok(()),
         }
@@ -167,8 +186,8 @@ impl AdmissionControl {
 
     /// Returns the meter for a response, which keeps the request's permit. A response that takes little memory and
     /// is not paced needs neither.
-    pub(crate) fn finish(admission: Arc<Admission>, body: &ReplyBody) -> Option<Meter> {
-        if can_linger(&admission, body) {
+    pub(crate) fn finish(admission: Arc<Admission>, size: ResponseSize) -> Option<Meter> {
+        if can_linger(&admission, size) {
             return Some(Meter::for_response(admission));
         }
         admission.release_permit();
@@ -203,7 +222,12 @@ impl AdmissionControl {
 }
 
 /// Whether the gateway may have to keep a considerable part of a response until the client reads it.
-fn can_linger(admission: &Admission, body: &ReplyBody) -> bool {
+fn can_linger(admission: &Admission, size: ResponseSize) -> bool {
     let is_paced = admission.kind() == RequestKind::Read && admission.has_rate_limits();
-    body.is_streamed() || is_paced || (admission.is_http2 && body.length() > UNCOUNTED_RESPONSE_BYTES_MAX)
+    match size {
+        ResponseSize::Streamed => true,
+        ResponseSize::Buffered { bytes } => {
+            is_paced || (admission.is_http2 && bytes > UNCOUNTED_RESPONSE_BYTES_MAX)
+        }
+    }
 }

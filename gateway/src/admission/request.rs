@@ -12,8 +12,8 @@ use hay_proto::rpc::RequestContext;
 use parking_lot::Mutex;
 
 use super::accounts::{Account, Direction};
+use crate::admission::pace::{ClientPace, Speed};
 use crate::limits::DOWNLOAD_FAST_BYTES_PER_S;
-use crate::memory::pace::{ClientPace, Speed};
 
 /// Determines how long a request may wait for a rate limit, because the APIs' clients differ in patience.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -27,8 +27,8 @@ pub(crate) struct Secrets {
     cache: Mutex<HashMap<DomainKeyId, (Arc<Secret>, Duration)>>,
     /// The secret of the last backup whose parts this gateway stored; see [`super::backup`].
     pub(super) backup: Mutex<Option<(BackupId, WrappedKey)>>,
-    /// The result of the last check of the master keys; see [`super::health`].
-    pub(super) unusable: Mutex<UnusableKeys>,
+    /// The result of the last check of the master keys; see [`crate::jobs::key_health`].
+    pub(crate) unusable: Mutex<UnusableKeys>,
     clock: SharedClock,
 }
 
@@ -66,7 +66,7 @@ impl Secrets {
     }
 
     /// Checks that a secret can be unwrapped, bypassing the cache.
-    pub(super) async fn probe(&self, key: &WrappedKey) -> Result<(), Failure> {
+    pub(crate) async fn probe(&self, key: &WrappedKey) -> Result<(), Failure> {
         self.master_keys()?.unwrap(key).await.map(drop)
     }
 

@@ -64,7 +64,7 @@ async fn only_compressible_data_is_compressed() {
         assert_eq!((located.copy.codec, located.copy.stored_bytes), (codec, stored as u32));
         assert_eq!(stored < bytes.len(), codec == Codec::ZSTD);
         let range = ChunkSlice { located, start: 100, end: 250 };
-        assert_eq!(read_whole(&app, &caller(), &source(), range).await.unwrap(), bytes[100..250]);
+        assert_eq!(read_whole(&app.reads, &caller(), &source(), range).await.unwrap(), bytes[100..250]);
     }
 }
 
@@ -85,7 +85,7 @@ async fn compressed_download_returns_the_range_within_budget() {
         (end - 99_999, end),
     ] {
         let plan = Plan::new(from as u64, to as u64, located(references.clone()));
-        let download = Download { app: app.clone(), caller: caller(), source: source(), plan };
+        let download = Download { reads: Arc::clone(&app.reads), caller: caller(), source: source(), plan };
         let mut stream = download.start().await.unwrap();
         let mut received = Vec::new();
         while let Some(piece) = stream.next().await {
@@ -117,8 +117,10 @@ async fn large_reads_are_streamed_with_any_codec() {
         bytes.len() as u64,
         vec![LocatedChunk { number: 0, offset: 0, chunk, copy, staged: None, key_material: None }],
     );
-    let mut stream =
-        Download { app: app.clone(), caller: caller(), source: source(), plan }.start().await.unwrap();
+    let mut stream = Download { reads: Arc::clone(&app.reads), caller: caller(), source: source(), plan }
+        .start()
+        .await
+        .unwrap();
     let mut received = Vec::new();
     while let Some(piece) = stream.next().await {
         received.extend_from_slice(&piece.unwrap());
@@ -147,12 +149,12 @@ async fn undecodable_data_is_read_from_another_replica() {
         services.0.lock().needles.values_mut().for_each(|needle| *needle = corrupted(needle));
         replica.0.lock().needles = needles;
         let range = ChunkSlice { located, start: 0, end: len as u32 };
-        assert_eq!(read_whole(&app, &caller(), &source(), range.clone()).await.unwrap(), bytes);
+        assert_eq!(read_whole(&app.reads, &caller(), &source(), range.clone()).await.unwrap(), bytes);
         assert!(!services.0.lock().calls.contains(&"report"));
 
         // If no replica is intact, the copy is reported as corrupt.
         replica.0.lock().needles.values_mut().for_each(|needle| *needle = corrupted(needle));
-        let failure = read_whole(&app, &caller(), &source(), range).await.unwrap_err();
+        let failure = read_whole(&app.reads, &caller(), &source(), range).await.unwrap_err();
         assert_eq!(failure.code, ErrorCode::Corrupt);
         assert!(services.0.lock().calls.contains(&"report"));
         services.0.lock().calls.clear();
@@ -166,7 +168,7 @@ async fn unknown_codec_is_not_reported_as_damage() {
     let mut located = put_and_locate(&app, &services, &text(5000)).await;
     located.copy.codec = Codec::of(9, None).unwrap();
     let range = ChunkSlice { located, start: 0, end: 5000 };
-    let failure = read_whole(&app, &caller(), &source(), range).await.unwrap_err();
+    let failure = read_whole(&app.reads, &caller(), &source(), range).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::Internal);
     assert!(!services.0.lock().calls.contains(&"report"));
 }

@@ -36,7 +36,7 @@ fn multi_page_download(app: &Arc<App>, services: &FakeServices) -> Download {
     let plan = Plan::new(0, (CHUNKS as usize * CHUNK_BYTES) as u64, all[..REFS_PER_ROW_MAX].to_vec());
     let manifest = Some(ManifestId::from_random(1));
     let source = FileRef { path: "a/file".into(), content_hash: None, manifest, is_hinted: false };
-    Download { app: app.clone(), caller: caller(), source, plan }
+    Download { reads: Arc::clone(&app.reads), caller: caller(), source, plan }
 }
 
 /// Reads a few chunks, makes manifest reads fail with `code`, and reads the rest. Returns the bytes
@@ -67,8 +67,11 @@ async fn download_survives_deletion_of_the_file() {
     assert_eq!(read_with_manifest_failure(&app, &services, ErrorCode::NotFound).await, (all, true));
     // When the prefetch budget is exhausted, no further pages are known in advance.
     services.0.lock().manifest_read_failure = None;
-    let consumed =
-        app.downloads.try_reserve_chunks(DOWNLOAD_PREFETCH_CHUNKS_MAX).expect("all permits are released");
+    let consumed = app
+        .reads
+        .downloads
+        .try_reserve_chunks(DOWNLOAD_PREFETCH_CHUNKS_MAX)
+        .expect("all permits are released");
     let first_page = REFS_PER_ROW_MAX * CHUNK_BYTES;
     assert_eq!(read_with_manifest_failure(&app, &services, ErrorCode::NotFound).await, (first_page, false));
     drop(consumed);

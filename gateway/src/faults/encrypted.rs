@@ -41,7 +41,7 @@ async fn read_back(
         .into_iter()
         .map(|chunk| LocatedChunk { key_material: Some(Box::new(key_material.clone())), ..chunk });
     let plan = Plan::new(range.0 as u64, range.1 as u64, chunks.collect());
-    let download = Download { app: app.clone(), caller: caller(), source: source(), plan };
+    let download = Download { reads: Arc::clone(&app.reads), caller: caller(), source: source(), plan };
     let pieces: Vec<_> = download.start().await.unwrap().collect().await;
     pieces.into_iter().map(Result::unwrap).collect::<Vec<Bytes>>().concat()
 }
@@ -82,9 +82,13 @@ async fn encrypted_large_file_supports_range_reads() {
         let app_without_key = app_with(&services, GatewayConfig::default());
         let key_material = Some(Box::new(KeyMaterial { key: required.key.clone(), content_key: Vec::new() }));
         let located = LocatedChunk { key_material, ..located(references).remove(0) };
-        let error =
-            read_whole(&app_without_key, &caller(), &source(), ChunkSlice { located, start: 0, end: 9 })
-                .await;
+        let error = read_whole(
+            &app_without_key.reads,
+            &caller(),
+            &source(),
+            ChunkSlice { located, start: 0, end: 9 },
+        )
+        .await;
         assert_eq!(error.unwrap_err().code, ErrorCode::KeyUnavailable);
         assert!(!services.0.lock().calls.contains(&"report"), "no damage is reported");
     }
@@ -141,7 +145,7 @@ async fn chunk_is_reencrypted_when_the_secret_changes() {
         let mut encodings = Vec::new();
         for required in [Some(&first), Some(&second), None, Some(&first)] {
             buffered.required_encryption = required.cloned().map(Box::new);
-            app.chunk_codec.encrypt(&app.secrets, &hash, &mut buffered).await.unwrap();
+            app.writes.chunk_codec.encrypt(&app.secrets, &hash, &mut buffered).await.unwrap();
             assert_eq!(
                 buffered.codec.encryption_params().map(|seal| seal.key),
                 required.map(|required| required.key.id)

@@ -39,22 +39,23 @@ use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::App;
-use crate::auth::Authenticated;
 use crate::config::{GatewayConfig, GatewayDeps};
-use crate::download::plan::{ChunkSlice, Plan};
-use crate::download::reader::{FileRef, read_whole};
-use crate::download::stream::Download;
-use crate::ingest::body::BodyReader;
-use crate::ingest::body::tests::{data, rules, scripted};
-use crate::ingest::chunk::{BufferedChunk, Chunker, Start};
-use crate::ingest::digest;
-use crate::ingest::large::LargeUpload;
+use crate::identity::auth::Authenticated;
+use crate::identity::oidc::{Issuers, OidcConfig};
+use crate::identity::tokens::Tokens;
 use crate::limits::DOWNLOAD_PIECE_BYTES;
-use crate::oidc::{Issuers, OidcConfig};
+use crate::memory::chunk::BufferedChunk;
 use crate::operations::copy::Destination;
 use crate::operations::put::PutParams;
-use crate::resumable::data::{UploadData, read_all};
-use crate::tokens::Tokens;
+use crate::operations::resumable::data::{UploadData, read_all};
+use crate::transfer::download::plan::{ChunkSlice, Plan};
+use crate::transfer::download::reader::{FileRef, read_whole};
+use crate::transfer::download::stream::Download;
+use crate::transfer::ingest::body::BodyReader;
+use crate::transfer::ingest::body::tests::{data, rules, scripted};
+use crate::transfer::ingest::chunk::{Chunker, Start};
+use crate::transfer::ingest::digest;
+use crate::transfer::ingest::large::LargeUpload;
 use services::{ADDRESS, FakeServices, REPLICA};
 
 const CHUNK: usize = 300_000;
@@ -132,7 +133,9 @@ async fn put_small(
     app: &Arc<App>,
     buffered: BufferedChunk,
 ) -> Result<hay_client::filer::Put, hay_common::error::Failure> {
-    crate::ingest::small::store_small(app, put_params(app), buffered, None, ()).await.map(|(put, _)| put)
+    crate::transfer::ingest::small::store_small(&app.writes, put_params(app), buffered, None, ())
+        .await
+        .map(|(put, _)| put)
 }
 
 fn sha256(bytes: &[u8]) -> ContentHash {
@@ -150,10 +153,11 @@ async fn upload(
     let clock = ManualClock::at(0);
     let reader =
         BodyReader::new(scripted(steps, clock.clone()), Some(declared_length as u64), rules(), clock);
-    let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK);
+    let mut chunker = Chunker::new(reader, app.writes.uploads.clone(), CHUNK);
     assert!(matches!(chunker.start().await.unwrap(), Start::Large));
     let session = app.deps.filer.session().await.unwrap();
-    let upload = LargeUpload::new(app, put_params(app), session, None, digest.map(digest::Digest::Sha256));
+    let upload =
+        LargeUpload::new(&app.writes, put_params(app), session, None, digest.map(digest::Digest::Sha256));
     upload.run(chunker).await.map(|(put, _)| put)
 }
 
@@ -311,10 +315,10 @@ async fn failed_upload_reports_all_copies_to_the_filer() {
     let sent = futures::stream::iter([data(first)]).chain(futures::stream::once(rest));
     let sent = StreamBody::new(Box::pin(sent));
     let reader = BodyReader::new(sent, Some(bytes.len() as u64), rules(), ManualClock::at(0));
-    let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK);
+    let mut chunker = Chunker::new(reader, app.writes.uploads.clone(), CHUNK);
     assert!(matches!(chunker.start().await.unwrap(), Start::Large));
     let session = app.deps.filer.session().await.unwrap();
-    let upload = LargeUpload::new(&app, put_params(&app), session, None, None);
+    let upload = LargeUpload::new(&app.writes, put_params(&app), session, None, None);
     assert_eq!(upload.run(chunker).await.unwrap_err().code, ErrorCode::Internal);
     let fake_state = services.0.lock();
     assert!(!fake_state.needles.is_empty() && !fake_state.calls.contains(&"put"));
@@ -335,10 +339,10 @@ async fn buffers_are_released_before_the_manifest_is_abandoned() {
     let sent: Vec<_> = bytes[..CHUNK * 2 + 100_000].chunks(50_000).map(data).collect();
     let stalling_body = StreamBody::new(futures::stream::iter(sent).chain(futures::stream::pending()));
     let reader = BodyReader::new(stalling_body, Some(bytes.len() as u64), rules(), ManualClock::at(0));
-    let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK);
+    let mut chunker = Chunker::new(reader, app.writes.uploads.clone(), CHUNK);
     assert!(matches!(chunker.start().await.unwrap(), Start::Large));
     let session = app.deps.filer.session().await.unwrap();
-    let upload = LargeUpload::new(&app, put_params(&app), session, None, None);
+    let upload = LargeUpload::new(&app.writes, put_params(&app), session, None, None);
     assert_eq!(upload.run(chunker).await.unwrap_err().code, ErrorCode::QuotaExceeded);
     let held = services.0.lock().held_at_abandon.clone();
     assert!(!held.is_empty() && held.iter().all(|bytes| *bytes == 0), "{held:?}");
@@ -364,12 +368,12 @@ async fn failed_read_is_retried() {
     let source = FileRef { path: "a/file".into(), content_hash: None, manifest: None, is_hinted: false };
     let range = ChunkSlice { located, start: 2, end: 5 };
     services.0.lock().read_failures.push_back(ErrorCode::VolumeNotFound);
-    assert_eq!(&read_whole(&app, &caller(), &source, range.clone()).await.unwrap()[..], b"234");
+    assert_eq!(&read_whole(&app.reads, &caller(), &source, range.clone()).await.unwrap()[..], b"234");
     assert!(!services.0.lock().calls.contains(&"report"));
     // The file exists in the filer, so a persistently missing needle is corruption, not absence.
     for code in [ErrorCode::NotFound, ErrorCode::Corrupt] {
         services.0.lock().read_failures.extend([code; 4]);
-        let failure = read_whole(&app, &caller(), &source, range.clone()).await.unwrap_err();
+        let failure = read_whole(&app.reads, &caller(), &source, range.clone()).await.unwrap_err();
         assert_eq!(failure.code, ErrorCode::Corrupt);
         let mut fake_state = services.0.lock();
         assert_eq!(fake_state.calls.iter().filter(|c| **c == "report").count(), 1, "{code}");
@@ -378,14 +382,14 @@ async fn failed_read_is_retried() {
     }
     // The only live server restarts, which takes seconds rather than milliseconds.
     services.0.lock().read_failures.extend([ErrorCode::Unavailable; 7]);
-    assert_eq!(&read_whole(&app, &caller(), &source, range.clone()).await.unwrap()[..], b"234");
+    assert_eq!(&read_whole(&app.reads, &caller(), &source, range.clone()).await.unwrap()[..], b"234");
     services.0.lock().read_failures.push_back(ErrorCode::Internal);
-    let failure = read_whole(&app, &caller(), &source, range.clone()).await.unwrap_err();
+    let failure = read_whole(&app.reads, &caller(), &source, range.clone()).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::Internal);
     // The share is revoked during the read. The old location must not bypass that.
     services.0.lock().read_failures.extend([ErrorCode::Unavailable; 7]);
     services.0.lock().resolve_failure = Some(ErrorCode::ShareWithdrawn);
-    let failure = read_whole(&app, &caller(), &source, range).await.unwrap_err();
+    let failure = read_whole(&app.reads, &caller(), &source, range).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::ShareWithdrawn);
 }
 
@@ -419,7 +423,7 @@ fn large_chunks(services: &FakeServices) -> Vec<LocatedChunk> {
 fn download(app: &Arc<App>, services: &FakeServices) -> Download {
     let plan = Plan::new(0, 32 << 20, large_chunks(services));
     let source = FileRef { path: "a/file".into(), content_hash: None, manifest: None, is_hinted: false };
-    Download { app: app.clone(), caller: caller(), source, plan }
+    Download { reads: Arc::clone(&app.reads), caller: caller(), source, plan }
 }
 
 #[tokio::test(start_paused = true)]
@@ -489,7 +493,7 @@ async fn download_that_waits_for_memory_closes_its_read_stream() {
     let mut stream = download(&app, &services).start().await.unwrap();
     tokio::time::sleep(moment).await;
     let mut all_memory = Vec::new();
-    while let Ok(reservation) = tokio::time::timeout(moment, app.downloads.reserve(1)).await {
+    while let Ok(reservation) = tokio::time::timeout(moment, app.reads.downloads.reserve(1)).await {
         all_memory.push(reservation);
     }
     assert_eq!(open_streams(), 1, "the download waits for its client");

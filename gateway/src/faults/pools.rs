@@ -6,10 +6,10 @@ use hay_common::limits::{MIB, RPC_BULK_PART_BYTES};
 use super::*;
 use crate::admission::current_owner;
 use crate::admission::testing::{LightWait, assert_pool_is_fair, runtime_clock};
-use crate::download::cold::ColdReads;
 use crate::limits::DOWNLOAD_PREFETCH_CHUNKS_MAX;
 use crate::memory::downloads::DownloadMemory;
 use crate::memory::gauge::BufferGauge;
+use crate::transfer::download::cold::ColdReads;
 
 #[tokio::test(start_paused = true)]
 async fn requests_transfers_watchers_and_administration_are_shared_fairly() {
@@ -25,8 +25,8 @@ async fn memory_that_clients_can_keep_is_shared_fairly() {
     assert_pool_is_fair(LightWait::Never, async || app.response_memory.reserve(MIB).ok()).await;
     assert_pool_is_fair(LightWait::Never, async || app.http2_backlog.try_take(current_owner(), 512).ok())
         .await;
-    assert_pool_is_fair(LightWait::Never, async || app.downloads.try_read_ahead(MIB)).await;
-    let prefetch = async || app.downloads.try_reserve_chunks(DOWNLOAD_PREFETCH_CHUNKS_MAX / 16);
+    assert_pool_is_fair(LightWait::Never, async || app.reads.downloads.try_read_ahead(MIB)).await;
+    let prefetch = async || app.reads.downloads.try_reserve_chunks(DOWNLOAD_PREFETCH_CHUNKS_MAX / 16);
     assert_pool_is_fair(LightWait::Never, prefetch).await;
     let zip_index = async || {
         let mut index = app.archives.new_index();

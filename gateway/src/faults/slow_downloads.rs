@@ -9,8 +9,8 @@ use crate::admission::testing::{admission_of, as_tenant, in_request, runtime_clo
 use crate::admission::{Admission, Meter, RequestKind};
 use crate::limits::COLD_READS_MAX;
 use crate::memory::gauge::BufferGauge;
-use crate::reply::ReplyBody;
-use crate::server::activity::Activity;
+use crate::message::activity::Activity;
+use crate::message::reply::ReplyBody;
 
 const SLOW_BYTES_PER_S: f64 = 200_000.0;
 
@@ -45,7 +45,7 @@ async fn slow_downloads_hold_no_shared_memory_and_delay_no_fast_one() {
         let app = app(&services);
         let chunks = large_chunks(&services);
         let download = || Download {
-            app: app.clone(),
+            reads: Arc::clone(&app.reads),
             caller: caller(),
             source: source(),
             plan: Plan::new(0, 32 << 20, chunks.clone()),
@@ -85,9 +85,12 @@ async fn slow_client_gets_every_byte_of_a_range_of_compressed_chunks() {
     assert!(chunks.iter().all(|located| located.copy.codec == Codec::ZSTD));
     let (start, end) = (12_345, bytes.len() - 777);
     let plan = Plan::new(start as u64, end as u64, chunks);
-    let body =
-        respond(Download { app: app.clone(), caller: caller(), source: source(), plan }, end - start, 1)
-            .await;
+    let body = respond(
+        Download { reads: Arc::clone(&app.reads), caller: caller(), source: source(), plan },
+        end - start,
+        1,
+    )
+    .await;
     let mut pieces = Vec::new();
     consume(body, SLOW_BYTES_PER_S, |piece| pieces.push(piece.to_vec())).await;
     assert!(pieces.concat() == bytes[start..end]);
@@ -112,11 +115,11 @@ async fn cold_read_does_not_wait_for_the_backlog_of_two_other_tenants() {
     let app = app(&services);
     let (cold, hot) = (app.deps.master.locate(VolumeId(1)).await, app.deps.master.locate(VolumeId(2)).await);
     let (cold, hot) = (cold.unwrap(), hot.unwrap());
-    let turn = |tenant| Box::pin(as_tenant(tenant, app.cold_reads.take(&cold)));
+    let turn = |tenant| Box::pin(as_tenant(tenant, app.reads.cold_reads.take(&cold)));
     let mut held: Vec<_> = (0..COLD_READS_MAX as u128).map(|n| turn(n % 2).now_or_never().unwrap()).collect();
     let mut waiting: Vec<_> = [0, 1, 0, 1, 9].map(turn).into();
     assert!(waiting.iter_mut().all(|turn| turn.now_or_never().is_none()));
-    assert!(app.cold_reads.take(&hot).now_or_never().is_some(), "other tiers do not wait");
+    assert!(app.reads.cold_reads.take(&hot).now_or_never().is_some(), "other tiers do not wait");
     held.pop();
     assert!(waiting.pop().unwrap().now_or_never().is_some());
 }

@@ -13,6 +13,7 @@ use crate::app::App;
 use crate::config::GatewayConfig;
 use crate::limits::SMALL_BODY_BYTES_MAX;
 use crate::server::accept;
+use crate::server::tls::Acceptor;
 
 pub(super) struct TestServer {
     pub(super) services: FakeServices,
@@ -23,7 +24,7 @@ pub(super) struct TestServer {
 
 pub(super) async fn server(config: GatewayConfig) -> TestServer {
     let services = FakeServices::default();
-    let tls = config.tls_acceptor().unwrap();
+    let tls = Acceptor::of(&config).unwrap();
     let app = app_with(&services, config);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -145,7 +146,7 @@ async fn reset_uploads_hold_permits_until_their_tasks_end() {
     let chunk_budget_bytes = 5 * SMALL_BODY_BYTES_MAX;
     let server =
         server(GatewayConfig { transfers_max: 3, chunk_budget_bytes, ..GatewayConfig::default() }).await;
-    let mut other = server.app.uploads.new_allocation();
+    let mut other = server.app.writes.uploads.new_allocation();
     other.grow(SMALL_BODY_BYTES_MAX).await.unwrap();
     let length = h2_field("content-length", "100000");
     let upload = |n| [h2_put_with(n, "/api/nfs/files/abandoned", &length), frame(0, 0, n, b"abc")].concat();

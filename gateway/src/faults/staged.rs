@@ -5,7 +5,7 @@ use hay_common::staged::StagedData;
 use http::Request;
 
 use super::*;
-use crate::request::unread::RequestBody;
+use crate::message::unread::RequestBody;
 use crate::routes::table::HttpRequest;
 use crate::routes::{TABLE, dispatch_authenticated};
 
@@ -142,10 +142,11 @@ async fn staged_content_is_read_without_another_call() {
         for (start, end) in [(0, 8000), (100, 250), (7999, 8000)] {
             let located = located(&bytes, codec, StagedData::new(data.clone()));
             let range = ChunkSlice { located: located.clone(), start, end };
-            let read = read_whole(&app, &caller(), &source, range).await.unwrap();
+            let read = read_whole(&app.reads, &caller(), &source, range).await.unwrap();
             assert_eq!(read, bytes[start as usize..end as usize], "{codec:?} {start}..{end}");
             let plan = Plan::new(u64::from(start), u64::from(end), vec![located]);
-            let download = Download { app: app.clone(), caller: caller(), source: source.clone(), plan };
+            let download =
+                Download { reads: Arc::clone(&app.reads), caller: caller(), source: source.clone(), plan };
             let pieces: Vec<_> = download.start().await.unwrap().collect().await;
             let pieces: Vec<Bytes> = pieces.into_iter().map(Result::unwrap).collect();
             assert_eq!(pieces.concat(), bytes[start as usize..end as usize]);
@@ -153,7 +154,7 @@ async fn staged_content_is_read_without_another_call() {
         assert!(services.0.lock().calls.is_empty());
         let located = located(&bytes, codec, StagedData::received(data, 1));
         let range = ChunkSlice { located, start: 0, end: 8000 };
-        let damaged = read_whole(&app, &caller(), &source, range).await.unwrap_err();
+        let damaged = read_whole(&app.reads, &caller(), &source, range).await.unwrap_err();
         assert_eq!(damaged.code, ErrorCode::Corrupt);
         // The report makes the next PUT of the content store a new copy.
         assert_eq!(std::mem::take(&mut services.0.lock().calls), ["report"]);

@@ -6,9 +6,9 @@ use hay_common::tiers::Tier;
 
 use super::compressed::source;
 use super::*;
-use crate::download::reader::Reader;
-use crate::download::tiers::FileTiers;
-use crate::reply::HttpError;
+use crate::message::reply::HttpError;
+use crate::transfer::download::reader::Reader;
+use crate::transfer::download::tiers::FileTiers;
 
 const CHUNK_BYTES: u32 = 100;
 
@@ -51,7 +51,7 @@ async fn uniform_weights_need_no_tenant_lookup() {
     for (default_weight, sent) in [(1, None), (0, Some(0))] {
         let services = FakeServices::default();
         let app = app_with(&services, GatewayConfig { default_weight, ..GatewayConfig::default() });
-        read_whole(&app, &caller(), &source(), chunk_range(&services)).await.unwrap();
+        read_whole(&app.reads, &caller(), &source(), chunk_range(&services)).await.unwrap();
         assert_eq!(services.0.lock().read_weights, [sent]);
         assert_eq!(count(&services, "whoami"), 0);
     }
@@ -62,7 +62,7 @@ async fn downloads_carry_the_weight_of_the_readers_tenant() {
     let services = FakeServices::default();
     let app = weighted(&services, "acme", 1);
     let in_other_tree = caller().in_tree(TenantId::from_random(9));
-    read_whole(&app, &in_other_tree, &source(), chunk_range(&services)).await.unwrap();
+    read_whole(&app.reads, &in_other_tree, &source(), chunk_range(&services)).await.unwrap();
     let mut body = download(&app, &services).start().await.unwrap();
     while let Some(piece) = body.next().await {
         piece.unwrap();
@@ -75,18 +75,18 @@ async fn downloads_carry_the_weight_of_the_readers_tenant() {
 #[tokio::test]
 async fn unlisted_tenant_gets_default_weight_and_failed_lookup_zero() {
     let services = FakeServices::default();
-    assert_eq!(weighted(&services, "globex", 2).read_weight(&caller()).await, 2);
+    assert_eq!(weighted(&services, "globex", 2).reads.read_weight(&caller()).await, 2);
     let app = weighted(&services, "acme", 2);
     let mut headers = HeaderMap::new();
     headers.insert("authorization", "Bearer unknown".parse().unwrap());
-    assert_eq!(app.read_weight(&app.authenticate(&headers).await.unwrap()).await, 0);
+    assert_eq!(app.reads.read_weight(&app.authenticate(&headers).await.unwrap()).await, 0);
 }
 
 #[tokio::test]
 async fn internal_reads_have_weight_zero() {
     let services = FakeServices::default();
     let app = weighted(&services, "acme", 1);
-    Reader::new(&app, &caller(), &source(), chunk_range(&services)).next().await.unwrap();
+    Reader::new(&app.reads, &caller(), &source(), chunk_range(&services)).next().await.unwrap();
     assert_eq!(services.0.lock().read_weights, [Some(0)]);
 }
 
@@ -99,7 +99,7 @@ async fn unreachable_bucket_gives_503_and_no_damage_report() {
     // The filer's answer during the retries must not replace the cause either.
     services.0.lock().resolve_failure = Some(ErrorCode::NotFound);
     let (caller, source) = (caller(), source());
-    let (read, ()) = tokio::join!(read_whole(&app, &caller, &source, chunk_range(&services)), async {
+    let (read, ()) = tokio::join!(read_whole(&app.reads, &caller, &source, chunk_range(&services)), async {
         tokio::time::sleep(crate::limits::READ_RETRY_TIMEOUT).await;
         clock.advance(crate::limits::READ_RETRY_TIMEOUT);
     });
@@ -132,8 +132,9 @@ async fn file_tier_is_the_coldest_chunk_tier() {
         fake_state.needle_tiers.extend([(0, "warm"), (last - 1, "hot"), (last, "cold")]);
     }
     let file = (u64::from((last + 1) * CHUNK_BYTES), Some(ManifestId::from_random(1)));
-    let find =
-        async || FileTiers::find(&app, &caller(), file.0, file.1, chunks[..REFS_PER_ROW_MAX].to_vec()).await;
+    let find = async || {
+        FileTiers::find(&app.reads, &caller(), file.0, file.1, chunks[..REFS_PER_ROW_MAX].to_vec()).await
+    };
     let tiers = find().await.unwrap();
     assert_eq!(tiers.coldest(), Tier::Cold);
     let bytes = [Tier::Hot, Tier::Warm, Tier::Cold].map(|tier| tiers.bytes_in(tier));
@@ -149,6 +150,6 @@ async fn file_tier_is_the_coldest_chunk_tier() {
 
 #[tokio::test]
 async fn empty_file_is_hot() {
-    let tiers = FileTiers::find(&test_app(), &caller(), 0, None, Vec::new()).await.unwrap();
+    let tiers = FileTiers::find(&test_app().reads, &caller(), 0, None, Vec::new()).await.unwrap();
     assert_eq!((tiers.coldest(), tiers.bytes_in(Tier::Hot), tiers.volumes().count()), (Tier::Hot, 0, 0));
 }

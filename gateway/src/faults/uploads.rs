@@ -6,9 +6,9 @@ use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_proto::v1;
 
 use super::*;
-use crate::ingest::digest::Digest as DeclaredDigest;
-use crate::resumable::UploadHandle;
-use crate::resumable::append::{Appended, append, append_atomically};
+use crate::operations::resumable::UploadHandle;
+use crate::operations::resumable::append::{Appended, append, append_atomically};
+use crate::transfer::ingest::digest::Digest as DeclaredDigest;
 
 fn end_offset(manifest_chunks: &[v1::LocatedChunk]) -> u64 {
     manifest_chunks.last().map_or(0, |last| last.offset + u64::from(last.chunk.as_ref().unwrap().size))
@@ -86,7 +86,7 @@ impl SequentialUpload {
         let steps = bytes.chunks(5_000).map(|part| (Duration::ZERO, data(part))).collect();
         let reader =
             BodyReader::new(scripted(steps, clock.clone()), Some(declared_length as u64), rules(), clock);
-        let chunker = Chunker::new(reader, self.app.uploads.clone(), CHUNK_BYTES_MAX);
+        let chunker = Chunker::new(reader, self.app.writes.uploads.clone(), CHUNK_BYTES_MAX);
         let (handle, upload) = self.upload();
         let appended = match digest {
             None => append(&self.app, &handle, &upload, chunker).await,

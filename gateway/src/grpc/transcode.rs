@@ -21,17 +21,17 @@ use tonic::{Response, Status};
 use super::error_reply;
 use crate::admission::RequestKind;
 use crate::app::App;
-use crate::auth::Authenticated;
+use crate::identity::auth::Authenticated;
 use crate::limits::HTTP_JSON_BYTES_MAX;
 use crate::memory::downloads::attach_guard;
 use crate::memory::responses::ResponseReservation;
-use crate::openapi::path_parameter_names;
-use crate::reply::{HttpError, Reply, ReplyBody};
-use crate::request::json;
-use crate::request::unread::RequestBody;
+use crate::message::backlog::ClientBody;
+use crate::message::json;
+use crate::message::reply::{HttpError, Reply, ReplyBody};
+use crate::message::unread::RequestBody;
+use crate::routes::openapi::path_parameter_names;
 use crate::routes::table::{BodyType, HttpRequest, Operation};
 use crate::routes::{TABLE, dispatch_authenticated};
-use crate::server::backlog::ClientBody;
 
 /// The protobuf descriptors of the public API. `None` if they do not decode, which a test rules out; only the
 /// `Changes` service would then be available.
@@ -196,7 +196,7 @@ mod tests {
     use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
     use super::*;
-    use crate::openapi::openapi;
+    use crate::routes::openapi::openapi;
 
     /// The OpenAPI tags whose operations must have gRPC methods. File data uses HTTP only.
     const TAGS: [&str; 6] =

@@ -3,10 +3,10 @@
 
 pub(crate) mod archives;
 pub(crate) mod buffer;
+pub(crate) mod chunk;
 pub(crate) mod downloads;
 pub(crate) mod gauge;
 pub(crate) mod ledger;
-pub(crate) mod pace;
 pub(crate) mod rate;
 pub(crate) mod responses;
 pub(crate) mod spill;

@@ -2,6 +2,7 @@
 //! which ends the request even if the client reads nothing. The bytes therefore stay charged until they are
 //! written.
 
+use bytes::Bytes;
 use hay_common::clock::SharedClock;
 use hay_common::error::Failure;
 use hay_common::limits::KIB;
@@ -12,7 +13,6 @@ use super::downloads::attach_guard;
 use super::gauge::{BufferGauge, GaugeGuard};
 use crate::admission::{Limit, current_owner};
 use crate::limits::DOWNLOAD_PIECE_BYTES;
-use crate::reply::Reply;
 
 /// Percentage of the budget that is kept for tenants within their equal share.
 const RESERVE_PERCENT: usize = 40;
@@ -63,8 +63,8 @@ impl ResponseMemory {
     ///
     /// # Errors
     /// See [`ResponseMemory::reserve`].
-    pub(crate) fn charge(&self, method: &Method, reply: &mut Reply) -> Result<(), Failure> {
-        let Some(bytes) = reply.body_mut().buffered_mut() else { return Ok(()) };
+    pub(crate) fn charge(&self, method: &Method, body: Option<&mut Bytes>) -> Result<(), Failure> {
+        let Some(bytes) = body else { return Ok(()) };
         if let Some(reservation) = self.reserve_for(method, bytes.len())? {
             *bytes = attach_guard(std::mem::take(bytes), reservation);
         }
@@ -74,14 +74,14 @@ impl ResponseMemory {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
+
     use hay_common::clock::SystemClock;
     use hay_common::limits::MIB;
     use http::StatusCode;
 
     use super::*;
     use crate::admission::testing::as_tenant;
-    use crate::reply;
+    use crate::message::reply;
 
     #[tokio::test]
     async fn unread_responses_of_one_or_two_tenants_leave_memory_for_others() {
@@ -91,7 +91,7 @@ mod tests {
         // Take the whole body and drop the request, as a connection does.
         let respond = |method: &Method| -> Option<Bytes> {
             let mut reply = reply::text(StatusCode::OK, "text/plain", page.clone());
-            memory.charge(method, &mut reply).ok()?;
+            memory.charge(method, reply.body_mut().buffered_mut()).ok()?;
             reply.body_mut().buffered_mut().cloned()
         };
         let mut unread = Vec::new();

@@ -18,15 +18,15 @@ use tokio::sync::mpsc;
 
 use super::read::{ChunkPage, FoundEntry, Lookup, look_up, read_range, refuse_ciphertext};
 use crate::admission::Admission;
-use crate::app::{App, token};
-use crate::archive::{Archive, ArchiveEntry, entry_name, index_bytes};
-use crate::auth::Authenticated;
-use crate::download::producer::{PartStream, StreamItem, forward, send, spawn_producer};
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
 use crate::limits::{
     ARCHIVE_INDEX_BYTES_MAX, ARCHIVE_PREFETCH_FILES, DOWNLOAD_PIECE_BYTES, MULTI_FILE_TRANSFER_PERMITS,
 };
 use crate::memory::archives::IndexReservation;
-use crate::reply::ReplyBody;
+use crate::message::reply::ReplyBody;
+use crate::operations::archive_format::{Archive, ArchiveEntry, entry_name, index_bytes};
+use crate::transfer::download::producer::{PartStream, StreamItem, forward, send, spawn_producer};
 
 /// Starts the archive of a directory. `report_omitted` gets the number of omitted files before the stream ends.
 pub(crate) async fn archive_directory(
@@ -63,7 +63,7 @@ impl ArchiveSource {
     /// the revocation of a public link.
     async fn checked_caller(&self) -> Result<Caller, Failure> {
         self.caller.check_not_expired(self.app.deps.clock.as_ref())?;
-        self.app.check_public_link(&self.caller).await?;
+        self.app.writes.check_public_link(&self.caller).await?;
         Ok(token(&self.caller))
     }
 
@@ -372,13 +372,17 @@ mod tests {
     #[tokio::test]
     async fn expired_token_stops_the_archive() {
         let app = crate::faults::test_app();
-        let token = app.tokens.issue([1; 32], 1_001, app.deps.random.as_ref());
+        let token = app.credentials.tokens.issue([1; 32], 1_001, app.deps.random.as_ref());
         let token = HeaderValue::try_from(format!("Bearer {token}")).unwrap();
         let headers = HeaderMap::from_iter([(http::header::AUTHORIZATION, token)]);
         // The token was valid when the archive started.
         let start_clock = ManualClock::at(1_000);
-        let authenticated =
-            Authenticated::from_headers(&headers, &app.tokens, &app.issuers, start_clock.as_ref());
+        let authenticated = Authenticated::from_headers(
+            &headers,
+            &app.credentials.tokens,
+            &app.credentials.issuers,
+            start_clock.as_ref(),
+        );
         let caller = authenticated.await.unwrap();
         let source = ArchiveSource { app, caller, directory: String::new() };
         let list_error = source.list(None, 1).await.err().map(|error| error.code);

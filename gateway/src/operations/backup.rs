@@ -49,7 +49,7 @@ pub(crate) async fn store_part(
     };
     let stored_bytes = data.len() as u32;
     // Use the large size class, whose volumes have fewer needles for recovery to scan.
-    let stored = app.writer.store_in(SizeClass::Large, part.key(), Codec::PLAIN, data).await?;
+    let stored = app.writes.writer.store_in(SizeClass::Large, part.key(), Codec::PLAIN, data).await?;
     let copy = Copy {
         id: CopyId::from_random(app.deps.random.u128()),
         location: Location::Volume { volume: stored.volume, cookie: stored.cookie },

@@ -8,11 +8,11 @@ use hay_common::ids::ContentHash;
 use hay_common::model::{EntryInfo, EntryKind};
 
 use super::read::{ChunkPage, FoundEntry, Lookup, look_up};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::compose::{ByteSource, Segment, Target, build_file, retry_on_conflict, without_md5};
-use crate::fingerprint::Fingerprint;
-use crate::resumable::UploadHandle;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::operations::compose::{ByteSource, Segment, Target, build_file, retry_on_conflict, without_md5};
+use crate::operations::fingerprint::Fingerprint;
+use crate::operations::resumable::UploadHandle;
 use crate::tasks::run_detached;
 
 /// The file that a native request writes.
@@ -147,7 +147,7 @@ pub(crate) async fn copy_file(app: &Arc<App>, source: CopySource, target: Target
         };
         retry_on_conflict(app, &target, attempt).await
     };
-    Box::pin(run_detached(app, work)).await?
+    Box::pin(run_detached(&app.tasks, work)).await?
 }
 
 /// Builds a file from `parts`, even if the client disconnects.
@@ -178,7 +178,7 @@ pub(crate) async fn concatenate_files(
         };
         retry_on_conflict(app, &target, attempt).await
     };
-    run_detached(app, work).await?
+    run_detached(&app.tasks, work).await?
 }
 
 #[cfg(test)]

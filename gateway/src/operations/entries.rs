@@ -7,10 +7,10 @@ use hay_client::filer::{
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::EntryInfo;
 
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::fingerprint::Fingerprint;
-use crate::ingest::links::follow_link;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::operations::fingerprint::Fingerprint;
+use crate::transfer::ingest::links::follow_link;
 
 /// Selects one page of a listing.
 pub(crate) struct ListParams<'a> {
@@ -69,7 +69,7 @@ pub(crate) async fn make_directory(
     let command = MakeDirectory { path: path.to_owned(), entry_id, directory_seed, exist_ok, idempotency };
     match app.deps.filer.make_directory(token(caller), command.clone()).await {
         Err(failure) if failure.code == ErrorCode::IsLink => {
-            let (path, caller) = follow_link(app, caller, path, failure).await?;
+            let (path, caller) = follow_link(&app.writes, caller, path, failure).await?;
             app.deps.filer.make_directory(token(&caller), MakeDirectory { path, ..command }).await
         }
         result => result,
@@ -94,7 +94,7 @@ pub(crate) async fn update_metadata(
     });
     if let Err(failure) = app.deps.filer.commit(token(caller), Action::UpdateMetadata(command.clone())).await
     {
-        let (path, caller) = follow_link(app, caller, &command.path, failure).await?;
+        let (path, caller) = follow_link(&app.writes, caller, &command.path, failure).await?;
         command.path = path;
         app.deps.filer.commit(token(&caller), Action::UpdateMetadata(command)).await?;
     }

@@ -5,11 +5,16 @@
 //! A path is relative to the tree that the caller operates on, and must already be valid.
 
 pub(crate) mod archive;
+pub(crate) mod archive_format;
 pub(crate) mod backup;
+pub(crate) mod complete;
+pub(crate) mod compose;
 pub(crate) mod copy;
 pub(crate) mod entries;
+pub(crate) mod fingerprint;
 pub(crate) mod patch;
 pub(crate) mod put;
 pub(crate) mod read;
+pub(crate) mod resumable;
 pub(crate) mod store;
 pub(crate) mod uploads;

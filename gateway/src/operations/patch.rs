@@ -17,19 +17,20 @@ use super::copy::Destination;
 use super::put::PutParams;
 use super::store::StoreError;
 use super::uploads::append_body;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::compose::{ByteSource, Segment, Target, build_file, retry_on_conflict, without_md5};
-use crate::ingest::body::ByteStream;
-use crate::ingest::chunk::{BufferedChunk, Chunker, Start};
-use crate::ingest::digest::{Digest, check_digest};
-use crate::ingest::replay::{hash_body, stored_response};
-use crate::ingest::store::hash_of;
-use crate::ingest::write::FileWrite;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
 use crate::limits::SMALL_BODY_BYTES_MAX;
-use crate::resumable::complete::ContentHashBuilder;
-use crate::resumable::{UploadHandle, begin};
+use crate::memory::chunk::BufferedChunk;
+use crate::operations::complete::ContentHashBuilder;
+use crate::operations::compose::{ByteSource, Segment, Target, build_file, retry_on_conflict, without_md5};
+use crate::operations::resumable::{UploadHandle, begin};
 use crate::tasks::run_detached;
+use crate::transfer::ingest::body::ByteStream;
+use crate::transfer::ingest::chunk::{Chunker, Start};
+use crate::transfer::ingest::digest::{Digest, check_digest};
+use crate::transfer::ingest::replay::{hash_body, stored_response};
+use crate::transfer::ingest::store::hash_of;
+use crate::transfer::ingest::write::FileWrite;
 
 /// Lifetime of the temporary upload that holds a large body, in case it is never aborted.
 const TEMPORARY_UPLOAD_TTL: Duration = Duration::from_secs(24 * 3600);
@@ -145,14 +146,15 @@ pub(crate) async fn patch_file(
         let app = &task_app;
         // Check that the file may be changed before the body is read.
         let mut write = PutParams::new(app, destination.clone(), Attributes::default());
-        let begun = write.begin(app, &app.deps.filer.session().await?, body.declared_length()).await?;
+        let begun =
+            write.begin(&app.writes, &app.deps.filer.session().await?, body.declared_length()).await?;
         destination.caller = *write.caller();
         if matches!(begun, BeginResult::Proceed { is_key_used: true, .. }) {
             // A retry gets the stored response, regardless of the file's current state and the quota.
             let hashed = Box::pin(hash_body(&mut body, sha256.map(Digest::Sha256))).await;
             let hashed = hashed.map_err(|failure| StoreError::while_receiving(app, failure))?;
             let target = target(app, &destination, write.path(), position, hashed.size, Some(hashed.hash))?;
-            return Ok(stored_response(app, &target.caller, &target.put).await?);
+            return Ok(stored_response(&app.writes, &target.caller, &target.put).await?);
         }
         let data = Box::pin(PatchBody::receive(app, destination.caller, body, sha256)).await?;
         let put = Box::pin(apply_patch(app, &destination, write.path(), position, &data)).await;
@@ -161,7 +163,7 @@ pub(crate) async fn patch_file(
         }
         Ok::<_, StoreError>(put?)
     };
-    run_detached(app, work).await?
+    run_detached(&app.tasks, work).await?
 }
 
 pub(crate) fn check_length(length: u64, first: u64, last: u64) -> Result<(), Failure> {

@@ -13,11 +13,12 @@ use hay_common::limits::FILE_BYTES_MAX;
 use hay_common::model::Chunk;
 
 use super::copy::Destination;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::ingest::links::follow_link;
-use crate::ingest::replay::stored_response;
-use crate::ingest::write::{ComputedDigests, FileWrite, LargePlan, Policy, SmallPlan};
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::transfer::ingest::links::follow_link;
+use crate::transfer::ingest::path::WritePath;
+use crate::transfer::ingest::replay::stored_response;
+use crate::transfer::ingest::write::{ComputedDigests, FileWrite, LargePlan, Policy, SmallPlan};
 
 /// Everything about a native write except its bytes.
 #[derive(Clone)]
@@ -58,7 +59,7 @@ impl PutParams {
     /// attempt.
     pub(super) async fn begin(
         &mut self,
-        app: &App,
+        writes: &WritePath,
         session: &Arc<Session>,
         length: Option<u64>,
     ) -> Result<BeginResult, Failure> {
@@ -66,10 +67,10 @@ impl PutParams {
             Some(key) => params.command(Condition::default(), Some(Idempotency::without_fingerprint(key))),
             None => params.command(params.destination.condition.clone(), None),
         };
-        let (filer, ticket) = (&app.deps.filer, session.ticket());
+        let (filer, ticket) = (&writes.deps.filer, session.ticket());
         let begun = filer.begin(token(self.caller()), &ticket, &command(self), None, length).await;
         let Err(error) = begun else { return begun };
-        self.follow_link(app, error).await?;
+        self.follow_link(writes, error).await?;
         filer.begin(token(self.caller()), &ticket, &command(self), None, length).await
     }
 }
@@ -89,19 +90,19 @@ impl FileWrite for PutParams {
         (*self.caller(), Some(self.path().to_owned()))
     }
 
-    async fn verify(&mut self, app: &App, _: Option<u64>) -> Result<(), Failure> {
-        app.whoami(self.caller()).await.map(drop)
+    async fn verify(&mut self, writes: &WritePath, _: Option<u64>) -> Result<(), Failure> {
+        writes.deps.filer.whoami(token(self.caller())).await.map(drop)
     }
 
-    fn known_policy(&self, app: &App) -> Policy {
+    fn known_policy(&self, writes: &WritePath) -> Policy {
         // The gateway learns the limit when it opens a session. It is 0 if encryption may be required.
-        Policy { encryption: None, stage_bytes_max: app.deps.filer.stage_bytes_max() }
+        Policy { encryption: None, stage_bytes_max: writes.deps.filer.stage_bytes_max() }
     }
 
     /// `Begin` gets the hash, and finishes the write if the tenant already has an unencrypted copy.
     async fn plan_small(
         &self,
-        app: &App,
+        writes: &WritePath,
         ticket: &Ticket,
         chunk: Chunk,
         digests: &ComputedDigests,
@@ -113,12 +114,17 @@ impl FileWrite for PutParams {
         };
         let (caller, command) = (self.caller(), self.commit_command(chunk.hash));
         let content = caller.may_deduplicate().then_some((content, digests.md5));
-        match app.deps.filer.begin(token(caller), ticket, &command, content, Some(chunk.size.into())).await? {
+        match writes
+            .deps
+            .filer
+            .begin(token(caller), ticket, &command, content, Some(chunk.size.into()))
+            .await?
+        {
             BeginResult::Finished(put) => Ok(SmallPlan::Finished(put)),
             BeginResult::Proceed { required_encryption, required_secret: Some(secret), .. } => {
                 // Verify that the stored copy can be decrypted, because the client may delete its own copy
                 // once this write succeeds.
-                app.secrets.unwrap_cached(&secret).await?;
+                writes.secrets.unwrap_cached(&secret).await?;
                 Ok(SmallPlan::Reuse(required_encryption.map(Box::new)))
             }
             BeginResult::Proceed { required_encryption, stage_bytes_max, .. } => {
@@ -132,18 +138,18 @@ impl FileWrite for PutParams {
 
     async fn plan_large(
         &mut self,
-        app: &App,
+        writes: &WritePath,
         session: &Arc<Session>,
         length: Option<u64>,
     ) -> Result<LargePlan, Failure> {
-        let begun = self.begin(app, session, length).await?;
+        let begun = self.begin(writes, session, length).await?;
         let BeginResult::Proceed { required_encryption: encryption, chunking, is_key_used, .. } = begun
         else {
             let message = "the filer committed a write before its content was known";
             return Err(Failure::new(ErrorCode::Internal, message));
         };
         if let Some(required) = &encryption {
-            app.secrets.unwrap_cached(&required.key).await?;
+            writes.secrets.unwrap_cached(&required.key).await?;
         }
         Ok(LargePlan { encryption, chunking, is_retry: is_key_used })
     }
@@ -154,14 +160,14 @@ impl FileWrite for PutParams {
 
     async fn commit(
         &self,
-        app: &App,
+        writes: &WritePath,
         ticket: &Ticket,
         hash: ContentHash,
         data: ObjectData,
         digests: &ComputedDigests,
     ) -> Result<Put, Failure> {
-        let (filer, mut caller, file) = (&app.deps.filer, token(self.caller()), self.commit_command(hash));
-        match app.check_public_link(self.caller()).await {
+        let (filer, mut caller, file) = (&writes.deps.filer, token(self.caller()), self.commit_command(hash));
+        match writes.check_public_link(self.caller()).await {
             // The filer must refuse the command itself, because it then collects the chunk that was stored.
             Err(failure) if failure.code.remedy() == Remedy::FixRequest => caller.token = ANONYMOUS,
             checked => checked?,
@@ -184,13 +190,13 @@ impl FileWrite for PutParams {
         put.entry.manifest == Some(manifest)
     }
 
-    async fn follow_link(&mut self, app: &App, error: Failure) -> Result<(), Failure> {
+    async fn follow_link(&mut self, writes: &WritePath, error: Failure) -> Result<(), Failure> {
         let Destination { caller, path, .. } = &self.destination;
-        self.link_target = Some(Box::new(follow_link(app, caller, path, error).await?));
+        self.link_target = Some(Box::new(follow_link(writes, caller, path, error).await?));
         Ok(())
     }
 
-    async fn stored_reply(&self, app: &App, hash: ContentHash) -> Result<Put, Failure> {
-        stored_response(app, self.caller(), &self.commit_command(hash)).await
+    async fn stored_reply(&self, writes: &WritePath, hash: ContentHash) -> Result<Put, Failure> {
+        stored_response(writes, self.caller(), &self.commit_command(hash)).await
     }
 }

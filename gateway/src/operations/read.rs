@@ -12,15 +12,15 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{KIB, REFS_PER_ROW_MAX, RPC_BULK_PART_BYTES};
 use hay_common::model::{EntryInfo, EntryKind, LocatedChunk};
 
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::download::downloader::Downloader;
-use crate::download::plan::{Plan, end_of};
-use crate::download::producer::PartStream;
-use crate::download::reader::{FileRef, check_not_abandoned, read_whole};
-use crate::download::stream::Download;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
 use crate::limits::DOWNLOAD_PIECE_BYTES;
 use crate::memory::downloads::attach_guard;
+use crate::transfer::download::downloader::Downloader;
+use crate::transfer::download::plan::{Plan, end_of};
+use crate::transfer::download::producer::PartStream;
+use crate::transfer::download::reader::{FileRef, check_not_abandoned, read_whole};
+use crate::transfer::download::stream::Download;
 
 /// Reads up to this size are not charged to the download memory budget.
 pub(crate) const UNCOUNTED_BYTES_MAX: usize = 16 * KIB;
@@ -212,7 +212,7 @@ pub(crate) async fn read_chunks(
     // The lookup's page may start before or after this range.
     chunks.retain(|chunk| end_of(chunk) > start);
     if chunks.first().is_none_or(|chunk| chunk.offset > start) {
-        chunks = Box::pin(caller.locate(app, &source, ChunkPage::at(start).into()))
+        chunks = Box::pin(caller.locate(&app.reads, &source, ChunkPage::at(start).into()))
             .await?
             .ok_or_else(file_replaced)?;
     }
@@ -223,7 +223,7 @@ pub(crate) async fn read_chunks(
     let data = if length <= DOWNLOAD_PIECE_BYTES as u64 && plan.first_unfetched().is_none() {
         FileData::Buffered(read_buffered(app, &caller, &source, &mut plan, length).await?)
     } else {
-        let download = Download { app: Arc::clone(app), caller, source, plan };
+        let download = Download { reads: Arc::clone(&app.reads), caller, source, plan };
         FileData::Streamed { length, stream: Box::pin(download.start()).await? }
     };
     app.meters.sent_bytes.increment(length);
@@ -248,7 +248,7 @@ async fn read_buffered(
     let mut joined = Vec::new();
     let bytes = loop {
         let range = plan.next().map_err(|gap| Failure::new(ErrorCode::Corrupt, gap.to_string()))?;
-        let bytes = read_whole(app, caller, source, range.ok_or_else(corrupt)?).await?;
+        let bytes = read_whole(&app.reads, caller, source, range.ok_or_else(corrupt)?).await?;
         match (plan.is_done(), joined.is_empty()) {
             (true, true) => break bytes,
             (true, false) => {
@@ -264,6 +264,6 @@ async fn read_buffered(
     if bytes.len() <= UNCOUNTED_BYTES_MAX {
         return Ok(bytes);
     }
-    let reservation = app.downloads.count_piece(bytes.len());
+    let reservation = app.reads.downloads.count_piece(bytes.len());
     Ok(attach_guard(bytes, reservation))
 }

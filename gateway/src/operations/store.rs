@@ -8,15 +8,15 @@ use hay_common::chunking::Chunking;
 use hay_common::error::{ErrorCode, Failure};
 
 use crate::app::App;
-use crate::ingest::body::ByteStream;
-use crate::ingest::chunk::{Chunker, Start};
-use crate::ingest::digest::Digest;
-use crate::ingest::large::LargeUpload;
-use crate::ingest::replay::hash_body;
-use crate::ingest::small::store_small;
-use crate::ingest::write::{ComputedDigests, FileWrite, Outcome};
 use crate::limits::{CDC_FILE_BYTES_MAX, SMALL_BODY_BYTES_MAX};
 use crate::tasks::run_detached;
+use crate::transfer::ingest::body::ByteStream;
+use crate::transfer::ingest::chunk::{Chunker, Start};
+use crate::transfer::ingest::digest::Digest;
+use crate::transfer::ingest::large::LargeUpload;
+use crate::transfer::ingest::replay::hash_body;
+use crate::transfer::ingest::small::store_small;
+use crate::transfer::ingest::write::{ComputedDigests, FileWrite, Outcome};
 
 /// How long to wait for a small body before verifying the token.
 const UNVERIFIED_BODY_TIMEOUT: Duration = Duration::from_millis(100);
@@ -77,7 +77,7 @@ pub(crate) async fn store_file<W: FileWrite>(
         if let Start::Small(buffered) = start {
             let permit = app.admission.request_permit().await?;
             app.meters.received_bytes.increment(buffered.data.len() as u64);
-            return Ok(store_small(app, write, buffered, options.sha256, permit).await?);
+            return Ok(store_small(&app.writes, write, buffered, options.sha256, permit).await?);
         }
     }
     // Boxed, so that small writes do not pay for this future's size.
@@ -95,14 +95,14 @@ async fn read_start(
     let length = body.declared_length();
     let mut start = pin!(body.start());
     if verify_first {
-        write.verify(app, length).await?;
+        write.verify(&app.writes, length).await?;
         return Ok(start.await?);
     }
     if let Ok(start) = tokio::time::timeout(UNVERIFIED_BODY_TIMEOUT, &mut start).await {
         return Ok(start?);
     }
     // Poll both, because a buffer that is not polled cannot be spilled when other uploads need its memory.
-    let mut verified = pin!(write.verify(app, length));
+    let mut verified = pin!(write.verify(&app.writes, length));
     tokio::select! {
         biased;
         verified = &mut verified => {
@@ -125,11 +125,11 @@ async fn store_large<W: FileWrite>(
     options: StoreOptions,
 ) -> Result<Outcome<W>, StoreError> {
     let session = app.deps.filer.session().await?;
-    let plan = write.plan_large(app, &session, length).await?;
+    let plan = write.plan_large(&app.writes, &session, length).await?;
     let is_content_defined =
         plan.chunking == Chunking::Content && length.is_none_or(|length| length <= CDC_FILE_BYTES_MAX);
     if is_content_defined {
-        body.use_content_defined_chunks(app.boundary_finder(plan.encryption.as_ref()).await?);
+        body.use_content_defined_chunks(app.writes.boundary_finder(plan.encryption.as_ref()).await?);
     }
     let wanted_digest =
         (is_content_defined && options.wants_fixed_chunk_hash).then_some(Digest::FixedChunkHash);
@@ -139,9 +139,9 @@ async fn store_large<W: FileWrite>(
         let hashed = hash_body(&mut body, digest).await.map_err(while_receiving)?;
         let digests =
             write.digests(ComputedDigests { md5: None, fixed_chunk_hash: hashed.fixed_chunk_hash })?;
-        return Ok((write.stored_reply(app, hashed.hash).await?, digests));
+        return Ok((write.stored_reply(&app.writes, hashed.hash).await?, digests));
     }
     // Run in a separate task, so that chunk references are released even if the client disconnects.
-    let upload = LargeUpload::new(app, write, session, length, digest);
-    run_detached(app, upload.run(body)).await?.map_err(while_receiving)
+    let upload = LargeUpload::new(&app.writes, write, session, length, digest);
+    run_detached(&app.tasks, upload.run(body)).await?.map_err(while_receiving)
 }

@@ -12,15 +12,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::store::StoreError;
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::ingest::body::ByteStream;
-use crate::ingest::chunk::Chunker;
-use crate::ingest::digest::Digest;
+use crate::identity::auth::Authenticated;
 use crate::limits::UPLOAD_TTL_DEFAULT;
-use crate::resumable::append::{Appended, append, append_atomically};
-use crate::resumable::complete::{self, Completed, StatedDigests};
-use crate::resumable::{UploadHandle, UploadNote, begin, piece};
+use crate::operations::complete;
+use crate::operations::complete::{Completed, StatedDigests};
+use crate::operations::resumable::append::{Appended, append, append_atomically};
+use crate::operations::resumable::{UploadHandle, UploadNote, begin, piece};
 use crate::tasks::run_detached;
+use crate::transfer::ingest::body::ByteStream;
+use crate::transfer::ingest::chunk::Chunker;
+use crate::transfer::ingest::digest::Digest;
 
 /// The parameters of a new upload.
 pub(crate) struct UploadParams {
@@ -89,7 +90,7 @@ pub(crate) async fn append_body(
         }
     };
     let while_receiving = |failure| StoreError::while_receiving(app, failure);
-    let Appended { end, error } = run_detached(app, work).await?.map_err(while_receiving)?;
+    let Appended { end, error } = run_detached(&app.tasks, work).await?.map_err(while_receiving)?;
     let Some(failure) = error else { return Ok(end) };
     let end = match failure.code {
         // Another request advanced the upload, or an interrupted one was still being stored.
@@ -115,7 +116,7 @@ pub(crate) async fn store_piece(
     let task_app = Arc::clone(app);
     let work =
         async move { piece::store(&task_app, &handle, &upload, offset, max_bytes, sha256, body).await };
-    run_detached(app, work).await?.map_err(|failure| StoreError::while_receiving(app, failure))
+    run_detached(&app.tasks, work).await?.map_err(|failure| StoreError::while_receiving(app, failure))
 }
 
 /// Completes an upload and publishes its file.
@@ -130,8 +131,11 @@ pub(crate) async fn finish(
     let disconnected = CancellationToken::new();
     let _cancel_on_drop = disconnected.clone().drop_guard();
     let task_app = Arc::clone(app);
-    run_detached(app, async move { complete::complete(&task_app, &handle, stated, &disconnected).await })
-        .await?
+    run_detached(
+        &app.tasks,
+        async move { complete::complete(&task_app, &handle, stated, &disconnected).await },
+    )
+    .await?
 }
 
 /// Concatenates partial uploads into a file, and returns the completed upload of that file.
@@ -163,7 +167,8 @@ pub(crate) async fn join(
     let disconnected = CancellationToken::new();
     let _cancel_on_drop = disconnected.clone().drop_guard();
     let task_app = Arc::clone(app);
-    run_detached(app, async move { complete::join(&task_app, &parts, join, &disconnected).await }).await??;
+    run_detached(&app.tasks, async move { complete::join(&task_app, &parts, join, &disconnected).await })
+        .await??;
     Ok(UploadHandle { id, caller, started_by: None })
 }
 

@@ -13,11 +13,12 @@ use http::StatusCode;
 use super::table::{AFTER, AccessLevel, DRY_RUN, LIMIT, Operation, Parameter, handler};
 use super::tree::own_tenant;
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::reply::cluster::{raft_member_json, volume_json};
-use crate::reply::tenant::tenant_usage_json;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::query::Query;
+use crate::identity::auth::Authenticated;
+use crate::message::reply;
+use crate::message::reply::cluster::{raft_member_json, volume_json};
+use crate::message::reply::tenant::tenant_usage_json;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::query::Query;
 
 /// The Raft group whose membership is changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

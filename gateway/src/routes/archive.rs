@@ -12,13 +12,13 @@ use tokio::sync::oneshot;
 use super::table::{AccessLevel, HttpRequest, Operation, handler};
 use super::tree;
 use crate::app::App;
-use crate::auth::Authenticated;
+use crate::identity::auth::Authenticated;
+use crate::message::json;
+use crate::message::reply::entry::sandbox;
+use crate::message::reply::{HttpError, Reply, ReplyBody};
+use crate::message::request::path::TreePath;
 use crate::meters::RouteLabel;
 use crate::operations::archive::archive_directory;
-use crate::reply::entry::sandbox;
-use crate::reply::{HttpError, Reply, ReplyBody};
-use crate::request::json;
-use crate::request::path::TreePath;
 
 /// Trailer with the number of files omitted from the archive.
 const OMITTED_TRAILER: HeaderName = HeaderName::from_static("x-haystore-left-out");

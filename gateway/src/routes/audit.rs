@@ -16,10 +16,11 @@ use serde::Serialize;
 use super::namespaces;
 use super::table::{AFTER, AccessLevel, LIMIT, Operation, Parameter, handler};
 use super::tree::find_tenant;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::query::Query;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::query::Query;
 
 pub(super) fn operations() -> Vec<Operation> {
     let time_parameter = |name, description| Parameter::number(name, 0, usize::MAX, description);

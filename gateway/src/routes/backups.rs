@@ -11,12 +11,13 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Response, StatusCode};
 
 use super::table::{AccessLevel, Operation, Parameter, handler};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
 use crate::limits::{BACKUP_RETENTION_DEFAULT, BACKUP_RETENTION_S_MAX};
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply, ReplyBody};
+use crate::message::request::query::Query;
 use crate::operations::backup::store_part;
-use crate::reply::{self, HttpError, Reply, ReplyBody};
-use crate::request::query::Query;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

@@ -31,25 +31,25 @@ use super::chunks::file_chunk_json;
 use super::table::{AccessLevel, HttpRequest, Operation, handler};
 use super::tree;
 use crate::admission::Admission;
+use crate::admission::pace::Speed;
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::download::plan::end_of;
-use crate::download::producer::{StreamItem, forward, send, spawn_producer};
+use crate::identity::auth::Authenticated;
 use crate::limits::{
     BATCH_FILE_BYTES_MAX, BATCH_JSON_BYTES_MAX, BATCH_PATHS_MAX, BATCH_READS_IN_FLIGHT, DOWNLOAD_PIECE_BYTES,
     HTTP_JSON_BYTES_MAX, MULTI_FILE_TRANSFER_PERMITS,
 };
 use crate::memory::downloads::Reservation;
-use crate::memory::pace::Speed;
+use crate::message::json;
+use crate::message::reply::entry::{is_specified, sandbox};
+use crate::message::reply::{HttpError, Reply, ReplyBody};
+use crate::message::request::conditions::entity_tag;
+use crate::message::request::path::TreePath;
 use crate::meters::RouteLabel;
 use crate::operations::read::{
     ChunkPage, FileData, FoundEntry, UNCOUNTED_BYTES_MAX, look_up, read_range, refuse_ciphertext,
 };
-use crate::reply::entry::{is_specified, sandbox};
-use crate::reply::{HttpError, Reply, ReplyBody};
-use crate::request::conditions::entity_tag;
-use crate::request::json;
-use crate::request::path::TreePath;
+use crate::transfer::download::plan::end_of;
+use crate::transfer::download::producer::{StreamItem, forward, send, spawn_producer};
 
 const MEDIA_TYPE: &str = "application/x-haystore-batch";
 
@@ -181,7 +181,7 @@ impl Batch {
         if size > UNCOUNTED_BYTES_MAX as u64 {
             // This covers one piece. A larger file's download reserves the rest itself, if it can.
             if size <= READ_AHEAD_BYTES_MAX && admission.read_speed() != Speed::Slow {
-                memory = self.app.downloads.try_read_ahead((size as usize).min(DOWNLOAD_PIECE_BYTES));
+                memory = self.app.reads.downloads.try_read_ahead((size as usize).min(DOWNLOAD_PIECE_BYTES));
             }
             if memory.is_none() {
                 return Ok(Prepared::Deferred { path, file: Box::new(file) });

@@ -13,11 +13,12 @@ use http::{HeaderMap, StatusCode};
 
 use super::table::{AccessLevel, Call, Operation, handler};
 use super::tree;
-use crate::app::token;
+use crate::identity::auth::token;
 use crate::limits::CONCAT_JSON_BYTES_MAX;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::path::{self, TreePath};
-use crate::request::{invalid_argument, json};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::path::TreePath;
+use crate::message::request::{invalid_argument, path};
+use crate::message::{json, reply};
 
 const SETTING_PATH: &str = "/api/nfs/buckets/{bucket}/{setting}";
 const SETTINGS: [(&str, SettingKind); 5] = [

@@ -20,13 +20,14 @@ use http::request::Parts;
 use super::table::{AccessLevel, LIMIT, Operation, Parameter, handler};
 use super::tree;
 use crate::admission::Admission;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
 use crate::limits::CHANGES_WAIT_MAX;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::conditions::entity_tag;
-use crate::request::path::TreePath;
-use crate::request::query::Query;
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::conditions::entity_tag;
+use crate::message::request::path::TreePath;
+use crate::message::request::query::Query;
 
 /// The label of the key for private cursors. It must never change.
 const CURSOR_KEY: &str = "cursors of the change feed";

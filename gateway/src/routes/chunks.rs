@@ -12,13 +12,14 @@ use super::read::CIPHERTEXT;
 use super::table::{AFTER, AccessLevel, LIMIT, Operation, handler};
 use super::tree::parse_lookup;
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::download::plan::end_of;
+use crate::identity::auth::Authenticated;
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::conditions::entity_tag;
+use crate::message::request::query::Query;
 use crate::meters::RouteLabel;
 use crate::operations::read::list_chunks;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::conditions::entity_tag;
-use crate::request::query::Query;
+use crate::transfer::download::plan::end_of;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

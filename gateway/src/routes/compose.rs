@@ -14,18 +14,19 @@ use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
 use super::tree::{self, parse_lookup};
 use super::write_reply::written_entry;
 use crate::app::App;
-use crate::auth::Authenticated;
+use crate::identity::auth::Authenticated;
 use crate::limits::CONCAT_JSON_BYTES_MAX;
+use crate::message::json;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::attributes::{metadata_pairs, parse_attributes};
+use crate::message::request::conditions::{Conditions, unsatisfiable_if_match};
+use crate::message::request::headers::header_text;
+use crate::message::request::path::{TreePath, directory_has_no_content};
+use crate::message::request::{idempotency, invalid_argument};
 use crate::meters::RouteLabel;
 use crate::operations::copy::{ByteRange, CopySource, Destination, Part, concatenate_files, copy_file};
 use crate::operations::read::Lookup;
-use crate::reply::{HttpError, Reply};
-use crate::request::attributes::{metadata_pairs, parse_attributes};
-use crate::request::conditions::{Conditions, unsatisfiable_if_match};
-use crate::request::headers::header_text;
-use crate::request::path::{TreePath, directory_has_no_content};
-use crate::request::{idempotency, invalid_argument, json};
-use crate::resumable::UploadHandle;
+use crate::operations::resumable::UploadHandle;
 
 /// Header with the source path of a copy.
 pub(super) const SOURCE: HeaderName = HeaderName::from_static("x-haystore-copy-source");

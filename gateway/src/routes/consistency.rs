@@ -12,9 +12,10 @@ use http::StatusCode;
 use super::admin::{Group, find_volume, volume_id};
 use super::table::{AccessLevel, Operation, Parameter, handler};
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::query::Query;
+use crate::identity::auth::Authenticated;
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::query::Query;
 
 const MASTERS_SCRUB: &str = "/api/nfs/masters/scrub";
 const FILERS_SCRUB: &str = "/api/nfs/filers/scrub";

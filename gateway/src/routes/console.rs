@@ -12,7 +12,8 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
 use super::page::{CSS, File, HTML, SCRIPT, file};
 use super::table::Operation;
-use crate::reply::{self, HttpError, Reply};
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
 
 /// Content security policy: no external resources, no inline code, no framing, and no text parsed as HTML.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; connect-src 'self'; \

@@ -10,13 +10,14 @@ use http::StatusCode;
 
 use super::policy_path::open_for_policy;
 use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::encryption::{rotate, unusable_keys};
-use crate::reply::{self, HttpError, Reply};
-use crate::request::json;
-use crate::request::path::TreePath;
-use crate::request::query::Query;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::jobs::key_health::unusable_keys;
+use crate::jobs::rewrap::rotate;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::path::TreePath;
+use crate::message::request::query::Query;
+use crate::message::{json, reply};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

@@ -7,8 +7,9 @@ use http::StatusCode;
 
 use super::table::{AccessLevel, Operation, handler};
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::reply::{self, HttpError, Reply};
+use crate::identity::auth::Authenticated;
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
@@ -25,7 +26,7 @@ async fn show(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError
         s3_url: app.config.s3.public_url.clone(),
         s3_port: app.config.s3.port,
         s3_https: app.config.certificate.is_some(),
-        oidc_issuers: app.issuers.names().map(str::to_owned).collect(),
+        oidc_issuers: app.credentials.issuers.names().map(str::to_owned).collect(),
     };
     Ok(reply::json(StatusCode::OK, &endpoints))
 }

@@ -11,18 +11,19 @@ use http::StatusCode;
 use super::chunks::file_chunk_json;
 use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
 use super::tree;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::entry::entry_json;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::attributes::metadata_pairs;
+use crate::message::request::conditions::{Conditions, unsatisfiable_if_match};
+use crate::message::request::idempotency;
+use crate::message::request::path::{TreePath, public_path};
+use crate::message::request::query::Query;
+use crate::message::{json, reply};
 use crate::meters::RouteLabel;
 use crate::operations::entries::update_metadata;
 use crate::operations::read::{ChunkPage, FoundEntry, Lookup, look_up, refuse_ciphertext};
-use crate::reply::entry::entry_json;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::attributes::metadata_pairs;
-use crate::request::conditions::{Conditions, unsatisfiable_if_match};
-use crate::request::path::{TreePath, public_path};
-use crate::request::query::Query;
-use crate::request::{idempotency, json};
 
 const ROUTE: &str = "/api/nfs/entries/{*path}";
 

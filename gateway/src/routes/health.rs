@@ -13,13 +13,14 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use metrics::{counter, gauge};
 
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::openapi::{openapi, openapi_under};
-use crate::request::prefix::forwarded_prefix;
+use crate::identity::auth::Authenticated;
+use crate::message::request::prefix::forwarded_prefix;
+use crate::routes::openapi::{openapi, openapi_under};
 
 use super::table::{AccessLevel, Handler, Operation, handler};
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply, ReplyBody};
 use crate::meters::RouteLabel;
-use crate::reply::{self, HttpError, Reply, ReplyBody};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
@@ -124,9 +125,9 @@ async fn not_ready_reason(role: &str, check: BoxFuture<'_, Result<(), String>>) 
 pub(crate) fn sample_metrics(app: &App) {
     gauge!("hay_gateway_buffer_bytes").set((app.buffers.held() + app.partial_headers.held()) as f64);
     gauge!("hay_gateway_buffer_peak_bytes").set((app.buffers.peak() + app.partial_headers.peak()) as f64);
-    gauge!("hay_gateway_spilled_bytes").set(app.uploads.spilled_bytes() as f64);
-    counter!("hay_gateway_spills_total").absolute(app.uploads.spill_count());
-    if let Some(cache) = &app.read_cache {
+    gauge!("hay_gateway_spilled_bytes").set(app.writes.uploads.spilled_bytes() as f64);
+    counter!("hay_gateway_spills_total").absolute(app.writes.uploads.spill_count());
+    if let Some(cache) = &app.reads.read_cache {
         gauge!("hay_gateway_read_cache_bytes").set(cache.used_bytes() as f64);
     }
     let admission = &app.admission;

@@ -11,12 +11,13 @@ use http::request::Parts;
 
 use super::table::{AccessLevel, HttpRequest, Operation, Parameter, TENANT, handler};
 use super::users::{change, tenant_from_query};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::fingerprint::Fingerprint;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::query::Query;
-use crate::request::{json, path};
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::path;
+use crate::message::request::query::Query;
+use crate::message::{json, reply};
+use crate::operations::fingerprint::Fingerprint;
 
 const PATH: &str = "/api/nfs/users/{name}/identities";
 
@@ -93,7 +94,7 @@ async fn add(
     // An identity grants lasting access, so adding one is restricted like creating a key.
     caller.require_api_key()?;
     let api::AddIdentityRequest { issuer, subject } = json::read(request.body).await?;
-    app.issuers.check(&issuer)?;
+    app.credentials.issuers.check(&issuer)?;
     let identity = Identity { issuer, subject };
     let fingerprint = fingerprint("add identity", &user, &identity);
     let update = PrincipalChange::AddIdentity { user, identity: identity.clone() };

@@ -20,17 +20,18 @@ use super::put;
 use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
 use super::uploads::done;
 use super::write_reply::{UPLOAD_LENGTH, UPLOAD_OFFSET};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::ingest::digest::Digest;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
 use crate::limits::UPLOAD_TTL_DEFAULT;
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::headers::{header_byte_count, header_text};
+use crate::message::request::{digest, invalid_argument};
 use crate::meters::RouteLabel;
+use crate::operations::complete::Completed;
+use crate::operations::resumable::{UploadHandle, UploadNote};
 use crate::operations::uploads::{append_body, check_offset, finish};
-use crate::reply::{self, HttpError, Reply};
-use crate::request::headers::{header_byte_count, header_text};
-use crate::request::{digest, invalid_argument};
-use crate::resumable::complete::Completed;
-use crate::resumable::{UploadHandle, UploadNote};
+use crate::transfer::ingest::digest::Digest;
 
 const REQUIRED_HEADERS: [Parameter; 1] =
     [Parameter::text("Upload-Complete", "`?1` if the file ends with this body, `?0` if more follows.")
@@ -188,7 +189,7 @@ async fn append_to(app: &Arc<App>, handle: UploadHandle, request: HttpRequest) -
     };
     let end = match is_empty {
         true => offset,
-        false => append_body(app, handle, upload, app.receive(body, head.version), digest).await?,
+        false => append_body(app, handle, upload, app.writes.receive(body, head.version), digest).await?,
     };
     if !is_last {
         let mut reply = with_upload_complete(reply::empty(StatusCode::NO_CONTENT), false);

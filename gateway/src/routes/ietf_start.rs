@@ -11,17 +11,18 @@ use super::table::HttpRequest;
 use super::tree;
 use super::write_reply::{UPLOAD_LENGTH, UPLOAD_OFFSET};
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::ingest::digest::Digest;
+use crate::identity::auth::Authenticated;
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::attributes::parse_attributes;
+use crate::message::request::conditions::Conditions;
+use crate::message::request::digest;
+use crate::message::request::headers::header_byte_count;
+use crate::message::request::path::directory_has_no_content;
+use crate::message::request::prefix::forwarded_prefix;
+use crate::operations::resumable::UploadNote;
 use crate::operations::uploads::{UploadParams, append_body, create};
-use crate::reply::{self, HttpError, Reply};
-use crate::request::attributes::parse_attributes;
-use crate::request::conditions::Conditions;
-use crate::request::digest;
-use crate::request::headers::header_byte_count;
-use crate::request::path::directory_has_no_content;
-use crate::request::prefix::forwarded_prefix;
-use crate::resumable::UploadNote;
+use crate::transfer::ingest::digest::Digest;
 
 pub(super) const COMPLETE: HeaderName = HeaderName::from_static("upload-complete");
 const LIMIT: HeaderName = HeaderName::from_static("upload-limit");
@@ -90,7 +91,8 @@ pub(super) async fn begin_partial(
     if !body.is_end_stream() {
         // Only this response gives the client the upload's URL, so report the offset reached instead of an
         // error.
-        let end = match append_body(app, handle, upload, app.receive(body, head.version), digest).await {
+        let end = match append_body(app, handle, upload, app.writes.receive(body, head.version), digest).await
+        {
             Ok(end) => end,
             Err(_) => handle.open(app).await?.progress.bytes,
         };

@@ -10,7 +10,8 @@ use http::StatusCode;
 use super::table::{AccessLevel, Call, Operation, handler};
 use crate::app::App;
 use crate::limits::{JOB_STATUS_CALLS_MAX, JOB_STATUS_TIMEOUT};
-use crate::reply::{self, HttpError, Reply};
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

@@ -17,16 +17,16 @@ use sha2::{Digest, Sha256};
 
 use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, TENANT, handler};
 use super::tenants::managed_tenant;
-use crate::access_keys::{AccessKey, generated_id, key_id};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::fingerprint::Fingerprint;
+use crate::app::App;
+use crate::identity::access_keys::{AccessKey, generated_id, key_id};
+use crate::identity::auth::{Authenticated, token};
 use crate::limits::{ISSUED_TOKEN_TTL_DEFAULT, KEY_OVERLAP_DEFAULT};
-use crate::reply::{self, HttpError, Reply};
-use crate::request::expiry::parse_expiry;
-use crate::request::idempotency;
-use crate::request::query::Query;
-use crate::request::{json, path};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::expiry::parse_expiry;
+use crate::message::request::query::Query;
+use crate::message::request::{idempotency, path};
+use crate::message::{json, reply};
+use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn access_json(access: Access) -> api::Access {
     if access == Access::Read { api::Access::Read } else { api::Access::Write }
@@ -137,7 +137,7 @@ fn generate_secret(app: &App) -> (String, NewSecret) {
     let mut secret = [0; 32];
     random.fill(&mut secret);
     let (secret, id) = (format!("hay_{}", hex::encode(secret)), generated_id(&app.deps.key, random.u128()));
-    let encrypted = app.key_secret_cipher.encrypt(id.as_bytes(), secret.as_bytes(), random);
+    let encrypted = app.credentials.key_secret_cipher.encrypt(id.as_bytes(), secret.as_bytes(), random);
     let token = TokenHash(Sha256::digest(secret.as_bytes()).into());
     (secret, NewSecret { id, token, encrypted: EncryptedSecret(encrypted) })
 }
@@ -281,7 +281,7 @@ pub(super) async fn issue(
     let (default_ttl, max_ttl) = (seconds(ISSUED_TOKEN_TTL_DEFAULT), seconds(ISSUED_TOKEN_TTL_MAX));
     let ttl_s = Query::parse(query)?.seconds("ttl", default_ttl, 1, max_ttl)? as u64;
     let expires_ms = app.deps.clock.wall_ms().saturating_add(ttl_s * 1_000);
-    let issued = app.tokens.issue(caller.token_hash(), expires_ms, app.deps.random.as_ref());
+    let issued = app.credentials.tokens.issue(caller.token_hash(), expires_ms, app.deps.random.as_ref());
     tracing::info!(to = %identity.principal.id, ttl_s, "temporary token issued");
     let issued = api::IssuedToken { token: issued, expires_at: api::Timestamp::from_unix_ms(expires_ms) };
     Ok(reply::json(StatusCode::CREATED, &issued))

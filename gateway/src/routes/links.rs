@@ -10,13 +10,13 @@ use http::StatusCode;
 
 use super::table::{AccessLevel, HttpRequest, Operation, handler};
 use super::tree;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::fingerprint::Fingerprint;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::idempotency;
-use crate::request::json;
-use crate::request::path::TreePath;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::idempotency;
+use crate::message::request::path::TreePath;
+use crate::message::{json, reply};
+use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

@@ -13,14 +13,15 @@ use http::request::Parts;
 
 use super::table::{AccessLevel, LIMIT, Operation, Parameter, handler};
 use super::tree;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply;
+use crate::message::reply::entry::entry_json;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::path::{TreePath, public_path};
+use crate::message::request::query::Query;
 use crate::meters::RouteLabel;
 use crate::operations::entries::{ListParams, Listing, list_directory};
-use crate::reply::entry::entry_json;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::path::{TreePath, public_path};
-use crate::request::query::Query;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

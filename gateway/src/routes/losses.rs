@@ -7,17 +7,19 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hay_api as api;
 use hay_client::filer::losses::{LossCursor, LossScope, LostFile, LostFilesQuery};
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::offsite::LossSite;
 use http::StatusCode;
 
 use super::admin::volume_id;
 use super::table::{AFTER, AccessLevel, DRY_RUN, Operation, Parameter, handler};
 use super::tree;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::reply::losses::losses_json;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::path::TreePath;
-use crate::request::query::Query;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply;
+use crate::message::reply::losses::losses_json;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::path::TreePath;
+use crate::message::request::query::Query;
 
 pub(super) fn operations() -> Vec<Operation> {
     let volume = Parameter::text("volume", "Considers only the losses in the volume with this ID.");
@@ -122,6 +124,7 @@ async fn abandon(
     let (volume, dry_run) = (volume_id(id)?, Query::parse(query)?.flag("dry_run")?);
     let mut dropped = app.deps.master.abandon_volume(volume, true).await?.dropped;
     if !dropped && app.deps.filer.losses(Some(volume)).await?.volumes.is_empty() {
+        let volume = LossSite::from(volume);
         let text =
             format!("volume {volume} has no known loss; `hay cluster status` names the volumes that have");
         return Err(HttpError::new(ErrorCode::PreconditionFailed, text));

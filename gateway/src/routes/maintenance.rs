@@ -11,8 +11,9 @@ use http::StatusCode;
 
 use super::admin::volume_id;
 use super::table::{AccessLevel, Call, DRY_RUN, Operation, Parameter, handler};
-use crate::reply::{self, HttpError, Reply};
-use crate::request::query::Query;
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::query::Query;
 
 const MAINTENANCE: &str = "/api/nfs/cluster/maintenance";
 

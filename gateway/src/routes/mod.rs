@@ -28,6 +28,7 @@ mod losses;
 mod maintenance;
 mod namespaces;
 mod offsite;
+pub(crate) mod openapi;
 mod page;
 mod patch;
 mod permissions;
@@ -64,14 +65,13 @@ use http_body::Body;
 
 use crate::admission::{Admission, Api, RequestKind, Subject};
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::grpc;
-use crate::reply::{HttpError, Reply};
-use crate::request::envelope;
-use crate::request::unread::RequestBody;
+use crate::identity::auth::Authenticated;
+use crate::message::activity::InFlight;
+use crate::message::backlog::ClientBody;
+use crate::message::envelope;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::unread::RequestBody;
 use crate::routes::table::{BodyType, Call, Handler, HttpRequest, Operation, Route, RouteMatch, Table};
-use crate::server::activity::InFlight;
-use crate::server::backlog::ClientBody;
 use hay_client::filer::Connection;
 use hay_common::error::{ErrorCode, Failure};
 
@@ -144,10 +144,6 @@ pub(crate) async fn answer(
     found: Option<RouteMatch<'static, '_>>,
     request: Request<ClientBody>,
 ) -> Reply {
-    // Rare paths are boxed, because a future is as large as its largest state and gets moved.
-    if grpc::is_call(&request) {
-        return Box::pin(grpc::answer(app, admission, connection, request)).await;
-    }
     let (head, body) = request.into_parts();
     let (body, unread_body) = RequestBody::new(body, &head);
     let method = head.method.clone();

@@ -15,15 +15,15 @@ use http::request::Parts;
 
 use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, handler};
 use super::tenants::read_quota;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::fingerprint::Fingerprint;
-use crate::reply::tenant::tree_usage_json;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::idempotency;
-use crate::request::json;
-use crate::request::path::{self, MOUNT_DIRECTORY};
-use crate::request::query::Query;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::tenant::tree_usage_json;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::path::MOUNT_DIRECTORY;
+use crate::message::request::query::Query;
+use crate::message::request::{idempotency, path};
+use crate::message::{json, reply};
+use crate::operations::fingerprint::Fingerprint;
 
 const TENANT: &str = "tenant:";
 

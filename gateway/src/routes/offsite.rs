@@ -8,9 +8,10 @@ use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
 use super::table::{AccessLevel, Operation, handler};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::reply::{self, HttpError, Reply};
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

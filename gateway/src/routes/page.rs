@@ -12,8 +12,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use sha2::{Digest, Sha256};
 
 use super::table::{AccessLevel, Handler, Operation, PublicHandler};
+use crate::message::reply;
+use crate::message::reply::{Reply, ReplyBody};
 use crate::meters::RouteLabel;
-use crate::reply::{self, Reply, ReplyBody};
 
 /// Content security policy: no external resources, no inline code and no framing.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \

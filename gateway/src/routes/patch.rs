@@ -12,13 +12,13 @@ use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
 use super::write_reply::{UPLOAD_OFFSET, written_entry};
 use super::{ietf_start, tree};
 use crate::app::App;
-use crate::auth::Authenticated;
+use crate::identity::auth::Authenticated;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::headers::header_text;
+use crate::message::request::query::Query;
+use crate::message::request::{digest, invalid_argument};
 use crate::operations::copy::ByteRange;
 use crate::operations::patch::{Position, check_length, patch_file};
-use crate::reply::{HttpError, Reply};
-use crate::request::headers::header_text;
-use crate::request::query::Query;
-use crate::request::{digest, invalid_argument};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
@@ -78,7 +78,7 @@ async fn patch(
     let (requested_path, caller) = tree::open_for_write(app, caller, raw_path).await?;
     let destination = parse_destination(app, caller, &requested_path, headers).await?;
     let sha256 = digest::declared_for_part(headers)?;
-    let put = patch_file(app, destination, position, app.receive(body, head.version), sha256).await?;
+    let put = patch_file(app, destination, position, app.writes.receive(body, head.version), sha256).await?;
     Ok(written_entry(put, &requested_path))
 }
 

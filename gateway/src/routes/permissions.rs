@@ -13,15 +13,15 @@ use http::request::Parts;
 
 use super::table::{AFTER, AccessLevel, HttpRequest, Operation, Parameter, handler};
 use super::{s3_settings, tenants, tree, users};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::fingerprint::Fingerprint;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::expiry::parse_expiry;
-use crate::request::json;
-use crate::request::path::TreePath;
-use crate::request::query::Query;
-use crate::request::{idempotency, invalid_argument};
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::expiry::parse_expiry;
+use crate::message::request::path::TreePath;
+use crate::message::request::query::Query;
+use crate::message::request::{idempotency, invalid_argument};
+use crate::message::{json, reply};
+use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn operations() -> Vec<Operation> {
     let path = Parameter::text("path", "A file or directory, or `/` for the whole tree.");

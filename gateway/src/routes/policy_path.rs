@@ -5,9 +5,9 @@ use hay_common::error::{ErrorCode, Failure};
 
 use super::namespaces;
 use super::tree::open_for;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::request::path::{MOUNT_DIRECTORY, TreePath};
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::request::path::{MOUNT_DIRECTORY, TreePath};
 
 /// Like `open_for`, for directory policies, which can be queried for any path. Rejects a path in a shared
 /// namespace that is not mounted in this tree, since the result would describe the wrong tree.

@@ -15,18 +15,19 @@ use super::tree::open_for_write;
 use super::write_reply::written_entry;
 use super::{compose, ietf_start};
 use crate::app::App;
-use crate::auth::Authenticated;
+use crate::identity::auth::Authenticated;
+use crate::message::reply;
+use crate::message::reply::entry::sent_etag_header;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::attributes::parse_attributes;
+use crate::message::request::conditions::{Conditions, unsatisfiable_if_match};
+use crate::message::request::path::{TreePath, directory_has_no_content};
+use crate::message::request::{digest, idempotency};
 use crate::meters::RouteLabel;
 use crate::operations::copy::Destination;
 use crate::operations::entries::make_directory;
 use crate::operations::put::PutParams;
 use crate::operations::store::{StoreOptions, store_file};
-use crate::reply::entry::sent_etag_header;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::attributes::parse_attributes;
-use crate::request::conditions::{Conditions, unsatisfiable_if_match};
-use crate::request::path::{TreePath, directory_has_no_content};
-use crate::request::{digest, idempotency};
 
 /// With the value `?1`, requests the "sent" ETag: the one that the body would have with fixed-size chunks,
 /// which the client can compute itself.
@@ -129,7 +130,7 @@ async fn store(
         wants_fixed_chunk_hash: head.headers.get(WANT_SENT_ETAG).is_some_and(|value| value == "?1"),
     };
     let params = PutParams::new(app, destination, attributes);
-    let (put, digests) = store_file(app, params, app.receive(body, head.version), options).await?;
+    let (put, digests) = store_file(app, params, app.writes.receive(body, head.version), options).await?;
     let mut reply = written_entry(put, &path);
     sent_etag_header(digests.fixed_chunk_hash, reply.headers_mut());
     Ok(reply)

@@ -12,16 +12,17 @@ use http::{HeaderValue, Response, StatusCode};
 use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
 use super::tree::parse_lookup;
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::download::multipart::Multipart;
-use crate::download::producer::{forward, send, spawn_producer};
+use crate::identity::auth::Authenticated;
+use crate::message::multipart::Multipart;
+use crate::message::reply;
+use crate::message::reply::entry::{TYPE_HEADER, content_headers, file_headers, link_header};
+use crate::message::reply::{HttpError, Reply, ReplyBody};
+use crate::message::request::conditions::{Conditions, PreconditionOutcome, if_range_matches};
+use crate::message::request::query::Query;
+use crate::message::request::range::{RangeRequest, Selection, Span, content_range};
 use crate::meters::RouteLabel;
 use crate::operations::read::{ChunkPage, FileData, FoundEntry, look_up, read_range, refuse_ciphertext};
-use crate::reply::entry::{TYPE_HEADER, content_headers, file_headers, link_header};
-use crate::reply::{self, HttpError, Reply, ReplyBody};
-use crate::request::conditions::{Conditions, PreconditionOutcome, if_range_matches};
-use crate::request::query::Query;
-use crate::request::range::{RangeRequest, Selection, Span, content_range};
+use crate::transfer::download::producer::{forward, send, spawn_producer};
 
 /// Range and precondition headers of a read.
 pub(super) const CONDITIONS: [Parameter; 6] = [

@@ -11,14 +11,15 @@ use http::request::Parts;
 use super::table::{AccessLevel, Operation, Parameter, handler};
 use super::tree;
 use crate::app::App;
-use crate::auth::Authenticated;
+use crate::identity::auth::Authenticated;
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::conditions::{Conditions, unsatisfiable_if_match};
+use crate::message::request::idempotency;
+use crate::message::request::path::TreePath;
+use crate::message::request::query::Query;
 use crate::meters::RouteLabel;
 use crate::operations::entries::{DeleteParams, delete_entry};
-use crate::reply::{self, HttpError, Reply};
-use crate::request::conditions::{Conditions, unsatisfiable_if_match};
-use crate::request::idempotency;
-use crate::request::path::TreePath;
-use crate::request::query::Query;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

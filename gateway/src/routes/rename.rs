@@ -10,13 +10,13 @@ use http::StatusCode;
 use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
 use super::tree;
 use crate::app::App;
-use crate::auth::Authenticated;
+use crate::identity::auth::Authenticated;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::conditions::{Conditions, Tags, unsatisfiable_if_match};
+use crate::message::request::idempotency;
+use crate::message::request::path::TreePath;
+use crate::message::{json, reply};
 use crate::operations::entries::{RenameParams, rename_entry};
-use crate::reply::{self, HttpError, Reply};
-use crate::request::conditions::{Conditions, Tags, unsatisfiable_if_match};
-use crate::request::idempotency;
-use crate::request::json;
-use crate::request::path::TreePath;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

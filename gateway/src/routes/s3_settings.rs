@@ -12,10 +12,10 @@ use hay_common::error::Failure;
 use http::StatusCode;
 
 use super::table::{AccessLevel, HttpRequest, Operation, handler};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::json;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::{json, reply};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

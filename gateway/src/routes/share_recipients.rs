@@ -6,8 +6,8 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{LIST_PAGE_DEFAULT, SEGMENT_BYTES_MAX};
 
 use super::tree::find_tenant;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
 use crate::limits::SHARE_TENANTS_MAX;
 
 /// Fails with `not_found` for the first name that belongs to no tenant. `caller` must be an administrator.

@@ -10,10 +10,11 @@ use hay_common::model::EntryKind;
 use http::StatusCode;
 
 use super::table::{AFTER, AccessLevel, LIMIT, Operation, Parameter, handler};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::query::Query;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::query::Query;
 
 /// The key derivation label for cursors. All gateways of a cluster must use the same.
 const CURSOR_PURPOSE: &str = "cursors of shared-with-me";

@@ -16,15 +16,15 @@ use sha2::{Digest, Sha256};
 
 use super::table::{self, AFTER, AccessLevel, HttpRequest, LIMIT, Operation, handler};
 use super::{share_recipients, tree};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::fingerprint::Fingerprint;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::expiry::parse_expiry;
-use crate::request::idempotency;
-use crate::request::path::{TreePath, public_path};
-use crate::request::query::Query;
-use crate::request::{invalid_argument, json, path};
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::expiry::parse_expiry;
+use crate::message::request::path::{TreePath, public_path};
+use crate::message::request::query::Query;
+use crate::message::request::{idempotency, invalid_argument, path};
+use crate::message::{json, reply};
+use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

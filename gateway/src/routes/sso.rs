@@ -7,10 +7,11 @@ use http::request::Parts;
 
 use super::table::{AccessLevel, Handler, Operation, Parameter};
 use crate::app::App;
-use crate::auth::bearer_token;
-use crate::oidc::Sso;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::query::Query;
+use crate::identity::auth::bearer_token;
+use crate::identity::oidc::Sso;
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::query::Query;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
@@ -44,13 +45,13 @@ pub(super) fn operations() -> Vec<Operation> {
 fn status(app: &App) -> Reply {
     reply::json(
         StatusCode::OK,
-        &api::SsoStatus { issuer: app.sso.as_ref().map(|sso| sso.issuer().to_owned()) },
+        &api::SsoStatus { issuer: app.credentials.sso.as_ref().map(|sso| sso.issuer().to_owned()) },
     )
 }
 
 fn configured(app: &App) -> Result<&Sso, HttpError> {
     let text = "single sign-on is not configured; start the gateways with --sso-issuer and --sso-client-id";
-    app.sso.as_ref().ok_or_else(|| HttpError::new(ErrorCode::PreconditionFailed, text))
+    app.credentials.sso.as_ref().ok_or_else(|| HttpError::new(ErrorCode::PreconditionFailed, text))
 }
 
 async fn start(app: &App, head: &Parts) -> Result<Reply, HttpError> {
@@ -62,6 +63,7 @@ async fn start(app: &App, head: &Parts) -> Result<Reply, HttpError> {
 
 async fn token(app: &App, head: &Parts) -> Result<Reply, HttpError> {
     let (sso, query) = (configured(app)?, Query::parse(head.uri.query())?);
-    let token = sso.redeem(&app.issuers, bearer_token(&head.headers)?, query.text("code")).await?;
+    let token =
+        sso.redeem(&app.credentials.issuers, bearer_token(&head.headers)?, query.text("code")).await?;
     Ok(reply::json(StatusCode::OK, &token))
 }

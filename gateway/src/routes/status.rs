@@ -14,18 +14,19 @@ use super::table::{AccessLevel, Operation, handler};
 use super::{s3_settings, webhooks};
 use crate::admission::{Limit, Overload};
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::backup_schedule::{backup_status, restore_warning};
-use crate::encryption::unusable_keys;
+use crate::app::space::Totals;
+use crate::identity::auth::Authenticated;
+use crate::jobs::backup_schedule::{backup_status, restore_warning};
+use crate::jobs::key_health::unusable_keys;
 use crate::limits::STATUS_TIMEOUT;
-use crate::reply::cluster::raft_member_json;
-use crate::reply::losses::{loss_warnings, losses_json};
-use crate::reply::status::{
+use crate::message::reply;
+use crate::message::reply::cluster::raft_member_json;
+use crate::message::reply::losses::{loss_warnings, losses_json};
+use crate::message::reply::status::{
     filer_status_json, master_status_json, offsite_status_json, volume_counts_json, volume_server_json,
 };
-use crate::reply::tenant::soft_limit_warnings;
-use crate::reply::{self, HttpError, Reply};
-use crate::space::Totals;
+use crate::message::reply::tenant::soft_limit_warnings;
+use crate::message::reply::{HttpError, Reply};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
@@ -232,7 +233,7 @@ fn overload_reasons(app: &App, tenants: &[Usage]) -> Vec<String> {
         };
         format!("the gateway is overloaded: requests of {party} have reached the limit on {limit}")
     };
-    limits.filter_map(Limit::overload).chain(app.uploads.overload()).map(describe).collect()
+    limits.filter_map(Limit::overload).chain(app.writes.uploads.overload()).map(describe).collect()
 }
 
 /// Limits a call to a group that may have no quorum. Its client would retry for much longer.

@@ -12,10 +12,10 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use crate::admission::RequestKind;
 use crate::app::App;
-use crate::auth::Authenticated;
+use crate::identity::auth::Authenticated;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::unread::RequestBody;
 use crate::meters::RouteLabel;
-use crate::reply::{HttpError, Reply};
-use crate::request::unread::RequestBody;
 
 /// Who may call an operation, apart from grants on individual entries. docs/users.md defines the roles,
 /// and the test `matrix_every_operation_follows_its_access_rule` checks every operation with each role.

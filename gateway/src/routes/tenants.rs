@@ -12,14 +12,14 @@ use http::request::Parts;
 
 use super::table::{AFTER, AccessLevel, DRY_RUN, HttpRequest, LIMIT, Operation, Parameter, handler};
 use super::tree::find_tenant;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::fingerprint::Fingerprint;
-use crate::reply::tenant::{rate_limits_json, tenant_json};
-use crate::reply::{self, HttpError, Reply};
-use crate::request::idempotency;
-use crate::request::query::Query;
-use crate::request::{json, path};
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::tenant::{rate_limits_json, tenant_json};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::query::Query;
+use crate::message::request::{idempotency, path};
+use crate::message::{json, reply};
+use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn operations() -> Vec<Operation> {
     let change_operation = |path, id, run| {

@@ -10,12 +10,13 @@ use http::StatusCode;
 use super::admin::volume_id;
 use super::table::{AccessLevel, Call, DRY_RUN, Operation, Parameter, handler};
 use super::tree;
-use crate::download::tiers::FileTiers;
 use crate::limits::FILE_TIER_VOLUMES_MAX;
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::path::TreePath;
+use crate::message::request::query::Query;
 use crate::operations::read::{ChunkPage, FoundEntry, Lookup, look_up};
-use crate::reply::{self, HttpError, Reply};
-use crate::request::path::TreePath;
-use crate::request::query::Query;
+use crate::transfer::download::tiers::FileTiers;
 
 pub(super) fn operations() -> Vec<Operation> {
     let path = "The file's path. The prefix `tenant:NAME/` selects another tenant's tree.";
@@ -87,8 +88,8 @@ async fn status(Call { app, caller, .. }: Call<'_>) -> Result<Reply, HttpError> 
     app.administrator(&caller).await?;
     let report = api::TierReport {
         status: app.deps.master.tier_status().await?,
-        tenant_weights: app.weights.configured(),
-        default_weight: app.weights.default_weight(),
+        tenant_weights: app.reads.weights.configured(),
+        default_weight: app.reads.weights.default_weight(),
     };
     Ok(reply::json(StatusCode::OK, &report))
 }
@@ -133,7 +134,7 @@ async fn file(call: Call<'_>) -> Result<Reply, HttpError> {
     else {
         return Err(HttpError::new(ErrorCode::IsDirectory, "a directory has no tier; name one of its files"));
     };
-    let tiers = FileTiers::find(app, &caller, entry.size, entry.manifest, chunks).await?;
+    let tiers = FileTiers::find(&app.reads, &caller, entry.size, entry.manifest, chunks).await?;
     let [hot, warm, cold] = [Tier::Hot, Tier::Warm, Tier::Cold].map(|tier| tiers.bytes_in(tier));
     let file = api::FileTier {
         path: format!("/{}", requested_path.trim_start_matches('/')),

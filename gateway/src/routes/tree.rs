@@ -3,10 +3,10 @@
 use hay_client::filer::{Intent, Tenant, TenantSelector};
 use hay_common::error::{ErrorCode, Failure};
 
-use crate::app::{App, token};
-use crate::auth::Authenticated;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::request::path::TreePath;
 use crate::operations::read::Lookup;
-use crate::request::path::TreePath;
 
 /// Parses the path of a write and switches the caller to its tree. Administrators can access every tree.
 /// Other callers can access their own, and trees in which they may see the path.

@@ -15,19 +15,20 @@ use hyper::body::Body;
 use super::table::{AccessLevel, Call, HttpRequest, Operation, Parameter, handler};
 use super::tree;
 use super::write_reply::{UPLOAD_LENGTH, UPLOAD_OFFSET};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::ingest::digest::Digest;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::attributes::parse_attributes;
+use crate::message::request::conditions::{Conditions, http_date};
+use crate::message::request::headers::{header_byte_count, header_text};
+use crate::message::request::invalid_argument;
+use crate::message::request::path::{TreePath, directory_has_no_content};
+use crate::message::request::prefix::forwarded_prefix;
 use crate::meters::RouteLabel;
+use crate::operations::resumable::{UploadHandle, UploadNote};
 use crate::operations::uploads::{self, UploadParams, append_body, check_offset, create, finish};
-use crate::reply::{self, HttpError, Reply};
-use crate::request::attributes::parse_attributes;
-use crate::request::conditions::{Conditions, http_date};
-use crate::request::headers::{header_byte_count, header_text};
-use crate::request::invalid_argument;
-use crate::request::path::{TreePath, directory_has_no_content};
-use crate::request::prefix::forwarded_prefix;
-use crate::resumable::{UploadHandle, UploadNote};
+use crate::transfer::ingest::digest::Digest;
 
 const TUS_RESUMABLE: HeaderName = HeaderName::from_static("tus-resumable");
 const VERSION_HEADER: HeaderName = HeaderName::from_static("tus-version");
@@ -275,7 +276,9 @@ async fn post(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
         // Only this response gives the client the upload's URL, so report the offset reached instead of an
         // error.
         let end =
-            match append_body(app, handle, upload.clone(), app.receive(body, head.version), digest).await {
+            match append_body(app, handle, upload.clone(), app.writes.receive(body, head.version), digest)
+                .await
+            {
                 Ok(end) => end,
                 Err(error) if error.failure.code == ErrorCode::DigestMismatch => {
                     handle.abort(app).await?;
@@ -407,7 +410,7 @@ async fn patch(
         upload = Upload { size: Some(size), ..upload };
     }
     let (path, size, expires_ms) = (upload.path.clone(), upload.size, upload.expires_ms);
-    let end = append_body(app, handle, upload, app.receive(body, head.version), digest).await?;
+    let end = append_body(app, handle, upload, app.writes.receive(body, head.version), digest).await?;
     if size == Some(end) && !path.is_empty() {
         finish(app, handle, None).await?;
         return Ok(offset_reply(end, None));

@@ -15,13 +15,14 @@ use super::permissions::grant_json;
 use super::policy_path::open_for_policy;
 use super::table::{AFTER, AccessLevel, Call, LIMIT, Operation, Parameter, handler};
 use super::tree;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::fingerprint::Fingerprint;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::path::{self, TreePath, public_path};
-use crate::request::query::Query;
-use crate::request::{idempotency, json};
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::path::{TreePath, public_path};
+use crate::message::request::query::Query;
+use crate::message::request::{idempotency, path};
+use crate::message::{json, reply};
+use crate::operations::fingerprint::Fingerprint;
 
 const FILTER: Parameter = Parameter::text(
     "path",

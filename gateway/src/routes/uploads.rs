@@ -19,22 +19,23 @@ use http::{HeaderValue, StatusCode};
 
 use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, handler};
 use super::tree;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::fingerprint::Fingerprint;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
 use crate::limits::{UPLOAD_RANGES_MAX, UPLOAD_TTL_DEFAULT};
+use crate::message::reply::entry::{entry_json, sent_etag_header, validators};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::attributes::metadata_pairs;
+use crate::message::request::conditions::{Conditions, entity_tag};
+use crate::message::request::path::TreePath;
+use crate::message::request::query::Query;
+use crate::message::request::{digest, idempotency, invalid_argument};
+use crate::message::{json, reply};
 use crate::meters::RouteLabel;
+use crate::operations::complete::{Completed, StatedDigests};
+use crate::operations::fingerprint::Fingerprint;
+use crate::operations::resumable::ranges::received;
+use crate::operations::resumable::{UploadHandle, UploadNote, begin};
 use crate::operations::uploads;
-use crate::reply::entry::{entry_json, sent_etag_header, validators};
-use crate::reply::{self, HttpError, Reply};
-use crate::request::attributes::metadata_pairs;
-use crate::request::conditions::{Conditions, entity_tag};
-use crate::request::path::TreePath;
-use crate::request::query::Query;
-use crate::request::{digest, idempotency, invalid_argument, json};
-use crate::resumable::complete::{Completed, StatedDigests};
-use crate::resumable::ranges::received;
-use crate::resumable::{UploadHandle, UploadNote, begin};
 
 /// With the value `?1`, tells the client that stating the file's MD5 at completion spares a reread.
 const WANT_MD5: &str = "x-haystore-want-md5";
@@ -230,7 +231,7 @@ async fn chunk(
     let number: u64 =
         number.parse().map_err(|_| invalid_argument(format!("{number:?} is not a valid chunk number")))?;
     let digest = digest::declared(&head.headers)?;
-    uploads::store_piece(app, handle, number, app.receive(body, head.version), digest).await?;
+    uploads::store_piece(app, handle, number, app.writes.receive(body, head.version), digest).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 

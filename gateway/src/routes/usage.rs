@@ -17,13 +17,14 @@ use http::StatusCode;
 use super::namespaces;
 use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, TENANT, handler};
 use super::tree::{self, find_tenant};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::expiry::parse_expiry;
-use crate::request::path::TreePath;
-use crate::request::query::Query;
-use crate::request::{invalid_argument, json, path};
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::expiry::parse_expiry;
+use crate::message::request::path::TreePath;
+use crate::message::request::query::Query;
+use crate::message::request::{invalid_argument, path};
+use crate::message::{json, reply};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

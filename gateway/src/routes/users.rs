@@ -15,13 +15,13 @@ use http::request::Parts;
 
 use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, TENANT, handler};
 use super::tenants::managed_tenant;
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::fingerprint::Fingerprint;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::idempotency;
-use crate::request::query::Query;
-use crate::request::{json, path};
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::query::Query;
+use crate::message::request::{idempotency, path};
+use crate::message::{json, reply};
+use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

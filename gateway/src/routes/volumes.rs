@@ -18,10 +18,11 @@ use http::StatusCode;
 use super::admin::{find_volume, volume_id};
 use super::table::{AccessLevel, DRY_RUN, Operation, Parameter, handler};
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::reply::cluster::volume_json;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::query::Query;
+use crate::identity::auth::Authenticated;
+use crate::message::reply;
+use crate::message::reply::cluster::volume_json;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::query::Query;
 
 pub(super) fn operations() -> Vec<Operation> {
     let class = "The size class: `small` (contents up to 256 KiB) or `large`.";

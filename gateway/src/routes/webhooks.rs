@@ -14,13 +14,14 @@ use reqwest::Url;
 
 use super::policy_path::open_for_policy;
 use super::table::{AccessLevel, Call, Operation, Parameter, handler};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::path;
+use crate::message::request::path::TreePath;
+use crate::message::request::query::Query;
+use crate::message::{json, reply};
 use crate::outbound::trusted;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::json;
-use crate::request::path::{self, TreePath};
-use crate::request::query::Query;
 
 const ALL_EVENTS: [&str; 3] = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*", "s3:LifecycleExpiration:*"];
 const DIRECTORY: Parameter = Parameter::text("path", "The directory. Default: the root.");

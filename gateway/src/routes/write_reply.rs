@@ -3,10 +3,11 @@
 use hay_client::filer::Put;
 use http::{HeaderName, HeaderValue, StatusCode};
 
+use crate::message::reply;
+use crate::message::reply::entry::{entry_json, validators};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::path::TreePath;
 use crate::operations::store::StoreError;
-use crate::reply::entry::{entry_json, validators};
-use crate::reply::{self, HttpError, Reply};
-use crate::request::path::TreePath;
 
 pub(super) const UPLOAD_OFFSET: HeaderName = HeaderName::from_static("upload-offset");
 pub(super) const UPLOAD_LENGTH: HeaderName = HeaderName::from_static("upload-length");

@@ -4,22 +4,17 @@
 //! Secrets are cached without expiry. A verified signature only yields the token's hash, which the filer checks
 //! on every call. Revocation is therefore immediate.
 
-use std::collections::HashMap;
-use std::sync::Arc;
-
 use hay_client::filer::s3::{ANONYMOUS, ErrorFields, S3Code};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::KeyId;
 use hay_s3::address::Address;
-use hay_s3::signature::{ChunkSigner, Claim, SigningKey};
+use hay_s3::signature::{ChunkSigner, Claim};
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use parking_lot::Mutex;
 
-use crate::access_keys::{StoredSecret, fetch, key_id};
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::limits::CALLER_CACHE_ENTRIES_MAX;
+use crate::identity::access_keys::{StoredSecret, fetch, key_id};
+use crate::identity::auth::Authenticated;
+use crate::identity::s3_secrets::Secret;
 
 /// The sender of a request.
 pub(crate) struct Identity {
@@ -32,30 +27,6 @@ pub(crate) struct Identity {
 impl Identity {
     pub(crate) fn anonymous() -> Self {
         Self { caller: Authenticated::from_signature(ANONYMOUS.0), is_anonymous: true, signing: None }
-    }
-}
-
-/// An access key's secret, with the signing key of its latest request.
-struct Secret {
-    stored: StoredSecret,
-    signing_key: SigningKey,
-}
-
-/// The secrets of the access keys that have signed requests.
-#[derive(Default)]
-pub(crate) struct SecretCache(Mutex<HashMap<KeyId, Arc<Secret>>>);
-
-impl SecretCache {
-    fn get(&self, id: KeyId) -> Option<Arc<Secret>> {
-        self.0.lock().get(&id).cloned()
-    }
-
-    fn insert(&self, id: KeyId, secret: Secret) {
-        let mut cache = self.0.lock();
-        if cache.len() >= CALLER_CACHE_ENTRIES_MAX {
-            cache.clear();
-        }
-        cache.insert(id, Arc::new(secret));
     }
 }
 
@@ -79,8 +50,9 @@ pub(crate) async fn authenticate(
 /// hold that secret.
 pub(super) async fn verify(app: &App, claim: Claim, is_presigned: bool) -> Result<Identity, Failure> {
     if let Some(token) = &claim.session_token {
-        let caller = app.s3_sessions.caller(&claim.access_key_id, token, app.deps.clock.wall_ms())?;
-        let key = claim.signing_key(app.s3_sessions.secret(token).as_bytes());
+        let caller =
+            app.credentials.s3_sessions.caller(&claim.access_key_id, token, app.deps.clock.wall_ms())?;
+        let key = claim.signing_key(app.credentials.s3_sessions.secret(token).as_bytes());
         let signing = claim.verify(&key)?;
         return Ok(Identity { caller: caller.presigned(is_presigned), is_anonymous: false, signing });
     }
@@ -89,13 +61,14 @@ pub(super) async fn verify(app: &App, claim: Claim, is_presigned: bool) -> Resul
         let (token_hash, signing_key) = (stored.token_hash, claim.signing_key(&stored.secret));
         // Only a valid signature changes the cache.
         let signing = claim.verify(&signing_key)?;
-        app.s3_secrets.insert(id, Secret { stored, signing_key });
+        app.credentials.s3_secrets.insert(id, Secret { stored, signing_key });
         Ok::<_, Failure>((token_hash, signing))
     };
-    let verified = app.s3_secrets.get(id).and_then(|cached| match claim.accepts(&cached.signing_key) {
-        true => Some((cached.stored.token_hash, claim.verify(&cached.signing_key).ok()?)),
-        false => verify_and_cache(cached.stored.clone()).ok(),
-    });
+    let verified =
+        app.credentials.s3_secrets.get(id).and_then(|cached| match claim.accepts(&cached.signing_key) {
+            true => Some((cached.stored.token_hash, claim.verify(&cached.signing_key).ok()?)),
+            false => verify_and_cache(cached.stored.clone()).ok(),
+        });
     let (token_hash, signing) = match verified {
         Some(verified) => verified,
         // A mismatch is not final: after a restore, the id may have been imported with another secret.

@@ -20,8 +20,8 @@ use http::{HeaderValue, StatusCode};
 use super::auth::unverified_caller;
 use super::request::S3Request;
 use super::response::set_header;
-use crate::auth::Authenticated;
-use crate::reply::{Reply, empty};
+use crate::identity::auth::Authenticated;
+use crate::message::reply::{Reply, empty};
 
 const REQUEST_METHOD: &str = "access-control-request-method";
 
@@ -119,7 +119,7 @@ async fn rules_for_key(request: &S3Request, id: &str) -> Result<Vec<CorsRule>, F
     let app = &request.app;
     let found = async {
         let caller = match presigning_session(&request.params) {
-            Some(token) => match app.s3_sessions.caller(id, token, app.deps.clock.wall_ms()) {
+            Some(token) => match app.credentials.s3_sessions.caller(id, token, app.deps.clock.wall_ms()) {
                 Ok(caller) => caller,
                 Err(_) => return Ok(Vec::new()),
             },

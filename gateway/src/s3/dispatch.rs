@@ -11,7 +11,7 @@ use hay_s3::operation::Operation;
 use super::payload::Payload;
 use super::request::S3Request;
 use super::{buckets, listing, multipart, object_settings, objects};
-use crate::reply::Reply;
+use crate::message::reply::Reply;
 
 /// Handles an authenticated request.
 pub(super) async fn dispatch(

@@ -25,9 +25,9 @@ use super::request::S3Request;
 use super::response::{self, set_header};
 use super::service::{check_anonymous, subject};
 use crate::admission::{Admission, Api, RequestKind};
-use crate::auth::Authenticated;
-use crate::ingest::body::BodyReader;
-use crate::reply::Reply;
+use crate::identity::auth::Authenticated;
+use crate::message::reply::Reply;
+use crate::transfer::ingest::body::BodyReader;
 
 /// Stores the file of a form. Sets `signer` once the form's signature is verified.
 pub(super) async fn post_object(

@@ -13,10 +13,10 @@ use tokio::time::{sleep, timeout};
 
 use super::request::S3Request;
 use super::response;
-use crate::download::producer::StreamError;
 use crate::limits::{S3_KEEP_ALIVE_AFTER, S3_KEEP_ALIVE_INTERVAL, S3_KEEP_ALIVE_VERSIONED_FACTOR};
-use crate::reply::{Reply, ReplyBody};
+use crate::message::reply::{Reply, ReplyBody};
 use crate::tasks::{spawn_detached, task_failed};
+use crate::transfer::download::producer::StreamError;
 
 /// It is sent first, because no whitespace may precede it.
 const DECLARATION: &[u8] = b"<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
@@ -29,7 +29,7 @@ pub(super) async fn respond(
     may_have_version: impl FnOnce() -> bool,
 ) -> Result<Reply, Failure> {
     let app = &request.app;
-    let mut task = spawn_detached(app, work);
+    let mut task = spawn_detached(&app.tasks, work);
     let delay = app.config.s3.keep_alive_after.unwrap_or(S3_KEEP_ALIVE_AFTER);
     let is_slow = async {
         if !delay.is_zero() {
@@ -46,7 +46,7 @@ pub(super) async fn respond(
     }
     // In a task, so that an error document has the request's id.
     let owned = Arc::clone(request);
-    let document = spawn_detached(app, async move {
+    let document = spawn_detached(&app.tasks, async move {
         document_of(flatten(task.await).map_err(|failure| owned.describe(failure)))
     });
     let mut reply = response::xml(String::new());

@@ -10,7 +10,7 @@ use http::StatusCode;
 
 use super::request::S3Request;
 use super::response::{error, set_header, set_version, xml};
-use crate::reply::{Reply, empty};
+use crate::message::reply::{Reply, empty};
 
 pub(super) async fn get(request: &S3Request, setting: ObjectSetting) -> Result<Reply, Failure> {
     let aspect = match setting {

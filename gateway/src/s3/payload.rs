@@ -4,7 +4,6 @@
 //! committed before the end, so data that fails a check never becomes visible.
 
 mod digests;
-mod hashing;
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -25,12 +24,11 @@ use http_body::{Body, Frame};
 
 use super::auth::Identity;
 use crate::app::App;
-use crate::ingest::body::BodyReader;
 use crate::limits::{DOWNLOAD_PIECE_BYTES, SMALL_BODY_BYTES_MAX};
 use crate::memory::downloads::attach_guard;
-use crate::request::unread::RequestBody;
+use crate::message::unread::RequestBody;
+use crate::transfer::ingest::body::BodyReader;
 use digests::BodyDigests;
-pub(crate) use hashing::HashWorkers;
 
 const DECODED_LENGTH: &str = "x-amz-decoded-content-length";
 
@@ -210,7 +208,7 @@ impl Payload {
         self.0.digests.start(wants_etag);
         let verdict = self.0.verdict.insert(Verdict::default()).clone();
         // The payload itself detects a reset HTTP/2 stream, and fails like a truncated HTTP/1 body.
-        let (rules, clock) = (self.0.app.body_rules(Version::HTTP_11), self.0.app.deps.clock.clone());
+        let (rules, clock) = (self.0.app.writes.body_rules(Version::HTTP_11), self.0.app.deps.clock.clone());
         let length = self.declared_length();
         (BodyReader::new(wrap(self), length, rules, clock), verdict)
     }
@@ -315,7 +313,7 @@ impl Inner {
             self.received += data.len() as u64;
             // A small body is hashed faster than a worker starts.
             let is_large = self.declared_length.unwrap_or(self.received) > SMALL_BODY_BYTES_MAX as u64;
-            self.digests.push(&data, is_large.then_some(&self.app.s3_hash_workers));
+            self.digests.push(&data, is_large.then_some(&self.app.writes.hash_workers));
             match self.declared_length {
                 Some(length) if self.received > length => return Poll::Ready(Err(wrong_length())),
                 Some(length) if self.received == length => self.last = Some(data),

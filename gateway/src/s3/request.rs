@@ -16,7 +16,7 @@ use http::{HeaderMap, Method};
 use percent_encoding::utf8_percent_encode;
 
 use crate::app::App;
-use crate::auth::Authenticated;
+use crate::identity::auth::Authenticated;
 
 /// Headers that a policy condition can test.
 const CONDITION_HEADERS: [(&str, ConditionKey); 11] = [

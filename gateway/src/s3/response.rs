@@ -9,7 +9,7 @@ use hay_s3::xml::XmlWriter;
 use http::header::{CONNECTION, RETRY_AFTER};
 use http::{HeaderName, HeaderValue, StatusCode};
 
-use crate::reply::{Reply, text};
+use crate::message::reply::{Reply, text};
 
 /// Builds a 200 response with an XML document.
 pub(super) fn xml(document: String) -> Reply {

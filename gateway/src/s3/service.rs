@@ -19,13 +19,13 @@ use super::request::S3Request;
 use super::{buckets, cors, dispatch, form, response, sts};
 use crate::admission::{Admission, Api, RequestKind, Subject};
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::reply::{HttpError, Reply};
-use crate::request::unread::RequestBody;
+use crate::identity::auth::Authenticated;
+use crate::message::activity::InFlight;
+use crate::message::backlog::ClientBody;
+use crate::message::head::check_head;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::unread::RequestBody;
 use crate::routes::health;
-use crate::server::activity::InFlight;
-use crate::server::backlog::ClientBody;
-use crate::server::service::check_head;
 
 /// Answers any request on the S3 port.
 pub(crate) async fn answer(

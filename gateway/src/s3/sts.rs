@@ -18,13 +18,13 @@ use http::{Method, StatusCode};
 use super::auth::Identity;
 use super::payload::Payload;
 use super::response::{self, set_header};
-use super::sessions::access_key_id;
 use crate::admission::Admission;
 use crate::app::App;
+use crate::identity::oidc::{EXPIRED, INVALID_TOKEN, Verified};
+use crate::identity::s3_sessions::access_key_id;
 use crate::limits::{ISSUED_TOKEN_TTL_DEFAULT, OIDC_LEEWAY, STS_BODY_BYTES_MAX, STS_DURATION_SECONDS};
-use crate::oidc::{EXPIRED, INVALID_TOKEN, Verified};
-use crate::reply::Reply;
-use crate::request::unread::RequestBody;
+use crate::message::reply::Reply;
+use crate::message::unread::RequestBody;
 
 const NAMESPACE: &str = r#" xmlns="https://sts.amazonaws.com/doc/2011-06-15/""#;
 const PARAMETERS: [&str; 6] =
@@ -114,12 +114,12 @@ async fn assume_role(app: &Arc<App>, head: &Parts, body: RequestBody) -> Result<
         return Err(invalid_token(EXPIRED));
     }
     let user = sign_in(app, &request, &token).await?;
-    let session = app.s3_sessions.issue(user.token, expires_ms, app.deps.random.as_ref());
+    let session = app.credentials.s3_sessions.issue(user.token, expires_ms, app.deps.random.as_ref());
     Ok(response::xml(XmlWriter::with_attributes("AssumeRoleWithWebIdentityResponse", NAMESPACE, |xml| {
         xml.element("AssumeRoleWithWebIdentityResult", |xml| {
             xml.element("Credentials", |xml| {
                 xml.field("AccessKeyId", access_key_id(&session));
-                xml.field("SecretAccessKey", app.s3_sessions.secret(&session));
+                xml.field("SecretAccessKey", app.credentials.s3_sessions.secret(&session));
                 xml.field("SessionToken", &session);
                 xml.field("Expiration", iso8601_seconds(expires_ms));
             });
@@ -136,7 +136,7 @@ async fn assume_role(app: &Arc<App>, head: &Parts, body: RequestBody) -> Result<
 }
 
 async fn verify(app: &App, token: &str) -> Result<Verified, Failure> {
-    let read = app.issuers.read(token).await.map_err(|failure| match failure.code {
+    let read = app.credentials.issuers.read(token).await.map_err(|failure| match failure.code {
         ErrorCode::Unauthenticated => invalid_token(failure.message.trim_start_matches(INVALID_TOKEN)),
         ErrorCode::Unavailable => S3Code::IDPCommunicationError
             .failure("cannot fetch the keys of the token's issuer; see the gateway's log"),
@@ -154,7 +154,7 @@ fn invalid_token(reason: &str) -> Failure {
 async fn sign_in(app: &App, request: &AssumeRole<'_>, token: &Verified) -> Result<SignedIn, Failure> {
     let denied =
         |reason: &str| S3Code::AccessDenied.fail(format!("cannot assume role {:?}: {reason}", request.role));
-    let rule = app.issuers.match_rule(token, Some(request.role))?;
+    let rule = app.credentials.issuers.match_rule(token, Some(request.role))?;
     let has_rule = rule.is_some();
     let user = match app.sign_in(SignIn { identity: token.identity.clone(), rule }).await {
         Ok(user) if has_rule || user.user_name == request.role => user,

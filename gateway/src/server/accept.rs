@@ -13,18 +13,18 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
-use super::activity::Activity;
-use super::backlog::{Backlog, BoundedStream};
 use super::connection_limit::ConnectionLimit;
 use super::service::{Port, serve};
 use super::stall::{MonitoredStream, StallTimer};
 use super::tls::Acceptor;
 use crate::app::App;
-use crate::ingest::body::SHUTDOWN_STALL_TIMEOUT;
 use crate::limits::{
     HTTP_HEADER_BYTES_MAX, HTTP_SHUTDOWN_LINGER, HTTP_WRITE_STALL_TIMEOUT, HTTP2_STREAM_WINDOW_BYTES,
     HTTP2_STREAMS_MAX, TCP_UNSENT_BYTES_MAX,
 };
+use crate::message::activity::Activity;
+use crate::message::backlog::{Backlog, BoundedStream};
+use crate::transfer::ingest::body::SHUTDOWN_STALL_TIMEOUT;
 
 /// Pause after a failed accept, which usually means that the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

@@ -9,8 +9,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::activity::Activity;
 use crate::limits::{HTTP_EVICTION_BATCH, HTTP_EVICTION_IDLE_MIN};
+use crate::message::activity::Activity;
 
 /// Interval at which a waiting connection rechecks for idle ones.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);

@@ -8,23 +8,23 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use hay_client::filer::Connection;
-use hay_common::error::ErrorCode;
 use hay_proto::rpc::RequestContext;
-use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, HOST, TRAILER, TRANSFER_ENCODING};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Version};
+use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, TRAILER};
+use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Version};
 use tracing::Instrument;
 
-use super::activity::InFlight;
-use super::backlog::ClientBody;
 use super::request_id::{REQUEST_ID, id_digits, request_id};
 use crate::admission::{Admission, AdmissionControl};
 use crate::app::App;
-use crate::limits::{HTTP_HEADER_BYTES_MAX, HTTP_HEADERS_MAX};
+use crate::message::activity::InFlight;
+use crate::message::backlog::ClientBody;
+use crate::message::cors;
+use crate::message::head::check_head;
+use crate::message::reply::Reply;
 use crate::meters::RouteLabel;
-use crate::reply::{HttpError, Reply};
 use crate::routes::TABLE;
 use crate::routes::table::RouteMatch;
-use crate::{cors, grpc, routes, s3};
+use crate::{grpc, routes, s3};
 
 /// The request ID under the name that S3 clients report.
 const S3_REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
@@ -82,7 +82,7 @@ pub(crate) async fn serve(
     }
 
     let is_rate_limited = admission.is_rate_limited();
-    let meter = AdmissionControl::finish(admission, reply.body());
+    let meter = AdmissionControl::finish(admission, reply.body().size());
     reply.body_mut().send_to_client(in_flight, meter);
     if is_head {
         into_length_only(&mut reply);
@@ -140,42 +140,11 @@ async fn check_and_route(
     if let Some(reply) = cors::preflight(&app.config.cors_origins, &request) {
         return reply;
     }
+    // Rare paths are boxed, because a future is as large as its largest state and gets moved.
+    if grpc::is_call(&request) {
+        return Box::pin(grpc::answer(app, admission, connection, request)).await;
+    }
     routes::answer(app, in_flight, admission, connection, found, request).await
-}
-
-/// Checks the limits and framing of a request's headers.
-pub(crate) fn check_head<B>(request: &Request<B>) -> Result<(), HttpError> {
-    check_headers(request.headers()).and_then(|()| check_message(request))
-}
-
-fn check_headers(headers: &HeaderMap) -> Result<(), HttpError> {
-    let bytes: usize = headers.iter().map(|(n, v)| n.as_str().len() + v.len() + 4).sum();
-    if headers.len() <= HTTP_HEADERS_MAX && bytes <= HTTP_HEADER_BYTES_MAX {
-        return Ok(());
-    }
-    let message = format!(
-        "the request exceeds the limit of {HTTP_HEADERS_MAX} headers or {HTTP_HEADER_BYTES_MAX} header bytes"
-    );
-    Err(HttpError::new(ErrorCode::TooLarge, message)
-        .with_status(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
-        .closing())
-}
-
-/// Rejects what hyper accepts but HTTP/1.1 forbids: a missing or repeated `Host` (RFC 9112, section 3.2).
-/// Also rejects unsupported transfer codings.
-fn check_message<B>(request: &Request<B>) -> Result<(), HttpError> {
-    let headers = request.headers();
-    let hosts = headers.get_all(HOST).iter().count();
-    if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {
-        let message = "HTTP/1.1 requires exactly one Host header";
-        return Err(HttpError::new(ErrorCode::InvalidArgument, message).closing());
-    }
-    if headers.get_all(TRANSFER_ENCODING).iter().any(|v| !v.as_bytes().eq_ignore_ascii_case(b"chunked")) {
-        let message = "only the chunked transfer coding is supported";
-        let refusal = HttpError::new(ErrorCode::InvalidArgument, message);
-        return Err(refusal.with_status(StatusCode::NOT_IMPLEMENTED).closing());
-    }
-    Ok(())
 }
 
 /// Turns a response into that of a HEAD request: the same `Content-Length`, but no body.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use hay_common::clock::SharedClock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::activity::Activity;
+use crate::message::activity::Activity;
 
 /// When the pending write first blocked, in milliseconds on the monotonic clock. `u64::MAX` if none is
 /// blocked.

@@ -12,7 +12,8 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::stall::MonitoredStream;
-use crate::limits::{PLAIN_HTTP_DRAIN_BYTES_MAX, PLAIN_HTTP_DRAIN_TIMEOUT};
+use crate::config::GatewayConfig;
+use crate::limits::{PLAIN_HTTP_DRAIN_BYTES_MAX, PLAIN_HTTP_DRAIN_TIMEOUT, TLS_HANDSHAKE_TIMEOUT};
 
 /// The first byte of a TLS handshake. No HTTP request starts with it.
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -30,6 +31,12 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
+    /// Returns `None` if the gateway has no certificate.
+    pub(crate) fn of(config: &GatewayConfig) -> Result<Option<Self>, rustls::Error> {
+        let timeout = TLS_HANDSHAKE_TIMEOUT.min(config.header_timeout);
+        config.certificate.clone().map(|certificate| Self::new(certificate, timeout)).transpose()
+    }
+
     /// Offers TLS 1.3 and 1.2, with HTTP/2 and HTTP/1.1.
     pub(crate) fn new(
         certificate: Arc<ReloadingCertificate>,

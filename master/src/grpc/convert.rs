@@ -11,9 +11,9 @@ use hay_common::tiers::{StripeId, VolumeTiering};
 use hay_proto::convert::{ConvertError, WireId, optional, size_class, volume_state};
 use hay_proto::v1::{self, heartbeat_command};
 
-use crate::adopt::Adopted;
 use crate::info::{MapPage, VolumeInfo, WriteLease};
 use crate::live::{Confirmed, Report, ServerCommand, ShardChanges, VolumeReport};
+use crate::operations::adopt::Adopted;
 use crate::plan::{FaultPage, Repair};
 use crate::state::{MemberRole, Node, Peer, State};
 
@@ -23,8 +23,13 @@ pub(super) fn decode_report(report: v1::HeartbeatReport) -> Result<(ClusterId, R
     let node = NodeId::from_wire("heartbeat_report.node", &report.node)?;
     let mut host = report.host;
     host.truncate(host.floor_char_boundary(NODE_TEXT_BYTES_MAX));
-    let info =
-        Node { address: report.address, host, rack: report.rack, zone: report.zone, tier: report.tier };
+    let info = Node {
+        address: report.address,
+        host,
+        rack: report.rack,
+        zone: report.zone,
+        tier: report.tier.into(),
+    };
     let volumes = report.volumes.into_iter().map(decode_volume).collect::<Result<_, _>>()?;
     let report = Report {
         full: report.full,

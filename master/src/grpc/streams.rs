@@ -11,8 +11,8 @@ use tonic::{Status, Streaming};
 
 use super::convert::{decode_report, encode_command, encode_page};
 use crate::core::MasterCore;
-use crate::heartbeat::Session;
 use crate::live::ServerCommand;
+use crate::operations::heartbeat::Session;
 
 /// Processes reports until the stream ends, an error occurs or the master shuts down.
 pub(super) async fn process_reports(

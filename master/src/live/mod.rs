@@ -32,7 +32,7 @@ use crate::limits::{
     AT_RISK_VOLUMES_MAX, CLEANUP_RETENTION, GROWTH_BACKOFF_DECAY_MIN, GROWTH_BACKOFF_MAX, GROWTH_BACKOFF_MIN,
     NODE_SUSPECTED_MAX,
 };
-use crate::state::NewVolume;
+use crate::state::{NewVolume, TierLabel};
 
 pub use messages::{Confirmed, Report, ServerCommand, VolumeReport};
 pub use moves::MoveHistory;
@@ -155,14 +155,17 @@ pub struct LiveState {
     /// never worked. It does not matter which is at fault.
     pair_backoffs: Backoffs<(NodeId, NodeId)>,
     /// Volumes that were created on suspected servers and have not failed yet.
-    at_risk_volumes: BTreeMap<VolumeId, (String, SizeClass)>,
+    at_risk_volumes: BTreeMap<VolumeId, (TierLabel, SizeClass)>,
     /// Creation backoff for each tier and size class in which such a volume has failed.
-    growth_backoffs: Backoffs<(String, SizeClass)>,
+    growth_backoffs: Backoffs<(TierLabel, SizeClass)>,
     /// The map version up to which changes have been sent to the affected servers.
     confirmed_version: u64,
     /// Volumes whose presence, health or needle digest changed on some server since the last
     /// `take_changed_volumes`.
     changed_volumes: BTreeSet<VolumeId>,
+    /// How often planners have asked for a server's reports, which measures their work.
+    #[cfg(test)]
+    pub(crate) lookups: std::cell::Cell<usize>,
     pub moves: MoveHistory,
     pub repairs: RepairHistory,
     pub salvages: Salvages,
@@ -398,7 +401,7 @@ impl LiveState {
     }
 
     /// The remaining backoff before more volumes may be created on suspected servers.
-    pub fn growth_backoff(&self, tier: &str, size: SizeClass, now: Duration) -> Option<Duration> {
+    pub fn growth_backoff(&self, tier: &TierLabel, size: SizeClass, now: Duration) -> Option<Duration> {
         self.growth_backoffs.remaining(&(tier.to_owned(), size), now)
     }
 
@@ -496,6 +499,8 @@ impl LiveState {
 
     /// A server that [is reporting](Self::is_reporting). The survey calls this for every replica.
     pub fn reporting(&self, node: NodeId, now: Duration) -> Option<&LiveNode> {
+        #[cfg(test)]
+        self.lookups.set(self.lookups.get() + 1);
         let live_node = self.nodes.get(&node)?;
         (live_node.has_full_report && self.is_within_timeout(live_node.last_heartbeat, now))
             .then_some(live_node)

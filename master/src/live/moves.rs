@@ -11,6 +11,7 @@ use crate::limits::{
     BALANCE_CANCELLED_PAUSE, BALANCE_MOVES_PER_REPLICA_MAX, BALANCE_RETRY_WAIT_MAX, MOVE_RETRY,
     MOVE_RETRY_MAX,
 };
+use crate::state::TierLabel;
 
 /// What the leader remembers of recent moves.
 #[derive(Debug, Default)]
@@ -22,7 +23,7 @@ pub struct MoveHistory {
     /// Why the last full plan left an idle volume replicated.
     pub coding_blocker: Option<String>,
     /// The tiers in which balancing has started and not finished.
-    pub uneven_tiers: BTreeSet<String>,
+    pub uneven_tiers: BTreeSet<TierLabel>,
     /// No balance plan is made before this time.
     pub next_balance_plan: Duration,
     manual_balancing: Option<ManualBalancing>,

@@ -1,5 +1,8 @@
 //! The output of the planner.
 
+pub(crate) mod adoption;
+pub(crate) mod repair;
+
 use hay_common::ids::{NodeId, VolumeId};
 
 use crate::live::ServerCommand;

@@ -8,17 +8,18 @@ use hay_common::model::VolumeState;
 use hay_common::tiers::IndexSource;
 
 use super::actions::Plan;
-use super::adopt::{empty_duplicates, may_assign_ids, skip_ids};
-use super::compare::still_needs_repair;
-use super::drain::due_to_close;
-use super::garbage::due_for_seal;
-use super::growth::{growth, superseded};
-use super::last_resort::last_resort;
-use super::leftovers::forget_replaced;
-use super::replicas::{has_sealed, is_repairing_in_place, reports, sources};
-use super::salvage::salvage_source;
+use super::facts::compare::still_needs_repair;
+use super::facts::replicas::{has_sealed, is_repairing_in_place, reports, seal, sources};
+use super::moves::{cleanup, progress};
+use super::recovery::adopt::{empty_duplicates, may_assign_ids, skip_ids};
+use super::recovery::leftovers::forget_replaced;
+use super::recovery::salvage::salvage_source;
+use super::redistribution::drain::due_to_close;
 use super::view::{FillLevel, View};
-use super::{cleanup, confirm, moves, shards};
+use super::writes::garbage::due_for_seal;
+use super::writes::growth::{growth, superseded};
+use super::writes::last_resort::last_resort;
+use super::{confirm, shards};
 use crate::limits::VOLUME_CREATE_TIMEOUT;
 use crate::live::{ServerCommand, VolumeReport};
 use crate::state::{Command, Job, MemberRole, Volume};
@@ -49,9 +50,9 @@ pub fn decide(view: &View<'_>) -> Plan {
     for (id, volume) in obsolete.into_iter().filter(|(id, _)| !due_for_seal.contains(id)) {
         plan.commands.push(seal(view, id, volume));
     }
-    moves::advance(view, &mut plan);
+    progress::advance(view, &mut plan);
     cleanup::advance(view, &mut plan);
-    shards::rebuild::advance(view, &mut plan);
+    crate::plan::repair::shards::advance(view, &mut plan);
     plan.commands.extend(remove_empty(view));
     plan.commands.extend(forget_replaced(view));
     for (node, mut confirmations) in confirm::changes(view) {
@@ -135,11 +136,6 @@ fn plan_writable(view: &View<'_>, id: VolumeId, volume: &Volume, is_due_for_seal
     {
         plan.commands.push(seal(view, id, volume));
     }
-}
-
-pub(super) fn seal(view: &View<'_>, id: VolumeId, volume: &Volume) -> Command {
-    let fence = reports(view, id, volume).map(|report| report.epoch).max().unwrap_or(Epoch(0));
-    Command::Seal { volume: id, epoch: volume.epoch, fence }
 }
 
 /// Removes sealed volumes that are empty. An append needs every member, and each has durably refused appends

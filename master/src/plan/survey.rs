@@ -7,12 +7,13 @@ use std::ops::Bound;
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 
-use super::compare::{divergent, due_for_catch_up, is_divergent_now};
-use super::faults::{Reach, has_fault, was_empty};
-use super::placement::{domains_by_tier, has_several_hosts};
-use super::replicas::reports;
-use super::shards::placement::misplaced_shard;
-use super::shards::{adopt, health, index};
+use super::facts::compare::{divergent, due_for_catch_up, is_divergent_now};
+use super::facts::faults::{Fault, Reach, awaited_server, fault, has_fault, was_empty};
+use super::facts::replicas::reports;
+use super::facts::shards;
+use super::placement::new_volumes::{domains_by_tier, has_several_hosts};
+use super::placement::shards::misplaced_shard;
+use super::shards::{adopt, index};
 use super::view::View;
 use crate::limits::STATUS_VOLUMES_MAX;
 use crate::live::VolumeReport;
@@ -51,7 +52,7 @@ pub struct Survey {
 pub fn survey(view: &View<'_>, health: &HealthTracker) -> Survey {
     let domains = domains_by_tier(view);
     let is_poor = |spread: &Spread| {
-        let available = domains.get(spread.tier.as_str());
+        let available = domains.get(&spread.tier);
         available.is_some_and(|available| available.allows_more_racks(spread.domains, spread.servers))
     };
     let is_awaited = |node: &NodeId| {
@@ -96,7 +97,7 @@ pub struct HealthTracker {
     under_replicated: BTreeSet<VolumeId>,
     /// The subset of `under_replicated` that has no intact replica on a live server.
     unreadable: BTreeSet<VolumeId>,
-    /// The volumes that have a [fault](super::faults), unless they are known to be empty.
+    /// The volumes that have a [fault](super::facts::faults), unless they are known to be empty.
     faulty: BTreeSet<VolumeId>,
     /// The number of unreadable volumes that the log last reported.
     pub(crate) unreadable_logged: usize,
@@ -116,6 +117,8 @@ pub struct HealthTracker {
     misplaced_stripes: BTreeSet<VolumeId>,
     /// The coded volumes that remain to be rechecked because the status of a shard's server changed.
     shard_rechecks: BTreeSet<VolumeId>,
+    /// The volumes whose changed reports did not fit into a step.
+    changed_reports: BTreeSet<VolumeId>,
     /// The map version of the last change examined.
     version: u64,
     /// The map's number of ids without a volume at the last scan. It changes when a volume is removed.
@@ -149,10 +152,14 @@ impl ServerStatus {
 
 impl HealthTracker {
     /// Rechecks the volumes in `changed_reports`, those changed in the map since the last call, and those on
-    /// servers whose status changed. Apart from `changed_reports`, it checks at most `limit` and leaves the
-    /// rest for later calls, so that a large map does not block other work. Returns the number checked.
+    /// servers whose status changed. The caller holds the locks that heartbeats need, so this checks at most
+    /// `limit` changed reports and `limit` other volumes, and leaves the rest for later calls. Volumes that have left the
+    /// map are all forgotten at once. Returns the number checked.
     pub fn update(&mut self, view: &View<'_>, changed_reports: BTreeSet<VolumeId>, limit: usize) -> usize {
-        let (mut due, previous_version) = (changed_reports, self.version);
+        self.changed_reports.extend(changed_reports);
+        let mut due: BTreeSet<_> =
+            std::iter::from_fn(|| self.changed_reports.pop_first()).take(limit).collect();
+        let previous_version = self.version;
         for node in view.state.nodes.keys() {
             let status = (ServerStatus::of(view, *node), Reach::of(view, *node));
             // On the first call, all volumes count as changed anyway.
@@ -241,14 +248,14 @@ impl HealthTracker {
         let Some(volume) = view.state.volumes.get(&id) else { return };
         let stripe = view.state.stripe(id);
         let is_degraded = stripe.is_some_and(|stripe| {
-            health::lost(view, id, stripe).next().is_some() || index::is_lost(view, id, volume)
+            shards::lost(view, id, stripe).next().is_some() || index::is_lost(view, id, volume)
         });
         let is_misplaced = stripe.is_some_and(|stripe| misplaced_shard(view, stripe).is_some());
         self.under_replicated.extend(is_degraded.then_some(id));
         self.misplaced_stripes.extend(is_misplaced.then_some(id));
         if is_degraded || is_misplaced || adopt::lacks_stripe(view, id, volume) {
             let healthy_replicas =
-                health::tolerated_failures(view, id).map_or(0, |failures| failures as u8 + 1);
+                shards::tolerated_failures(view, id).map_or(0, |failures| failures as u8 + 1);
             self.shard_queued.insert(id, healthy_replicas);
             self.shard_queue.insert(QueuePosition { healthy_replicas, volume: id });
         }
@@ -282,6 +289,7 @@ impl HealthTracker {
     pub fn is_complete(&self, view: &View<'_>) -> bool {
         self.recheck_cursors.is_empty()
             && self.shard_rechecks.is_empty()
+            && self.changed_reports.is_empty()
             && self.version == view.state.version
     }
 
@@ -327,7 +335,7 @@ fn is_unreadable(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
             && reports(view, id, volume).any(VolumeReport::has_corrupt_needles)
     };
     let is_intact = |node: NodeId| match ServerStatus::of(view, node) {
-        _ if view.state.is_index_server(node) && health::tolerated_failures(view, id).is_none() => false,
+        _ if view.state.is_index_server(node) && shards::tolerated_failures(view, id).is_none() => false,
         ServerStatus::Reporting(_) => {
             let report = view.live.report(node, id, view.now);
             report.is_some_and(|report| !report.has_corrupt_needles() && !is_partial_copy(report))
@@ -378,4 +386,23 @@ fn required_replicas(view: &View<'_>, id: VolumeId, volume: &Volume) -> usize {
         true => volume.members.len().max(volume.class.replicas.into()),
         false => volume.class.replicas.into(),
     }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FaultPage {
+    /// In id order.
+    pub faults: Vec<Fault>,
+    pub more: bool,
+    /// If set, the faults are unknown until the server with this address has reported.
+    pub awaited_server: Option<String>,
+}
+
+/// The faults of up to `count_max` volumes with ids above `after`. The survey must be complete.
+pub fn fault_page(view: &View<'_>, health: &HealthTracker, after: VolumeId, count_max: usize) -> FaultPage {
+    if let Some(address) = awaited_server(view) {
+        return FaultPage { awaited_server: Some(address), ..FaultPage::default() };
+    }
+    let mut volumes = health.faulty_after(after).filter_map(|id| Some((id, view.state.volumes.get(&id)?)));
+    let faults = volumes.by_ref().take(count_max).map(|(id, volume)| fault(view, id, volume)).collect();
+    FaultPage { faults, more: volumes.next().is_some(), awaited_server: None }
 }

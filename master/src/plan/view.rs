@@ -216,7 +216,7 @@ impl View<'_> {
     }
 
     /// A volume's fill level. It is full only near the maximum size. Above its target size it keeps accepting
-    /// appends, and is [sealed](super::garbage) once writers have other volumes.
+    /// appends, and is [sealed](super::writes::garbage) once writers have other volumes.
     pub(super) fn fill_level(&self, id: VolumeId, volume: &Volume) -> FillLevel {
         if reaches_percent(self.size(id, volume), self.policy.volume_bytes_max, self.policy.full_percent) {
             FillLevel::Full

@@ -106,7 +106,7 @@ impl State {
 
     fn register(&mut self, node: NodeId, mut info: Node) -> Result<Outcome, Rejection> {
         info.host = self.hosts.get(&node).cloned().unwrap_or_default();
-        let texts = [&info.address, &info.rack, &info.zone, &info.tier];
+        let texts = [info.address.as_str(), &info.rack, &info.zone, info.tier.as_str()];
         if info.address.is_empty() || texts.iter().any(|text| text.len() > NODE_TEXT_BYTES_MAX) {
             return Err(Rejection::Invalid);
         }

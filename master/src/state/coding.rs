@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
-use hay_common::tiers::{CODED_LABEL, Scheme, ShardId, StripeId, StripeLayout};
+use hay_common::tiers::{Scheme, ShardId, StripeId, StripeLayout};
 use serde::{Deserialize, Serialize};
 
 use super::{MemberRole, Outcome, Rejection, State, Transfer, Volume};
+use crate::state::TierLabel;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coding {
@@ -167,7 +168,7 @@ impl Stripe {
 
 impl State {
     pub fn is_index_server(&self, node: NodeId) -> bool {
-        self.nodes.get(&node).is_some_and(|info| info.tier == CODED_LABEL)
+        self.nodes.get(&node).is_some_and(|info| info.tier == TierLabel::Coded)
     }
 
     /// A volume's stripe, once it has been verified.
@@ -318,9 +319,9 @@ impl State {
             .find(|node| !self.is_index_server(*node))
             .and_then(|node| self.nodes.get(&node));
         let (tier, replicas) = match full {
-            None => (CODED_LABEL.to_owned(), stripe.indexes),
+            None => (TierLabel::Coded, stripe.indexes),
             Some(_) if has_index => return,
-            Some(info) if volume.class.tier == CODED_LABEL => (info.tier.clone(), stripe.replicas),
+            Some(info) if volume.class.tier == TierLabel::Coded => (info.tier.clone(), stripe.replicas),
             Some(_) => (volume.class.tier.clone(), stripe.replicas),
         };
         if let Some(volume) = self.volumes.get_mut(&id) {

@@ -9,6 +9,7 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 
 use super::model::{Job, Node, Volume};
+use crate::state::TierLabel;
 
 /// The numbers of distinct zones, racks and hosts among a set of servers. Each name is scoped to the larger domain.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,7 +59,7 @@ impl FailureDomains {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Spread {
     /// The volume's tier.
-    pub tier: String,
+    pub tier: TierLabel,
     /// Number of members, without the targets of copies.
     pub servers: usize,
     /// The domains that they occupy.

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::REPLICAS_MAX;
 use hay_common::model::VolumeState;
-use hay_common::tiers::{CODED_LABEL, MoveReason};
+use hay_common::tiers::MoveReason;
 use serde::{Deserialize, Serialize};
 
 use super::{Class, MemberRole, Move, Outcome, PendingDeletion, Rejection, State, Volume};
+use crate::state::TierLabel;
 
 /// The maintenance that operators have requested. It is encoded by position, so fields must keep their order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,7 +82,7 @@ impl State {
                 stripe.replicas = replicas;
             }
             let differs =
-                |volume: &&Volume| volume.class.replicas != replicas && volume.class.tier != CODED_LABEL;
+                |volume: &&Volume| volume.class.replicas != replicas && volume.class.tier != TierLabel::Coded;
             let Some(volume) = self.volumes.get(id).filter(differs) else {
                 continue;
             };

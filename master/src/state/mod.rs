@@ -14,6 +14,7 @@ mod maintenance;
 mod mixed;
 mod model;
 mod moves;
+mod tier_label;
 
 #[cfg(test)]
 mod tests;
@@ -35,6 +36,7 @@ pub use model::{
     Class, Configuration, Goal, Job, Member, MemberRole, Move, MoveStep, Moves, Node, Peer, PendingDeletion,
     Transfer, Volume,
 };
+pub use tier_label::TierLabel;
 
 /// The masters' replicated state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

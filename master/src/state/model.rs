@@ -8,6 +8,8 @@ use hay_common::model::{SizeClass, VolumeState};
 use hay_common::tiers::MoveReason;
 use serde::{Deserialize, Serialize};
 
+use crate::state::TierLabel;
+
 /// A volume's attributes. The tier changes when all members have moved, and an operator can change the
 /// replica count.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -17,7 +19,7 @@ pub struct Class {
     /// Target number of replicas.
     pub replicas: u8,
     /// The storage tier of its disks. Stored only in the map, never in the volume file.
-    pub tier: String,
+    pub tier: TierLabel,
     /// The collection (named set of volumes) that it belongs to. Empty for the default collection.
     pub collection: String,
 }
@@ -99,7 +101,7 @@ pub struct Node {
     /// Its zone, the larger failure domain.
     pub zone: String,
     /// The storage tier of its disks.
-    pub tier: String,
+    pub tier: TierLabel,
 }
 
 /// A maintenance job. Jobs are replicated, so that any later leader can finish them after a crash.
@@ -170,7 +172,7 @@ pub struct Move {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Goal {
     /// The tier label of all members.
-    pub tier: String,
+    pub tier: TierLabel,
     /// A member that the move must remove, if it names one.
     pub source: Option<NodeId>,
     /// A server that the move must add, if it names one.

@@ -8,22 +8,22 @@ use std::collections::BTreeMap;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::REPLICAS_MAX;
 use hay_common::model::VolumeState;
-use hay_common::tiers::{BUCKET_LABEL, holds_stubs};
 
 use super::{
     Goal, Member, MemberRole, Move, MoveStep, Outcome, PendingDeletion, Rejection, State, Transfer, Volume,
 };
 use crate::limits::MOVES_MAX;
+use crate::state::TierLabel;
 
 impl State {
     /// Whether the server keeps its data in the bucket.
     pub fn is_bucket_server(&self, node: NodeId) -> bool {
-        self.nodes.get(&node).is_some_and(|info| info.tier == BUCKET_LABEL)
+        self.nodes.get(&node).is_some_and(|info| info.tier == TierLabel::Bucket)
     }
 
     /// The label of a server whose volumes hold stubs. Stubs can be copied only between servers with the same label.
-    pub fn stub_label(&self, node: NodeId) -> Option<&str> {
-        self.nodes.get(&node).map(|info| info.tier.as_str()).filter(|label| holds_stubs(label))
+    pub fn stub_label(&self, node: NodeId) -> Option<&TierLabel> {
+        self.nodes.get(&node).map(|info| &info.tier).filter(|label| label.holds_stubs())
     }
 
     pub fn holds_stubs(&self, node: NodeId) -> bool {

@@ -16,6 +16,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::limits::{VOLUME_EPOCHS_SKIPPED, VOLUME_IDS_SKIPPED};
 use crate::machine::Machine;
+use crate::state::TierLabel;
 
 fn node(n: u8) -> NodeId {
     NodeId::from_random(u128::from(n))
@@ -26,7 +27,7 @@ fn info(n: u8) -> Node {
 }
 
 fn class(replicas: u8) -> Class {
-    Class { size: SizeClass::Small, replicas, tier: String::new(), collection: String::new() }
+    Class { size: SizeClass::Small, replicas, tier: TierLabel::default(), collection: String::new() }
 }
 
 fn new_volume(nodes: &[u8]) -> NewVolume {
@@ -34,7 +35,7 @@ fn new_volume(nodes: &[u8]) -> NewVolume {
 }
 
 fn goal(target: Option<NodeId>) -> Goal {
-    Goal { tier: "warm".to_owned(), source: None, target, reason: MoveReason::Idle }
+    Goal { tier: "warm".into(), source: None, target, reason: MoveReason::Idle }
 }
 
 fn any_move_step() -> impl Strategy<Value = MoveStep> {

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::harness::{
     Api, Cluster, Endpoint, Pattern, Server, StartOptions, Stopwatch, Topology, eventually, is_soak_run,
-    load_permit, pattern_stream, seed, test_size,
+    measurement_permit, pattern_stream, seed, test_size,
 };
 use clients::{StalledClients, Workers};
 
@@ -79,7 +79,7 @@ async fn compare_while_streaming(api: &Api, large: Pattern, etag: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_stays_bounded_with_a_large_file_workers_and_stalled_clients() {
-    let _permit = load_permit().await;
+    let _permit = measurement_permit().await;
     // The default cache, and with it the memtables, would grow with the machine's memory.
     let args = vec!["--cache-size-mb".to_owned(), "64".to_owned()];
     let server = Server::start_with(StartOptions { args, ..StartOptions::default() });
@@ -88,7 +88,7 @@ async fn memory_stays_bounded_with_a_large_file_workers_and_stalled_clients() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_of_a_gateway_stays_bounded_in_a_cluster() {
-    let _permit = load_permit().await;
+    let _permit = measurement_permit().await;
     let mut cluster = Cluster::start(Topology::DEFAULT).await;
     let gateway = cluster.endpoint(0);
     assert_memory_bounded(&gateway).await;
@@ -190,7 +190,7 @@ fn pausing_stream(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_stalled_uploads_spill_and_resume() {
-    let _permit = load_permit().await;
+    let _permit = measurement_permit().await;
     let server = Server::start();
     let seed = seed();
     const UPLOADS: u64 = 200;
@@ -238,7 +238,7 @@ fn assert_buffers_released(server: &Endpoint) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_concurrent_uploads_do_not_deadlock() {
-    let _permit = load_permit().await;
+    let _permit = measurement_permit().await;
     let server = Server::start();
     let seed = seed();
     // Their first chunks alone add up to three times the upload memory budget.
@@ -280,7 +280,7 @@ fn buffer_bytes(server: &Endpoint) -> (u64, u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_stalled_readers_hold_no_chunks() {
-    let _permit = load_permit().await;
+    let _permit = measurement_permit().await;
     let server = Server::start();
     let large = Pattern::new(seed(), 64 * MIB);
     server.api().put("large", large.bytes()).await.ok();

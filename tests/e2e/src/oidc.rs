@@ -1,7 +1,7 @@
 //! Tokens from an external issuer (OpenID Connect). A token authenticates the user linked to its identity,
 //! for as long as the link exists.
 
-#[path = "../../../gateway/src/oidc/issuer.rs"]
+#[path = "../../../gateway/src/identity/oidc/issuer.rs"]
 #[expect(dead_code, reason = "only the gateway's tests use all of it")]
 mod issuer;
 

@@ -17,9 +17,9 @@ pub mod xml;
 
 // A dependency on hay-server would instrument every service.
 #[expect(dead_code, reason = "the parser of settings needs only one limit")]
-#[path = "../../../crates/server/src/limits.rs"]
+#[path = "../../../server/src/limits.rs"]
 mod limits;
-#[path = "../../../crates/server/src/roles/settings/tree.rs"]
+#[path = "../../../server/src/roles/settings/tree.rs"]
 mod tree;
 
 use std::path::Path;

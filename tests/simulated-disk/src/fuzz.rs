@@ -8,17 +8,17 @@ use std::ops::Range;
 
 use crate::Choices;
 
-/// Whether this is a full-size run (`make soak`).
+/// Whether this is a full-size run (`make release-check`).
 pub fn is_soak_run() -> bool {
     std::env::var_os("HAY_SOAK").is_some_and(|value| value != "0")
 }
 
-/// One dimension of a test matrix: all of it under `make soak`, otherwise its first case.
+/// One dimension of a test matrix: all of it under `make release-check`, otherwise its first case.
 pub fn soak_cases<T, const N: usize>(all: [T; N]) -> impl Iterator<Item = T> {
     all.into_iter().take(if is_soak_run() { N } else { 1 })
 }
 
-/// The number of seeds to run: `full` under `make soak`, a twentieth under `make check`, otherwise a tenth.
+/// The number of seeds to run: `full` under `make release-check`, a twentieth under `make check`, otherwise a tenth.
 pub fn seed_count(full: u64) -> u64 {
     match (is_soak_run(), std::env::var_os("HAY_QUICK").is_some()) {
         (true, _) => full,

@@ -214,7 +214,7 @@ impl Server {
             address,
             rack,
             zone,
-            tier,
+            tier: tier.as_str().to_owned(),
             volumes: ids.into_iter().map(describe).collect(),
             free_bytes: 50_000 * GIB,
             total_bytes: 100_000 * GIB,

@@ -20,8 +20,8 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::unavailable;
-use crate::grpc::shard::RemoteShard;
 use crate::limits::TIER_READS_BYTES_MAX;
+use crate::peers::shard::RemoteShard;
 
 /// The wait for a shard before others are asked too. It is far longer than a seek.
 const HEDGE_AFTER: Duration = Duration::from_millis(100);

@@ -11,7 +11,7 @@ use hay_jobs::{Job, Next, Progress};
 
 use super::Coded;
 use crate::limits::{MAINTENANCE_PAUSE_FACTOR, RECHECK_INTERVAL_MAX};
-use crate::maintenance::pause_after_step;
+use crate::pacing::pause_after_step;
 use crate::store::{ScrubTimes, Store, rows};
 
 /// Measures the live data of the coded volumes that have changed.

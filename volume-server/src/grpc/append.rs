@@ -12,16 +12,13 @@ use hay_proto::rpc::to_failure;
 use hay_proto::v1::{self, append_part::Part};
 use tonic::Streaming;
 
-use super::failure;
+use crate::failure;
+use crate::failure::invalid;
 use crate::server::VolumeServer;
 use crate::store::{AppendError, AppendResults, NewNeedle};
 
 /// The minimum average size of a stream's parts, which keeps the list of parts small relative to the data.
 const PART_BYTES_MIN: usize = 4096;
-
-pub(super) fn invalid(text: impl Into<String>) -> Failure {
-    Failure::new(ErrorCode::InvalidArgument, text)
-}
 
 impl VolumeServer {
     /// Each needle succeeds or fails independently.

@@ -6,7 +6,7 @@ use hay_common::limits::RPC_BATCH_ITEMS_MAX;
 use hay_proto::convert::WireId;
 use hay_proto::v1;
 
-use super::failure;
+use crate::failure;
 use crate::replicate::Replication;
 use crate::server::VolumeServer;
 use crate::store::{AppendError, DeleteError};

@@ -1,11 +1,7 @@
 //! The gRPC volume service: converts between messages and calls to the core.
 
 mod append;
-pub(crate) mod copy;
 mod delete;
-pub(crate) mod failure;
-pub(crate) mod forward;
-pub(crate) mod heartbeat;
 mod maintenance;
 mod read;
 mod replicate;
@@ -115,7 +111,7 @@ impl Volume for VolumeServer {
     ) -> Result<Response<v1::VolumeStatusReply>, Status> {
         let ready = self.ready();
         let space = self.store.space();
-        let volumes = self.replication.infos().into_iter().map(heartbeat::volume_report);
+        let volumes = self.replication.infos().into_iter().map(crate::heartbeat::grpc::volume_report);
         let volumes = volumes.chain(self.store.broken().iter().map(broken_report)).collect();
         let durability = match self.store.durability() {
             Durability::Sync => "sync",

@@ -14,7 +14,7 @@ use hay_proto::rpc::{BoxStream, Role, to_status};
 use hay_proto::v1;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
-use super::failure;
+use crate::failure;
 use crate::limits::{BATCH_CONCURRENT_READS_MAX, READ_BATCHES_BYTES_MAX, READ_PART_BYTES};
 use crate::replicate::Replication;
 use crate::server::VolumeServer;

@@ -10,8 +10,9 @@ use hay_proto::rpc::credential::CredentialError;
 use hay_proto::v1::{self, append_part::Part};
 use tonic::{Request, Streaming};
 
-use super::append::{AppendsByVolume, invalid, next, receive};
-use super::failure;
+use super::append::{AppendsByVolume, next, receive};
+use crate::failure;
+use crate::failure::invalid;
 use crate::server::VolumeServer;
 use crate::store::{AppendError, AppendResults, NewNeedle};
 

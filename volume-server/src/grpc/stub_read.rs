@@ -13,9 +13,9 @@ use hay_proto::rpc::Role;
 use hay_proto::v1;
 use tokio::sync::Semaphore;
 
-use super::failure;
 use super::read::{ReadRequest, reply_too_large, with_permit};
 use crate::erasure::Coded;
+use crate::failure;
 use crate::limits::TIER_READS_BYTES_MAX;
 use crate::server::VolumeServer;
 use crate::store::{Located, Name, Needle, ReadError, Span};

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use super::context::TaskContext;
 use super::task::TaskFailure;
-use crate::grpc::copy::{self, Page};
 use crate::limits::COMPACT_DAMAGED_MAX;
+use crate::peers::copy;
+use crate::peers::copy::Page;
 use crate::store::{CompactError, CompactionStep, MissingNeedles, Name, Next, Store, StoreError};
 use crate::tiers::Depth;
 

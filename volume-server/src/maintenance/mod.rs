@@ -19,7 +19,6 @@ mod task;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub(crate) use context::pause_after_step;
 pub(crate) use job::MaintenanceJob;
 pub use scheduler::Maintenance;
 pub use task::{TaskError, TaskKind, TaskState, TaskStatus};

@@ -5,11 +5,11 @@ use std::time::Duration;
 use hay_common::ids::{Epoch, Incarnation, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
 
-use super::context::pause_after_step;
 use super::select::{self, Thresholds};
 use super::table::TaskTable;
 use super::task::{TaskFailure, TaskKind, TaskState};
 use crate::limits::{MAINTENANCE_POLL_WHEN_FULL, MAINTENANCE_RETRY_DELAY, MAINTENANCE_RETRY_DELAY_MAX};
+use crate::pacing::pause_after_step;
 use crate::store::VolumeInfo;
 
 const THRESHOLDS: Thresholds =

@@ -15,8 +15,8 @@ use tokio::sync::oneshot;
 use super::Replication;
 use super::send_queue::SendQueue;
 use super::status::is_unreplicated;
-use crate::grpc::forward;
 use crate::limits::REPLICATE_BYTES_PER_S_MIN;
+use crate::peers::forward;
 use crate::store::{AppendError, AppendResults, NewNeedle};
 
 impl Replication {

@@ -4,7 +4,8 @@ use hay_common::ids::VolumeId;
 use hay_proto::rpc::DynVolume;
 
 use super::Replication;
-use crate::grpc::copy::{self, Copied};
+use crate::peers::copy;
+use crate::peers::copy::Copied;
 use crate::store::{Name, NewNeedle};
 
 impl Replication {

@@ -22,9 +22,10 @@ use tokio::sync::watch;
 
 use super::fill_progress::{FillError, FillProgress};
 use super::{Member, Replication};
-use crate::grpc::copy::{self, ColdNeedleForm, Copied};
-use crate::grpc::failure;
+use crate::failure;
 use crate::limits::FILL_BATCH_ITEMS;
+use crate::peers::copy;
+use crate::peers::copy::{ColdNeedleForm, Copied};
 use crate::shutdown::stopping;
 use crate::store::{AppendError, FillStart, Name, NewNeedle, StoreError};
 use crate::tiers::Depth;

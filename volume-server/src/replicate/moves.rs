@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::fill_progress::FillError;
 use super::{Fill, Member, Replication};
-use crate::grpc::copy;
+use crate::peers::copy;
 use crate::shutdown::stopping;
 use crate::store::rules::{Rule, is_disabled};
 use crate::tiers::{Cold, Verification};

@@ -13,7 +13,7 @@ use hay_common::units::parse_timestamp;
 use hay_http_client::AuditFilter;
 use serde_json::json;
 
-use crate::admin::display::{optional, text};
+use crate::support::display::{optional, text};
 
 /// `hay audit list`.
 #[derive(Debug, Clone, Default, Args)]

@@ -6,7 +6,7 @@ use hay_common::audit::{CLUSTER, Chain, ChainedRecord, Fault, Hash, Head, SavedH
 use hay_http_client::AuditFilter;
 use serde_json::{Value, json};
 
-use crate::admin::display::table;
+use crate::support::display::table;
 
 /// Verifies one tenant's audit chains, or all that the caller may see.
 pub async fn audit_verify(

@@ -5,8 +5,8 @@ use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::units::{format_bytes, pluralize};
 
-use crate::admin::display::{comma_separated, print, text};
-use crate::prompt::confirm;
+use crate::support::display::{comma_separated, print, text};
+use crate::support::prompt::confirm;
 
 /// `hay cluster adopt-volumes`.
 #[derive(Debug, Clone, Default, Args)]

@@ -7,8 +7,8 @@ use hay_common::limits::HEARTBEAT_TIMEOUT;
 use hay_common::maintenance::Drain;
 use hay_common::units::{format_bytes, pluralize};
 
-use crate::admin::display::{print_unsorted, text};
 use crate::admin::follow::{Poll, Remaining, Work, follow};
+use crate::support::display::{print_unsorted, text};
 
 /// `hay cluster drain`.
 #[derive(Debug, Clone, Args)]

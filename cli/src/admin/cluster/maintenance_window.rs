@@ -8,7 +8,7 @@ use hay_common::limits::MAINTENANCE_WINDOW_MAX;
 use hay_common::units::{format_duration, parse_duration};
 
 use super::health::maintenance_lines;
-use crate::admin::display::print_unsorted;
+use crate::support::display::print_unsorted;
 
 /// `hay cluster maintenance`.
 #[derive(Debug, Clone, Args)]

@@ -6,8 +6,8 @@ use hay_common::units::format_duration;
 use hay_http_client::MemberKind;
 use serde_json::json;
 
-use crate::admin::display::{optional, print, table, text};
-use crate::prompt::{Confirmation, is_confirmed};
+use crate::support::display::{optional, print, table, text};
+use crate::support::prompt::{Confirmation, is_confirmed};
 
 /// Lists the masters and filers, one per line.
 pub async fn cluster_members(context: Context) -> Result<Exit, CommandError> {

@@ -24,9 +24,9 @@ use self::drain::DrainArgs;
 use self::maintenance_window::WindowArgs;
 use self::members::{add_member, cluster_members, remove_member};
 use self::rotate_key::RotateKeyArgs;
-use crate::environment::{Global, random};
 use crate::offline::{ForceRecoverArgs, force_recover};
-use crate::prompt::{Confirmation, dry_run_help};
+use crate::support::environment::{Global, random};
+use crate::support::prompt::{Confirmation, dry_run_help};
 
 /// `hay cluster …`.
 #[derive(Debug, Clone, Subcommand)]

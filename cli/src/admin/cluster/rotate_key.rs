@@ -12,7 +12,7 @@ use hay_common::random::Random;
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::rotation::Step;
 
-use crate::environment::random;
+use crate::support::environment::random;
 
 #[derive(Debug, Clone, Args)]
 pub struct RotateKeyArgs {

@@ -2,8 +2,8 @@
 
 use hay_command::{CommandError, Context, Exit};
 
-use crate::admin::display::{print, text};
-use crate::prompt::{Confirmation, confirm};
+use crate::support::display::{print, text};
+use crate::support::prompt::{Confirmation, confirm};
 
 /// Unregisters a volume server that is permanently gone and holds no replicas.
 pub async fn forget_server(

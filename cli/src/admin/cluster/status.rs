@@ -10,8 +10,8 @@ use hay_http_client::ApiError;
 use super::health::{backup_line, maintenance_lines, offsite_line, state_lines};
 use super::members::lag;
 use super::space::space_lines;
-use crate::admin::display::{comma_separated, optional, optional_size, print, table_of, text};
 use crate::limits::{STATUS_OUTAGE_WAIT, STATUS_SAVINGS_WAIT};
+use crate::support::display::{comma_separated, optional, optional_size, print, table_of, text};
 
 /// Prints an overview of the masters, volume servers and metadata. Fails if the cluster is critical.
 pub async fn cluster_status(context: Context) -> Result<Exit, CommandError> {

@@ -7,8 +7,8 @@ use hay_common::tiers::{Job, JobState, MoveReason};
 use hay_common::units::{format_bytes, pluralize};
 
 use crate::admin::coding;
-use crate::admin::display::{optional, print_unsorted, table_of, text};
 use crate::admin::follow::{Poll, Remaining, Work, follow};
+use crate::support::display::{optional, print_unsorted, table_of, text};
 
 /// `hay volume balance`.
 #[derive(Debug, Clone, Args)]

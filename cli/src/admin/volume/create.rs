@@ -6,7 +6,7 @@ use hay_command::{CommandError, Context, Exit};
 use hay_common::model::{SizeClass, VolumeState};
 use serde_json::json;
 
-use crate::admin::display::{comma_separated, variant_name};
+use crate::support::display::{comma_separated, variant_name};
 
 /// Size class of the contents that a volume stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -10,8 +10,8 @@ use serde_json::json;
 
 use super::maintenance::{recent_jobs, status_lines};
 use crate::admin::coding;
-use crate::admin::display::{optional, print, table, text, variant_name};
-use crate::admin::paging::next_volume_cursor;
+use crate::support::display::{optional, print, table, text, variant_name};
+use crate::support::paging::next_volume_cursor;
 
 /// Lists all volumes, or only the sealed ones that need repair.
 pub async fn volume_list(needing_repair: bool, context: Context) -> Result<Exit, CommandError> {

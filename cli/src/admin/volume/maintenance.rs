@@ -17,8 +17,8 @@ use hay_http_client::Maintenance;
 use serde_json::json;
 
 use super::compaction_moves;
-use crate::admin::display::{optional, text};
-use crate::admin::paging::select_volumes;
+use crate::support::display::{optional, text};
+use crate::support::paging::select_volumes;
 
 /// `hay volume verify` and `hay volume compact`.
 #[derive(Debug, Clone, Args)]

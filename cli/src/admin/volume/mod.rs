@@ -13,6 +13,7 @@ mod seal;
 
 use clap::Subcommand;
 use hay_command::{CommandError, Context, Exit};
+use hay_common::offsite::LossSite;
 use hay_http_client::Maintenance;
 
 use self::balance::BalanceArgs;
@@ -21,7 +22,7 @@ use self::maintenance::{MaintenanceArgs, volume_maintenance};
 use self::moves::MoveArgs;
 use self::repair::RepairArgs;
 use self::replicas::SetReplicasArgs;
-use crate::prompt::{Confirmation, dry_run_help};
+use crate::support::prompt::{Confirmation, dry_run_help};
 
 /// `hay volume …`.
 #[derive(Debug, Clone, Subcommand)]
@@ -90,9 +91,9 @@ still readable stays. A volume without any replica leaves the volume map; if its
 `hay cluster adopt-volumes` brings it back.")]
     #[command(mut_args = dry_run_help("Only list the files that would be given up"))]
     Abandon {
-        /// Volume ids
+        /// Volume ids, or `offsite` for what a restore could not get from the off-site copy
         #[arg(required_unless_present = "all", conflicts_with = "all", value_name = "ID")]
-        ids: Vec<u32>,
+        ids: Vec<LossSite>,
         /// Abandon the volumes that cannot be read or repaired; repeat it if there are over 100
         #[arg(long)]
         all: bool,

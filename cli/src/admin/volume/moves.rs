@@ -10,8 +10,8 @@ use hay_common::tiers::{CODED_TARGET, Job, JobState, Tier};
 use hay_common::units::format_bytes;
 
 use crate::admin::coding;
-use crate::admin::display::print_unsorted;
 use crate::limits::MOVE_POLL_INTERVAL;
+use crate::support::display::print_unsorted;
 
 /// `hay volume move`.
 #[derive(Debug, Clone, Args)]

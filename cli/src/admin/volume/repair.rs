@@ -11,10 +11,10 @@ use serde_json::json;
 
 use super::list::problem_suffix;
 use crate::admin::coding::volume_summary;
-use crate::admin::display::{comma_separated, text};
 use crate::admin::follow::{Poll, Remaining, Work, follow};
-use crate::admin::paging::select_volumes;
-use crate::prompt::confirm;
+use crate::support::display::{comma_separated, text};
+use crate::support::paging::select_volumes;
+use crate::support::prompt::confirm;
 
 /// Error for `--lost-server` when confirmation is impossible.
 const LOST_SERVER_NO_TERMINAL_ERROR: &str = "abandoning a server loses any data that only it holds, and there is no terminal to confirm on; \

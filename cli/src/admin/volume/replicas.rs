@@ -9,9 +9,9 @@ use hay_common::units::{format_bytes, pluralize};
 use hay_http_client::ApiError;
 use hay_server::flags::replica_count;
 
-use crate::admin::display::print_unsorted;
 use crate::admin::follow::{Poll, Remaining, Work, follow};
-use crate::prompt::confirm;
+use crate::support::display::print_unsorted;
+use crate::support::prompt::confirm;
 
 /// `hay volume set-replicas`.
 #[derive(Debug, Clone, Args)]

@@ -7,8 +7,8 @@ use hay_common::model::VolumeState;
 use hay_common::units::format_bytes;
 use serde_json::json;
 
-use crate::admin::display::comma_separated;
-use crate::prompt::{Confirmation, confirm};
+use crate::support::display::comma_separated;
+use crate::support::prompt::{Confirmation, confirm};
 
 /// Seals volumes. Checks all of them before asking for confirmation, so a wrong id changes nothing.
 pub async fn volume_seal(

@@ -1,35 +1,15 @@
 //! Stops a sync that would delete too much, before it changes anything.
 
 use std::io::{self, IsTerminal};
-use std::str::FromStr;
 
 use hay_command::CommandError;
 use hay_common::text::escape_controls;
 use hay_common::units::pluralize;
 
 use super::plan::{Plan, name};
-use crate::files::filter::Filter;
-use crate::flags::SyncArgs;
-use crate::prompt::confirm;
-
-/// The value of `--max-delete`.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub enum DeleteLimit {
-    Files(usize),
-    Percent(f64),
-}
-
-impl FromStr for DeleteLimit {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let limit = match text.strip_suffix('%') {
-            Some(percent) => percent.parse().ok().filter(|p| (0.0..=100.0).contains(p)).map(Self::Percent),
-            None => text.parse().ok().map(Self::Files),
-        };
-        limit.ok_or("give a number of files, such as 100, or a percentage up to 100%, such as 10%")
-    }
-}
+use crate::flags::{DeleteLimit, SyncArgs};
+use crate::support::filter::Filter;
+use crate::support::prompt::confirm;
 
 /// Enforces `--max-delete`. Without it, asks on a terminal before all of the target's files are deleted.
 pub fn check(args: &SyncArgs, plan: &Plan<'_>) -> Result<(), CommandError> {

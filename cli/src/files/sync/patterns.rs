@@ -4,7 +4,7 @@ use std::path::Path;
 
 use hay_command::CommandError;
 
-use crate::files::filter::{Filter, Pattern};
+use crate::support::filter::{Filter, Pattern};
 
 /// The ways in which a pattern may begin with the path of a synchronised directory. Each ends in a slash.
 pub fn prefixes(local: &Path, stored: &str, is_upload: bool) -> Vec<String> {

@@ -8,8 +8,8 @@ use hay_common::limits::SEGMENT_BYTES_MAX;
 use hay_mount::attributes::FileAttributes;
 use jiff::Timestamp;
 
-use crate::files::filter::{Filter, parents};
 use crate::files::totals::Skipped;
+use crate::support::filter::{Filter, parents};
 
 /// The entries of one side by relative path. A directory's path ends in a slash, so it sorts directly before
 /// its contents, and a store may have a file and a directory of the same name.

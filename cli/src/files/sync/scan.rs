@@ -20,11 +20,11 @@ use jiff::Timestamp;
 use walkdir::DirEntry;
 
 use super::plan::{FileState, Node, SkippedKind, Tree, name};
-use crate::files::filter::Filter;
 use crate::files::get::relative_to;
 use crate::files::local::is_partial_download;
 use crate::files::walk::{WalkEntry, WalkError, walk_where};
 use crate::limits::SYNC_ENTRIES_MAX;
+use crate::support::filter::Filter;
 
 /// The local entries that could not be read, each with the cause.
 pub type Unreadable = Vec<(String, CommandError)>;

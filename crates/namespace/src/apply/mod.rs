@@ -147,7 +147,7 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
             Ok(Reply::Progress { more: removed.is_err(), done: removed.unwrap_or_default() })
         }
         Op::RecordLosses(changes) => losses::apply(context, changes),
-        Op::Offsite(op) => offsite::apply(context, op),
+        Op::Offsite(op) => offsite::apply(context, op).map(Reply::from),
         Op::AdvanceWebhook { tenant, target, checkpoint } => {
             events::advance(context, *tenant, target, checkpoint)
         }

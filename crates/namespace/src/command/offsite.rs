@@ -5,6 +5,7 @@ use hay_common::model::Copy;
 use hay_common::offsite::Placement;
 use serde::{Deserialize, Serialize};
 
+use super::Reply;
 use crate::schema::offsite::{FetchRow, ShipperRow};
 
 /// A command that names an outdated epoch changes nothing, and replies `done: 0`.
@@ -43,4 +44,29 @@ pub struct Fetched {
     /// The needle, with a new id under which it is collected if the copy no longer needs it. `None` if the copy
     /// was deleted or abandoned before it was fetched.
     pub needle: Option<Copy>,
+}
+
+/// The result of an [`OffsiteOp`]. In a [`Reply`] it is the number of operations that took effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Applied,
+    /// Another shipper has raised the epoch, and nothing was changed.
+    Fenced,
+}
+
+impl Outcome {
+    /// Returns `None` for the reply to another kind of operation.
+    pub fn of(reply: &Reply) -> Option<Self> {
+        match reply {
+            Reply::Progress { done: 0, .. } => Some(Self::Fenced),
+            Reply::Progress { .. } => Some(Self::Applied),
+            _ => None,
+        }
+    }
+}
+
+impl From<Outcome> for Reply {
+    fn from(outcome: Outcome) -> Self {
+        Self::Progress { done: u64::from(outcome == Outcome::Applied), more: false }
+    }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use hay_common::ids::{ContentHash, CopyId, VolumeId};
 use hay_common::model::{Copy, CopyState, Location};
+use hay_common::offsite::LossSite;
 use hay_metadata::losses::{Abandonment, Extent, VolumeLoss};
 
 use crate::command::{Context, LossChange, Reply};
@@ -19,15 +20,11 @@ pub const SINCE: u8 = 10;
 /// The reason in the row of a volume that a failed read has made suspect.
 pub(crate) const FAILED_READ: &str = "a needle is missing or corrupt on every replica";
 
-/// The copies that a restored store cannot get from its bucket are recorded under this volume, which masters never
-/// assign.
-pub const LOST_VOLUME: VolumeId = VolumeId(u32::MAX);
-
 /// The volume whose row covers a copy.
 pub fn volume_of(copy: &Copy) -> Option<VolumeId> {
     match copy.location {
         Location::Volume { volume, .. } => Some(volume),
-        Location::Offsite(_) if copy.state != CopyState::Live => Some(LOST_VOLUME),
+        Location::Offsite(_) if copy.state != CopyState::Live => Some(LossSite::Offsite.into()),
         Location::Offsite(_) | Location::Staged { .. } => None,
     }
 }

@@ -5,7 +5,8 @@ use hay_common::model::Location;
 
 use crate::command::Context;
 use crate::rows::{Rows, RowsError, read};
-use crate::schema::offsite::{Shipment, ShipperRow, ship_queue, shipper};
+use crate::schema::copies::Shipment;
+use crate::schema::offsite::{ShipperRow, ship_queue, shipper};
 use crate::schema::values::{CopyRow, EmptyValue};
 
 pub fn shipper_row(rows: &dyn Rows) -> Result<ShipperRow, RowsError> {

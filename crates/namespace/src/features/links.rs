@@ -115,7 +115,7 @@ fn resolve_target(
         );
         return refuse(ErrorCode::Forbidden, text);
     }
-    if !tenant_has_access(context.batch, tree, &path, receiving_tenant, relation)? {
+    if !tenant_has_access(context.batch, tree, EntryPath::stored(&path)?, receiving_tenant, relation)? {
         let permission = SetPermission {
             path: path.clone(),
             to: Grantee::Tenant { name: receiving_tenant.to_string() },

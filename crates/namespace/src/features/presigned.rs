@@ -4,7 +4,7 @@ use hay_common::audit::{Action, Chain, Event, Stream};
 use hay_common::date::rfc3339;
 use hay_common::error::ErrorCode;
 use hay_common::ids::EntryId;
-use hay_metadata::undo::original_path;
+use hay_metadata::undo::Address;
 
 use crate::access::audit::{attribute_to, foreign_caller_tenant, new_event, record_bounded};
 use crate::command::Context;
@@ -36,7 +36,7 @@ pub(crate) fn record(
     let PresignedEvent { path, method, is_use, .. } = request;
     let tenant = auth.tenant;
     let parsed = match method {
-        PresignedMethod::Download => EntryPath::stored(original_path(path))?,
+        PresignedMethod::Download => EntryPath::stored(Address::parse(path).original.as_str())?,
         PresignedMethod::Upload => EntryPath::parse(path)?,
     };
     check_no_link(context.batch, tenant, parsed)?;

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
-use hay_metadata::undo::{SavedList, Source};
+use hay_metadata::undo::{Address, SavedList, Source};
 
 use crate::rows::{OpResult, Order, Rows, RowsError, Visit, Walk, first, read, refuse};
 use crate::schema::keys::{self, Family, Key};
@@ -42,14 +42,18 @@ pub(crate) fn check_captured(set: &SetRow) -> OpResult<()> {
     }
 }
 
-/// Whether `text` is an address whose bucket has since been deleted with its policy. Restricted callers must not read
+/// Whether the bucket of a saved entry has since been deleted with its policy. Restricted callers must not read
 /// it, or deleting a bucket would lift its denials.
-pub(crate) fn has_lost_policy(rows: &dyn Rows, tenant: TenantId, text: &str) -> Result<bool, RowsError> {
-    if let Some((source, path)) = Source::split(text)
-        && let Some((bucket, _)) = path.split_once('/')
+pub(crate) fn has_lost_policy(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    address: &Address<'_>,
+) -> Result<bool, RowsError> {
+    if let Some(source) = &address.source
+        && let Some((bucket, _)) = address.original.split_bucket()
         && let Some(SetNameRow { id }) = read(rows, &saved::deleted_policy(tenant, bucket))?
     {
-        return Ok(find_set(rows, tenant, &source)?.is_some_and(|set| set.id <= id));
+        return Ok(find_set(rows, tenant, source)?.is_some_and(|set| set.id <= id));
     }
     Ok(false)
 }

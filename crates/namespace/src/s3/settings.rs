@@ -5,6 +5,7 @@ use hay_metadata::s3::{
     Acl, BucketSetting, CorsRule, Ownership, Policy, PolicyDocument, S3Action, S3Code, S3Query, Setting,
     SettingKind, Versioning,
 };
+use hay_metadata::undo::Address;
 
 use super::AGREEMENT_SINCE;
 use crate::access::buckets::scope::Caller;
@@ -293,7 +294,8 @@ fn claim_name(
             return Ok(());
         }
         // The holder's overlay is not needed, because a bucket with settings cannot be renamed.
-        if settings_at(context.batch, holder, &format!("{name}/"))?.is_none_or(|held| held.admits_anonymous())
+        if settings_at(context.batch, holder, Address::parse(&format!("{name}/")).original)?
+            .is_none_or(|held| held.admits_anonymous())
         {
             return name_is_taken(name);
         }

@@ -4,6 +4,7 @@ mod audit;
 mod backups;
 pub mod charging;
 pub mod chunking;
+pub mod copies;
 pub mod encryption;
 pub mod events;
 mod feed;

@@ -6,7 +6,7 @@ use hay_common::ids::{EntryId, ShareId, TenantId};
 use hay_common::limits::{
     CONTENT_TYPE_BYTES_MAX, FILE_BYTES_MAX, USER_METADATA_BYTES_MAX, USER_METADATA_PAIRS_MAX,
 };
-use hay_metadata::undo::SavedKind;
+use hay_metadata::undo::{Address, SavedKind};
 
 use crate::access::buckets::settings_at;
 use crate::command::{Context, NewContent, PutFile};
@@ -180,7 +180,7 @@ pub(crate) fn write_entry(
     let created = existing.is_none();
     // Links and mounts have no versions.
     let settings = match content.hash() {
-        Some(_) => settings_at(context.batch, tenant, &request.path)?,
+        Some(_) => settings_at(context.batch, tenant, Address::parse(&request.path).original)?,
         None => None,
     };
     let write = EntryWrite { path: &request.path, existing, entry_id: request.entry_id, content, attributes };

@@ -6,6 +6,7 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::files::UpdateMetadata;
 use hay_metadata::s3::S3Action;
+use hay_metadata::undo::Address;
 
 use crate::access::buckets::{Denials, settings_at};
 use crate::access::permissions::Requester;
@@ -95,7 +96,7 @@ fn replace_file(
         }
     }
     let usage_before = quota::usage(context.batch, tenant)?;
-    let settings = settings_at(context.batch, tenant, &request.path)?;
+    let settings = settings_at(context.batch, tenant, Address::parse(&request.path).original)?;
     let (entry_id, content) = (EntryId::from_random(request.seed), existing.content);
     keep_content(context, tenant, &content)?;
     let write = EntryWrite { path: &request.path, existing: Some(existing), entry_id, content, attributes };

@@ -36,7 +36,7 @@ const UNUSED_CHECKS_MAX: u32 = 100;
 /// No host completed a connection.
 #[derive(Debug, Default, thiserror::Error)]
 #[error("{}", attempts.join("; "))]
-pub(in crate::postgres) struct ConnectError {
+pub(crate) struct ConnectError {
     /// Each host that was tried, and why it failed.
     attempts: Vec<String>,
     /// The last error that a server itself reported, such as a wrong password.

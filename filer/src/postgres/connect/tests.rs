@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use super::*;
-use crate::postgres::Postgres;
+use crate::postgres::database::Postgres;
 
 /// Only ends a test that would otherwise hang.
 const TEST_TIMEOUT: Duration = Duration::from_secs(120);

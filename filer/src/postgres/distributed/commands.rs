@@ -19,14 +19,14 @@ use super::layout::{Layout, add, stored_changes, stored_key};
 use super::snapshot::{Reads, Snapshot};
 use super::{Distributed, sql};
 use crate::limits::{DISTRIBUTED_BATCH_ROWS_MAX, DISTRIBUTED_TRIALS_MAX};
-use crate::postgres::RETRY;
-use crate::postgres::changes::Changes;
-use crate::postgres::counters::{counters, numbers, placeholders};
-use crate::postgres::failure::TransactionError;
-use crate::postgres::fence::{Fence, inactive_error, lease_lost_error};
-use crate::postgres::prefetch::predicted_keys;
-use crate::postgres::rows::ReadCache;
-use crate::postgres::transaction::{Replies, TenantProposal};
+use crate::postgres::access::changes::Changes;
+use crate::postgres::access::counters::{counters, numbers, placeholders};
+use crate::postgres::access::fence::{Fence, inactive_error, lease_lost_error};
+use crate::postgres::access::rows::ReadCache;
+use crate::postgres::commands::prefetch::predicted_keys;
+use crate::postgres::commands::proposal::TenantProposal;
+use crate::postgres::commands::transaction::Replies;
+use crate::postgres::failure::{RETRY, TransactionError};
 
 /// Conflicts after which a transaction locks its rows first. A long one would otherwise always lose to the
 /// short ones of a busy tenant.

@@ -18,7 +18,7 @@ use hay_namespace::schema::values::Row;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::postgres::changes::Changes;
+use crate::postgres::access::changes::Changes;
 
 /// Replicas of the rows that every transaction reads. The database can serve them from different nodes.
 pub(super) const REPLICAS: u8 = 64;

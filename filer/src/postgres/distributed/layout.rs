@@ -19,9 +19,9 @@ use hay_namespace::schema::keys::{self, Family, ID_BYTES, Key};
 use hay_namespace::schema::values::{Counters, Row, SessionRow};
 
 use super::control::{self, REPLICAS, Writer};
-use crate::postgres::changes::Changes;
-use crate::postgres::counters::{counters, numbers};
-use crate::postgres::rows::successor;
+use crate::postgres::access::changes::Changes;
+use crate::postgres::access::counters::{counters, numbers};
+use crate::postgres::access::rows::successor;
 
 /// How far a session's stored time of last use may lag. It only protects the session from eviction.
 const SESSION_USE_LAG_MS: u64 = SESSION_IDLE_MIN.as_millis() as u64 / 4;

@@ -18,11 +18,10 @@ use super::layout::sum_counters;
 use super::{Distributed, sql};
 use crate::limits::POSTGRES_LEASE;
 use crate::partitions::{Partitions, partition_of, rebalance};
-use crate::postgres::LeaseStatus;
-use crate::postgres::changes::Changes;
+use crate::postgres::access::changes::Changes;
+use crate::postgres::access::fence::{Fence, LeaseStatus};
+use crate::postgres::commands::proposal::TenantProposal;
 use crate::postgres::failure::TransactionError;
-use crate::postgres::fence::Fence;
-use crate::postgres::transaction::TenantProposal;
 
 /// A silent filer is listed, and holds back a new state-machine version, for this long.
 const LISTED_FOR: Duration = Duration::from_secs(300);

@@ -27,9 +27,9 @@ use tokio::runtime::Handle;
 pub(super) use self::commands::Commands;
 use self::layout::{Layout, stored_key};
 use self::snapshot::Snapshot;
-use super::connect::{Object, Pool, acquire_blocking, with_connection};
+use super::access::rows::{ReadCache, acquire_blocking};
+use super::connect::{Object, Pool, with_connection};
 use super::failure::TransactionError;
-use super::rows::ReadCache;
 use crate::limits::DISTRIBUTED_QUERY_RESTARTS_MAX;
 
 /// One filer's access to the table.

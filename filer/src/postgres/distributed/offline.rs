@@ -17,9 +17,9 @@ use uuid::Uuid;
 use super::control::{self, Heartbeat, Owner};
 use super::layout::stored_changes;
 use super::{Distributed, open, sql};
-use crate::postgres::changes::Changes;
-use crate::postgres::failure::TransactionError;
-use crate::postgres::{Address, DatabaseState, OpenError, RETRY};
+use crate::postgres::access::changes::Changes;
+use crate::postgres::failure::{RETRY, TransactionError};
+use crate::postgres::{Address, DatabaseState, OpenError};
 
 /// Attempts per transaction. Together they outlast the failover of a database node.
 const ATTEMPTS_MAX: u32 = 100;

@@ -18,10 +18,10 @@ use tracing::dispatcher::{self, DefaultGuard, Dispatch};
 use tracing::subscriber::NoSubscriber;
 
 use super::sql;
-use crate::postgres::changes::Changes;
+use crate::postgres::access::changes::Changes;
+use crate::postgres::access::rows::{ReadCache, walk_pages};
 use crate::postgres::failure::TransactionError;
-use crate::postgres::rows::{ReadCache, walk_pages};
-use crate::postgres::statements::engine_error;
+use crate::postgres::sql::statements::engine_error;
 
 static NO_LOG: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::default()));
 

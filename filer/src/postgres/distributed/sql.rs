@@ -2,8 +2,7 @@
 
 use hay_namespace::schema::keys::Key;
 
-use crate::limits::POSTGRES_STATEMENT_TIMEOUT;
-use crate::postgres::changes::Changes;
+use crate::postgres::access::changes::Changes;
 
 pub(in crate::postgres) const TABLE: &str = "haystore_rows";
 pub(super) const CREATE: &str =
@@ -14,8 +13,6 @@ pub(in crate::postgres) const FIND_TABLE: &str = "SELECT 1 FROM information_sche
 pub(super) const DESCRIBE: &str = "SELECT version(), current_setting('transaction_isolation'), \
      EXISTS (SELECT 1 FROM pg_extension WHERE extname = 'citus')";
 pub(super) const NOW: &str = "SELECT now()";
-/// A node that is cut off from the others still answers `SELECT 1`. No row has this key, so no lock delays the read.
-pub(in crate::postgres) const HEALTH_CHECK: &str = "SELECT 1 FROM haystore_rows WHERE key = ''";
 
 pub(super) const GET: &str = "SELECT key, value FROM haystore_rows WHERE key = ANY($1::bytea[])";
 pub(super) const SCAN_FORWARD: &str =
@@ -34,30 +31,6 @@ pub(super) const RESTART_REQUEST: &str = "restart transaction";
 /// PostgreSQL forgets the reads of a transaction that rolls back, and would not order later commits after them.
 pub(super) const END_QUERY: &str = "COMMIT";
 pub(super) const ROLLBACK: &str = "ROLLBACK";
-
-/// The session settings that every database must accept.
-pub(in crate::postgres) fn settings() -> String {
-    let ms = POSTGRES_STATEMENT_TIMEOUT.as_millis();
-    format!(
-        "SET standard_conforming_strings = on; SET statement_timeout = {ms}; \
-         SET default_transaction_isolation = 'serializable'"
-    )
-}
-
-/// The session settings that only some databases have.
-pub(in crate::postgres) fn optional_settings() -> [String; 5] {
-    let ms = POSTGRES_STATEMENT_TIMEOUT.as_millis();
-    [
-        format!("SET idle_in_transaction_session_timeout = {ms}"),
-        "SET synchronous_commit = on".to_owned(),
-        // A scan of the whole table would conflict with every writer.
-        "SET enable_seqscan = off".to_owned(),
-        "SET jit = off".to_owned(),
-        // YugabyteDB would otherwise not keep the keys in order.
-        "SELECT set_config(name, 'off', false) FROM pg_settings WHERE name = 'yb_use_hash_splitting_by_default'"
-            .to_owned(),
-    ]
-}
 
 /// Begins a transaction and locks the existing rows of each group of keys. `FOR UPDATE` locks nothing in
 /// older versions of CockroachDB.

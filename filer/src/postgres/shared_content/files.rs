@@ -16,7 +16,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 use uuid::Uuid;
 
-use crate::postgres::statements::engine_error;
+use crate::postgres::sql::statements::engine_error;
 
 const FIND_SHARES: &str = "SELECT owner_tenant_id, share_id FROM shared_content_shares WHERE entry_id = ANY($1) \
      UNION SELECT owner_tenant_id, share_id FROM shared_content_shares WHERE share_id = ANY($2)";

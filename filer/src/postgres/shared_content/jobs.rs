@@ -14,11 +14,11 @@ use tokio::runtime::Handle;
 use uuid::Uuid;
 
 use super::files::Updater;
+use crate::postgres::access::locks::{Isolation, LockMode, UNLOCK};
+use crate::postgres::access::rows::{Purpose, ReadCache, TransactionRows};
 use crate::postgres::error::describe;
 use crate::postgres::failure::TransactionError;
-use crate::postgres::locks::{Isolation, LockMode, UNLOCK};
-use crate::postgres::rows::{Purpose, ReadCache, TransactionRows};
-use crate::postgres::statements::engine_error;
+use crate::postgres::sql::statements::engine_error;
 
 const QUEUE: &str = "INSERT INTO shared_content_jobs AS old (kind, subject, prefix, is_backfill)";
 /// A job that is queued again finishes its pass and then starts over. Resetting its cursor instead could keep
@@ -50,7 +50,7 @@ const NEXT: &str = "SELECT kind, subject, prefix FROM ( \
 const THIS_JOB: &str = "WHERE kind = $1 AND subject = $2 AND prefix = $3";
 
 /// Returns the statement that starts a backfill if `condition` holds for `shared_content_steps`.
-pub(super) fn queue_backfill(condition: &str) -> String {
+pub(crate) fn queue_backfill(condition: &str) -> String {
     format!("{QUEUE} {SHARE_BACKFILL_JOB} FROM shared_content_steps WHERE {condition} {OR_REPEAT}")
 }
 

@@ -12,8 +12,8 @@ use hay_namespace::shares::audience::{SharedFile, entries_from, shared_files};
 
 use crate::limits::SHARED_INDEX_PAGE_FILES;
 
-/// Returns what [`super::LIST_FROM_INDEX`] would return from a complete index.
-pub(super) fn contents_of(
+/// Returns what `LIST_FROM_INDEX` would return from a complete index.
+pub(crate) fn contents_of(
     rows: &dyn Rows,
     tenant: TenantId,
     after: &str,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{EntryId, ShareId, TenantId};
-use hay_namespace::command::{Action, Proposal};
+use hay_namespace::command::{Action, Proposal, client_command};
 use hay_namespace::rows::RowsError;
 use hay_namespace::schema::grants::NO_TENANT;
 use hay_namespace::schema::keys::{self, Family, ID_BYTES};
@@ -16,9 +16,8 @@ use hay_namespace::shares::audience::{accepts_imports, trees_granting_principals
 use uuid::Uuid;
 
 use super::files::Updater;
-use crate::postgres::changes::Changes;
-use crate::postgres::prefetch::client_command;
-use crate::postgres::rows::ReadCache;
+use crate::postgres::access::changes::Changes;
+use crate::postgres::access::rows::ReadCache;
 
 /// Returns a row if the index has been deployed by this release.
 pub(in crate::postgres) const IS_DEPLOYED: &str =

@@ -9,6 +9,7 @@ use tokio::net::{UnixListener, UnixStream};
 
 use super::multi_filer::{TENANTS, bootstrap_of, client};
 use super::*;
+use crate::postgres::database::Postgres;
 
 /// Creates a database and returns its connection string.
 type NewDatabase<'d> = &'d dyn Fn() -> String;

@@ -5,6 +5,7 @@ use hay_namespace::query::{self, ChunkRange, ListQuery};
 use tokio::task::JoinHandle;
 
 use super::*;
+use crate::postgres::database::Postgres;
 
 /// Strings that would have an effect if they were ever interpolated into SQL.
 const HOSTILE: [&str; 7] = [

@@ -9,20 +9,34 @@ mod scans;
 mod shared_index;
 
 use std::cell::RefCell;
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use hay_common::clock::SystemClock;
-use hay_common::ids::SessionId;
-use hay_common::random::SystemRandom;
+use hay_common::clock::{SharedClock, SystemClock};
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{ClusterId, SessionId, TenantId};
+use hay_common::model::Durability;
+use hay_common::random::{SharedRandom, SystemRandom};
 use hay_namespace::command::*;
+use hay_namespace::command::{Action, ClientCommand, Op, Proposal, Reply, TokenHash, client_command};
 use hay_namespace::model::*;
-use hay_namespace::rows::MemoryRows;
+use hay_namespace::refusal::Refusal;
+use hay_namespace::rows::{MemoryRows, Rows, read};
+use hay_namespace::schema::keys;
+use hay_namespace::schema::values::STATE_VERSION;
 use hay_namespace::schema::values::*;
 use hay_real_postgres::Postgres as Server;
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::watch;
 
+use super::access::locks::{ContendedTenants, Isolation, LockMode, UNLOCK};
+use super::commands::proposal::TenantProposal;
+use super::distributed::Commands;
+use super::failure::TransactionError;
 use super::*;
 use crate::limits::POSTGRES_WRITES_MAX;
+use crate::postgres::database::Postgres;
 
 const CLUSTER: ClusterId = ClusterId(uuid::Uuid::from_u128(5));
 

@@ -10,7 +10,8 @@ use hay_common::ids::{EntryId, PrincipalId};
 use hay_common::limits::SESSION_WINDOW;
 
 use super::*;
-use crate::postgres::rows::run_statement;
+use crate::postgres::access::rows::run_statement;
+use crate::postgres::database::Postgres;
 
 pub(super) const TENANTS: u8 = 6;
 

@@ -7,8 +7,9 @@ use hay_namespace::schema::keys::Family;
 use tokio_postgres::types::ToSql;
 
 use super::*;
-use crate::postgres::statements::Statement;
-use crate::postgres::tables::table_of;
+use crate::postgres::offline::shared_content::LIST_FROM_INDEX;
+use crate::postgres::sql::statements::Statement;
+use crate::postgres::sql::tables::table_of;
 
 /// Returns the lines of a statement's query plan.
 async fn plan(
@@ -47,7 +48,7 @@ fn queries_use_one_partition_or_the_gin_index() {
             "INSERT INTO shared_content_index SELECT md5(n::text), gen_random_uuid(), ARRAY[gen_random_uuid()] \
              FROM generate_series(1, 5000) AS n; ANALYZE shared_content_index",
         );
-        let plan = plan(&connection, shared_content::LIST_FROM_INDEX, &[&tenant().0, &"", &100i64]).await;
+        let plan = plan(&connection, LIST_FROM_INDEX, &[&tenant().0, &"", &100i64]).await;
         assert!(plan.iter().any(|line| line.contains("idx_shared_tenants")), "{plan:#?}");
     });
 }

@@ -10,6 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
 use super::*;
+use crate::postgres::database::Postgres;
 
 const SOCKET: &str = ".s.PGSQL.5432";
 

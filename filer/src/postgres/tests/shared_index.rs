@@ -13,6 +13,7 @@ use hay_namespace::shares::CreateShare;
 use hay_permissions::Relation;
 
 use super::*;
+use crate::postgres::database::Postgres;
 use crate::postgres::shared_content::files::MERGE;
 
 /// The access query from the requirements, verbatim.

@@ -12,8 +12,8 @@ use hay_namespace::refusal::Refusal;
 
 use crate::limits::{BACKUP_DOWNLOAD_IDLE_TIMEOUT, BACKUP_SNAPSHOT_TIMEOUT};
 use crate::server::backend::Backend;
-use crate::server::backup_export::{BackupExport, ExportState, FILE, discard, remove_leftovers};
 use crate::server::core::Core;
+use crate::server::state::backup_export::{BackupExport, ExportState, FILE, discard, remove_leftovers};
 use crate::store::{Effort, Exported, corruption, export, export_rows};
 
 pub(in crate::server) struct BackupExporter {

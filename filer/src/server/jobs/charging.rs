@@ -1,4 +1,4 @@
-//! Runs metering and charging on one filer. See [`crate::server::charging`].
+//! Runs metering and charging on one filer. See [`crate::server::requests::charging`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use hay_jobs::{Job, Next, Progress};
 use super::leadership::{Assignment, STANDBY, standby_if_deposed};
 use crate::limits::USAGE_POLL_INTERVAL;
 use crate::partitions::CHARGING;
-use crate::server::charging::MeteredUpTo;
 use crate::server::core::Core;
+use crate::server::requests::charging::MeteredUpTo;
 
 pub(in crate::server) struct ChargingJob {
     core: Arc<Core>,

@@ -21,7 +21,7 @@ use crate::limits::{
     GC_BACKOFF_MAX, GC_BATCH_MAX, GC_INTERVAL, GC_INTERVAL_MIN, GC_MARK_COMMANDS_MAX, GC_THROTTLE_FACTOR,
 };
 use crate::server::core::{Core, StepResult};
-use crate::server::volume_clients::RemoveNeedles;
+use crate::server::volumes::clients::RemoveNeedles;
 use crate::store::Effort;
 
 const _: () = assert!(GC_BATCH_MAX <= RPC_BATCH_ITEMS_MAX);

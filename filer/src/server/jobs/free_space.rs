@@ -1,4 +1,4 @@
-//! Measures the free space periodically. See [`crate::server::free_space`].
+//! Measures the free space periodically. See [`crate::server::state::free_space`].
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -16,7 +16,7 @@ use crate::limits::{
 };
 use crate::server::core::Core;
 use crate::server::losses::audit::{Audit, VolumeVersions};
-use crate::server::volume_clients::ReadReplicas;
+use crate::server::volumes::clients::ReadReplicas;
 
 /// Updates the record from the masters. Returns `None` if the filers or the masters are not ready for that,
 /// which is normal during an upgrade or an election and which the cluster's status reports itself.

@@ -29,7 +29,7 @@ use crate::limits::{
 };
 use crate::server::backend::Backend;
 use crate::server::core::Core;
-use crate::server::volume_clients::StoreNeedles;
+use crate::server::volumes::clients::StoreNeedles;
 use crate::store::Effort;
 
 const _: () = assert!(PACK_CONTENTS_MAX <= RPC_BATCH_ITEMS_MAX);

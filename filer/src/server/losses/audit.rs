@@ -8,11 +8,12 @@ use hay_client::master::VolumeInfo;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, Epoch, VolumeId};
 use hay_common::model::{Copy, CopyState};
+use hay_common::offsite::LossSite;
 use hay_common::tiers::Tier;
 use hay_metadata::losses::{Abandonment, Extent, VolumeLoss};
 use hay_namespace::command::LossChange;
 use hay_namespace::gc::is_held;
-use hay_namespace::losses::{LOST_VOLUME, Record, volume_of};
+use hay_namespace::losses::{Record, volume_of};
 use hay_namespace::reconcile::copies_after;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
@@ -20,9 +21,9 @@ use hay_namespace::rows::Rows;
 use super::rules::{self, Findings};
 use crate::limits::{CHECK_READS_MAX, LOSS_AUDIT_COPIES_MAX, LOSS_AUDIT_LOCATION_AGE};
 use crate::server::core::Core;
-use crate::server::jobs::merger::merge_content;
-use crate::server::probe::{is_lost, probe};
-use crate::server::volume_clients::ReadReplicas;
+use crate::server::merge::merge_content;
+use crate::server::volumes::clients::ReadReplicas;
+use crate::server::volumes::probe::{is_lost, probe};
 use crate::store::Effort;
 
 /// A copy in a volume.
@@ -112,7 +113,7 @@ impl<'a> Audit<'a> {
         let mut changes = Vec::new();
         for (volume, row) in self.record {
             let mut after = rules::audited(&row, self.findings.remove(&volume).unwrap_or_default());
-            if let Some(after) = after.as_mut().filter(|_| volume == LOST_VOLUME) {
+            if let Some(after) = after.as_mut().filter(|_| LossSite::from(volume) == LossSite::Offsite) {
                 "the off-site copy lacks these contents".clone_into(&mut after.reason);
             }
             if let Some(after) = after.as_ref().filter(|after| after.unreadable > row.unreadable) {

@@ -5,8 +5,7 @@ mod rules;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
@@ -16,32 +15,15 @@ use hay_namespace::command::{LossChange, Op};
 use hay_namespace::losses::{self, Record};
 use hay_namespace::lost_files::lost_files;
 use hay_namespace::refusal::Refusal;
-use tokio::sync::{Notify, watch};
 
 use super::core::Core;
 use super::filer::Filer;
-use super::volume_clients::ReadReplicas;
+use super::state::losses::LossAudit;
+use super::volumes::clients::ReadReplicas;
 use crate::limits::{
     FAULT_POLL_RETRY, FIRST_FAULTS_PERIOD, FIRST_FAULTS_WAIT, LOSS_CHANGES_MAX, LOSS_REPORT_WAIT,
 };
 use crate::store::Effort;
-
-/// Connects the audit job with the requests that wait for it.
-#[derive(Default)]
-pub(crate) struct LossAudit {
-    pub(super) wakeup: Notify,
-    /// When the latest complete audit of this leader began, on the monotonic clock.
-    pub(super) latest: watch::Sender<Option<Duration>>,
-    /// The client of the volume servers, if this filer keeps the record.
-    pub(super) replicas: std::sync::OnceLock<Arc<dyn ReadReplicas>>,
-    /// When the filer started, and when its first write arrived, on the monotonic clock.
-    pub(super) started_at: std::sync::OnceLock<Duration>,
-    first_write_at: std::sync::OnceLock<Duration>,
-    /// Writes no longer wait for the masters' list of faults.
-    admits_writes: AtomicBool,
-    /// Held by the one write that asks for that list.
-    asking: tokio::sync::Mutex<()>,
-}
 
 impl Core {
     pub(super) async fn loss_record(&self) -> Result<Record, Failure> {

@@ -16,12 +16,13 @@ use hay_namespace::schema::values::CopyRow;
 use hay_offsite::limits::{OBJECT_BYTES, OBJECTS_IN_FLIGHT_MAX};
 use hay_offsite::{ChainAudit, OffsiteError, Point, Repository};
 
+use super::query;
 use super::repair::Repair;
 use super::upload::count_for;
-use super::{OffsiteTarget, query};
 use crate::limits::{
     OFFSITE_AUDIT_BYTES, OFFSITE_AUDIT_FAILURES_MAX, OFFSITE_AUDIT_PAUSE_INTERVALS, OFFSITE_AUDIT_READS,
 };
+use crate::server::config::OffsiteTarget;
 use crate::server::core::Core;
 use crate::store::Effort;
 

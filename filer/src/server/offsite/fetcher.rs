@@ -26,7 +26,7 @@ use super::{propose, query, source_row};
 use crate::limits::{OFFSITE_FETCH_RETRY_DELAY_MAX, OFFSITE_NEEDLES_IN_FLIGHT_MAX};
 use crate::server::core::Core;
 use crate::server::jobs::leadership::{Leadership, RETRY_DELAY, STANDBY};
-use crate::server::volume_clients::ReadReplicas;
+use crate::server::volumes::clients::ReadReplicas;
 use crate::store::Effort;
 
 /// Stores the bytes of `copy` in a new needle, and returns that with a new id.

@@ -19,65 +19,28 @@ mod upload;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use hay_client::Writer;
 use hay_common::error::Failure;
 use hay_metadata::offsite::{OffsiteStatus, PlacedContent};
 use hay_namespace::command::Op;
-use hay_namespace::command::offsite::OffsiteOp;
+use hay_namespace::command::offsite::{OffsiteOp, Outcome};
 use hay_namespace::offsite::shipper_row;
 use hay_namespace::rows::{Rows, RowsError, read};
 use hay_namespace::schema::keys;
 use hay_namespace::schema::offsite::{SourceRow, source};
 use hay_namespace::schema::values::RestoredRow;
-use hay_offsite::{BucketConfig, OffsiteError, OffsiteKey, Repository};
-use parking_lot::Mutex;
-use tokio::sync::{OnceCell, watch};
+use hay_offsite::{BucketConfig, OffsiteError, Repository};
 
-use self::requests::Requests;
-use self::shipper::{NewestPoint, Report};
 use super::backend::Backend;
-use super::core::Core;
+use super::config::{OffsiteConfig, OffsiteTarget};
+use super::core::{Core, unexpected_reply};
 use super::filer::Filer;
-use super::volume_clients::ReadReplicas;
+use super::state::offsite::NewestPoint;
+use super::volumes::clients::ReadReplicas;
 use crate::limits::OFFSITE_OVERDUE_INTERVALS;
 use crate::store::Effort;
-
-/// A filer's settings for the off-site copy.
-#[derive(Debug, Clone, Default)]
-pub struct OffsiteConfig {
-    /// A restored store needs it even without a target.
-    pub key: Option<OffsiteKey>,
-    pub target: Option<OffsiteTarget>,
-}
-
-/// The bucket to ship to.
-#[derive(Debug, Clone)]
-pub struct OffsiteTarget {
-    pub repository: Repository,
-    /// The interval between points.
-    pub every: Duration,
-    /// The longest interval between bases.
-    pub base_every: Duration,
-}
-
-/// What the jobs share with the request handlers.
-#[derive(Default)]
-pub(crate) struct OffsiteState {
-    config: OffsiteConfig,
-    source: OnceCell<Repository>,
-    report: watch::Sender<Report>,
-    requests: Requests,
-    fetch_problem: Mutex<Option<String>>,
-}
-
-impl OffsiteState {
-    pub fn new(config: OffsiteConfig) -> Self {
-        Self { config, ..Self::default() }
-    }
-}
 
 impl Filer {
     /// Starts the jobs of the off-site copy. They stop with the filer.
@@ -105,9 +68,9 @@ async fn query<T: Send + 'static>(
 }
 
 async fn propose(core: &Core, op: OffsiteOp) -> Result<(), OffsiteError> {
-    match core.propose_step(Op::Offsite(op)).await?.done {
-        0 => Err(OffsiteError::other("another filer has taken over the off-site copy")),
-        _ => Ok(()),
+    match Outcome::of(&core.propose(Op::Offsite(op)).await?).ok_or_else(unexpected_reply)? {
+        Outcome::Applied => Ok(()),
+        Outcome::Fenced => Err(OffsiteError::other("another filer has taken over the off-site copy")),
     }
 }
 

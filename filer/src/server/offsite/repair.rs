@@ -11,7 +11,7 @@ use hay_common::offsite::ObjectId;
 use hay_namespace::schema::values::CopyRow;
 use hay_offsite::{OffsiteError, Point, Repository};
 
-use super::shipper::NewestPoint;
+use crate::server::state::offsite::NewestPoint;
 
 pub(super) struct Repair {
     cause: String,

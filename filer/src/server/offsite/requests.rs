@@ -1,45 +1,13 @@
 //! Passes an administrator's requests to the jobs, and has a stopping filer ship its last point.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::offsite::{Healing, OffsiteReply, OffsiteRequest};
 use hay_namespace::offsite::HEALING_SINCE;
-use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 use crate::limits::OFFSITE_LAST_POINT_TIMEOUT;
 use crate::server::core::Core;
-
-#[derive(Default)]
-pub(super) struct Requests {
-    /// The number of points that have been requested. A point serves the requests that precede its start.
-    points: AtomicU64,
-    is_audit_requested: AtomicBool,
-    /// A filer that fails to hand over its leadership tries its last point twice, but waits in vain only once.
-    has_last_point_timed_out: AtomicBool,
-    pub shipper_wakeup: Notify,
-    /// An unfinished healing is a request to the healer.
-    pub healing: Mutex<Option<Healing>>,
-    pub healer_wakeup: Notify,
-}
-
-impl Requests {
-    /// Returns the request's number.
-    fn request_point(&self) -> u64 {
-        let number = self.points.fetch_add(1, Ordering::SeqCst) + 1;
-        self.shipper_wakeup.notify_one();
-        number
-    }
-
-    pub fn points(&self) -> u64 {
-        self.points.load(Ordering::SeqCst)
-    }
-
-    pub fn take_audit_request(&self) -> bool {
-        self.is_audit_requested.swap(false, Ordering::SeqCst)
-    }
-}
 
 impl Core {
     /// The caller has checked that an administrator asks.

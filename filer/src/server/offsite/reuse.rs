@@ -8,7 +8,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, VolumeId};
 use hay_common::model::{Copy, Location};
 
-use crate::server::volume_clients::ReadReplicas;
+use crate::server::volumes::clients::ReadReplicas;
 
 /// The volumes in which some restored copies used to be, as far as the masters have them.
 pub(super) struct SurvivingVolumes<'a> {

@@ -17,12 +17,13 @@ use super::audit::Audit;
 use super::claim::{Claim, Claimant};
 use super::repair::Repair;
 use super::scan::Scan;
-use super::shipper::{NewestPoint, Report};
 use super::upload::Uploader;
-use super::{OffsiteTarget, incarnation, propose, query};
+use super::{incarnation, propose, query};
 use crate::limits::{OFFSITE_RESCAN_INTERVALS, OFFSITE_SCAN_INTERVAL};
+use crate::server::config::OffsiteTarget;
 use crate::server::core::Core;
-use crate::server::volume_clients::ReadReplicas;
+use crate::server::state::offsite::{NewestPoint, Report};
+use crate::server::volumes::clients::ReadReplicas;
 use crate::store::Effort;
 
 /// Stores `row` under the next epoch, and returns it.

@@ -14,34 +14,8 @@ use super::session::{Session, Settings, advance, retargeted};
 use crate::server::config::FilerConfig;
 use crate::server::core::Core;
 use crate::server::jobs::leadership::{Leadership, RETRY_DELAY, STANDBY};
-use crate::server::volume_clients::ReadReplicas;
+use crate::server::volumes::clients::ReadReplicas;
 use crate::store::Effort;
-
-/// What only the shipping filer knows about the off-site copy.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Report {
-    /// Whether this filer is the leader and has a bucket.
-    pub is_shipping: bool,
-    /// Whether the last step failed.
-    pub has_failed: bool,
-    pub problem: Option<String>,
-    pub newest_point: NewestPoint,
-    /// The last request for a point that has been served.
-    pub served_request: u64,
-}
-
-/// The newest point that can be restored.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum NewestPoint {
-    /// The one that the metadata records.
-    #[default]
-    Published,
-    /// Damage affects the later ones.
-    Earlier {
-        time_ms: u64,
-    },
-    None,
-}
 
 pub(super) struct Shipper {
     core: Arc<Core>,

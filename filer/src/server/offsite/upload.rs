@@ -19,8 +19,8 @@ use hay_offsite::{OffsiteError, Part, Repository, Stream};
 use super::{propose, query};
 use crate::limits::OFFSITE_NEEDLES_IN_FLIGHT_MAX;
 use crate::server::core::Core;
-use crate::server::probe::{is_lost, read_copy};
-use crate::server::volume_clients::ReadReplicas;
+use crate::server::volumes::clients::ReadReplicas;
+use crate::server::volumes::probe::{is_lost, read_copy};
 use crate::store::Effort;
 
 /// The copies that one query returns.

@@ -10,10 +10,10 @@ use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{MemoryRows, Order, Rows, Walk};
 use hay_proto::rpc::to_failure;
 
-use super::super::backup_export::{BackupExport, ExportState, open_for_download};
 use super::super::jobs::backup_exporter::BackupExporter;
 use super::collecting::{Servers, collect, wait_for_gc};
 use super::*;
+use crate::server::state::backup_export::{BackupExport, ExportState, open_for_download};
 use crate::store::{Effort, Exported, Restore, RestoreError, export_rows, restore};
 
 /// Number of numbered files that exist at a time.

@@ -261,7 +261,7 @@ async fn too_many_commands_or_long_polls_are_refused_only_for_the_heavy_tenants(
         let mut permits = Vec::new();
         for caller in heavy {
             let owner = fixture.owner(*caller).await;
-            let watcher = crate::server::feed::feed_owner(owner.tenant);
+            let watcher = crate::server::requests::feed::feed_owner(owner.tenant);
             permits.extend(std::iter::from_fn(|| core.command_gate.charged.try_take(owner, 1).ok()));
             permits.extend(std::iter::from_fn(|| core.feed_waiters.admit(watcher).ok()));
             assert_eq!(fixture.put(*caller, "g").await, Err(ErrorCode::Overloaded));

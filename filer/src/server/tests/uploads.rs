@@ -11,7 +11,7 @@ use hay_real_postgres::Postgres as Server;
 use super::conversion::start_on_postgres;
 use super::feed::act;
 use super::*;
-use crate::server::uploads::UploadReply;
+use crate::server::requests::uploads::UploadReply;
 
 /// The completing commit may lose its connection while waiting for the standby. The file is then visible but
 /// not yet replicated.

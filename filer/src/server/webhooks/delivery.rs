@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::sender::Sender;
 use crate::limits::{CHANGES_BATCH_DELAY, WEBHOOK_CHECKPOINT_INTERVAL, WEBHOOK_RETRIES};
 use crate::server::core::Core;
-use crate::server::feed::feed_owner;
+use crate::server::requests::feed::feed_owner;
 use crate::store::Effort;
 
 /// Runs until the target changes, the cursor is removed or the metadata fails. The job then starts a new task

@@ -2,6 +2,7 @@
 
 use hay_common::ids::EntryId;
 use hay_common::random::SeededRandom;
+use hay_metadata::undo::Address;
 use hay_namespace::model::multi_tenant::{MultiTenant, code, tenant_id, token};
 use hay_namespace::model::principal_suite::{
     add, create, create_user_key, delete_principal, group, remove, set_role, user, user_token,
@@ -122,7 +123,8 @@ fn cached_decisions_match_uncached_checks() {
                         let rows = SnapshotRows::new(&view, ReadMode::Disk);
                         let identified = identify(&rows, caller);
                         let is_cached = identified.is_ok_and(|requester| {
-                            requester.restricted_home.is_some() && requester.has_cached_access(&rows, path)
+                            requester.restricted_home.is_some()
+                                && requester.has_cached_access(&rows, &Address::parse(path))
                         });
                         cache_hits += u32::from(is_cached);
                         query(&rows)

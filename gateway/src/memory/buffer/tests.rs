@@ -1,12 +1,12 @@
 use super::*;
 use crate::admission::testing::{LightWait, assert_pool_is_fair};
-use crate::ingest::body::tests::rules;
-use crate::ingest::body::{BodyError, BodyReader};
-use crate::ingest::chunk::{Chunker, Start};
 use crate::memory::gauge::BufferGauge;
 use crate::memory::ledger::{LedgerLimits, SpillLimits};
 use crate::memory::spill::SpillDir;
 use crate::memory::spill::tests::{Fault, FaultyDisk};
+use crate::transfer::ingest::body::tests::rules;
+use crate::transfer::ingest::body::{BodyError, BodyReader};
+use crate::transfer::ingest::chunk::{Chunker, Start};
 use futures::StreamExt;
 use hay_common::clock::ManualClock;
 use hay_common::error::{ErrorCode, Failure};

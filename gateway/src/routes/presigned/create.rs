@@ -12,18 +12,18 @@ use http::{HeaderMap, StatusCode};
 use percent_encoding::utf8_percent_encode;
 
 use super::{PREFIX, SIGNATURE};
-use crate::app::{App, token};
-use crate::auth::{Authenticated, bearer_token};
-use crate::ingest::links::follow_link;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, bearer_token, token};
+use crate::identity::presigned::{Grant, Purpose, Salt};
 use crate::limits::{PRESIGNED_TTL_DEFAULT, PRESIGNED_TTL_MAX};
+use crate::message::reply::entry::ESCAPED;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::path::TreePath;
+use crate::message::{json, reply};
 use crate::operations::read::{ChunkPage, Lookup, look_up, refuse_ciphertext};
-use crate::presigned::{Grant, Purpose, Salt};
-use crate::reply::entry::ESCAPED;
-use crate::reply::{self, HttpError, Reply};
-use crate::request::json;
-use crate::request::path::TreePath;
 use crate::routes::table::HttpRequest;
 use crate::routes::tree;
+use crate::transfer::ingest::links::follow_link;
 
 pub(super) const CREATION_ERRORS: [ErrorCode; 4] =
     [ErrorCode::Forbidden, ErrorCode::IsDirectory, ErrorCode::NotDirectory, ErrorCode::CustomerKeyRequired];
@@ -88,14 +88,15 @@ pub(super) async fn commit(
     let Err(failure) = app.deps.filer.commit(token(&caller), action(grant.event(false))).await else {
         return Ok(caller);
     };
-    let (path, caller) = follow_link(app, &caller, &grant.path, failure).await?;
+    let (path, caller) = follow_link(&app.writes, &caller, &grant.path, failure).await?;
     (grant.path, grant.tree) = (path, caller.tree());
     app.deps.filer.commit(token(&caller), action(grant.event(false))).await?;
     Ok(caller)
 }
 
 pub(super) fn url_of(app: &App, grant: &Grant) -> String {
-    let (path, signature) = (utf8_percent_encode(&grant.path, ESCAPED), app.url_signer.sign(grant));
+    let (path, signature) =
+        (utf8_percent_encode(&grant.path, ESCAPED), app.credentials.url_signer.sign(grant));
     format!("{PREFIX}{path}?{}={signature}", SIGNATURE.name)
 }
 
@@ -126,8 +127,8 @@ pub(super) async fn latest_expiry(
     caller: &Authenticated,
     headers: &HeaderMap,
 ) -> Result<Option<u64>, Failure> {
-    let Some(sso) = &app.sso else { return Ok(caller.expires_ms()) };
-    match app.issuers.read(bearer_token(headers)?).await? {
+    let Some(sso) = &app.credentials.sso else { return Ok(caller.expires_ms()) };
+    match app.credentials.issuers.read(bearer_token(headers)?).await? {
         Some(verified) if sso.is_client_of(&verified) => Ok(None),
         _ => Ok(caller.expires_ms()),
     }

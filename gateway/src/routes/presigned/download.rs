@@ -9,11 +9,11 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::record;
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::presigned::{Grant, Purpose};
-use crate::reply::{HttpError, Reply};
-use crate::request::attributes::USER_METADATA_PREFIX;
-use crate::request::path::TreePath;
+use crate::identity::auth::Authenticated;
+use crate::identity::presigned::{Grant, Purpose};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::attributes::USER_METADATA_PREFIX;
+use crate::message::request::path::TreePath;
 use crate::routes::table::HttpRequest;
 use crate::routes::{archive, read};
 
@@ -26,7 +26,7 @@ pub(super) async fn download(
     raw_path: &str,
     request: &HttpRequest,
 ) -> Result<Reply, HttpError> {
-    let recorded = app.audited_downloads.cell(grant.id(), app.deps.clock.monotonic());
+    let recorded = app.credentials.audited_downloads.cell(grant.id(), app.deps.clock.monotonic());
     recorded.get_or_try_init(|| record(app, &caller, grant, true)).await?;
     let path = TreePath::parse(raw_path)?;
     let name = grant.path.trim_end_matches('/').rsplit('/').next().filter(|name| !name.is_empty());

@@ -10,13 +10,13 @@ use hay_client::filer::Action;
 use hay_common::error::{ErrorCode, Failure};
 
 use super::table::{AccessLevel, Call, HttpRequest, Operation, Parameter, handler};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::identity::presigned::{Grant, Purpose};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::path;
+use crate::message::request::query::Query;
 use crate::meters::RouteLabel;
-use crate::presigned::{Grant, Purpose};
-use crate::reply::{HttpError, Reply};
-use crate::request::path;
-use crate::request::query::Query;
 
 /// The path of a presigned URL, up to the file's path.
 const PREFIX: &str = "/api/nfs/presigned/";
@@ -78,7 +78,8 @@ pub(super) fn authenticate(
 ) -> Result<Authenticated, Failure> {
     let query = Query::parse(request.head.uri.query()).unwrap_or_default();
     let signature = query.text(SIGNATURE.name).unwrap_or_default();
-    let grant = app.url_signer.verify(&path::decode(raw_path)?, signature, app.deps.clock.wall_ms())?;
+    let grant =
+        app.credentials.url_signer.verify(&path::decode(raw_path)?, signature, app.deps.clock.wall_ms())?;
     let caller = Authenticated::from_grant(&grant);
     request.head.extensions.insert(grant);
     Ok(caller)
@@ -90,7 +91,7 @@ async fn serve(
     let Some(grant) = request.head.extensions.remove::<Grant>() else {
         return Err(HttpError::new(ErrorCode::Unauthenticated, "this route requires a presigned URL"));
     };
-    app.check_public_link(&caller).await.map_err(|failure| redact(failure, grant.purpose))?;
+    app.writes.check_public_link(&caller).await.map_err(|failure| redact(failure, grant.purpose))?;
     let result = match (grant.purpose, request.head.method.is_safe()) {
         (Purpose::Upload, true) => upload::page(app, &caller, raw_path).await,
         (Purpose::Upload, false) => {

@@ -9,14 +9,15 @@ use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
 use super::create::{CREATION_ERRORS, commit, expiry, latest_expiry, prepare, url_of};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::fingerprint::Fingerprint;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
 use crate::limits::{PUBLIC_LINK_TTL_DEFAULT, PUBLIC_LINK_TTL_MAX};
-use crate::reply::{self, HttpError, Reply};
-use crate::request::path::{TreePath, public_path};
-use crate::request::query::Query;
-use crate::request::{idempotency, json};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::idempotency;
+use crate::message::request::path::{TreePath, public_path};
+use crate::message::request::query::Query;
+use crate::message::{json, reply};
+use crate::operations::fingerprint::Fingerprint;
 use crate::routes::changes::actor_json;
 use crate::routes::table::{AFTER, AccessLevel, Call, Operation, Parameter, handler};
 use crate::routes::tree;
@@ -79,7 +80,7 @@ async fn create(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Ht
         .in_tree(grant.tree);
     let idempotency = key.map(|key| Idempotency { key, fingerprint: fingerprint.finish() });
     if let Some(idempotency) = &idempotency {
-        grant.salt = app.url_signer.repeatable_salt(idempotency);
+        grant.salt = app.credentials.url_signer.repeatable_salt(idempotency);
     }
     let action =
         |event| Action::CreatePublicLink { event, label: label.clone(), idempotency: idempotency.clone() };

@@ -8,9 +8,10 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::{PREFIX, record};
 use crate::app::App;
-use crate::auth::Authenticated;
-use crate::presigned::Grant;
-use crate::reply::{self, HttpError, Reply};
+use crate::identity::auth::Authenticated;
+use crate::identity::presigned::Grant;
+use crate::message::reply;
+use crate::message::reply::{HttpError, Reply};
 use crate::routes::table::HttpRequest;
 use crate::routes::{ietf_start, page, put};
 

@@ -13,7 +13,7 @@ use http::StatusCode;
 
 use super::request::S3Request;
 use super::response::{set_header, xml};
-use crate::reply::{Reply, empty};
+use crate::message::reply::{Reply, empty};
 
 pub(super) use settings::{delete_setting, get_policy_status, get_setting, put_setting};
 

@@ -7,7 +7,7 @@ use hay_s3::documents::{parse_setting, unset, write_setting};
 use hay_s3::xml::XmlWriter;
 use http::StatusCode;
 
-use crate::reply::{Reply, empty, text};
+use crate::message::reply::{Reply, empty, text};
 use crate::s3::objects::ensure_secret;
 use crate::s3::request::S3Request;
 use crate::s3::response::{set_header, xml};

@@ -12,7 +12,7 @@ use hay_s3::params::Params;
 use self::document::{Document, KeyEncoding};
 use super::request::S3Request;
 use super::response;
-use crate::reply::Reply;
+use crate::message::reply::Reply;
 
 pub(super) async fn list_objects(request: &S3Request) -> Result<Reply, Failure> {
     let params = &request.params;

@@ -20,8 +20,8 @@ use hay_s3::{checksum, headers};
 use super::part_list::{ClaimedParts, write_digests};
 use super::rechunk::{self, Parts};
 use super::{query, upload_ref};
-use crate::reply::Reply;
-use crate::resumable::rechunk::is_out_of_space;
+use crate::message::reply::Reply;
+use crate::operations::resumable::rechunk::is_out_of_space;
 use crate::s3::request::S3Request;
 use crate::s3::response::xml;
 use crate::s3::{keep_alive, objects};
@@ -137,7 +137,7 @@ impl Completion {
         self.may_have_version.store(is_versioned, Ordering::Relaxed);
         let finder = match chunking {
             Some(Chunking::Content) => {
-                Some(self.request.app.boundary_finder(required_encryption.as_ref()).await?)
+                Some(self.request.app.writes.boundary_finder(required_encryption.as_ref()).await?)
             }
             Some(Chunking::Fixed) if !rechunk::has_fixed_chunks(open) => None,
             _ => return Ok(None),

@@ -22,7 +22,7 @@ use super::objects::{self, Stored};
 use super::payload::Payload;
 use super::request::S3Request;
 use super::response::{set_header, xml};
-use crate::reply::{Reply, empty};
+use crate::message::reply::{Reply, empty};
 
 pub(super) use complete::complete_upload;
 

@@ -17,19 +17,20 @@ use parking_lot::Mutex;
 
 use super::complete::window;
 use super::query;
-use crate::app::App;
-use crate::auth::Authenticated;
-use crate::download::downloader::Downloader;
-use crate::download::reader::FileRef;
-use crate::ingest::boundaries::BoundaryFinder;
-use crate::ingest::large::BodyIngest;
-use crate::ingest::md5::FileMd5;
-use crate::ingest::store::Destination;
-use crate::ingest::uploader::Uploader;
+use crate::identity::auth::Authenticated;
 use crate::limits::RECHUNK_BYTES_MAX;
-use crate::resumable::data::UploadData;
-use crate::resumable::rechunk::store_again;
+use crate::operations::resumable::data::UploadData;
+use crate::operations::resumable::rechunk::store_again;
 use crate::s3::request::S3Request;
+use crate::transfer::download::downloader::Downloader;
+use crate::transfer::download::path::ReadPath;
+use crate::transfer::download::reader::FileRef;
+use crate::transfer::ingest::boundaries::BoundaryFinder;
+use crate::transfer::ingest::large::BodyIngest;
+use crate::transfer::ingest::md5::FileMd5;
+use crate::transfer::ingest::path::WritePath;
+use crate::transfer::ingest::store::Destination;
+use crate::transfer::ingest::uploader::Uploader;
 
 /// Whether rechunking can lead to deduplication. A single part was chunked like a PUT.
 pub(super) fn may_help(open: &OpenUpload) -> bool {
@@ -77,9 +78,12 @@ impl Parts {
         let chunks = self.open.parts.iter().map(|part| part.chunk_count).sum();
         let data = UploadData { manifest, chunks, bytes: size_of(&self.open) };
         let session = app.deps.filer.session().await?;
-        let ingest =
-            BodyIngest { declared_length: Some(data.bytes), ..BodyIngest::new(&app, self, session, None) };
-        let mut body = match Box::pin(store_again(&ingest, data, manifest, finder, FileMd5::OFF)).await {
+        let ingest = BodyIngest {
+            declared_length: Some(data.bytes),
+            ..BodyIngest::new(&app.writes, self, session, None)
+        };
+        let mut body = match Box::pin(store_again(&app, &ingest, data, manifest, finder, FileMd5::OFF)).await
+        {
             Err(failure) if failure.code == ErrorCode::Corrupt => {
                 return S3Code::InvalidPart.fail("a part is damaged; upload the parts again");
             }
@@ -104,13 +108,13 @@ impl Parts {
 }
 
 impl Downloader for Parts {
-    async fn read_weight(&self, _: &App) -> u32 {
+    async fn read_weight(&self, _: &ReadPath) -> u32 {
         0
     }
 
     async fn read_manifest(
         &self,
-        _: &App,
+        _: &ReadPath,
         _: ManifestId,
         first_number: u32,
         count: u32,
@@ -127,7 +131,7 @@ impl Downloader for Parts {
 
     async fn locate(
         &self,
-        _: &App,
+        _: &ReadPath,
         _: &FileRef,
         _: ChunkRange,
     ) -> Result<Option<Vec<LocatedChunk>>, Failure> {
@@ -135,7 +139,7 @@ impl Downloader for Parts {
     }
 
     /// Needs the right to read the key. Without it, the scrub finds the damage later.
-    async fn report_damaged(&self, _: &App, hash: ContentHash, copy: CopyId) -> Result<(), Failure> {
+    async fn report_damaged(&self, _: &ReadPath, hash: ContentHash, copy: CopyId) -> Result<(), Failure> {
         let object = ObjectRef { key: self.upload.key.clone(), version: None };
         self.request.commit(S3Write::ReportDamaged(object, hash, copy)).await.map(drop)
     }
@@ -152,7 +156,7 @@ impl Uploader for Parts {
 
     async fn find_owned(
         &self,
-        _: &App,
+        _: &WritePath,
         hash: ContentHash,
         _: Destination<'_>,
     ) -> Result<OwnedContents, Failure> {
@@ -163,7 +167,7 @@ impl Uploader for Parts {
 
     async fn add_references(
         &self,
-        _: &App,
+        _: &WritePath,
         session: &Arc<Session>,
         references: AddReferences,
     ) -> Result<(), Failure> {
@@ -171,7 +175,7 @@ impl Uploader for Parts {
         self.commit(session, S3Write::Multipart(add)).await.map(drop)
     }
 
-    async fn discard(&self, _: &App, session: &Arc<Session>, discard: Discard) -> Result<(), Failure> {
+    async fn discard(&self, _: &WritePath, session: &Arc<Session>, discard: Discard) -> Result<(), Failure> {
         self.commit(session, S3Write::Discard(self.target(), discard)).await.map(drop)
     }
 }

@@ -14,7 +14,7 @@ use hay_s3::{checksum, headers};
 use super::check_customer_key;
 use super::get::absence;
 use super::source::Source;
-use crate::reply::Reply;
+use crate::message::reply::Reply;
 use crate::s3::request::S3Request;
 use crate::s3::response;
 

@@ -19,7 +19,8 @@ use hay_s3::xml::{Element, XmlWriter, malformed};
 use http::{Method, StatusCode};
 use tokio::sync::OnceCell;
 
-use crate::reply::{self, Reply};
+use crate::message::reply;
+use crate::message::reply::Reply;
 use crate::s3::request::S3Request;
 use crate::s3::response;
 
@@ -126,7 +127,7 @@ pub(crate) async fn delete_objects(request: &Arc<S3Request>, document: &[u8]) ->
     // Any caller can get a large report of errors, so it is charged like a read. A batch that has deleted
     // something must not fail, because its retry would add more delete markers.
     if results.iter().all(|(_, result)| result.is_err()) {
-        request.app.response_memory.charge(&Method::GET, &mut reply)?;
+        request.app.response_memory.charge(&Method::GET, reply.body_mut().buffered_mut())?;
     }
     Ok(reply)
 }

@@ -13,12 +13,12 @@ use hay_s3::headers::{CustomerKey, ObjectCipher, RequestedEncryption};
 use http_body::{Body, Frame};
 
 use crate::app::App;
-use crate::download::producer::StreamError;
 use crate::limits::DOWNLOAD_PIECE_BYTES;
 use crate::memory::downloads::attach_guard;
 use crate::operations::read::FileData;
 use crate::s3::payload::Payload;
 use crate::s3::request::S3Request;
+use crate::transfer::download::producer::StreamError;
 
 /// Checks that this gateway can provide SSE-S3.
 fn require_master_key(app: &App) -> Result<(), Failure> {
@@ -226,7 +226,7 @@ impl Decryptor {
             self.key.cipher(&nonce.ok_or_else(corrupt)?)?.apply(self.offset, in_part)?;
             (self.offset, rest) = (self.offset + bytes, after);
         }
-        Ok(attach_guard(plaintext.into(), app.downloads.count_piece(stored.len())))
+        Ok(attach_guard(plaintext.into(), app.reads.downloads.count_piece(stored.len())))
     }
 }
 
@@ -237,7 +237,7 @@ mod tests {
     use http::{HeaderMap, Method};
 
     use super::*;
-    use crate::auth::Authenticated;
+    use crate::identity::auth::Authenticated;
 
     #[tokio::test]
     async fn customer_key_over_plain_http_needs_a_local_peer() {

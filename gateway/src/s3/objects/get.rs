@@ -15,9 +15,10 @@ use http::{Method, StatusCode};
 
 use super::encryption::verify_key;
 use super::source::Source;
+use crate::message::reply;
+use crate::message::reply::{Reply, ReplyBody};
+use crate::message::request::range::{RangeRequest, Selection, Span, content_range};
 use crate::operations::read::ChunkPage;
-use crate::reply::{self, Reply, ReplyBody};
-use crate::request::range::{RangeRequest, Selection, Span, content_range};
 use crate::s3::request::S3Request;
 use crate::s3::response;
 

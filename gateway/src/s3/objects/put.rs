@@ -13,7 +13,8 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::encryption::requested_encryption;
 use super::store::{Stored, store_object};
-use crate::reply::{self, Reply};
+use crate::message::reply;
+use crate::message::reply::Reply;
 use crate::s3::payload::Payload;
 use crate::s3::request::S3Request;
 

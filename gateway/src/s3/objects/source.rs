@@ -14,11 +14,11 @@ use hay_common::model::LocatedChunk;
 use hay_s3::headers::CustomerKey;
 
 use super::encryption::Decryptor;
-use crate::app::App;
-use crate::download::downloader::Downloader;
-use crate::download::reader::FileRef;
 use crate::operations::read::{FileData, read_chunks};
 use crate::s3::request::S3Request;
+use crate::transfer::download::downloader::Downloader;
+use crate::transfer::download::path::ReadPath;
+use crate::transfer::download::reader::FileRef;
 
 /// An object in the bucket of `request`, as the client named it.
 pub(super) struct Source {
@@ -81,8 +81,8 @@ impl OpenObject {
 }
 
 impl Downloader for OpenObject {
-    fn read_weight(&self, app: &App) -> impl Future<Output = u32> + Send {
-        app.read_weight(&self.source.request.caller)
+    fn read_weight(&self, reads: &ReadPath) -> impl Future<Output = u32> + Send {
+        reads.read_weight(&self.source.request.caller)
     }
 
     fn cache_owner(&self) -> Option<[u8; 32]> {
@@ -91,7 +91,7 @@ impl Downloader for OpenObject {
 
     async fn read_manifest(
         &self,
-        _: &App,
+        _: &ReadPath,
         manifest: ManifestId,
         first_number: u32,
         count: u32,
@@ -104,7 +104,7 @@ impl Downloader for OpenObject {
 
     async fn locate(
         &self,
-        _: &App,
+        _: &ReadPath,
         file: &FileRef,
         range: ChunkRange,
     ) -> Result<Option<Vec<LocatedChunk>>, Failure> {
@@ -123,7 +123,7 @@ impl Downloader for OpenObject {
         Ok(superseded.look_up(ObjectAspect::Data, range, false).await.ok().and_then(chunks_of))
     }
 
-    async fn report_damaged(&self, _: &App, hash: ContentHash, copy: CopyId) -> Result<(), Failure> {
+    async fn report_damaged(&self, _: &ReadPath, hash: ContentHash, copy: CopyId) -> Result<(), Failure> {
         self.source.request.commit(S3Write::ReportDamaged(self.found(), hash, copy)).await.map(drop)
     }
 }

@@ -11,10 +11,10 @@ use hay_s3::limits::PUT_BYTES_MAX;
 
 use super::encryption::{CustomerWrite, StoredBody};
 use super::write::{Goal, Write};
-use crate::ingest::chunk::Chunker;
 use crate::operations::store::{StoreOptions, store_file};
 use crate::s3::payload::Payload;
 use crate::s3::request::S3Request;
+use crate::transfer::ingest::chunk::Chunker;
 
 /// A committed object or part.
 pub(crate) struct Stored {
@@ -85,7 +85,7 @@ async fn store(
     };
     let cipher = customer.as_ref().map(CustomerWrite::cipher).transpose()?;
     let (reader, verdict) = payload.into_reader_with(|payload| StoredBody::new(payload, cipher));
-    let body = Chunker::new(reader, request.app.uploads.clone(), CHUNK_BYTES_MAX);
+    let body = Chunker::new(reader, request.app.writes.uploads.clone(), CHUNK_BYTES_MAX);
     let write = Write { request: Arc::clone(request), goal, check, verdict: verdict.clone(), customer };
     let stored = store_file(&request.app, write, body, options).await;
     let (written, digests) = stored.map_err(|error| verdict.explain(error.failure))?;

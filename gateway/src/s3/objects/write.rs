@@ -14,14 +14,14 @@ use hay_common::model::Chunk;
 use hay_s3::limits::PUT_BYTES_MAX;
 
 use super::encryption::{CustomerWrite, ensure_secret};
-use crate::app::App;
-use crate::auth::Authenticated;
-use crate::ingest::chunk::BufferedChunk;
-use crate::ingest::store::{Destination, reuse_or_append};
-use crate::ingest::uploader::Uploader;
-use crate::ingest::write::{ComputedDigests, FileWrite, LargePlan, Policy, SmallPlan};
+use crate::identity::auth::Authenticated;
+use crate::memory::chunk::BufferedChunk;
 use crate::s3::payload::Verdict;
 use crate::s3::request::S3Request;
+use crate::transfer::ingest::path::WritePath;
+use crate::transfer::ingest::store::{Destination, reuse_or_append};
+use crate::transfer::ingest::uploader::Uploader;
+use crate::transfer::ingest::write::{ComputedDigests, FileWrite, LargePlan, Policy, SmallPlan};
 
 /// What the data becomes.
 #[expect(clippy::large_enum_variant, reason = "a write has one, and most writes are objects")]
@@ -118,18 +118,18 @@ impl FileWrite for Write {
         (Transfer { request: Arc::clone(&self.request), target: self.goal.target() }, None)
     }
 
-    async fn verify(&mut self, _: &App, length: Option<u64>) -> Result<(), Failure> {
+    async fn verify(&mut self, _: &WritePath, length: Option<u64>) -> Result<(), Failure> {
         self.checked(length).await.map(drop)
     }
 
-    fn known_policy(&self, app: &App) -> Policy {
+    fn known_policy(&self, writes: &WritePath) -> Policy {
         match &self.check {
             // Parts are never staged.
             _ if self.goal.object().is_none() => Policy::default(),
             Some(check) => policy_of(check),
             None if self.goal.wants_encryption() => Policy::default(),
             // This is 0 if a policy may require encryption.
-            None => Policy { encryption: None, stage_bytes_max: app.deps.filer.stage_bytes_max() },
+            None => Policy { encryption: None, stage_bytes_max: writes.deps.filer.stage_bytes_max() },
         }
     }
 
@@ -137,13 +137,13 @@ impl FileWrite for Write {
     /// lead to staging, or spare an append.
     async fn plan_small(
         &self,
-        app: &App,
+        writes: &WritePath,
         _: &Ticket,
         chunk: Chunk,
         _: &Digests,
         _: bool,
     ) -> Result<SmallPlan<Written>, Failure> {
-        let may_stage = !(1..chunk.size).contains(&app.deps.filer.stage_bytes_max());
+        let may_stage = !(1..chunk.size).contains(&writes.deps.filer.stage_bytes_max());
         let is_conditional =
             self.goal.object().is_some_and(|object| object.condition != WriteCondition::default());
         if chunk.size == 0 || self.check.is_some() || !(may_stage || is_conditional) {
@@ -155,16 +155,16 @@ impl FileWrite for Write {
 
     async fn store_chunk(
         &self,
-        app: &App,
+        writes: &WritePath,
         chunk: Chunk,
         buffered: &mut BufferedChunk,
     ) -> Result<ChunkRef, Failure> {
         let (transfer, destination) = (self.uploader().0, Destination::replacing(None, &chunk));
-        match reuse_or_append(app, &transfer, chunk, destination, buffered).await {
+        match reuse_or_append(writes, &transfer, chunk, destination, buffered).await {
             // This is also the error if the tenant has no secret yet, which the check creates.
             Err(error) if error.code == ErrorCode::Overloaded => {
                 self.goal.check(&self.request, Some(chunk.size.into())).await?;
-                reuse_or_append(app, &transfer, chunk, destination, buffered).await
+                reuse_or_append(writes, &transfer, chunk, destination, buffered).await
             }
             reference => reference,
         }
@@ -172,7 +172,7 @@ impl FileWrite for Write {
 
     async fn plan_large(
         &mut self,
-        _: &App,
+        _: &WritePath,
         _: &Arc<Session>,
         length: Option<u64>,
     ) -> Result<LargePlan, Failure> {
@@ -193,7 +193,7 @@ impl FileWrite for Write {
 
     async fn commit(
         &self,
-        _: &App,
+        _: &WritePath,
         ticket: &Ticket,
         _: ContentHash,
         data: ObjectData,
@@ -223,7 +223,7 @@ impl Uploader for Transfer {
 
     async fn find_owned(
         &self,
-        _: &App,
+        _: &WritePath,
         hash: ContentHash,
         destination: Destination<'_>,
     ) -> Result<OwnedContents, Failure> {
@@ -233,7 +233,7 @@ impl Uploader for Transfer {
 
     async fn add_references(
         &self,
-        _: &App,
+        _: &WritePath,
         session: &Arc<Session>,
         references: AddReferences,
     ) -> Result<(), Failure> {
@@ -241,7 +241,7 @@ impl Uploader for Transfer {
         self.request.commit_with(&session.ticket(), add).await.map(drop)
     }
 
-    async fn discard(&self, _: &App, session: &Arc<Session>, discard: Discard) -> Result<(), Failure> {
+    async fn discard(&self, _: &WritePath, session: &Arc<Session>, discard: Discard) -> Result<(), Failure> {
         let discard = S3Write::Discard(self.target.clone(), discard);
         self.request.commit_with(&session.ticket(), discard).await.map(drop)
     }

@@ -7,7 +7,7 @@ use hay_client::filer::s3::{Checksum, ChecksumAlgorithm, Digests, ETag, S3Code};
 use hay_common::error::Failure;
 use hay_s3::checksum::{self, Declared, Hasher};
 
-use super::hashing::{HashWorkers, QueuedHasher};
+use crate::transfer::ingest::hashing::{HashWorkers, QueuedHasher};
 
 /// Computes and checks a body's digests.
 #[derive(Default)]

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
-use hay_common::tiers::{CODED_LABEL, ShardReport, StripeId, StripeSummary};
+use hay_common::tiers::{ShardReport, StripeId, StripeSummary};
 
 use super::cleanup::extra_shards;
-use super::placement::{index_count, misplaced_shard};
-use super::rebuild::intact_copy;
-use crate::plan::adopt::{Adoption, SkipReason};
-use crate::plan::moves::eligible_targets;
+use crate::plan::actions::adoption::{Adoption, SkipReason};
+use crate::plan::facts::eligibility::eligible_targets;
+use crate::plan::facts::shards::intact_copy;
+use crate::plan::placement::shards::{index_count, misplaced_shard};
 use crate::plan::view::View;
-use crate::state::{Command, Domain, ShardStep, Stripe, Volume};
+use crate::state::{Command, Domain, ShardStep, Stripe, TierLabel, Volume};
 
 /// The best file of each shard, by number.
 type Files<'a> = BTreeMap<u8, (NodeId, &'a ShardReport)>;
@@ -123,7 +123,7 @@ pub fn adopt_from_shards(
     summary: StripeSummary,
 ) -> Result<Adoption, SkipReason> {
     let servers: Vec<NodeId> =
-        eligible_targets(view, CODED_LABEL).filter(|node| !view.live.holds(*node, id)).collect();
+        eligible_targets(view, &TierLabel::Coded).filter(|node| !view.live.holds(*node, id)).collect();
     let node = servers.get(id.0 as usize % servers.len().max(1)).ok_or(SkipReason::NoIndexServer)?;
     let command = Command::Adopt {
         volume: id,

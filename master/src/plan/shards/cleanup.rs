@@ -4,12 +4,12 @@
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::tiers::{ShardCommand, ShardReport, StripeId};
 
-use super::health::is_confirmed;
 use super::index;
 use crate::limits::STALE_RELEASES_PER_SERVER;
 use crate::live::ServerCommand;
 use crate::plan::actions::Plan;
-use crate::plan::cleanup::unhealthy_member_blocker;
+use crate::plan::facts::faults::unhealthy_member_blocker;
+use crate::plan::facts::shards::is_confirmed;
 use crate::plan::view::View;
 use crate::state::{Command, ShardStep};
 

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::FILL_FAILURES_MAX;
-use hay_common::tiers::{CODED_LABEL, IndexSource, StripeLayout};
+use hay_common::tiers::{IndexSource, StripeLayout};
 
-use super::health::is_serving;
+use crate::plan::absence::Absences;
 use crate::plan::actions::Plan;
-use crate::plan::heal::Absences;
-use crate::plan::mixed::is_awaiting_report;
-use crate::plan::replicas::{has_not_started, replica_states};
-use crate::plan::targets::Targets;
+use crate::plan::facts::mixed::is_awaiting_report;
+use crate::plan::facts::replicas::{has_not_started, replica_states};
+use crate::plan::facts::shards::is_serving;
+use crate::plan::placement::targets::Targets;
 use crate::plan::view::View;
-use crate::state::{Command, Job, Volume};
+use crate::state::{Command, Job, TierLabel, Volume};
 
 /// The members that have every needle, or have yet to report.
 fn sound_members(view: &View<'_>, id: VolumeId, volume: &Volume) -> impl Iterator<Item = NodeId> {
@@ -74,11 +74,11 @@ impl<'a> Restorer<'a> {
         let mut members = running.chain(volume.replicas()).filter(|node| view.state.is_index_server(*node));
         members.find(|node| view.live.is_responsive(*node, view.now) && may_try(*node)).or_else(|| {
             Targets::of(view, &self.busy)
-                .choose(CODED_LABEL, 0, &[], |node| !volume.has_member(node) && may_try(node))
+                .choose(&TierLabel::Coded, 0, &[], |node| !volume.has_member(node) && may_try(node))
         })
     }
 
-    pub(super) fn plan(&mut self, id: VolumeId, volume: &Volume, absences: &Absences, plan: &mut Plan) {
+    pub(crate) fn plan(&mut self, id: VolumeId, volume: &Volume, absences: &Absences, plan: &mut Plan) {
         let (view, epoch, Some(target)) = (self.view, volume.epoch, self.target(id, volume)) else { return };
         if let Some((running, _)) = view.state.backfills(id).next() {
             let is_failing = view

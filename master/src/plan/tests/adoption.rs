@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::limits::VOLUME_IDS_SKIPPED;
-use crate::state::{Class, NewVolume, Rejection};
+use crate::state::{Class, NewVolume, Rejection, TierLabel};
 
 /// A non-empty replica of a volume that is unknown to these masters.
 pub(super) fn report_with_data(id: u32, epoch: u64, state: VolumeState) -> VolumeReport {
@@ -244,7 +244,7 @@ fn after_forced_recovery() -> World {
     let volume = |nodes: Vec<NodeId>| {
         let replicas = nodes.len() as u8;
         let class =
-            Class { size: SizeClass::Small, replicas, tier: String::new(), collection: String::new() };
+            Class { size: SizeClass::Small, replicas, tier: TierLabel::default(), collection: String::new() };
         NewVolume { class, nodes }
     };
     let both = || volume(vec![node_id(0), node_id(1)]);

@@ -4,7 +4,7 @@ use hay_common::tiers::MoveReason;
 
 use super::*;
 use crate::limits::DRAIN_STEP_WORK;
-use crate::plan::placement::domains;
+use crate::plan::placement::new_volumes::domains;
 use crate::state::{Class, Goal, Member, MemberRole, MoveStep, Transfer};
 
 const MIB: u64 = 1 << 20;
@@ -14,7 +14,7 @@ const MANUAL: BalanceRequest = BalanceRequest { is_manual: true, ..AUTO };
 fn sealed_volume(nodes: impl Iterator<Item = NodeId>, changed_version: u64) -> Volume {
     let members: Vec<Member> = nodes.map(|node| Member { node, role: MemberRole::Replica }).collect();
     let (replicas, tier) = (members.len() as u8, "hot".to_owned());
-    let class = Class { size: SizeClass::Large, replicas, tier, collection: String::new() };
+    let class = Class { size: SizeClass::Large, replicas, tier: tier.into(), collection: String::new() };
     Volume { class, state: VolumeState::Sealed, epoch: Epoch(2), members, changed_version }
 }
 
@@ -92,7 +92,7 @@ impl Cluster {
 
     fn begin(&mut self, volume: VolumeId, source: u8, target: u8, reason: MoveReason) {
         let (source, target) = (Some(node_id(source)), Some(node_id(target)));
-        let step = MoveStep::Begin(Goal { tier: "hot".to_owned(), source, target, reason });
+        let step = MoveStep::Begin(Goal { tier: "hot".into(), source, target, reason });
         assert_eq!(self.world.state.apply(Command::Move { volume, step }), Outcome::Done);
     }
 
@@ -176,7 +176,7 @@ fn only_manual_balancing_moves_writable_volumes_and_only_older_ones() {
         cluster.sizes.insert(*id, MIB);
         cluster.world.change_report(0, *id, |report| (report.needles, report.size_bytes) = (1, MIB));
     }
-    cluster.world.live.moves.uneven_tiers.insert("hot".to_owned());
+    cluster.world.live.moves.uneven_tiers.insert("hot".into());
     assert_eq!(cluster.plan(AUTO).moves, []);
     cluster.world.live.moves.track_manual_balancing(Some(VolumeId(0)));
     assert_eq!(cluster.plan(MANUAL).moves, []);
@@ -376,7 +376,7 @@ fn large_cluster_is_planned_in_one_pass() {
     }
     let connect = |world: &mut World, n: u32, total_bytes: u64| {
         let (zone, rack) = ((n / 500).to_string(), (n / 20).to_string());
-        let info = Node { address: n.to_string(), zone, rack, tier: "hot".to_owned(), ..Node::default() };
+        let info = Node { address: n.to_string(), zone, rack, tier: "hot".into(), ..Node::default() };
         world.state.nodes.insert(node(n), info.clone());
         let volumes = reports[n as usize].clone();
         let report = Report {

@@ -2,8 +2,8 @@
 
 use hay_common::tiers::{BucketUse, CODED_LABEL, ShardId, ShardReport, StripeId, StripeSummary};
 
-use super::super::shards::placement::Holders;
 use super::*;
+use crate::plan::placement::shards::Holders;
 use crate::state::{Domain, ShardStep};
 
 impl World {
@@ -140,8 +140,12 @@ fn replicas_stay_until_every_shard_is_intact() {
     world.report_shards(volume, 1);
     world.run_coding(10);
     assert_eq!(world.files(volume), [3, 1]);
-    let sources =
-        super::super::replicas::sources(&world.view(), volume, &world.state.volumes[&volume], node_id(11));
+    let sources = crate::plan::facts::replicas::sources(
+        &world.view(),
+        volume,
+        &world.state.volumes[&volume],
+        node_id(11),
+    );
     assert!(
         sources.iter().all(|peer| world.state.is_index_server(peer.node)),
         "further indexes copy only stubs"

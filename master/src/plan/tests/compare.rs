@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::limits::{DIVERGENCE_WARN_AFTER, REPLICA_CATCH_UP_AFTER};
-use crate::plan::{catch_up, divergent, repair};
+use crate::plan::{catch_up, divergent};
 
 /// A sealed volume with two identical replicas, and the numbers of their servers.
 fn with_sealed_volume(servers: u8) -> (World, VolumeId, u8, u8) {

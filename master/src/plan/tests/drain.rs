@@ -4,7 +4,7 @@ use hay_common::tiers::MoveReason;
 
 use super::*;
 use crate::limits::MOVES_PER_SERVER;
-use crate::state::{Class, MoveStep, NewVolume};
+use crate::state::{Class, MoveStep, NewVolume, TierLabel};
 
 impl World {
     /// A cluster of single-directory servers that support moves, with a needle in every volume.
@@ -213,7 +213,8 @@ fn volume_that_a_read_only_disk_cannot_create_is_dropped_at_once() {
     let tiering = ServerTiering { read_only_dir: Some("/disk".to_owned()), ..ServerTiering::default() };
     world.directories.insert(0, ("", tiering));
     world.connect(0, BTreeMap::new());
-    let class = Class { size: SizeClass::Small, replicas: 1, tier: String::new(), collection: String::new() };
+    let class =
+        Class { size: SizeClass::Small, replicas: 1, tier: TierLabel::default(), collection: String::new() };
     world.state.apply(Command::Create(vec![NewVolume { class, nodes: vec![node_id(0)] }]));
     assert_eq!(decide(&world.view()).commands, [Command::Abandon { volume: VolumeId(1), epoch: Epoch(1) }]);
 }

@@ -161,14 +161,14 @@ fn shortage_reports_too_few_servers() {
         other => panic!("{other:?}"),
     };
     assert_eq!(too_few(&unlabelled_world(2, 3)), (String::new(), 2, 3));
-    let tiered = |n: u8, tier: &str| (n, Node { tier: tier.to_owned(), ..node_info(n) });
+    let tiered = |n: u8, tier: &str| (n, Node { tier: tier.into(), ..node_info(n) });
     let world = world_of(vec![tiered(0, "hot"), tiered(1, "hot"), tiered(2, "warm")], 3);
     assert_eq!(too_few(&world), ("hot".to_owned(), 2, 3));
 }
 
 #[test]
 fn tier_falls_back_to_suspected_servers() {
-    let tiered = |n: u8, tier: &str| (n, Node { tier: tier.to_owned(), ..labelled_server(n, "", "").1 });
+    let tiered = |n: u8, tier: &str| (n, Node { tier: tier.into(), ..labelled_server(n, "", "").1 });
     let mut world = world_of(vec![tiered(0, "hot"), tiered(1, "hot"), tiered(2, "warm")], 2);
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..3).for_each(|n| world.report(n));

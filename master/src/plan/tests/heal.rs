@@ -43,7 +43,7 @@ pub(super) fn sealed_report(id: VolumeId, epoch: Epoch, needles: u64) -> VolumeR
 /// Adds a sealed volume to the map, and returns the report of its replicas.
 fn add_sealed(state: &mut State, nodes: Vec<NodeId>) -> VolumeReport {
     let (tier, collection) = (String::new(), String::new());
-    let class = Class { size: SizeClass::Small, replicas: nodes.len() as u8, tier, collection };
+    let class = Class { size: SizeClass::Small, replicas: nodes.len() as u8, tier: tier.into(), collection };
     state.apply(Command::Create(vec![NewVolume { class, nodes }]));
     let volume = VolumeId(state.last_volume);
     for command in [

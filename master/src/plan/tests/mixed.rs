@@ -5,9 +5,7 @@ use hay_common::limits::VOLUME_BYTES_MAX;
 
 use super::adoption::{by_id, report_with_data, world_with_new_masters};
 use super::*;
-use crate::plan::{
-    Irreparable, MixedScan, Repair, cancel_repair, catch_up, plan_member_loss, repair, scan_mixed,
-};
+use crate::plan::{Irreparable, MixedScan, Repair, cancel_repair, catch_up, plan_member_loss, scan_mixed};
 
 const VOLUME: VolumeId = VolumeId(1);
 const SERVERS: u8 = 4;

@@ -148,7 +148,7 @@ impl World {
     fn info(&self, n: u8) -> Node {
         self.directories
             .get(&n)
-            .map_or(node_info(n), |(tier, _)| Node { tier: (*tier).to_owned(), ..node_info(n) })
+            .map_or(node_info(n), |(tier, _)| Node { tier: (*tier).into(), ..node_info(n) })
     }
 
     /// Makes server `n` send a heartbeat that lists all of its volumes.

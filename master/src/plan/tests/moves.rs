@@ -122,10 +122,7 @@ fn every_replica_moves_within_its_process_and_the_bucket_is_purged_last() {
         world.request(volume, to);
         world.run_moves();
         assert_eq!(world.holders(volume), expected);
-        assert_eq!(
-            Tier::from_label(&world.state.volumes[&volume].class.tier),
-            Tier::from_label(&to.to_lowercase())
-        );
+        assert_eq!(world.state.volumes[&volume].class.tier.tier(), Tier::from_label(&to.to_lowercase()));
         assert_eq!(world.job_states(), []);
         assert_eq!(purges(&world), usize::from(to == "hot"));
     }

@@ -6,7 +6,7 @@ use hay_common::limits::FILL_FAILURES_MAX;
 
 use super::*;
 use crate::limits::VOLUME_CREATE_TIMEOUT;
-use crate::plan::{Cancelled, Irreparable, Repair, RepairStep, cancel_repair, repair};
+use crate::plan::{Cancelled, Irreparable, Repair, RepairStep, cancel_repair};
 use crate::state::{MemberRole, Volume};
 
 fn cancelled(plan: &Repair) -> Vec<(NodeId, bool)> {

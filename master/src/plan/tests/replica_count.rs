@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::limits::{SURPLUS_SCRUB_AGE_MAX, SURPLUS_SCRUBS_PER_SERVER};
-use crate::plan::replica_count::surplus_member;
+use crate::plan::redistribution::replica_count::surplus_member;
 use crate::plan::{Irreparable, MoveRejection, resolve_goal};
 
 impl World {

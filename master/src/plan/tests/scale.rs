@@ -1,4 +1,4 @@
-//! Automatic repair in a large cluster that has lost a rack.
+//! Bounds the work of planning in a large cluster that has lost a rack.
 
 use hay_common::clock::SystemClock;
 
@@ -56,7 +56,7 @@ fn with_lost_rack(servers: usize, volumes: usize) -> World {
         let members: Vec<usize> = (0..2 + round % 2).map(in_rack).collect();
         let (id, epoch) = (VolumeId(number as u32 + 1), Epoch(2));
         members.iter().for_each(|n| reports[*n].push(sealed_report(id, epoch, 1)));
-        let (replicas, tier, collection) = (members.len() as u8, String::new(), String::new());
+        let (replicas, tier, collection) = (members.len() as u8, "".into(), String::new());
         let volume = Volume {
             class: Class { size: SizeClass::Small, replicas, tier, collection },
             state: VolumeState::Sealed,
@@ -127,4 +127,30 @@ fn lost_rack_is_planned_with_bounded_work() {
         [],
         "all sources are busy"
     );
+}
+
+/// Heartbeats wait for the locks under which the leader surveys and plans.
+#[test]
+fn work_under_the_locks_does_not_grow_with_the_map() {
+    const STEP_VOLUMES: usize = 100;
+    let [small, large] = [2_000, 16_000].map(|volumes| {
+        let mut world = with_lost_rack(200, volumes);
+        world.live.mark_confirmed(world.state.version);
+        let view = world.view();
+        // In the worst case, the leader is new and every report has changed.
+        let mut health = crate::plan::HealthTracker::default();
+        let mut changed: BTreeSet<_> = world.state.volumes.keys().copied().collect();
+        let mut step_lookups_max = 0;
+        while !health.is_complete(&view) {
+            world.live.lookups.set(0);
+            assert!(health.update(&view, std::mem::take(&mut changed), STEP_VOLUMES) <= 2 * STEP_VOLUMES);
+            step_lookups_max = step_lookups_max.max(world.live.lookups.take());
+        }
+        let found = world.state.volumes.keys().filter(|id| health.is_under_replicated(**id)).count();
+        assert_eq!(found, volumes / 200 * RACK_SERVERS * 5 / 2);
+        crate::plan::decide(&view);
+        (step_lookups_max, world.live.lookups.take())
+    });
+    assert!(large.0 < 2 * small.0, "a survey step: {small:?}, then {large:?}");
+    assert!(large.1 < 2 * small.1, "a plan: {small:?}, then {large:?}");
 }

@@ -36,7 +36,7 @@ impl World {
     fn planned(&mut self) -> Vec<(VolumeId, String, MoveReason)> {
         self.live.moves.pressured = pressured(&self.view(), &TieringPolicy::default());
         let moves = plan_tiers(&self.view(), NOW_MS, Scope::All, 100).moves;
-        moves.into_iter().map(|(volume, goal)| (volume, goal.tier, goal.reason)).collect()
+        moves.into_iter().map(|(volume, goal)| (volume, goal.tier.as_str().to_owned(), goal.reason)).collect()
     }
 }
 

@@ -1,9 +1,10 @@
 //! Tests of the commands about hosts and shards, and of their stored formats.
 
-use hay_common::tiers::{CODED_LABEL, Scheme, StripeId};
+use hay_common::tiers::{Scheme, StripeId};
 
 use super::maintenance::{STALE, VOLUME, apply, assert_matches_fixture, begin, sealed_state};
 use super::*;
+use crate::state::TierLabel;
 
 fn shard(step: ShardStep) -> Command {
     Command::Shard { volume: VOLUME, step }
@@ -30,8 +31,7 @@ fn coding_snapshot_fixture_is_read_and_reproduced() {
         shard(ShardStep::Encode { epoch: Epoch(epoch), transfer, stripe: stripe([1, 2, 3].map(node).into()) })
     };
     let step = |step| Command::Move { volume: VOLUME, step };
-    let index_server =
-        Command::Register { node: node(4), info: Node { tier: CODED_LABEL.to_owned(), ..info(4) } };
+    let index_server = Command::Register { node: node(4), info: Node { tier: TierLabel::Coded, ..info(4) } };
     apply(&mut state, [index_server, Command::SetHost { node: node(1), host: "a".to_owned() }]);
     apply(&mut state, [begin(MoveReason::Idle), encode(2), step(MoveStep::Abort { epoch: Epoch(3) })]);
     apply(&mut state, [step(MoveStep::Released { node: node(4), epoch: Epoch(4) }), encode(4)]);

@@ -1,9 +1,8 @@
 //! Tests of the commands that abandon a volume, and of their stored formats.
 
-use hay_common::tiers::BUCKET_LABEL;
-
 use super::maintenance::{STALE, VOLUME, apply, assert_matches_fixture, backfill, begin, copy, sealed_state};
 use super::*;
+use crate::state::TierLabel;
 
 fn accept(epoch: u64, survivors: &[u8]) -> Command {
     let survivors = survivors.iter().copied().map(node).collect();
@@ -46,7 +45,7 @@ fn loss_snapshot_fixture_is_read_and_reproduced() {
 #[test]
 fn dropping_a_lost_volume_deletes_neither_objects_nor_old_files() {
     let mut state = sealed_state();
-    let info = Node { tier: BUCKET_LABEL.to_owned(), ..state.nodes[&node(3)].clone() };
+    let info = Node { tier: TierLabel::Bucket, ..state.nodes[&node(3)].clone() };
     let commit = Command::Move { volume: VOLUME, step: MoveStep::Commit { epoch: Epoch(3) } };
     apply(
         &mut state,

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::*;
+use crate::state::TierLabel;
 
 pub(super) const VOLUME: VolumeId = VolumeId(2);
 pub(super) const STALE: Outcome = Outcome::Refused(Rejection::Stale);
@@ -29,7 +30,7 @@ fn set_replicas(replicas: u8) -> Command {
 }
 
 pub(super) fn begin(reason: MoveReason) -> Command {
-    let goal = Goal { tier: String::new(), source: Some(node(1)), target: None, reason };
+    let goal = Goal { tier: TierLabel::default(), source: Some(node(1)), target: None, reason };
     Command::Move { volume: VOLUME, step: MoveStep::Begin(goal) }
 }
 
@@ -52,7 +53,7 @@ fn golden_bytes_of_maintenance_commands() {
     let (volume, epoch, node) = (VolumeId(7), Epoch(2), NodeId::from_slice(&[9; 16]).unwrap());
     let id = [&[16][..], &[9; 16]].concat();
     let begin = |reason| {
-        let goal = Goal { tier: String::new(), source: None, target: None, reason };
+        let goal = Goal { tier: TierLabel::default(), source: None, target: None, reason };
         Command::Move { volume, step: MoveStep::Begin(goal) }
     };
     let commands = [

@@ -37,7 +37,7 @@ pub use endpoint::Endpoint;
 pub use log_watch::LogWatch;
 pub use metrics::Metrics;
 pub use nginx::start_nginx;
-pub use permits::{cluster_permit, disk_permit, load_permit};
+pub use permits::{cluster_permit, disk_permit, load_permit, measurement_permit};
 pub use ports::free_address;
 pub use raw::{RawConnection, RawResponse};
 pub use runbook::Runbook;
@@ -51,7 +51,7 @@ pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is tests/e2e")
 }
 
-/// Whether this is a full-size run (`make soak`).
+/// Whether this is a full-size run (`make release-check`).
 pub fn is_soak_run() -> bool {
     std::env::var_os("HAY_SOAK").is_some_and(|value| value != "0")
 }

@@ -25,10 +25,14 @@ pub async fn disk_permit() -> SemaphorePermit<'static> {
     acquire(if rustix::process::geteuid().is_root() { CAPACITY / 2 } else { CAPACITY }).await
 }
 
-/// In a soak run every permit is exclusive, because timings matter there.
+/// For a busy test that, at full size, measures times or needs most of the memory or the disk.
+pub async fn measurement_permit() -> SemaphorePermit<'static> {
+    acquire(if is_soak_run() { CAPACITY } else { CAPACITY / 2 }).await
+}
+
 async fn acquire(count: u32) -> SemaphorePermit<'static> {
     let watch = Stopwatch::start();
-    let permit = PERMITS.acquire_many(if is_soak_run() { CAPACITY } else { count }).await.unwrap();
+    let permit = PERMITS.acquire_many(count).await.unwrap();
     if watch.seconds() >= 1.0 {
         // `scripts/test.sh` subtracts this from the test's time. The test runner would capture `eprintln`.
         let name = std::thread::current().name().unwrap_or_default().to_owned();

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::{GUIDE, Procedure, Site, now, wait_fetched};
 use crate::harness::{
     Cluster, Endpoint, Pattern, Topology, encode_path, etag_of, eventually_async, free_address, hay,
-    is_soak_run, load_permit, root, s3_send, seed, sha256_hex, wait_for_progress,
+    is_soak_run, measurement_permit, root, s3_send, seed, sha256_hex, wait_for_progress,
 };
 use crate::tiers::admin::{Admin, TIMEOUT, list};
 use crate::tiers::files::{File, LARGE_BYTES, SMALL_BYTES};
@@ -285,7 +285,7 @@ async fn start_cluster(site: &Site, minio: &Minio, s3: &str) -> Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interop_offsite_guide_rebuilds_a_lost_cluster() {
-    let _permit = load_permit().await;
+    let _permit = measurement_permit().await;
     let (mut minio, s3, seed) = (Minio::start(), free_address().to_string(), seed());
     let mut site = restricted_site(&minio);
     let mut cluster = start_cluster(&site, &minio, &s3).await;

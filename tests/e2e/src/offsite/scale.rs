@@ -1,9 +1,11 @@
-//! The time until a restored store serves, and the bytes that shipping uploads. `make soak` has the full sizes.
+//! The time until a restored store serves, and the bytes that shipping uploads. `make release-check` has the full sizes.
 
 use futures::{StreamExt, stream};
 
 use super::{Site, destroy};
-use crate::harness::{Pattern, Server, Stopwatch, is_soak_run, load_permit, regular_files, seed, test_size};
+use crate::harness::{
+    Pattern, Server, Stopwatch, is_soak_run, measurement_permit, regular_files, seed, test_size,
+};
 use crate::tiers::admin::Admin;
 
 /// Distinct, incompressible files of one size.
@@ -47,7 +49,7 @@ impl Files {
 
 #[tokio::test]
 async fn offsite_scale_restore_of_small_files_serves_at_once() {
-    let _permit = load_permit().await;
+    let _permit = measurement_permit().await;
     let count = test_size("HAY_FILES", 300, 1_000_000);
     let (site, files) = (Site::on_directory(), Files { seed: seed(), count, bytes: 4 << 10 });
     files.ship(&site).await;
@@ -65,7 +67,7 @@ async fn offsite_scale_restore_of_small_files_serves_at_once() {
 
 #[tokio::test]
 async fn offsite_scale_uploads_little_more_than_is_stored() {
-    let _permit = load_permit().await;
+    let _permit = measurement_permit().await;
     let count = test_size("HAY_FILES", 100, 100_000);
     let (site, files) = (Site::on_directory(), Files { seed: seed(), count, bytes: 64 << 10 });
     files.ship(&site).await;

@@ -139,6 +139,8 @@ fn offsite_content_that_cannot_be_fetched_is_lost_until_it_returns_or_is_abandon
             assert!(
                 admin.try_run(TIMEOUT, &["fsck", "--cluster"]).assert_fails_with(&[]).text().contains("last")
             );
+            let plan = admin.json(&["volume", "abandon", "offsite", "--dry-run"]);
+            assert_eq!(plan["volumes"][0]["volume"], u32::MAX);
             admin.run(&["volume", "abandon", "4294967295", "--yes"]);
         }
         wait_status(&server, "the fetch has ended", Value::is_null);

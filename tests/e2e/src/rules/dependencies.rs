@@ -103,6 +103,21 @@ fn rules_crates_have_only_allowed_dependencies() {
 }
 
 #[test]
+fn rules_crates_folder_is_below_the_services() {
+    let is_library =
+        |name: &str| root().join("crates").join(name.trim_start_matches("hay-")).join("Cargo.toml").exists();
+    let mut violations = Vec::new();
+    for (name, others) in dependencies().iter().filter(|(name, _)| is_library(name)) {
+        let is_allowed =
+            |other: &str| is_library(other) || other == "hay-proto" || TEST_TOOLS.contains(&other);
+        violations.extend(
+            others.keys().filter(|other| !is_allowed(other)).map(|other| format!("{name} → {other}")),
+        );
+    }
+    assert_none(violations, "dependencies of crates/ on higher levels");
+}
+
+#[test]
 fn rules_namespace_crate_has_no_io_dependencies() {
     let tree = cargo(&["tree", "-p", "hay-namespace", "--prefix=none", "--edges=normal,build,dev"]);
     let names: BTreeSet<&str> = tree.lines().filter_map(|line| line.split(' ').next()).collect();

@@ -1,20 +1,55 @@
-//! Imports point down the layers of a crate.
+//! Imports point down the layers of a crate or folder.
 //!
-//! The header of `lib.rs` lists the layers, bottom first, in lines such as ``1. `rows`, [`schema`]: text``.
-//! Modules that share a line may import each other, but not in a cycle.
+//! The header of `lib.rs` or `mod.rs` lists the layers, bottom first, in lines such as ``1. `rows`: text``.
+//! Modules that share a line may import each other, but not in a cycle. The rule reads paths, so it does not
+//! see the call of a method that a higher layer has added to a type.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::tokens::tokens;
 use super::{assert_none, sources};
 
-const LAYERED: &[&str] = &["crates/consensus/src", "crates/namespace/src"];
+const LAYERED: &[&str] = &[
+    "cli/src",
+    "clients/mount/src",
+    "crates/consensus/src",
+    "crates/namespace/src",
+    "filer/src",
+    "filer/src/postgres",
+    "filer/src/server",
+    "gateway/src",
+    "master/src",
+    "master/src/plan",
+    "volume-server/src",
+];
+/// Folders whose modules form a single layer, and so must have no cycle.
+const ONE_LAYER: &[&str] = &[
+    "cli/src/support",
+    "filer/src/postgres/access",
+    "filer/src/postgres/commands",
+    "filer/src/server/requests",
+    "filer/src/server/state",
+    "gateway/src/identity",
+    "gateway/src/jobs",
+    "gateway/src/message",
+    "gateway/src/operations",
+    "gateway/src/transfer",
+    "master/src/operations",
+    "master/src/plan/facts",
+    "master/src/plan/moves",
+    "master/src/plan/placement",
+    "master/src/plan/recovery",
+    "master/src/plan/redistribution",
+    "master/src/plan/repair",
+    "master/src/plan/status",
+    "master/src/plan/writes",
+];
 
 /// Returns the layer of each module that the header lists.
 fn layers(lib: &str) -> BTreeMap<&str, usize> {
     let mut layers = BTreeMap::new();
-    for (layer, item) in lib.split("\n//! ").enumerate() {
-        let Some((number, text)) = item.split_once(". ") else { continue };
+    for (layer, (at, marker)) in lib.match_indices("\n//! ").enumerate() {
+        let Some((number, text)) = lib[at + marker.len()..].split_once(". ") else { continue };
         if number.parse::<u8>().is_ok() && text.trim_start_matches('[').starts_with('`') {
             let names = text.split(':').next().unwrap().split('`').skip(1).step_by(2);
             layers.extend(names.map(|name| (name, layer)));
@@ -82,26 +117,54 @@ fn paths<'a>(mut module: Vec<&'a str>, code: &'a str) -> Vec<Vec<&'a str>> {
     found
 }
 
-/// Checks one crate. `files` has the path below `src` and the code of each file other than `lib.rs`.
-fn violations(lib: &str, files: &[(&str, &str)]) -> Vec<String> {
-    let (layers, root) = (layers(lib), tokens(lib));
+/// The names that the code of `module` imports, with their paths from the crate's root.
+fn imports<'a>(module: &[&'a str], code: &'a str) -> BTreeMap<&'a str, Vec<&'a str>> {
+    let tokens = tokens(code);
+    let starts = (0..tokens.len()).filter(|at| tokens[*at] == "use");
+    starts
+        .flat_map(|at| expand(&mut &tokens[at + 1..], module.to_vec()))
+        .map(|(path, name)| (name, path))
+        .collect()
+}
+
+/// A crate, or a folder in one.
+struct Scope<'a> {
+    /// The path from the crate's root.
+    module: Vec<&'a str>,
+    /// The code of its `lib.rs` or `mod.rs`.
+    root: &'a str,
+    /// The code of the crate's `lib.rs`, whose exports can lead back into a folder.
+    lib: &'a str,
+    is_one_layer: bool,
+}
+
+/// `files` has the relative path and the code of each file other than the root.
+fn violations(scope: &Scope<'_>, files: &[(&str, &str)]) -> Vec<String> {
+    let root = tokens(scope.root);
     let modules: BTreeSet<&str> =
         root.windows(2).filter(|pair| pair[0] == "mod").map(|pair| pair[1]).collect();
+    let layers =
+        if scope.is_one_layer { modules.iter().map(|name| (*name, 0)).collect() } else { layers(scope.root) };
     let mut found = Vec::new();
     for name in modules.symmetric_difference(&layers.keys().copied().collect()) {
-        found.push(format!("lib.rs: `{name}` must be both declared and listed in a layer"));
+        found.push(format!("`{name}` must be both declared and listed in a layer"));
     }
-    // The module, or the other crate, that each name at the root comes from.
+    // The module that each name at the root comes from. It is in no layer if the name comes from outside.
     let mut origins: BTreeMap<&str, &str> = modules.iter().map(|name| (*name, *name)).collect();
-    for at in (0..root.len()).filter(|at| root[*at] == "use") {
-        origins.extend(expand(&mut &root[at + 1..], Vec::new()).iter().map(|(path, name)| (*name, path[0])));
+    for (name, path) in imports(&scope.module, scope.root) {
+        let origin = path.strip_prefix(&scope.module[..]).and_then(<[_]>::first);
+        origins.entry(name).or_insert(origin.copied().unwrap_or_default());
     }
+    let exports = imports(&[], scope.lib);
     let mut within_layers = Vec::new();
     for (file, code) in files {
         let module: Vec<&str> = file.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect();
         let from = module[0];
-        for path in paths(module, code) {
+        for path in paths([&scope.module[..], &module].concat(), code) {
             let import = format!("{file}: crate::{}", path.join("::"));
+            let exported =
+                path.first().and_then(|name| exports.get(name)).filter(|_| !scope.module.is_empty());
+            let Some(path) = exported.unwrap_or(&path).strip_prefix(&scope.module[..]) else { continue };
             let Some(&to) = path.first().and_then(|name| origins.get(name)) else {
                 found.push(format!("{import} is in no layer"));
                 continue;
@@ -131,20 +194,43 @@ fn violations(lib: &str, files: &[(&str, &str)]) -> Vec<String> {
 #[test]
 fn rules_imports_point_down_the_layers() {
     let (sources, mut found) = (sources(), Vec::new());
-    for dir in LAYERED {
+    for dir in LAYERED.iter().chain(ONE_LAYER) {
+        let (crate_dir, folder) = dir.split_once("/src").unwrap();
+        let lib_path = format!("{crate_dir}/src/lib.rs");
+        let lib = &sources.iter().find(|source| source.is_below(&lib_path)).unwrap().text;
         let product = sources.iter().filter(|source| source.is_below(dir) && !source.tests_only);
-        let (lib, files): (Vec<_>, Vec<_>) = product
+        let (root, files): (Vec<_>, Vec<_>) = product
             .map(|source| (source.path.strip_prefix(dir).unwrap().to_str().unwrap(), source.text.as_str()))
-            .partition(|(file, _)| *file == "lib.rs");
-        found.extend(violations(lib[0].1, &files).iter().map(|violation| format!("{dir}/{violation}")));
+            .partition(|(file, _)| ["lib.rs", "mod.rs"].contains(file));
+        let module = folder.split('/').skip(1).collect();
+        let scope = Scope { module, root: root[0].1, lib, is_one_layer: ONE_LAYER.contains(dir) };
+        found.extend(violations(&scope, &files).iter().map(|violation| format!("{dir}: {violation}")));
     }
-    assert_none(found, "violations of the layers in lib.rs");
+    assert_none(found, "violations of the layers");
+}
+
+#[test]
+fn rules_follow_imports_within_a_folder() {
+    let root = "//! Layers:\n//! 1. `low`: first.\n//! 2. `high`: second.\nmod high; mod low; pub use self::high::Top;";
+    let scope = Scope { module: vec!["plan"], root, lib: "pub use plan::Top;", is_one_layer: false };
+    for code in ["use super::high;", "use super::Top;", "use crate::plan::high::Top;", "use crate::Top;"] {
+        let found = violations(&scope, &[("low.rs", code)]);
+        assert!(matches!(&found[..], [only] if only.ends_with("points up to `high`")), "{code}: {found:?}");
+    }
+    assert_eq!(violations(&scope, &[("low.rs", "use crate::high;")]), [""; 0]);
+    let scope = Scope { is_one_layer: true, ..scope };
+    let files = [("low.rs", "use super::high;"), ("high.rs", "use super::low;")];
+    assert_eq!(violations(&scope, &files[..1]), [""; 0]);
+    assert_eq!(violations(&scope, &files).len(), 2);
 }
 
 #[test]
 fn rules_recognize_upward_imports_and_cycles() {
     let lib = "//! Layers:\n//! 1. [`low`], `side`: uses no `high`.\n//! 2. `high`: the rest.\n\
                mod high; mod low; mod side; #[cfg(test)] mod tests; pub use high::{Top, inner::Old as New};";
+    let violations = |lib: &str, files: &[(&str, &str)]| {
+        violations(&Scope { module: Vec::new(), root: lib, lib, is_one_layer: false }, files)
+    };
     let check = |file, code| violations(lib, &[(file, code), ("high.rs", "use crate::{low, side};")]);
     for (file, code, path) in [
         ("low.rs", "use crate::high::Top;", "high::Top"),
@@ -171,6 +257,6 @@ fn rules_recognize_upward_imports_and_cycles() {
     );
     assert_eq!(
         violations(&format!("{lib} mod extra;"), &[]),
-        ["lib.rs: `extra` must be both declared and listed in a layer"]
+        ["`extra` must be both declared and listed in a layer"]
     );
 }

@@ -53,7 +53,7 @@ fn rules_lint_exceptions_have_a_reason() {
 fn rules_unsafe_code_is_only_in_allowed_files() {
     // A file that needs it must have `#[expect(unsafe_code, reason = …)]` and be listed here.
     const ALLOWED: &[&str] = &[
-        "crates/server/src/allocator.rs",
+        "server/src/allocator.rs",
         "crates/common/src/checksum/folded.rs",
         "crates/kv/src/leveldb/ffi.rs",
         "tests/simulation/src/entropy.rs",
@@ -122,7 +122,8 @@ fn rules_wire_types_stay_in_grpc_modules() {
     for source in sources() {
         let path = &source.path;
         let in_service = SERVICES.iter().any(|service| source.is_below(service));
-        let grpc = path.iter().any(|part| part.to_string_lossy().starts_with("grpc"));
+        let grpc = path.iter().any(|part| part.to_string_lossy().starts_with("grpc"))
+            || source.is_below("volume-server/src/peers");
         if !in_service || grpc {
             continue;
         }

@@ -1,5 +1,5 @@
 //! Real files in three tiers, with MinIO as the bucket. `make test-interop` runs a small case, and
-//! `make soak` one that overflows both directories.
+//! `make release-check` one that overflows both directories.
 
 mod sampler;
 

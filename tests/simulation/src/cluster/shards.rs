@@ -81,7 +81,7 @@ impl Stripes {
                     count(if rebuild.is_move { "moved_shards" } else { "rebuilt_shards" });
                 }
             }
-            if state.volumes[id].class.tier == CODED_LABEL && self.coded.insert(*id) {
+            if state.volumes[id].class.tier.as_str() == CODED_LABEL && self.coded.insert(*id) {
                 count("coded_volumes");
             }
         }

@@ -252,7 +252,7 @@ async fn only_members_may_send_appends() {
     let needle =
         crate::store::NewNeedle::new(FIRST_EPOCH, NeedleKey(1), COOKIE, 0, vec![data(1, 5)], None).unwrap();
     let target = non_member.volume(&address(1)).unwrap();
-    let sent = crate::grpc::forward::send_batch(&target, VOLUME, vec![needle], REPLICATE_TIMEOUT).await;
+    let sent = crate::peers::forward::send_batch(&target, VOLUME, vec![needle], REPLICATE_TIMEOUT).await;
     assert_eq!(sent.unwrap()[0].as_ref().unwrap_err().code, ErrorCode::Unavailable);
     assert!(!cluster.has(1, 1));
 }

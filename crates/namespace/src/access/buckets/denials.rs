@@ -10,7 +10,7 @@ use hay_metadata::files::PutStaged;
 use hay_metadata::presigned::PresignedMethod;
 use hay_metadata::s3::{ANONYMOUS, ConditionKey, NativeDenials, S3Action};
 use hay_metadata::shares::{Sharing, SharingChange};
-use hay_metadata::undo::{Source, original_path};
+use hay_metadata::undo::{Address, OriginalPath};
 use hay_metadata::uploads::UploadOp;
 
 use super::scope::{Bucket, Route};
@@ -41,16 +41,15 @@ impl<'r> Denials<'r> {
     }
 
     /// Returns the bucket of a path and the key in it, if the bucket has denials that bind the native API.
-    fn locate<'p>(&mut self, path: &'p str) -> Result<Option<(&Bucket, Cow<'p, str>)>, RowsError> {
-        let path = original_path(path);
-        let Some((name, key)) = path.split_once('/') else { return Ok(None) };
+    fn locate<'p>(&mut self, path: OriginalPath<'p>) -> Result<Option<(&Bucket, Cow<'p, str>)>, RowsError> {
+        let Some((name, key)) = path.split_bucket() else { return Ok(None) };
         if self.last.as_ref().is_none_or(|(last, _)| last != name) {
             self.last = Some((name.to_owned(), self.open(name, path)?));
         }
         Ok(self.last.as_ref().and_then(|(_, bucket)| Some((bucket.as_ref()?, unescape(key)))))
     }
 
-    fn open(&self, name: &str, path: &str) -> Result<Option<Bucket>, RowsError> {
+    fn open(&self, name: &str, path: OriginalPath<'_>) -> Result<Option<Bucket>, RowsError> {
         let (rows, Requester { auth, restricted_home, connection }) = (self.rows, self.requester);
         if !settings_at(rows, auth.tenant, path)?.is_some_and(|settings| settings.has_policy)
             || settings_in_force(rows)?.native_denials != NativeDenials::On
@@ -76,9 +75,9 @@ impl<'r> Denials<'r> {
         Ok(bucket.policy.is_some().then_some(bucket))
     }
 
-    fn has_lost_policy(&self, path: &str) -> Result<bool, RowsError> {
+    fn has_lost_policy(&self, address: &Address<'_>) -> Result<bool, RowsError> {
         Ok(self.requester.restricted_home.is_some()
-            && has_lost_policy(self.rows, self.requester.auth.tenant, path)?)
+            && has_lost_policy(self.rows, self.requester.auth.tenant, address)?)
     }
 
     /// Whether an action on the entry at `path` is denied. A directory counts as its folder marker.
@@ -89,10 +88,11 @@ impl<'r> Denials<'r> {
         entry: Option<&EntryRow>,
     ) -> Result<bool, RowsError> {
         let rows = self.rows;
-        if self.has_lost_policy(path)? {
+        let address = Address::parse(path);
+        if self.has_lost_policy(&address)? {
             return Ok(true);
         }
-        let Some((bucket, key)) = self.locate(path)? else { return Ok(false) };
+        let Some((bucket, key)) = self.locate(address.original)? else { return Ok(false) };
         let (is_denied, steps) = match &*key {
             "" if action == S3Action::DeleteObject => {
                 bucket.is_denied(rows, S3Action::DeleteBucket, None, None)?
@@ -103,13 +103,13 @@ impl<'r> Denials<'r> {
         self.steps += steps as usize;
         Ok(is_denied
             || (action == S3Action::GetObject
-                && is_version(path)
+                && address.is_version()
                 && self.denies(S3Action::GetObjectVersion, path, entry)?))
     }
 
     /// Whether the file that is at `path` now, if any, may not be read.
     pub fn denies_read(&mut self, path: &str) -> Result<bool, RowsError> {
-        if self.locate(path)?.is_none() {
+        if self.locate(Address::parse(path).original)?.is_none() {
             return Ok(false);
         }
         let entry = entry_at(self.rows, self.requester.auth.tenant, path)?;
@@ -146,10 +146,11 @@ impl<'r> Denials<'r> {
 
     pub fn denies_listing(&mut self, prefix: &str, is_recursive: bool) -> Result<bool, RowsError> {
         let rows = self.rows;
-        if self.has_lost_policy(prefix)? {
+        let address = Address::parse(prefix);
+        if self.has_lost_policy(&address)? {
             return Ok(true);
         }
-        let Some((bucket, key)) = self.locate(prefix)? else { return Ok(false) };
+        let Some((bucket, key)) = self.locate(address.original)? else { return Ok(false) };
         let mut values = bucket.values.clone();
         values.push((ConditionKey::Prefix, key.to_string()));
         values.extend((!is_recursive).then(|| (ConditionKey::Delimiter, "/".to_owned())));
@@ -196,7 +197,7 @@ impl<'r> Denials<'r> {
 
     /// Checks the entries that one command removes.
     fn check_delete(&mut self, Delete { path, recursive, .. }: &Delete) -> OpResult<()> {
-        if self.locate(path)?.is_none() {
+        if self.locate(Address::parse(path).original)?.is_none() {
             return Ok(());
         }
         let entries = match recursive {
@@ -224,7 +225,10 @@ impl<'r> Denials<'r> {
         if action == S3Action::GetObject && path.ends_with('/') && !self.at(path)?.is_empty() {
             self.check_listing(path, true)?;
         }
-        if !self.locate(checked)?.is_some_and(|(bucket, key)| bucket.may_deny_below(action, &key)) {
+        if !self
+            .locate(Address::parse(checked).original)?
+            .is_some_and(|(bucket, key)| bucket.may_deny_below(action, &key))
+        {
             return Ok(());
         }
         let entries =
@@ -264,12 +268,8 @@ impl<'r> Denials<'r> {
     }
 }
 
-fn is_version(path: &str) -> bool {
-    matches!(Source::split(path), Some((Source::Version(_), _)))
-}
-
 fn listing_action(prefix: &str) -> S3Action {
-    if is_version(prefix) { S3Action::ListBucketVersions } else { S3Action::ListBucket }
+    if Address::parse(prefix).is_version() { S3Action::ListBucketVersions } else { S3Action::ListBucket }
 }
 
 fn denied(action: S3Action, path: &str) -> OpResult<()> {

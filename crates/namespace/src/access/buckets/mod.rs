@@ -8,6 +8,7 @@ pub(crate) mod scope;
 
 use hay_common::ids::TenantId;
 use hay_metadata::s3::{NativeDenials, StoreSettings};
+use hay_metadata::undo::{Address, OriginalPath};
 
 use crate::command::Context;
 use crate::rows::log_state::is_agreement_active;
@@ -30,8 +31,9 @@ const UPGRADED: StoreSettings =
 pub(crate) fn settings_at(
     rows: &dyn Rows,
     tenant: TenantId,
-    path: &str,
+    path: OriginalPath<'_>,
 ) -> Result<Option<BucketSettings>, RowsError> {
+    let path = path.as_str();
     let Some(directory) = path.find('/').and_then(|end| path.get(..=end)) else { return Ok(None) };
     if !read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| row.has_bucket_settings) {
         return Ok(None);
@@ -60,7 +62,8 @@ pub(crate) fn is_encrypted_by_default(
     path: Option<&str>,
 ) -> Result<bool, RowsError> {
     if let Some(path) = path {
-        return Ok(settings_at(rows, tenant, path)?.is_some_and(|settings| settings.is_encrypted));
+        return Ok(settings_at(rows, tenant, Address::parse(path).original)?
+            .is_some_and(|settings| settings.is_encrypted));
     }
     let mut is_encrypted = false;
     if read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| row.has_bucket_settings) {

@@ -12,7 +12,7 @@ use hay_metadata::s3::{
     ANONYMOUS, BucketRequest, ConditionKey, LifecycleRule, Policy, S3Code, VersionId, Versioning,
     is_bucket_name,
 };
-use hay_metadata::undo::{Source, split_bucket};
+use hay_metadata::undo::{Address, Source, split_bucket};
 
 use super::{claimant, settings_of};
 use crate::access::accounts::{is_active, name_of};
@@ -220,7 +220,8 @@ impl Bucket {
         let Some(set) = find_set(rows, self.tenant, &Source::Snapshot(name.to_owned()))? else {
             return no_such_bucket(&format!("{}_{name}", self.name));
         };
-        if self.is_restricted() && has_lost_policy(rows, self.tenant, &set.source().address(&self.directory))?
+        if self.is_restricted()
+            && has_lost_policy(rows, self.tenant, &Address::parse(&set.source().address(&self.directory)))?
         {
             return Err(self.denial().into());
         }

@@ -10,7 +10,7 @@ use hay_common::ids::{TenantId, UploadId};
 use hay_metadata::files::PutStaged;
 use hay_metadata::presigned::PresignedMethod;
 use hay_metadata::shares::{Sharing, SharingChange};
-use hay_metadata::undo::{ADDRESS_PREFIX, Source, UndoOp};
+use hay_metadata::undo::{Address, Source, UndoOp};
 use hay_metadata::uploads::{AddChunks, UploadOp};
 use hay_permissions::{Relation, Subject};
 
@@ -294,7 +294,7 @@ impl Requester {
     pub fn authorize_now(&self, rows: &dyn Rows, need: RequiredAccess<'_>) -> OpResult<()> {
         let Some(home) = self.restricted_home else { return Ok(()) };
         let cacheable_read = if let RequiredAccess::Read(path) = need
-            && !path.starts_with(ADDRESS_PREFIX)
+            && let Some(path) = Address::parse(path).in_tree()
         {
             Some((path, self.decision_key(home, path)))
         } else {
@@ -347,14 +347,7 @@ impl Requester {
             RequiredAccess::RemoveOrReplace(path) => (path, false),
         };
         let relation = need.relation();
-        let path = EntryPath::stored(match Source::split(path) {
-            None => path,
-            // As in S3, the history needs access to the whole bucket.
-            Some((Source::Version(_), path)) => {
-                path.find('/').and_then(|end| path.get(..=end)).unwrap_or_default()
-            }
-            Some((_, path)) => file_or_parent(rows, tenant, path)?,
-        })?;
+        let path = governing_path(rows, tenant, &Address::parse(path))?;
         let tuples_on_path = tuples.at(path, include_self)?;
         if tuples_on_path.has_with_known_grant(&known_grant, relation, now_ms)? {
             return Ok(());
@@ -399,4 +392,16 @@ impl Requester {
         at_home.authorize(&TreeView::new(rows, home)?, need, now_ms)?;
         Ok(SubjectSet::for_subject(rows, home, Subject::Set(members_of(home)))?)
     }
+}
+
+/// The path whose grants decide access to `address`.
+fn governing_path<'a>(rows: &dyn Rows, tenant: TenantId, address: &Address<'a>) -> OpResult<EntryPath<'a>> {
+    let path = address.original.as_str();
+    let governing = match address.source {
+        None => path,
+        // As in S3, the history needs access to the whole bucket.
+        Some(Source::Version(_)) => path.find('/').and_then(|end| path.get(..=end)).unwrap_or_default(),
+        Some(Source::Snapshot(_) | Source::Trash(_)) => file_or_parent(rows, tenant, path)?,
+    };
+    Ok(EntryPath::stored(governing)?)
 }

@@ -2,6 +2,7 @@
 //! that reads one file usually reads others in the same directory (docs/design/access-control.md).
 
 use hay_common::ids::TenantId;
+use hay_metadata::undo::{Address, OriginalPath};
 use hay_permissions::Relation;
 
 use super::access::Requester;
@@ -13,29 +14,38 @@ use crate::schema::keys;
 use crate::schema::path::EntryPath;
 
 /// The directory that a path names, or the parent directory of a file path.
-fn directory_of(path: &str) -> &str {
+fn directory_of(path: OriginalPath<'_>) -> &str {
+    let path = path.as_str();
     path.rfind('/').and_then(|slash| path.get(..=slash)).unwrap_or_default()
 }
 
 impl Requester {
     /// The cache key for this caller, whose tenant is `home`, and a path.
-    pub fn decision_key(&self, home: TenantId, path: &str) -> DecisionKey {
+    pub fn decision_key(&self, home: TenantId, path: OriginalPath<'_>) -> DecisionKey {
         let directory = keys::entry(self.auth.tenant, directory_of(path).as_bytes());
         DecisionKey { home, principal: self.auth.principal, user: self.auth.user, directory }
     }
 
-    /// Whether the caller has full access or a cached decision to read `path`. Other callers need a check
+    /// Whether the caller has full access or a cached decision to read `address`. Other callers need a check
     /// that reads more than the file's row.
-    pub fn has_cached_access(&self, rows: &dyn Rows, path: &str) -> bool {
+    pub fn has_cached_access(&self, rows: &dyn Rows, address: &Address<'_>) -> bool {
         match self.restricted_home {
-            Some(home) => rows.cached_decision(&self.decision_key(home, path)) == Some(true),
+            Some(home) => {
+                address.in_tree().and_then(|path| rows.cached_decision(&self.decision_key(home, path)))
+                    == Some(true)
+            }
             None => true,
         }
     }
 
     /// Whether the caller may view the path's directory, and so all its contents, until a permission changes.
     /// `tree` must have the pending-rename overlay applied.
-    pub(super) fn has_permanent_view(&self, tree: &dyn Rows, home: TenantId, path: &str) -> OpResult<bool> {
+    pub(super) fn has_permanent_view(
+        &self,
+        tree: &dyn Rows,
+        home: TenantId,
+        path: OriginalPath<'_>,
+    ) -> OpResult<bool> {
         let tenant = self.auth.tenant;
         if self.auth.is_ordinary_user() && home != tenant && is_shared_namespace(tree, tenant)? {
             // An ordinary user's access there also depends on the tree of the user's own tenant.
@@ -56,7 +66,7 @@ mod tests {
     #[test]
     fn files_use_their_directory_key() {
         for (path, directory) in [("", ""), ("a", ""), ("a/", "a/"), ("a/b", "a/"), ("a/b/", "a/b/")] {
-            assert_eq!(directory_of(path), directory, "{path:?}");
+            assert_eq!(directory_of(Address::parse(path).original), directory, "{path:?}");
         }
     }
 }

@@ -125,13 +125,13 @@ impl<'r> PathTuples<'r> {
 pub(crate) fn tenant_has_access(
     rows: &dyn Rows,
     tenant: TenantId,
-    path: &str,
+    path: EntryPath<'_>,
     home: TenantId,
     relation: Relation,
 ) -> OpResult<bool> {
     let subject_set = SubjectSet::for_subject(rows, home, Subject::Set(members_of(home)))?;
     let tuples = PathTuples::new(rows, tenant, &subject_set);
-    Ok(tuples.at(EntryPath::stored(path)?, true)?.has(relation, u64::MAX)?)
+    Ok(tuples.at(path, true)?.has(relation, u64::MAX)?)
 }
 
 /// Returns the existing entries at a path and its ancestors, from the innermost outwards. A directory may be

@@ -12,14 +12,15 @@ use hay_common::ids::ContentHash;
 use hay_common::model::{Copy, CopyState, Location};
 
 use crate::access::authentication::{authenticate, require_administrator};
-use crate::command::offsite::{Fetched, OffsiteOp, Shipped};
-use crate::command::{Context, Reply, TokenHash};
+use crate::command::offsite::{Fetched, OffsiteOp, Outcome, Shipped};
+use crate::command::{Context, TokenHash};
 use crate::contents::losses::{Readability, readability};
 use crate::contents::references::{queue_for_merge, record_unused_copy};
 use crate::contents::shipping::dequeue;
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, collect_keys, just_after, read};
+use crate::schema::copies::Shipment;
 use crate::schema::keys::{self, Family, Key};
-use crate::schema::offsite::{FetchRow, QueuedFetchRow, Shipment, SourceRow, fetch_queue, shipper, source};
+use crate::schema::offsite::{FetchRow, QueuedFetchRow, SourceRow, fetch_queue, shipper, source};
 use crate::schema::values::{CopyRow, LogTimeRow, Row};
 use crate::tree::hints;
 
@@ -35,7 +36,7 @@ pub fn authorize(rows: &dyn Rows, token: &TokenHash) -> OpResult<()> {
     require_administrator(&authenticate(rows, token)?)
 }
 
-pub(crate) fn apply(context: &mut Context<'_, '_>, op: &OffsiteOp) -> Result<Reply, RowsError> {
+pub(crate) fn apply(context: &mut Context<'_, '_>, op: &OffsiteOp) -> Result<Outcome, RowsError> {
     let current = shipper_row(context.batch)?.epoch;
     match op {
         OffsiteOp::Advance(row) if row.epoch == current + 1 => {
@@ -47,10 +48,10 @@ pub(crate) fn apply(context: &mut Context<'_, '_>, op: &OffsiteOp) -> Result<Rep
         OffsiteOp::Fetched(copies) => record_fetched(context, copies)?,
         OffsiteOp::Healed(copies) => healing::record_healed(context, copies)?,
         OffsiteOp::Advance(_) | OffsiteOp::Shipped { .. } => {
-            return Ok(Reply::Progress { done: 0, more: false });
+            return Ok(Outcome::Fenced);
         }
     }
-    Ok(Reply::Progress { done: 1, more: false })
+    Ok(Outcome::Applied)
 }
 
 fn record_shipped(context: &mut Context<'_, '_>, copies: &[Shipped]) -> Result<(), RowsError> {

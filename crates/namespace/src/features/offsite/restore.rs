@@ -2,11 +2,11 @@
 
 use hay_common::ids::{BackupId, Cookie};
 use hay_common::model::{CopyState, Location};
+use hay_common::offsite::LossSite;
 use hay_metadata::offsite::PlacedContent;
 
 use super::{is_shippable, shipper_row};
 use crate::contents::gc::is_held;
-use crate::contents::losses::LOST_VOLUME;
 use crate::rows::log_state::supported_log_row;
 use crate::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::encryption::encrypted_needle;
@@ -125,9 +125,9 @@ fn detach_copies(
             contents.bytes += u64::from(content.stored_bytes);
         } else if is_lacking {
             (row.copy.location, row.shipment) =
-                (Location::Volume { volume: LOST_VOLUME, cookie: Cookie(0) }, None);
+                (Location::Volume { volume: LossSite::Offsite.into(), cookie: Cookie(0) }, None);
             let loss = VolumeLoss::suspected("the off-site copy lacked these contents");
-            write(volume_loss(LOST_VOLUME), Some(loss.encode()))?;
+            write(volume_loss(LossSite::Offsite.into()), Some(loss.encode()))?;
         } else {
             counters.copies = counters.copies.saturating_sub(1);
             counters.copy_bytes = counters.copy_bytes.saturating_sub(row.copy.stored_bytes.into());

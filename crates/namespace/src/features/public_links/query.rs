@@ -7,7 +7,7 @@ use hay_common::ids::TenantId;
 use hay_metadata::presigned::{
     PresignedMethod, PublicLinkInfo, PublicLinkPage, PublicLinkQuery, PublicLinkSelector, PublicLinkState,
 };
-use hay_metadata::undo::original_path;
+use hay_metadata::undo::Address;
 
 use super::{Authority, unless_refused};
 use crate::access::permissions::{Requester, RequiredAccess, identify};
@@ -42,7 +42,9 @@ pub fn check(rows: &dyn Rows, caller: Caller, id: u64, expires_ms: u64) -> OpRes
 pub fn list(rows: &dyn Rows, caller: Caller, query: &PublicLinkQuery) -> OpResult<PublicLinkPage> {
     let requester = identify(rows, caller)?;
     let (requester, path) = match &query.selector {
-        PublicLinkSelector::Path(path) => resolve(rows, caller, requester, original_path(path))?,
+        PublicLinkSelector::Path(path) => {
+            resolve(rows, caller, requester, Address::parse(path).original.as_str())?
+        }
         PublicLinkSelector::All | PublicLinkSelector::Id(_) => (requester, String::new()),
     };
     let (tenant, authority) = (requester.auth.tenant, Authority::new(rows, &caller.token, &requester)?);
@@ -51,7 +53,9 @@ pub fn list(rows: &dyn Rows, caller: Caller, query: &PublicLinkQuery) -> OpResul
         PublicLinkSelector::Id(_) => true,
         _ if row.url.expires_ms <= now_ms => false,
         PublicLinkSelector::All => true,
-        PublicLinkSelector::Path(_) => row.tree == tenant && overlaps(original_path(&row.url.path), &path),
+        PublicLinkSelector::Path(_) => {
+            row.tree == tenant && overlaps(Address::parse(&row.url.path).original.as_str(), &path)
+        }
     };
     let range = match query.selector {
         PublicLinkSelector::Id(id) => keys::under(link(tenant, id)),

@@ -8,7 +8,7 @@ use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, STORED_PATH_BYTES_MAX
 use hay_common::model::EntryInfo;
 use hay_metadata::lookup::ListQuery;
 use hay_metadata::s3::S3Action;
-use hay_metadata::undo::{Source, original_path};
+use hay_metadata::undo::{Address, Source};
 
 use super::{not_saved, redact_entry};
 use crate::access::buckets::Denials;
@@ -48,8 +48,10 @@ pub(super) fn read_directory<T>(
 ) -> OpResult<(Vec<EntryInfo>, T)> {
     let requester = identify(rows, caller)?;
     requester.authorize_now(rows, RequiredAccess::Read(&query.directory))?;
-    let (tenant, directory) =
-        (requester.auth.tenant, EntryPath::stored(original_path(&query.directory))?.require_directory()?);
+    let (tenant, directory) = (
+        requester.auth.tenant,
+        EntryPath::stored(Address::parse(&query.directory).original.as_str())?.require_directory()?,
+    );
     if query.after.len() > STORED_PATH_BYTES_MAX {
         return refuse(
             ErrorCode::InvalidArgument,
@@ -172,11 +174,11 @@ fn page(rows: &dyn Rows, requester: &Requester, query: &ListQuery) -> OpResult<(
         })
     })?;
     let PageBuilder { entries, mut denials, .. } = page;
-    if original_path(&query.directory).is_empty() {
+    if Address::parse(&query.directory).original.as_str().is_empty() {
         // A recursive listing of the root also lists buckets.
         let inside = entries
             .iter()
-            .filter_map(|entry| original_path(&entry.path).split_once('/'))
+            .filter_map(|entry| Address::parse(&entry.path).original.split_bucket())
             .filter(|(_, key)| !key.is_empty());
         let names: BTreeSet<&str> = inside.map(|(name, _)| name).collect();
         names

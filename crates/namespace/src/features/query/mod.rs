@@ -7,7 +7,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId, SessionId, TenantId};
 use hay_common::model::{EntryInfo, LocatedChunk};
 use hay_metadata::s3::S3Action;
-use hay_metadata::undo::Source;
+use hay_metadata::undo::{Address, Source};
 use hay_permissions::Relation;
 
 use self::locate::{chunks_from, chunks_of};
@@ -239,7 +239,7 @@ pub fn resolve_reporting_hints(
 ) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
     let requester = identify(rows, caller)?;
     let cache = EntryCache::new(rows);
-    let rows: &dyn Rows = if requester.has_cached_access(rows, path) {
+    let rows: &dyn Rows = if requester.has_cached_access(rows, &Address::parse(path)) {
         rows
     } else {
         requester.authorize_now(&cache, RequiredAccess::Read(path))?;

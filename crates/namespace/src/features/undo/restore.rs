@@ -4,7 +4,7 @@ use hay_common::audit::Action;
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::{S3Action, Versioning};
-use hay_metadata::undo::{Existing, Restore, Source, Totals, Undo, UndoProgress};
+use hay_metadata::undo::{Address, Existing, Restore, Source, Totals, Undo, UndoProgress};
 
 use super::{authorize, record};
 use crate::access::audit::foreign_caller_tenant;
@@ -317,7 +317,8 @@ impl Run<'_> {
         existing: Option<EntryRow>,
     ) -> OpResult<()> {
         let tenant = self.requester.auth.tenant;
-        let settings = settings_at(context.batch, tenant, path)?.filter(|_| !entry.is_link());
+        let settings =
+            settings_at(context.batch, tenant, Address::parse(path).original)?.filter(|_| !entry.is_link());
         let EntryRow { id: entry_id, content, modified_ms, mut attributes, .. } = entry;
         attributes
             .extend(existing.as_ref().is_some_and(EntryRow::has_grants).then_some(Attribute::HasGrants));

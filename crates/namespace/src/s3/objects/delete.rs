@@ -2,7 +2,7 @@
 
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::{DeleteObject, S3Action, VersionId, Versioning, WriteCondition, Written};
-use hay_metadata::undo::SavedKind;
+use hay_metadata::undo::{Address, SavedKind};
 
 use super::folders;
 use super::put::check_condition;
@@ -92,7 +92,8 @@ pub(crate) fn expire(
     version: Option<VersionId>,
     seed: u128,
 ) -> OpResult<bool> {
-    let settings = settings_at(context.batch, tenant, path)?.filter(|_| !path.ends_with('/'));
+    let settings =
+        settings_at(context.batch, tenant, Address::parse(path).original)?.filter(|_| !path.ends_with('/'));
     let versioning = settings.map_or(Versioning::Off, |settings| settings.versioning);
     let top = path.split_inclusive('/').next().unwrap_or_default();
     let target = Target { tenant, path, top, versioning, seed };

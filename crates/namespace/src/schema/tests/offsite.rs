@@ -5,6 +5,7 @@ use hay_metadata::offsite::PlacedContent;
 
 use super::*;
 use crate::command::offsite::{Fetched, Healed, OffsiteOp, Shipped};
+use crate::schema::copies::Shipment;
 use crate::schema::offsite::*;
 
 #[test]

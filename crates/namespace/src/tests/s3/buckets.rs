@@ -2,6 +2,8 @@
 
 use std::cell::RefCell;
 
+use hay_metadata::undo::Address;
+
 use super::*;
 use crate::access::buckets::settings_at;
 use crate::command::Condition;
@@ -206,9 +208,11 @@ fn requests_read_only_the_settings_that_they_need() {
         read.contains(&PolicyRow::key(tenant_id(1), id))
             && !read.contains(&PolicyTextRow::key(tenant_id(1), id))
     );
-    assert_eq!(settings_at(&rows, tenant_id(2), "bucket/key").unwrap(), None);
+    assert_eq!(settings_at(&rows, tenant_id(2), Address::parse("bucket/key").original).unwrap(), None);
     assert!(rows.1.take().is_empty(), "a tenant without settings pays nothing");
-    assert!(settings_at(&rows, tenant_id(1), "bucket/a/b").unwrap().unwrap().has_policy);
+    assert!(
+        settings_at(&rows, tenant_id(1), Address::parse("bucket/a/b").original).unwrap().unwrap().has_policy
+    );
 }
 
 #[test]

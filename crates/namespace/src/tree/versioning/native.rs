@@ -6,6 +6,7 @@ use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::{ObjectEncryption, VersionId, Versioning};
+use hay_metadata::undo::Address;
 
 use super::history::add_marker;
 use crate::access::buckets::{is_encrypted_by_default, settings_at};
@@ -19,7 +20,8 @@ use crate::schema::s3::objects::{ObjectAttributes, history_under};
 use crate::schema::values::{Attribute, Content, EntryRow};
 
 pub(crate) fn versioning_at(rows: &dyn Rows, tenant: TenantId, path: &str) -> Result<Versioning, RowsError> {
-    Ok(settings_at(rows, tenant, path)?.map_or(Versioning::Off, |settings| settings.versioning))
+    Ok(settings_at(rows, tenant, Address::parse(path).original)?
+        .map_or(Versioning::Off, |settings| settings.versioning))
 }
 
 /// Refuses a rename from or to a versioned bucket. The history would stay behind, and a locked version would
@@ -31,8 +33,8 @@ pub(crate) fn check_rename(
     to: &str,
     entry: &EntryRow,
 ) -> OpResult<()> {
-    let source = settings_at(rows, tenant, from)?.unwrap_or_default();
-    let target = settings_at(rows, tenant, to)?.unwrap_or_default();
+    let source = settings_at(rows, tenant, Address::parse(from).original)?.unwrap_or_default();
+    let target = settings_at(rows, tenant, Address::parse(to).original)?.unwrap_or_default();
     for (path, versioning) in [(from, source.versioning), (to, target.versioning)] {
         if versioning != Versioning::Off {
             let text = format!(

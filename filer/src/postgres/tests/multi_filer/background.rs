@@ -9,6 +9,7 @@ use tokio::task::JoinHandle;
 use super::tenants::{WAITING, id, put_file};
 use super::*;
 use crate::limits::POSTGRES_GC_COPIES_MAX;
+use crate::postgres::database::Postgres;
 
 const MARK: Op = Op::MarkGarbage { grace_ms: 0, max: 100 };
 /// Stops a background command after it has taken its locks and its snapshot.

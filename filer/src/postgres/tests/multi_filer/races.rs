@@ -11,6 +11,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+use crate::postgres::database::Postgres;
 
 const WRITERS: u8 = 3;
 const CONTENTS: u64 = 3;

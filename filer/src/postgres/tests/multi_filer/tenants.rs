@@ -4,6 +4,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 
 use super::*;
+use crate::postgres::database::Postgres;
 
 pub(super) const WAITING: &str =
     "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";

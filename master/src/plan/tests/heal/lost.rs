@@ -64,7 +64,7 @@ impl Site {
             let volumes = self.world.servers.get(&n).map(|server| server.volumes.clone());
             self.world.connect(n, volumes.unwrap_or_default());
             let address = format!("{host}:{}", if n == first { hot_port } else { 100 + n });
-            let info = Node { address, tier: tier.to_owned(), ..Node::default() };
+            let info = Node { address, tier: tier.into(), ..Node::default() };
             self.apply(Command::Register { node: node_id(n), info });
         }
     }
@@ -81,7 +81,7 @@ fn all_directories_of_a_wiped_process_are_replaced_at_once_and_their_releases_en
         site.start_process(0, "a", 1);
         site.start_process(3, "b", 1);
         let (warm, moved) = (site.add_volume(&[1, 4]), site.add_volume(&[3]));
-        site.world.state.volumes.get_mut(&warm).unwrap().class.tier = "warm".to_owned();
+        site.world.state.volumes.get_mut(&warm).unwrap().class.tier = "warm".into();
         site.world.state.rebuild_index();
         site.stopped.extend([0, 1, 2]);
         // The volume has left the cold tier, and its purge waits for the release.
@@ -98,7 +98,7 @@ fn all_directories_of_a_wiped_process_are_replaced_at_once_and_their_releases_en
         assert_eq!(site.members(warm), [4, 7]);
         assert!((0..9).all(|n| site.is_registered(n) == (n >= 3)), "{:?}", site.world.state.nodes);
         assert!(site.world.state.moves.releases.is_empty());
-        assert!(crate::plan::cleanup::purge_server(&site.world.view(), moved).is_ok());
+        assert!(crate::plan::moves::cleanup::purge_server(&site.world.view(), moved).is_ok());
     }
 }
 

@@ -80,8 +80,14 @@ fn seeded_faults_lose_nothing_and_serve_no_wrong_data() {
     let first = env_number("HAY_FIRST_SEED").unwrap_or(0);
     let mut before = None;
     for seed in first..first + env_number("HAY_SEEDS").unwrap_or(hay_simulated_disk::seed_count(1000)) {
-        let trace = run(seed).unwrap();
-        assert_eq!(trace, run(seed).unwrap(), "seed {seed} is not deterministic");
+        let checked = std::panic::catch_unwind(|| {
+            let trace = run(seed).unwrap();
+            assert_eq!(trace, run(seed).unwrap(), "seed {seed} is not deterministic");
+            trace
+        });
+        let trace = checked.unwrap_or_else(|_| {
+            panic!("repeat it with HAY_SEED={seed} cargo test -p hay-volume-server one_seed")
+        });
         assert_ne!(
             before.replace(trace),
             Some(trace),

@@ -1,0 +1,10 @@
+//! What the commands share: their environment, lookups, prompts and output.
+
+pub mod display;
+pub(crate) mod environment;
+pub(crate) mod filter;
+pub(crate) mod lookup;
+pub(crate) mod lost;
+pub mod paging;
+pub(crate) mod prompt;
+pub(crate) mod snapshots;

@@ -1,0 +1,300 @@
+//! The entries that the kernel knows, with their cached metadata. This module does no I/O.
+//!
+//! An inode lives until the kernel forgets it, so the kernel's cache bounds the table. It is *detached* once
+//! its name leads elsewhere, and then serves only those who still have it open.
+
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use fuser::Errno;
+use hay_http_client::Node;
+use tokio::sync::RwLock;
+
+use crate::cache::open_file::OpenFile;
+use crate::server::Result;
+use crate::status::Status;
+
+pub const ROOT: u64 = 1;
+
+/// When a request began, and until when its response may be used. Both are monotonic times.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Validity {
+    pub asked: Duration,
+    pub expires: Duration,
+}
+
+pub struct Inode {
+    pub parent: u64,
+    pub name: String,
+    /// The entry as last seen on the server. `None` until a new file's first commit.
+    pub stored: Option<Node>,
+    /// Includes uncommitted changes.
+    pub status: Status,
+    /// The `ctime`.
+    pub changed: SystemTime,
+    pub expires: Duration,
+    /// Responses to requests from before this time may be older than what the inode has.
+    pub updated_at: Duration,
+    /// Responses to requests from before this time may predate a change in the feed.
+    invalidated_at: Duration,
+    /// As `invalidated_at`, for children that have no inode yet.
+    pub children_changed_at: Duration,
+    pub writable_until: Duration,
+    pub is_dirty: bool,
+    pub is_detached: bool,
+    /// Whether this mount removed the entry.
+    pub is_removed: bool,
+    pub lookups: u64,
+    pub handles: u32,
+    pub children: HashMap<String, u64>,
+    pub symlink_target: Option<Bytes>,
+    pub file: Arc<RwLock<OpenFile>>,
+}
+
+impl Inode {
+    pub fn new(parent: u64, name: &str, status: Status, stored: Option<Node>) -> Self {
+        Self {
+            parent,
+            name: name.to_owned(),
+            changed: stored.as_ref().map_or(status.modified, |node| node.modified),
+            is_dirty: stored.is_none(),
+            stored,
+            status,
+            expires: Duration::ZERO,
+            updated_at: Duration::ZERO,
+            invalidated_at: Duration::ZERO,
+            children_changed_at: Duration::ZERO,
+            writable_until: Duration::ZERO,
+            is_detached: false,
+            is_removed: false,
+            lookups: 0,
+            handles: 0,
+            children: HashMap::new(),
+            symlink_target: None,
+            file: Arc::default(),
+        }
+    }
+
+    pub fn invalidate(&mut self, now: Duration) {
+        self.expires = Duration::ZERO;
+        self.invalidated_at = now;
+        self.children_changed_at = now;
+    }
+
+    pub fn renew(&mut self, validity: Validity) {
+        if validity.asked >= self.invalidated_at {
+            self.expires = validity.expires;
+        }
+    }
+}
+
+/// How the server's entry compares with an inode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Observed {
+    Same,
+    Updated,
+    /// The entry needs a new inode, so this one was detached.
+    Replaced,
+}
+
+pub struct Inodes {
+    by_number: HashMap<u64, Inode>,
+    unstored_count: u64,
+}
+
+impl Inodes {
+    pub fn new(root: Node) -> Self {
+        let root = Inode::new(ROOT, "", Status::of(&root), Some(root));
+        Self { by_number: [(ROOT, root)].into(), unstored_count: 0 }
+    }
+
+    pub fn get(&self, number: u64) -> Result<&Inode> {
+        self.by_number.get(&number).ok_or(Errno::ESTALE)
+    }
+
+    pub fn get_mut(&mut self, number: u64) -> Result<&mut Inode> {
+        self.by_number.get_mut(&number).ok_or(Errno::ESTALE)
+    }
+
+    pub fn numbers(&self, filter: impl Fn(&Inode) -> bool) -> Vec<u64> {
+        self.by_number.iter().filter(|(_, inode)| filter(inode)).map(|(number, _)| *number).collect()
+    }
+
+    pub fn child(&self, parent: u64, name: &str) -> Option<u64> {
+        self.by_number.get(&parent)?.children.get(name).copied()
+    }
+
+    /// The names of a directory's new files that the server does not have yet.
+    pub fn unstored_children(&self, parent: u64) -> Result<Vec<String>> {
+        let children = self.get(parent)?.children.values().filter_map(|child| self.by_number.get(child));
+        Ok(children.filter(|child| child.stored.is_none()).map(|child| child.name.clone()).collect())
+    }
+
+    /// The path below the root. A directory's ends in a slash, and a detached file keeps its last one.
+    pub fn path(&self, mut number: u64) -> Result<String> {
+        let mut pieces = Vec::new();
+        while number != ROOT {
+            let inode = self.get(number)?;
+            if inode.status.is_directory() {
+                if inode.is_detached {
+                    return Err(Errno::ESTALE);
+                }
+                pieces.push("/");
+            }
+            pieces.push(inode.name.as_str());
+            number = inode.parent;
+        }
+        Ok(pieces.into_iter().rev().collect())
+    }
+
+    /// Adds an inode in place of any with its name. The entry's id gives it the same number in every mount.
+    pub fn insert(&mut self, inode: Inode) -> Result<u64> {
+        let mut hasher = DefaultHasher::new();
+        match inode.stored.as_ref().filter(|node| !node.id.is_empty()) {
+            Some(node) => node.id.hash(&mut hasher),
+            None => {
+                self.unstored_count += 1;
+                self.unstored_count.hash(&mut hasher);
+            }
+        }
+        let mut number = (hasher.finish() >> 2).max(ROOT);
+        while self.by_number.contains_key(&number) {
+            number += 1;
+        }
+        self.attach(number, inode.parent, &inode.name)?;
+        self.by_number.insert(number, inode);
+        Ok(number)
+    }
+
+    fn attach(&mut self, number: u64, parent: u64, name: &str) -> Result<()> {
+        if let Some(previous) = self.get_mut(parent)?.children.insert(name.to_owned(), number) {
+            self.get_mut(previous)?.is_detached = true;
+        }
+        Ok(())
+    }
+
+    pub fn detach(&mut self, number: u64) {
+        let Some(inode) = self.by_number.get_mut(&number) else { return };
+        if number == ROOT || std::mem::replace(&mut inode.is_detached, true) {
+            return;
+        }
+        let (parent, name) = (inode.parent, inode.name.clone());
+        if let Some(parent) = self.by_number.get_mut(&parent) {
+            parent.children.remove(&name);
+        }
+    }
+
+    pub fn rename(&mut self, number: u64, parent: u64, name: &str) -> Result<()> {
+        self.detach(number);
+        let inode = self.get_mut(number)?;
+        (inode.parent, inode.name, inode.is_detached) = (parent, name.to_owned(), false);
+        self.attach(number, parent, name)
+    }
+
+    /// Drops references of the kernel, and then the inode and its ancestors if nothing else needs them.
+    pub fn forget(&mut self, mut number: u64, mut lookups: u64) {
+        while let Some(inode) = self.by_number.get_mut(&number) {
+            inode.lookups = inode.lookups.saturating_sub(std::mem::take(&mut lookups));
+            if number == ROOT || inode.lookups > 0 || inode.handles > 0 || !inode.children.is_empty() {
+                return;
+            }
+            let parent = inode.parent;
+            self.detach(number);
+            self.by_number.remove(&number);
+            number = parent;
+        }
+    }
+
+    /// Updates an inode from the server's entry, unless the inode is newer.
+    pub fn observe(&mut self, number: u64, node: &Node, validity: Validity) -> Result<Observed> {
+        let inode = self.get_mut(number)?;
+        let is_newer = inode.is_dirty || validity.asked < inode.updated_at;
+        let Some(old) = inode.stored.as_ref().filter(|_| !is_newer) else { return Ok(Observed::Same) };
+        let status = Status::of(node);
+        let has_same_data = old.etag == node.etag && old.size == node.size;
+        let is_same = has_same_data && Status::of(old) == status;
+        // The kernel has one page cache for each inode, so two open versions need two inodes.
+        if status.kind != inode.status.kind || (!has_same_data && inode.handles > 0) {
+            self.detach(number);
+            return Ok(Observed::Replaced);
+        }
+        inode.stored = Some(node.clone());
+        inode.renew(validity);
+        if is_same {
+            return Ok(Observed::Same);
+        }
+        (inode.status, inode.changed, inode.symlink_target) = (status, node.modified, None);
+        inode.updated_at = validity.asked;
+        Ok(Observed::Updated)
+    }
+
+    /// Returns the inode for an entry that the server has in `parent`.
+    pub fn observe_child(&mut self, parent: u64, name: &str, node: &Node, validity: Validity) -> Result<u64> {
+        if let Some(known) = self.child(parent, name)
+            && self.observe(known, node, validity)? != Observed::Replaced
+        {
+            return Ok(known);
+        }
+        let mut inode = Inode::new(parent, name, Status::of(node), Some(node.clone()));
+        inode.invalidated_at = self.get(parent)?.children_changed_at;
+        inode.updated_at = validity.asked;
+        inode.renew(validity);
+        self.insert(inode)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hay_common::model::EntryKind;
+
+    use super::*;
+
+    fn node(kind: EntryKind, size: u64) -> Node {
+        let (id, name, modified) = ("id".to_owned(), String::new(), SystemTime::UNIX_EPOCH);
+        Node { id, name, kind, size, etag: None, modified, attributes: Default::default() }
+    }
+
+    fn asked_at(seconds: u64) -> Validity {
+        Validity { asked: Duration::from_secs(seconds), expires: Duration::MAX }
+    }
+
+    /// A table with the file `d/f`, and the numbers of `d` and `f`.
+    fn table() -> (Inodes, u64, u64) {
+        let mut inodes = Inodes::new(node(EntryKind::Directory, 0));
+        let directory = inodes.observe_child(ROOT, "d", &node(EntryKind::Directory, 0), asked_at(0)).unwrap();
+        let file = inodes.observe_child(directory, "f", &node(EntryKind::File, 1), asked_at(0)).unwrap();
+        (inodes, directory, file)
+    }
+
+    #[test]
+    fn only_an_open_file_gets_a_new_inode_when_replaced() {
+        let (mut inodes, directory, file) = table();
+        assert_eq!(inodes.observe_child(directory, "f", &node(EntryKind::File, 2), asked_at(1)), Ok(file));
+        inodes.get_mut(file).unwrap().handles = 1;
+        let new = inodes.observe_child(directory, "f", &node(EntryKind::File, 3), asked_at(2)).unwrap();
+        assert_eq!([file, new].map(|number| inodes.get(number).unwrap().status.size), [2, 3]);
+    }
+
+    #[test]
+    fn late_response_undoes_neither_a_write_nor_an_invalidation() {
+        let (mut inodes, _, file) = table();
+        inodes.get_mut(file).unwrap().updated_at = Duration::from_secs(2);
+        inodes.get_mut(file).unwrap().invalidate(Duration::from_secs(4));
+        assert_eq!(inodes.observe(file, &node(EntryKind::File, 9), asked_at(1)), Ok(Observed::Same));
+        assert_eq!(inodes.observe(file, &node(EntryKind::File, 9), asked_at(3)), Ok(Observed::Updated));
+        assert_eq!(inodes.get(file).unwrap().expires, Duration::ZERO);
+    }
+
+    #[test]
+    fn directory_lives_as_long_as_its_children() {
+        let (mut inodes, directory, file) = table();
+        inodes.rename(directory, ROOT, "e").unwrap();
+        inodes.forget(directory, 1);
+        assert_eq!(inodes.path(file).unwrap(), "e/f");
+        inodes.forget(file, 1);
+        assert_eq!(inodes.numbers(|_| true), [ROOT]);
+    }
+}

@@ -1,0 +1,5 @@
+//! What a mount and its kernel remember about entries.
+
+pub(crate) mod inodes;
+pub(crate) mod kernel;
+pub(crate) mod open_file;

@@ -1,0 +1,391 @@
+//! Translates between the kernel's requests and [`FileSystem`].
+//!
+//! The kernel handles locks itself. It refuses or emulates the other requests that are missing here.
+
+use std::collections::HashMap;
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use fuser::asynchronous::{
+    AsyncFilesystem, AttrResponse, DirEntPlusList, DirEntPlusListBuilder, EntryResponse, IoctlResponse,
+    OpenResponse, ReadResponse, RequestContext, SetAttr, StatfsResponse, WriteData,
+};
+use fuser::{
+    Errno, FileAttr, FileHandle, FileType, FopenFlags, Forget, Generation, INodeNo, InitFlags, IoctlFlags,
+    KernelConfig, LockOwner, Mode, OpenAccMode, OpenFlags, Owner, RenameFlags, TimeOrNow, WriteFlags,
+};
+use hay_common::limits::SEGMENT_BYTES_MAX;
+use parking_lot::Mutex;
+use rustix::fs::OFlags;
+
+use crate::FileSystem;
+use crate::attributes::{FileKind, PERMISSION_BITS};
+use crate::file_system::Entry;
+use crate::limits::{BLOCK_BYTES, IO_BYTES, METADATA_TTL, UNLIMITED_BYTES, UNLIMITED_FILES, WRITE_BYTES_MAX};
+use crate::operations::files::OpenMode;
+use crate::operations::listing::Listing;
+use crate::server::Result;
+use crate::status::Status;
+
+/// All state of an open file belongs to its inode, so a handle only says whether it can write.
+const READER: FileHandle = FileHandle(0);
+const WRITER: FileHandle = FileHandle(1);
+
+pub struct Fuse {
+    fs: Arc<FileSystem>,
+    listings: Mutex<HashMap<u64, Listing>>,
+    next_listing: AtomicU64,
+}
+
+impl Fuse {
+    pub fn new(fs: Arc<FileSystem>) -> Self {
+        Self { fs, listings: Mutex::default(), next_listing: AtomicU64::new(0) }
+    }
+
+    fn attributes(&self, entry: Entry) -> FileAttr {
+        let Status { kind, size, mode, modified } = entry.status;
+        FileAttr {
+            ino: INodeNo(entry.number),
+            size,
+            blocks: size.div_ceil(512),
+            atime: modified,
+            mtime: modified,
+            ctime: entry.changed,
+            crtime: modified,
+            kind: match kind {
+                FileKind::Regular => FileType::RegularFile,
+                FileKind::Directory => FileType::Directory,
+                FileKind::Symlink => FileType::Symlink,
+            },
+            perm: mode as u16,
+            // For a directory, 1 tells `find` that the number of subdirectories is unknown.
+            nlink: u32::from(!entry.is_removed),
+            uid: self.fs.options.uid,
+            gid: self.fs.options.gid,
+            rdev: 0,
+            blksize: IO_BYTES,
+            flags: 0,
+        }
+    }
+
+    fn entry(&self, entry: Entry) -> EntryResponse {
+        // Older kernels cannot be told that a directory's name has expired.
+        let name_ttl = if entry.status.is_directory() { entry.ttl.min(METADATA_TTL) } else { entry.ttl };
+        EntryResponse::new(entry.ttl, name_ttl, self.attributes(entry), Generation(0))
+    }
+
+    /// Inode 0 tells the kernel to remember that a name does not exist.
+    fn absent(&self) -> EntryResponse {
+        let (changed, ttl) = (SystemTime::UNIX_EPOCH, self.fs.options.absent_ttl.min(METADATA_TTL));
+        let status = Status { kind: FileKind::Regular, size: 0, mode: 0, modified: changed };
+        self.entry(Entry { number: 0, status, changed, is_removed: true, ttl })
+    }
+}
+
+fn parse_name(name: &OsStr) -> Result<&str> {
+    if name.len() > SEGMENT_BYTES_MAX {
+        return Err(Errno::ENAMETOOLONG);
+    }
+    name.to_str().ok_or(Errno::EILSEQ)
+}
+
+fn permissions(mode: Mode) -> u32 {
+    u32::from(mode.bits()) & PERMISSION_BITS
+}
+
+fn open_mode(flags: OpenFlags) -> OpenMode {
+    let bits = OFlags::from_bits_retain(flags.0.cast_unsigned());
+    let truncates = bits.contains(OFlags::TRUNC);
+    OpenMode {
+        reads: flags.acc_mode() != OpenAccMode::O_WRONLY,
+        writes: flags.acc_mode() != OpenAccMode::O_RDONLY || truncates,
+        appends: bits.contains(OFlags::APPEND),
+        truncates,
+        is_exclusive: bits.contains(OFlags::EXCL),
+    }
+}
+
+fn opened(mode: OpenMode, keeps_pages: bool) -> OpenResponse {
+    let mut flags = FopenFlags::empty();
+    flags.set(FopenFlags::FOPEN_KEEP_CACHE, keeps_pages);
+    flags.set(FopenFlags::FOPEN_NOFLUSH, !mode.writes);
+    OpenResponse::new(if mode.writes { WRITER } else { READER }, flags)
+}
+
+impl AsyncFilesystem for Fuse {
+    async fn init(&self, config: &mut KernelConfig) -> io::Result<()> {
+        // The default also works, with larger buffers.
+        let _ = config.set_max_write(WRITE_BYTES_MAX);
+        let needed =
+            InitFlags::FUSE_ATOMIC_O_TRUNC | InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_PARALLEL_DIROPS;
+        config.add_capabilities(needed).map_err(|_| io::Error::other("the mount needs Linux 4.7 or later"))
+    }
+
+    async fn lookup(&self, _: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<EntryResponse> {
+        match self.fs.lookup(parent.0, parse_name(name)?).await {
+            Err(Errno::ENOENT) if !self.fs.options.absent_ttl.is_zero() => Ok(self.absent()),
+            found => Ok(self.entry(found?)),
+        }
+    }
+
+    async fn forget(&self, forgets: &[Forget]) {
+        let mut inodes = self.fs.inodes.lock();
+        for forget in forgets {
+            inodes.forget(forget.ino().0, forget.nlookup());
+        }
+    }
+
+    async fn getattr(
+        &self,
+        _: &RequestContext,
+        inode: INodeNo,
+        _: Option<FileHandle>,
+    ) -> Result<AttrResponse> {
+        let entry = self.fs.status(inode.0).await?;
+        Ok(AttrResponse::new(entry.ttl, self.attributes(entry)))
+    }
+
+    async fn setattr(
+        &self,
+        _: &RequestContext,
+        inode: INodeNo,
+        changes: SetAttr,
+        handle: Option<FileHandle>,
+        _: bool,
+    ) -> Result<AttrResponse> {
+        // A new owner is ignored. Refusing it would fail `tar x`, `cp -a` and `rsync -a` for root.
+        match changes.size {
+            Some(size) if handle == Some(WRITER) => self.fs.truncate(inode.0, size).await?,
+            Some(size) => self.fs.truncate_by_name(inode.0, size).await?,
+            None => {}
+        }
+        let modified = changes.mtime.and_then(|time| match time {
+            TimeOrNow::SpecificTime(time) => Some(time),
+            // A truncation has set the time already.
+            TimeOrNow::Now => changes.size.is_none().then(|| self.fs.wall_time()),
+        });
+        let entry = self.fs.set_status(inode.0, changes.mode.map(permissions), modified).await?;
+        Ok(AttrResponse::new(entry.ttl, self.attributes(entry)))
+    }
+
+    async fn readlink(&self, _: &RequestContext, inode: INodeNo) -> Result<PathBuf> {
+        let target = self.fs.read_symlink(inode.0).await?;
+        Ok(OsStr::from_bytes(&target).into())
+    }
+
+    async fn mknod(
+        &self,
+        _: &RequestContext,
+        parent: INodeNo,
+        name: &OsStr,
+        kind: FileType,
+        mode: Mode,
+        _: Mode,
+        _: u32,
+        _: Owner,
+    ) -> Result<EntryResponse> {
+        if kind != FileType::RegularFile {
+            return Err(Errno::EPERM);
+        }
+        let open = OpenMode { is_exclusive: true, ..OpenMode::default() };
+        let entry = self.fs.create(parent.0, parse_name(name)?, permissions(mode), open).await?;
+        self.fs.release(entry.number, false).await?;
+        Ok(self.entry(entry))
+    }
+
+    async fn mkdir(
+        &self,
+        _: &RequestContext,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        _: Mode,
+        _: Owner,
+    ) -> Result<EntryResponse> {
+        Ok(self.entry(self.fs.make_directory(parent.0, parse_name(name)?, permissions(mode)).await?))
+    }
+
+    async fn symlink(
+        &self,
+        _: &RequestContext,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        _: Owner,
+    ) -> Result<EntryResponse> {
+        let target = Bytes::copy_from_slice(target.as_os_str().as_bytes());
+        Ok(self.entry(self.fs.make_symlink(parent.0, parse_name(name)?, target).await?))
+    }
+
+    async fn create(
+        &self,
+        _: &RequestContext,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        _: Mode,
+        flags: OpenFlags,
+        _: bool,
+        _: Owner,
+    ) -> Result<(EntryResponse, OpenResponse)> {
+        let open = open_mode(flags);
+        let entry = self.fs.create(parent.0, parse_name(name)?, permissions(mode), open).await?;
+        Ok((self.entry(entry), opened(open, false)))
+    }
+
+    async fn unlink(&self, _: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<()> {
+        self.fs.remove(parent.0, parse_name(name)?).await
+    }
+
+    async fn rmdir(&self, _: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<()> {
+        self.fs.remove(parent.0, parse_name(name)?).await
+    }
+
+    async fn rename(
+        &self,
+        _: &RequestContext,
+        parent: INodeNo,
+        name: &OsStr,
+        new_parent: INodeNo,
+        new_name: &OsStr,
+        flags: RenameFlags,
+        _: Option<Owner>,
+    ) -> Result<()> {
+        if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
+            return Err(Errno::EINVAL);
+        }
+        self.fs
+            .rename(parent.0, parse_name(name)?, new_parent.0, parse_name(new_name)?, flags.is_empty())
+            .await
+    }
+
+    /// The default would log a warning for each object that Git writes.
+    async fn link(&self, _: &RequestContext, _: INodeNo, _: INodeNo, _: &OsStr) -> Result<EntryResponse> {
+        Err(Errno::EPERM)
+    }
+
+    async fn open(
+        &self,
+        _: &RequestContext,
+        inode: INodeNo,
+        flags: OpenFlags,
+        _: bool,
+    ) -> Result<OpenResponse> {
+        let mode = open_mode(flags);
+        Ok(opened(mode, self.fs.open(inode.0, mode).await?))
+    }
+
+    async fn read(
+        &self,
+        _: &RequestContext,
+        inode: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        size: u32,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+    ) -> Result<ReadResponse> {
+        Ok(ReadResponse::new(self.fs.read(inode.0, offset..offset.saturating_add(size.into())).await?))
+    }
+
+    async fn write(
+        &self,
+        _: &RequestContext,
+        inode: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        data: WriteData,
+        origin: WriteFlags,
+        flags: OpenFlags,
+        _: Option<LockOwner>,
+    ) -> Result<u32> {
+        let appends = open_mode(flags).appends && !origin.contains(WriteFlags::FUSE_WRITE_CACHE);
+        self.fs.write(inode.0, offset, &data, appends).await?;
+        Ok(data.len() as u32)
+    }
+
+    async fn flush(
+        &self,
+        context: &RequestContext,
+        inode: INodeNo,
+        handle: FileHandle,
+        _: LockOwner,
+    ) -> Result<()> {
+        if handle == WRITER { self.fs.flush(inode.0, context.pid()).await } else { Ok(()) }
+    }
+
+    async fn fsync(&self, _: &RequestContext, inode: INodeNo, _: FileHandle, _: bool) -> Result<()> {
+        self.fs.sync(inode.0).await
+    }
+
+    async fn release(
+        &self,
+        inode: INodeNo,
+        handle: FileHandle,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        _: bool,
+    ) -> Result<()> {
+        self.fs.release(inode.0, handle == WRITER).await
+    }
+
+    async fn opendir(&self, _: &RequestContext, _: INodeNo, _: OpenFlags) -> Result<OpenResponse> {
+        let handle = FileHandle(self.next_listing.fetch_add(1, Ordering::Relaxed));
+        Ok(OpenResponse::new(handle, FopenFlags::empty()))
+    }
+
+    async fn readdirplus(
+        &self,
+        _: &RequestContext,
+        inode: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        mut builder: DirEntPlusListBuilder,
+    ) -> Result<DirEntPlusList> {
+        // The kernel sends one request at a time for each handle.
+        let mut listing = self.listings.lock().remove(&handle.0).unwrap_or_default();
+        let add = |next: u64, name: &str, entry: Entry| builder.add(next, name, &self.entry(entry)).is_ok();
+        let result = self.fs.read_directory(inode.0, &mut listing, offset, add).await;
+        self.listings.lock().insert(handle.0, listing);
+        result.map(|()| builder.build())
+    }
+
+    async fn releasedir(&self, _: INodeNo, handle: FileHandle, _: OpenFlags) -> Result<()> {
+        self.listings.lock().remove(&handle.0);
+        Ok(())
+    }
+
+    /// The default would log a warning for each `isatty`.
+    async fn ioctl(
+        &self,
+        _: &RequestContext,
+        _: INodeNo,
+        _: FileHandle,
+        _: IoctlFlags,
+        _: u32,
+        _: &[u8],
+        _: u32,
+    ) -> Result<IoctlResponse> {
+        Err(Errno::ENOTTY)
+    }
+
+    async fn statfs(&self, _: &RequestContext, _: INodeNo) -> Result<StatfsResponse> {
+        let space = self.fs.server.call(|| self.fs.client().space(&self.fs.options.root)).await?;
+        let used = space.used_bytes.unwrap_or(0);
+        let total = space.quota_bytes.unwrap_or(used.saturating_add(UNLIMITED_BYTES));
+        let mut response = StatfsResponse::default();
+        (response.bsize, response.frsize) = (BLOCK_BYTES, BLOCK_BYTES);
+        response.blocks = total / u64::from(BLOCK_BYTES);
+        response.bfree = total.saturating_sub(used) / u64::from(BLOCK_BYTES);
+        response.bavail = response.bfree;
+        response.files = space.files.unwrap_or(0).saturating_add(UNLIMITED_FILES);
+        response.ffree = UNLIMITED_FILES;
+        Ok(response)
+    }
+}

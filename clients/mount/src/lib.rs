@@ -1,0 +1,27 @@
+//! A FUSE file system on the HTTP API. `docs/design/mount.md` explains the design.
+//!
+//! A *draft* is the uncommitted content of an open file. A *commit* replaces the stored file with it.
+//!
+//! # Layers
+//!
+//! A module imports only from its own layer and those before it.
+//!
+//! 1. `limits`, `attributes`, `status`, `server`: what is stored with a file, and requests to the gateway.
+//! 2. `data`, `draft`, `cache`: cached contents, uncommitted contents and cached metadata.
+//! 3. `file_system`, `operations`: the state of a mount, and its methods.
+//! 4. `fuse`, `session`: the kernel's requests, and mounting.
+
+pub mod attributes;
+mod cache;
+pub mod data;
+mod draft;
+mod file_system;
+mod fuse;
+mod limits;
+mod operations;
+mod server;
+mod session;
+mod status;
+
+pub use file_system::{FileSystem, Options};
+pub use session::{Mount, MountPoint};

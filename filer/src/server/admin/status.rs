@@ -1,0 +1,160 @@
+//! A filer's readiness and status.
+
+use std::sync::atomic::Ordering;
+
+use hay_common::limits::{HEARTBEAT_DISCONNECT_GRACE, RAFT_PROMOTE_LAG_MAX};
+use hay_consensus::GroupStatus;
+
+use crate::server::backend::Backend;
+use crate::server::filer::Filer;
+
+impl Filer {
+    /// Succeeds if the filer is the leader, or a follower that could take over.
+    ///
+    /// # Errors
+    /// Returns a human-readable reason why it is not ready.
+    pub fn ready(&self) -> Result<(), String> {
+        let status = self.group_status();
+        if let Backend::Postgres(postgres) = &self.core.backend {
+            return match postgres.lease_status().problem {
+                Some(problem) => Err(problem),
+                None if status.leader.is_none() => {
+                    Err("no filer holds the background-job lease yet".to_owned())
+                }
+                None => Ok(()),
+            };
+        }
+        match role(&status) {
+            Ok(Role::Leader) if !self.core.ticked.load(Ordering::Acquire) => {
+                Err("the leader has not advanced the log time yet".to_owned())
+            }
+            role => role.map(drop),
+        }
+    }
+
+    /// Returns why writes are refused for lack of space, if they are.
+    pub(crate) fn storage_full(&self) -> Option<String> {
+        match &self.core.backend {
+            Backend::Raft(_) => self.core.reserve.check().err().map(|failure| failure.message),
+            Backend::Postgres(postgres) => postgres.storage_full(),
+        }
+    }
+
+    /// Returns the status of the Raft group, or of the filers that share the database.
+    pub fn group_status(&self) -> GroupStatus {
+        self.core.backend.status()
+    }
+
+    /// Returns the name of the metadata engine, as shown in the status.
+    pub(crate) fn path_index(&self) -> &'static str {
+        match &self.core.backend {
+            Backend::Raft(_) => self.config.path_index_mode.as_str(),
+            Backend::Postgres(postgres) if postgres.is_distributed() => "distributed",
+            Backend::Postgres(_) => "postgres",
+        }
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Role {
+    Leader,
+    Follower,
+}
+
+fn role(status: &GroupStatus) -> Result<Role, String> {
+    if let Some(problem) = status.problem() {
+        return Err(problem);
+    }
+    if status.leading {
+        return Ok(Role::Leader);
+    }
+    if !status.has_other_leader() {
+        return Err(no_leader_reason(status));
+    }
+    let is_voter = status.members.iter().any(|member| member.id == status.member && member.voter);
+    if !is_voter {
+        return Err("this filer is a non-voting follower; promote it with `hay cluster add-filer`".to_owned());
+    }
+    let applied = status.applied.map_or(0, |position| position.index);
+    let lag = status.last_log_index.unwrap_or(0).saturating_sub(applied);
+    if lag > RAFT_PROMOTE_LAG_MAX {
+        return Err(format!("this follower is {lag} log entries behind"));
+    }
+    Ok(Role::Follower)
+}
+
+/// Explains why there is no leader, from this filer's point of view.
+fn no_leader_reason(status: &GroupStatus) -> String {
+    let (responding, all) = status.responsive_voters(HEARTBEAT_DISCONNECT_GRACE);
+    if responding * 2 > all {
+        return format!("no leader elected yet: {responding} of {all} filers are responding");
+    }
+    format!(
+        "no quorum: {responding} of {all} filers are responding; reads and writes fail until more are running{}",
+        status.damaged_peers()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use hay_common::cluster::GroupMember;
+    use hay_common::ids::MemberId;
+    use hay_consensus::{GroupCounters, Position};
+
+    use super::*;
+
+    /// The status of member 1 of three, which has just heard from `responding_peers` others.
+    fn status(leader: Option<u64>, responding_peers: usize) -> GroupStatus {
+        let member = |id: u64| GroupMember {
+            id: MemberId(id),
+            address: format!("filer-{id}:1"),
+            leader: leader == Some(id),
+            voter: true,
+            lag: None,
+            since_last_contact: (id as usize <= responding_peers + 1).then_some(Duration::ZERO),
+            problem: None,
+        };
+        let at = |index| Some(Position { index, term: 3 });
+        GroupStatus {
+            member: MemberId(1),
+            leading: leader == Some(1),
+            leader: leader.map(MemberId),
+            leader_address: leader.map(|id| format!("filer-{id}:1")).unwrap_or_default(),
+            group_id: None,
+            bootstrap_wait: None,
+            disk_full: false,
+            term: 3,
+            applied: at(9),
+            last_log_index: Some(9),
+            snapshot: None,
+            members: (1..=3).map(member).collect(),
+            stopped: None,
+            integrity: hay_consensus::Integrity::default(),
+            counters: GroupCounters::default(),
+        }
+    }
+
+    #[test]
+    fn follower_is_ready_if_it_could_take_over() {
+        assert_eq!(role(&status(Some(1), 2)), Ok(Role::Leader));
+        assert_eq!(role(&status(Some(2), 1)), Ok(Role::Follower));
+        let mut learner = status(Some(2), 1);
+        learner.members[0].voter = false;
+        assert!(role(&learner).unwrap_err().contains("hay cluster add-filer"));
+        let lagging = GroupStatus { last_log_index: Some(10 + RAFT_PROMOTE_LAG_MAX), ..status(Some(2), 1) };
+        assert!(role(&lagging).unwrap_err().starts_with("this follower is 1001 log entries behind"));
+        let stopped = GroupStatus { stopped: Some("a failed sync".to_owned()), ..status(Some(2), 1) };
+        assert!(role(&stopped).unwrap_err().contains("a failed sync"));
+    }
+
+    #[test]
+    fn missing_leader_reports_responding_voters() {
+        assert_eq!(
+            role(&status(None, 1)),
+            Err("no leader elected yet: 2 of 3 filers are responding".to_owned())
+        );
+        assert!(role(&status(None, 0)).unwrap_err().starts_with("no quorum: 1 of 3 filers are responding"));
+    }
+}

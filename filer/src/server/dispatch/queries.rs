@@ -1,0 +1,115 @@
+//! Answers the queries that travel as one message type.
+
+use hay_common::error::Failure;
+use hay_common::staged::StagedData;
+use hay_metadata::caller::Caller;
+use hay_metadata::query::{MetadataQuery, MetadataReply, Route};
+use hay_namespace::command::denials::Attempt;
+use hay_namespace::events::query::{rules, targets};
+use hay_namespace::public_links::query as public_links;
+use hay_namespace::query::traits::traits;
+use hay_namespace::query::{quota_bytes, search};
+use hay_namespace::rows::Rows;
+use hay_namespace::shared_with_me;
+use hay_namespace::tenants::rate_limits::{bucket_owner, caller_tenant, tenant_states};
+use hay_namespace::tenants::was_created;
+use hay_namespace::undo::query::{deleted, former_grants, saved, versions};
+
+use crate::server::backend::Backend;
+use crate::server::core::Core;
+use crate::store::Effort;
+
+impl Core {
+    /// Answers a query. The function that each arm calls checks the caller's access and the query's values.
+    pub async fn query(&self, caller: Caller, query: MetadataQuery) -> Result<MetadataReply, Failure> {
+        match query {
+            MetadataQuery::SharedWithMe(query) => {
+                let list = move |rows: &dyn Rows| shared_with_me::list(rows, &caller.token, &query);
+                self.read_as(caller, Attempt::READ, Effort::Large, list)
+                    .await
+                    .map(MetadataReply::SharedWithMe)
+            }
+            MetadataQuery::Saved(query) => {
+                let list = move |rows: &dyn Rows| saved(rows, caller, &query).map(MetadataReply::Saved);
+                self.read_as(caller, Attempt::READ, Effort::Large, list).await
+            }
+            MetadataQuery::FormerGrants(query) => {
+                let list = move |rows: &dyn Rows| {
+                    former_grants(rows, caller, &query).map(MetadataReply::FormerGrants)
+                };
+                self.read_as(caller, Attempt::READ, Effort::Large, list).await
+            }
+            MetadataQuery::Versions(query) => {
+                let list = move |rows: &dyn Rows| versions(rows, caller, &query).map(MetadataReply::Versions);
+                self.read_as(caller, Attempt::READ, Effort::Large, list).await
+            }
+            MetadataQuery::Deleted(query) => {
+                let list = move |rows: &dyn Rows| deleted(rows, caller, &query).map(MetadataReply::Deleted);
+                self.read_as(caller, Attempt::READ, Effort::Large, list).await
+            }
+            MetadataQuery::Traits(query) => {
+                let read = move |rows: &dyn Rows| traits(rows, caller, &query).map(MetadataReply::Traits);
+                self.read_as(caller, Attempt::READ, Effort::Large, read).await
+            }
+            MetadataQuery::SignIn(request) => self.sign_in(request).await.map(MetadataReply::SignIn),
+            MetadataQuery::WasCreated(item) => {
+                let check = move |rows: &dyn Rows| was_created(rows, &item).map(MetadataReply::WasCreated);
+                self.admin_read(caller.token, Effort::Small, check).await
+            }
+            MetadataQuery::WebhookTargets => {
+                let list =
+                    move |rows: &dyn Rows| targets(rows, &caller.token).map(MetadataReply::WebhookTargets);
+                self.admin_read(caller.token, Effort::Large, list).await
+            }
+            MetadataQuery::EventRules => {
+                let list = move |rows: &dyn Rows| rules(rows, caller).map(MetadataReply::EventRules);
+                self.read_as(caller, Attempt::ADMINISTER, Effort::Large, list).await
+            }
+            MetadataQuery::PublicLinks(query) => {
+                let list = move |rows: &dyn Rows| public_links::list(rows, caller, &query);
+                self.read_as(caller, Attempt::READ, Effort::Large, list).await.map(MetadataReply::PublicLinks)
+            }
+            MetadataQuery::CheckPublicLink { id, expires_ms } => {
+                let check = move |rows: &dyn Rows| public_links::check(rows, caller, id, expires_ms);
+                self.read_as(caller, Attempt::READ, Effort::Small, check).await?;
+                Ok(MetadataReply::CheckPublicLink)
+            }
+            MetadataQuery::Search(query) => {
+                let find = move |rows: &dyn Rows| search(rows, caller, &query).map(MetadataReply::Search);
+                self.read_as(caller, Attempt::READ, Effort::Large, find).await
+            }
+            MetadataQuery::Quota => {
+                let read = move |rows: &dyn Rows| quota_bytes(rows, caller).map(MetadataReply::Quota);
+                self.read_as(caller, Attempt::READ, Effort::Small, read).await
+            }
+            MetadataQuery::CallerTenant => {
+                self.backend.read_barrier().await?;
+                self.reader.identify(caller.token, caller_tenant).await.map(MetadataReply::CallerTenant)
+            }
+            // A suspension must reach the gateways whatever is queued.
+            MetadataQuery::TenantStates(tenants) => {
+                self.backend.read_barrier().await?;
+                let states = self.reader.query(Effort::Small, move |rows| tenant_states(rows, &tenants));
+                states.await.map(MetadataReply::TenantStates)
+            }
+            MetadataQuery::BucketOwner(name) => {
+                let read = move |rows: &dyn Rows| bucket_owner(rows, &name).map(MetadataReply::BucketOwner);
+                self.backend.read_barrier().await?;
+                self.reader.lookup(caller.into(), |_| (), read).await
+            }
+            MetadataQuery::Route { bucket } => Ok(MetadataReply::Route(match &self.backend {
+                Backend::Raft(_) => Route::Leader,
+                Backend::Postgres(postgres) => postgres.route(caller, &bucket).await?,
+            })),
+            MetadataQuery::OffsiteStatus => self.offsite_status().await.map(MetadataReply::OffsiteStatus),
+            MetadataQuery::Offsite(request) => {
+                let authorize = move |rows: &dyn Rows| hay_namespace::offsite::authorize(rows, &caller.token);
+                self.admin_read(caller.token, Effort::Small, authorize).await?;
+                self.request_offsite(request).await.map(MetadataReply::Offsite)
+            }
+            MetadataQuery::ReadOffsite(content, range) => {
+                Ok(MetadataReply::ReadOffsite(StagedData::new(self.read_offsite(&content, range).await?)))
+            }
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Runs queries on behalf of a caller, and audits their denials.
+
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{PrincipalId, ShareId};
+use hay_metadata::caller::{Caller, TokenHash};
+use hay_metadata::keys::{KeyInfo, KeyQuery};
+use hay_metadata::principals::{PrincipalsQuery, SignIn, SignedIn};
+use hay_metadata::shares::ShareQuery;
+use hay_metadata::tenants::TenantSelector;
+use hay_namespace::command::denials::Attempt;
+use hay_namespace::command::{Op, Reply};
+use hay_namespace::principals::query::{PrincipalPage, list_principals};
+use hay_namespace::principals::sign_in::{self, Found};
+use hay_namespace::refusal::OpResult;
+use hay_namespace::rows::Rows;
+use hay_namespace::schema::shares::ShareRow;
+use hay_namespace::shares::query::list as list_shares;
+use hay_namespace::tenants::query::{TenantInfo, tenant_keys, tenants};
+
+use crate::server::core::{Core, unexpected_reply};
+use crate::store::Effort;
+
+impl Core {
+    /// Runs `query` on a snapshot that includes every acknowledged write. A denial is audited as `attempt`.
+    pub(crate) async fn read_as<T: Send + 'static>(
+        &self,
+        caller: Caller,
+        attempt: Attempt,
+        effort: Effort,
+        query: impl Fn(&dyn Rows) -> OpResult<T> + Send + 'static,
+    ) -> Result<T, Failure> {
+        self.backend.read_barrier().await?;
+        let found = self.reader.query_for(caller.into(), effort, query).await;
+        self.audit_state.count_denial_in(caller, attempt, "", &found);
+        found
+    }
+
+    /// Like [`Core::read_as`], for an administrative query that addresses no tree. A cluster administrator's query
+    /// does not queue with those of the tenants.
+    pub(crate) async fn admin_read<T: Send + 'static>(
+        &self,
+        token: TokenHash,
+        effort: Effort,
+        query: impl Fn(&dyn Rows) -> OpResult<T> + Send + 'static,
+    ) -> Result<T, Failure> {
+        self.backend.read_barrier().await?;
+        let found = match self.reader.is_administrator(token).await? {
+            true => self.reader.query(effort, query).await,
+            false => self.reader.query_for(token.into(), effort, query).await,
+        };
+        self.audit_state.count_denial_in(Caller::from(&token), Attempt::ADMINISTER, "", &found);
+        found
+    }
+
+    /// Returns the user of a verified identity. Only its first sign-in, or a change of its groups, is a write.
+    pub(crate) async fn sign_in(&self, request: SignIn) -> Result<SignedIn, Failure> {
+        if let Found::Current(user) = self.find_sign_in(request.clone()).await? {
+            return Ok(user);
+        }
+        self.reserve.check()?;
+        self.require_version(sign_in::SINCE).await?;
+        let new_user = PrincipalId::from_random(self.random.u128());
+        match self.propose(Op::SignIn { request: Box::new(request.clone()), new_user }).await? {
+            Reply::Client(answer) => answer?,
+            _ => return Err(unexpected_reply()),
+        };
+        match self.find_sign_in(request).await? {
+            // Another token of the subject may have changed the groups again.
+            Found::Current(user) | Found::Outdated(user) => Ok(user),
+            Found::Nothing => {
+                Err(Failure::new(ErrorCode::Forbidden, "the user was deleted while signing in"))
+            }
+        }
+    }
+
+    async fn find_sign_in(&self, request: SignIn) -> Result<Found, Failure> {
+        let caller = Caller::new(TokenHash(request.identity.token_hash()), None);
+        self.read_as(caller, Attempt::READ, Effort::Small, move |rows| sign_in::find(rows, &request)).await
+    }
+
+    /// Returns a page of tenants, and whether there are more.
+    pub async fn tenants(
+        &self,
+        token: TokenHash,
+        selector: TenantSelector,
+    ) -> Result<(Vec<TenantInfo>, bool), Failure> {
+        let effort = if selector == TenantSelector::Own { Effort::Small } else { Effort::Large };
+        self.admin_read(token, effort, move |rows| tenants(rows, &token, &selector)).await
+    }
+
+    /// Returns a page of a tenant's API keys, and whether there are more.
+    pub async fn keys(&self, token: TokenHash, query: KeyQuery) -> Result<(Vec<KeyInfo>, bool), Failure> {
+        let list = move |rows: &dyn Rows| tenant_keys(rows, &token, query.tenant, &query.after, query.limit);
+        self.admin_read(token, Effort::Large, list).await
+    }
+
+    /// Returns a page of users or groups, and the cursor of the next page.
+    pub async fn principals(
+        &self,
+        token: TokenHash,
+        query: PrincipalsQuery,
+    ) -> Result<PrincipalPage, Failure> {
+        let PrincipalsQuery { tenant, selector, after, limit } = query;
+        let list = move |rows: &dyn Rows| list_principals(rows, &token, tenant, &selector, &after, limit);
+        self.admin_read(token, Effort::Large, list).await
+    }
+
+    /// Returns a page of the shares of the caller's tenant, and whether there are more.
+    pub async fn shares(
+        &self,
+        caller: Caller,
+        query: ShareQuery,
+    ) -> Result<(Vec<(ShareId, ShareRow)>, bool), Failure> {
+        let list = move |rows: &dyn Rows| list_shares(rows, caller, query.after, query.limit);
+        self.read_as(caller, Attempt::READ, Effort::Large, list).await
+    }
+}

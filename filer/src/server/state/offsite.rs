@@ -1,0 +1,82 @@
+//! The state of the off-site copy.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use hay_metadata::offsite::Healing;
+use hay_offsite::Repository;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OnceCell, watch};
+
+use crate::server::config::OffsiteConfig;
+
+/// What only the shipping filer knows about the off-site copy.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Report {
+    /// Whether this filer is the leader and has a bucket.
+    pub is_shipping: bool,
+    /// Whether the last step failed.
+    pub has_failed: bool,
+    pub problem: Option<String>,
+    pub newest_point: NewestPoint,
+    /// The last request for a point that has been served.
+    pub served_request: u64,
+}
+
+/// The newest point that can be restored.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum NewestPoint {
+    /// The one that the metadata records.
+    #[default]
+    Published,
+    /// Damage affects the later ones.
+    Earlier {
+        time_ms: u64,
+    },
+    None,
+}
+
+#[derive(Default)]
+pub(crate) struct Requests {
+    /// The number of points that have been requested. A point serves the requests that precede its start.
+    points: AtomicU64,
+    pub(crate) is_audit_requested: AtomicBool,
+    /// A filer that fails to hand over its leadership tries its last point twice, but waits in vain only once.
+    pub(crate) has_last_point_timed_out: AtomicBool,
+    pub shipper_wakeup: Notify,
+    /// An unfinished healing is a request to the healer.
+    pub healing: Mutex<Option<Healing>>,
+    pub healer_wakeup: Notify,
+}
+
+impl Requests {
+    /// Returns the request's number.
+    pub(crate) fn request_point(&self) -> u64 {
+        let number = self.points.fetch_add(1, Ordering::SeqCst) + 1;
+        self.shipper_wakeup.notify_one();
+        number
+    }
+
+    pub fn points(&self) -> u64 {
+        self.points.load(Ordering::SeqCst)
+    }
+
+    pub fn take_audit_request(&self) -> bool {
+        self.is_audit_requested.swap(false, Ordering::SeqCst)
+    }
+}
+
+/// What the jobs share with the request handlers.
+#[derive(Default)]
+pub(crate) struct OffsiteState {
+    pub(crate) config: OffsiteConfig,
+    pub(crate) source: OnceCell<Repository>,
+    pub(crate) report: watch::Sender<Report>,
+    pub(crate) requests: Requests,
+    pub(crate) fetch_problem: Mutex<Option<String>>,
+}
+
+impl OffsiteState {
+    pub fn new(config: OffsiteConfig) -> Self {
+        Self { config, ..Self::default() }
+    }
+}

@@ -1,0 +1,63 @@
+//! Tests whether a copy can be read, for consistency checks and for the audit of losses.
+
+use bytes::Bytes;
+use hay_client::master::VolumeInfo;
+use hay_client::volume::NeedleRange;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::ContentHash;
+use hay_common::model::{Copy, CopyState, Location};
+
+use super::clients::ReadReplicas;
+
+/// Whether a failure of [`probe`] shows that the copy is gone, and not merely unavailable.
+pub(crate) fn is_lost(failure: &Failure) -> bool {
+    matches!(failure.code, ErrorCode::NotFound | ErrorCode::Corrupt | ErrorCode::VolumeNotFound)
+}
+
+/// Reads a copy from the first replica that serves it. Scrubbing verifies the data, so one byte is enough,
+/// unless `in_full` is set or the copy or its volume is known to be damaged.
+///
+/// # Errors
+/// `corrupt` or `not_found` only if every replica reported one of those.
+pub(crate) async fn probe(
+    replicas: &dyn ReadReplicas,
+    info: &VolumeInfo,
+    hash: &ContentHash,
+    copy: &Copy,
+    in_full: bool,
+) -> Result<(), Failure> {
+    read_copy(replicas, info, hash, copy, in_full).await.map(drop)
+}
+
+/// Like [`probe`], and returns the bytes.
+pub(crate) async fn read_copy(
+    replicas: &dyn ReadReplicas,
+    info: &VolumeInfo,
+    hash: &ContentHash,
+    copy: &Copy,
+    in_full: bool,
+) -> Result<Bytes, Failure> {
+    let Location::Volume { volume, cookie } = copy.location else { return Ok(Bytes::new()) };
+    let is_damaged = copy.state != CopyState::Live
+        || info.read_only_reason.is_some()
+        || info.members.iter().any(|member| member.damaged > 0);
+    let length = if in_full || is_damaged { copy.stored_bytes } else { 1 };
+    let range = NeedleRange { volume, key: copy.codec.needle_key(hash), cookie, offset: 0, length };
+    let mut reported: Option<Failure> = None;
+    for member in &info.members {
+        let read = match member.alive {
+            true => replicas.read(&member.address, range).await,
+            // Do not contact a dead server, which would cost a timeout for every content.
+            false => Err(Failure::new(ErrorCode::Unavailable, "the volume server is down")),
+        };
+        let Err(failure) = read else { return read };
+        // A server without the volume's file may get it back.
+        let code =
+            if failure.code == ErrorCode::VolumeNotFound { ErrorCode::Unavailable } else { failure.code };
+        // A failure that leaves open whether the needle exists takes precedence, and then `corrupt`.
+        if reported.as_ref().is_none_or(|earlier| is_lost(earlier) && code != ErrorCode::NotFound) {
+            reported = Some(Failure::new(code, format!("{}: {}", member.address, failure.message)));
+        }
+    }
+    Err(reported.unwrap_or_else(|| Failure::new(ErrorCode::Unavailable, "the volume has no replicas")))
+}

@@ -1,0 +1,141 @@
+//! Server-side copy, concatenation, append and overwrite (docs/design/large-files.md).
+//!
+//! Each builds a new manifest from ranges of existing files and new bytes. Whole chunks in the same tree gain
+//! a reference, and no data moves. Partial chunks are read and stored again. Between trees all data is
+//! copied, because one tenant's reference to a content does not entitle another to it.
+
+mod manifest;
+mod md5;
+mod source;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hay_client::filer::{BeginResult, Put, PutFile, SourceFile};
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::limits::FILE_BYTES_MAX;
+use hay_common::retry::RetryPolicy;
+
+pub(crate) use self::manifest::Target;
+pub(crate) use self::md5::{read_md5, without_md5};
+pub(crate) use self::source::{ByteSource, Segment};
+use crate::app::App;
+use crate::identity::auth::token;
+use crate::limits::COMPOSED_CHUNK_BYTES_MIN;
+use crate::transfer::ingest::links::follow_link;
+
+/// Retry policy for a source that changed during the operation. Other gateways may be appending to it too.
+const CONFLICT_RETRIES: RetryPolicy = RetryPolicy {
+    attempts_max: 60,
+    initial_delay: Duration::from_millis(2),
+    max_delay: Duration::from_millis(250),
+};
+
+/// Runs `attempt_once`, and retries it if a source changed meanwhile. A retry under the same
+/// `Idempotency-Key` returns the first response, whatever has happened to the sources.
+///
+/// # Errors
+/// Returns the error of `attempt_once`, or `source_changed` when the attempts are exhausted.
+pub(crate) async fn retry_on_conflict<F>(
+    app: &App,
+    target: &Target,
+    attempt_once: impl Fn() -> F,
+) -> Result<Put, Failure>
+where
+    F: Future<Output = Result<Put, Failure>>,
+{
+    if target.put.idempotency.is_some() {
+        let ticket = app.deps.filer.session().await?.ticket();
+        let outcome = app.deps.filer.begin(token(&target.caller), &ticket, &target.put, None, None).await;
+        // Any error will recur in the attempt below.
+        if let Ok(BeginResult::Finished(put)) = outcome {
+            return Ok(put);
+        }
+    }
+    let mut attempt = 0;
+    loop {
+        let error = match attempt_once().await {
+            Err(error) if is_retryable(error.code) => error,
+            result => return result,
+        };
+        attempt += 1;
+        let Some(pause) = CONFLICT_RETRIES.pause(attempt, app.deps.random.as_ref()) else {
+            return Err(error);
+        };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Whether the error means that nothing was done and a retry may succeed.
+fn is_retryable(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::SourceChanged
+            | ErrorCode::CopyGone
+            | ErrorCode::SessionExpired
+            | ErrorCode::SequencePassed
+    )
+}
+
+/// Builds a file from `segments`. `versions` identifies the source files as they were read, and the commit
+/// fails if one has changed. A link in the destination path is followed.
+///
+/// # Errors
+/// Returns `source_changed` if a source has changed, or any error from the volume servers or the filer.
+pub(crate) async fn build_file(
+    app: &Arc<App>,
+    target: &Target,
+    segments: &[Segment],
+    versions: &[SourceFile],
+) -> Result<Put, Failure> {
+    match build_at(app, target, segments, versions).await {
+        Err(error) if error.code == ErrorCode::IsLink => {
+            let (path, caller) = follow_link(&app.writes, &target.caller, &target.put.path, error).await?;
+            let target = Target { caller, put: PutFile { path, ..target.put.clone() } };
+            build_at(app, &target, segments, versions).await
+        }
+        result => result,
+    }
+}
+
+async fn build_at(
+    app: &Arc<App>,
+    target: &Target,
+    segments: &[Segment],
+    versions: &[SourceFile],
+) -> Result<Put, Failure> {
+    let size = segments.iter().fold(0, |total: u64, segment| total.saturating_add(segment.size()));
+    if size > FILE_BYTES_MAX {
+        return Err(Failure::new(
+            ErrorCode::TooLarge,
+            format!("the file exceeds the limit of {FILE_BYTES_MAX} bytes"),
+        ));
+    }
+    let (filer, caller) = (&app.deps.filer, token(&target.caller));
+    let session = filer.session().await?;
+    if let [Segment::SourceRange(source_range)] = segments
+        && let Some(content) = source_range.content()
+        && source_range.source.is_in_tree_of(app, &target.caller).await?
+    {
+        let md5 = md5::composed_md5(app, segments, versions).await?;
+        let put = target.put.clone();
+        match filer.compose(caller, &session.ticket(), put, content, versions.to_vec(), md5).await {
+            // The existing copies are unreliable or lack the required encryption. Their data can still be
+            // read and stored again.
+            Err(missing_copy) if missing_copy.code == ErrorCode::CopyGone => {}
+            result => return result,
+        }
+    }
+    let mut is_encrypted = false;
+    if size > COMPOSED_CHUNK_BYTES_MIN as u64 {
+        // Check the write before any data is copied.
+        match filer.begin(caller, &session.ticket(), &target.put, None, Some(size)).await? {
+            BeginResult::Finished(put) => return Ok(put),
+            BeginResult::Proceed { required_encryption: required, .. } => is_encrypted = required.is_some(),
+        }
+    }
+    let md5 = md5::composed_md5(app, segments, versions).await?;
+    manifest::ManifestBuilder::new(app, target, session, size, is_encrypted, md5)
+        .build(segments, versions)
+        .await
+}

@@ -1,0 +1,188 @@
+//! Starts and stops a gateway.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use super::accept::Listeners;
+use super::tls::Acceptor;
+use crate::config::{GatewayConfig, GatewayDeps, S3Config};
+use crate::jobs::backup_schedule::ScheduledBackups;
+use crate::memory::spill::SpillDir;
+use crate::{app, jobs, routes, server};
+
+/// Interval of histogram upkeep, which keeps the histograms small when metrics are not scraped.
+pub(crate) const METRICS_UPKEEP: Duration = Duration::from_secs(5);
+
+/// Why a gateway failed to start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The listener's address could not be determined.
+    #[error("cannot use the HTTP listener: {0}")]
+    Listener(#[from] std::io::Error),
+    /// The spill directory is unusable.
+    #[error("cannot use {0} as the spill directory: {1}")]
+    SpillDir(PathBuf, std::io::Error),
+    /// The gateway would serve unencrypted HTTP on a non-loopback address.
+    #[error(
+        "{0} is reachable from other machines and the gateway has no TLS certificate; pass --tls-cert and \
+         --tls-key, listen on 127.0.0.1, or pass --insecure-no-tls"
+    )]
+    InsecureAddress(SocketAddr),
+    /// The TLS library refused its settings.
+    #[error("cannot configure TLS: {0}")]
+    Tls(#[from] rustls::Error),
+}
+
+/// A running gateway.
+pub struct Gateway {
+    address: SocketAddr,
+    s3_address: Option<SocketAddr>,
+    app: Arc<app::App>,
+    shutdown: CancellationToken,
+    task: JoinHandle<()>,
+}
+
+impl Gateway {
+    /// Serves HTTP or HTTPS on `listeners` until `shutdown` is cancelled. The metrics recorder must already be
+    /// installed.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub fn start(
+        config: GatewayConfig,
+        deps: GatewayDeps,
+        listeners: Listeners,
+        shutdown: CancellationToken,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        // Boxed, so that this code is compiled once with this crate instead of in every program that starts a
+        // gateway.
+        Box::pin(Self::serve(config, deps, listeners, shutdown))
+    }
+
+    async fn serve(
+        config: GatewayConfig,
+        deps: GatewayDeps,
+        listeners: Listeners,
+        shutdown: CancellationToken,
+    ) -> Result<Self, StartError> {
+        let address = listeners.http.local_addr()?;
+        let s3_address = listeners.s3.as_ref().map(|listener| listener.local_addr()).transpose()?;
+        let tls = Acceptor::of(&config)?;
+        let is_https = tls.is_some();
+        let addresses = std::iter::once(address).chain(s3_address);
+        for address in addresses.filter(|address| !is_https && !address.ip().is_loopback()) {
+            if !config.allow_insecure_http {
+                return Err(StartError::InsecureAddress(address));
+            }
+            tracing::warn!(
+                %address,
+                "serving HTTP without TLS on a non-loopback address; tokens and files can be intercepted"
+            );
+        }
+        let spill = spill_dir(&config, &deps).await?;
+        let computes_md5 = config.computes_md5 || s3_address.is_some();
+        let s3 = S3Config { port: s3_address.map(|address| address.port()), ..config.s3 };
+        let config = GatewayConfig { computes_md5, s3, ..config };
+        let app = app::App::new(config, deps, spill, shutdown.clone());
+        let jobs = run_background_jobs(Arc::clone(&app), shutdown.clone());
+        let serving = server::accept::run(Arc::clone(&app), listeners, tls, shutdown.clone());
+        let task = tokio::spawn(async move {
+            tokio::join!(serving, jobs);
+        });
+        tracing::info!(%address, https = is_https, "gateway listening");
+        Ok(Self { address, s3_address, app, shutdown, task })
+    }
+
+    /// The listening address.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The listening address of the S3 API, if it is enabled.
+    pub fn s3_address(&self) -> Option<SocketAddr> {
+        self.s3_address
+    }
+
+    /// Checks that every role the gateway depends on is ready.
+    ///
+    /// # Errors
+    /// Returns the roles that are not ready, with the reasons.
+    pub async fn ready(&self) -> Result<(), String> {
+        let reasons = routes::health::not_ready_reasons(&self.app).await;
+        if reasons.is_empty() {
+            return Ok(());
+        }
+        Err(reasons
+            .into_iter()
+            .map(|(role, reason)| format!("{role}: {reason}"))
+            .collect::<Vec<_>>()
+            .join("; "))
+    }
+
+    /// Stops accepting connections, and waits up to the grace period for requests in flight.
+    pub async fn shutdown(self) {
+        self.shutdown.cancel();
+        if let Err(error) = self.task.await {
+            tracing::error!(%error, "gateway task failed");
+        }
+    }
+}
+
+pub(crate) async fn spill_dir(
+    config: &GatewayConfig,
+    deps: &GatewayDeps,
+) -> Result<Option<SpillDir>, StartError> {
+    let Some(dir) = config.spill_dir.clone() else { return Ok(None) };
+    let (disk, reserve) = (deps.disk.clone(), config.free_space_reserve_bytes);
+    let opening = tokio::task::spawn_blocking({
+        let dir = dir.clone();
+        move || SpillDir::open(disk, dir, reserve)
+    });
+    let opened = opening.await.unwrap_or_else(|join_error| Err(std::io::Error::other(join_error)));
+    opened.map(Some).map_err(|error| StartError::SpillDir(dir, error))
+}
+
+pub(crate) async fn run_background_jobs(app: Arc<app::App>, shutdown: CancellationToken) {
+    let upkeep = async {
+        loop {
+            if let Some(cache) = &app.reads.read_cache {
+                cache.free_expired(app.deps.clock.monotonic());
+            }
+            // For the operations port, which renders the metrics without calling the gateway.
+            routes::health::sample_metrics(&app);
+            tokio::time::sleep(METRICS_UPKEEP).await;
+            app.deps.metrics.run_upkeep();
+        }
+    };
+    let certificate_reload = async {
+        match app.config.certificate.clone() {
+            Some(certificate) => certificate.watch().await,
+            None => std::future::pending().await,
+        }
+    };
+    // The job stops when this function drops it.
+    let (_running, stop) = tokio::sync::watch::channel(false);
+    let backups = async {
+        match app.config.backups {
+            Some(schedule) => app.jobs.run(ScheduledBackups::new(Arc::clone(&app), schedule), stop).await,
+            None => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        () = shutdown.cancelled() => {}
+        () = backups => {}
+        () = certificate_reload => {}
+        () = upkeep => {}
+        () = app.admission.refresh_periodically() => {}
+        () = app.credentials.issuers.refresh_periodically() => {}
+        () = jobs::rewrap::rewrap_periodically(&app) => {}
+        () = jobs::key_health::monitor(&app) => {}
+        () = app.secrets.renew_credentials() => {}
+    }
+}

@@ -1,0 +1,69 @@
+//! Computes the MD5 of a file that is written through the native API. S3 reports it as the ETag.
+
+use bytes::Bytes;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::model::Md5;
+use hay_s3::checksum::Hasher;
+use tokio::task::JoinHandle;
+
+use super::path::WritePath;
+use super::write::FileWrite;
+
+/// Longer data is hashed on the blocking pool. This much takes about as long as the handoff.
+const INLINE_BYTES_MAX: usize = 16 << 10;
+
+/// Hashes a file in order, one step behind its reader.
+pub(crate) struct FileMd5(State);
+
+enum State {
+    /// The gateway computes no MD5.
+    Off,
+    Idle(Box<Hasher>),
+    Busy(JoinHandle<Box<Hasher>>),
+}
+
+impl FileMd5 {
+    /// Ignores the data and yields no MD5.
+    pub(crate) const OFF: Self = Self(State::Off);
+
+    /// Starts an MD5, if this gateway computes them.
+    pub(crate) fn new(writes: &WritePath) -> Self {
+        if writes.config.computes_md5 { Self(State::Idle(Box::new(Hasher::md5()))) } else { Self::OFF }
+    }
+
+    /// Like [`FileMd5::new`], unless the body computes its own.
+    pub(super) fn for_write<W: FileWrite>(writes: &WritePath) -> Self {
+        if W::NEEDS_MD5 { Self::new(writes) } else { Self::OFF }
+    }
+
+    /// Adds the next bytes.
+    pub(crate) async fn update(&mut self, data: &Bytes) -> Result<(), Failure> {
+        let Some(mut hasher) = self.take_hasher().await? else { return Ok(()) };
+        self.0 = if data.len() <= INLINE_BYTES_MAX {
+            hasher.update(data);
+            State::Idle(hasher)
+        } else {
+            let data = data.clone();
+            State::Busy(tokio::task::spawn_blocking(move || {
+                hasher.update(&data);
+                hasher
+            }))
+        };
+        Ok(())
+    }
+
+    pub(crate) async fn finish(mut self) -> Result<Option<Md5>, Failure> {
+        Ok(self.take_hasher().await?.and_then(|hasher| hasher.finish().try_into().ok()))
+    }
+
+    async fn take_hasher(&mut self) -> Result<Option<Box<Hasher>>, Failure> {
+        match std::mem::replace(&mut self.0, State::Off) {
+            State::Off => Ok(None),
+            State::Idle(hasher) => Ok(Some(hasher)),
+            State::Busy(job) => job
+                .await
+                .map(Some)
+                .map_err(|_| Failure::new(ErrorCode::Internal, "the task that computes an MD5 failed")),
+        }
+    }
+}

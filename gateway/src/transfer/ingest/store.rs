@@ -1,0 +1,159 @@
+//! Hashes a single chunk and stores it in a volume.
+
+use bytes::Bytes;
+use hay_client::filer::{ChunkRef, IncomingBytes};
+use hay_client::writer::APPEND_RETRY;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{ContentHash, CopyId};
+use hay_common::limits::CHUNK_BYTES_MAX;
+use hay_common::model::{Chunk, Copy, CopyState, Location};
+use sha2::{Digest, Sha256};
+
+use super::path::WritePath;
+use crate::memory::chunk::BufferedChunk;
+use crate::transfer::ingest::uploader::Uploader;
+
+/// Larger chunks are hashed on the blocking pool. Hashing 64 KiB takes about 40 µs, as does the handoff.
+const HASH_INLINE_BYTES_MAX: usize = 64 << 10;
+
+/// SHA-256 of a chunk.
+pub(crate) async fn hash_of(data: &Bytes) -> Result<ContentHash, Failure> {
+    if data.len() <= HASH_INLINE_BYTES_MAX {
+        return Ok(ContentHash(Sha256::digest(data).into()));
+    }
+    let data = data.clone();
+    let hashed = tokio::task::spawn_blocking(move || ContentHash(Sha256::digest(&data).into())).await;
+    hashed.map_err(|_| Failure::new(ErrorCode::Internal, "the task that hashes a chunk failed"))
+}
+
+/// Describes `data` as a chunk.
+///
+/// # Errors
+/// Returns `internal` if it exceeds the chunk size, which is a bug in the caller.
+pub(crate) fn chunk_of(hash: ContentHash, data: &Bytes) -> Result<Chunk, Failure> {
+    match u32::try_from(data.len()) {
+        Ok(size) if data.len() <= CHUNK_BYTES_MAX => Ok(Chunk { hash, size }),
+        _ => Err(Failure::new(
+            ErrorCode::Internal,
+            format!("a chunk of {} bytes exceeds the maximum chunk size", data.len()),
+        )),
+    }
+}
+
+/// A chunk's destination and quota impact, for the filer's checks before it is stored.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Destination<'p> {
+    /// The destination path. Without one, the tree's strictest encryption policy applies.
+    pub(crate) path: Option<&'p str>,
+    /// How the chunk will count against the quota.
+    pub(crate) incoming: IncomingBytes,
+}
+
+impl<'p> Destination<'p> {
+    /// For a chunk that adds `bytes` to the tenant's usage.
+    pub(crate) fn adding(path: Option<&'p str>, bytes: u64) -> Self {
+        Self { path, incoming: IncomingBytes { bytes, replaces: false } }
+    }
+
+    /// For a chunk that is a whole file and replaces any existing one.
+    pub(crate) fn replacing(path: Option<&'p str>, chunk: &Chunk) -> Self {
+        Self { path, incoming: IncomingBytes { bytes: chunk.size.into(), replaces: true } }
+    }
+}
+
+/// Returns a reference to the tenant's existing copy of the chunk, or else appends a new copy.
+///
+/// # Errors
+/// Returns `quota_exceeded` before anything is appended, `key_unavailable` if the existing copy cannot be
+/// decrypted, or the error of the last append attempt.
+pub(crate) async fn reuse_or_append(
+    writes: &WritePath,
+    uploader: &impl Uploader,
+    chunk: Chunk,
+    destination: Destination<'_>,
+    buffered: &mut BufferedChunk,
+) -> Result<ChunkRef, Failure> {
+    // Only the tenant's own rows are consulted, so neither responses nor timing reveal what other tenants
+    // store.
+    let found = uploader.find_owned(writes, chunk.hash, destination).await?;
+    buffered.required_encryption = found.required_encryption.map(Box::new);
+    let is_owned = found.owned.first() == Some(&true);
+    if (is_owned && uploader.caller().may_deduplicate()) || uploader.has_sent(&chunk.hash) {
+        // Verify that the stored copy can be decrypted, because the client may delete its own copy once this
+        // write succeeds.
+        for existing_secret in &found.required_secrets {
+            writes.secrets.unwrap_cached(existing_secret).await?;
+        }
+        writes.meters.deduplicated_chunks.increment(1);
+        return Ok(ChunkRef { chunk, new_copy: None });
+    }
+    append(writes, chunk, buffered).await
+}
+
+/// Compresses and encrypts a chunk as needed, and appends it to a writable volume.
+///
+/// # Errors
+/// Returns the error of the last attempt.
+pub(crate) async fn append(
+    writes: &WritePath,
+    chunk: Chunk,
+    buffered: &mut BufferedChunk,
+) -> Result<ChunkRef, Failure> {
+    encode(writes, &chunk, buffered).await?;
+    let (codec, stored_bytes) = (buffered.codec, buffered.data.len() as u32);
+    let stored = writes.writer.store(codec.needle_key(&chunk.hash), codec, buffered.data.clone()).await?;
+    writes.meters.appended_chunks.increment(1);
+    writes.meters.content_bytes.increment(u64::from(chunk.size));
+    writes.meters.stored_bytes.increment(u64::from(stored_bytes));
+    writes.meters.hedges.increment(u64::from(stored.hedges));
+    let copy = Copy {
+        id: CopyId::from_random(writes.deps.random.u128()),
+        location: Location::Volume { volume: stored.volume, cookie: stored.cookie },
+        codec,
+        stored_bytes,
+        state: CopyState::Live,
+    };
+    Ok(ChunkRef { chunk, new_copy: Some(copy) })
+}
+
+/// Runs `commit` with a reference to a stored chunk. If its copy has disappeared, appends the chunk again and
+/// retries.
+///
+/// # Errors
+/// Returns the error of the last attempt.
+pub(crate) async fn commit_reference<T, F>(
+    writes: &WritePath,
+    mut reference: ChunkRef,
+    buffered: &mut BufferedChunk,
+    commit: impl Fn(ChunkRef) -> F,
+) -> Result<T, Failure>
+where
+    F: Future<Output = Result<T, Failure>>,
+{
+    let mut attempt = 0;
+    loop {
+        attempt += 1;
+        let missing_copy = match commit(reference).await {
+            Err(failure) if failure.code == ErrorCode::CopyGone => failure,
+            result => return result,
+        };
+        let Some(pause) = APPEND_RETRY.pause(attempt, writes.deps.random.as_ref()) else {
+            return Err(missing_copy);
+        };
+        tokio::time::sleep(pause).await;
+        reference = append(writes, reference.chunk, buffered).await?;
+    }
+}
+
+/// Compresses and encrypts a chunk for storage.
+///
+/// # Errors
+/// Returns `key_unavailable` if encryption is required and the gateway has no master key.
+pub(crate) async fn encode(
+    writes: &WritePath,
+    chunk: &Chunk,
+    buffered: &mut BufferedChunk,
+) -> Result<(), Failure> {
+    writes.chunk_codec.compress(buffered).await;
+    writes.chunk_codec.encrypt(&writes.secrets, &chunk.hash, buffered).await
+}

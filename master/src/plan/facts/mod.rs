@@ -1,0 +1,12 @@
+//! What the map and the reports say about volumes and servers.
+
+pub(crate) mod compare;
+pub(crate) mod eligibility;
+pub(crate) mod faults;
+pub(crate) mod mixed;
+pub(crate) mod replicas;
+pub(crate) mod shards;
+pub(crate) mod space;
+pub(crate) mod stray_files;
+pub(crate) mod successors;
+pub(crate) mod tiers;

@@ -1,0 +1,5 @@
+//! Describes tiers, disks and erasure coding for operators.
+
+pub(crate) mod coding;
+pub(crate) mod disks;
+pub(crate) mod usage;
