@@ -16,7 +16,7 @@ CARGO = cargo --locked
 INTEROP = HAY_COCKROACH='$(CURDIR)/.cache/cockroach/bin/cockroach' HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
 
 .NOTPARALLEL:
-.PHONY: help run cluster build build-quick install package image check test test-interop test-kubernetes test-upgrade soak soak-e2e soak-crates soak-volumes soak-clients fuzz bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
+.PHONY: help run cluster build build-quick install package image check test test-interop test-kubernetes test-upgrade release-check soak soak-e2e soak-crates soak-volumes soak-clients fuzz bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' Makefile | expand -t 22
@@ -53,6 +53,7 @@ check: setup-tests ## Test and lint one crate with few seeds: make check P=filer
 test: lint-scripts ## Run the lints and tests that need only Debian, crates.io and PyPI
 	python3 -B -m unittest discover --quiet --start-directory bench/tests --top-level-directory .
 	python3 -B -m unittest discover --quiet --start-directory scripts/released_api/tests --top-level-directory .
+	python3 -B -m unittest discover --quiet --start-directory scripts/release_check/tests --top-level-directory .
 	@bash scripts/test.sh
 
 test-interop: setup-tests setup-interop ## Test against MinIO, Vault, CockroachDB, S3 clients and Helm, and lint the console, as CI does after make test
@@ -63,34 +64,25 @@ test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root
 	@$(if $(filter csi,$(or $(T),csi)),sh scripts/setup-interop.sh csi-sidecars)
 	@mkdir -p target/kubernetes
 	@sh scripts/image.sh --base debootstrap --binary '$(or $(HAY_BINARY),target/release/hay)' \
-		$(if $(HAY_BINARY),--size-max 1000) --tag haystore:test --archive target/kubernetes/image.tar
+		$(if $(filter-out %/release/hay,$(HAY_BINARY)),--size-max 1000) --tag haystore:test --archive target/kubernetes/image.tar
 	python3 -B tests/kubernetes/run.py target/kubernetes/cluster --image target/kubernetes/image.tar --scenarios $(T)
 
 test-upgrade: setup-tests setup-interop $(if $(HAY_BINARY),,build-quick) ## Upgrade a cluster under load [UPGRADE_FROM=COMMIT T=rocksdb|postgres]
 	@$(if $(HAY_OLD_BINARY),,sh scripts/build-commit.sh '$(UPGRADE_FROM)')
 	.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/s3/upgrade.py -k '$(T)'
 
-# Link-time optimisation would compile all dependencies again for every test binary.
-soak-%: export CARGO_PROFILE_RELEASE_LTO = false
-soak: soak-e2e soak-crates soak-volumes soak-clients ## Run the tests at full size, for many hours
-soak-e2e soak-crates soak-volumes soak-clients: setup-tests setup-interop build
+release-check: $(if $(filter 0,$(MINUTES)),,setup-tests setup-interop) ## Build the packages and continue their checks [MINUTES=60 T='UNIT…']
+	@$(INTEROP) exec python3 -B -m scripts.release_check $(if $(MINUTES),--minutes '$(MINUTES)') --only '$(T)' \
+		$(if $(HAY_BINARY),--binary '$(HAY_BINARY)')
 
-soak-e2e:
-	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release -p hay-e2e --features interop -- --nocapture
-
-soak-crates:
-	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release --workspace --exclude hay-e2e --exclude hay-volume-server --features hay-bucket/interop,hay-filer/interop -- --nocapture
-
-soak-volumes:
-	HAY_SOAK=1 HAY_STEPS=3 HAY_SEEDS=100000 HAY_NEEDLES=10000000 $(CARGO) test --release -p hay-volume-server -- --nocapture --test-threads=1
-
-soak-clients:
-	@sh scripts/setup.sh soak
-	@sh scripts/setup-interop.sh soak
-	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 -m soak
-	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 --backend postgres -m 'not interop and not soak'
-	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 --backend distributed -m 'not interop and not soak'
-	HAY_SOAK=1 HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest clients/python --backend postgres
+# Earlier names for parts of the release check.
+soak: T = e2e-* crates-* optimised-* *-seed* s3-* python
+soak-e2e: T = e2e-*
+soak-crates: T = crates-* optimised-large-cluster cluster-seed*
+soak-volumes: T = crates-stores crates-other optimised-crashes optimised-volumes volume-seed*
+soak-clients: T = s3-* python
+soak soak-e2e soak-crates soak-volumes soak-clients:
+	@$(MAKE) --no-print-directory release-check T='$(T)'
 
 fuzz: ## Fuzz each parser for ten minutes, two at a time [T=TARGET FUZZ_SECONDS=600 FUZZ_JOBS=2]
 	@sh scripts/setup-interop.sh fuzz
@@ -122,7 +114,7 @@ lint-scripts: setup-tests
 	shellcheck .ci/run scripts/*.sh tests/kubernetes/cluster/*.sh deploy/debian/post* deploy/debian/prerm
 	.cache/python/bin/ruff check --no-cache --quiet tests bench scripts clients
 	.cache/python/bin/ruff format --no-cache --quiet --diff bench tests/s3 scripts clients
-	.cache/python/bin/mypy --strict --no-error-summary --cache-dir target/mypy bench scripts
+	.cache/python/bin/mypy --strict --no-error-summary --cache-dir target/mypy --exclude release_check/tests bench scripts
 	.cache/python/bin/mypy --strict --no-error-summary --cache-dir target/mypy \
 		--config-file clients/python/pyproject.toml clients/python/src
 	.cache/python/bin/python -B scripts/http_reference.py --check

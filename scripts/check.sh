@@ -17,7 +17,7 @@ if [ "$name" = e2e ]; then
     cargo --locked build -p hay-cli -p hay-features
 fi
 # The tests come first, so that they start as soon after an edit as possible.
-HAY_QUICK=1 cargo --locked test -p "hay-$name" --tests -- ${filter:+"$filter"}
+HAY_QUICK=1 cargo --locked test -p "hay-$name" --tests -- --skip _in_soak ${filter:+"$filter"}
 cargo fmt -p "hay-$name" --check
 cargo --locked clippy -p "hay-$name" --all-targets --no-deps -- -D warnings
 sh scripts/dependency-cache.sh save debug

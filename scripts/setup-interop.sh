@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs the programs that `make test-interop` runs into the build cache. `setup-interop.sh bench` installs
-# those of `make bench` instead, `soak` the large clients that only `make soak` runs, and `console` only the
+# those of `make bench` instead, `soak` the large clients that only `make release-check` runs, and `console` only the
 # console's linters. `csi-sidecars` builds those of `make test-kubernetes`, and `fuzz` builds cargo-fuzz.
 # This does nothing if they are present.
 set -eu

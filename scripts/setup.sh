@@ -3,7 +3,7 @@
 # outside the tree. `setup.sh tests` adds the linters and the programs that tests start.
 # `setup.sh packages` leaves out RocksDB, so that the caller can compile it beside the Rust code.
 # `setup.sh bench` installs only the system packages that `make bench` runs. `setup.sh bench N` adds LLVM N's tools.
-# `setup.sh soak` adds Java and Maven, for the S3 clients that only `make soak` runs.
+# `setup.sh soak` adds Java and Maven, for the S3 clients that only `make release-check` runs.
 # It does nothing if everything is present.
 set -eu
 cd "$(dirname "$0")/.."

@@ -1,6 +1,7 @@
 #!/bin/bash
 # Builds, tests and lints the workspace. Called by `make test`.
 # `test.sh interop`, called by `make test-interop`, runs only the tests that need programs from conda-forge.
+# `test.sh rust ARGUMENT...`, called by `make release-check`, runs `cargo test` on the same build.
 #
 # The end-to-end tests spend much of their time waiting for processes. They therefore start as soon as `hay` is
 # built, and the remaining builds use the idle CPU time at a low priority.
@@ -14,6 +15,11 @@ all=("${options[@]}" --workspace)
 # This selection has those features too. Its unit tests fill the cores while the last crates of `hay` compile.
 first=("${options[@]}" -p hay-cli -p hay-e2e -p hay-bucket -p hay-filer -p hay-volume-server)
 logs=${CARGO_TARGET_DIR:-target}/ci/logs
+
+if [ "${1:-}" = rust ]; then
+    sh scripts/dependency-cache.sh restore ci || exit
+    exec cargo test "${all[@]}" --no-fail-fast "${@:2}"
+fi
 
 # Tests that do not depend on the kind of file system keep their files in /dev/shm, if it has 8 GiB free.
 export HAY_FAST_TMPDIR=${TMPDIR:-/tmp}
@@ -81,10 +87,10 @@ finish() {
 
 end_to_end() {
     local status=0
-    step "end-to-end tests" rust_tests --test e2e -- --skip interop || status=1
+    step "end-to-end tests" rust_tests --test e2e -- --skip interop --skip _in_soak || status=1
     TMPDIR=$HAY_FAST_TMPDIR step "S3 tests (embedded)" s3_tests -m "not interop and not soak" || status=1
     step "Python package" python_tests clients/python || status=1
-    # PostgreSQL, HTTPS and a cluster, for the tests that depend most on the metadata. `make soak` runs them all.
+    # PostgreSQL, HTTPS and a cluster, for the tests that depend most on the metadata. `make release-check` runs them all.
     step "S3 tests (postgres)" s3_tests --backend postgres -m "not interop and not soak" \
         -k "test_agreement.py or test_listing.py or test_lock.py or test_objects.py or test_versions.py" || status=1
     return $status

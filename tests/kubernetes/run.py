@@ -58,7 +58,8 @@ def main() -> int:
     cluster = Cluster.create(arguments.directory, nodes=3, images=[arguments.image])
     try:
         # The scenarios run inside the cluster's network, from which they can reach pods and Services.
-        argv = [sys.executable, __file__, str(cluster.directory), f"--tag={arguments.tag}", "--scenarios"]
+        argv = [sys.executable, "-B", __file__, str(cluster.directory), f"--tag={arguments.tag}"]
+        argv.append("--scenarios")
         if arguments.scenarios != STANDALONE:
             argv.append("install")
         return subprocess.run(cluster.command(argv + arguments.scenarios), check=False).returncode

@@ -10,7 +10,7 @@ use reqwest::Method;
 use serde_json::{Map, Value};
 
 use crate::harness::{
-    Api, Pattern, Response, Server, StartOptions, Stopwatch, etag_of, hay, is_soak_run, load_permit, seed,
+    Api, Pattern, Response, Server, StartOptions, Stopwatch, etag_of, hay, measurement_permit, seed,
     test_size,
 };
 
@@ -78,7 +78,7 @@ async fn usage(api: &Api) -> String {
 
 #[tokio::test]
 async fn indistinguishable_by_responses_work_usage_and_quota() {
-    let _permit = load_permit().await;
+    let _permit = measurement_permit().await;
     let (server, seed) = (Server::start_with(StartOptions::unstaged()), seed());
     let (victim, prober) = (tenant(&server, "other"), tenant(&server, "own"));
     // A small chunk, a large chunk and two chunks.
@@ -179,16 +179,13 @@ async fn compare_latencies(server: &Server, samples: u64, seed: u64) -> [f64; 2]
     [z_score(new_content, other_tenant), z_score(new_content, same_tenant)]
 }
 
-/// Timings are meaningful only on an idle machine, so this runs only under `make soak`.
+/// Timings are meaningful only on an idle machine, so this runs only in the release check.
 #[tokio::test]
-async fn indistinguishable_by_put_latency() {
-    if !is_soak_run() {
-        return;
-    }
-    let _permit = load_permit().await;
+async fn indistinguishable_by_put_latency_in_soak() {
+    let _permit = measurement_permit().await;
     let seed = seed();
     let [other_tenant, same_tenant] =
-        compare_latencies(&Server::start(), test_size("HAY_SAMPLES", 0, 10_000), seed).await;
+        compare_latencies(&Server::start(), test_size("HAY_SAMPLES", 10_000, 10_000), seed).await;
     println!("z-scores against new content: another tenant's {other_tenant:.1}, own {same_tenant:.1}");
     // This fails by chance once in a thousand runs.
     assert!(other_tenant.abs() < 3.3, "latency reveals other tenants' contents: z-score {other_tenant}");

@@ -128,10 +128,7 @@ async fn erasure_survives_a_kill_at_each_step_in_a_server() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn erasure_survives_a_kill_at_each_step_in_a_cluster() {
-    if !is_soak_run() {
-        return;
-    }
+async fn erasure_survives_a_kill_at_each_step_in_a_cluster_in_soak() {
     let _permit = cluster_permit().await;
     let (cluster, _) = start_cluster(4, 2, &["--erasure=2+2"]).await;
     kill_at_steps(cluster, 2).await;

@@ -9,7 +9,7 @@ use super::setup::start_server;
 use super::shards::{Shard, wait_settled};
 use crate::full_disk::small_disk::SmallDisk;
 use crate::harness::{
-    LogWatch, disk_permit, free_address, hay, is_soak_run, pattern_bytes, regular_files, s3_send_with, seed,
+    LogWatch, disk_permit, free_address, hay, pattern_bytes, regular_files, s3_send_with, seed,
 };
 use crate::tiers::admin::{Admin, TIMEOUT, location};
 use crate::tiers::files::{File, LARGE_BYTES, SMALL_BYTES};
@@ -123,10 +123,7 @@ async fn erasure_reclaims_files_deleted_during_and_after_coding() {
 }
 
 #[tokio::test]
-async fn erasure_keeps_the_replica_when_a_disk_fills_during_coding() {
-    if !is_soak_run() {
-        return;
-    }
+async fn erasure_keeps_the_replica_when_a_disk_fills_during_coding_in_soak() {
     let _permit = disk_permit().await;
     let (disk, dirs) = (SmallDisk::new(4 << 30, 64 << 20), TierDirs::new());
     std::os::unix::fs::symlink(disk.path(), dirs.path("disk-3")).unwrap();

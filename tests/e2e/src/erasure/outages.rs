@@ -2,7 +2,7 @@
 
 use super::setup::{accept_shards, start_cluster, wait_servers};
 use super::shards::{Shard, wait_rebuilt, wait_settled};
-use crate::harness::{cluster_permit, is_soak_run, seed};
+use crate::harness::{cluster_permit, seed};
 use crate::tiers::admin::{TIMEOUT, location};
 use crate::tiers::files::{File, LARGE_BYTES};
 
@@ -47,10 +47,7 @@ async fn erasure_cluster_needs_enough_hosts_and_recovers_from_outages() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn erasure_auto_waits_for_hosts_and_balancing_moves_shards() {
-    if !is_soak_run() {
-        return;
-    }
+async fn erasure_auto_waits_for_hosts_and_balancing_moves_shards_in_soak() {
     let _permit = cluster_permit().await;
     let (mut cluster, admin) =
         start_cluster(2, 2, &["--erasure=auto", "--erasure-after=3s", "--balance=off"]).await;
