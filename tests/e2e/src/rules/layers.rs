@@ -98,6 +98,12 @@ fn paths<'a>(mut module: Vec<&'a str>, code: &'a str) -> Vec<Vec<&'a str>> {
     let mut outer = Vec::new();
     while let [token, after @ ..] = rest {
         match rest {
+            // A visibility is no import.
+            ["pub", "(", "in", after @ ..] => {
+                rest = after;
+                expand(&mut rest, Vec::new());
+                continue;
+            }
             ["crate" | "super", "::", ..] => {
                 found.extend(expand(&mut rest, module.clone()).into_iter().map(|(path, _)| path));
                 continue;
@@ -217,7 +223,7 @@ fn rules_follow_imports_within_a_folder() {
         let found = violations(&scope, &[("low.rs", code)]);
         assert!(matches!(&found[..], [only] if only.ends_with("points up to `high`")), "{code}: {found:?}");
     }
-    assert_eq!(violations(&scope, &[("low.rs", "use crate::high;")]), [""; 0]);
+    assert_eq!(violations(&scope, &[("low.rs", "use crate::high; pub(in crate::plan) fn f() {}")]), [""; 0]);
     let scope = Scope { is_one_layer: true, ..scope };
     let files = [("low.rs", "use super::high;"), ("high.rs", "use super::low;")];
     assert_eq!(violations(&scope, &files[..1]), [""; 0]);
