@@ -66,10 +66,10 @@ class OldCluster(Server):
         self.hay(f"volume move {volume} --to {tier} --wait")
         assert volume in self.volumes(tier)
 
-    def demote_all(self, tier):
-        """Empties the hot tier, and returns the volumes that had contents."""
+    def demote_all(self, tier, sources=("hot",)):
+        """Empties the source tiers, and returns the volumes that had contents."""
         moved = []
-        for volume in self.volumes("hot"):
+        for volume in [volume for source in sources for volume in self.volumes(source)]:
             try:
                 self.move(volume, tier)
                 moved.append(volume)
@@ -170,7 +170,9 @@ def test_rolling_upgrade_fails_no_request(cluster):
         encrypted.change()
         for size in SIZES:
             tiered.write(random.choice(["native", "s3"]), size)
-        demoted.append(cluster.demote_all(tier)[0])
+        # If the warm directories have registered first, the first writes go there.
+        sources = ("hot", "warm") if tier == "cold" else ("hot",)
+        demoted.append(cluster.demote_all(tier, sources)[0])
     cold, warm, moving = demoted
     presigned = tenant.s3.generate_presigned_url(
         "get_object", {"Bucket": tiered.bucket, "Key": min(tiered.digests)}
