@@ -61,7 +61,8 @@ SIMULATIONS = [
 # A group is a name, its filters and its minutes. A test belongs to the first group that selects it.
 Group = tuple[str, str, float]
 END_TO_END: list[Group] = [
-    ("faults", "cluster::faults::", 12),
+    ("lost-masters", "cluster::faults::cluster_tolerates_volume_server_partitioned_from_masters", 20),
+    ("faults", "cluster::faults::", 17),
     ("failover", "cluster::filers:: cluster::master_failover:: cluster::orphans:: cluster::reshape::", 8),
     ("cluster", "cluster::", 12),
     ("erasure", "erasure::", 6),
