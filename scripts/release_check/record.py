@@ -9,7 +9,7 @@ from pathlib import Path
 
 
 class CheckError(Exception):
-    """The check cannot go on. The message names the next step."""
+    """The check cannot continue. The message names the next step."""
 
 
 @dataclass(frozen=True)
