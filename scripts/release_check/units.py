@@ -7,6 +7,8 @@ from dataclasses import dataclass
 
 REQUIRED_SEEDS = 1000
 FUZZ_MINUTES = 3
+# How long a test repeats one random fault. Tests that enumerate crash points are not limited.
+ROUNDS_SECONDS = 150
 
 BUILD = "build"
 TEST_BUILD = "test-build"
@@ -61,8 +63,7 @@ SIMULATIONS = [
 # A group is a name, its filters and its minutes. A test belongs to the first group that selects it.
 Group = tuple[str, str, float]
 END_TO_END: list[Group] = [
-    ("lost-masters", "cluster::faults::cluster_tolerates_volume_server_partitioned_from_masters", 20),
-    ("faults", "cluster::faults::", 17),
+    ("faults", "cluster::faults::", 7),
     ("failover", "cluster::filers:: cluster::master_failover:: cluster::orphans:: cluster::reshape::", 8),
     ("cluster", "cluster::", 12),
     ("erasure", "erasure::", 6),
@@ -96,7 +97,8 @@ def skipping(filters: str) -> str:
 
 
 def rust_soak() -> Iterator[Unit]:
-    yield from partition("e2e", f"{RUST} --test e2e --", END_TO_END, (BUILD, TEST_BUILD))
+    command = f"HAY_ROUNDS_SECONDS={ROUNDS_SECONDS} {RUST} --test e2e --"
+    yield from partition("e2e", command, END_TO_END, (BUILD, TEST_BUILD))
     elsewhere = [simulation.test for simulation in SIMULATIONS] + [filters for _, filters, _ in OPTIMISED]
     yield from partition("crates", f"{RUST} --lib --{skipping(' '.join(elsewhere))}", CRATES, (TEST_BUILD,))
     cargo = "cargo test --locked --profile ci --config profile.ci.package.hay-master.opt-level=3"

@@ -9,7 +9,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::harness::{
-    CommandOutput, Pattern, Server, StartOptions, hay, load_permit, pattern_bytes, seed, test_size,
+    CommandOutput, Pattern, Server, StartOptions, budgeted_rounds, hay, load_permit, pattern_bytes, seed,
+    test_size,
 };
 use history::History;
 use load::Load;
@@ -35,7 +36,7 @@ async fn kill_during_writes(args: &[&str], rounds: u64) {
     let args = args.iter().map(|arg| (*arg).to_owned()).collect();
     let mut server = Server::start_with(StartOptions { args, ..StartOptions::default() });
     let mut history = History::new(seed);
-    for round in 0..rounds {
+    for round in budgeted_rounds(rounds) {
         let load = Load::start(server.api(), history, random.random());
         tokio::time::sleep(Duration::from_millis(random.random_range(200..2_000))).await;
         server.kill();
@@ -170,7 +171,7 @@ async fn kill_nine_during_the_first_start_leaves_a_usable_directory() {
     let _permit = load_permit().await;
     let mut random = StdRng::seed_from_u64(seed());
     let temp_dir = tempfile::tempdir().unwrap();
-    for round in 0..test_size("HAY_ROUNDS", 4, 20) {
+    for round in budgeted_rounds(test_size("HAY_ROUNDS", 4, 20)) {
         let dir = temp_dir.path().join(format!("data-{round}"));
         let start = StartOptions { dir: Some(dir), ..StartOptions::default() };
         // Interrupt the first start at a random point. The next one must succeed.

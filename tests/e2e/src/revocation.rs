@@ -10,8 +10,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Api, Cluster, Pattern, Response, Stopwatch, Topology, cluster_permit, eventually_async, hay, load_permit,
-    seed, shared_server, test_size,
+    Api, Cluster, Pattern, Response, Stopwatch, Topology, budgeted_rounds, cluster_permit, eventually_async,
+    hay, load_permit, seed, shared_server, test_size,
 };
 
 const GATEWAYS: usize = 3;
@@ -134,7 +134,7 @@ async fn revocation_holds_at_every_gateway_once_acknowledged() {
     let cluster = Cluster::start(Topology { filers: 1, gateways: GATEWAYS, ..Topology::FILERS }).await;
     let (owner, grantee) = (tenant(&cluster, "owner"), tenant(&cluster, "guest"));
     let (mut reads_before, mut reads_after, mut slowest) = (0, 0, 0.0f64);
-    for round in 0..test_size("HAY_ROUNDS", 3, 200) {
+    for round in budgeted_rounds(test_size("HAY_ROUNDS", 3, 200)) {
         let accesses = grant_all(&owner[0], &grantee[0], round).await;
         let stats: Vec<Arc<ReadStats>> = accesses.iter().map(|_| Arc::default()).collect();
         let readers: Vec<_> = accesses

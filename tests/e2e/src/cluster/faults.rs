@@ -8,8 +8,8 @@ use rand::{RngExt, SeedableRng};
 
 use super::repairs::{volumes_with_dead_member, wait_dead_server_volumes_sealed};
 use crate::harness::{
-    Cluster, Condition, Link, START_TIMEOUT, Stopwatch, Topology, cluster_permit, eventually,
-    recovery_timeout, seed, test_size, wait_for_progress,
+    Cluster, Condition, Link, START_TIMEOUT, Stopwatch, Topology, budgeted_rounds, cluster_permit,
+    eventually, recovery_timeout, seed, test_size, wait_for_progress,
 };
 use crate::kill::history::History;
 use crate::kill::load::{Errors, Load};
@@ -55,7 +55,7 @@ async fn run_with_fault(role: &str, fault: Fault, rounds: u64) {
     let victims = cluster.names(role);
     let mut history = History::new(seed);
     let mut times = Vec::new();
-    for round in 0..rounds {
+    for round in budgeted_rounds(rounds) {
         let context = format!("round {round}, {fault:?} {role}, seed {seed}");
         let victim = victims[random.random_range(0..victims.len())].clone();
         let load = Load::start_on(&cluster.apis(), Errors::Never, history, random.random());
@@ -144,7 +144,7 @@ async fn cluster_crash_of_all_processes_keeps_acknowledged_writes() {
     let mut random = StdRng::seed_from_u64(seed);
     let mut cluster = Cluster::start(Topology::DEFAULT).await;
     let mut history = History::new(seed);
-    for round in 0..test_size("HAY_ROUNDS", 2, 20) {
+    for round in budgeted_rounds(test_size("HAY_ROUNDS", 2, 20)) {
         let load = Load::start_on(&cluster.apis(), Errors::Expected, history, random.random());
         tokio::time::sleep(Duration::from_millis(random.random_range(300..2_000))).await;
         cluster.kill_all();

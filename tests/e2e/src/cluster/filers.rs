@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::members::{admin, is_removed};
 use crate::harness::{
-    Cluster, START_TIMEOUT, Stopwatch, Topology, cluster_permit, eventually, eventually_async,
-    recovery_timeout, seed, test_size, wait_for_progress,
+    Cluster, START_TIMEOUT, Stopwatch, Topology, budgeted_rounds, cluster_permit, eventually,
+    eventually_async, recovery_timeout, seed, test_size, wait_for_progress,
 };
 use crate::histories::clients::Clients;
 
@@ -50,7 +50,7 @@ async fn run_with_fault(fault: Fault, rounds: u64) {
     let mut random = StdRng::seed_from_u64(seed);
     let mut cluster = Cluster::start(Topology::FILERS).await;
     let mut times = Vec::new();
-    for round in 0..rounds {
+    for round in budgeted_rounds(rounds) {
         let context = format!("round {round}, {fault:?}, seed {seed}");
         cluster.wait_healthy().await;
         let clients = Clients::start(&cluster.apis(), &format!("round-{round}"), random.random());

@@ -10,7 +10,8 @@ use serde_json::Value;
 use super::members::admin;
 use crate::garbage::wait_for_gc;
 use crate::harness::{
-    Cluster, START_TIMEOUT, Topology, eventually, load_permit, seed, test_size, wait_for_progress,
+    Cluster, START_TIMEOUT, Topology, budgeted_rounds, eventually, load_permit, seed, test_size,
+    wait_for_progress,
 };
 use crate::kill::history::History;
 use crate::kill::load::Load;
@@ -51,7 +52,7 @@ async fn cluster_reconciler_reclaims_orphans_after_filer_crashes() {
     cluster.process("filer-1").add_args(&["--gc-grace", "0s"]);
     restart_with_skew(&mut cluster, PAST_SKEW_S).await;
     let mut history = History::new(seed);
-    for round in 0..test_size("HAY_ROUNDS", 5, 50) {
+    for round in budgeted_rounds(test_size("HAY_ROUNDS", 5, 50)) {
         let load = Load::start(cluster.api(0), history, random.random());
         wait_for_progress("the load starts", START_TIMEOUT, 20, || load.acknowledged()).await;
         // The garbage collector runs twice a second.

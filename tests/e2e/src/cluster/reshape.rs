@@ -14,7 +14,8 @@ use serde_json::Value;
 use super::members::{admin, leader};
 use crate::harness::{
     ChildGuard, Cluster, CommandOutput, Condition, Link, Pattern, START_TIMEOUT, Stopwatch, Topology,
-    cluster_permit, eventually, eventually_async, hay_binary, load_permit, regular_files, seed, test_size,
+    budgeted_rounds, cluster_permit, eventually, eventually_async, hay_binary, load_permit, regular_files,
+    seed, test_size,
 };
 use load::{Files, Load};
 
@@ -133,7 +134,7 @@ async fn finish_despite_faults(cluster: &mut Cluster, mut command: Waiting) -> C
 /// Stores files, and seals their volumes.
 async fn fill(cluster: &Cluster, seed: u64) -> Files {
     let mut files = Files::new();
-    for round in 0..test_size("HAY_ROUNDS", 1, 12) {
+    for round in budgeted_rounds(test_size("HAY_ROUNDS", 1, 12)) {
         for n in 0..16 {
             let pattern = Pattern::new(seed + files.len() as u64, if n % 2 == 0 { 600_000 } else { 100_000 });
             let path = format!("stored/{round}/{n}");

@@ -14,8 +14,8 @@ use tokio::task::{JoinHandle, JoinSet};
 use super::filers::leader;
 use super::members::admin;
 use crate::harness::{
-    Api, Cluster, Topology, cluster_permit, eventually, free_address, recovery_timeout, test_size,
-    wait_for_progress,
+    Api, Cluster, Topology, budgeted_rounds, cluster_permit, eventually, free_address, recovery_timeout,
+    test_size, wait_for_progress,
 };
 
 type Log<T> = Arc<Mutex<Vec<T>>>;
@@ -73,7 +73,7 @@ async fn cluster_webhook_gets_every_acknowledged_write_despite_kills() {
         || wait_for_progress("writes", recovery_timeout(), 30, || acknowledged.lock().unwrap().len() as u64);
     let events =
         || wait_for_progress("events", recovery_timeout(), 30, || records.lock().unwrap().len() as u64);
-    for _ in 0..test_size("HAY_ROUNDS", 1, 30) {
+    for _ in budgeted_rounds(test_size("HAY_ROUNDS", 1, 30)) {
         for victim in cluster.names("gateway").into_iter().chain([leader(&cluster)]) {
             events().await;
             cluster.process(&victim).kill();

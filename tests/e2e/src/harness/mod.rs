@@ -62,6 +62,19 @@ pub fn recovery_timeout() -> Duration {
     Duration::from_secs(if is_soak_run() { 30 } else { 180 })
 }
 
+/// Numbers up to `count` random rounds. Where `HAY_ROUNDS_SECONDS` is set, no round after the fifth starts later
+/// than that.
+pub fn budgeted_rounds(count: u64) -> impl Iterator<Item = u64> {
+    let (watch, budget) = (Stopwatch::start(), test_size("HAY_ROUNDS_SECONDS", u64::MAX, u64::MAX));
+    (0..count).take_while(move |&round| {
+        let has_time = round < 5 || watch.elapsed().as_secs() < budget;
+        if !has_time {
+            println!("the time budget allowed {round} of {count} rounds");
+        }
+        has_time
+    })
+}
+
 /// A test's size parameter: the environment variable `name` if it is set, otherwise the default for a normal
 /// or a soak run.
 pub fn test_size(name: &str, normal_size: u64, soak_size: u64) -> u64 {

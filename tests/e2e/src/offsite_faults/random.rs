@@ -11,7 +11,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
 use super::site::{FILE_BYTES, Files, Site, content, point_of, request_point, wait_collected};
-use crate::harness::{Server, eventually, seed, test_size};
+use crate::harness::{Server, budgeted_rounds, eventually, seed, test_size};
 use crate::tiers::admin::{Admin, TIMEOUT};
 
 const PRUNE: &str = "prune --keep 0s --yes --json";
@@ -130,7 +130,7 @@ fn offsite_status_is_healthy_only_with_a_restorable_point() {
     run.write();
     let damage = ["/points/", "/metadata/", "/data/"].map(Event::Damage);
     let mut events = [&damage[..], &[Event::RollBack, Event::RestoreBesidePruning]].concat();
-    for _ in 0..test_size("HAY_ROUNDS", 1, 40) {
+    for _ in budgeted_rounds(test_size("HAY_ROUNDS", 1, 40)) {
         events.shuffle(&mut run.random);
         for event in &events {
             println!("{event:?}");

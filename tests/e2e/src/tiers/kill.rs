@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 use super::admin::TIMEOUT;
 use super::files::{File, LARGE_BYTES};
 use super::store::Store;
-use crate::harness::{LogWatch, is_soak_run, regular_files, seed, test_size};
+use crate::harness::{LogWatch, budgeted_rounds, is_soak_run, regular_files, seed, test_size};
 
 /// The directories that can hold volumes, with their tiers.
 const DIRECTORIES: [(&str, &str); 4] =
@@ -112,7 +112,7 @@ async fn tiers_survive_a_kill_at_each_step_after_the_commit() {
 async fn tiers_survive_kills_at_random_times() {
     let seed = seed();
     let (mut fixture, mut random) = (MoveFixture::start(seed).await, StdRng::seed_from_u64(seed));
-    for (round, tier) in (0..test_size("HAY_ROUNDS", 2, 150)).zip(CYCLE.into_iter().cycle()) {
+    for (round, tier) in budgeted_rounds(test_size("HAY_ROUNDS", 2, 150)).zip(CYCLE.into_iter().cycle()) {
         fixture.store.admin().start_move(fixture.volume, tier);
         // The second kill hits the recovery from the first.
         let delays = [0; 2].map(|_| Duration::from_millis(random.random_range(0..1_500)));
