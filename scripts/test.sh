@@ -100,7 +100,9 @@ end_to_end() {
 stores=(store:: postgres::)
 longest=released_stores_open_and_accept_writes
 store_tests() { step "unit tests of the stores" rust_tests --lib -- --skip interop "${stores[@]}"; }
-longest_test() { step "released stores" rust_tests --lib -- $longest && step doctests cargo test "${all[@]}" --doc; }
+# Only the HTTP client has an example in its documentation.
+doctests() { cargo test "${first[@]}" -p hay-http-client --doc; }
+longest_test() { step "released stores" rust_tests --lib -- $longest && step doctests doctests; }
 remaining_tests() { step "other unit tests" rust_tests --lib -- --skip interop --skip $longest "${stores[@]/#/--skip=}"; }
 other_tests() { run_beside longest_test remaining_tests; }
 crates() {

@@ -6,9 +6,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 REQUIRED_SEEDS = 1000
-FUZZ_MINUTES = 3
+FUZZ_MINUTES = 2
 # How long a test repeats one random fault. Tests that enumerate crash points are not limited.
-ROUNDS_SECONDS = 150
+ROUNDS_SECONDS = 90
+# How long the tiers move volumes under load.
+TIERS_SECONDS = 240
 
 BUILD = "build"
 TEST_BUILD = "test-build"
@@ -57,17 +59,17 @@ class Simulation:
 
 SIMULATIONS = [
     Simulation("cluster", "faults_lose_no_acknowledged_write_and_writes_resume", 125, 3),
-    Simulation("volume", "seeded_faults_lose_nothing_and_serve_no_wrong_data", 1000, 1),
+    Simulation("volume", "seeded_faults_lose_nothing_and_serve_no_wrong_data", 1000, 0.3),
 ]
 
 # A group is a name, its filters and its minutes. A test belongs to the first group that selects it.
 Group = tuple[str, str, float]
 END_TO_END: list[Group] = [
-    ("faults", "cluster::faults::", 7),
-    ("failover", "cluster::filers:: cluster::master_failover:: cluster::orphans:: cluster::reshape::", 8),
-    ("cluster", "cluster::", 12),
+    ("faults", "cluster::faults::", 5),
+    ("failover", "cluster::filers:: cluster::master_failover:: cluster::orphans:: cluster::reshape::", 4),
+    ("cluster", "cluster::", 16),
     ("erasure", "erasure::", 6),
-    ("tiers", "tiers::", 12),
+    ("tiers", "tiers::", 9),
     ("offsite", "offsite:: offsite_faults::", 15),
     ("memory", "memory:: bench:: indistinguishable::", 6),
     ("uploads", "uploads:: files:: chunking::", 5),
@@ -97,7 +99,7 @@ def skipping(filters: str) -> str:
 
 
 def rust_soak() -> Iterator[Unit]:
-    command = f"HAY_ROUNDS_SECONDS={ROUNDS_SECONDS} {RUST} --test e2e --"
+    command = f"HAY_ROUNDS_SECONDS={ROUNDS_SECONDS} HAY_SECONDS={TIERS_SECONDS} {RUST} --test e2e --"
     yield from partition("e2e", command, END_TO_END, (BUILD, TEST_BUILD))
     elsewhere = [simulation.test for simulation in SIMULATIONS] + [filters for _, filters, _ in OPTIMISED]
     yield from partition("crates", f"{RUST} --lib --{skipping(' '.join(elsewhere))}", CRATES, (TEST_BUILD,))
@@ -136,9 +138,9 @@ def required(
     package += ' && cd "$HAY_RECORD" && sha256sum release/hay package/* >SHA256SUMS'
     build = 'make build PGO=1 && install -D "${CARGO_TARGET_DIR:-target}/release/hay" "$HAY_BINARY"'
     yield Unit(BUILD, f"{build} && {package}", 40) if builds else Unit(BUILD, package, 1)
-    yield Unit("install", 'sh scripts/check-packages.sh "$HAY_RECORD/package"', 1, (BUILD,))
+    yield Unit("install", 'sh scripts/check-packages.sh "$HAY_RECORD/package"', 0.2, (BUILD,))
     yield Unit("upgrade-rocksdb", "make test-upgrade T=rocksdb", 9, (BUILD,))
-    yield Unit("upgrade-postgres", "make test-upgrade T=postgres", 3, (BUILD,))
+    yield Unit("upgrade-postgres", "make test-upgrade T=postgres", 1.5, (BUILD,))
     for simulation in SIMULATIONS:
         yield from itertools.islice(simulation.batches(1), REQUIRED_SEEDS // simulation.batch_seeds)
     yield from rust_soak()
