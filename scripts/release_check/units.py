@@ -67,7 +67,7 @@ Group = tuple[str, str, float]
 END_TO_END: list[Group] = [
     ("faults", "cluster::faults::", 5),
     ("failover", "cluster::filers:: cluster::master_failover:: cluster::orphans:: cluster::reshape::", 4),
-    ("cluster", "cluster::", 16),
+    ("cluster", "cluster::", 14),
     ("erasure", "erasure::", 6),
     ("tiers", "tiers::", 9),
     ("offsite", "offsite:: offsite_faults::", 15),
