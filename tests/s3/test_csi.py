@@ -76,6 +76,19 @@ class Driver:
     def unpublish(self, volume):
         self.call("Node", "NodeUnpublishVolume", volume_id=volume, target_path=str(self.target))
 
+    def usage(self, volume):
+        reply = self.call("Node", "NodeGetVolumeStats", volume_id=volume, volume_path=str(self.target))
+        return {usage["unit"]: usage for usage in reply["usage"]}
+
+    def layers(self):
+        """The target's lines in the mount table, lowest first."""
+        escaped = str(self.target.parent.resolve() / self.target.name).replace(" ", r"\040")
+        lines = Path("/proc/self/mountinfo").read_text().splitlines()
+        return [line for line in lines if line.split()[4] == escaped]
+
+    def mount_pid(self):
+        return int(re.findall(r"mount started.* pid=(\d+)", self.logs())[-1])
+
 
 @pytest.fixture
 def driver(needs_fuse, server):
@@ -85,9 +98,8 @@ def driver(needs_fuse, server):
             driver.start(part)
         yield driver
     finally:
-        subprocess.run(
-            ["umount", "--lazy", "--no-canonicalize", driver.target], capture_output=True, check=False
-        )
+        for _ in driver.layers():
+            subprocess.run(["umount", "--lazy", "--no-canonicalize", driver.target], check=False)
         print(driver.logs())
         driver.group.remove()
 
@@ -131,6 +143,59 @@ def test_a_dead_mount_fails_at_once_and_is_replaced(driver, tenant):
         (driver.target / "new").touch()
     with pytest.raises(CallError, match="AlreadyExists"):
         driver.publish(tenant, "/data")
+
+
+def test_a_republish_never_uncovers_the_disk_of_the_node(driver, tenant):
+    tenant.file("PUT", "data/file", data=b"content")
+    driver.publish(tenant, "/data")
+    (lowest,) = driver.layers()
+    for _ in range(3):
+        os.kill(driver.mount_pid(), signal.SIGKILL)
+        with pytest.raises(CallError, match="Unavailable"):
+            driver.usage("/data")
+        driver.publish(tenant, "/data")
+        assert driver.layers()[:-1] == [lowest]
+        assert (driver.target / "file").read_bytes() == b"content"
+    driver.unpublish("/data")
+    assert not driver.target.exists()
+
+
+def test_stats_are_those_of_df_and_do_not_wait_for_a_stuck_mount(driver, tenant):
+    assert "GET_VOLUME_STATS" in str(driver.call("Node", "NodeGetCapabilities"))
+    tenant.file("PUT", "data/file", data=b"content")
+    driver.publish(tenant, "/data")
+    usage = driver.usage("/data")
+    expected = os.statvfs(driver.target)
+    assert int(usage["BYTES"]["available"]) == expected.f_bavail * expected.f_frsize
+    assert int(usage["INODES"]["available"]) == expected.f_ffree
+    with pytest.raises(CallError, match="NotFound"):
+        driver.usage("/other")
+    pid = driver.mount_pid()
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        for cause in "does not answer", "an earlier call":
+            with pytest.raises(CallError, match=cause):
+                driver.usage("/data")
+        driver.publish(tenant, "/data")
+        assert len(driver.layers()) == 1, "a slow mount was replaced"
+        driver.unpublish("/data")
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+def test_common_options_are_accepted_and_noexec_is_enforced(driver, tenant):
+    volume = driver.create(tenant, "claim", volume_capabilities=[capability("rw", "noexec")])
+    driver.publish(tenant, volume, "rw", "noatime", "nosuid", "nodev")
+    script = driver.target / "script"
+    script.write_text("#!/bin/sh\n")
+    script.chmod(0o755)
+    subprocess.run([script], check=True)
+    driver.unpublish(volume)
+    driver.publish(tenant, volume, "rw", "noexec", readonly=True)
+    with pytest.raises(PermissionError):
+        subprocess.run([script], check=True)
+    with pytest.raises(OSError, match=os.strerror(errno.EROFS)):
+        script.unlink()
 
 
 def test_a_pod_token_is_renewed_and_is_in_no_command_line_or_log(driver, tenant):

@@ -9,6 +9,7 @@ mod identity;
 mod limits;
 mod mounter;
 mod node;
+mod probe;
 mod volume;
 
 /// Requests hold tokens, so they must never be logged.

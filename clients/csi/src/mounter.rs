@@ -1,6 +1,5 @@
 //! Runs one `hay mount` process for each descriptor that the node plugin hands over.
 
-use std::collections::HashMap;
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -23,11 +22,13 @@ use crate::limits::{MOUNTS_MAX, RETRY_PAUSE};
 pub struct Mounter {
     program: PathBuf,
     flags: Vec<OsString>,
-    /// The newest process of each target.
-    mounts: Mutex<HashMap<String, Mount>>,
+    /// Includes the processes that finish deferred commits after their unmount.
+    mounts: Mutex<Vec<Mount>>,
 }
 
 struct Mount {
+    /// `None` once a newer process has the target.
+    target: Option<String>,
     pid: Pid,
     token_directory: TempDir,
 }
@@ -74,7 +75,7 @@ impl Mounter {
         drop(listener);
         // The signal is repeated, because a request in flight may still start a mount.
         while !connections.is_empty() {
-            for mount in self.mounts.lock().values() {
+            for mount in self.mounts.lock().iter() {
                 let _ = kill_process(mount.pid, Signal::TERM);
             }
             let _ = tokio::time::timeout(RETRY_PAUSE, connections.join_next()).await;
@@ -99,7 +100,7 @@ impl Mounter {
             let _ = handover::write(stream, &reply);
         }
         let (pid, status) = (Pid::from_child(&child), child.wait()?);
-        self.mounts.lock().retain(|_, mount| mount.pid != pid);
+        self.mounts.lock().retain(|mount| mount.pid != pid);
         tracing::info!(directory = order.target, %status, "mount ended");
         if is_serving { Ok(()) } else { handover::write(stream, &reply) }
     }
@@ -119,13 +120,21 @@ impl Mounter {
             .stdout(Stdio::piped())
             .spawn()?;
         tracing::info!(directory = order.target, path = order.path, pid = child.id(), "mount started");
-        mounts.insert(order.target.clone(), Mount { pid: Pid::from_child(&child), token_directory });
+        for older in mounts.iter_mut() {
+            older.target.take_if(|target| *target == order.target);
+        }
+        mounts.push(Mount {
+            target: Some(order.target.clone()),
+            pid: Pid::from_child(&child),
+            token_directory,
+        });
         Ok(child)
     }
 
     fn renew(&self, order: &Order) -> io::Result<Reply> {
         let mounts = self.mounts.lock();
-        let Some(mount) = mounts.get(&order.target) else { return Ok(Reply::Dead) };
+        let newest = mounts.iter().find(|mount| mount.target.as_ref() == Some(&order.target));
+        let Some(mount) = newest else { return Ok(Reply::Dead) };
         write_token(mount.token_directory.path(), &order.token)?;
         Ok(Reply::Serving)
     }

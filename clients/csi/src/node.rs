@@ -1,5 +1,5 @@
 //! Mounts and unmounts volumes. The kernel's mount table is the only state, so the plugin can restart at any time.
-//! It never looks inside a mount, which would block while the server is unreachable.
+//! It looks inside a mount only through a [`Probe`], because that blocks while the server is unreachable.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
@@ -17,8 +17,12 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use crate::handover::{self, Order, Reply};
+use crate::limits::{LIVENESS_TIMEOUT, STATS_TIMEOUT};
+use crate::probe::Probe;
 use crate::spec;
 use crate::spec::node_server::NodeServer;
+use crate::spec::node_service_capability::{self, Rpc, rpc};
+use crate::spec::volume_usage::Unit;
 use crate::volume::{self, READ_ONLY_FLAG};
 
 const FILE_SYSTEM_TYPE: &str = "fuse.hay";
@@ -29,11 +33,20 @@ pub struct NodePlugin {
     node_id: String,
     mounter_socket: PathBuf,
     busy_targets: Arc<Mutex<HashSet<String>>>,
+    stats: Probe,
+    /// Separate from `stats`, so that a republish does not make a concurrent request for them fail.
+    liveness: Probe,
 }
 
 impl NodePlugin {
     pub fn new(node_id: String, mounter_socket: PathBuf) -> Self {
-        Self { node_id, mounter_socket, busy_targets: Arc::default() }
+        Self {
+            node_id,
+            mounter_socket,
+            busy_targets: Arc::default(),
+            stats: Probe::default(),
+            liveness: Probe::default(),
+        }
     }
 
     pub fn into_routes(self) -> Routes {
@@ -75,10 +88,15 @@ impl spec::node_server::Node for NodePlugin {
         flags.extend(request.readonly.then(|| READ_ONLY_FLAG.to_owned()));
         flags.sort();
         flags.dedup();
+        let mut kernel_flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOATIME;
+        kernel_flags.set(MsFlags::MS_RDONLY, flags.iter().any(|flag| flag == READ_ONLY_FLAG));
+        kernel_flags.set(MsFlags::MS_NOEXEC, volume::is_noexec(capability));
         let path = volume::directory(&request.volume_id)?.absolute();
         let order = Order { path, flags, token: token(&request)?, target: request.target_path };
         let mounter = self.mounter_socket.clone();
-        self.exclusively(order.target.clone(), move || publish(&mounter, &order)).await?;
+        let liveness = self.liveness.clone();
+        self.exclusively(order.target.clone(), move || publish(&mounter, &order, kernel_flags, &liveness))
+            .await?;
         Ok(Response::new(spec::NodePublishVolumeResponse {}))
     }
 
@@ -100,11 +118,28 @@ impl spec::node_server::Node for NodePlugin {
         Ok(Response::new(spec::NodeUnpublishVolumeResponse {}))
     }
 
+    async fn node_get_volume_stats(
+        &self,
+        request: Request<spec::NodeGetVolumeStatsRequest>,
+    ) -> Result<Response<spec::NodeGetVolumeStatsResponse>, Status> {
+        let spec::NodeGetVolumeStatsRequest { volume_id, volume_path, .. } = request.into_inner();
+        if volume_path.is_empty() {
+            return Err(volume::missing("volume_path"));
+        }
+        let path = volume::directory(&volume_id)?.absolute();
+        let probe = self.stats.clone();
+        let task = tokio::task::spawn_blocking(move || measure(&path, &volume_path, &probe));
+        let usage = task.await.map_err(|error| Status::internal(error.to_string()))??;
+        Ok(Response::new(spec::NodeGetVolumeStatsResponse { usage }))
+    }
+
     async fn node_get_capabilities(
         &self,
         _: Request<spec::NodeGetCapabilitiesRequest>,
     ) -> Result<Response<spec::NodeGetCapabilitiesResponse>, Status> {
-        Ok(Response::new(spec::NodeGetCapabilitiesResponse::default()))
+        let stats = node_service_capability::Type::Rpc(Rpc { r#type: rpc::Type::GetVolumeStats.into() });
+        let capabilities = vec![spec::NodeServiceCapability { r#type: Some(stats) }];
+        Ok(Response::new(spec::NodeGetCapabilitiesResponse { capabilities }))
     }
 
     async fn node_get_info(
@@ -136,33 +171,76 @@ fn token(request: &spec::NodePublishVolumeRequest) -> Result<String, Status> {
     })
 }
 
+/// The usage of the volume `path`, as `df` shows it at `target`.
+fn measure(path: &str, target: &str, probe: &Probe) -> Result<Vec<spec::VolumeUsage>, Status> {
+    let unavailable = |error: io::Error| {
+        Status::unavailable(format!("cannot measure {target}: {error}; see the mounter's log"))
+    };
+    let layers = match mounted_layers(Path::new(target)) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidInput) => Vec::new(),
+        layers => layers.map_err(unavailable)?,
+    };
+    let sources = [source_name(path, false), source_name(path, true)];
+    if !layers.iter().any(|layer| sources.contains(&layer.source)) {
+        return Err(Status::not_found(format!("{path} is not mounted on {target}")));
+    }
+    let stats = probe.statvfs(target, STATS_TIMEOUT).map_err(unavailable)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+    Ok(vec![
+        volume_usage(Unit::Bytes, bytes(stats.f_blocks), bytes(stats.f_bfree)),
+        volume_usage(Unit::Inodes, stats.f_files, stats.f_ffree),
+    ])
+}
+
+fn volume_usage(unit: Unit, total: u64, free: u64) -> spec::VolumeUsage {
+    let signed = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+    spec::VolumeUsage {
+        available: signed(free),
+        total: signed(total),
+        used: signed(total.saturating_sub(free)),
+        unit: unit.into(),
+    }
+}
+
+/// A volume's name in the mount table. Other options are left out, because they can be edited while it is in use.
+fn source_name(path: &str, is_read_only: bool) -> String {
+    format!("hay:{}", hex::encode(Sha256::digest(format!("{is_read_only}{path}"))))
+}
+
 /// The kubelet repeats this call while the pod runs, which renews the token and replaces a dead mount.
-fn publish(mounter: &Path, order: &Order) -> Result<(), Status> {
+fn publish(mounter: &Path, order: &Order, flags: MsFlags, liveness: &Probe) -> Result<(), Status> {
     let target = Path::new(&order.target);
     let local = |error: io::Error| Status::internal(format!("cannot mount {}: {error}", order.target));
-    // Other options are left out, because they can be edited while a volume is in use.
-    let is_read_only = order.flags.iter().any(|flag| flag == READ_ONLY_FLAG);
-    let source = format!("hay:{}", hex::encode(Sha256::digest(format!("{is_read_only}{}", order.path))));
-    if let Some(mounted) = mounted_source(target).map_err(local)? {
-        if mounted != source {
+    let source = source_name(&order.path, flags.contains(MsFlags::MS_RDONLY));
+    let layers = mounted_layers(target).map_err(local)?;
+    if let Some(mounted) = layers.last() {
+        if mounted.source != source {
             return Err(Status::already_exists(format!(
                 "{} has another volume or access mode",
                 order.target
             )));
         }
-        if hand_over(mounter, order, None)? {
+        if hand_over(mounter, order, None)? && !is_disconnected(&order.target, liveness) {
             return Ok(());
         }
         tracing::warn!(directory = order.target, "replacing a dead mount");
-        unmount(target).map_err(local)?;
-        // After a failure the dead mount stays, or a restarted container would write to the node's disk.
-        return start(mounter, order, mount(&source, target, is_read_only).map_err(local)?);
+        // The lowest dead mount stays until the unpublish, also after a failure. Without it, a container that
+        // starts now would write to the node's disk.
+        while is_stacked(target).map_err(local)? {
+            unmount(target).map_err(local)?;
+        }
+        return start(mounter, order, mount(&source, target, flags).map_err(local)?);
     }
     fs::create_dir_all(target).map_err(local)?;
-    start(mounter, order, mount(&source, target, is_read_only).map_err(local)?).inspect_err(|_| {
+    start(mounter, order, mount(&source, target, flags).map_err(local)?).inspect_err(|_| {
         // The next call replaces whatever remains.
         let _ = remove_mount(target);
     })
+}
+
+/// The mounter only knows whether a process runs, and one with deferred commits outlives its mount.
+fn is_disconnected(target: &str, probe: &Probe) -> bool {
+    probe.statvfs(target, LIVENESS_TIMEOUT).is_err_and(|error| error.kind() == ErrorKind::NotConnected)
 }
 
 fn start(mounter: &Path, order: &Order, device: OwnedFd) -> Result<(), Status> {
@@ -187,38 +265,56 @@ fn hand_over(mounter: &Path, order: &Order, device: Option<OwnedFd>) -> Result<b
     }
 }
 
-fn mount(source: &str, target: &Path, is_read_only: bool) -> io::Result<OwnedFd> {
+fn mount(source: &str, target: &Path, flags: MsFlags) -> io::Result<OwnedFd> {
     let device = File::options().read(true).write(true).open("/dev/fuse");
     let device = device.map_err(|error| io::Error::other(format!("/dev/fuse: {error}")))?;
-    let mut flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOATIME;
-    flags.set(MsFlags::MS_RDONLY, is_read_only);
     // Without `default_permissions`, the pod may run as any user. Only that pod sees the mount.
     let options = format!("fd={},rootmode=40000,user_id=0,group_id=0,allow_other", device.as_raw_fd());
     nix::mount::mount(Some(source), target, Some(FILE_SYSTEM_TYPE), flags, Some(options.as_str()))?;
     Ok(device.into())
 }
 
-/// The mount's process ends by itself when its last file is closed.
+/// Removes the top mount. Its process ends by itself, after its last open file and its deferred commits.
 fn unmount(target: &Path) -> io::Result<()> {
     Ok(nix::mount::umount2(target, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?)
 }
 
 fn remove_mount(target: &Path) -> io::Result<()> {
-    if mounted_source(target)?.is_some() {
+    while !mounted_layers(target)?.is_empty() {
         unmount(target)?;
     }
     fs::remove_dir(target)
 }
 
-/// The source of the driver's mount at `target`, if there is one.
-fn mounted_source(target: &Path) -> io::Result<Option<String>> {
+/// Compares devices, because mount propagation can list one mount several times.
+fn is_stacked(target: &Path) -> io::Result<bool> {
+    let devices: HashSet<String> = mounted_layers(target)?.into_iter().map(|layer| layer.device).collect();
+    Ok(devices.len() > 1)
+}
+
+/// One of the driver's mounts at a target.
+struct Layer {
+    device: String,
+    source: String,
+}
+
+fn mounted_layers(target: &Path) -> io::Result<Vec<Layer>> {
     let (parent, name) = target.parent().zip(target.file_name()).ok_or(ErrorKind::InvalidInput)?;
     let mut escaped = parent.canonicalize()?.join(name).to_string_lossy().into_owned();
     for special in ['\\', ' ', '\t', '\n'] {
         escaped = escaped.replace(special, &format!("\\{:03o}", u32::from(special)));
     }
-    let (table, fields) = (fs::read("/proc/self/mounts")?, format!(" {escaped} {FILE_SYSTEM_TYPE} "));
-    Ok(String::from_utf8_lossy(&table)
-        .lines()
-        .find_map(|line| Some(line.split_once(fields.as_str())?.0.to_owned())))
+    let table = fs::read("/proc/self/mountinfo")?;
+    Ok(String::from_utf8_lossy(&table).lines().filter_map(|line| parse_layer(line, &escaped)).collect())
+}
+
+/// A line is `ID PARENT DEVICE ROOT TARGET OPTIONS… - TYPE SOURCE OPTIONS`.
+fn parse_layer(line: &str, escaped_target: &str) -> Option<Layer> {
+    let fields: Vec<&str> = line.split(' ').collect();
+    match fields.as_slice() {
+        [_, _, device, _, target, .., FILE_SYSTEM_TYPE, source, _] if *target == escaped_target => {
+            Some(Layer { device: (*device).to_owned(), source: (*source).to_owned() })
+        }
+        _ => None,
+    }
 }

@@ -11,6 +11,9 @@ use crate::spec::volume_capability::AccessType;
 use crate::spec::volume_capability::access_mode::Mode;
 
 pub const READ_ONLY_FLAG: &str = "--read-only";
+/// Every mount is `nosuid` and `nodev`, and stores no access times. `rw` never overrides a read-only volume.
+const NO_EFFECT_OPTIONS: &[&str] =
+    &["rw", "defaults", "async", "nosuid", "nodev", "noatime", "nodiratime", "relatime", "_netdev"];
 
 pub fn missing(field: &str) -> Status {
     Status::invalid_argument(format!("the request has no {field}"))
@@ -47,13 +50,16 @@ pub fn mount_flags(capability: &VolumeCapability) -> Result<Vec<String>, Status>
         let (name, value) = option.split_once('=').unwrap_or((option.as_str(), ""));
         flags.push(match name {
             "ro" if value.is_empty() => READ_ONLY_FLAG.to_owned(),
+            // The node plugin passes these to the kernel.
+            "exec" | "noexec" if name == option.as_str() => continue,
+            _ if NO_EFFECT_OPTIONS.contains(&option.as_str()) => continue,
             "uid" | "gid" if value.parse::<u32>().is_ok() => format!("--{option}"),
             "open-ttl" | "io-timeout" if hay_common::units::parse_duration(value).is_ok() => {
                 format!("--{option}")
             }
             // The value is not quoted, because it could be a misplaced token.
             _ => {
-                let valid = "ro, uid=ID, gid=ID, open-ttl=TIME or io-timeout=TIME";
+                let valid = "ro, rw, noexec, noatime, uid=ID, gid=ID, open-ttl=TIME or io-timeout=TIME";
                 return Err(Status::invalid_argument(format!(
                     "the mount option {name:?} is invalid; use {valid}"
                 )));
@@ -61,6 +67,13 @@ pub fn mount_flags(capability: &VolumeCapability) -> Result<Vec<String>, Status>
         });
     }
     Ok(flags)
+}
+
+/// Of `exec` and `noexec`, the last one counts, as in mount(8).
+pub fn is_noexec(capability: &VolumeCapability) -> bool {
+    let Some(AccessType::Mount(mount)) = &capability.access_type else { return false };
+    let mut options = mount.mount_flags.iter().map(String::as_str);
+    options.rfind(|option| matches!(*option, "exec" | "noexec")) == Some("noexec")
 }
 
 pub fn status_code(code: Option<ErrorCode>) -> Code {
