@@ -4,6 +4,8 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use hay_api::Entry;
 use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::error::ErrorCode;
@@ -25,6 +27,7 @@ use super::local_error::LocalError;
 use super::overwrite;
 use super::put::jobs;
 use super::ranged;
+use super::symlink;
 use super::totals::{Summary, Totals};
 use crate::flags::GetArgs;
 
@@ -270,6 +273,9 @@ struct DirectoryGet<'a> {
     root: LocalRoot,
     jobs: usize,
     preserve: bool,
+    restores_symlinks: bool,
+    /// Restored after all files, because two stored names can be one local name where case is ignored.
+    symlinks: Vec<(RemotePath, String)>,
     progress: Progress,
     totals: Totals,
     running: JoinSet<DownloadResult>,
@@ -279,7 +285,9 @@ struct DirectoryGet<'a> {
 async fn get_directory(args: &GetArgs, source: &RemotePath, context: &Context) -> Result<Exit, CommandError> {
     let started = context.clock.monotonic();
     // List the source first, so that a wrong path creates no local directory.
-    let first = list(&context.client, source, args.preserve, None)
+    let first = context
+        .client
+        .list_with_metadata(source, true, None)
         .await
         .map_err(|e| CommandError::from(e).about(&source.display()))?;
     std::fs::create_dir_all(&args.target)
@@ -290,12 +298,17 @@ async fn get_directory(args: &GetArgs, source: &RemotePath, context: &Context) -
         root: open_root(&args.target)?,
         jobs: jobs(args.jobs, args.bandwidth),
         preserve: args.preserve,
+        restores_symlinks: args.symlinks,
+        symlinks: Vec::new(),
         progress: Progress::new("downloading"),
         totals: Totals::default(),
         running: JoinSet::new(),
         fatal_error: None,
     };
     let list_result = get.run(first).await;
+    if list_result.is_ok() {
+        get.restore_symlinks().await;
+    }
     get.progress.finish();
     let DirectoryGet { totals, fatal_error, root, .. } = get;
     let synced = sync_directories(&root, &args.target).await;
@@ -310,20 +323,6 @@ async fn get_directory(args: &GetArgs, source: &RemotePath, context: &Context) -
         fatal_error,
     };
     totals.print_summary(context.out, summary)
-}
-
-/// Returns a page of the recursive listing of `source`.
-async fn list(
-    client: &Client,
-    source: &RemotePath,
-    with_metadata: bool,
-    after: Option<&str>,
-) -> Result<hay_api::EntryPage, ApiError> {
-    if with_metadata {
-        client.list_with_metadata(source, true, after).await
-    } else {
-        client.list(source, true, after).await
-    }
 }
 
 /// Returns an entry's path relative to the listed directory.
@@ -362,7 +361,7 @@ impl DirectoryGet<'_> {
             let next = page.next.take().filter(|_| self.fatal_error.is_none());
             let next_page = match next {
                 Some(after) => {
-                    Some(list(&self.context.client, self.source, self.preserve, Some(&after)).await)
+                    Some(self.context.client.list_with_metadata(self.source, true, Some(&after)).await)
                 }
                 None => None,
             };
@@ -392,12 +391,50 @@ impl DirectoryGet<'_> {
             // A shared namespace must be downloaded by its own path.
             EntryKind::Mount => self.totals.skipped.namespaces += 1,
             EntryKind::File => match self.source.join(relative) {
+                Ok(path) if symlink::is_symlink(entry) => {
+                    if self.restores_symlinks {
+                        self.symlinks.push((path, relative.to_owned()));
+                    } else {
+                        self.progress.skip(entry.size);
+                        self.skip_symlink(&path, "add --symlinks to restore it");
+                    }
+                }
                 Ok(path) => self.fetch(path, relative.to_owned(), entry),
                 Err(RemotePathError::NoName) => {}
                 // An invalid name cannot be requested from the server either.
                 Err(_) => self.fail(&entry.path, &unsafe_name()),
             },
         }
+    }
+
+    async fn restore_symlinks(&mut self) {
+        let mut waiting = std::mem::take(&mut self.symlinks).into_iter();
+        let mut running = FuturesUnordered::new();
+        loop {
+            let free = if self.fatal_error.is_some() { 0 } else { self.jobs - running.len() };
+            for (path, relative) in waiting.by_ref().take(free) {
+                let client = self.context.client.clone();
+                let root = self.root.clone();
+                let progress = self.progress.child();
+                running.push(async move {
+                    let restored = symlink::restore(&client, &path, root, relative, &progress).await;
+                    (path, restored.map_err(CommandError::from))
+                });
+            }
+            match running.next().await {
+                Some((_, Ok(Some(size)))) => self.totals.add_file(size),
+                Some((path, Ok(None))) => self.skip_symlink(&path, "it could lead out of the target"),
+                Some((path, Err(error))) => self.fail_transfer(&path.display(), error),
+                None => return,
+            }
+        }
+    }
+
+    fn skip_symlink(&mut self, path: &RemotePath, explanation: &str) {
+        self.totals.skipped.symlinks += 1;
+        let path = escape_controls(&path.display());
+        let out = self.context.out;
+        self.progress.suspend(|| out.note(format_args!("hay: {path}: symlink skipped; {explanation}")));
     }
 
     fn fetch(&mut self, path: RemotePath, relative: String, entry: &Entry) {
@@ -408,8 +445,17 @@ impl DirectoryGet<'_> {
             // An older server lists no metadata.
             (true, None) => None,
         };
-        let (client, root, progress) =
-            (self.context.client.clone(), self.root.clone(), self.progress.child());
+        let mut root = self.root.clone();
+        // Writing through the link would overwrite another file, which the link's author chose.
+        if root.may_be_restored_symlink(&relative) {
+            if !self.restores_symlinks {
+                let message = "the local target is a relative symlink; add --symlinks to replace it";
+                return self.fail(&entry.path, &CommandError::local(message));
+            }
+            root = root.replacing();
+        }
+        let client = self.context.client.clone();
+        let progress = self.progress.child();
         self.running.spawn(async move {
             let fetched = async {
                 let attributes = match attributes {
@@ -425,14 +471,16 @@ impl DirectoryGet<'_> {
     async fn join_one(&mut self) {
         match self.running.join_next().await {
             Some(Ok((_, Ok(fetched)))) => self.totals.add_file(fetched.size),
-            Some(Ok((path, Err(error)))) => {
-                self.fail(&path, &error);
-                if error.is_fatal() {
-                    self.fatal_error.get_or_insert(error);
-                }
-            }
+            Some(Ok((path, Err(error)))) => self.fail_transfer(&path, error),
             Some(Err(panicked)) => self.fail("transfer task", &CommandError::local(panicked.to_string())),
             None => {}
+        }
+    }
+
+    fn fail_transfer(&mut self, path: &str, error: CommandError) {
+        self.fail(path, &error);
+        if error.is_fatal() {
+            self.fatal_error.get_or_insert(error);
         }
     }
 

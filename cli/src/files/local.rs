@@ -3,6 +3,7 @@
 //! a symlink; see [`overwrite`].
 
 mod remove;
+mod symlink;
 
 use std::collections::BTreeSet;
 use std::fs::{File, Permissions};

@@ -26,6 +26,7 @@ mod scan;
 mod source;
 mod stat;
 mod stream;
+mod symlink;
 mod sync;
 mod totals;
 mod tree;

@@ -103,7 +103,8 @@ Examples:
 Each file is verified against its content hash before it gets its final name. Existing targets are
 treated as by cp: a file keeps its mode, owner and hard links, a symlink to a file is followed, pipes and
 devices are written to, and a read-only file is an error. With -r, a stored name that would escape TARGET
-and a symlink in place of a directory are errors.
+and a symlink in place of a directory are errors. So is a relative symlink in place of a file, unless
+--symlinks replaces it. Stored symlinks are skipped without that flag.
 
 To resume an interrupted download, run the same command again. Identical local files are skipped. Files
 larger than 8 MiB are downloaded in parallel ranges into .NAME.hay-part next to the destination, and
@@ -120,6 +121,9 @@ pub struct GetArgs {
     /// Restore each file's mode and modification time, even if that replaces a read-only file
     #[arg(long)]
     pub preserve: bool,
+    /// Restore the symlinks that a mount has stored, if they stay inside TARGET
+    #[arg(long, requires = "recursive")]
+    pub symlinks: bool,
     /// Number of files to download concurrently
     #[arg(short, long, default_value = JOBS, value_name = "N")]
     pub jobs: NonZeroUsize,

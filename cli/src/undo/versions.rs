@@ -77,6 +77,7 @@ pub async fn run(command: VersionsCommand, context: Context) -> Result<Exit, Com
                 snapshot: SnapshotFlag::default(),
                 recursive: false,
                 preserve: false,
+                symlinks: false,
                 jobs: NonZeroUsize::MIN,
                 bandwidth: None,
                 ciphertext: false,

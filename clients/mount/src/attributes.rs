@@ -14,6 +14,8 @@ use hay_http_client::api::Entry;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
 
+pub use crate::limits::SYMLINK_BYTES_MAX;
+
 const MODE_KEY: &str = "mode";
 const MTIME_KEY: &str = "mtime";
 /// Read, write and execute. The set-user-ID, set-group-ID and sticky bits are never stored or restored,
@@ -94,6 +96,21 @@ impl FileAttributes {
             None => Ok(()),
         }
     }
+}
+
+/// Whether a stored file with this size and user metadata is a symlink.
+pub fn is_symlink(size: u64, metadata: &BTreeMap<String, String>) -> bool {
+    (1..=SYMLINK_BYTES_MAX).contains(&size)
+        && FileAttributes::from_metadata_of(FileKind::Symlink, metadata).mode.is_some()
+}
+
+/// Whether a symlink could lead out of a tree. `depth` counts the directories between the root and the link.
+pub fn symlink_escapes(target: &[u8], depth: usize) -> bool {
+    let names = target.split(|byte| *byte == b'/');
+    let climbs = names.clone().take_while(|name| matches!(*name, b"..")).count();
+    // After a name, which may be a symlink too, `..` could lead anywhere.
+    let climbs_later = names.skip(climbs).any(|name| matches!(name, b".."));
+    climbs > depth || climbs_later || target.starts_with(b"/") || target.contains(&0)
 }
 
 /// Parses a mode: octal as from rclone (`100644`), or decimal as from s3fs (`33188`).
@@ -179,6 +196,16 @@ mod tests {
     fn only_type_bits_make_a_symlink() {
         let modes = ["0120777", "41471", "0777", "0100777"].map(|text| parse_mode(FileKind::Symlink, text));
         assert_eq!(modes, [Some(0o120_777), Some(0o120_777), None, None]);
+    }
+
+    #[test]
+    fn symlink_may_climb_only_at_its_start_and_up_to_the_root() {
+        for target in ["a", "./a/", "..", "../a/b", "..a"] {
+            assert!(!symlink_escapes(target.as_bytes(), 1), "{target}");
+        }
+        for target in ["/a", "../..", "a/../b", "./..", "..//..", "a\0"] {
+            assert!(symlink_escapes(target.as_bytes(), 1), "{target}");
+        }
     }
 
     #[test]

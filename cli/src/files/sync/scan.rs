@@ -22,6 +22,7 @@ use walkdir::DirEntry;
 use super::plan::{FileState, Node, SkippedKind, Tree, name};
 use crate::files::get::relative_to;
 use crate::files::local::is_partial_download;
+use crate::files::symlink::is_symlink;
 use crate::files::walk::{WalkEntry, WalkError, walk_where};
 use crate::limits::SYNC_ENTRIES_MAX;
 use crate::support::filter::Filter;
@@ -169,6 +170,9 @@ async fn stored_node(
                 && let Ok(path) = root.join(&relative)
             {
                 entry.metadata = Some(client.stat(&path).await?.metadata);
+            }
+            if is_symlink(&entry) {
+                return Ok((relative, Node::Skipped(SkippedKind::Link)));
             }
             Node::File(FileState {
                 size: entry.size,
