@@ -68,3 +68,36 @@ def test_https_needs_a_trusted_certificate(tmp_path):
         with pytest.raises(errors.ConfigError, match="ca_file"):
             Client(server.native_url, server.admin_token).exists("f")
         assert not Client(server.native_url, server.admin_token, ca_file=server.ca_file).exists("f")
+
+
+def test_named_file_is_followed_while_it_is_valid_for_the_server(new_tenant, tmp_path):
+    first, second = new_tenant(), new_tenant()
+    path = save(tmp_path / "key.toml", first)
+    client = Client(credentials=path)
+    for text in ("server =", 'server = "http://127.0.0.1:1"\ntoken = "other"'):
+        path.write_text(text)
+        assert client.request("GET", "whoami")["tenant_name"] == first.name
+    save(path, second)
+    assert client.request("GET", "whoami")["tenant_name"] == second.name
+
+
+def test_found_file_is_reread_only_after_a_refusal(client, new_tenant, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    client.write("f", b"")
+    path = save(Path("data/credentials.toml"), client)
+    path.write_text(path.read_text().replace(client.options["token"], "revoked"))
+    running = Client()
+    for tenant in (client, new_tenant()):
+        save(path, tenant)
+        assert running.exists("f")
+
+
+def test_new_key_does_not_repeat_a_change(admin, client, proxy, monkeypatch, tmp_path):
+    path = save(tmp_path / "key.toml", client)
+    running = Client(proxy.url, credentials=path)
+    key = admin.request("POST", "keys", {"tenant": client.name, "name": "next", "access": "write"})
+    client.options["token"] = key["token"]
+    monkeypatch.setattr(running._http, "back_off", lambda *_: save(path, client))
+    proxy.inject("lose response", times=1)
+    running.append("log", b"once")
+    assert client.read("log") == b"once"

@@ -38,7 +38,7 @@ def test_move_copy_and_remove_transfer_no_data(fs, proxy):
     proxy.fs.rm("b", recursive=True)
     assert proxy.count("GET /api/nfs/files") == 0
     with pytest.raises(ValueError, match="same name"):
-        fs.mv("*/1", "e")
+        fs.mv(["c/1", "d/1"], "e")
     assert fs.cat("/", recursive=True) == {"c/1": b"1", "d/1": b"1", "d/sub/2": b"2"}
 
 
@@ -161,3 +161,66 @@ def test_forked_child_leaves_its_parents_writers_alone(fs, large):
         worker.join()
         assert worker.exitcode == 0
     assert fs.cat(["log", "f"]) == {"log": b"once", "f": large}
+
+
+@pytest.mark.parametrize(
+    ("source", "target"),
+    [
+        ("a/", "b"),
+        ("a/", "new/"),
+        ("a", "b"),
+        ("a", "new/"),
+        ("a/s", "b"),
+        ("a/*", "b"),
+        ("a/**", "b"),
+        ("*/s/f", "new"),
+        ("a/f", "new/"),
+    ],
+)
+def test_move_agrees_with_fsspecs_memory_file_system(fs, client, source, target):
+    def outcome(system):
+        root = f"/{client.name}/"
+        system.pipe({root + name: name.encode() for name in ("a/f", "a/s/f", "b/s/f", "b/s/g")})
+        system.mv(root + source, root + target, recursive=True)
+        return {name.lstrip("/"): system.cat_file(name) for name in system.find(root)}
+
+    assert outcome(fs) == outcome(fsspec.filesystem("memory"))
+
+
+def test_move_never_overwrites_its_own_sources(fs):
+    fs.pipe({"a/b/x": b"outer", "a/b/b/x": b"inner"})
+    for source in ("a/b/", "a/b/**/x"):
+        with pytest.raises(errors.InvalidArgument):
+            fs.mv(source, "a/b/b")
+    fs.mv("a/b/", "a")
+    assert fs.cat("a", recursive=True) == {"a/x": b"outer", "a/b/x": b"inner"}
+
+
+def test_odd_paths(fs):
+    fs.pipe("./a//b/./c #%20", b"1")
+    assert fs.find(".") == fs.glob("hay://a//b/*") == ["a/b/c #%20"]
+    for path in ("a/../a", "a\0", "x" * 5000):
+        assert not (fs.exists(path) or fs.isdir(path) or fs.isfile(path))
+    with pytest.raises(errors.InvalidPath):
+        fs.rm("a/b/..", recursive=True)
+    with pytest.raises(errors.InvalidPath):
+        fs.rm(".", recursive=True)
+
+
+def test_url_opens_with_zarrs_options(client):
+    fs, path = fsspec.url_to_fs("hay://a.zarr", asynchronous=True, auto_mkdir=True, **client.options)
+    assert not fs.async_impl
+    assert not fs.exists(path)
+
+
+@pytest.mark.parametrize("mode", ["0120777", "120777", "41471"])
+def test_get_reports_symlinks(fs, client, tmp_path, mode):
+    client.write("d/link", b"file", metadata={"mode": mode})
+    client.write("d/file", b"data", metadata={"mode": "fast"})
+    for source, recursive in (("d/", True), ("d/*", False)):
+        with pytest.warns(UserWarning, match="d/link is skipped"):
+            fs.get(source, str(tmp_path), recursive=recursive)
+    assert [path.name for path in tmp_path.iterdir()] == ["file"]
+    with pytest.warns(UserWarning, match="d/link is saved"):
+        fs.get("d/link", str(tmp_path))
+    assert (tmp_path / "link").read_bytes() == b"file"

@@ -5,6 +5,7 @@ import re
 import tomllib
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any, Literal
 
 from urllib3.util import Url, parse_url
 
@@ -14,6 +15,26 @@ LocalPath = str | os.PathLike[str]
 
 DEFAULT_CREDENTIALS = Path("data/credentials.toml")
 CREDENTIALS_BYTES_MAX = 64 << 10
+TOKEN = re.compile(r"[!-~]+")
+
+
+@dataclass(frozen=True)
+class Renewal:
+    """The `[sso]` table of a profile. The times are Unix times by this machine's clock."""
+
+    subject: str
+    ticket: str | None = field(repr=False)
+    due_ms: int
+    expires_ms: int
+
+
+@dataclass(frozen=True)
+class Origin:
+    """The file that a token came from. A later token in it is used only if it still lists `servers`."""
+
+    path: Path
+    kind: Literal["named", "default", "profile"]
+    servers: frozenset[str]
 
 
 @dataclass(frozen=True)
@@ -21,9 +42,11 @@ class Target:
     servers: list[str]
     token: str = field(repr=False)
     ca_file: LocalPath | None
+    renewal: Renewal | None = None
+    origin: Origin | None = None
 
     def __post_init__(self) -> None:
-        if not re.fullmatch(r"[!-~]+", self.token):
+        if not TOKEN.fullmatch(self.token):
             raise ConfigError("the token is empty or contains invalid characters")
 
 
@@ -49,10 +72,20 @@ def resolve(
         return Target(servers, token.strip(), ca_file)
 
     for path in [Path(credentials)] if credentials else _saved_credentials(profile):
-        saved = _read_credentials(path)
+        saved = read_credentials(path)
         # Unless its file was named, a token goes only to its own servers, so a typo cannot leak it.
-        if credentials or set(servers) <= set(saved.servers):
-            return Target(servers or saved.servers, (token or saved.token).strip(), ca_file or saved.ca_file)
+        if not credentials and not set(servers) <= set(saved.servers):
+            continue
+        servers = servers or saved.servers
+        ca_file = ca_file or saved.ca_file
+        if token:
+            return Target(servers, token.strip(), ca_file)
+        origin = Origin(
+            path.absolute(),
+            "named" if credentials else "default" if path == DEFAULT_CREDENTIALS else "profile",
+            frozenset(servers if set(servers) <= set(saved.servers) else saved.servers),
+        )
+        return Target(servers, saved.token, ca_file, saved.renewal, origin)
     raise ConfigError(
         f"{f'no token for {server}' if server else 'no server and token configured'}: run `hay login URL`, "
         'set HAY_SERVER and HAY_TOKEN, or pass credentials="DIR/credentials.toml"'
@@ -74,7 +107,7 @@ def _saved_credentials(profile: str | None) -> list[Path]:
     return [path]
 
 
-def _read_credentials(path: Path) -> Target:
+def read_fields(path: Path) -> dict[str, Any]:
     try:
         with path.open("rb") as file:
             mode, text = os.fstat(file.fileno()).st_mode, file.read(CREDENTIALS_BYTES_MAX)
@@ -83,15 +116,31 @@ def _read_credentials(path: Path) -> Target:
     if os.name == "posix" and mode & 0o077:
         raise ConfigError(f"the credentials file {path} is accessible to other users: run `chmod 600 {path}`")
     try:
-        fields = tomllib.loads(text.decode("utf-8-sig"))
+        return tomllib.loads(text.decode("utf-8-sig"))
     except ValueError:
-        fields = {}  # The parser's message could quote the token.
+        return {}  # The parser's message could quote the token.
+
+
+def read_credentials(path: Path) -> Target:
+    fields = read_fields(path)
     server, token = fields.get("server"), fields.get("token")
     if not isinstance(server, str) or not isinstance(token, str):
         raise ConfigError(f'the credentials file {path} needs two lines, server = "http://…" and token = "…"')
     # The file may come from another machine without its CA, and the system's CAs may suffice.
     ca_file = path.absolute().parent / str(fields.get("ca_file", ""))
-    return Target(_parse_servers(server), token.strip(), ca_file if os.path.isfile(ca_file) else None)
+    renewal = _parse_renewal(path, fields["sso"]) if "sso" in fields else None
+    return Target(
+        _parse_servers(server), token.strip(), ca_file if os.path.isfile(ca_file) else None, renewal
+    )
+
+
+def _parse_renewal(path: Path, table: Any) -> Renewal:
+    match table:
+        case {"subject": str(subject), "due_ms": int(due_ms), "expires_ms": int(expires_ms)}:
+            ticket = table.get("ticket")
+            if ticket is None or (isinstance(ticket, str) and TOKEN.fullmatch(ticket)):
+                return Renewal(subject, ticket, due_ms, expires_ms)
+    raise ConfigError(f"the [sso] table of {path} is invalid; run `hay login --sso`")
 
 
 def _parse_servers(addresses: str) -> list[str]:

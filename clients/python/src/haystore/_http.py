@@ -10,7 +10,7 @@ import ssl
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Any, TypeVar
 from urllib.parse import quote, urlencode
 
@@ -19,11 +19,12 @@ from urllib3 import BaseHTTPResponse
 
 from . import errors
 from ._config import Target
+from ._proxies import new_pool, proxy_for
+from ._tokens import SavedToken
 
 T = TypeVar("T")
 Fields = Mapping[str, Any]
 
-IDLE_CONNECTIONS_MAX = 64
 CONNECT_TIMEOUT_S = 5
 # How long a host may acknowledge nothing. Its kernel answers even for a busy gateway.
 SILENCE_TIMEOUT_MS = 10_000
@@ -63,19 +64,27 @@ def header(response: BaseHTTPResponse, name: str) -> str:
     return response.headers[name]
 
 
+class _Change:
+    """Keeps a change's retries on one key, because the server recognises a repetition only by one principal."""
+
+    token: str | None = None
+
+
 class Transport:
     def __init__(self, target: Target, timeout_s: float, retries: int) -> None:
         self.target, self._timeout_s, self._retries = target, timeout_s, retries
         self._server = target.servers[0]
-        # Keyed by process id. A forked child must touch neither its parent's sockets nor their locks.
-        self._pools: dict[int, urllib3.PoolManager] = {}
+        self._saved_token = SavedToken(target, target.origin) if target.origin else None
+        # Keyed by process id and server. A forked child must not touch its parent's sockets or locks.
+        self._pools: dict[tuple[int, str], urllib3.PoolManager] = {}
 
     def __getstate__(self) -> dict[str, Any]:
         return self.__dict__ | {"_pools": {}}
 
     def close(self) -> None:
-        if pool := self._pools.pop(os.getpid(), None):
-            pool.clear()
+        for server in self.target.servers:
+            if pool := self._pools.pop((os.getpid(), server), None):
+                pool.clear()
 
     @contextmanager
     def open(
@@ -85,16 +94,50 @@ class Transport:
         headers: Fields | None = None,
         body: bytes | None = None,
         extra_time_s: float = 0,
+        change: _Change | None = None,
     ) -> Iterator[BaseHTTPResponse]:
         """Makes one attempt, and yields a successful response whose body is unread."""
+        saved = self._saved_token
+        change = change or _Change()
+        if change.token and not (saved and saved.is_sign_in):
+            saved = None
+        token = saved.get(self._redeem) if saved else change.token or self.target.token
+        change.token = token
+        request = (method, route, headers, body, extra_time_s)
+        with ExitStack() as stack:
+            try:
+                response = stack.enter_context(self._send(token, *request))
+            except errors.ApiError as error:
+                replacement = saved.replacement_for(token) if saved and error.status == 401 else None
+                if replacement is None:
+                    raise
+                change.token = replacement
+                response = stack.enter_context(self._send(replacement, *request))
+            yield response
+
+    def _redeem(self, ticket: str) -> bytes:
+        with self._send(ticket, "POST", "sso/token", None, None, 0) as response:
+            return response.read()
+
+    @contextmanager
+    def _send(
+        self,
+        token: str,
+        method: str,
+        route: str,
+        headers: Fields | None,
+        body: bytes | None,
+        extra_time_s: float,
+    ) -> Iterator[BaseHTTPResponse]:
         server, response = self._server, None
         url = f"{server}/api/nfs/{route}"
-        headers = {"Authorization": f"Bearer {self.target.token}", **_present(headers)}
+        headers = {"Authorization": f"Bearer {token}", **_present(headers)}
         try:
-            pool = self._pool().connection_from_url(server, {"socket_options": _socket_options(body)})
+            pool = self._pool(server).connection_from_url(server, {"socket_options": _socket_options(body)})
+            is_forwarded = pool.proxy is not None and server.startswith("http:")
             response = pool.urlopen(
                 method,
-                urllib3.util.parse_url(url).request_uri,
+                url if is_forwarded else urllib3.util.parse_url(url).request_uri,
                 headers={name: value.encode() for name, value in headers.items()},
                 body=body,
                 # urllib3 applies the connect timeout to sending the body too.
@@ -104,6 +147,7 @@ class Transport:
                 ),
                 retries=False,
                 redirect=False,
+                assert_same_host=False,
                 preload_content=False,
             )
             if response.status >= 300:
@@ -164,8 +208,10 @@ class Transport:
             pairs = {k: str(v).lower() if isinstance(v, bool) else v for k, v in query.items()}
             route += "?" + urlencode(pairs, quote_via=quote)
 
+        change = None if method == "GET" else _Change()
+
         def attempt() -> bytes:
-            with self.open(method, route, headers, body, extra_time_s) as response:
+            with self.open(method, route, headers, body, extra_time_s, change) as response:
                 return response.read()
 
         text = self.retry(attempt)
@@ -190,20 +236,19 @@ class Transport:
         servers = self.target.servers
         self._server = servers[(servers.index(failed) + 1) % len(servers)]
 
-    def _pool(self) -> urllib3.PoolManager:
-        if pool := self._pools.get(os.getpid()):
+    def _pool(self, server: str) -> urllib3.PoolManager:
+        if pool := self._pools.get((os.getpid(), server)):
             return pool
         context = None
-        if any(server.startswith("https:") for server in self.target.servers):
+        proxy = proxy_for(server)
+        if server.startswith("https:") or (proxy and proxy.scheme == "https"):
             context = ssl.create_default_context()
             if ca_file := self.target.ca_file:
                 try:
                     context.load_verify_locations(ca_file)
                 except OSError as error:
                     raise errors.ConfigError(f"cannot read PEM certificates in {ca_file}: {error}") from None
-        pools_max = 2 * len(self.target.servers)
-        pool = urllib3.PoolManager(pools_max, maxsize=IDLE_CONNECTIONS_MAX, ssl_context=context)
-        return self._pools.setdefault(os.getpid(), pool)
+        return self._pools.setdefault((os.getpid(), server), new_pool(proxy, context))
 
 
 def _socket_options(body: bytes | None) -> list[tuple[int, int, int]]:

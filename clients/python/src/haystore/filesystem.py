@@ -5,27 +5,34 @@ Listings are not cached, so every call sees the writes of other clients.
 """
 
 import os
-import posixpath
+import sys
+import warnings
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
 from glob import has_magic
+from stat import S_ISLNK
 from typing import Any
 
 from fsspec.callbacks import DEFAULT_CALLBACK
 from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.utils import isfilelike, stringify_path
 
-from . import errors
+from . import _moves, errors
 from ._download import RangeReader, save
+from ._http import log
 from ._manifest import CHUNK_BYTES
+from ._unwinding import is_aborting
 from ._upload import Upload
 from .client import Client
+from .models import Stat
 
 Info = dict[str, Any]
 
 # Libraries pass these to any file system.
 CACHE_OPTIONS = ("use_listings_cache", "listings_expiry_time", "max_paths")
+# Zarr asks for an asynchronous file system, and wraps the result if it is synchronous.
+_IGNORED_OPTIONS = (*CACHE_OPTIONS, "asynchronous", "loop", "batch_size", "auto_mkdir")
 
 
 class HayFileSystem(AbstractFileSystem):
@@ -35,31 +42,42 @@ class HayFileSystem(AbstractFileSystem):
 
     def __init__(self, **options: Any) -> None:
         super().__init__()
-        self.client = Client(**{name: value for name, value in options.items() if name not in CACHE_OPTIONS})
+        self.client = Client(
+            **{name: value for name, value in options.items() if name not in _IGNORED_OPTIONS}
+        )
 
     @classmethod
     def _strip_protocol(cls, path: Any) -> Any:
         if isinstance(path, list):
             return [cls._strip_protocol(item) for item in path]
-        return stringify_path(path).removeprefix("hay://").strip("/")
+        segments = stringify_path(path).removeprefix("hay://").split("/")
+        # ".." stays and is refused later, so a name that is joined to a directory cannot lead out of it.
+        return "/".join(segment for segment in segments if segment not in ("", "."))
 
     def info(self, path: str, **_: Any) -> Info:
         path = self._strip_protocol(path)
+        return _info(path, self._stat(path))
+
+    def _stat(self, path: str) -> Stat:
         try:
-            return _info(path, self.client.stat(path))
+            return self.client.stat(path)
         except errors.NotDirectory as error:
             raise errors.NotFound(str(error)) from None
 
     # The base class would answer these three with False after an outage or a refused token.
 
     def exists(self, path: str, **_: Any) -> bool:
-        return self.client.exists(self._strip_protocol(path))
+        with suppress(errors.InvalidPath):
+            return self.client.exists(self._strip_protocol(path))
+        return False
 
     def isdir(self, path: str) -> bool:
-        return self.client.exists(self._strip_protocol(path) + "/")
+        with suppress(errors.InvalidPath):
+            return self.client.exists(self._strip_protocol(path) + "/")
+        return False
 
     def isfile(self, path: str) -> bool:
-        with suppress(FileNotFoundError):
+        with suppress(FileNotFoundError, errors.InvalidPath):
             return bool(self.info(path)["type"] == "file")
         return False
 
@@ -157,25 +175,30 @@ class HayFileSystem(AbstractFileSystem):
     def mv(
         self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any
     ) -> None:
-        """Renames each source atomically. As with mv(1), a target that is a directory receives the sources."""
+        """Puts the sources where `cp` would, by atomic renames. A source that ends in "/" means its contents."""
         if maxdepth is not None:
             raise ValueError("mv renames whole directories; omit maxdepth")
         source, target = self._strip_protocol(path1), self._strip_protocol(path2)
         if source == target:
             return
-        is_several = isinstance(source, list) or (has_magic(source) and not self.exists(source))
         if isinstance(target, list):
             moves = dict(zip(source if isinstance(source, list) else [source], target, strict=True))
-        elif is_several or self.isdir(target) or (str(path2).endswith("/") and self.isfile(source)):
-            names = self._names(source) if is_several else [source]
-            moves = {name: posixpath.join(target, posixpath.basename(name)) for name in names}
+            if len(set(moves.values())) < len(moves):
+                raise ValueError(f"several sources would get the same name in {path2}; move them separately")
+        elif isinstance(source, list):
+            moves = _moves.plan(self._names(source), target, flatten=True)
+        elif has_magic(source) and not self.exists(source):
+            # "a/**" also matches "a", but means its contents.
+            pattern = source.removesuffix("*") if source.split("/")[-1] == "**" else source
+            moves = _moves.plan(self._names(pattern), target, flatten=False)
+        elif str(path1).endswith("/") and self.isdir(source):
+            moves = {source: target}
+        elif str(path2).endswith("/") or self.isdir(target):
+            moves = _moves.plan([source], target, flatten=True)
         else:
             moves = {source: target}
-        if len(set(moves.values())) < len(moves):
-            raise ValueError(f"several sources would get the same name in {path2}; move them separately")
         for old, new in moves.items():
-            if old != new and (isinstance(target, list) or self._parent(old) not in moves):
-                self.client.rename(old, new, overwrite=True)
+            _moves.move(self.client, old, new)
 
     def cat_file(self, path: str, start: int | None = None, end: int | None = None, **_: Any) -> bytes:
         return self.client.read(self._strip_protocol(path), start or 0, end)
@@ -216,14 +239,40 @@ class HayFileSystem(AbstractFileSystem):
         options = _write_options(mode, kwargs)
         self.client.upload(lpath, self._strip_protocol(rpath), progress=callback.relative_update, **options)
 
-    def get_file(
-        self, rpath: str, lpath: Any = None, callback: Any = DEFAULT_CALLBACK, outfile: Any = None, **_: Any
+    def get(
+        self,
+        rpath: Any,
+        lpath: Any,
+        recursive: bool = False,
+        callback: Any = DEFAULT_CALLBACK,
+        maxdepth: int | None = None,
+        **kwargs: Any,
     ) -> None:
-        info = self.info(rpath)
+        """With `recursive` or a pattern, skips the mount's symlinks unless `skip_symlinks=False` is passed."""
+        kwargs.setdefault("skip_symlinks", recursive or (isinstance(rpath, str) and has_magic(rpath)))
+        super().get(rpath, lpath, recursive, callback, maxdepth, **kwargs)
+
+    def get_file(
+        self,
+        rpath: str,
+        lpath: Any = None,
+        callback: Any = DEFAULT_CALLBACK,
+        outfile: Any = None,
+        *,
+        skip_symlinks: bool = False,
+        **_: Any,
+    ) -> None:
+        path = self._strip_protocol(rpath)
+        info = self._stat(path)
+        if _is_symlink(info):
+            outcome = "is skipped" if skip_symlinks else "is saved as a file that contains its target"
+            warnings.warn(f"the symlink {path} {outcome}; `hay get -r --symlinks` restores it", stacklevel=2)
+            if skip_symlinks:
+                return
         callback.set_size(info["size"])
 
         def pieces() -> Iterator[bytes]:
-            for piece in self.client.stream(info["name"]):
+            for piece in self.client.stream(path):
                 yield piece
                 callback.relative_update(len(piece))
 
@@ -250,6 +299,9 @@ class HayFile(AbstractBufferedFile):
     def __init__(self, fs: HayFileSystem, path: str, mode: str, **kwargs: Any) -> None:
         self._client = fs.client
         self._is_finished = False
+        self._was_written = False
+        # A file that is opened during cleanup, such as a crash report, is unaffected by that exception.
+        self._earlier_error = sys.exception()
         if mode == "rb":
             self.details = fs.info(path)
             if self.details["type"] != "file":
@@ -265,8 +317,32 @@ class HayFile(AbstractBufferedFile):
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
         if error_type and self.writable():
-            self.discard()
+            self._abort(error_type)
         self.close()
+
+    def write(self, data: Any) -> Any:
+        self._was_written = True
+        return super().write(data)
+
+    def close(self) -> None:
+        error = sys.exception()
+        is_replacing = not self.closed and self.mode in ("wb", "xb")
+        if is_replacing and error is not None and error is not self._earlier_error and is_aborting(error):
+            self._abort(type(error))
+        self._earlier_error = None
+        super().close()
+
+    def __del__(self) -> None:
+        # pyarrow abandons the file that it has opened if it then rejects the table's schema.
+        if not self.closed and self.mode in ("wb", "xb") and not self._was_written:
+            log.warning("discarded %s, which was neither written to nor closed", self.path)
+            self.discard()
+        super().__del__()
+
+    def _abort(self, error_type: type[BaseException]) -> None:
+        if not self._is_finished:
+            log.warning("discarded the unfinished write to %s after %s", self.path, error_type.__name__)
+        self.discard()
 
     def _fetch_range(self, start: int, end: int) -> bytes:
         return self._reader.read(start, end)
@@ -289,7 +365,7 @@ class HayFile(AbstractBufferedFile):
     def commit(self) -> None:
         if not self.forced:
             self.autocommit = False
-            self.close()
+            super().close()
         if not self._is_finished:
             with self._upload:
                 self._upload.commit()
@@ -306,6 +382,16 @@ def _info(name: str, entry: Mapping[str, Any]) -> Info:
     if entry["type"] == "file":
         info.update(etag=entry["etag"], mtime=int(datetime.fromisoformat(entry["modified"]).timestamp()))
     return info
+
+
+def _is_symlink(stat: Stat) -> bool:
+    """The mount and rclone store a file's mode in octal, and s3fs in decimal."""
+    mode = stat["metadata"].get("mode", "")
+    for base in (8,) if mode.startswith("0") else (8, 10):
+        with suppress(ValueError, OverflowError):
+            if S_ISLNK(int(mode, base)):
+                return stat["type"] == "file"
+    return False
 
 
 def _write_options(mode: str, kwargs: Mapping[str, Any]) -> dict[str, Any]:
