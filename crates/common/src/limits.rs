@@ -62,6 +62,14 @@ pub const CHUNK_BUDGET_BYTES: usize = 128 * MIB;
 pub const ARCHIVE_SKIPPED_REPORT_BYTES_MAX: usize = 64 * KIB;
 /// How long a client's `Idempotency-Key` is remembered.
 pub const IDEMPOTENCY_KEY_TTL: Duration = Duration::from_secs(600);
+/// The same for a put with the option `edit`, whose client may ask for its outcome after a long outage.
+pub const EDIT_KEY_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
+/// How long locks exclude other holders without a renewal.
+pub const LOCK_TTL: Duration = Duration::from_secs(30);
+/// Separate ranges that one holder may lock in a file.
+pub const LOCK_RANGES_MAX: usize = 64;
+/// How long a handle lasts without a renewal.
+pub const HANDLE_TTL: Duration = Duration::from_secs(300);
 /// Maximum length of an `Idempotency-Key`.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 

@@ -19,6 +19,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::bandwidth::{Bandwidth, ThrottledBody};
 use super::error::ApiError;
+use super::open_files::WriteOptions;
 use super::pools::{CONNECT_TIMEOUT, Pools, root_cause};
 use super::retries::RetryReporter;
 use super::servers::Servers;
@@ -62,6 +63,7 @@ struct Inner {
     bandwidth: Option<Arc<Bandwidth>>,
     retries: Option<Arc<RetryReporter>>,
     reads_ciphertext: bool,
+    write_options: WriteOptions,
 }
 
 impl Client {
@@ -82,6 +84,7 @@ impl Client {
             retries: None,
             renewer: None,
             reads_ciphertext: false,
+            write_options: WriteOptions::default(),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -94,6 +97,11 @@ impl Client {
     /// Makes downloads deliver the ciphertext of an object that S3 stored with SSE-C, instead of failing.
     pub fn with_ciphertext(self, reads_ciphertext: bool) -> Self {
         Self { inner: Arc::new(Inner { reads_ciphertext, ..self.inner.as_ref().clone() }) }
+    }
+
+    /// Returns a client whose writes have these options.
+    pub fn with_write_options(&self, write_options: WriteOptions) -> Self {
+        Self { inner: Arc::new(Inner { write_options, ..self.inner.as_ref().clone() }) }
     }
 
     /// Adds the parameter of [`Client::with_ciphertext`] to a route that reads a file.
@@ -156,11 +164,8 @@ impl Client {
     /// Builds a request with the bearer token.
     pub(super) fn request(&self, method: Method, route: &str) -> RequestBuilder {
         let value = bearer(&self.inner.token.read());
-        self.inner
-            .pools
-            .general
-            .request(method, format!("{}{route}", self.server()))
-            .header(AUTHORIZATION, value)
+        let request = self.inner.pools.general.request(method, format!("{}{route}", self.server()));
+        self.inner.write_options.add_to(request).header(AUTHORIZATION, value)
     }
 
     /// Sends a request once and converts an error status into an `ApiError`.
@@ -333,9 +338,13 @@ impl Client {
         }
     }
 
-    /// Generates a random idempotency key.
+    /// Generates a random idempotency key, unless [`WriteOptions::idempotency_key`] fixes it.
     pub fn idempotency_key(&self) -> String {
-        format!("{:032x}", self.inner.random.u128())
+        self.inner
+            .write_options
+            .idempotency_key
+            .clone()
+            .unwrap_or_else(|| format!("{:032x}", self.inner.random.u128()))
     }
 
     pub(super) async fn json<T: DeserializeOwned>(&self, method: Method, route: &str) -> Result<T, ApiError> {

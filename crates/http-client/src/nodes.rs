@@ -154,17 +154,16 @@ impl Part {
 
 enum Body<'a> {
     File(Bytes, &'a Attributes),
-    /// With the file's size.
-    Local(Arc<File>, u64, &'a Attributes),
+    /// With the range to send.
+    Local(Arc<File>, Range<u64>, &'a Attributes),
     /// With the time that the server is expected to need.
     Json(Bytes, Duration),
 }
 
-/// Streams the first `size` bytes of a file.
-fn stream_file(file: Arc<File>, size: u64) -> reqwest::Body {
+fn stream_file(file: Arc<File>, Range { start, end }: Range<u64>) -> reqwest::Body {
     const PIECE_BYTES: u64 = 1 << 20;
-    let pieces = futures::stream::iter((0..size).step_by(PIECE_BYTES as usize)).then(move |offset| {
-        let (file, mut piece) = (Arc::clone(&file), vec![0u8; PIECE_BYTES.min(size - offset) as usize]);
+    let pieces = futures::stream::iter((start..end).step_by(PIECE_BYTES as usize)).then(move |offset| {
+        let (file, mut piece) = (Arc::clone(&file), vec![0u8; PIECE_BYTES.min(end - offset) as usize]);
         tokio::task::spawn_blocking(move || file.read_exact_at(&mut piece, offset).map(|()| piece))
     });
     reqwest::Body::wrap_stream(pieces.map(|read| read.map_err(io::Error::other).flatten()))
@@ -174,6 +173,13 @@ impl Client {
     /// Looks up a file or directory. A directory needs no trailing slash.
     pub async fn node(&self, path: &RemotePath) -> Result<Node, ApiError> {
         self.json::<api::IdentifiedEntry>(Method::GET, &routes::entry(path)).await.map(Node::from)
+    }
+
+    /// Like [`Client::node`]. If the path leads through a link, also returns the entry's real path.
+    pub async fn resolve_node(&self, path: &RemotePath) -> Result<(Node, Option<RemotePath>), ApiError> {
+        let found: api::IdentifiedEntry = self.json(Method::GET, &routes::entry(path)).await?;
+        let target = found.entry.target.as_deref().and_then(|target| RemotePath::parse(target).ok());
+        Ok((found.into(), target))
     }
 
     /// Returns a file's current version without its data. The server authorises and audits this as a read.
@@ -217,9 +223,22 @@ impl Client {
         attributes: &Attributes,
         condition: Precondition,
     ) -> Result<Node, ApiError> {
-        let body = Body::Local(file, size, attributes);
+        let body = Body::Local(file, 0..size, attributes);
         let node = self.write_node(Method::PUT, &routes::file(path), body, condition).await?;
         Ok(Node { attributes: attributes.clone(), ..node })
+    }
+
+    /// Appends a range of a local file atomically, if `condition` holds. The result has no user metadata.
+    pub async fn append_file_if(
+        &self,
+        path: &RemotePath,
+        file: Arc<File>,
+        range: Range<u64>,
+        condition: Precondition,
+    ) -> Result<Node, ApiError> {
+        let route = format!("{}?append=true", routes::file(path));
+        self.write_node(Method::PATCH, &route, Body::Local(file, range, &Attributes::default()), condition)
+            .await
     }
 
     /// Like [`Client::make_new_directory`], and returns the directory.
@@ -287,10 +306,12 @@ impl Client {
                     let request = attributes.add_to(request).header(CONTENT_LENGTH, bytes.len());
                     self.send_buffered(request, bytes.clone()).await?
                 }
-                Body::Local(file, size, attributes) => {
-                    let request = attributes.add_to(request).header(CONTENT_LENGTH, *size);
+                Body::Local(file, range, attributes) => {
+                    let size = range.end.saturating_sub(range.start);
+                    let request = attributes.add_to(request).header(CONTENT_LENGTH, size);
                     let send_time = Duration::from_secs(size / SEND_BYTES_PER_SECOND_MIN);
-                    self.send_slow(request.body(stream_file(Arc::clone(file), *size)), send_time).await?
+                    self.send_slow(request.body(stream_file(Arc::clone(file), range.clone())), send_time)
+                        .await?
                 }
                 Body::Json(json, time) => {
                     let request = request.header(CONTENT_TYPE, "application/json").body(json.clone());

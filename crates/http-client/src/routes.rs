@@ -243,6 +243,10 @@ pub fn versions(path: &RemotePath, after: &str) -> String {
 pub const RENAME: &str = "/api/nfs/rename";
 /// Concatenates files.
 pub const CONCAT: &str = "/api/nfs/concat";
+pub const LOCKS: &str = "/api/nfs/locks";
+pub const HANDLES: &str = "/api/nfs/handles";
+pub const CHECK_WRITE: &str = "/api/nfs/writes/check";
+pub const SETTLE_WRITE: &str = "/api/nfs/writes/settle";
 /// All tenants.
 pub const TENANTS: &str = "/api/nfs/tenants";
 /// One tenant, by name or id.

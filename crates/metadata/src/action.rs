@@ -9,12 +9,13 @@ use crate::files::{
     AddReferences, ChunkRef, Compose, Delete, Discard, MakeDirectory, NewContent, Put, PutFile, PutStaged,
     Rename, UpdateMetadata,
 };
+use crate::leases::{LeaseAnswer, LeaseOp};
 use crate::permissions::{PermissionChange, SetPermission};
 use crate::presigned::{PresignedEvent, PresignedMethod};
 use crate::s3::{S3Command, S3Write, Written};
 use crate::shares::{ImportProgress, Sharing, SharingChange};
 use crate::tenants::Administer;
-use crate::undo::{Undo, UndoOp, UndoProgress};
+use crate::undo::{Address, Undo, UndoOp, UndoProgress};
 use crate::uploads::{AddChunks, ChunkSource, CompleteRechunked, UploadOp};
 
 /// An action and its caller. The session and sequence number ensure that it is applied at most once.
@@ -74,6 +75,8 @@ pub enum Action {
     CreatePublicLink { event: PresignedEvent, label: String, idempotency: Option<Idempotency> },
     /// Removes that row.
     RevokePublicLink { id: u64, idempotency: Option<Idempotency> },
+    /// Changes a lock or a handle.
+    Lease(LeaseOp),
 }
 
 impl Action {
@@ -100,6 +103,10 @@ impl Action {
             Self::SetPermission(set) => matches!(set.change, PermissionChange::Grant { .. }),
             Self::Administer(request) => request.change.grows(),
             Self::S3(command) => command.op.grows(),
+            // A full disk must not end the leases that exist.
+            Self::Lease(LeaseOp::SetLocks(set)) => set.sequence == 0,
+            Self::Lease(LeaseOp::Hold { path, .. }) => !Address::has_prefix(path),
+            Self::Lease(op) => !op.is_release(),
             // Downloads must work even on a full disk.
             Self::Presigned(event) => !event.is_use,
             Self::Undo(step) => matches!(step.op, UndoOp::CreateSnapshot { .. } | UndoOp::Restore(_)),
@@ -111,12 +118,30 @@ impl Action {
     pub fn changes_tree(&self) -> bool {
         match self {
             Self::ReportDamaged { .. } | Self::Administer(_) | Self::RevokePublicLink { .. } => false,
+            Self::Lease(op) => op.needs_write_access(),
             Self::S3(command) => !matches!(command.op, S3Write::ReportDamaged(..)),
             Self::Presigned(event) | Self::CreatePublicLink { event, .. } => {
                 event.method == PresignedMethod::Upload
             }
             _ => true,
         }
+    }
+
+    /// The entry that the action writes, renames or removes, if write options apply to it.
+    pub fn edited_path(&self) -> Option<&str> {
+        Some(match self {
+            Self::PutFile(file)
+            | Self::PutStaged(PutStaged { file, .. })
+            | Self::Compose(Compose { file, .. }) => &file.path,
+            Self::Upload(UploadOp::Complete(complete)) => &complete.path,
+            Self::Upload(UploadOp::CompleteRechunked(complete)) => &complete.path,
+            Self::Upload(UploadOp::Join(join)) => &join.file.path,
+            Self::MakeDirectory(make) => &make.path,
+            Self::UpdateMetadata(update) => &update.path,
+            Self::Rename(rename) => &rename.from,
+            Self::Delete(delete) | Self::ContinueDelete(_, delete) => &delete.path,
+            _ => return None,
+        })
     }
 
     /// The chunks that the action stores or references.
@@ -157,7 +182,7 @@ impl Action {
             Self::CreatePublicLink { idempotency, .. } | Self::RevokePublicLink { idempotency, .. } => {
                 idempotency.as_ref()
             }
-            Self::Upload(_) => None,
+            Self::Upload(_) | Self::Lease(_) => None,
             Self::AddReferences(_)
             | Self::AbandonManifest { .. }
             | Self::ReportDamaged { .. }
@@ -190,6 +215,7 @@ pub struct Outcome {
     pub import: Option<ImportProgress>,
     pub s3: Option<Written>,
     pub undo: Option<UndoProgress>,
+    pub lease: Option<LeaseAnswer>,
 }
 
 impl Outcome {

@@ -7,6 +7,8 @@ use hay_common::ids::TenantId;
 use hay_common::model::Principal;
 use serde::{Deserialize, Serialize};
 
+use crate::leases::WriteOptions;
+
 use crate::keys::Access;
 
 /// SHA-256 of a bearer token.
@@ -28,12 +30,15 @@ pub struct Caller {
     pub tree: Option<TenantId>,
     /// `None` if the gateway does not report it.
     pub connection: Option<Connection>,
+    /// Travels only with commands.
+    #[serde(skip)]
+    pub options: Option<WriteOptions>,
 }
 
 impl Caller {
     /// A caller whose connection is unknown.
     pub const fn new(token: TokenHash, tree: Option<TenantId>) -> Self {
-        Self { token, tree, connection: None }
+        Self { token, tree, connection: None, options: None }
     }
 }
 

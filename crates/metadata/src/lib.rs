@@ -12,6 +12,7 @@ pub mod events;
 pub mod feed;
 pub mod files;
 pub mod keys;
+pub mod leases;
 mod limits;
 pub mod lookup;
 pub mod losses;

@@ -8,6 +8,7 @@ use hay_common::staged::StagedData;
 use serde::{Deserialize, Serialize};
 
 use crate::events::{TargetInfo, TreeRules};
+use crate::leases::{WriteCheck, WriteProspect};
 use crate::lookup::{SearchPage, SearchQuery};
 use crate::offsite::{OffsiteReply, OffsiteRequest, OffsiteStatus, PlacedContent};
 use crate::presigned::{PublicLinkPage, PublicLinkQuery};
@@ -70,6 +71,7 @@ pub enum MetadataQuery {
     /// Needs an administrator.
     Offsite(OffsiteRequest),
     FormerGrants(FormerGrantsQuery),
+    CheckWrite(WriteCheck),
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -96,6 +98,7 @@ pub enum MetadataReply {
     CallerTenant(Option<CallerTenant>),
     Offsite(OffsiteReply),
     FormerGrants(FormerGrantsPage),
+    CheckWrite(WriteProspect),
 }
 
 /// How a gateway chooses the filer for a request.

@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use hay_common::ids::{ContentHash, EntryId};
 use hay_common::model::{ADDRESS_PREFIX, EntryInfo};
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +20,8 @@ pub enum Source {
     /// An item in the trash, by its [`SavedItem::id`].
     Trash(u64),
     Version(VersionId),
+    /// An open file. Only its holders can read it, and nothing can list or restore it.
+    Handle(u64),
 }
 
 impl Source {
@@ -27,6 +30,7 @@ impl Source {
         match self {
             Self::Snapshot(name) => format!("{ADDRESS_PREFIX}{name}/{path}"),
             Self::Trash(id) => format!("{ADDRESS_PREFIX}trash={id}/{path}"),
+            Self::Handle(id) => format!("{ADDRESS_PREFIX}handle={id}/{path}"),
             Self::Version(id) => format!("{ADDRESS_PREFIX}version={id}/{path}"),
         }
     }
@@ -36,6 +40,7 @@ impl Source {
         let (name, path) = text.strip_prefix(ADDRESS_PREFIX)?.split_once('/')?;
         let source = match name.split_once('=') {
             Some(("trash", id)) => Self::Trash(id.parse().ok()?),
+            Some(("handle", id)) => Self::Handle(id.parse().ok()?),
             Some(("version", id)) => Self::Version(VersionId::parse(id)?),
             _ => Self::Snapshot(is_snapshot_name(name).then(|| name.to_owned())?),
         };
@@ -48,6 +53,7 @@ impl fmt::Display for Source {
         match self {
             Self::Snapshot(name) => write!(f, "snapshot {name:?}"),
             Self::Trash(id) => write!(f, "trash item {id}"),
+            Self::Handle(id) => write!(f, "handle {id}"),
             Self::Version(id) => write!(f, "version {id}"),
         }
     }
@@ -208,6 +214,8 @@ pub struct UndoProgress {
 pub enum SavedList {
     Trash,
     Snapshots,
+    /// Never listed for a caller.
+    Handles,
 }
 
 /// Lists the trash items or snapshots that the caller may view, newest first.
@@ -255,6 +263,19 @@ pub enum SavedKind {
     Overwritten,
     /// A snapshot with this name.
     Snapshot(String),
+    /// Clients have the file open.
+    Held(HeldFile),
+}
+
+/// The version of a file that a handle keeps readable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldFile {
+    pub entry: EntryId,
+    pub etag: ContentHash,
+    /// Set in a bucket with versioning, where the handle ends with this version.
+    pub version: Option<VersionId>,
+    /// When a renewal first found that the file had left its path.
+    pub displaced_ms: Option<u64>,
 }
 
 /// Lists the grants that the entries of a trash item had when they were deleted.

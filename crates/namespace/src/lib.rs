@@ -53,8 +53,8 @@ pub use contents::{
     stored_backup,
 };
 pub use features::{
-    charging, compose, denials, events, links, offsite, presigned, principals, public_links, query, refused,
-    shared_namespaces, shared_with_me, shares, staging, tenants, undo, uploads,
+    charging, compose, denials, events, leases, links, offsite, presigned, principals, public_links, query,
+    refused, shared_namespaces, shared_with_me, shares, staging, tenants, undo, uploads,
 };
 pub use rows::{log_state, refusal};
 pub use tree::{delete, feed, follow, hints, lost_files, pending_renames, user_metadata};

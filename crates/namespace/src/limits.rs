@@ -47,6 +47,18 @@ pub const DRAIN_BATCH_MAX: usize = 1_024;
 pub const LOG_TIME_JUMP_MAX: Duration = Duration::from_secs(60);
 /// While log time catches up with the clock, an internal lifetime starts at most this far ahead of log time.
 pub const LOG_TIME_LEAD_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// How long the row of an expired lock stays. Until another holder wants the lock, its holder can renew it.
+pub const LOCK_KEPT: Duration = Duration::from_secs(24 * 3600);
+/// Holders of locks on one file.
+pub const LOCK_HOLDERS_MAX: usize = 4096;
+/// How long a handle keeps a file that has left its path.
+pub const HANDLE_DISPLACED_MAX: Duration = Duration::from_secs(24 * 3600);
+/// The free quota that a write check reports as spare, if there is that much.
+pub const SPARE_BYTES: u64 = 64 << 20;
+/// As [`SPARE_BYTES`], for the number of entries.
+pub const SPARE_OBJECTS: u64 = 10_000;
+
 /// The same limit for the times that users see. They are right after a downtime of up to this length.
 pub const TIMESTAMP_LEAD_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 

@@ -32,7 +32,7 @@ pub(super) fn decode_command(command: v1::Command) -> Result<AddressedCommand, F
     apply_limits(&mut action)?;
     let command = ClientCommand { token: caller.token, session, sequence, action };
     let details = Details { md5, connection: caller.connection };
-    Ok(AddressedCommand { command, tree: caller.tree, details })
+    Ok(AddressedCommand { command, tree: caller.tree, details, options: caller.options })
 }
 
 /// Sets the limits that are stored with an action, so that every replica applies the same ones. Rejects an
@@ -111,6 +111,8 @@ impl ReplyContext {
             Action::Delete(delete) | Action::ContinueDelete(_, delete) => {
                 other(Attempt::Delete, &delete.path)
             }
+            Action::Lease(op) if op.needs_write_access() => other(Attempt::WRITE, op.path()),
+            Action::Lease(op) => other(Attempt::READ, op.path()),
             Action::UpdateMetadata(update) => other(Attempt::WRITE, &update.path),
             Action::Rename(rename) => other(Attempt::WRITE, &rename.from),
             Action::SetPermission(set) => other(Attempt::ADMINISTER, &set.path),
@@ -178,6 +180,7 @@ impl ReplyContext {
                 Outcome { import: Some(progress), more, ..Outcome::default() }
             }
             (Answer::Undo(progress), _) => Outcome { undo: Some(progress), ..Outcome::default() },
+            (Answer::Lease(answer), _) => Outcome { lease: Some(answer), ..Outcome::default() },
             (Answer::S3(written), _) => Outcome { s3: Some(written), ..Outcome::default() },
             (Answer::Renamed { replaced, .. }, _) => Outcome { replaced, ..Outcome::default() },
             (Answer::Deleted { removed, more }, _) => Outcome { removed, more, ..Outcome::default() },

@@ -9,6 +9,7 @@ use hay_common::ids::{ManifestId, SessionId, TenantId};
 use hay_common::limits::RPC_BATCH_ITEMS_MAX;
 use hay_common::model::{EntryInfo, LocatedChunk};
 use hay_common::random::SharedRandom;
+use hay_metadata::leases::WriteOptions;
 use hay_metadata::status::{MergerStatus, ReconcilerTotals, StorageSizes};
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{Caller, ClientCommand, Details, Op, Proposal, Reply, TokenHash};
@@ -87,11 +88,17 @@ pub struct AddressedCommand {
     /// The addressed tree, as in [`Caller::tree`].
     pub tree: Option<TenantId>,
     pub details: Details,
+    pub options: Option<WriteOptions>,
 }
 
 impl AddressedCommand {
     pub fn caller(&self) -> Caller {
-        Caller { token: self.command.token, tree: self.tree, connection: self.details.connection }
+        Caller {
+            token: self.command.token,
+            tree: self.tree,
+            connection: self.details.connection,
+            options: self.options,
+        }
     }
 }
 

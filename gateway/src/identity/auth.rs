@@ -6,6 +6,7 @@
 //! revocation takes effect with its commit. A temporary token acts as the key it was issued for (see
 //! [`crate::identity::tokens`]). An external issuer's token acts as the user with that identity (see [`crate::identity::oidc`]).
 
+use hay_client::filer::leases::WriteOptions;
 use hay_client::filer::{Caller, Connection, TokenHash};
 use hay_common::clock::Clock;
 use hay_common::error::{ErrorCode, Failure};
@@ -35,6 +36,7 @@ pub(crate) struct Authenticated {
     /// The id of the public link that the caller holds.
     public_link: Option<u64>,
     connection: Option<Connection>,
+    options: Option<WriteOptions>,
 }
 
 impl Authenticated {
@@ -73,6 +75,7 @@ impl Authenticated {
             is_presigned: false,
             public_link: None,
             connection: None,
+            options: None,
         }
     }
 
@@ -101,6 +104,15 @@ impl Authenticated {
     /// Sets the connection of a native request.
     pub(crate) fn over(self, connection: Connection) -> Self {
         Self { connection: Some(connection), ..self }
+    }
+
+    pub(crate) fn with_options(self, options: Option<WriteOptions>) -> Self {
+        Self { options, ..self }
+    }
+
+    /// The options of the request, if they include `edit`.
+    pub(crate) fn edit_options(&self) -> Option<WriteOptions> {
+        self.options.filter(|options| options.is_edit)
     }
 
     pub(crate) fn connection(&self) -> Option<Connection> {
@@ -210,7 +222,12 @@ fn unauthenticated(reason: &str) -> Failure {
 
 /// Returns the credentials for a filer call: the caller's token hash and the tree that it operates on.
 pub(crate) fn token(caller: &Authenticated) -> Caller {
-    Caller { token: TokenHash(caller.token_hash()), tree: caller.tree(), connection: caller.connection() }
+    Caller {
+        token: TokenHash(caller.token_hash()),
+        tree: caller.tree(),
+        connection: caller.connection(),
+        options: caller.options,
+    }
 }
 
 #[cfg(test)]

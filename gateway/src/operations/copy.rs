@@ -145,7 +145,7 @@ pub(crate) async fn copy_file(app: &Arc<App>, source: CopySource, target: Target
             let put = target.put.clone().with_attributes(attributes);
             build_file(app, &Target { put, caller: target.caller }, &[segment], &[version]).await
         };
-        retry_on_conflict(app, &target, attempt).await
+        Box::pin(retry_on_conflict(app, &target, attempt)).await
     };
     Box::pin(run_detached(&app.tasks, work)).await?
 }
@@ -176,7 +176,7 @@ pub(crate) async fn concatenate_files(
             }
             build_file(app, &target, &segments, &versions).await
         };
-        retry_on_conflict(app, &target, attempt).await
+        Box::pin(retry_on_conflict(app, &target, attempt)).await
     };
     run_detached(&app.tasks, work).await?
 }

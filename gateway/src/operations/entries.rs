@@ -138,7 +138,30 @@ pub(crate) async fn rename_entry(
         batch_size: 0,
         idempotency,
     };
-    app.deps.filer.rename(token(caller), command).await
+    let failure = match app.deps.filer.rename(token(caller), command.clone()).await {
+        Err(failure) => failure,
+        renamed => return renamed,
+    };
+    let (from, from_caller) = behind_link(app, caller, from, failure.clone()).await?;
+    let (to, to_caller) = behind_link(app, caller, to, failure.clone()).await?;
+    if from_caller.tree() != to_caller.tree() {
+        return Err(failure);
+    }
+    app.deps.filer.rename(token(&from_caller), Rename { from, to, ..command }).await
+}
+
+/// With the option `edit`, follows the link above `path` that `failure` reports. A link at `path` itself is not
+/// followed, because its whole target would be renamed or removed.
+async fn behind_link(
+    app: &App,
+    caller: &Authenticated,
+    path: &str,
+    failure: Failure,
+) -> Result<(String, Authenticated), Failure> {
+    let split = path.trim_end_matches('/').rfind('/').and_then(|slash| path.split_at_checked(slash + 1));
+    let Some((parent, name)) = split.filter(|_| caller.edit_options().is_some()) else { return Err(failure) };
+    let (parent, caller) = Box::pin(follow_link(&app.writes, caller, parent, failure)).await?;
+    Ok((parent + name, caller))
 }
 
 pub(crate) struct DeleteParams<'a> {
@@ -177,7 +200,13 @@ pub(crate) async fn delete_entry(
             idempotency.key = batch_key(&idempotency.key, batch);
         }
         let Deleted { removed: count, more, directory } =
-            app.deps.filer.delete(token(caller), command, directory_id).await?;
+            match app.deps.filer.delete(token(caller), command.clone(), directory_id).await {
+                Err(failure) if !recursive => {
+                    let (path, caller) = behind_link(app, caller, path, failure).await?;
+                    app.deps.filer.delete(token(&caller), Delete { path, ..command }, None).await?
+                }
+                deleted => deleted?,
+            };
         removed += u64::from(count);
         if !more {
             return Ok(removed);

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hay_client::filer::leases::WriteOptions;
 use hay_client::filer::{
     Attributes, BeginResult, BeginUpload, ChunkRange, Condition, NewIds, Put, PutFile, Upload, UploadMode,
 };
@@ -48,7 +49,7 @@ pub(crate) enum Position {
 /// The received body: in memory if small, otherwise in a temporary upload without a path.
 enum PatchBody {
     Small(BufferedChunk),
-    Uploaded(UploadHandle, Upload),
+    Uploaded(UploadHandle, Box<Upload>),
 }
 
 impl PatchBody {
@@ -89,7 +90,7 @@ impl PatchBody {
             Ok::<_, StoreError>(handle.open(app).await?)
         };
         match appended.await {
-            Ok(upload) => Ok(Self::Uploaded(handle, upload)),
+            Ok(upload) => Ok(Self::Uploaded(handle, Box::new(upload))),
             Err(error) => {
                 abort_upload(app, &handle).await;
                 Err(error)
@@ -224,7 +225,7 @@ async fn try_patch(
     let entry = match app.deps.filer.resolve(token(&target.caller), target.put.path.clone(), range).await {
         Ok(found) => found.entry,
         Err(absent) if absent.code == ErrorCode::NotFound && position == Position::End => {
-            return create_for_append(app, target, data).await;
+            return Box::pin(create_for_append(app, target, data)).await;
         }
         Err(error) => return Err(error),
     };
@@ -240,17 +241,29 @@ async fn try_patch(
     };
     let segments = [source.slice(0, start), data.segment(), source.slice(end, entry.size)];
     let segments: Vec<Segment> = segments.into_iter().filter(|segment| !segment.is_empty()).collect();
-    let attributes =
-        Attributes { content_type: entry.content_type, user_metadata: without_md5(entry.user_metadata) };
-    let put = target.put.clone().with_attributes(attributes);
-    build_file(app, &Target { put, ..target.clone() }, &segments, &[version]).await
+    let mut user_metadata = without_md5(entry.user_metadata);
+    // Without the time that a client stored, the file shows the time of this change.
+    user_metadata.retain(|(name, _)| name != "mtime");
+    let put =
+        target.put.clone().with_attributes(Attributes { content_type: entry.content_type, user_metadata });
+    let caller = match target.caller.edit_options() {
+        Some(options) => {
+            target.caller.with_options(Some(WriteOptions { is_append: position == Position::End, ..options }))
+        }
+        None => target.caller,
+    };
+    build_file(app, &Target { caller, put }, &segments, &[version]).await
 }
 
 /// Creates the missing file for an append. If another request creates it first, `source_changed` triggers a
 /// retry.
 async fn create_for_append(app: &Arc<App>, target: &Target, data: &PatchBody) -> Result<Put, Failure> {
     let condition = Condition { if_none_match_any: true, ..target.put.condition.clone() };
-    let must_exist = condition.if_match_any || !condition.if_match.is_empty();
+    // A retry would not help if a lease or an anchor is what failed.
+    let has_condition = token(&target.caller)
+        .options
+        .is_some_and(|options| options.anchor.is_some() || options.lease.is_some());
+    let must_exist = condition.if_match_any || !condition.if_match.is_empty() || has_condition;
     let put = PutFile { condition, ..target.put.clone() };
     match build_file(app, &Target { put, ..target.clone() }, &[data.segment()], &[]).await {
         Err(error) if error.code == ErrorCode::PreconditionFailed && !must_exist => {

@@ -10,7 +10,7 @@ use hay_common::limits::COMPOSED_PARTS_MAX;
 use http::{HeaderMap, HeaderName};
 use hyper::body::Body;
 
-use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
+use super::table::{AccessLevel, HttpRequest, Operation, Parameter, WRITE_OPTIONS, handler};
 use super::tree::{self, parse_lookup};
 use super::write_reply::written_entry;
 use crate::app::App;
@@ -55,6 +55,7 @@ pub(super) fn with_write_responses(operation: Operation) -> Operation {
             Parameter::text("If-Match", "A list of ETags, or `*`. The existing file must match."),
             Parameter::text("If-None-Match", "`*` prevents overwriting an existing file."),
         ])
+        .headers([WRITE_OPTIONS])
         .idempotent()
         .errors([
             ErrorCode::NotFound,
@@ -123,7 +124,7 @@ fn parse_source_range(text: &str) -> Result<ByteRange, Failure> {
     range.ok_or_else(|| invalid_argument(format!("invalid range {text:?}: expected bytes=A-B or bytes=A-")))
 }
 
-fn parse_etag(text: &str) -> Result<ContentHash, Failure> {
+pub(super) fn parse_etag(text: &str) -> Result<ContentHash, Failure> {
     let hash = text.trim().trim_matches('"').parse();
     hash.map_err(|_| {
         invalid_argument(format!("invalid ETag {text:?}: expected 64 hexadecimal digits in quotes"))

@@ -189,7 +189,9 @@ async fn append_to(app: &Arc<App>, handle: UploadHandle, request: HttpRequest) -
     };
     let end = match is_empty {
         true => offset,
-        false => append_body(app, handle, upload, app.writes.receive(body, head.version), digest).await?,
+        false => {
+            Box::pin(append_body(app, handle, upload, app.writes.receive(body, head.version), digest)).await?
+        }
     };
     if !is_last {
         let mut reply = with_upload_complete(reply::empty(StatusCode::NO_CONTENT), false);

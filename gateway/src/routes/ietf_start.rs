@@ -91,11 +91,13 @@ pub(super) async fn begin_partial(
     if !body.is_end_stream() {
         // Only this response gives the client the upload's URL, so report the offset reached instead of an
         // error.
-        let end = match append_body(app, handle, upload, app.writes.receive(body, head.version), digest).await
-        {
-            Ok(end) => end,
-            Err(_) => handle.open(app).await?.progress.bytes,
-        };
+        let end =
+            match Box::pin(append_body(app, handle, upload, app.writes.receive(body, head.version), digest))
+                .await
+            {
+                Ok(end) => end,
+                Err(_) => handle.open(app).await?.progress.bytes,
+            };
         reply.headers_mut().insert(UPLOAD_OFFSET, HeaderValue::from(end));
     }
     Ok(reply)

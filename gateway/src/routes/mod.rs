@@ -28,6 +28,7 @@ mod losses;
 mod maintenance;
 mod namespaces;
 mod offsite;
+mod open_files;
 pub(crate) mod openapi;
 mod page;
 mod patch;
@@ -70,6 +71,7 @@ use crate::message::activity::InFlight;
 use crate::message::backlog::ClientBody;
 use crate::message::envelope;
 use crate::message::reply::{HttpError, Reply};
+use crate::message::request::write_options;
 use crate::message::unread::RequestBody;
 use crate::routes::table::{BodyType, Call, Handler, HttpRequest, Operation, Route, RouteMatch, Table};
 use hay_client::filer::Connection;
@@ -99,6 +101,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Files", archive::operations()),
         ("Files", batch::operations()),
         ("Files", changes::operations()),
+        ("Open files", open_files::operations()),
         ("Buckets", buckets::operations()),
         ("Undo", undo::operations()),
         ("Webhooks", webhooks::operations()),
@@ -219,16 +222,21 @@ pub(crate) async fn dispatch_authenticated(
                 BodyType::Bytes(_) => envelope::check(&request.head.headers),
                 BodyType::Empty | BodyType::Json(_) => Ok(()),
             };
-            let outcome = match checked.map(|()| operation.handler) {
+            let options =
+                checked.and_then(|()| match request.head.method.is_safe() || caller.is_presigned() {
+                    true => Ok(None),
+                    false => Ok(write_options::parse(&request.head.headers)?),
+                });
+            let outcome = match options.map(|options| (operation.handler, options)) {
                 Err(error) => Err(error),
-                Ok(Some(Handler::Authenticated(handler))) => {
-                    handler(Call { app, caller, params, request }).await
+                Ok((Some(Handler::Authenticated(handler)), options)) => {
+                    handler(Call { app, caller: caller.with_options(options), params, request }).await
                 }
-                Ok(Some(Handler::Public(handler))) => {
+                Ok((Some(Handler::Public(handler)), _)) => {
                     Box::pin(app.administrator(&caller)).await?;
                     handler(app, &request.head).await
                 }
-                Ok(None) => Err(HttpError::new(ErrorCode::Internal, "this operation has no handler")),
+                Ok((None, _)) => Err(HttpError::new(ErrorCode::Internal, "this operation has no handler")),
             };
             match outcome {
                 Err(error) if error.is_request_error() => error,

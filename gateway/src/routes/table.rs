@@ -118,6 +118,11 @@ pub(crate) const IDEMPOTENCY_KEY: Parameter = Parameter::text(
     "A request repeated with the same key takes effect once and returns the first response.",
 );
 
+pub(crate) const WRITE_OPTIONS: Parameter = Parameter::text(
+    "X-Haystore-Write",
+    "Options for open files: `edit`, `placeholder`, `encrypted`, `anchor=ID` and `lease=ID.HOLDER`.",
+);
+
 /// The type of a request or response body.
 #[derive(Clone, Copy)]
 pub(crate) enum BodyType {

@@ -275,17 +275,22 @@ async fn post(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
         let digest = checksum(&head.headers)?;
         // Only this response gives the client the upload's URL, so report the offset reached instead of an
         // error.
-        let end =
-            match append_body(app, handle, upload.clone(), app.writes.receive(body, head.version), digest)
-                .await
-            {
-                Ok(end) => end,
-                Err(error) if error.failure.code == ErrorCode::DigestMismatch => {
-                    handle.abort(app).await?;
-                    return Err(error.into());
-                }
-                Err(_) => handle.open(app).await?.progress.bytes,
-            };
+        let end = match Box::pin(append_body(
+            app,
+            handle,
+            upload.clone(),
+            app.writes.receive(body, head.version),
+            digest,
+        ))
+        .await
+        {
+            Ok(end) => end,
+            Err(error) if error.failure.code == ErrorCode::DigestMismatch => {
+                handle.abort(app).await?;
+                return Err(error.into());
+            }
+            Err(_) => handle.open(app).await?.progress.bytes,
+        };
         reply.headers_mut().insert(UPLOAD_OFFSET, HeaderValue::from(end));
         upload.size == Some(end)
     } else {
@@ -410,7 +415,8 @@ async fn patch(
         upload = Upload { size: Some(size), ..upload };
     }
     let (path, size, expires_ms) = (upload.path.clone(), upload.size, upload.expires_ms);
-    let end = append_body(app, handle, upload, app.writes.receive(body, head.version), digest).await?;
+    let end =
+        Box::pin(append_body(app, handle, upload, app.writes.receive(body, head.version), digest)).await?;
     if size == Some(end) && !path.is_empty() {
         finish(app, handle, None).await?;
         return Ok(offset_reply(end, None));

@@ -143,6 +143,7 @@ impl From<Result<Outcome, Failure>> for v1::Outcome {
             import: outcome.import.map(Into::into),
             directory: encode_optional(outcome.directory),
             undo: outcome.undo.as_ref().map(to_postcard).unwrap_or_default(),
+            lease: outcome.lease.as_ref().map(to_postcard).unwrap_or_default(),
             s3: outcome.s3.as_ref().map(to_postcard).unwrap_or_default(),
         }
     }
@@ -167,6 +168,9 @@ impl TryFrom<v1::Outcome> for Outcome {
             import: outcome.import.map(|import| decode_import_progress(&import, outcome.more)).transpose()?,
             undo: (!outcome.undo.is_empty())
                 .then(|| from_postcard("outcome.undo", &outcome.undo))
+                .transpose()?,
+            lease: (!outcome.lease.is_empty())
+                .then(|| from_postcard("outcome.lease", &outcome.lease))
                 .transpose()?,
             s3: (!outcome.s3.is_empty()).then(|| from_postcard("outcome.s3", &outcome.s3)).transpose()?,
         })

@@ -9,6 +9,7 @@ use hay_common::model::Principal;
 use hay_metadata::caller::{Caller, Connection, Idempotency, TokenHash, Whoami};
 use hay_metadata::keys::Access;
 
+use super::encoded::{from_postcard, to_postcard};
 use super::keys::decode_access;
 use super::{ConvertError, WireId, array, encode_optional, non_empty, optional, required};
 use crate::v1;
@@ -30,6 +31,7 @@ impl From<Caller> for v1::Caller {
             tree: encode_optional(caller.tree),
             peer,
             is_tls,
+            write_options: caller.options.as_ref().map(to_postcard).unwrap_or_default(),
         }
     }
 }
@@ -49,6 +51,9 @@ impl TryFrom<v1::Caller> for Caller {
         };
         Ok(Self {
             connection: peer.map(|peer| Connection { peer, is_tls: caller.is_tls }),
+            options: (!caller.write_options.is_empty())
+                .then(|| from_postcard("caller.write_options", &caller.write_options))
+                .transpose()?,
             tree: optional("caller.tree", &caller.tree)?,
             token: TokenHash::from_wire("caller.token_hash", &caller.token_hash)?,
         })

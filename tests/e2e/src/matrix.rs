@@ -91,6 +91,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("setWebhookRule.path", "/"),
     ("deleteWebhookRule.path", "/"),
     ("item", "4000000000"),
+    ("idempotency_key", "matrix-none"),
     ("bucket", "common"),
     ("setting", "notification"),
     ("document", "<NotificationConfiguration/>"),

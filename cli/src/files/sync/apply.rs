@@ -136,7 +136,7 @@ impl Applier<'_> {
                 if full.code() == Some(ErrorCode::QuotaExceeded)
                     && self.may_rename(&from, &to, stored).await =>
             {
-                // A bucket with versioning allows no renames, and the quota is then the cause.
+                // In a bucket with versioning, a rename needs as much quota as a copy.
                 client.rename(&from, &to, false).await.map_err(|_| full)?;
             }
             Err(error) => return Err(error.into()),

@@ -50,6 +50,7 @@ pub(crate) fn destination(action: &Action) -> Option<&str> {
         | Action::SetPermission(_)
         | Action::Administer(_)
         | Action::Undo(_)
+        | Action::Lease(_)
         | Action::Presigned(_)
         | Action::CreatePublicLink { .. }
         | Action::RevokePublicLink { .. }

@@ -17,8 +17,8 @@ use crate::contents::{backup, encryption, gc, leaves, losses, manifest, merge, r
 use crate::features::principals::sign_in;
 use crate::features::session::{self, Admission};
 use crate::features::{
-    charging, compose, events, offsite, presigned, public_links, refused, shares, staging, tenants, undo,
-    uploads,
+    charging, compose, events, leases, offsite, presigned, public_links, refused, shares, staging, tenants,
+    undo, uploads,
 };
 use crate::rows::log_state::{next_log_time, supported_log_row};
 use crate::rows::{Batch, OpResult, Refusal, RenameOverlay, RowsError, refuse};
@@ -52,6 +52,8 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
         audited_caller: None,
         across_tenants: false,
         details: Details::default(),
+        options: Default::default(),
+        suggested_type: None,
         actor: Actor::System,
         operation: ObjectOperation::Put,
         counters: None,
@@ -153,6 +155,11 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
         }
         Op::Detailed(details, op) => {
             context.details = *details;
+            dispatch(context, op)
+        }
+        Op::WithOptions { options, suggested_type, op } => {
+            context.options = *options;
+            context.suggested_type.clone_from(suggested_type);
             dispatch(context, op)
         }
         Op::AcrossTenants(op) => {
@@ -283,6 +290,7 @@ fn apply_client_command(
     if let Some(path) = destination(&command.action) {
         check_not_reserved(context.batch, &requester, path)?;
     }
+    leases::check_options(context, &auth, &command.action)?;
     let answer = requester.redact(apply_action(context, command, &requester))?;
     if let Some(tree) = tree {
         audit::record_write(context, tree, command, &answer)?;
@@ -315,6 +323,7 @@ fn apply_action(
         Action::Compose(request) => compose::compose(context, command.token, auth, request),
         Action::Discard(request) => refused::discard(context, &command.token, auth, request),
         Action::Administer(request) => tenants::administer(context, &command.token, auth, request),
+        Action::Lease(op) => leases::apply(context, requester, op).map(Answer::Lease),
         Action::Undo(step) => undo::apply(context, requester, step).map(Answer::Undo),
         Action::UpdateMetadata(request) => user_metadata::update(context, requester, request),
         Action::Presigned(event) => presigned::record(context, auth, event),

@@ -6,7 +6,7 @@ use hay_common::ids::{ManifestId, SessionId, TenantId};
 use crate::access::{audit, permissions};
 use crate::command::{Context, Reply, queue};
 use crate::contents::{backup, manifest, references, stored_backup};
-use crate::features::{charging, principals, public_links, shared_namespaces, shares, uploads};
+use crate::features::{charging, leases, principals, public_links, shared_namespaces, shares, uploads};
 use crate::limits::{DELETE_BATCH_MAX, DRAIN_BATCH_MAX, EXPIRE_BATCH_MAX};
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, first, last_entries};
 use crate::s3;
@@ -108,6 +108,7 @@ pub(crate) fn expire(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> 
     permissions::expire(context, &mut remaining)?;
     s3::multipart::expire(context, &mut remaining)?;
     public_links::expire(context, &mut remaining)?;
+    leases::expire(context, &mut remaining)?;
     Ok(Reply::Progress { done: (EXPIRE_BATCH_MAX - remaining) as u64, more: remaining == 0 })
 }
 

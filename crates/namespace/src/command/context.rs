@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hay_common::ids::TenantId;
+use hay_metadata::leases::WriteOptions;
 
 use crate::command::{Caller, Details, TokenHash};
 use crate::limits::{LOG_TIME_LEAD_MAX, TIMESTAMP_LEAD_MAX};
@@ -34,6 +35,9 @@ pub(crate) struct Context<'c, 'b> {
     /// Whether the command may reference other tenants' copies. See [`crate::contents::cross_tenant`].
     pub across_tenants: bool,
     pub details: Details,
+    pub options: WriteOptions,
+    /// See [`super::Op::WithOptions`].
+    pub suggested_type: Option<String>,
     /// For the change feed, which shortens a principal of the changed tree to [`Actor::Local`].
     pub actor: Actor,
     /// The event of the objects that the command creates.
@@ -47,7 +51,7 @@ pub(crate) struct Context<'c, 'b> {
 impl Context<'_, '_> {
     /// The caller of the native command that is being applied.
     pub fn caller(&self, token: TokenHash, tree: Option<TenantId>) -> Caller {
-        Caller { token, tree, connection: self.details.connection }
+        Caller { token, tree, connection: self.details.connection, options: None }
     }
 
     pub fn log_row(&self) -> LogTimeRow {

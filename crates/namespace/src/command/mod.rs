@@ -18,6 +18,7 @@ use hay_common::ids::{
     BackupId, ContentHash, CopyId, EntryId, KeyId, ManifestId, PrincipalId, SessionId, TenantId,
 };
 use hay_common::model::{Copy, Md5};
+use hay_metadata::leases::WriteOptions;
 use hay_metadata::policies::KeyMaintenance;
 use hay_metadata::principals::SignIn;
 use serde::de::DeserializeOwned;
@@ -214,6 +215,14 @@ pub enum Op {
     SaveCursor { family: u8, partition: Partition, cursor: CursorRow },
     /// Stores secrets under a new cluster key. See [`crate::features::tenants::REENCRYPTION_SINCE`].
     ReencryptSecrets(Vec<(KeyId, AccessKeyRow)>),
+    /// A native client command with write options. See [`crate::schema::leases::SINCE`].
+    WithOptions {
+        options: WriteOptions,
+        /// For a rename, the content type that the new name suggests. The proposer chooses it, because the table of
+        /// types differs between releases.
+        suggested_type: Option<String>,
+        op: Box<Op>,
+    },
 }
 
 /// What the gateway knows about a native command besides its action.
@@ -225,11 +234,11 @@ pub struct Details {
 }
 
 impl Op {
-    /// Returns the operation without its `Audited`, `AcrossTenants` and `Detailed` wrappers.
+    /// Returns the operation without its wrappers, such as `Audited`.
     pub fn inner(&self) -> &Self {
         match self {
             Self::Audited(audited) => audited.op.inner(),
-            Self::AcrossTenants(op) | Self::Detailed(_, op) => op.inner(),
+            Self::AcrossTenants(op) | Self::Detailed(_, op) | Self::WithOptions { op, .. } => op.inner(),
             op => op,
         }
     }

@@ -16,11 +16,11 @@ use crate::access::permissions::{RequiredAccess, identify};
 use crate::command::{Context, NewContent, TokenHash};
 use crate::contents::imports::check_import_readable;
 use crate::contents::{encryption, quota};
+use crate::features::leases::handles::readable_entry;
 use crate::rows::{OpResult, Rows, TreeView, refuse};
 use crate::schema::keys;
 use crate::schema::values::{Answer, EntryRow, ManifestRow, ManifestState, TokenRow};
 use crate::tree::put;
-use crate::tree::saved::addressed_entry;
 
 pub use hay_metadata::files::{Compose, SourceFile};
 
@@ -74,7 +74,7 @@ fn check_source(
         None => context.batch,
     };
     requester.authorize(rows, RequiredAccess::Read(&source.path), context.wall_ms.max(context.log_ms))?;
-    let entry = addressed_entry(rows, tenant, &source.path)?.filter(|entry| entry.id == source.entry);
+    let entry = readable_entry(rows, &requester.auth, &source.path)?.filter(|entry| entry.id == source.entry);
     let is_unchanged = |entry: &EntryRow| {
         entry.content.hash() == Some(source.hash) && entry.modified_ms == source.modified_ms
     };

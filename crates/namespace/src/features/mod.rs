@@ -4,6 +4,7 @@ pub mod charging;
 pub mod compose;
 pub mod denials;
 pub mod events;
+pub mod leases;
 pub mod links;
 pub mod offsite;
 pub mod presigned;

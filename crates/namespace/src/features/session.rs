@@ -8,7 +8,7 @@
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::SessionId;
-use hay_common::limits::{IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_KEY_TTL, SESSION_WINDOW};
+use hay_common::limits::{EDIT_KEY_TTL, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_KEY_TTL, SESSION_WINDOW};
 use hay_metadata::action;
 use hay_metadata::uploads::UploadOp;
 
@@ -219,12 +219,7 @@ pub(crate) fn lookup_idempotency(
     idempotency: &Idempotency,
     log_ms: u64,
 ) -> OpResult<IdempotencyState> {
-    if idempotency.key.is_empty() || idempotency.key.len() > IDEMPOTENCY_KEY_BYTES_MAX {
-        return refuse(
-            ErrorCode::InvalidArgument,
-            format!("an Idempotency-Key must be between 1 and {IDEMPOTENCY_KEY_BYTES_MAX} bytes long"),
-        );
-    }
+    check_key(&idempotency.key)?;
     match read::<IdempotencyRow>(rows, &keys::idempotency(auth.principal, &idempotency.key))? {
         None => Ok(IdempotencyState::Unknown),
         Some(row) if row.expires_ms <= log_ms => Ok(IdempotencyState::Stale(row)),
@@ -259,19 +254,52 @@ pub(crate) fn record(
     // The reply is stored under the `Idempotency-Key` even for one step of an unfinished recursive delete, as
     // the next step uses another key. Repeating a step would remove files stored under the path since then.
     if let Some(idempotency) = command.action.idempotency() {
-        if let Some(expired_row) = admitted.expired_row {
-            context.batch.remove(keys::idempotency_expiry(
-                expired_row.expires_ms,
-                auth.principal,
-                &idempotency.key,
-            ));
-        }
-        let expires_ms = context.internal_expiry_after(IDEMPOTENCY_KEY_TTL);
+        let expires_ms = match answer {
+            Answer::Put { .. } if context.options.is_edit => context.expiry_after(EDIT_KEY_TTL),
+            _ => context.internal_expiry_after(IDEMPOTENCY_KEY_TTL),
+        };
         let row = IdempotencyRow { fingerprint: idempotency.fingerprint, expires_ms, answer };
-        context.batch.put(keys::idempotency(auth.principal, &idempotency.key), &row);
-        context
-            .batch
-            .put(keys::idempotency_expiry(expires_ms, auth.principal, &idempotency.key), &EmptyValue);
+        store_key(context, auth, &idempotency.key, admitted.expired_row, &row);
+    }
+    Ok(())
+}
+
+fn store_key(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    key: &str,
+    expired_row: Option<IdempotencyRow>,
+    row: &IdempotencyRow,
+) {
+    if let Some(expired_row) = expired_row {
+        context.batch.remove(keys::idempotency_expiry(expired_row.expires_ms, auth.principal, key));
+    }
+    context.batch.put(keys::idempotency(auth.principal, key), row);
+    context.batch.put(keys::idempotency_expiry(row.expires_ms, auth.principal, key), &EmptyValue);
+}
+
+/// Returns the reply under an `Idempotency-Key`. If there is none, stores a refusal, because the request may
+/// still be on its way.
+pub(crate) fn settle(context: &mut Context<'_, '_>, auth: &TokenRow, key: &str) -> OpResult<Answer> {
+    check_key(key)?;
+    if let Some(row) = context.read::<IdempotencyRow>(&keys::idempotency(auth.principal, key))? {
+        return Ok(row.answer);
+    }
+    let row = IdempotencyRow {
+        fingerprint: Idempotency::UNKNOWN_FINGERPRINT,
+        expires_ms: context.expiry_after(EDIT_KEY_TTL),
+        answer: Answer::Refused(ErrorCode::IdempotencyConflict),
+    };
+    store_key(context, auth, key, None, &row);
+    Ok(row.answer)
+}
+
+fn check_key(key: &str) -> OpResult<()> {
+    if key.is_empty() || key.len() > IDEMPOTENCY_KEY_BYTES_MAX {
+        return refuse(
+            ErrorCode::InvalidArgument,
+            format!("an Idempotency-Key must be between 1 and {IDEMPOTENCY_KEY_BYTES_MAX} bytes long"),
+        );
     }
     Ok(())
 }
@@ -346,6 +374,7 @@ pub fn is_valid_answer(action: &action::Action, answer: &Answer) -> bool {
             | (action::Action::Rename(_), Answer::Renamed { .. })
             | (action::Action::Sharing(_), Answer::Sharing(_))
             | (action::Action::Undo(_), Answer::Undo(_))
+            | (action::Action::Lease(_), Answer::Lease(_))
             | (action::Action::S3(_), Answer::S3(_))
             | (action::Action::UpdateMetadata(_), Answer::Done)
             | (action::Action::CreatePublicLink { .. }, Answer::Done)

@@ -22,7 +22,8 @@ pub(crate) fn find_set(
             Some(SetNameRow { id }) => read(rows, &saved::set(tenant, SavedList::Snapshots, id)),
             None => Ok(None),
         },
-        Source::Version(_) => Ok(None),
+        // A handle is hidden from all code that does not check its holder.
+        Source::Version(_) | Source::Handle(_) => Ok(None),
     }
 }
 
@@ -53,7 +54,10 @@ pub(crate) fn has_lost_policy(
         && let Some((bucket, _)) = address.original.split_bucket()
         && let Some(SetNameRow { id }) = read(rows, &saved::deleted_policy(tenant, bucket))?
     {
-        return Ok(find_set(rows, tenant, source)?.is_some_and(|set| set.id <= id));
+        return Ok(match source {
+            Source::Handle(set) => *set <= id,
+            _ => find_set(rows, tenant, source)?.is_some_and(|set| set.id <= id),
+        });
     }
     Ok(false)
 }

@@ -43,7 +43,7 @@ pub fn is_subject_range(range: &Range<Key>) -> bool {
 
 /// The family byte of a key or prefix, if that family is a time-ordered queue consumed from the front.
 pub fn queue(key: &[u8]) -> Option<u8> {
-    const QUEUES: [Family; 9] = [
+    const QUEUES: [Family; 10] = [
         Family::ManifestExpiry,
         Family::DrainQueue,
         Family::DeleteQueue,
@@ -53,6 +53,7 @@ pub fn queue(key: &[u8]) -> Option<u8> {
         Family::IdempotencyExpiry,
         Family::UploadExpiry,
         Family::MultipartExpiry,
+        Family::LeaseRemoval,
     ];
     key.first().copied().filter(|first| QUEUES.iter().any(|family| *family as u8 == *first))
 }

@@ -262,6 +262,12 @@ pub enum Family {
     PublicLink = 0xc0,
     /// {expiry ms}{tenant}{link} → empty.
     PublicLinkExpiry = 0xc1,
+
+    // ---- open files: see [`super::leases`] ----
+    /// {tenant}{kind}{file or handle}{principal}{holder} → a lease.
+    Lease = 0xc4,
+    /// {removal ms}{key of the lease} → empty.
+    LeaseRemoval = 0xc5,
 }
 
 /// Bytes of an id in a key.

@@ -14,6 +14,7 @@ pub mod hot_rows;
 pub mod jobs;
 mod key_classes;
 pub mod keys;
+pub mod leases;
 pub mod leaves;
 pub mod links;
 pub mod losses;

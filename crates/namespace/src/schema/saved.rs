@@ -1,12 +1,13 @@
 //! The rows of the trash and of snapshots (docs/design/undo.md).
 //!
-//! A trash item and a snapshot are both a *saved set*: a header, and copies of entries under their original paths.
+//! A trash item, snapshot or handle is a *saved set*: a header, and copies of entries under their original paths.
 
 use std::ops::Range;
 
 use hay_common::encryption::Encryption;
+use hay_common::hashing::content_hash;
 use hay_common::ids::{EntryId, TenantId};
-use hay_metadata::undo::{SavedKind, SavedList, Source, Totals};
+use hay_metadata::undo::{HeldFile, SavedKind, SavedList, Source, Totals};
 use serde::{Deserialize, Serialize};
 
 use super::grants::GrantRow;
@@ -20,7 +21,7 @@ pub const SAFE_RESTORE_SINCE: u8 = 16;
 
 /// The due time of the task that completes a snapshot.
 pub const CAPTURE: u64 = 0;
-/// The due time of the task that releases the entries of a discarded set. All later tasks expire trash items.
+/// The due time of the task that releases the entries of a discarded set. All later tasks expire a set.
 pub const PURGE: u64 = 1;
 
 /// What the saved sets of one tree share.
@@ -64,6 +65,7 @@ pub struct SetRow {
 impl SetRow {
     pub fn key(&self, tenant: TenantId) -> Key {
         match self.kind {
+            SavedKind::Held(_) => set(tenant, SavedList::Handles, self.id),
             SavedKind::Snapshot(_) => set(tenant, SavedList::Snapshots, self.id),
             SavedKind::Deleted | SavedKind::Overwritten => set(tenant, SavedList::Trash, self.id),
         }
@@ -72,6 +74,7 @@ impl SetRow {
     /// The key of its [`SetNameRow`], if it has one.
     pub fn name_key(&self, tenant: TenantId) -> Option<Key> {
         match &self.kind {
+            SavedKind::Held(file) => Some(held_name(tenant, file, &self.path)),
             SavedKind::Snapshot(name) => Some(snapshot_name(tenant, name)),
             SavedKind::Deleted | SavedKind::Overwritten => self.deleting.map(|id| deletion(tenant, id)),
         }
@@ -83,6 +86,7 @@ impl SetRow {
 
     pub fn source(&self) -> Source {
         match &self.kind {
+            SavedKind::Held(_) => Source::Handle(self.id),
             SavedKind::Snapshot(name) => Source::Snapshot(name.clone()),
             SavedKind::Deleted | SavedKind::Overwritten => Source::Trash(self.id),
         }
@@ -174,6 +178,14 @@ pub fn snapshot_name(tenant: TenantId, name: &str) -> Key {
 /// The key of the [`SetNameRow`] of an unfinished recursive delete.
 pub fn deletion(tenant: TenantId, directory: EntryId) -> Key {
     key(Family::SavedName, &[tenant.as_bytes(), &[0], directory.as_bytes()])
+}
+
+/// The key of the [`SetNameRow`] through which all readers of one version share a set.
+pub fn held_name(tenant: TenantId, file: &HeldFile, path: &str) -> Key {
+    let place = content_hash(
+        format!("{} {path}", file.version.map(|id| id.to_string()).unwrap_or_default()).as_bytes(),
+    );
+    key(Family::SavedName, &[tenant.as_bytes(), &[2], file.entry.as_bytes(), &file.etag.0, &place.0])
 }
 
 /// The key of a saved entry, or a prefix of such keys.

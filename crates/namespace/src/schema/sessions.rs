@@ -166,4 +166,6 @@ pub enum Answer {
     S3(hay_metadata::s3::Written),
     /// A step of an operation on the trash, a snapshot or a version.
     Undo(UndoProgress),
+    /// An operation on a lock or a handle.
+    Lease(hay_metadata::leases::LeaseAnswer),
 }

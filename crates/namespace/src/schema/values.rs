@@ -87,7 +87,11 @@ pub const FORMAT_VERSION: u32 = 2;
 ///
 /// Version 15 adds rate limits ([`crate::tenants::rate_limits::SINCE`]), and counts open uploads against the quota
 /// ([`crate::contents::open_uploads::SINCE`]).
-pub const STATE_VERSION: u8 = 16;
+///
+/// Version 16 adds former grants in the trash ([`super::saved::SAFE_RESTORE_SINCE`]).
+///
+/// Version 17 adds locks, handles and write options ([`super::leases::SINCE`]).
+pub const STATE_VERSION: u8 = 17;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
 
@@ -412,6 +416,10 @@ pub enum Attribute {
     Implicit,
     /// Only in the trash: the grants that ended when the entry was deleted. They give no access.
     FormerGrants(super::saved::FormerGrants),
+    /// The empty file only reserves its name. It causes no event, and enters neither the trash nor the history.
+    Placeholder,
+    /// A request named this directory itself, so it stays when S3 deletes its last object.
+    Permanent,
 }
 
 /// SHA-256 of the empty input.
@@ -476,6 +484,12 @@ impl EntryRow {
         self.attributes.contains(&Attribute::HasGrants)
     }
 
+    /// Whether the entry is a placeholder. One that S3 has locked since is an ordinary version.
+    pub fn is_placeholder(&self) -> bool {
+        self.attributes.contains(&Attribute::Placeholder)
+            && self.object().is_none_or(|object| object.retention.is_none() && object.legal_hold.is_none())
+    }
+
     /// Converts the row to the form that callers receive.
     pub fn into_info(self, path: String) -> EntryInfo {
         let (md5, is_ciphertext) = (self.md5(), self.is_ciphertext());
@@ -496,6 +510,8 @@ impl EntryRow {
                 | Attribute::FormerGrants(_)
                 | Attribute::Object(_)
                 | Attribute::Implicit
+                | Attribute::Placeholder
+                | Attribute::Permanent
                 | Attribute::LocationHint(_) => {}
             }
         }

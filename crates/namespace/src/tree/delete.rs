@@ -111,7 +111,8 @@ fn removal(key: &Key, entry: &EntryRow, is_change: bool) -> (TreeChange, Option<
     let (id, path) = (entry.id, String::from_utf8_lossy(keys::entry_path(key)).into_owned());
     let change =
         if is_change { TreeChange::Removed { id, path } } else { TreeChange::ObjectOnly { id, path } };
-    (change, (entry.content.hash().is_some() || has_marker(entry)).then(|| ObjectEvent::deleted(None)))
+    let is_object = (entry.content.hash().is_some() || has_marker(entry)) && !entry.is_placeholder();
+    (change, is_object.then(|| ObjectEvent::deleted(None)))
 }
 
 /// Removes entries for good, whatever their versioning and locks.

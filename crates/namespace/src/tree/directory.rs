@@ -1,15 +1,22 @@
 //! Directory creation, and the checks before an entry is created: missing parents, name conflicts and
 //! preconditions.
 
+use std::collections::BTreeSet;
+
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
 
 use crate::command::{Condition, Context, MakeDirectory};
 use crate::contents::quota;
+use crate::rows::Order;
+use crate::rows::Walk;
 use crate::rows::{OpResult, Rows, RowsError, entry_at, refuse};
-use crate::schema::keys;
 use crate::schema::path::EntryPath;
+use crate::schema::shares::ShareRow;
+use crate::schema::shares::shares;
+use crate::schema::values::Row;
 use crate::schema::values::{Answer, Attribute, EntryRow, TenantRow, TokenRow, TreeChange};
+use crate::schema::{keys, leases};
 use crate::tree::feed::append_changes;
 use crate::tree::pending_renames::check_name_available;
 
@@ -145,6 +152,15 @@ pub(crate) fn make_directory(
             return refuse(ErrorCode::IsDirectory, format!("directory {:?} already exists", request.path));
         }
         make_explicit(context, tenant, path.as_str(), &existing);
+        if context.version >= leases::SINCE
+            && !path.is_root()
+            && !existing.attributes.contains(&Attribute::Permanent)
+        {
+            let mut row = existing.clone();
+            row.attributes.retain(|attribute| *attribute != Attribute::Implicit);
+            row.attributes.push(Attribute::Permanent);
+            context.batch.put(keys::entry(tenant, path.as_str().as_bytes()), &row);
+        }
         return Ok(Answer::Directory { id: existing.id, created: false, modified_ms: existing.modified_ms });
     }
     check_name_available(context.batch, tenant, path.as_str())?;
@@ -152,7 +168,8 @@ pub(crate) fn make_directory(
     let usage_before = quota::usage(context.batch, tenant)?;
     let missing_directories = missing_parents(context.batch, tenant, path)?;
     make_parents(context, tenant, &missing_directories, request.directory_seed)?;
-    let row = EntryRow::directory(request.entry_id, context.wall_ms);
+    let mut row = EntryRow::directory(request.entry_id, context.wall_ms);
+    row.attributes.extend((context.version >= leases::SINCE).then_some(Attribute::Permanent));
     context.batch.put(keys::entry(tenant, path.as_str().as_bytes()), &row);
     context.update_usage(tenant, |u| u.directories += 1)?;
     quota::enforce(context, tenant, &usage_before)?;
@@ -215,4 +232,14 @@ pub(crate) fn make_explicit(context: &mut Context<'_, '_>, tenant: TenantId, pat
         entry.attributes.retain(|attribute| *attribute != Attribute::Implicit);
         context.batch.put(keys::entry(tenant, path.as_bytes()), &entry);
     }
+}
+
+/// The entries of all shares, whose number is limited for each tenant.
+pub(crate) fn shared_entries(rows: &dyn Rows, tenant: TenantId) -> Result<BTreeSet<EntryId>, RowsError> {
+    let mut entries = BTreeSet::new();
+    rows.walk(&shares(tenant), Order::Forward, &mut |_, value| {
+        entries.insert(ShareRow::decode(value)?.entry);
+        Ok(Walk::Continue)
+    })?;
+    Ok(entries)
 }

@@ -11,6 +11,7 @@ pub mod lost_files;
 pub mod pending_renames;
 pub(crate) mod put;
 pub(crate) mod rename;
+mod save_by_rename;
 pub(crate) mod saved;
 pub mod user_metadata;
 pub(crate) mod versioning;

@@ -33,7 +33,7 @@ use crate::tree::saved::trash;
 use crate::tree::versioning::history::supersede;
 use crate::tree::versioning::lock::{apply_default_retention, check_not_imported};
 use crate::tree::versioning::native::mark_encrypted;
-use crate::tree::versioning::relabel::keep_state;
+use crate::tree::versioning::relabel::{keep_labels, keep_state};
 
 /// The state of a put's target path.
 pub(crate) struct TargetState<'p> {
@@ -143,6 +143,13 @@ pub(crate) fn put_with_share(
     if let Some(old) = target.existing.as_ref().filter(|_| context.version >= AGREEMENT_SINCE) {
         keep_state(old, &content, &mut attributes);
     }
+    match &target.existing {
+        Some(old) if context.options.is_edit => keep_labels(old, &mut attributes),
+        None if context.options.is_placeholder && content == Content::Empty => {
+            attributes.push(Attribute::Placeholder)
+        }
+        _ => {}
+    }
     if target.existing.as_ref().is_some_and(EntryRow::has_grants) {
         attributes.push(Attribute::HasGrants);
     }
@@ -210,9 +217,15 @@ pub(crate) fn store_entry(
     // A replaced file keeps its id, because grants refer to it.
     let (id, created) = existing.as_ref().map_or((entry_id, true), |row| (row.id, false));
     let versioning = settings.map(|settings| settings.versioning).unwrap_or_default();
+    let was_null_version = existing.as_ref().is_some_and(|old| old.version.is_none());
     let (version, replaced) =
         supersede(context, tenant, path, existing, versioning, entry_id.0.as_u128() as u64)?;
-    if let Some(old) = replaced.as_ref().filter(|old| old.content.hash() != content.hash()) {
+    // The trash needs no copy of bytes that the new file still has.
+    let is_lost = |old: &&EntryRow| {
+        let is_extended = context.options.is_append && was_null_version;
+        old.content.hash() != content.hash() && !old.is_placeholder() && !is_extended
+    };
+    if let Some(old) = replaced.as_ref().filter(is_lost) {
         // The new file takes over the grants, so none end here.
         trash::keep_file(
             context,
@@ -226,7 +239,7 @@ pub(crate) fn store_entry(
     let logical_bytes = quota::total_bytes_after(context, tenant, old_size, content.size())?;
     let mut row =
         EntryRow { id, version, delete_marker: false, content, modified_ms: context.wall_ms, attributes };
-    if let Some(settings) = settings {
+    if let Some(settings) = settings.filter(|_| !row.is_placeholder()) {
         apply_default_retention(context, settings, &mut row)?;
         check_not_imported(context, path, &row)?;
     }
@@ -248,7 +261,10 @@ pub(crate) fn store_entry(
         None if row.is_mount() => TreeChange::Mounted { id, path },
         None => TreeChange::Linked { id, path },
     };
-    let event = change.file().map(|_| ObjectEvent::created(context.operation, &row));
+    let event = change
+        .file()
+        .filter(|_| !row.is_placeholder())
+        .map(|_| ObjectEvent::created(context.operation, &row));
     append_events(context, tenant, [(change, event)])?;
     Ok(row)
 }

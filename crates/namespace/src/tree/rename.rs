@@ -3,6 +3,7 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX, RENAME_BATCH_ENTRIES_MAX};
+use hay_metadata::s3::Versioning;
 use hay_metadata::undo::SavedKind;
 
 use crate::access::membership::check_removable;
@@ -24,8 +25,9 @@ use crate::tree::directory::{
 use crate::tree::feed::append_events;
 use crate::tree::follow::check_no_link;
 use crate::tree::pending_renames::{check_name_available, check_subtree_available, pending};
+use crate::tree::save_by_rename::save_by_rename;
 use crate::tree::saved::trash;
-use crate::tree::versioning::native::check_rename;
+use crate::tree::versioning::native::{check_rename, versioning_at};
 
 /// Renames a file or directory atomically, whatever its size: see [`crate::tree::pending_renames`].
 pub(crate) fn rename(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename) -> OpResult<Answer> {
@@ -53,22 +55,37 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
     };
     check_names(from, to)?;
     check_renamable(from.as_str(), &existing)?;
-    check_rename(context.batch, tenant, from.as_str(), to.as_str(), &existing)?;
+    check_rename(context, tenant, from.as_str(), to.as_str(), &existing)?;
     check_removable(context.batch, tenant, from, &existing)?;
     match to.is_directory() {
         true => check_subtree_available(context.batch, tenant, to.as_str())?,
         false => check_name_available(context.batch, tenant, to.as_str())?,
     }
-    let replaced = remove_target(context, tenant, to, request.replace)?;
+    check_encryption(context, tenant, request)?;
+    let writes_file =
+        context.options.is_edit || versioning_at(context.batch, tenant, &request.to)? != Versioning::Off;
+    let writes_file = writes_file && existing.content.hash().is_some();
+    let old_file = entry_at(context.batch, tenant, &request.to)?
+        .filter(|old| writes_file && request.replace && old.content.hash().is_some());
+    let replaced = old_file.is_some() || remove_target(context, tenant, to, request.replace)?;
     let missing_directories = missing_parents(context.batch, tenant, to)?;
     make_parents(context, tenant, &missing_directories, request.directory_seed)?;
+    if writes_file {
+        return Ok(Answer::Renamed {
+            id: save_by_rename(context, tenant, request, existing, old_file)?,
+            replaced,
+        });
+    }
     let renamed = TreeChange::Renamed {
         id: existing.id,
         from: request.from.clone(),
         path: request.to.clone(),
         file: FileSummary::of(&existing.content),
     };
-    let event = renamed.file().map(|_| ObjectEvent::created(context.operation, &existing));
+    let event = renamed
+        .file()
+        .filter(|_| !existing.is_placeholder())
+        .map(|_| ObjectEvent::created(context.operation, &existing));
     append_events(context, tenant, [(renamed, event)])?;
     encryption::on_rename(context, tenant, from.as_str(), to.as_str())?;
     chunking::on_rename(context, tenant, from.as_str(), to.as_str())?;
@@ -104,6 +121,19 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
         track_path_size(context, tenant, &path)?;
     }
     Ok(Answer::Renamed { id: existing.id, replaced })
+}
+
+/// A rename moves no data, so it cannot encrypt any.
+fn check_encryption(context: &Context<'_, '_>, tenant: TenantId, request: &Rename) -> OpResult<()> {
+    let mode = |path: &str| encryption::required_mode(context.batch, tenant, Some(path));
+    if context.options.requires_encryption && mode(&request.to)? > mode(&request.from)? {
+        let text = format!(
+            "{:?} requires encryption, which a rename does not add; copy and delete instead",
+            request.to
+        );
+        return refuse(ErrorCode::InvalidArgument, text);
+    }
+    Ok(())
 }
 
 fn check_names(from: EntryPath<'_>, to: EntryPath<'_>) -> OpResult<()> {

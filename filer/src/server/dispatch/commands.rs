@@ -7,13 +7,13 @@ use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
 use hay_fair::Permit;
 use hay_metadata::files::BeginPut;
-use hay_metadata::undo::Address;
+use hay_metadata::leases::WriteOptions;
+use hay_metadata::undo::{Address, Restore, Source, UndoOp};
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{Action, Change, ClientCommand, Details, Op, PutFile, Reply};
 use hay_namespace::compose::SINCE as COMPOSE_SINCE;
 use hay_namespace::delete::SINCE as DELETE_REST_SINCE;
 use hay_namespace::presigned::SINCE as PRESIGNED_SINCE;
-use hay_namespace::query;
 use hay_namespace::query::{ContentHint, PutCheck};
 use hay_namespace::refused::SINCE as REFUSED_SINCE;
 use hay_namespace::rows::Rows;
@@ -22,6 +22,7 @@ use hay_namespace::schema::shares::SharingAnswer;
 use hay_namespace::schema::values::{Answer, PERMISSIONS_SINCE};
 use hay_namespace::undo::SINCE as UNDO_SINCE;
 use hay_namespace::uploads::{SINCE as UPLOADS_SINCE, UploadOp};
+use hay_namespace::{leases, query};
 
 use crate::server::core::{AddressedCommand, Core, unexpected_reply};
 use crate::server::state::command_gate::CommandPermit;
@@ -40,9 +41,20 @@ pub enum BeginOutcome {
 /// has a check of its own.
 fn required_version(action: &Action) -> Option<u8> {
     match action {
+        Action::Compose(request) if request.sources.iter().any(|file| is_handle(&file.path)) => {
+            Some(leases::SINCE)
+        }
         // An older filer finds nothing at the address of a version, and would refuse what the others apply.
         Action::Compose(request) if request.sources.iter().any(|file| Address::has_prefix(&file.path)) => {
             Some(UNDO_SINCE)
+        }
+        Action::Presigned(event) | Action::CreatePublicLink { event, .. } if is_handle(&event.path) => {
+            Some(leases::SINCE)
+        }
+        Action::Undo(step)
+            if matches!(step.op, UndoOp::Restore(Restore { source: Source::Handle(_), .. })) =>
+        {
+            Some(leases::SINCE)
         }
         Action::Presigned(event) if Address::has_prefix(&event.path) => Some(UNDO_SINCE),
         Action::SetPermission(_) => Some(PERMISSIONS_SINCE),
@@ -52,6 +64,7 @@ fn required_version(action: &Action) -> Option<u8> {
         Action::Compose(_) => Some(COMPOSE_SINCE),
         Action::Discard(_) => Some(REFUSED_SINCE),
         Action::Undo(_) => Some(UNDO_SINCE),
+        Action::Lease(_) => Some(leases::SINCE),
         Action::UpdateMetadata(_) => Some(hay_namespace::user_metadata::SINCE),
         Action::Presigned(_) => Some(PRESIGNED_SINCE),
         Action::CreatePublicLink { .. } | Action::RevokePublicLink { .. } => {
@@ -68,6 +81,10 @@ fn required_version(action: &Action) -> Option<u8> {
         | Action::ReportDamaged { .. }
         | Action::S3(_) => None,
     }
+}
+
+fn is_handle(text: &str) -> bool {
+    matches!(Source::split(text), Some((Source::Handle(_), _)))
 }
 
 /// Converts a wrong-password reply to an error. The command itself succeeds, so that the attempt is counted.
@@ -124,7 +141,7 @@ impl Core {
             // From now on, staged plaintext is checked against the encryption policy.
             self.staging.set_encrypting(true);
         }
-        let AddressedCommand { command, tree, details } = match addressed.command.action {
+        let AddressedCommand { command, tree, details, options } = match addressed.command.action {
             Action::PutStaged(_) => self.admit_staged(addressed).await?,
             _ => addressed,
         };
@@ -136,6 +153,7 @@ impl Core {
                 | Action::MakeDirectory(_)
                 | Action::ReportDamaged { .. }
                 | Action::Presigned(_)
+                | Action::Lease(_)
                 | Action::Upload(UploadOp::Begin(_) | UploadOp::AddChunks(_))
         );
         let is_rename = matches!(command.action, Action::Rename(_));
@@ -164,6 +182,10 @@ impl Core {
             && (self.is_version_cached(AGREEMENT_SINCE)
                 || Box::pin(self.is_version_active(AGREEMENT_SINCE)).await?);
         let op = if is_detailed { Op::Detailed(details, Box::new(op)) } else { op };
+        let op = match options {
+            Some(options) => Box::pin(self.with_options(options, op)).await?,
+            None => op,
+        };
         let reply = self.propose(op).await?;
         if changes_encryption {
             // Set the flag again: the packer may have cleared it after reading the old encryption policy.
@@ -184,6 +206,22 @@ impl Core {
             }
             _ => Err(unexpected_reply()),
         }
+    }
+
+    /// While an older filer may be running, no lease exists, and a write behaves as it does in that release.
+    async fn with_options(&self, options: WriteOptions, op: Op) -> Result<Op, Failure> {
+        let (Op::Client(command) | Op::ClientInTree { command, .. }) = op.inner() else { return Ok(op) };
+        if options.lease.is_some() {
+            self.require_version(leases::SINCE).await?;
+        }
+        if command.action.edited_path().is_none() || !self.is_version_active(leases::SINCE).await? {
+            return Ok(op);
+        }
+        let suggested_type = match &command.action {
+            Action::Rename(rename) => mime_guess::from_path(&rename.to).first_raw().map(str::to_owned),
+            _ => None,
+        };
+        Ok(Op::WithOptions { options, suggested_type, op: Box::new(op) })
     }
 
     /// Applies commands concurrently.
@@ -232,7 +270,10 @@ impl Core {
         let action = Action::PutFile(PutFile { content, ..PutFile::clone(&put) });
         let command = ClientCommand { token: caller.token, session, sequence, action };
         let details = Details { md5, connection: caller.connection };
-        match self.commit(AddressedCommand { command, tree: caller.tree, details }).await {
+        match self
+            .commit(AddressedCommand { command, tree: caller.tree, details, options: caller.options })
+            .await
+        {
             Ok(answer) => Ok(BeginOutcome::Done(checked, answer)),
             // The copy disappeared in the meantime, so the bytes are needed after all. No reply was stored
             // for the sequence number.

@@ -6,6 +6,7 @@ use hay_metadata::caller::Caller;
 use hay_metadata::query::{MetadataQuery, MetadataReply, Route};
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::events::query::{rules, targets};
+use hay_namespace::leases::check_write;
 use hay_namespace::public_links::query as public_links;
 use hay_namespace::query::traits::traits;
 use hay_namespace::query::{quota_bytes, search};
@@ -77,6 +78,11 @@ impl Core {
             MetadataQuery::Search(query) => {
                 let find = move |rows: &dyn Rows| search(rows, caller, &query).map(MetadataReply::Search);
                 self.read_as(caller, Attempt::READ, Effort::Large, find).await
+            }
+            MetadataQuery::CheckWrite(write) => {
+                let check =
+                    move |rows: &dyn Rows| check_write(rows, caller, &write).map(MetadataReply::CheckWrite);
+                self.read_as(caller, Attempt::WRITE, Effort::Small, check).await
             }
             MetadataQuery::Quota => {
                 let read = move |rows: &dyn Rows| quota_bytes(rows, caller).map(MetadataReply::Quota);

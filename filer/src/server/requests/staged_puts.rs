@@ -22,7 +22,7 @@ impl Core {
         addressed: AddressedCommand,
     ) -> Result<AddressedCommand, Failure> {
         let caller = addressed.caller();
-        let AddressedCommand { command, tree, details } = addressed;
+        let AddressedCommand { command, tree, details, options } = addressed;
         let ClientCommand { token, session, sequence, action } = command;
         let action = match action {
             Action::PutStaged(put) if put.data.length() > self.staging.bytes_max() => {
@@ -40,7 +40,12 @@ impl Core {
         if let Action::PutStaged(put) = &action {
             self.admit(caller, put, (session, sequence)).await?;
         }
-        Ok(AddressedCommand { command: ClientCommand { token, session, sequence, action }, tree, details })
+        Ok(AddressedCommand {
+            command: ClientCommand { token, session, sequence, action },
+            tree,
+            details,
+            options,
+        })
     }
 
     /// Rejects a put that would fail, before its bytes enter every filer's log. The common case is one

@@ -46,7 +46,7 @@ impl Tenants {
         self.sequence += 1;
         let command =
             ClientCommand { token, session: SessionId::from_random(9), sequence: self.sequence, action };
-        AddressedCommand { command, tree: None, details: Default::default() }
+        AddressedCommand { command, tree: None, details: Default::default(), options: None }
     }
 
     async fn act(&mut self, token: TokenHash, action: Action) {

@@ -218,7 +218,11 @@ async fn rejected_put_writes_no_bytes_to_the_log() {
     let limit = Administer { change: Change::SetQuota { tenant, quota }, idempotency: None };
     let (session, action) = (SessionId::from_random(9), Action::Administer(limit));
     let command = ClientCommand { token: TOKEN, session, sequence: 2, action };
-    filer.core.commit(AddressedCommand { command, tree: None, details: Default::default() }).await.unwrap();
+    filer
+        .core
+        .commit(AddressedCommand { command, tree: None, details: Default::default(), options: None })
+        .await
+        .unwrap();
 
     let large = |path: &str, n| staged(path, n, StagedData::new(vec![7; 5_000].into()));
     let only_new = |path: &str, n| {

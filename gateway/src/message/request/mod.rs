@@ -10,6 +10,7 @@ pub(crate) mod path;
 pub(crate) mod prefix;
 pub(crate) mod query;
 pub(crate) mod range;
+pub(crate) mod write_options;
 
 use hay_common::error::{ErrorCode, Failure};
 

@@ -211,6 +211,7 @@ pub fn record_write(
         | ClientAction::Upload(_)
         | ClientAction::S3(_)
         | ClientAction::Undo(_)
+        | ClientAction::Lease(_)
         | ClientAction::Presigned(_)
         | ClientAction::CreatePublicLink { .. }
         | ClientAction::RevokePublicLink { .. }

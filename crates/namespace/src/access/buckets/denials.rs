@@ -166,6 +166,12 @@ impl<'r> Denials<'r> {
             Action::PutFile(file) | Action::PutStaged(PutStaged { file, .. }) => &file.path,
             Action::Compose(compose) => &compose.file.path,
             Action::UpdateMetadata(update) => &update.path,
+            Action::Lease(op) if op.needs_write_access() => {
+                return self.check(S3Action::PutObject, op.path(), None);
+            }
+            Action::Lease(op) if !op.is_release() => {
+                return self.check_entries(S3Action::GetObject, op.path(), None);
+            }
             Action::MakeDirectory(make) => &make.path,
             Action::Upload(UploadOp::Begin(begin)) => &begin.file.path,
             Action::Upload(UploadOp::Complete(complete)) => &complete.path,

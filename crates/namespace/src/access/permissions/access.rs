@@ -8,6 +8,7 @@
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{TenantId, UploadId};
 use hay_metadata::files::PutStaged;
+use hay_metadata::leases::LeaseOp;
 use hay_metadata::presigned::PresignedMethod;
 use hay_metadata::shares::{Sharing, SharingChange};
 use hay_metadata::undo::{Address, Source, UndoOp};
@@ -70,6 +71,8 @@ impl<'p> RequiredAccess<'p> {
             // The sources are checked separately.
             Action::Compose(compose) => single(Self::Write(&compose.file.path)),
             Action::UpdateMetadata(update) => single(Self::Write(&update.path)),
+            Action::Lease(op) if op.needs_write_access() => single(Self::Write(op.path())),
+            Action::Lease(op) => single(Self::Read(op.path())),
             Action::MakeDirectory(make) => single(Self::Write(&make.path)),
             Action::Delete(delete) | Action::ContinueDelete(_, delete) => {
                 single(Self::RemoveOrReplace(&delete.path))
@@ -126,7 +129,7 @@ impl<'p> RequiredAccess<'p> {
 /// # Errors
 /// `unauthenticated`; `not_found` if an administrator names a nonexistent tenant.
 pub fn identify(rows: &dyn Rows, caller: impl Into<Caller>) -> OpResult<Requester> {
-    let Caller { token, tree, connection } = caller.into();
+    let Caller { token, tree, connection, .. } = caller.into();
     let auth = authenticate(rows, &token)?;
     let Some(tree) = tree.filter(|tree| *tree != auth.tenant) else {
         return Ok(Requester {
@@ -233,7 +236,9 @@ impl Requester {
     /// # Errors
     /// As [`Requester::authorize`].
     pub fn authorize_action(&self, rows: &dyn Rows, action: &Action, now_ms: u64) -> OpResult<()> {
-        if self.restricted_home.is_none() || matches!(action, Action::RevokePublicLink { .. }) {
+        if self.restricted_home.is_none()
+            || matches!(action, Action::RevokePublicLink { .. } | Action::Lease(LeaseOp::CloseHandle { .. }))
+        {
             return Ok(());
         }
         let needs = RequiredAccess::for_action(action);
@@ -401,7 +406,9 @@ fn governing_path<'a>(rows: &dyn Rows, tenant: TenantId, address: &Address<'a>) 
         None => path,
         // As in S3, the history needs access to the whole bucket.
         Some(Source::Version(_)) => path.find('/').and_then(|end| path.get(..=end)).unwrap_or_default(),
-        Some(Source::Snapshot(_) | Source::Trash(_)) => file_or_parent(rows, tenant, path)?,
+        Some(Source::Snapshot(_) | Source::Trash(_) | Source::Handle(_)) => {
+            file_or_parent(rows, tenant, path)?
+        }
     };
     Ok(EntryPath::stored(governing)?)
 }

@@ -22,6 +22,7 @@ use crate::contents::imports::check_import_readable;
 use crate::contents::references::{self, live_reference};
 use crate::contents::staged::staging_totals;
 use crate::contents::{chunking, encryption, quota};
+use crate::features::leases::handles::readable_entry;
 use crate::features::refused::check_refused_limit;
 use crate::features::session::{IdempotencyState, is_answered, lookup_idempotency, previous_put_answer};
 use crate::features::uploads;
@@ -44,7 +45,6 @@ use crate::schema::values::{
 use crate::tree::directory::not_found;
 use crate::tree::follow::follow;
 use crate::tree::put;
-use crate::tree::saved::addressed_entry;
 
 mod listing;
 pub(crate) mod locate;
@@ -249,7 +249,7 @@ pub fn resolve_reporting_hints(
     let tree = TreeView::new(rows, tenant)?;
     if let Some((source, original)) = Source::split(path) {
         let original = EntryPath::stored(original)?;
-        return match addressed_entry(&tree, tenant, path)?.filter(|entry| !entry.is_link()) {
+        return match readable_entry(&tree, &requester.auth, path)?.filter(|entry| !entry.is_link()) {
             Some(entry) => with_chunks(&tree, &requester, path, entry, request, &|_| ()),
             None => not_saved(rows, tenant, &source, original),
         };

@@ -492,7 +492,11 @@ fn describes_content(attribute: &Attribute) -> bool {
         Attribute::LocationHint(_) => false,
         // Only a part of the S3 state is imported.
         Attribute::Object(_) => false,
-        Attribute::Implicit | Attribute::HasSettings | Attribute::FormerGrants(_) => false,
+        Attribute::Implicit
+        | Attribute::HasSettings
+        | Attribute::FormerGrants(_)
+        | Attribute::Placeholder
+        | Attribute::Permanent => false,
     }
 }
 

@@ -13,6 +13,7 @@ use crate::access::audit;
 use crate::access::buckets::Denials;
 use crate::access::permissions::{Requester, RequiredAccess};
 use crate::command::Context;
+use crate::features::leases;
 use crate::limits::{
     AUDIT_CROSS_TENANT_KEPT_MAX, AUDIT_PERMISSIONS_KEPT_MAX, DELETE_BATCH_MAX, SAVED_BATCH_MAX, TRASH_KEEP_MS,
 };
@@ -28,6 +29,9 @@ use crate::tree::saved::{capture, discard, scan};
 
 pub use crate::schema::saved::SINCE;
 pub use crate::tree::saved::sweep::due_tasks;
+
+/// Marks a cursor of `EmptyTrash` that has not reached the trash items yet.
+const AMONG_HANDLES: u64 = 1 << 63;
 
 /// Applies one step.
 pub(crate) fn apply(
@@ -99,11 +103,22 @@ fn empty_trash(
     requester: &Requester,
     item: Option<u64>,
     prefix: &str,
-    after: Option<u64>,
+    mut after: Option<u64>,
 ) -> OpResult<UndoProgress> {
     let (tenant, mut progress) = (requester.auth.tenant, UndoProgress::default());
-    if let Some(id) = item {
-        let set = require_set(context.batch, tenant, &Source::Trash(id))?;
+    let item = item.map(|id| require_set(context.batch, tenant, &Source::Trash(id))).transpose()?;
+    // Open files go first, because they would keep the data readable.
+    if context.version >= leases::SINCE && after.is_none_or(|cursor| cursor & AMONG_HANDLES != 0) {
+        let selects = |path: &str| match &item {
+            Some(set) => path == set.path || (set.path.ends_with('/') && path.starts_with(&set.path)),
+            None => path.starts_with(prefix),
+        };
+        let cursor = after.take().map(|cursor| cursor & !AMONG_HANDLES);
+        if let Some(next) = leases::handles::end_displaced(context, tenant, cursor, selects)? {
+            return Ok(UndoProgress { resume: Some(next | AMONG_HANDLES), ..progress });
+        }
+    }
+    if let Some(set) = item {
         return remove(context, requester, &set, Action::EmptyTrash);
     }
     let found =

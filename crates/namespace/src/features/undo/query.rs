@@ -5,8 +5,8 @@ use hay_common::limits::LIST_PAGE_DEFAULT;
 use hay_common::model::EntryInfo;
 use hay_metadata::s3::{S3Action, VersionId};
 use hay_metadata::undo::{
-    DeletedPage, DeletedQuery, FileVersion, FormerGrantsPage, FormerGrantsQuery, SavedItem, SavedPage,
-    SavedQuery, Source, VersionsPage, VersionsQuery,
+    DeletedPage, DeletedQuery, FileVersion, FormerGrantsPage, FormerGrantsQuery, SavedItem, SavedList,
+    SavedPage, SavedQuery, Source, VersionsPage, VersionsQuery,
 };
 use hay_permissions::Relation;
 
@@ -37,6 +37,9 @@ fn page_size(limit: u32) -> usize {
 /// # Errors
 /// `unauthenticated`; `not_found` if the caller has no access to another tenant's tree.
 pub fn saved(rows: &dyn Rows, caller: Caller, query: &SavedQuery) -> OpResult<SavedPage> {
+    if query.list == SavedList::Handles {
+        return refuse(ErrorCode::InvalidArgument, "handles cannot be listed");
+    }
     let requester = identify(rows, caller)?;
     if requester.is_foreign() {
         requester.authorize_now(rows, RequiredAccess::AnywhereInTree(Relation::VIEWER))?;

@@ -3,24 +3,22 @@
 //! A directory that the native API created has no marker. Like an implicit one, it is an object only while it
 //! is empty.
 
-use std::collections::BTreeSet;
-
-use hay_common::ids::{EntryId, TenantId};
+use hay_common::ids::TenantId;
 use hay_metadata::s3::{NewObject, S3Code};
 
 use crate::access::buckets::Bucket;
 use crate::command::Context;
 use crate::limits::DELETE_BATCH_MAX;
 use crate::rows::log_state::active_version;
-use crate::rows::{OpResult, Order, Rows, RowsError, Walk, entry_at, first, has_marker, last_entries, read};
+use crate::rows::{OpResult, Order, Rows, RowsError, entry_at, first, has_marker, last_entries, read};
 use crate::s3::AGREEMENT_SINCE;
 use crate::schema::chunking::{ChunkingRow, chunking};
 use crate::schema::encryption::{EncryptionRow, encryption};
 use crate::schema::keys::{self, Key};
 use crate::schema::path::EntryPath;
-use crate::schema::shares::{ShareRow, shares};
-use crate::schema::values::{Attribute, Content, EntryRow, ObjectEvent, Row, TreeChange};
+use crate::schema::values::{Attribute, Content, EntryRow, ObjectEvent, TreeChange};
 use crate::tree::delete::remove_all;
+use crate::tree::directory::shared_entries;
 use crate::tree::directory::{make_parents, make_parents_with, track_path_size};
 use crate::tree::feed::{append_events, append_object_event};
 use crate::tree::pending_renames::check_name_available;
@@ -188,7 +186,8 @@ pub(super) fn remove_entry(
 }
 
 /// Removes the parents without markers that are empty after the removal of `path`, up to but excluding `top`.
-/// A directory with grants, user metadata, a share or a policy stays, because those would be lost.
+/// A directory with grants, user metadata, a share or a policy stays, because those would be lost. So does one
+/// that was made on purpose.
 pub(super) fn remove_empty_parents(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -202,7 +201,9 @@ pub(super) fn remove_empty_parents(
         let entry = entry_at(context.batch, tenant, parent)?;
         let Some(entry) = entry.filter(|entry| is_removable(entry) && !entry.has_grants()) else { break };
         let has_metadata = entry.attributes.iter().any(|found| matches!(found, Attribute::UserMetadata(_)));
-        if has_metadata && context.version >= user_metadata::SINCE {
+        if (has_metadata && context.version >= user_metadata::SINCE)
+            || entry.attributes.contains(&Attribute::Permanent)
+        {
             break;
         }
         if !is_empty(context.batch, tenant, parent, path)? || has_policy(context.batch, tenant, parent)? {
@@ -233,16 +234,6 @@ fn has_grants_above(rows: &dyn Rows, tenant: TenantId, path: &str) -> OpResult<b
         }
     }
     Ok(false)
-}
-
-/// The entries of all shares, whose number is limited for each tenant.
-fn shared_entries(rows: &dyn Rows, tenant: TenantId) -> Result<BTreeSet<EntryId>, RowsError> {
-    let mut entries = BTreeSet::new();
-    rows.walk(&shares(tenant), Order::Forward, &mut |_, value| {
-        entries.insert(ShareRow::decode(value)?.entry);
-        Ok(Walk::Continue)
-    })?;
-    Ok(entries)
 }
 
 fn has_policy(rows: &dyn Rows, tenant: TenantId, directory: &str) -> Result<bool, RowsError> {

@@ -323,6 +323,7 @@ impl Model {
             | Action::Upload(_)
             | Action::S3(_)
             | Action::Undo(_)
+            | Action::Lease(_)
             | Action::Presigned(_)
             | Action::CreatePublicLink { .. }
             | Action::RevokePublicLink { .. }

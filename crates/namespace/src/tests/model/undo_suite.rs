@@ -43,6 +43,7 @@ pub(super) fn audit_saved(all: &MemoryRows) -> Vec<(TenantId, EntryRow, bool)> {
             "set {id} leaks"
         );
         let set = set.filter(|_| cursors.get(&(tenant, id)).is_none_or(|next| path < next.as_slice()));
+        let set = set.filter(|set| !matches!(set.kind, hay_metadata::undo::SavedKind::Held(file) if file.displaced_ms.is_none()));
         entries.push((tenant, entry.clone(), set.is_some()));
         if let Some(SetRow { totals, .. }) = set {
             assert!(!entry.delete_marker, "a gap is left behind the cursor");

@@ -111,6 +111,7 @@ pub(crate) fn detached(mut entry: EntryRow) -> EntryRow {
             Attribute::HasGrants
                 | Attribute::HasSettings
                 | Attribute::FormerGrants(_)
+                | Attribute::Placeholder
                 | Attribute::LocationHint(_)
         )
     });
@@ -118,7 +119,7 @@ pub(crate) fn detached(mut entry: EntryRow) -> EntryRow {
 }
 
 /// Adds a copy of an entry to a set, without counting it in the usage.
-fn save(
+pub(crate) fn save(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     set: u64,
@@ -172,7 +173,7 @@ fn store_state(
 }
 
 /// Allocates an empty set, which the caller must [`store`].
-fn new_set(
+pub(crate) fn new_set(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     kind: SavedKind,

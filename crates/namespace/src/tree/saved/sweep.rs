@@ -49,16 +49,22 @@ fn run(
     tasks: &[Task],
     max: usize,
 ) -> Result<usize, RowsError> {
-    let keys_of = |task: &Task| [task.key(tenant), saved::set(tenant, SavedList::Trash, task.id)];
+    let keys_of = |task: &Task| {
+        [
+            task.key(tenant),
+            saved::set(tenant, SavedList::Trash, task.id),
+            saved::set(tenant, SavedList::Handles, task.id),
+        ]
+    };
     context.batch.prefetch(tasks.iter().flat_map(keys_of).collect())?;
     let mut done = 0;
     for task in tasks {
         if done >= max || task.due_ms > context.log_ms {
             break;
         }
-        let [task_key, trash_key] = keys_of(task);
+        let [task_key, trash_key, handle_key] = keys_of(task);
         let Some(TaskRow { next }) = context.read(&task_key)? else { continue };
-        if let Some(expired) = context.read::<SetRow>(&trash_key)? {
+        if let Some(expired) = context.read::<SetRow>(&trash_key)?.or(context.read(&handle_key)?) {
             discard(context, tenant, &expired)?;
         }
         done += TASK_COST.max(match task.due_ms {
@@ -96,7 +102,7 @@ pub(crate) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize)
     if !context.exists(&saved::state(tenant))? {
         return Ok(0);
     }
-    for list in [SavedList::Snapshots, SavedList::Trash] {
+    for list in [SavedList::Snapshots, SavedList::Trash, SavedList::Handles] {
         let sets = scan::<SetRow>(context.batch, b"", &saved::sets(tenant, list, None), max)?.rows;
         sets.iter().try_for_each(|(_, set)| discard(context, tenant, set))?;
         if !sets.is_empty() {

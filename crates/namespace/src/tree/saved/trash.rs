@@ -46,7 +46,10 @@ pub(crate) fn keep_file(
     entry: &EntryRow,
 ) -> Result<(), RowsError> {
     let due_ms = expiry(context, tenant)?;
-    if due_ms.is_none() || entry.delete_marker || matches!(entry.content, Content::Directory | Content::Mount)
+    if due_ms.is_none()
+        || entry.delete_marker
+        || entry.is_placeholder()
+        || matches!(entry.content, Content::Directory | Content::Mount)
     {
         return Ok(());
     }
@@ -84,7 +87,7 @@ pub(crate) fn keep_directory(
         if context.exists(&saved_key)? {
             // The path was written again after an earlier command had deleted it.
             keep_file(context, tenant, SavedKind::Deleted, &path, entry)?;
-        } else if !entry.is_mount() {
+        } else if !entry.is_mount() && !entry.is_placeholder() {
             let grants = former_grants(context, tenant, entry, grants_left)?;
             grants_left -= grants.as_ref().map_or(0, |grants| grants.rows.len());
             save(context, tenant, set.id, path.as_bytes(), entry.clone(), grants)?;

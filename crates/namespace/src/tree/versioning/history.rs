@@ -157,6 +157,9 @@ pub(crate) fn supersede(
             }
             Ok((None, null.map(|(_, null)| null)))
         }
+        (Versioning::Enabled, Some(current)) if current.is_placeholder() => {
+            Ok((Some(version_id(newest_number(context.batch, tenant, path)? + 1, random)), Some(current)))
+        }
         (Versioning::Enabled, current) => {
             let previous = match current {
                 Some(current) => archive(context, tenant, path, current)?,

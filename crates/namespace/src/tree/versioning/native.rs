@@ -14,6 +14,7 @@ use crate::command::Context;
 use crate::contents::encryption::keeps_sse;
 use crate::rows::{OpResult, Order, Rows, RowsError, first, refuse};
 use crate::schema::keys::{self, Key};
+use crate::schema::leases;
 use crate::schema::path::EntryPath;
 use crate::schema::s3::multipart::{PartListRow, part_list};
 use crate::schema::s3::objects::{ObjectAttributes, history_under};
@@ -25,25 +26,32 @@ pub(crate) fn versioning_at(rows: &dyn Rows, tenant: TenantId, path: &str) -> Re
 }
 
 /// Refuses a rename from or to a versioned bucket. The history would stay behind, and a locked version would
-/// leave the bucket. Also keeps public ACLs in the bucket that accepted them.
+/// leave the bucket. Only a file may be renamed within its bucket, as a new version.
+/// Also keeps public ACLs in the bucket that accepted them.
 pub(crate) fn check_rename(
-    rows: &dyn Rows,
+    context: &Context<'_, '_>,
     tenant: TenantId,
     from: &str,
     to: &str,
     entry: &EntryRow,
 ) -> OpResult<()> {
+    let rows: &dyn Rows = context.batch;
+    let is_one_bucket = from.split_inclusive('/').next() == to.split_inclusive('/').next();
+    if is_one_bucket && entry.content.hash().is_some() && context.version >= leases::SINCE {
+        return Ok(());
+    }
     let source = settings_at(rows, tenant, Address::parse(from).original)?.unwrap_or_default();
     let target = settings_at(rows, tenant, Address::parse(to).original)?.unwrap_or_default();
     for (path, versioning) in [(from, source.versioning), (to, target.versioning)] {
         if versioning != Versioning::Off {
             let text = format!(
-                "{path:?} is in a bucket with versioning, which allows no renames; copy and delete instead"
+                "{path:?} is in a bucket with versioning, which allows only renames of files within it; \
+                 copy and delete instead"
             );
             return refuse(ErrorCode::PreconditionFailed, text);
         }
     }
-    if from.split_inclusive('/').next() == to.split_inclusive('/').next() {
+    if is_one_bucket {
         return Ok(());
     }
     let relies_on_block =

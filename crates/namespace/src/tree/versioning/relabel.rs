@@ -1,4 +1,4 @@
-//! Keeps an object's S3 state across a native write that changes only its metadata.
+//! Keeps an object's S3 state across a native write that edits it or changes only its metadata.
 
 use hay_metadata::s3::ObjectEncryption;
 
@@ -43,6 +43,23 @@ pub(crate) fn keep_state(old: &EntryRow, content: &Content, attributes: &mut Vec
         kept.parts.clone_from(&state.parts);
     }
     attributes.push(Attribute::Object(kept));
+}
+
+/// Adds the tags and headers of `old` to the `attributes` of its edited replacement, unless that has its own.
+pub(crate) fn keep_labels(old: &EntryRow, attributes: &mut Vec<Attribute>) {
+    let has_labels = |object: &ObjectAttributes| !object.tags.is_empty() || !object.headers.is_empty();
+    let Some(old) = old.object().filter(|object| has_labels(object)) else { return };
+    if !attributes.iter().any(|attribute| matches!(attribute, Attribute::Object(_))) {
+        attributes.push(Attribute::Object(Box::default()));
+    }
+    for attribute in attributes {
+        if let Attribute::Object(new) = attribute
+            && !has_labels(new)
+        {
+            new.tags.clone_from(&old.tags);
+            new.headers.clone_from(&old.headers);
+        }
+    }
 }
 
 fn user_metadata(attributes: &[Attribute]) -> Option<&Attribute> {

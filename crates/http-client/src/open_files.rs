@@ -1,0 +1,80 @@
+//! Locks, handles and write options. The requests make one attempt, because their callers have deadlines.
+
+use hay_api as api;
+use http::Method;
+use http::header::CONTENT_TYPE;
+use reqwest::RequestBuilder;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::client::{RESPONSE_TIMEOUT, json_body, parse_json};
+use super::limits::JSON_BYTES_MAX;
+use super::{ApiError, Client, routes};
+
+/// The options of `X-Haystore-Write` (docs/http-open-files.md). See [`Client::with_write_options`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WriteOptions {
+    /// A program saves the file, which keeps its grants, type, tags and headers.
+    pub edit: bool,
+    /// A new, empty file only reserves its name.
+    pub placeholder: bool,
+    /// A rename fails if its target requires more encryption.
+    pub encrypted: bool,
+    /// The id that the entry or its directory must have.
+    pub anchor: Option<String>,
+    /// The id of a file, and the holder that must still have its locks.
+    pub lease: Option<(String, u64)>,
+    /// Lets the caller repeat or [settle](Client::settle_write) the write. The client then serves only that write.
+    pub idempotency_key: Option<String>,
+}
+
+impl WriteOptions {
+    pub(super) fn add_to(&self, request: RequestBuilder) -> RequestBuilder {
+        let flags = [(self.edit, "edit"), (self.placeholder, "placeholder"), (self.encrypted, "encrypted")];
+        let mut options: Vec<String> =
+            flags.iter().filter(|(is_set, _)| *is_set).map(|(_, name)| (*name).to_owned()).collect();
+        options.extend(self.anchor.as_ref().map(|id| format!("anchor={id}")));
+        options.extend(self.lease.as_ref().map(|(id, holder)| format!("lease={id}.{holder}")));
+        if options.is_empty() {
+            request
+        } else {
+            request.header(api::WRITE_OPTIONS_HEADER, options.join(","))
+        }
+    }
+}
+
+impl Client {
+    /// Takes, changes, renews or releases locks, without retrying.
+    pub async fn set_locks(&self, request: &api::LockRequest) -> Result<api::LockResult, ApiError> {
+        self.post_once(routes::LOCKS, request).await
+    }
+
+    /// Opens, renews or closes a handle, without retrying.
+    pub async fn hold_file(&self, request: &api::HandleRequest) -> Result<api::Handle, ApiError> {
+        self.post_once(routes::HANDLES, request).await
+    }
+
+    /// Fails if the write would be refused now. Does not retry.
+    pub async fn check_write(
+        &self,
+        request: &api::WriteCheckRequest,
+    ) -> Result<api::WriteCheckResult, ApiError> {
+        self.post_once(routes::CHECK_WRITE, request).await
+    }
+
+    /// Returns whether a write was applied, and prevents it otherwise. Does not retry.
+    pub async fn settle_write(&self, request: &api::SettleRequest) -> Result<api::SettleResult, ApiError> {
+        self.post_once(routes::SETTLE_WRITE, request).await
+    }
+
+    async fn post_once<T: DeserializeOwned>(
+        &self,
+        route: &str,
+        body: &impl Serialize,
+    ) -> Result<T, ApiError> {
+        let request = self.request(Method::POST, route).header(CONTENT_TYPE, "application/json");
+        let response = self.send(request.body(json_body(body)).timeout(RESPONSE_TIMEOUT)).await?;
+        parse_json(route, &self.body(response, JSON_BYTES_MAX).await?)
+    }
+}

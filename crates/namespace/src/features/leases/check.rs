@@ -1,0 +1,49 @@
+//! Predicts whether a write will be accepted, for a client that must report errors before it commits.
+
+use hay_common::limits::CHUNK_BYTES_MAX;
+use hay_metadata::caller::Caller;
+use hay_metadata::leases::{WriteCheck, WriteProspect};
+use hay_metadata::s3::{S3Action, Versioning};
+
+use crate::access::authentication::require_write;
+use crate::access::buckets::Denials;
+use crate::access::permissions::{RequiredAccess, identify};
+use crate::contents::quota;
+use crate::limits::{SPARE_BYTES, SPARE_OBJECTS};
+use crate::rows::{OpResult, Rows, TreeView, entry_at, read};
+use crate::schema::keys;
+use crate::schema::path::EntryPath;
+use crate::schema::values::{TenantRow, UsageRow};
+use crate::tree::follow::check_no_link;
+use crate::tree::versioning::native::versioning_at;
+
+/// # Errors
+/// `quota_exceeded`, `is_link`, and the errors of an access check.
+pub fn check_write(rows: &dyn Rows, caller: Caller, check: &WriteCheck) -> OpResult<WriteProspect> {
+    let requester = identify(rows, caller)?;
+    let tenant = requester.auth.tenant;
+    requester.authorize_now(rows, RequiredAccess::Write(&check.path))?;
+    require_write(&requester.auth)?;
+    let tree = TreeView::new(rows, tenant)?;
+    Denials::new(&tree, &requester).check(S3Action::PutObject, &check.path, None)?;
+    check_no_link(&tree, tenant, EntryPath::stored(&check.path)?)?;
+
+    let keeps_versions = versioning_at(&tree, tenant, &check.path)? == Versioning::Enabled;
+    let has_trash =
+        read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| row.trash_keep_ms.is_some());
+    let keeps_old = keeps_versions || (has_trash && !check.is_append);
+    let freed = entry_at(&tree, tenant, &check.path)?.filter(|old| old.is_placeholder() || !keeps_old);
+    // The chunks of a large file count before its commit frees the old ones.
+    let freed_bytes =
+        freed.as_ref().filter(|_| check.size <= CHUNK_BYTES_MAX as u64).map_or(0, |old| old.content.size());
+    let bytes = check.size.saturating_sub(check.uploaded_bytes).saturating_add(check.other_bytes);
+    let before = quota::usage(rows, tenant)?;
+    let after = UsageRow {
+        logical_bytes: before.logical_bytes.saturating_sub(freed_bytes).saturating_add(bytes),
+        files: before.files + u64::from(freed.is_none()),
+        ..before
+    };
+    requester.redact(quota::check_hard_limits(&before, &after))?;
+    let has_spare = quota::fits(rows, tenant, bytes.saturating_add(SPARE_BYTES), SPARE_OBJECTS)?;
+    Ok(WriteProspect { spare_bytes: if has_spare { SPARE_BYTES } else { 0 }, keeps_versions })
+}

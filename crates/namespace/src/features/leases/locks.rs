@@ -1,0 +1,117 @@
+//! Advisory locks on byte ranges of a file.
+
+use hay_common::error::ErrorCode;
+use hay_common::limits::{LOCK_RANGES_MAX, LOCK_TTL};
+use hay_metadata::leases::{LeaseAnswer, LockRange, SetLocks};
+
+use super::rows;
+use crate::command::Context;
+use crate::limits::{LOCK_HOLDERS_MAX, LOCK_KEPT};
+use crate::rows::{OpResult, Order, Rows, Walk, entry_at, refuse};
+use crate::schema::leases::{LeaseRow, Leased};
+use crate::schema::path::EntryPath;
+use crate::schema::values::{Row, TokenRow};
+
+pub(super) const LOST: &str =
+    "the lease has ended, and another client may have taken the lock; lock the file again";
+
+pub(super) fn set(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    request: &SetLocks,
+) -> OpResult<LeaseAnswer> {
+    if request.ranges.len() > LOCK_RANGES_MAX || request.ranges.iter().any(|range| range.first > range.last) {
+        let text = format!("a holder can lock at most {LOCK_RANGES_MAX} ranges, each with `first` <= `last`");
+        return refuse(ErrorCode::InvalidArgument, text);
+    }
+    let key = Leased::Locks(request.entry).key(auth.tenant, auth.principal, request.holder);
+    let old = context.read::<LeaseRow>(&key)?;
+    match &old {
+        None if request.sequence > 0 => {
+            return refuse(ErrorCode::PreconditionFailed, format!("{:?}: {LOST}", request.path));
+        }
+        Some(old) if old.sequence > request.sequence => {
+            return refuse(ErrorCode::InvalidArgument, "the holder has already sent a higher `sequence`");
+        }
+        _ => {}
+    }
+    if request.ranges.is_empty() {
+        if !request.is_dry_run {
+            rows::remove(context, &key)?;
+        }
+        return Ok(LeaseAnswer::Done);
+    }
+    let row = LeaseRow {
+        removal_ms: context.expiry_after(LOCK_KEPT),
+        expires_ms: context.expiry_after(LOCK_TTL),
+        sequence: request.sequence,
+        ranges: request.ranges.clone(),
+        path: verified_path(context, auth, request, old.as_ref())?,
+    };
+    let is_renewal = old.is_some_and(|old| old.ranges == row.ranges && old.path == row.path);
+    if !is_renewal && let Some(conflict) = displace_others(context, auth, request, &row)? {
+        return Ok(LeaseAnswer::Conflict(conflict));
+    }
+    if !request.is_dry_run {
+        rows::store(context, key, &row)?;
+    }
+    Ok(LeaseAnswer::Done)
+}
+
+/// Access was checked for the path, so the id must belong to it. That cannot be shown for a removed file.
+fn verified_path(
+    context: &Context<'_, '_>,
+    auth: &TokenRow,
+    request: &SetLocks,
+    old: Option<&LeaseRow>,
+) -> OpResult<Option<String>> {
+    let path = EntryPath::stored(&request.path)?.as_str();
+    if entry_at(context.batch, auth.tenant, path)?.is_some_and(|entry| entry.id == request.entry) {
+        return Ok(Some(path.to_owned()));
+    }
+    match old {
+        Some(old) if old.path.as_deref() == Some(path) => Ok(old.path.clone()),
+        _ if request.is_removed => Ok(None),
+        _ => refuse(ErrorCode::NotFound, format!("{path:?} is not the file with this id; look it up again")),
+    }
+}
+
+/// Returns a lock that prevents `wanted`. If there is none, ends the expired leases that are in the way.
+fn displace_others(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    request: &SetLocks,
+    wanted: &LeaseRow,
+) -> OpResult<Option<LockRange>> {
+    let leased = Leased::Locks(request.entry);
+    let own_key = leased.key(auth.tenant, auth.principal, request.holder);
+    let mut others = Vec::new();
+    context.batch.walk(&leased.all(auth.tenant), Order::Forward, &mut |key, value| {
+        if key != own_key {
+            others.push((key.to_vec(), LeaseRow::decode(value)?));
+        }
+        Ok(Walk::Continue)
+    })?;
+    let is_full = others.len() >= LOCK_HOLDERS_MAX;
+    let mut displaced = Vec::new();
+    for (key, other) in &others {
+        // A false claim that a file was removed must not block those who have access to it.
+        let yields =
+            other.expires_ms <= context.timestamp_ms() || (other.path.is_none() && wanted.path.is_some());
+        let conflict =
+            other.ranges.iter().find(|held| wanted.ranges.iter().any(|range| range.conflicts_with(held)));
+        if yields && (conflict.is_some() || is_full) {
+            displaced.push(key);
+        } else if conflict.is_some() {
+            return Ok(conflict.copied());
+        }
+    }
+    if is_full && displaced.is_empty() {
+        let text = format!("{:?} has reached the limit of {LOCK_HOLDERS_MAX} lock holders", request.path);
+        return refuse(ErrorCode::TooLarge, text);
+    }
+    for key in displaced.into_iter().filter(|_| !request.is_dry_run) {
+        rows::remove(context, key)?;
+    }
+    Ok(None)
+}

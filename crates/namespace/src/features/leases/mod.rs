@@ -1,0 +1,73 @@
+//! Locks, handles and the conditions among the write options (docs/design/open-files.md).
+
+mod check;
+pub(crate) mod handles;
+mod locks;
+mod rows;
+
+use hay_common::error::ErrorCode;
+use hay_metadata::action::Action;
+use hay_metadata::leases::{LeaseAnswer, LeaseOp, WrittenFile};
+
+pub use self::check::check_write;
+pub(crate) use self::rows::expire;
+use crate::access::permissions::Requester;
+use crate::command::Context;
+use crate::features::session;
+use crate::rows::{OpResult, entry_at, refuse};
+use crate::schema::leases::Leased;
+pub use crate::schema::leases::SINCE;
+use crate::schema::path::EntryPath;
+use crate::schema::values::{Answer, TokenRow};
+use crate::tree::follow::check_no_link;
+
+pub(crate) fn apply(
+    context: &mut Context<'_, '_>,
+    requester: &Requester,
+    op: &LeaseOp,
+) -> OpResult<LeaseAnswer> {
+    match op {
+        LeaseOp::SetLocks(request) => locks::set(context, &requester.auth, request),
+        LeaseOp::Hold { path, holder, if_match } => {
+            handles::hold(context, requester, path, *holder, *if_match)
+        }
+        LeaseOp::CloseHandle { id, holder } => handles::close(context, &requester.auth, *id, *holder),
+        LeaseOp::Settle { key, .. } => Ok(match session::settle(context, &requester.auth, key)? {
+            Answer::Refused(_) => LeaseAnswer::Done,
+            Answer::Put { id, content, .. } => LeaseAnswer::Applied(content.hash().map(|etag| WrittenFile {
+                id,
+                etag,
+                size: content.size(),
+            })),
+            _ => LeaseAnswer::Applied(None),
+        }),
+    }
+}
+
+/// Refuses a write whose lease or anchor no longer holds.
+pub(crate) fn check_options(context: &Context<'_, '_>, auth: &TokenRow, action: &Action) -> OpResult<()> {
+    let Some(path) = action.edited_path() else { return Ok(()) };
+    let Some(cause) = broken_condition(context, auth, path)? else { return Ok(()) };
+    // Behind a link, the conditions apply in the target's tree.
+    check_no_link(context.batch, auth.tenant, EntryPath::stored(path)?)?;
+    refuse(ErrorCode::PreconditionFailed, format!("cannot change {path:?}: {cause}"))
+}
+
+fn broken_condition(
+    context: &Context<'_, '_>,
+    auth: &TokenRow,
+    path: &str,
+) -> OpResult<Option<&'static str>> {
+    if let Some((entry, holder)) = context.options.lease
+        && !context.exists(&Leased::Locks(entry).key(auth.tenant, auth.principal, holder))?
+    {
+        return Ok(Some(locks::LOST));
+    }
+    let Some(anchor) = context.options.anchor else { return Ok(None) };
+    for candidate in std::iter::once(path).chain(EntryPath::stored(path)?.parents().next()) {
+        if entry_at(context.batch, auth.tenant, candidate)?.is_some_and(|entry| entry.id == anchor) {
+            return Ok(None);
+        }
+    }
+    Ok(Some("it or its directory was renamed or removed; look it up again"))
+}

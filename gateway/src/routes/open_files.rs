@@ -1,0 +1,159 @@
+//! The routes of locks, handles, write checks and the outcomes of writes. None of them follows a link.
+
+use hay_api as api;
+use hay_client::filer::Action;
+use hay_client::filer::Intent;
+use hay_client::filer::leases::{LeaseAnswer, LeaseOp, LockRange, SetLocks, WriteCheck};
+use hay_client::filer::undo::Source;
+use hay_client::filer::{MetadataQuery, MetadataReply};
+use hay_common::error::{ErrorCode, Failure};
+use http::StatusCode;
+
+use super::compose::parse_etag;
+use super::table::{AccessLevel, Call, Operation, handler};
+use super::tree;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::conditions::entity_tag;
+use crate::message::request::invalid_argument;
+use crate::message::request::path::{TreePath, public_path};
+use crate::message::{json, reply};
+
+pub(super) fn operations() -> Vec<Operation> {
+    vec![
+        Operation::post("/api/nfs/locks", "setLocks", AccessLevel::Viewer)
+            .handler(handler!(call => set_locks(call)))
+            .json_body::<api::LockRequest>()
+            .json_response::<api::LockResult>(200)
+            .summary("Takes, changes, renews or releases advisory locks on a file.")
+            .errors([ErrorCode::PreconditionFailed, ErrorCode::TooLarge, ErrorCode::StorageFull]),
+        Operation::post("/api/nfs/handles", "holdFile", AccessLevel::Viewer)
+            .handler(handler!(call => hold(call)))
+            .json_body::<api::HandleRequest>()
+            .json_response::<api::Handle>(200)
+            .summary("Opens, renews or closes a handle, which keeps one version of a file readable.")
+            .errors([
+                ErrorCode::PreconditionFailed,
+                ErrorCode::IsDirectory,
+                ErrorCode::NotDirectory,
+                ErrorCode::IsLink,
+                ErrorCode::ShareWithdrawn,
+                ErrorCode::StorageFull,
+            ]),
+        Operation::post("/api/nfs/writes/check", "checkWrite", AccessLevel::Editor)
+            .handler(handler!(call => check_write(call)))
+            .json_body::<api::WriteCheckRequest>()
+            .json_response::<api::WriteCheckResult>(200)
+            .summary("Checks the access and the quota for a write, without storing anything.")
+            .errors([ErrorCode::QuotaExceeded, ErrorCode::IsLink]),
+        Operation::post("/api/nfs/writes/settle", "settleWrite", AccessLevel::Editor)
+            .handler(handler!(call => settle(call)))
+            .json_body::<api::SettleRequest>()
+            .json_response::<api::SettleResult>(200)
+            .summary("Reports whether a write was applied. If it was not, it never will be.")
+            .errors([ErrorCode::StorageFull]),
+    ]
+}
+
+async fn open(
+    app: &App,
+    caller: Authenticated,
+    path: &str,
+    intent: Intent,
+) -> Result<(TreePath, Authenticated), Failure> {
+    tree::open_for(app, caller, TreePath::parse_unencoded(path)?, intent).await
+}
+
+fn unexpected_reply() -> Failure {
+    Failure::new(ErrorCode::Internal, "the filer returned a reply of an unexpected type")
+}
+
+async fn commit(app: &App, caller: &Authenticated, op: LeaseOp) -> Result<LeaseAnswer, Failure> {
+    app.deps.filer.commit(token(caller), Action::Lease(op)).await?.lease.ok_or_else(unexpected_reply)
+}
+
+async fn set_locks(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
+    app.whoami(&caller).await?;
+    let request: api::LockRequest = json::read(request.body).await?;
+    let (path, caller) = open(app, caller, &request.path, Intent::Read).await?;
+    if path.is_address() || path.is_directory() {
+        return Err(invalid_argument("only a current file can be locked").into());
+    }
+    let range = |range: &api::LockRange| LockRange {
+        first: range.first,
+        last: range.last,
+        is_exclusive: range.exclusive,
+    };
+    let set = SetLocks {
+        path: path.into_string(),
+        entry: request.id.parse().map_err(|_| invalid_argument("`id` must be the ID of the file"))?,
+        holder: request.holder,
+        sequence: request.sequence,
+        ranges: request.ranges.iter().map(range).collect(),
+        is_removed: request.removed,
+        is_dry_run: request.dry_run,
+    };
+    let mut result = api::LockResult::default();
+    if let LeaseAnswer::Conflict(held) = commit(app, &caller, LeaseOp::SetLocks(set)).await? {
+        result.conflict =
+            Some(api::LockRange { first: held.first, last: held.last, exclusive: held.is_exclusive });
+    }
+    Ok(reply::json(StatusCode::OK, &result))
+}
+
+async fn hold(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
+    app.whoami(&caller).await?;
+    let api::HandleRequest { path, holder, if_match, close } = json::read(request.body).await?;
+    let (path, caller) = open(app, caller, &path, Intent::Read).await?;
+    let if_match = if_match.as_deref().map(parse_etag).transpose()?;
+    let op = match Source::split(path.as_str()) {
+        Some((Source::Handle(id), _)) if close => LeaseOp::CloseHandle { id, holder },
+        _ if close => return Err(invalid_argument("`close` needs the address of a handle as `path`").into()),
+        _ => LeaseOp::Hold { path: path.as_str().to_owned(), holder, if_match },
+    };
+    let mut handle = api::Handle::default();
+    if let LeaseAnswer::Handle { id, etag } = commit(app, &caller, op).await? {
+        let (original, _) = path.split_source();
+        handle.address = public_path(&original.tree_prefix(), &Source::Handle(id).address(original.as_str()));
+        handle.etag = entity_tag(etag);
+    }
+    Ok(reply::json(StatusCode::OK, &handle))
+}
+
+async fn check_write(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
+    app.whoami(&caller).await?;
+    let api::WriteCheckRequest { path, size, other_bytes, uploaded_bytes, append } =
+        json::read(request.body).await?;
+    let (path, caller) = open(app, caller, &path, Intent::Write).await?;
+    let query = MetadataQuery::CheckWrite(WriteCheck {
+        path: path.into_string(),
+        size,
+        other_bytes,
+        uploaded_bytes,
+        is_append: append,
+    });
+    let MetadataReply::CheckWrite(prospect) = app.deps.filer.query(token(&caller), &query).await? else {
+        return Err(unexpected_reply().into());
+    };
+    let mut result = api::WriteCheckResult::default();
+    result.spare_bytes = prospect.spare_bytes;
+    result.keeps_versions = prospect.keeps_versions;
+    Ok(reply::json(StatusCode::OK, &result))
+}
+
+async fn settle(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
+    app.whoami(&caller).await?;
+    let api::SettleRequest { path, idempotency_key: key } = json::read(request.body).await?;
+    let (path, caller) = open(app, caller, &path, Intent::Write).await?;
+    let mut result = api::SettleResult::default();
+    if let LeaseAnswer::Applied(file) =
+        commit(app, &caller, LeaseOp::Settle { path: path.into_string(), key }).await?
+    {
+        result.applied = true;
+        result.id = file.map(|file| file.id.to_string());
+        result.etag = file.map(|file| entity_tag(file.etag));
+        result.size = file.map(|file| file.size);
+    }
+    Ok(reply::json(StatusCode::OK, &result))
+}
