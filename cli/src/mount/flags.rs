@@ -71,4 +71,15 @@ pub enum MountCommand {
   hay mount prefetch /datasets/images
   hay mount prefetch --from paths.txt --cache-size 200GiB")]
     Prefetch(PrefetchArgs),
+    /// List the writes that mounts have kept on local disk because they could not be stored
+    #[command(after_help = "Examples:
+  hay mount pending
+  hay mount pending --retry --cache-dir /var/cache/hay-projects
+
+To give up a write, remove its data file.")]
+    Pending {
+        /// First try to store those of your key, even if they were refused
+        #[arg(long)]
+        retry: bool,
+    },
 }

@@ -2,6 +2,7 @@
 
 mod daemon;
 mod flags;
+mod pending;
 mod prefetch;
 
 use std::fs::{self, DirBuilder};
@@ -30,6 +31,10 @@ const TOKEN_READ_INTERVAL: Duration = Duration::from_secs(1);
 const OPEN_FILES_WANTED: u64 = 1 << 20;
 
 pub async fn run(mut args: MountArgs, mut global: Global) -> Result<Exit, CommandError> {
+    if let Some(MountCommand::Pending { retry: false }) = args.command {
+        return pending::list(Output::new(global.json), &spill_directory(&cache_directory(&args)?)?)
+            .map(|_| Exit::Ok);
+    }
     if let Some(file) = &args.token_file {
         let unreadable = |error| CommandError::usage(format!("cannot read {}: {error}", file.display()));
         global.token = Some(fs::read_to_string(file).map_err(unreadable)?);
@@ -43,8 +48,14 @@ pub async fn run(mut args: MountArgs, mut global: Global) -> Result<Exit, Comman
         cache_bytes: args.cache_size,
         open_ttl: args.open_ttl,
     };
-    if let Some(MountCommand::Prefetch(prefetch)) = args.command.take() {
-        return Box::pin(prefetch::run(&context, prefetch, config)).await;
+    match args.command.take() {
+        Some(MountCommand::Prefetch(prefetch)) => {
+            return Box::pin(prefetch::run(&context, prefetch, config)).await;
+        }
+        Some(MountCommand::Pending { .. }) => {
+            return Box::pin(pending::retry(context, config, args.io_timeout)).await;
+        }
+        None => {}
     }
     let result = Box::pin(mount(args, context, config)).await;
     if let Err(error) = &result
@@ -102,6 +113,10 @@ fn cache_directory(args: &MountArgs) -> Result<PathBuf, CommandError> {
     create_private(&directory)
 }
 
+fn spill_directory(cache: &Path) -> Result<PathBuf, CommandError> {
+    create_private(&cache.join("spill"))
+}
+
 fn create_private(directory: &Path) -> Result<PathBuf, CommandError> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
     created.and_then(|()| directory.canonicalize()).map_err(|error| {
@@ -121,7 +136,7 @@ fn options(args: &MountArgs, root: RemotePath, cache: &Path) -> Result<Options, 
         is_read_only: args.read_only,
         uid: args.uid.unwrap_or(getuid().as_raw()),
         gid: args.gid.unwrap_or(getgid().as_raw()),
-        spill_directory: create_private(&cache.join("spill"))?,
+        spill_directory: spill_directory(cache)?,
         io_timeout: args.io_timeout,
         absent_ttl: args.open_ttl,
     })
@@ -141,6 +156,12 @@ fn mount_point(args: &MountArgs, dir: &Path, cache: &Path) -> Result<MountPoint,
         };
         CommandError::local(format!("cannot mount {}: {error}; {advice}", dir.display()))
     })?;
+    if is_fuse_mount_point(&path) {
+        return Err(CommandError::usage(format!(
+            "{} is already mounted; unmount it with `fusermount3 -u`, or name another directory",
+            dir.display()
+        )));
+    }
     // The mount would wait for itself.
     let token_file = args.token_file.as_ref().and_then(|file| file.canonicalize().ok());
     if let Some(inside) = token_file.as_deref().into_iter().chain([cache]).find(|own| own.starts_with(&path))
@@ -148,6 +169,13 @@ fn mount_point(args: &MountArgs, dir: &Path, cache: &Path) -> Result<MountPoint,
         return Err(CommandError::usage(format!("{} must be outside {}", inside.display(), dir.display())));
     }
     Ok(MountPoint::Directory { path, allows_other_users: args.allow_other })
+}
+
+fn is_fuse_mount_point(path: &Path) -> bool {
+    const FUSE_MAGIC: rustix::fs::FsWord = 0x6573_5546;
+    let device = |path: &Path| rustix::fs::stat(path).ok().map(|status| status.st_dev);
+    device(path) != path.parent().and_then(device)
+        && rustix::fs::statfs(path).is_ok_and(|disk| disk.f_type == FUSE_MAGIC)
 }
 
 fn announce(out: Output, root: &RemotePath, dir: &Path, pid: u32) -> io::Result<()> {

@@ -17,7 +17,7 @@ use jiff::fmt::rfc2822::DateTimeParser;
 pub use crate::limits::SYMLINK_BYTES_MAX;
 
 const MODE_KEY: &str = "mode";
-const MTIME_KEY: &str = "mtime";
+pub(crate) const MTIME_KEY: &str = "mtime";
 /// Read, write and execute. The set-user-ID, set-group-ID and sticky bits are never stored or restored,
 /// because anyone who may write a stored file can choose its metadata.
 pub(crate) const PERMISSION_BITS: u32 = 0o777;

@@ -1,7 +1,8 @@
-//! The state of a mount, and the operations that read metadata.
+//! The state of a mount.
 //!
-//! Locks are taken in this order: `paths`, an inode's `file`, `inodes`.
+//! Locks are taken in this order: `paths`, an inode's `file`, its `locking`, a feed's cursor, `leases`, `inodes`.
 
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -10,18 +11,22 @@ use std::time::{Duration, SystemTime};
 use fuser::Errno;
 use hay_common::clock::SharedClock;
 use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX};
-use hay_http_client::api::ADDRESS_PREFIX;
+use hay_http_client::api::{ADDRESS_PREFIX, Access};
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Client};
 use parking_lot::Mutex;
 use rustix::fs::Dev;
-use tokio::sync::{RwLock, Semaphore};
+use tokio::sync::{Notify, RwLock};
+use tokio::task::JoinHandle;
 
-use crate::cache::inodes::{Inode, Inodes, Observed, ROOT, Validity};
+use crate::attributes::symlink_escapes;
+use crate::cache::inodes::{Inode, Inodes, ROOT, Validity};
 use crate::cache::kernel::KernelCache;
+use crate::cache::leases::{Lease, LockKey};
 use crate::cache::open_file::OpenFile;
 use crate::data::Data;
-use crate::limits::{CHUNKS_IN_FLIGHT_MAX, METADATA_TTL, METADATA_TTL_WITH_FEED};
+use crate::limits::{METADATA_TTL, METADATA_TTL_WITH_FEED};
+use crate::pending::Finisher;
 use crate::server::{Result, Server, is_gone};
 use crate::status::Status;
 
@@ -57,6 +62,19 @@ pub(crate) struct Entry {
     pub ttl: Duration,
 }
 
+/// The position in the change feed of one tree.
+#[derive(Default)]
+pub(crate) struct Feed {
+    pub cursor: tokio::sync::Mutex<Option<String>>,
+    pub is_followed: AtomicBool,
+}
+
+/// What may be written to a tree before its quota is checked again.
+pub(crate) struct SpareQuota {
+    pub bytes: u64,
+    pub expires: Duration,
+}
+
 /// A stored directory that is ready to be [mounted](crate::Mount).
 pub struct FileSystem {
     pub(crate) options: Options,
@@ -65,7 +83,14 @@ pub struct FileSystem {
     pub(crate) inodes: Mutex<Inodes>,
     /// Shared by every operation that sends a path, and exclusive while a directory is renamed.
     pub(crate) paths: RwLock<()>,
-    pub(crate) chunk_permits: Arc<Semaphore>,
+    pub(crate) finisher: Finisher,
+    /// By the inode at the top of their tree.
+    pub(crate) feeds: Mutex<HashMap<u64, Arc<Feed>>>,
+    pub(crate) spare_quota: Mutex<HashMap<u64, SpareQuota>>,
+    pub(crate) leases: Mutex<BTreeMap<LockKey, Lease>>,
+    pub(crate) unlocked: Notify,
+    /// Random. Gives ids to locked files that were never stored.
+    pub(crate) id_seed: u128,
     /// Whether the mounted path names another tenant.
     is_foreign: bool,
     pub(crate) follows_feed: AtomicBool,
@@ -82,19 +107,43 @@ impl FileSystem {
         clock: SharedClock,
         options: Options,
     ) -> Result<Self, ApiError> {
-        let root = client.node(&options.root).await?;
-        let is_foreign = match options.root.tenant() {
-            Some(owner) => owner != client.whoami().await?.tenant_name,
-            None => false,
-        };
+        let (root, target) = client.resolve_node(&options.root).await?;
+        let identity = client.whoami().await?;
+        let is_foreign = options.root.tenant().is_some_and(|owner| owner != identity.tenant_name);
+        let owns_tree = !is_foreign && target.is_none() && (identity.user.is_none() || identity.manager);
+        if owns_tree
+            && identity.access != Some(Access::Read)
+            && !options.is_read_only
+            && !options.is_snapshot()
+            && !root.id.is_empty()
+        {
+            // The directory then stays when S3 deletes its last object. One that a grant covers does anyway.
+            let _ = client.make_directory(&options.root).await;
+        }
+        let mut inodes = Inodes::new(root);
+        inodes.set_target(ROOT, target.map(|target| target.as_directory()));
+        let id_seed = client.random().u128();
+        let finisher = Finisher::new(
+            client,
+            clock,
+            options.io_timeout,
+            data.clone(),
+            options.spill_directory.clone(),
+            identity.principal.to_string(),
+        );
         Ok(Self {
             is_foreign,
-            server: Arc::new(Server::new(client, clock, options.io_timeout)),
+            server: finisher.server.clone(),
+            finisher,
             options,
             data,
-            inodes: Mutex::new(Inodes::new(root)),
+            inodes: Mutex::new(inodes),
             paths: RwLock::default(),
-            chunk_permits: Arc::new(Semaphore::new(CHUNKS_IN_FLIGHT_MAX)),
+            feeds: Mutex::default(),
+            spare_quota: Mutex::default(),
+            leases: Mutex::default(),
+            unlocked: Notify::new(),
+            id_seed,
             follows_feed: AtomicBool::new(false),
             kernel: OnceLock::new(),
             device: OnceLock::new(),
@@ -128,12 +177,8 @@ impl FileSystem {
     /// Refuses a symlink in `parent` with which another tenant could make a program read or write local files.
     /// `number` is the symlink, which a link may name directly, or `parent` if it is yet to be created.
     pub(crate) async fn check_symlink(&self, parent: u64, number: u64, target: &[u8]) -> Result<()> {
-        let depth = self.inodes.lock().path(parent)?.matches('/').count();
-        let names = target.split(|byte| *byte == b'/');
-        let climbs = names.clone().take_while(|name| matches!(*name, b"..")).count();
-        // After a name, which may be a symlink too, `..` could lead anywhere.
-        let escapes = climbs > depth || names.skip(climbs).any(|name| matches!(name, b".."));
-        let escapes = escapes || target.starts_with(b"/") || target.contains(&0);
+        let depth = self.inodes.lock().ancestry(parent).skip(1).count();
+        let escapes = symlink_escapes(target, depth);
         if escapes && self.is_in_other_tree(number).await? { Err(Errno::EPERM) } else { Ok(()) }
     }
 
@@ -161,7 +206,24 @@ impl FileSystem {
     }
 
     pub(crate) fn path(&self, number: u64) -> Result<RemotePath> {
-        self.options.root.join(&self.inodes.lock().path(number)?).map_err(|_| Errno::EINVAL)
+        let inodes = self.inodes.lock();
+        if inodes.is_lost_directory(number) {
+            Err(Errno::ESTALE)
+        } else {
+            inodes.location(&self.options.root, number)
+        }
+    }
+
+    pub(crate) fn real_path(&self, number: u64) -> Result<RemotePath> {
+        self.inodes.lock().real_location(&self.options.root, number)
+    }
+
+    pub(crate) fn is_dirty(&self, number: u64) -> Result<bool> {
+        self.with_inode(number, |inode| inode.is_dirty)
+    }
+
+    pub(crate) fn top(&self, number: u64) -> u64 {
+        self.inodes.lock().top(number)
     }
 
     pub(crate) fn child_path(&self, parent: u64, name: &str) -> Result<RemotePath> {
@@ -206,53 +268,20 @@ impl FileSystem {
         Errno::ESTALE
     }
 
-    /// Asks the server about an inode whose metadata has expired.
-    async fn refresh(&self, number: u64) -> Result<()> {
-        let is_current =
-            |inode: &mut Inode| inode.is_dirty || inode.is_detached || inode.expires > self.now();
-        if self.with_inode(number, is_current)? {
-            return Ok(());
-        }
-        let _paths = self.paths.read().await;
-        let _file = self.file(number)?.read_owned().await;
-        if self.with_inode(number, is_current)? {
-            return Ok(());
-        }
-        let (path, validity) = (self.path(number)?, self.validity());
-        let node = self.server.call(|| self.client().node(&path)).await;
-        let node = node.map_err(|errno| self.detach_if_gone(number, errno))?;
-        if self.inodes.lock().observe(number, &node, validity)? != Observed::Same {
-            self.data.forget(&path);
-        }
-        Ok(())
+    /// Detaches an inode whose name the kernel may still have cached.
+    pub(crate) fn detach(&self, number: u64) -> Result<()> {
+        self.detach_notifying(number).map(drop)
     }
 
-    /// An unknown name is always asked for, because the lookup may be part of an `open`.
-    pub(crate) async fn lookup(&self, parent: u64, name: &str) -> Result<Entry> {
-        if let Some(known) = self.child(parent, name) {
-            ignore_stale(self.refresh(known).await)?;
-            let mut inodes = self.inodes.lock();
-            if let Some(known) = inodes.child(parent, name) {
-                return self.reference(&mut inodes, known);
-            }
-        }
-        let _paths = self.paths.read().await;
-        let (path, validity) = (self.child_path(parent, name)?, self.validity());
-        let node = self.server.call(|| self.client().node(&path)).await?;
-        let mut inodes = self.inodes.lock();
-        let number = inodes.observe_child(parent, name, &node, validity)?;
-        self.reference(&mut inodes, number)
+    pub(crate) fn detach_notifying(&self, number: u64) -> Result<JoinHandle<()>> {
+        self.inodes.lock().detach(number);
+        let (parent, name) = self.with_inode(number, |inode| (inode.parent, inode.name.clone()))?;
+        Ok(self.notify(move |kernel| kernel.expire_name(parent, &name, false)))
     }
 
-    pub(crate) async fn status(&self, number: u64) -> Result<Entry> {
-        ignore_stale(self.refresh(number).await)?;
-        self.with_inode(number, |inode| {
-            let is_usable = !inode.is_detached || inode.is_removed || inode.handles > 0;
-            if is_usable { Ok(self.entry(number, inode)) } else { Err(Errno::ESTALE) }
-        })?
+    /// The notification may wait for other operations, so the caller must not wait for it while it holds a lock.
+    pub(crate) fn notify(&self, send: impl FnOnce(KernelCache) + Send + 'static) -> JoinHandle<()> {
+        let kernel = self.kernel.get().cloned();
+        tokio::task::spawn_blocking(move || kernel.map_or((), send))
     }
-}
-
-fn ignore_stale(result: Result<()>) -> Result<()> {
-    if result == Err(Errno::ESTALE) { Ok(()) } else { result }
 }

@@ -1,10 +1,11 @@
 //! Translates between the kernel's requests and [`FileSystem`].
 //!
-//! The kernel handles locks itself. It refuses or emulates the other requests that are missing here.
+//! The kernel refuses or emulates the requests that are missing here.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::io;
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,11 +15,12 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use fuser::asynchronous::{
     AsyncFilesystem, AttrResponse, DirEntPlusList, DirEntPlusListBuilder, EntryResponse, IoctlResponse,
-    OpenResponse, ReadResponse, RequestContext, SetAttr, StatfsResponse, WriteData,
+    LockResponse, OpenResponse, ReadResponse, RequestContext, SetAttr, StatfsResponse, WriteData,
 };
 use fuser::{
     Errno, FileAttr, FileHandle, FileType, FopenFlags, Forget, Generation, INodeNo, InitFlags, IoctlFlags,
-    KernelConfig, LockOwner, Mode, OpenAccMode, OpenFlags, Owner, RenameFlags, TimeOrNow, WriteFlags,
+    KernelConfig, LockOwner, LockType, Mode, OpenAccMode, OpenFlags, Owner, RenameFlags, TimeOrNow,
+    WriteFlags,
 };
 use hay_common::limits::SEGMENT_BYTES_MAX;
 use parking_lot::Mutex;
@@ -26,30 +28,66 @@ use rustix::fs::OFlags;
 
 use crate::FileSystem;
 use crate::attributes::{FileKind, PERMISSION_BITS};
+use crate::callers::Callers;
 use crate::file_system::Entry;
 use crate::limits::{BLOCK_BYTES, IO_BYTES, METADATA_TTL, UNLIMITED_BYTES, UNLIMITED_FILES, WRITE_BYTES_MAX};
 use crate::operations::files::OpenMode;
 use crate::operations::listing::Listing;
+use crate::operations::locks::{FLOCK_RANGE, LockChange};
+use crate::operations::names::Creation;
 use crate::server::Result;
 use crate::status::Status;
 
-/// All state of an open file belongs to its inode, so a handle only says whether it can write.
-const READER: FileHandle = FileHandle(0);
-const WRITER: FileHandle = FileHandle(1);
+/// The state of an open file belongs to its inode. A handle identifies its locks, and is odd if it can write.
+fn is_writer(handle: FileHandle) -> bool {
+    handle.0 & 1 == 1
+}
 
 pub struct Fuse {
     fs: Arc<FileSystem>,
+    callers: Callers,
+    /// Whether the kernel checks modes for several users, who must therefore own what they create.
+    has_owners: bool,
     listings: Mutex<HashMap<u64, Listing>>,
-    next_listing: AtomicU64,
+    next_handle: AtomicU64,
 }
 
 impl Fuse {
-    pub fn new(fs: Arc<FileSystem>) -> Self {
-        Self { fs, listings: Mutex::default(), next_listing: AtomicU64::new(0) }
+    pub fn new(fs: Arc<FileSystem>, has_owners: bool) -> Self {
+        Self {
+            callers: Callers::new(fs.clone()),
+            fs,
+            has_owners,
+            listings: Mutex::default(),
+            next_handle: AtomicU64::new(0),
+        }
+    }
+
+    fn owner(&self, Owner { uid, gid }: Owner) -> Option<(u32, u32)> {
+        (self.has_owners && uid != 0 && uid != self.fs.options.uid).then_some((uid, gid))
+    }
+
+    fn creation(&self, mode: Mode, owner: Owner) -> Creation {
+        Creation { mode: permissions(mode), owner: self.owner(owner) }
+    }
+
+    fn new_handle(&self, writes: bool) -> FileHandle {
+        FileHandle(self.next_handle.fetch_add(2, Ordering::Relaxed) + u64::from(writes))
+    }
+
+    fn opened(&self, mode: OpenMode, keeps_pages: bool) -> OpenResponse {
+        let mut flags = FopenFlags::empty();
+        flags.set(FopenFlags::FOPEN_KEEP_CACHE, keeps_pages);
+        flags.set(FopenFlags::FOPEN_NOFLUSH, !mode.writes);
+        // The page cache splits writes, and another client's append could land between the pieces.
+        flags.set(FopenFlags::FOPEN_DIRECT_IO, mode.only_appends());
+        OpenResponse::new(self.new_handle(mode.writes), flags)
     }
 
     fn attributes(&self, entry: Entry) -> FileAttr {
-        let Status { kind, size, mode, modified } = entry.status;
+        let Status { kind, size, mode, modified, owner } = entry.status;
+        let (uid, gid) =
+            owner.filter(|_| self.has_owners).unwrap_or((self.fs.options.uid, self.fs.options.gid));
         FileAttr {
             ino: INodeNo(entry.number),
             size,
@@ -66,8 +104,8 @@ impl Fuse {
             perm: mode as u16,
             // For a directory, 1 tells `find` that the number of subdirectories is unknown.
             nlink: u32::from(!entry.is_removed),
-            uid: self.fs.options.uid,
-            gid: self.fs.options.gid,
+            uid,
+            gid,
             rdev: 0,
             blksize: IO_BYTES,
             flags: 0,
@@ -83,7 +121,7 @@ impl Fuse {
     /// Inode 0 tells the kernel to remember that a name does not exist.
     fn absent(&self) -> EntryResponse {
         let (changed, ttl) = (SystemTime::UNIX_EPOCH, self.fs.options.absent_ttl.min(METADATA_TTL));
-        let status = Status { kind: FileKind::Regular, size: 0, mode: 0, modified: changed };
+        let status = Status { kind: FileKind::Regular, size: 0, mode: 0, modified: changed, owner: None };
         self.entry(Entry { number: 0, status, changed, is_removed: true, ttl })
     }
 }
@@ -108,27 +146,34 @@ fn open_mode(flags: OpenFlags) -> OpenMode {
         appends: bits.contains(OFlags::APPEND),
         truncates,
         is_exclusive: bits.contains(OFlags::EXCL),
+        ..OpenMode::default()
     }
 }
 
-fn opened(mode: OpenMode, keeps_pages: bool) -> OpenResponse {
-    let mut flags = FopenFlags::empty();
-    flags.set(FopenFlags::FOPEN_KEEP_CACHE, keeps_pages);
-    flags.set(FopenFlags::FOPEN_NOFLUSH, !mode.writes);
-    OpenResponse::new(if mode.writes { WRITER } else { READER }, flags)
+fn lock_change(
+    inode: INodeNo,
+    handle: FileHandle,
+    owner: LockOwner,
+    range: Range<u64>,
+    kind: LockType,
+) -> LockChange {
+    let is_exclusive = (kind != LockType::Unlock).then_some(kind == LockType::Write);
+    LockChange { key: (inode.0, owner.0), descriptor: handle.0, range, is_exclusive }
 }
 
 impl AsyncFilesystem for Fuse {
     async fn init(&self, config: &mut KernelConfig) -> io::Result<()> {
         // The default also works, with larger buffers.
         let _ = config.set_max_write(WRITE_BYTES_MAX);
-        let needed =
+        let mut needed =
             InitFlags::FUSE_ATOMIC_O_TRUNC | InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_PARALLEL_DIROPS;
+        // Nothing in a snapshot can change, so its locks stay in the kernel.
+        needed.set(InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS, !self.fs.options.is_snapshot());
         config.add_capabilities(needed).map_err(|_| io::Error::other("the mount needs Linux 4.7 or later"))
     }
 
-    async fn lookup(&self, _: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<EntryResponse> {
-        match self.fs.lookup(parent.0, parse_name(name)?).await {
+    async fn lookup(&self, context: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<EntryResponse> {
+        match self.callers.killable(context, self.fs.lookup(parent.0, parse_name(name)?)).await {
             Err(Errno::ENOENT) if !self.fs.options.absent_ttl.is_zero() => Ok(self.absent()),
             found => Ok(self.entry(found?)),
         }
@@ -143,11 +188,13 @@ impl AsyncFilesystem for Fuse {
 
     async fn getattr(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         inode: INodeNo,
         _: Option<FileHandle>,
     ) -> Result<AttrResponse> {
-        let entry = self.fs.status(inode.0).await?;
+        let call = self.callers.call_on(context, inode.0)?;
+        let status = self.fs.status(inode.0, self.callers.is_retry(&call));
+        let entry = self.callers.note(call, false, self.callers.killable(context, status).await)?;
         Ok(AttrResponse::new(entry.ttl, self.attributes(entry)))
     }
 
@@ -161,7 +208,7 @@ impl AsyncFilesystem for Fuse {
     ) -> Result<AttrResponse> {
         // A new owner is ignored. Refusing it would fail `tar x`, `cp -a` and `rsync -a` for root.
         match changes.size {
-            Some(size) if handle == Some(WRITER) => self.fs.truncate(inode.0, size).await?,
+            Some(size) if handle.is_some_and(is_writer) => self.fs.truncate(inode.0, size).await?,
             Some(size) => self.fs.truncate_by_name(inode.0, size).await?,
             None => {}
         }
@@ -188,13 +235,13 @@ impl AsyncFilesystem for Fuse {
         mode: Mode,
         _: Mode,
         _: u32,
-        _: Owner,
+        owner: Owner,
     ) -> Result<EntryResponse> {
         if kind != FileType::RegularFile {
             return Err(Errno::EPERM);
         }
         let open = OpenMode { is_exclusive: true, ..OpenMode::default() };
-        let entry = self.fs.create(parent.0, parse_name(name)?, permissions(mode), open).await?;
+        let entry = self.fs.create(parent.0, parse_name(name)?, self.creation(mode, owner), open).await?;
         self.fs.release(entry.number, false).await?;
         Ok(self.entry(entry))
     }
@@ -206,9 +253,9 @@ impl AsyncFilesystem for Fuse {
         name: &OsStr,
         mode: Mode,
         _: Mode,
-        _: Owner,
+        owner: Owner,
     ) -> Result<EntryResponse> {
-        Ok(self.entry(self.fs.make_directory(parent.0, parse_name(name)?, permissions(mode)).await?))
+        Ok(self.entry(self.fs.make_directory(parent.0, parse_name(name)?, self.creation(mode, owner)).await?))
     }
 
     async fn symlink(
@@ -217,26 +264,30 @@ impl AsyncFilesystem for Fuse {
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
-        _: Owner,
+        owner: Owner,
     ) -> Result<EntryResponse> {
         let target = Bytes::copy_from_slice(target.as_os_str().as_bytes());
-        Ok(self.entry(self.fs.make_symlink(parent.0, parse_name(name)?, target).await?))
+        Ok(self.entry(self.fs.make_symlink(parent.0, parse_name(name)?, target, self.owner(owner)).await?))
     }
 
     async fn create(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         parent: INodeNo,
         name: &OsStr,
         mode: Mode,
         _: Mode,
         flags: OpenFlags,
         _: bool,
-        _: Owner,
+        owner: Owner,
     ) -> Result<(EntryResponse, OpenResponse)> {
-        let open = open_mode(flags);
-        let entry = self.fs.create(parent.0, parse_name(name)?, permissions(mode), open).await?;
-        Ok((self.entry(entry), opened(open, false)))
+        let name = parse_name(name)?;
+        let call = (context.pid(), parent.0, name.to_owned());
+        let open =
+            OpenMode { pid: context.pid(), is_retry: self.callers.is_retry(&call), ..open_mode(flags) };
+        let created =
+            Box::pin(self.fs.create_or_open(parent.0, name, self.creation(mode, owner), open)).await;
+        Ok((self.entry(self.callers.note(call, true, created)?), self.opened(open, false)))
     }
 
     async fn unlink(&self, _: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<()> {
@@ -272,18 +323,21 @@ impl AsyncFilesystem for Fuse {
 
     async fn open(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         inode: INodeNo,
         flags: OpenFlags,
         _: bool,
     ) -> Result<OpenResponse> {
-        let mode = open_mode(flags);
-        Ok(opened(mode, self.fs.open(inode.0, mode).await?))
+        let call = self.callers.call_on(context, inode.0)?;
+        let mode =
+            OpenMode { pid: context.pid(), is_retry: self.callers.is_retry(&call), ..open_mode(flags) };
+        let opened = self.callers.killable(context, self.fs.open(inode.0, mode)).await;
+        Ok(self.opened(mode, self.callers.note(call, true, opened)?))
     }
 
     async fn read(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         inode: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -291,7 +345,14 @@ impl AsyncFilesystem for Fuse {
         _: OpenFlags,
         _: Option<LockOwner>,
     ) -> Result<ReadResponse> {
-        Ok(ReadResponse::new(self.fs.read(inode.0, offset..offset.saturating_add(size.into())).await?))
+        let read = || {
+            self.callers.killable(context, self.fs.read(inode.0, offset..offset.saturating_add(size.into())))
+        };
+        if let Some(bytes) = read().await? {
+            return Ok(ReadResponse::new(bytes));
+        }
+        Box::pin(self.fs.sync(inode.0)).await?;
+        Ok(ReadResponse::new(read().await?.ok_or(Errno::EIO)?))
     }
 
     async fn write(
@@ -315,9 +376,63 @@ impl AsyncFilesystem for Fuse {
         context: &RequestContext,
         inode: INodeNo,
         handle: FileHandle,
-        _: LockOwner,
+        owner: LockOwner,
     ) -> Result<()> {
-        if handle == WRITER { self.fs.flush(inode.0, context.pid()).await } else { Ok(()) }
+        let result = if is_writer(handle) { self.fs.flush(inode.0, context.pid()).await } else { Ok(()) };
+        self.fs.unlock(inode.0, |holder, _| holder == owner.0).await;
+        result
+    }
+
+    async fn getlk(
+        &self,
+        _: &RequestContext,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        start: u64,
+        end: u64,
+        kind: LockType,
+    ) -> Result<Option<LockResponse>> {
+        let conflict =
+            self.fs.test_lock(&lock_change(inode, handle, owner, start..end.saturating_add(1), kind)).await?;
+        Ok(conflict.map(|held| {
+            let kind = if held.exclusive { LockType::Write } else { LockType::Read };
+            LockResponse::new(held.first, held.last.min(FLOCK_RANGE.start - 1), kind, 0)
+        }))
+    }
+
+    async fn setlk(
+        &self,
+        context: &RequestContext,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        start: u64,
+        end: u64,
+        kind: LockType,
+        _: u32,
+        non_blocking: bool,
+    ) -> Result<()> {
+        self.callers
+            .lock(
+                context,
+                lock_change(inode, handle, owner, start..end.saturating_add(1), kind),
+                non_blocking,
+            )
+            .await
+    }
+
+    async fn flock(
+        &self,
+        context: &RequestContext,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        kind: LockType,
+        _: u32,
+        non_blocking: bool,
+    ) -> Result<()> {
+        self.callers.lock(context, lock_change(inode, handle, owner, FLOCK_RANGE, kind), non_blocking).await
     }
 
     async fn fsync(&self, _: &RequestContext, inode: INodeNo, _: FileHandle, _: bool) -> Result<()> {
@@ -332,17 +447,18 @@ impl AsyncFilesystem for Fuse {
         _: Option<LockOwner>,
         _: bool,
     ) -> Result<()> {
-        self.fs.release(inode.0, handle == WRITER).await
+        self.fs.unlock(inode.0, |_, lease| lease.descriptor == handle.0).await;
+        self.fs.release(inode.0, is_writer(handle)).await
     }
 
     async fn opendir(&self, _: &RequestContext, _: INodeNo, _: OpenFlags) -> Result<OpenResponse> {
-        let handle = FileHandle(self.next_listing.fetch_add(1, Ordering::Relaxed));
+        let handle = self.new_handle(false);
         Ok(OpenResponse::new(handle, FopenFlags::empty()))
     }
 
     async fn readdirplus(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         inode: INodeNo,
         handle: FileHandle,
         offset: u64,
@@ -351,7 +467,8 @@ impl AsyncFilesystem for Fuse {
         // The kernel sends one request at a time for each handle.
         let mut listing = self.listings.lock().remove(&handle.0).unwrap_or_default();
         let add = |next: u64, name: &str, entry: Entry| builder.add(next, name, &self.entry(entry)).is_ok();
-        let result = self.fs.read_directory(inode.0, &mut listing, offset, add).await;
+        let result =
+            self.callers.killable(context, self.fs.read_directory(inode.0, &mut listing, offset, add)).await;
         self.listings.lock().insert(handle.0, listing);
         result.map(|()| builder.build())
     }
@@ -375,8 +492,9 @@ impl AsyncFilesystem for Fuse {
         Err(Errno::ENOTTY)
     }
 
-    async fn statfs(&self, _: &RequestContext, _: INodeNo) -> Result<StatfsResponse> {
-        let space = self.fs.server.call(|| self.fs.client().space(&self.fs.options.root)).await?;
+    async fn statfs(&self, context: &RequestContext, _: INodeNo) -> Result<StatfsResponse> {
+        let request = self.fs.server.call(|| self.fs.client().space(&self.fs.options.root));
+        let space = self.callers.killable(context, request).await?;
         let used = space.used_bytes.unwrap_or(0);
         let total = space.quota_bytes.unwrap_or(used.saturating_add(UNLIMITED_BYTES));
         let mut response = StatfsResponse::default();

@@ -7,21 +7,26 @@
 //! A module imports only from its own layer and those before it.
 //!
 //! 1. `limits`, `attributes`, `status`, `server`: what is stored with a file, and requests to the gateway.
-//! 2. `data`, `draft`, `cache`: cached contents, uncommitted contents and cached metadata.
-//! 3. `file_system`, `operations`: the state of a mount, and its methods.
-//! 4. `fuse`, `session`: the kernel's requests, and mounting.
+//! 2. `data`, `version`, `draft`: cached contents, opened versions and uncommitted contents.
+//! 3. `publish`, `pending`, `cache`: commits, deferred commits, and what is known about entries.
+//! 4. `file_system`, `operations`: the state of a mount, and its methods.
+//! 5. `callers`, `fuse`, `session`: the kernel's requests, and mounting.
 
 pub mod attributes;
 mod cache;
+mod callers;
 pub mod data;
 mod draft;
 mod file_system;
 mod fuse;
 mod limits;
 mod operations;
+pub mod pending;
+mod publish;
 mod server;
 mod session;
 mod status;
+mod version;
 
 pub use file_system::{FileSystem, Options};
 pub use session::{Mount, MountPoint};

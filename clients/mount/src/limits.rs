@@ -37,7 +37,7 @@ pub const SPILL_HEADROOM: u64 = 4;
 pub const PARTS_MAX: usize = 256;
 /// Separate changed ranges in a draft. More force a commit.
 pub const DIRTY_RANGES_MAX: usize = 100_000;
-/// Unchanged data that is downloaded to keep a removed file open. A larger file gets a hidden name.
+/// Unchanged data that is downloaded to keep a removed file open. A larger file relies on its handle.
 pub const ORPHAN_BYTES_MAX: u64 = 8 << 20;
 /// How long the server keeps the chunks of an idle or killed writer.
 pub const UPLOAD_TTL: Duration = Duration::from_secs(24 * 3600);
@@ -56,3 +56,47 @@ pub const BLOCK_BYTES: u32 = 4096;
 pub const UNLIMITED_BYTES: u64 = 1 << 50;
 /// What `df` reports as free inodes.
 pub const UNLIMITED_FILES: u64 = 1 << 30;
+
+/// The feeds that a mount follows: its own, and those of links and shared namespaces.
+pub const FEEDS_MAX: usize = 16;
+/// The pages of the feed that are read to find a renamed file.
+pub const CATCH_UP_PAGES_MAX: usize = 1000;
+/// How often an operation starts again because other clients have moved or replaced its file.
+pub const RACE_ATTEMPTS_MAX: usize = 10;
+/// The timeout of a request that the mount can do without.
+pub const OPTIONAL_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the background work looks for something to do.
+pub const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// How often an open file commits its appends, and checks its handle.
+pub const APPEND_DELAY: Duration = Duration::from_secs(5);
+/// The same for a file that grows slowly without `O_APPEND`, as redirected output does.
+pub const GROWTH_DELAY: Duration = Duration::from_secs(30);
+/// Replaces both where each commit adds a version.
+pub const VERSIONED_DELAY: Duration = Duration::from_secs(300);
+/// An open fetches a file up to this size. A larger one gets its handle at once.
+pub const FETCHED_BYTES_MAX: u64 = 1 << 20;
+pub const HANDLE_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
+pub const LOCK_RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+/// The first pause of a process that waits for a lock.
+pub const LOCK_PAUSE_MIN: Duration = Duration::from_millis(20);
+pub const LOCK_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// How long spare quota is trusted.
+pub const SPARE_TTL: Duration = Duration::from_secs(1);
+/// How long writes skip the quota check after the server has failed to answer it.
+pub const UNCHECKED_TIME: Duration = Duration::from_secs(30);
+/// How far ahead of a growing file the quota is checked.
+pub const CLAIM_AHEAD_BYTES_MAX: u64 = 4 << 20;
+/// A commit is recorded on local disk once it has taken this long for each chunk.
+pub const SLOW_COMMIT_TIME: Duration = Duration::from_secs(1);
+/// The pause between attempts to finish deferred commits.
+pub const PENDING_PAUSE: Duration = Duration::from_secs(3);
+/// How long the process of an unmounted descriptor tries to finish them.
+pub const LINGER_TIME: Duration = Duration::from_secs(3600);
+/// How long after `ESTALE` the same call counts as the kernel's one retry.
+pub const KERNEL_RETRY_TIME: Duration = Duration::from_secs(5);
+/// How often an interrupted call checks whether its process is dying.
+pub const KILL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a mount asks whose token it has.
+pub const IDENTITY_INTERVAL: Duration = Duration::from_secs(60);
+/// Open files, and leases, that get background work at once.
+pub const UPKEEP_IN_FLIGHT_MAX: usize = 32;

@@ -1,25 +1,31 @@
 //! Puts a deadline on requests, and converts their errors to errnos.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use fuser::Errno;
 use hay_common::clock::SharedClock;
 use hay_common::error::ErrorCode;
-use hay_http_client::{ApiError, Client};
+use hay_http_client::{ApiError, Client, WriteOptions};
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
-use crate::limits::{FAIL_FAST_TIME, RETRY_PAUSE, SLOW_REQUEST_TIME_MAX};
+use crate::limits::{
+    CHUNKS_IN_FLIGHT_MAX, FAIL_FAST_TIME, OPTIONAL_REQUEST_TIMEOUT, RETRY_PAUSE, SLOW_REQUEST_TIME_MAX,
+};
 
 pub struct Server {
     pub client: Client,
     pub clock: SharedClock,
+    pub chunk_permits: Arc<Semaphore>,
     timeout: Duration,
     failing_until: Mutex<Duration>,
 }
 
 impl Server {
     pub fn new(client: Client, clock: SharedClock, timeout: Duration) -> Self {
-        Self { client, clock, timeout, failing_until: Mutex::default() }
+        let chunk_permits = Arc::new(Semaphore::new(CHUNKS_IN_FLIGHT_MAX));
+        Self { client, clock, timeout, chunk_permits, failing_until: Mutex::default() }
     }
 
     /// Sends a request that is harmless to repeat.
@@ -35,14 +41,37 @@ impl Server {
     where
         F: Future<Output = Result<T, ApiError>>,
     {
-        self.change_slowly(Duration::ZERO, request).await
+        self.repeat(self.timeout, false, request).await
     }
 
-    pub async fn change_slowly<T, F>(&self, extra_time: Duration, request: impl Fn() -> F) -> Result<T>
+    /// Like `call`, for a request that the server needs time for.
+    pub async fn call_slowly<T, F>(&self, extra_time: Duration, request: impl Fn() -> F) -> Result<T>
     where
         F: Future<Output = Result<T, ApiError>>,
     {
-        self.repeat(self.timeout.saturating_add(extra_time), false, request).await
+        self.repeat(self.timeout.saturating_add(extra_time), true, request).await
+    }
+
+    /// Makes one short attempt. `EIO` means that the server gave no answer.
+    pub async fn attempt<T>(&self, request: impl Future<Output = Result<T, ApiError>>) -> Result<T> {
+        let response =
+            tokio::time::timeout(OPTIONAL_REQUEST_TIMEOUT.min(self.timeout), Box::pin(request)).await;
+        response.map_err(|_| Errno::EIO)?.map_err(|error| errno_of(&error))
+    }
+
+    /// Returns a client for one write, which is harmless to repeat because it keeps its `key`.
+    pub fn editor(&self, key: String, adjust: impl FnOnce(&mut WriteOptions)) -> Client {
+        let mut options = WriteOptions::default();
+        options.edit = true;
+        options.encrypted = true;
+        options.idempotency_key = Some(key);
+        adjust(&mut options);
+        self.client.with_write_options(options)
+    }
+
+    /// An upload that cannot be aborted expires.
+    pub async fn abort_upload(&self, id: &str) {
+        let _ = self.attempt(self.client.abort_upload(id)).await;
     }
 
     /// The client's own retries end after a few seconds, which would not outlast a restart of the server.
@@ -134,3 +163,6 @@ pub fn is_gone(errno: Errno) -> bool {
 }
 
 pub(crate) type Result<T, E = Errno> = std::result::Result<T, E>;
+
+/// The id of a locked file, and the holder of the lease.
+pub(crate) type LeaseId = (String, u64);

@@ -3,6 +3,7 @@
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 
 use fuser::asynchronous::AsyncAdapter;
@@ -13,6 +14,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use crate::FileSystem;
 use crate::cache::kernel::{KernelCache, device_of};
 use crate::fuse::Fuse;
+use crate::limits::{LINGER_TIME, PENDING_PAUSE, RETRY_PAUSE};
 
 /// Where a file system appears.
 pub enum MountPoint {
@@ -35,7 +37,9 @@ impl Mount {
     /// Returns once the file system answers calls.
     pub async fn new(file_system: FileSystem, point: MountPoint) -> io::Result<Self> {
         let file_system = Arc::new(file_system);
-        let adapter = AsyncAdapter::with_runtime(Fuse::new(file_system.clone()), Handle::current());
+        let has_owners = matches!(point, MountPoint::Directory { allows_other_users: true, .. });
+        let adapter =
+            AsyncAdapter::with_runtime(Fuse::new(file_system.clone(), has_owners), Handle::current());
         let mut config = Config::default();
         // These characters would end the option or the field in the mount table.
         let source = file_system.options.root.display().replace([',', '\\', ' '], "_");
@@ -75,20 +79,33 @@ impl Mount {
     /// The process must then exit, because programs that still use the mount wait until it does.
     pub async fn serve(self, stop: impl Future<Output = ()>) -> io::Result<()> {
         let Self { file_system, session, mut unmounter } = self;
-        let feed =
-            (!file_system.options.is_snapshot()).then(|| tokio::spawn(file_system.clone().follow_feed()));
-        let ended = tokio::select! {
-            ended = session => ended,
-            () = stop => spawn_blocking(move || unmounter.unmount()).await,
+        let mut stop = pin!(stop);
+        let upkeep =
+            (!file_system.options.is_snapshot()).then(|| tokio::spawn(file_system.clone().run_upkeep()));
+        let (ended, is_stopped) = tokio::select! {
+            ended = session => (ended, false),
+            () = &mut stop => (spawn_blocking(move || unmounter.unmount()).await, true),
         };
-        if let Some(feed) = feed {
-            feed.abort();
+        let failures = file_system.close_all().await;
+        // A node may never mount a pod's volume again, so its process stays for the deferred commits.
+        let lingers = !is_stopped && file_system.device.get().is_none();
+        let finished = async {
+            while file_system.finisher.has_own_commits() {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            _ = tokio::time::timeout(if lingers { LINGER_TIME } else { PENDING_PAUSE }, finished) => {}
+            () = stop, if !is_stopped => {}
         }
-        match file_system.close_all().await {
-            0 => ended?,
-            failures => Err(io::Error::other(format!(
-                "{failures} of the open files could not be stored; see the log"
-            ))),
+        if let Some(upkeep) = upkeep {
+            upkeep.abort();
         }
+        if failures > 0 || file_system.finisher.has_own_commits() {
+            return Err(io::Error::other(
+                "some files could not be stored in place; see the log and `hay mount pending`",
+            ));
+        }
+        ended?
     }
 }

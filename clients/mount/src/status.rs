@@ -6,12 +6,13 @@ use std::time::SystemTime;
 use hay_common::model::EntryKind;
 use hay_http_client::Node;
 
-use crate::attributes::{FileAttributes, FileKind};
-use crate::limits::SYMLINK_BYTES_MAX;
+use crate::attributes::{FileAttributes, FileKind, is_symlink};
 
 /// The modes of entries that have none stored.
 pub const DIRECTORY_MODE: u32 = 0o755;
 const FILE_MODE: u32 = 0o644;
+/// The user metadata with `UID:GID`.
+const OWNER_KEY: &str = "mount-owner";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Status {
@@ -19,6 +20,8 @@ pub struct Status {
     pub size: u64,
     pub mode: u32,
     pub modified: SystemTime,
+    /// The user and group, if another local user created the entry under `--allow-other`.
+    pub owner: Option<(u32, u32)>,
 }
 
 impl Status {
@@ -26,7 +29,7 @@ impl Status {
         let stored = |kind| FileAttributes::from_metadata_of(kind, &node.attributes.metadata);
         let (kind, default_mode) = if node.kind != EntryKind::File {
             (FileKind::Directory, DIRECTORY_MODE)
-        } else if (1..=SYMLINK_BYTES_MAX).contains(&node.size) && stored(FileKind::Symlink).mode.is_some() {
+        } else if is_symlink(node.size, &node.attributes.metadata) {
             (FileKind::Symlink, FILE_MODE)
         } else {
             (FileKind::Regular, FILE_MODE)
@@ -37,6 +40,7 @@ impl Status {
             size: node.size,
             mode: mode.unwrap_or(default_mode),
             modified: modified.unwrap_or(node.modified),
+            owner: node.attributes.metadata.get(OWNER_KEY).and_then(|text| parse_owner(text)),
         }
     }
 
@@ -45,6 +49,14 @@ impl Status {
     }
 
     pub fn to_metadata(self) -> BTreeMap<String, String> {
-        FileAttributes { mode: Some(self.mode), modified: Some(self.modified) }.to_metadata_of(self.kind)
+        let mut metadata =
+            FileAttributes { mode: Some(self.mode), modified: Some(self.modified) }.to_metadata_of(self.kind);
+        metadata.extend(self.owner.map(|(uid, gid)| (OWNER_KEY.to_owned(), format!("{uid}:{gid}"))));
+        metadata
     }
+}
+
+fn parse_owner(text: &str) -> Option<(u32, u32)> {
+    let (uid, gid) = text.split_once(':')?;
+    uid.parse().ok().zip(gid.parse().ok())
 }

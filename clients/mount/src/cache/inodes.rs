@@ -3,7 +3,7 @@
 //! An inode lives until the kernel forgets it, so the kernel's cache bounds the table. It is *detached* once
 //! its name leads elsewhere, and then serves only those who still have it open.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -11,10 +11,12 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use fuser::Errno;
 use hay_http_client::Node;
+use hay_http_client::remote::RemotePath;
 use tokio::sync::RwLock;
 
 use crate::cache::open_file::OpenFile;
-use crate::server::Result;
+use crate::limits::{APPEND_DELAY, METADATA_TTL};
+use crate::server::{LeaseId, Result};
 use crate::status::Status;
 
 pub const ROOT: u64 = 1;
@@ -45,13 +47,25 @@ pub struct Inode {
     pub writable_until: Duration,
     pub is_dirty: bool,
     pub is_detached: bool,
-    /// Whether this mount removed the entry.
+    /// Whether the entry is known to be removed.
     pub is_removed: bool,
     pub lookups: u64,
     pub handles: u32,
     pub children: HashMap<String, u64>,
     pub symlink_target: Option<Bytes>,
     pub file: Arc<RwLock<OpenFile>>,
+    /// Where another client has moved the entry.
+    pub moved: Option<RemotePath>,
+    /// The real path of a link or a shared namespace.
+    pub target: Option<RemotePath>,
+    /// Whether it is at or below such an entry or a moved one, where no feed may report its changes.
+    pub is_unwatched: bool,
+    /// A lease that was lost while the draft was written.
+    pub lost_lease: Option<LeaseId>,
+    /// Orders the requests for locks on the file.
+    pub locking: Arc<tokio::sync::Mutex<()>>,
+    /// When the open file next needs background work.
+    pub upkeep_at: Duration,
 }
 
 impl Inode {
@@ -75,6 +89,12 @@ impl Inode {
             children: HashMap::new(),
             symlink_target: None,
             file: Arc::default(),
+            moved: None,
+            target: None,
+            is_unwatched: false,
+            lost_lease: None,
+            locking: Arc::default(),
+            upkeep_at: Duration::ZERO,
         }
     }
 
@@ -86,8 +106,31 @@ impl Inode {
 
     pub fn renew(&mut self, validity: Validity) {
         if validity.asked >= self.invalidated_at {
-            self.expires = validity.expires;
+            self.expires = if self.is_unwatched { validity.asked + METADATA_TTL } else { validity.expires };
         }
+    }
+
+    /// Takes over the server's entry. Returns whether its data or status has changed.
+    pub fn update(&mut self, node: &Node, validity: Validity) -> bool {
+        let status = Status::of(node);
+        let is_same = self
+            .stored
+            .replace(node.clone())
+            .is_some_and(|old| old.etag == node.etag && Status::of(&old) == status);
+        self.renew(validity);
+        if validity.asked < self.updated_at && !is_same {
+            // A concurrent listing may have seen a later version.
+            self.expires = Duration::ZERO;
+        }
+        if !is_same {
+            (self.status, self.changed, self.symlink_target) = (status, node.modified, None);
+            self.updated_at = validity.asked;
+        }
+        !is_same
+    }
+
+    pub fn id(&self) -> Option<String> {
+        self.stored.as_ref().map(|node| node.id.clone()).filter(|id| !id.is_empty())
     }
 }
 
@@ -98,17 +141,28 @@ pub enum Observed {
     Updated,
     /// The entry needs a new inode, so this one was detached.
     Replaced,
+    /// An open file or a directory differs. It may have moved or grown, which takes further requests to find out.
+    Diverged,
 }
 
 pub struct Inodes {
     by_number: HashMap<u64, Inode>,
     unstored_count: u64,
+    /// The inodes that have handles.
+    pub open: HashSet<u64>,
+    /// The inodes that have been detached or moved.
+    pub(super) displaced: HashSet<u64>,
 }
 
 impl Inodes {
     pub fn new(root: Node) -> Self {
         let root = Inode::new(ROOT, "", Status::of(&root), Some(root));
-        Self { by_number: [(ROOT, root)].into(), unstored_count: 0 }
+        Self {
+            by_number: [(ROOT, root)].into(),
+            unstored_count: 0,
+            open: HashSet::new(),
+            displaced: HashSet::new(),
+        }
     }
 
     pub fn get(&self, number: u64) -> Result<&Inode> {
@@ -119,12 +173,31 @@ impl Inodes {
         self.by_number.get_mut(&number).ok_or(Errno::ESTALE)
     }
 
+    pub fn count_handle(&mut self, number: u64, now: Duration) -> Result<()> {
+        self.get_mut(number)?.handles += 1;
+        if self.open.insert(number) {
+            self.get_mut(number)?.upkeep_at = now + APPEND_DELAY;
+        }
+        Ok(())
+    }
+
+    pub fn drop_handle(&mut self, number: u64) -> Result<()> {
+        let inode = self.get_mut(number)?;
+        inode.handles = inode.handles.saturating_sub(1);
+        if inode.handles == 0 {
+            self.open.remove(&number);
+        }
+        self.forget(number, 0);
+        Ok(())
+    }
+
     pub fn numbers(&self, filter: impl Fn(&Inode) -> bool) -> Vec<u64> {
         self.by_number.iter().filter(|(_, inode)| filter(inode)).map(|(number, _)| *number).collect()
     }
 
     pub fn child(&self, parent: u64, name: &str) -> Option<u64> {
-        self.by_number.get(&parent)?.children.get(name).copied()
+        let child = *self.by_number.get(&parent)?.children.get(name)?;
+        self.by_number.get(&child)?.moved.is_none().then_some(child)
     }
 
     /// The names of a directory's new files that the server does not have yet.
@@ -133,25 +206,12 @@ impl Inodes {
         Ok(children.filter(|child| child.stored.is_none()).map(|child| child.name.clone()).collect())
     }
 
-    /// The path below the root. A directory's ends in a slash, and a detached file keeps its last one.
-    pub fn path(&self, mut number: u64) -> Result<String> {
-        let mut pieces = Vec::new();
-        while number != ROOT {
-            let inode = self.get(number)?;
-            if inode.status.is_directory() {
-                if inode.is_detached {
-                    return Err(Errno::ESTALE);
-                }
-                pieces.push("/");
-            }
-            pieces.push(inode.name.as_str());
-            number = inode.parent;
-        }
-        Ok(pieces.into_iter().rev().collect())
-    }
-
     /// Adds an inode in place of any with its name. The entry's id gives it the same number in every mount.
-    pub fn insert(&mut self, inode: Inode) -> Result<u64> {
+    pub fn insert(&mut self, mut inode: Inode) -> Result<u64> {
+        if self.get(inode.parent)?.is_unwatched {
+            inode.is_unwatched = true;
+            inode.expires = inode.expires.min(inode.updated_at + METADATA_TTL);
+        }
         let mut hasher = DefaultHasher::new();
         match inode.stored.as_ref().filter(|node| !node.id.is_empty()) {
             Some(node) => node.id.hash(&mut hasher),
@@ -172,6 +232,7 @@ impl Inodes {
     fn attach(&mut self, number: u64, parent: u64, name: &str) -> Result<()> {
         if let Some(previous) = self.get_mut(parent)?.children.insert(name.to_owned(), number) {
             self.get_mut(previous)?.is_detached = true;
+            self.displaced.insert(previous);
         }
         Ok(())
     }
@@ -182,6 +243,7 @@ impl Inodes {
             return;
         }
         let (parent, name) = (inode.parent, inode.name.clone());
+        self.displaced.insert(number);
         if let Some(parent) = self.by_number.get_mut(&parent) {
             parent.children.remove(&name);
         }
@@ -191,6 +253,8 @@ impl Inodes {
         self.detach(number);
         let inode = self.get_mut(number)?;
         (inode.parent, inode.name, inode.is_detached) = (parent, name.to_owned(), false);
+        inode.moved = None;
+        self.displaced.remove(&number);
         self.attach(number, parent, name)
     }
 
@@ -204,6 +268,7 @@ impl Inodes {
             let parent = inode.parent;
             self.detach(number);
             self.by_number.remove(&number);
+            self.displaced.remove(&number);
             number = parent;
         }
     }
@@ -213,22 +278,16 @@ impl Inodes {
         let inode = self.get_mut(number)?;
         let is_newer = inode.is_dirty || validity.asked < inode.updated_at;
         let Some(old) = inode.stored.as_ref().filter(|_| !is_newer) else { return Ok(Observed::Same) };
-        let status = Status::of(node);
-        let has_same_data = old.etag == node.etag && old.size == node.size;
-        let is_same = has_same_data && Status::of(old) == status;
-        // The kernel has one page cache for each inode, so two open versions need two inodes.
-        if status.kind != inode.status.kind || (!has_same_data && inode.handles > 0) {
+        let is_same_version = old.id == node.id && old.etag == node.etag && old.size == node.size;
+        if Status::of(node).kind != inode.status.kind {
             self.detach(number);
             return Ok(Observed::Replaced);
         }
-        inode.stored = Some(node.clone());
-        inode.renew(validity);
-        if is_same {
-            return Ok(Observed::Same);
+        if !is_same_version && (inode.handles > 0 || inode.status.is_directory()) {
+            inode.expires = Duration::ZERO;
+            return Ok(Observed::Diverged);
         }
-        (inode.status, inode.changed, inode.symlink_target) = (status, node.modified, None);
-        inode.updated_at = validity.asked;
-        Ok(Observed::Updated)
+        Ok(if inode.update(node, validity) { Observed::Updated } else { Observed::Same })
     }
 
     /// Returns the inode for an entry that the server has in `parent`.
@@ -270,12 +329,32 @@ mod tests {
     }
 
     #[test]
-    fn only_an_open_file_gets_a_new_inode_when_replaced() {
+    fn only_an_open_file_keeps_its_version_when_replaced() {
         let (mut inodes, directory, file) = table();
         assert_eq!(inodes.observe_child(directory, "f", &node(EntryKind::File, 2), asked_at(1)), Ok(file));
         inodes.get_mut(file).unwrap().handles = 1;
-        let new = inodes.observe_child(directory, "f", &node(EntryKind::File, 3), asked_at(2)).unwrap();
-        assert_eq!([file, new].map(|number| inodes.get(number).unwrap().status.size), [2, 3]);
+        assert_eq!(inodes.observe(file, &node(EntryKind::File, 3), asked_at(2)), Ok(Observed::Diverged));
+        assert_eq!(inodes.get(file).unwrap().status.size, 2);
+    }
+
+    fn path(text: &str) -> RemotePath {
+        RemotePath::parse(text).unwrap()
+    }
+
+    #[test]
+    fn file_follows_each_rename_above_it() {
+        let (mut inodes, directory, file) = table();
+        for (id, from, to, expected) in [
+            ("other", "r/d/", "r/x/", "r/d/f"),
+            ("id", "r/d/", "r/a/e/", "r/a/e/f"),
+            ("other", "r/a/", "b/", "b/e/f"),
+            ("other", "b", "c", "b/e/f"),
+            ("id", "b/e/", "r/d/", "r/d/f"),
+        ] {
+            inodes.follow_rename(&path("r/"), id, &path(from), &path(to));
+            assert_eq!(inodes.location(&path("r/"), file), Ok(path(expected)));
+            assert_eq!(inodes.child(ROOT, "d"), (expected == "r/d/f").then_some(directory));
+        }
     }
 
     #[test]
@@ -293,7 +372,7 @@ mod tests {
         let (mut inodes, directory, file) = table();
         inodes.rename(directory, ROOT, "e").unwrap();
         inodes.forget(directory, 1);
-        assert_eq!(inodes.path(file).unwrap(), "e/f");
+        assert_eq!(inodes.location(&path(""), file), Ok(path("e/f")));
         inodes.forget(file, 1);
         assert_eq!(inodes.numbers(|_| true), [ROOT]);
     }

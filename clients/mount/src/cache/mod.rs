@@ -2,4 +2,6 @@
 
 pub(crate) mod inodes;
 pub(crate) mod kernel;
+pub(crate) mod leases;
+pub(crate) mod locations;
 pub(crate) mod open_file;

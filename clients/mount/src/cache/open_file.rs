@@ -1,42 +1,97 @@
 //! The state of an open file.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use fuser::Errno;
 use hay_common::ids::ContentHash;
 
-use crate::data::StoredFile;
 use crate::draft::Draft;
+use crate::pending::Journal;
+use crate::publish::Method;
+use crate::version::Version;
 
-/// Where a file lives on after it was removed while open.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Orphan {
-    /// In its draft, which is never committed.
-    Local,
-    /// On the server, under a hidden name.
-    Hidden,
-}
-
-/// The state that all handles of an inode share.
+/// The state that all descriptors of an inode share.
 #[derive(Default)]
 pub struct OpenFile {
-    /// The stored version that the handles read and the draft changes.
-    pub version: Option<Arc<StoredFile>>,
+    /// The stored version that they read and the draft changes.
+    pub version: Option<Arc<Version>>,
     pub draft: Option<Box<Draft>>,
+    pub changes: Changes,
+    /// Set while the draft is recorded on local disk.
+    pub journal: Option<Journal>,
     pub writers: u32,
-    /// Whether a writer emptied the file, so that commits replace any version.
-    pub overwrites: bool,
-    /// Whether a writer has been told that the draft could not be committed.
-    pub has_failed: bool,
-    pub orphan: Option<Orphan>,
+    /// The process that last opened the file for writing.
+    pub opener: u32,
+    /// Whether a descriptor depends on the data of `version`. One that only appends does not.
+    pub needs_data: bool,
+    /// Whether `version` only reserves the name.
+    pub is_placeholder: bool,
+    /// Whether this mount has removed the file, whose draft is then never committed.
+    pub is_orphan: bool,
     /// The ETag and size of the version in the kernel's page cache.
     pub paged: Option<(ContentHash, u64)>,
 }
 
+/// How a draft came about.
+#[derive(Default)]
+pub struct Changes {
+    /// When the first one was made.
+    pub since: Option<Duration>,
+    /// Whether a writer emptied the file, so that the commit replaces any version.
+    pub overwrites: bool,
+    /// Where the new bytes start, if all of them were written with `O_APPEND`.
+    pub appended_from: Option<u64>,
+    /// Whether the mode or the time was set.
+    pub sets_status: bool,
+    /// The size up to which the quota has been checked.
+    pub claimed_size: u64,
+    /// The end and the error of a write that failed.
+    pub failed_write: Option<(u64, Errno)>,
+    /// Whether a writer has been told that the draft could not be committed.
+    pub has_failed: bool,
+}
+
 impl OpenFile {
     /// Returns whether the page cache already held this version.
-    pub fn set_version(&mut self, version: Arc<StoredFile>) -> bool {
+    pub fn set_version(&mut self, version: Arc<Version>) -> bool {
         let paged = version.node().etag.map(|etag| (etag, version.node().size));
         self.version = Some(version);
         std::mem::replace(&mut self.paged, paged) == paged && paged.is_some()
+    }
+
+    pub fn stored_size(&self) -> u64 {
+        self.version.as_ref().map_or(0, |version| version.node().size)
+    }
+
+    pub fn size(&self) -> u64 {
+        self.draft.as_ref().map_or(self.stored_size(), |draft| draft.extents.size())
+    }
+
+    /// Whether the draft only adds bytes that have not been streamed.
+    pub fn has_only_grown(&self) -> bool {
+        self.draft.as_ref().is_some_and(|draft| draft.extents.extends(self.stored_size()))
+    }
+
+    /// Whether the draft is as empty as the stored version, so that it must not undo another client's write.
+    pub fn stays_empty(&self) -> bool {
+        self.version.is_some() && self.stored_size() == 0 && self.size() == 0
+    }
+
+    /// The error of a failed write, if the draft would replace a whole file with a fragment.
+    pub fn fragment_error(&self) -> Option<Errno> {
+        let (end, errno) = self.changes.failed_write?;
+        (self.changes.overwrites && self.stored_size() > 0 && self.size() < end).then_some(errno)
+    }
+
+    pub fn method(&self) -> Method {
+        match self.changes.appended_from {
+            Some(start) => Method::Append(start),
+            None if self.changes.overwrites && !self.stays_empty() => Method::Overwrite,
+            None if self.stored_size() > 0 && self.has_only_grown() && !self.changes.sets_status => {
+                Method::Extend(self.stored_size())
+            }
+            None => Method::Replace,
+        }
     }
 }

@@ -18,7 +18,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use hay_common::clock::SharedClock;
-use hay_common::ids::ContentHash;
+use hay_common::ids::{ContentHash, TenantId};
 
 use super::limits::{DISK_RESERVE_BYTES_MAX, EVICTED_FILES_MAX, TOUCH_INTERVAL};
 
@@ -186,6 +186,32 @@ impl Disk {
         // The limit depends on the count.
         drop(usage);
         self.lock_usage()
+    }
+
+    /// Evicts the older half of the blocks of every tenant that shares the disk. Returns whether there were any.
+    pub fn shrink_all(&self) -> bool {
+        let siblings = self.directory.parent().and_then(|parent| fs::read_dir(parent).ok());
+        let mut has_shrunk = false;
+        for entry in siblings.into_iter().flatten().flatten() {
+            if entry.file_name().to_string_lossy().parse::<TenantId>().is_ok()
+                && entry.path().join("usage").is_file()
+            {
+                let disk =
+                    Self { directory: entry.path(), bytes_max: self.bytes_max, clock: self.clock.clone() };
+                has_shrunk |= disk.halve().unwrap_or(false);
+            }
+        }
+        has_shrunk
+    }
+
+    fn halve(&self) -> io::Result<bool> {
+        self.prepare()?;
+        let eviction = self.open("eviction")?;
+        eviction.lock()?;
+        let mut usage = self.lock_usage()?;
+        let before = usage.used;
+        usage.set(self.remove_oldest(before / 2))?;
+        Ok(usage.used < before)
     }
 
     fn write_block(&self, id: BlockId, data: &[u8]) -> io::Result<()> {

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hay_common::hashing::content_hash;
 use hay_http_client::api::FileChunk;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, FileVersion, Node};
@@ -13,6 +14,7 @@ use tokio::task::JoinSet;
 use super::Data;
 use super::limits::{BLOCK_BYTES, CHUNK_PAGES_MAX, READ_AHEAD_BYTES_MAX};
 use super::source::{ChunkSource, as_changed, invalid_response};
+use crate::limits::CHUNK_BYTES;
 
 /// A reader is read ahead by this multiple of what it has read in sequence.
 const GROWTH: u64 = 4;
@@ -69,6 +71,35 @@ impl StoredFile {
             joined.extend_from_slice(&bytes);
         }
         Ok(joined.into())
+    }
+
+    /// Whether `longer` starts with this version. Reads only the chunks whose hashes differ, up to the first change.
+    pub async fn is_prefix_of(
+        &self,
+        path: &RemotePath,
+        longer: &Self,
+        longer_path: &RemotePath,
+    ) -> Result<bool, ApiError> {
+        let mut offset = 0;
+        while offset < self.node.size {
+            let (hash, end) = match (self.chunk_at(path, offset).await, self.node.etag) {
+                (Ok(chunk), _) => (chunk.hash, chunk.range.end),
+                // The ETag of a single chunk is its hash.
+                (Err(ApiError::Changed { .. }), Some(etag)) if self.node.size <= CHUNK_BYTES => {
+                    (etag, self.node.size)
+                }
+                (Err(error), _) => return Err(error),
+            };
+            let theirs = longer.chunk_at(longer_path, offset).await?;
+            let is_same_chunk = theirs.hash == hash && theirs.range == (offset..end);
+            if !is_same_chunk
+                && content_hash(&longer.read(longer_path, offset, (end - offset) as usize).await?) != hash
+            {
+                return Ok(false);
+            }
+            offset = end;
+        }
+        Ok(true)
     }
 
     /// Returns whether a read is sequential, and if so starts to load the chunks after it.

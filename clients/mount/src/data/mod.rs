@@ -161,6 +161,19 @@ impl Data {
         self.0.checks.lock().forget(path);
     }
 
+    /// Runs a write to the cache's disk, and evicts cached data for as long as that disk is full.
+    pub(crate) fn evicting<T>(&self, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        loop {
+            let result = write();
+            let is_full = result.as_ref().is_err_and(|error| {
+                matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+            });
+            if !is_full || !tokio::task::block_in_place(|| self.0.cache.disk.shrink_all()) {
+                return result;
+            }
+        }
+    }
+
     fn ticket(&self) -> Ticket {
         self.0.checks.lock().ticket(self.0.clock.monotonic().saturating_add(self.0.open_ttl))
     }

@@ -3,10 +3,12 @@
 use std::ops::Range;
 
 use rangemap::{RangeMap, RangeSet};
+use serde::{Deserialize, Serialize};
 
 use crate::limits::{CHUNK_BYTES, DIRTY_RANGES_MAX, PARTS_MAX, SPILL_KEPT_BYTES};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Source {
     /// The same offset of the stored version.
     Stored,
@@ -19,7 +21,7 @@ pub enum Source {
     },
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Extent {
     pub range: Range<u64>,
     pub source: Source,
@@ -36,7 +38,7 @@ impl Extent {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Extents {
     /// Covers `0..size` without gaps.
     sources: RangeMap<u64, Source>,
@@ -100,6 +102,35 @@ impl Extents {
 
     pub fn stored(&self) -> Vec<Range<u64>> {
         self.ranges_of(Source::Stored).collect()
+    }
+
+    /// Whether the draft is a stored version of `stored_size` bytes, followed only by unsent ones.
+    pub fn extends(&self, stored_size: u64) -> bool {
+        let mut expected = Self::new(stored_size);
+        expected.write(stored_size..self.size);
+        self.size > stored_size && self.sources == expected.sources
+    }
+
+    /// The extents for a later process, which relies on the upload only for discarded data.
+    pub fn to_saved(&self) -> Vec<Extent> {
+        let mut extents = self.all();
+        for extent in
+            extents.iter_mut().filter(|extent| extent.in_upload().is_some() && !self.has_discarded())
+        {
+            extent.source = Source::Unsent;
+        }
+        extents
+    }
+
+    pub fn from_saved(saved: &[Extent]) -> Self {
+        let mut extents = Self::default();
+        for extent in saved.iter().filter(|extent| !extent.range.is_empty()) {
+            extents.set(extent.range.clone(), extent.source);
+            if extent.in_upload().is_some() {
+                extents.discarded.insert(extent.range.clone());
+            }
+        }
+        extents
     }
 
     pub fn has_discarded(&self) -> bool {

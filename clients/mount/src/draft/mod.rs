@@ -4,14 +4,16 @@ mod extents;
 mod spill;
 
 use std::collections::VecDeque;
+use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use fuser::Errno;
 use hay_common::ids::ContentHash;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::{JoinHandle, block_in_place};
@@ -47,11 +49,64 @@ pub struct Draft {
     pub extents: Extents,
     pub spill: Spill,
     pub upload: Option<Upload>,
+    /// The last commit, while its outcome is unknown.
+    pub attempt: Option<Attempt>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Attempt {
+    pub key: String,
+    pub started_ms: u64,
+    /// The size that the draft had.
+    pub size: u64,
+    /// Whether the draft has changed since.
+    pub is_outdated: bool,
+}
+
+/// A draft without its spill file.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SavedDraft {
+    extents: Vec<Extent>,
+    /// The id of the upload with the discarded data, and its number of chunks.
+    upload: Option<(String, usize)>,
+    pub attempt: Option<Attempt>,
+}
+
+impl SavedDraft {
+    /// The bytes that were written.
+    pub fn changed_bytes(&self) -> u64 {
+        self.extents
+            .iter()
+            .filter(|extent| !matches!(extent.source, Source::Stored | Source::Zeros))
+            .map(Extent::size)
+            .sum()
+    }
+
+    /// Whether the spill file is the whole new file.
+    pub fn is_whole(&self) -> bool {
+        self.extents.iter().all(|extent| matches!(extent.source, Source::Unsent | Source::Zeros))
+    }
+
+    pub fn restore(&self, file: Arc<File>, server: &Arc<Server>) -> Draft {
+        let upload =
+            self.upload.clone().map(|(id, settled)| Upload { settled, ..Upload::new(id, server.clone()) });
+        Draft {
+            extents: Extents::from_saved(&self.extents),
+            spill: Spill { file },
+            upload,
+            attempt: self.attempt.clone(),
+        }
+    }
 }
 
 impl Draft {
     pub fn new(directory: &Path, stored_size: u64) -> io::Result<Self> {
-        Ok(Self { extents: Extents::new(stored_size), spill: Spill::new(directory)?, upload: None })
+        Ok(Self {
+            extents: Extents::new(stored_size),
+            spill: Spill::new(directory)?,
+            upload: None,
+            attempt: None,
+        })
     }
 
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
@@ -136,20 +191,27 @@ impl Draft {
         self.take_upload().is_some()
     }
 
-    /// Keeps the spill file of the stored file `path`, with a list of where each range is.
-    pub fn keep(&mut self, name: PathBuf, path: &str) -> io::Result<PathBuf> {
-        let mut lines = vec![format!("{path}\n")];
-        for extent in self.extents.all() {
-            let place = match (extent.source, extent.in_upload(), &self.upload) {
-                (Source::Stored, ..) => "unchanged".to_owned(),
-                (Source::Zeros, ..) => "zeros".to_owned(),
-                (_, Some(sent), Some(upload)) if self.extents.is_discarded(&extent.range) => {
-                    format!("upload {} {}-{}", upload.id, sent.start, sent.end - 1)
-                }
-                _ => "local".to_owned(),
-            };
-            lines.push(format!("{}-{} {place}\n", extent.range.start, extent.range.end - 1));
+    /// The bytes that the upload is known to have.
+    pub fn uploaded_bytes(&self) -> u64 {
+        self.upload.as_ref().map_or(0, |upload| upload.settled as u64 * CHUNK_BYTES)
+    }
+
+    pub fn mark_changed(&mut self) {
+        if let Some(attempt) = &mut self.attempt {
+            attempt.is_outdated = true;
         }
-        block_in_place(|| self.spill.keep(name, &lines.concat()))
+    }
+
+    pub fn to_saved(&self) -> SavedDraft {
+        let mut extents = self.extents.clone();
+        for chunk in self.upload.iter().flat_map(|upload| &upload.recent) {
+            extents.mark_unsent(&chunk.extents);
+        }
+        let upload = self.upload.as_ref().filter(|_| extents.has_discarded());
+        SavedDraft {
+            extents: extents.to_saved(),
+            upload: upload.map(|upload| (upload.id.clone(), upload.settled)),
+            attempt: self.attempt.clone(),
+        }
     }
 }

@@ -3,27 +3,24 @@
 //! It has no name unless a commit fails, so a killed mount leaves nothing behind. Writes only reach the page
 //! cache, which costs less than a switch to a blocking thread.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+use std::sync::Arc;
 
-use rustix::fs::{AtFlags, CWD, FallocateFlags};
+use rustix::fs::FallocateFlags;
 
 use crate::limits::SPILL_HEADROOM;
 
-const DESCRIPTION_EXTENSION: &str = "txt";
-
 pub struct Spill {
-    file: File,
-    kept: Option<PathBuf>,
+    pub file: Arc<File>,
 }
 
 impl Spill {
     pub fn new(directory: &Path) -> io::Result<Self> {
-        Ok(Self { file: tempfile::tempfile_in(directory)?, kept: None })
+        Ok(Self { file: Arc::new(tempfile::tempfile_in(directory)?) })
     }
 
     pub fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
@@ -43,10 +40,6 @@ impl Spill {
         Ok(())
     }
 
-    pub fn reader(&self) -> io::Result<File> {
-        self.file.try_clone()
-    }
-
     pub fn resize(&self, size: u64) -> io::Result<()> {
         self.file.set_len(size)
     }
@@ -62,31 +55,5 @@ impl Spill {
     pub fn free(&self, range: Range<u64>) {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         let _ = rustix::fs::fallocate(&self.file, flags, range.start, range.end - range.start);
-    }
-
-    /// Names the file `path`, unless it has a name, and writes `description` beside it. Returns the name.
-    pub fn keep(&mut self, path: PathBuf, description: &str) -> io::Result<PathBuf> {
-        if self.kept.is_none() {
-            let source = format!("/proc/self/fd/{}", self.file.as_raw_fd());
-            if rustix::fs::linkat(CWD, &source, CWD, &path, AtFlags::SYMLINK_FOLLOW).is_err() {
-                let mut copy =
-                    File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-                io::Seek::rewind(&mut self.file)?;
-                io::copy(&mut self.file, &mut copy)?;
-                self.file = copy;
-            }
-        }
-        let path = self.kept.get_or_insert(path);
-        // The data is worth reporting even if the disk has no room for more.
-        let _ = fs::write(path.with_extension(DESCRIPTION_EXTENSION), description);
-        let _ = self.file.sync_all();
-        Ok(path.clone())
-    }
-
-    pub fn remove_kept(&mut self) {
-        if let Some(path) = self.kept.take() {
-            let _ = fs::remove_file(path.with_extension(DESCRIPTION_EXTENSION));
-            let _ = fs::remove_file(path);
-        }
     }
 }

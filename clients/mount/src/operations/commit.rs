@@ -1,28 +1,23 @@
-//! Replaces a stored file with its draft, in one atomic request.
+//! Decides when and where the draft of an open file is committed.
 
-use std::ops::Range;
+use std::fs;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
-use std::{fs, io};
 
 use bytes::Bytes;
 use fuser::Errno;
-use hay_http_client::remote::RemotePath;
-use hay_http_client::{Attributes, Node, Part, Precondition};
+use hay_common::model::EntryKind;
+use hay_http_client::{Attributes, Node};
 use rustix::fs::Dev;
 
 use crate::FileSystem;
-use crate::attributes::guess_content_type;
+use crate::attributes::{MTIME_KEY, guess_content_type};
 use crate::cache::kernel::device_of;
-use crate::cache::open_file::{OpenFile, Orphan};
-use crate::draft::{Draft, Source, Upload};
-use crate::limits::{
-    CHUNK_BYTES, COMMIT_BYTES_PER_SECOND_MIN, PROC_SCAN_TIMEOUT, REWRITTEN_BYTES_MAX, UPLOAD_TTL,
-    WRITABLE_TTL,
-};
-use crate::server::Result;
+use crate::cache::open_file::{Changes, OpenFile};
+use crate::limits::{PROC_SCAN_TIMEOUT, RACE_ATTEMPTS_MAX, WRITABLE_TTL};
+use crate::publish::{Applied, Method, Plan, new_attempt, settle};
+use crate::server::{LeaseId, Result};
 use crate::status::Status;
+use crate::version::Version;
 
 /// Metadata in which rclone and s3cmd keep the MD5 of the content. They refuse a file that differs from it.
 const CHECKSUM_KEYS: [&str; 2] = ["md5chksum", "s3cmd-attrs"];
@@ -31,210 +26,198 @@ impl FileSystem {
     /// Handles the `close` of a writable descriptor by the process `pid`.
     pub(crate) async fn flush(&self, number: u64, pid: u32) -> Result<()> {
         // For `command > file`, a shell duplicates the descriptor and closes the first. A commit at that point
-        // would replace the old version with an empty file.
-        if self.with_inode(number, |inode| inode.is_dirty && inode.status.size == 0)?
-            && let Some(device) = self.device.get().copied()
-        {
+        // would replace the old version with an empty file. In doubt, the release commits it.
+        if self.with_inode(number, |inode| inode.status.size == 0)? {
+            let is_opener = pid != 0 && self.file(number)?.read().await.opener == pid;
+            let Some(device) = self.device.get().copied().filter(|_| is_opener) else { return Ok(()) };
             let scan = tokio::task::spawn_blocking(move || has_writable_descriptor(pid, device, number));
-            if matches!(tokio::time::timeout(PROC_SCAN_TIMEOUT, scan).await, Ok(Ok(true))) {
+            if !matches!(tokio::time::timeout(PROC_SCAN_TIMEOUT, scan).await, Ok(Ok(false))) {
                 return Ok(());
             }
+            self.mark_placeholder(number, &mut *self.file(number)?.write_owned().await)?;
         }
         self.sync(number).await
+    }
+
+    /// Makes the next commit replace a placeholder, even if nothing is written.
+    pub(crate) fn mark_placeholder(&self, number: u64, file: &mut OpenFile) -> Result<()> {
+        if file.is_placeholder {
+            self.draft(file)?;
+            self.with_inode(number, |inode| inode.is_dirty = true)?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn sync(&self, number: u64) -> Result<()> {
         let _paths = self.paths.read().await;
         let mut file = self.file(number)?.write_owned().await;
-        if file.orphan.is_some() {
-            return Ok(());
-        }
         let result = self.commit(number, &mut file).await;
-        file.has_failed = result.is_err();
+        file.changes.has_failed = result.is_err();
         result
     }
 
-    /// Commits for the last time. After a failure, the file returns to its stored version.
+    pub(crate) async fn commit_appends(&self, number: u64) -> Result<()> {
+        let has_appends = self.file(number)?.read().await.changes.appended_from.is_some();
+        if has_appends { Box::pin(self.sync(number)).await } else { Ok(()) }
+    }
+
+    /// Commits for the last time. After a failure, the commit is deferred.
     pub(crate) async fn finish_writing(&self, number: u64, file: &mut OpenFile) -> Result<()> {
-        if file.orphan.is_some() {
+        if file.is_orphan {
             return Ok(());
         }
-        // A write that was reported as failed must not appear later.
-        let result = if file.has_failed { Err(Errno::EIO) } else { self.commit(number, file).await };
-        (file.overwrites, file.has_failed) = (false, false);
+        self.mark_placeholder(number, file)?;
+        let result = if file.changes.has_failed { Err(Errno::EIO) } else { self.commit(number, file).await };
         if result.is_err() {
-            let mut inodes = self.inodes.lock();
-            inodes.detach(number);
-            let inode = inodes.get_mut(number)?;
-            inode.is_dirty = false;
-            inode.status = inode.stored.as_ref().map_or(inode.status, Status::of);
-            inode.invalidate(self.now());
-            // The page cache has parts of the draft, so the remaining readers must not mix in stored data.
-            file.version = None;
-            self.expire_status(number);
-        }
-        if result.is_err() && file.draft.as_ref().is_some_and(|draft| draft.extents.has_discarded()) {
-            // The upload has the only copy of some data, so it is left to expire.
-            file.draft = None;
+            Box::pin(self.defer(number, file)).await?;
         }
         self.drop_draft(file).await;
         result
     }
 
-    /// After a failure, the draft remains, and can be committed again.
+    /// After a failure, the draft is recorded on local disk, and can be committed again.
     pub(crate) async fn commit(&self, number: u64, file: &mut OpenFile) -> Result<()> {
-        if file.orphan == Some(Orphan::Local) || !self.with_inode(number, |inode| inode.is_dirty)? {
+        if file.is_orphan || !self.is_dirty(number)? {
             return Ok(());
         }
         let validity = self.validity();
-        let mut result = Box::pin(self.store(number, file)).await;
-        if matches!(result, Err(Errno::ENOENT)) && self.draft(file)?.restart_upload().await {
-            result = Box::pin(self.store(number, file)).await;
-        }
+        let result = Box::pin(self.store(number, file)).await;
         let parent = self.with_inode(number, |inode| inode.parent)?;
-        let writable_until = if result.is_ok() { self.now() + WRITABLE_TTL } else { Duration::ZERO };
+        let writable_until = if result.is_ok() { self.now() + WRITABLE_TTL } else { Default::default() };
         // A detached file may outlive its directory's inode.
         let _ = self.with_inode(parent, |directory| directory.writable_until = writable_until);
-        let draft = self.draft(file)?;
-        if result.is_err() {
-            draft.rewind().await;
-            // The upload counts against the quota, may have expired, and cannot shrink with the file.
-            if let Some(upload) = draft.take_upload() {
-                self.abort_upload(&upload.id).await;
+        let was_append = matches!(file.method(), Method::Append(_));
+        match result {
+            Ok((node, bytes)) => {
+                let is_interleaved = node.size != file.size();
+                file.set_version(Version::new(self.data.written(node.clone(), bytes), None));
+                self.with_inode(number, |inode| {
+                    (inode.status, inode.updated_at) = (Status::of(&node), self.now());
+                    inode.stored = Some(node);
+                    inode.renew(validity);
+                })?;
+                if was_append {
+                    file.paged = None;
+                    self.expire_status(number);
+                }
+                if is_interleaved {
+                    self.notify(move |kernel| kernel.drop_pages(number));
+                }
             }
+            Err(Errno::ESTALE) if file.stays_empty() => {
+                self.with_inode(number, |inode| inode.invalidate(self.now()))?
+            }
+            Err(errno) => return Box::pin(self.report_failure(number, file, errno)).await,
         }
-        let (node, bytes) = result.inspect_err(|errno| self.report_failure(number, draft, *errno))?;
-        draft.spill.remove_kept();
-        file.has_failed = false;
-        file.set_version(self.data.written(node.clone(), bytes));
-        self.with_inode(number, |inode| {
-            (inode.stored, inode.is_dirty, inode.updated_at) = (Some(node), false, self.now());
-            inode.renew(validity);
-        })?;
+        file.is_placeholder = false;
+        self.with_inode(number, |inode| (inode.is_dirty, inode.lost_lease) = (false, None))?;
         self.drop_draft(file).await;
+        if was_append
+            && file.needs_data
+            && let Some(version) = &file.version
+        {
+            version.hold(&self.server, &self.real_path(number)?).await;
+        }
         Ok(())
     }
 
-    fn report_failure(&self, number: u64, draft: &mut Draft, errno: Errno) {
-        let name = self.with_inode(number, |inode| inode.name.escape_debug().to_string()).unwrap_or_default();
-        let path = self.path(number).map_or(name, |path| path.display());
-        let error = io::Error::from_raw_os_error(errno.code());
-        let kept = self.options.spill_directory.join(format!("unsaved-{}", self.client().idempotency_key()));
-        match draft.keep(kept, &path) {
-            Ok(kept) => tracing::error!(%path, %error, kept = %kept.display(), "commit failed"),
-            Err(cause) => {
-                tracing::error!(%path, %error, %cause, "commit failed, and its data cannot be kept")
-            }
+    pub(crate) fn plan(&self, number: u64, file: &OpenFile, lease: Option<LeaseId>) -> Result<Plan> {
+        let path = self.path(number)?.absolute();
+        let (status, stored, lost_lease) =
+            self.with_inode(number, |inode| (inode.status, inode.stored.clone(), inode.lost_lease.clone()))?;
+        let Attributes { content_type, mut metadata } =
+            stored.map(|node| node.attributes).unwrap_or_else(|| Attributes {
+                content_type: guess_content_type(&path).map(str::to_owned),
+                ..Attributes::default()
+            });
+        metadata.retain(|name, _| !CHECKSUM_KEYS.contains(&name.as_str()));
+        metadata.extend(status.to_metadata());
+        let method = file.method();
+        if matches!(method, Method::Append(_) | Method::Extend(_)) {
+            // The server dates an append.
+            metadata.remove(MTIME_KEY);
         }
+        let base = file.version.as_ref().and_then(|version| version.node().etag);
+        Ok(Plan {
+            path,
+            real_path: self.real_path(number)?.absolute(),
+            content_type,
+            metadata,
+            base,
+            method,
+            lease: lost_lease.or(lease),
+        })
     }
 
-    /// Returns the new entry, and its content if that was in memory.
+    /// Returns the new entry, and its content if that was in memory. All its requests have one idempotency key.
     async fn store(&self, number: u64, file: &mut OpenFile) -> Result<(Node, Option<Bytes>)> {
-        let path = self.path(number)?;
-        let (status, stored) = self.with_inode(number, |inode| (inode.status, inode.stored.clone()))?;
-        let mut attributes = stored.map(|node| node.attributes).unwrap_or_else(|| Attributes {
-            content_type: guess_content_type(path.as_str()).map(str::to_owned),
-            ..Attributes::default()
-        });
-        attributes.metadata.retain(|name, _| !CHECKSUM_KEYS.contains(&name.as_str()));
-        attributes.metadata.extend(status.to_metadata());
-        let etag = file.version.as_ref().and_then(|version| version.node().etag);
-        let condition = if file.overwrites {
-            Precondition::None
-        } else {
-            Precondition::Matches(etag.ok_or(Errno::ESTALE)?)
-        };
-        let extents = &self.draft(file)?.extents;
-        let size = extents.size();
-        let result = if size <= REWRITTEN_BYTES_MAX || (size <= CHUNK_BYTES && extents.stored().is_empty()) {
-            let bytes = self.read_locked(number, file, 0..size).await?;
-            let put = || self.client().put_if(&path, bytes.clone(), &attributes, condition);
-            let node = self.server.change(put).await;
-            node.map(|node| (node, Some(bytes)))
-        } else {
-            let parts = self.send_parts(number, file, &path).await?;
-            let extra_time = Duration::from_secs(size / COMMIT_BYTES_PER_SECOND_MIN);
-            let compose = || self.client().compose(&path, &parts, &attributes, condition);
-            let mut node = self.server.change_slowly(extra_time, compose).await;
-            // The upload and the new file both count against the quota. A `PUT` needs the room only once.
-            if node == Err(Errno::EDQUOT)
-                && parts.iter().all(|part| matches!(part, Part::Upload { .. }))
-                && let Some(upload) = self.draft(file)?.take_upload()
-            {
-                self.abort_upload(&upload.id).await;
-                let spill = Arc::new(self.draft(file)?.spill.reader()?);
-                let put = || self.client().put_file_if(&path, spill.clone(), size, &attributes, condition);
-                node = self.server.change_slowly(extra_time, put).await;
-            }
-            node.map(|node| (node, None))
-        };
-        self.data.forget(&path);
-        result.map_err(|errno| if errno == Errno::ENOENT { Errno::ESTALE } else { errno })
-    }
-
-    /// Uploads the unsent ranges end to end, and returns the parts of the new version.
-    async fn send_parts(&self, number: u64, file: &mut OpenFile, path: &RemotePath) -> Result<Vec<Part>> {
-        let gaps = self.draft(file)?.extents.gaps_to_fill();
-        self.copy_to_spill(number, file, gaps).await?;
-        let etag = file.version.as_ref().and_then(|version| version.node().etag);
+        if let Some(errno) = file.fragment_error() {
+            return Err(errno);
+        }
+        if let Some(node) = self.settle_attempt(number, file).await? {
+            return Ok((node, None));
+        }
+        let mut fences = self.current_fences(number).await;
+        // A new file is anchored to its directory.
+        let mut anchor = self.inodes.lock().ancestry(number).take(2).find_map(|(_, inode)| inode.id());
         let draft = self.draft(file)?;
-        loop {
-            let ranges = draft.extents.next_unsent();
-            if ranges.is_empty() {
+        draft.attempt = Some(new_attempt(&self.server, draft));
+        for _ in 0..RACE_ATTEMPTS_MAX + fences.len() {
+            let path = self.path(number)?;
+            let plan = self.plan(number, file, fences.first().cloned())?;
+            let result = self.publish_recorded(number, file, plan, anchor.clone()).await;
+            self.data.forget(&path);
+            if !matches!(result, Err(Errno::ESTALE)) {
+                return result;
+            }
+            // A file that was not renamed but removed is created again, with its directories.
+            if !self.drop_released(&mut fences)
+                && !self.has_moved(number, &path).await?
+                && anchor.take().is_none()
+            {
                 break;
             }
-            self.send_chunk(number, draft, ranges).await?;
         }
-        draft.wait_for_chunks(true).await?;
-        let mut parts = Vec::new();
-        for extent in draft.extents.all() {
-            parts.push(match extent.source {
-                Source::Zeros => Part::Zeros(extent.size()),
-                Source::Stored => {
-                    Part::File { path: path.clone(), etag: etag.ok_or(Errno::ESTALE)?, range: extent.range }
-                }
-                Source::Unsent | Source::Sent { .. } => Part::Upload {
-                    id: draft.upload.as_ref().ok_or(Errno::EIO)?.id.clone(),
-                    range: extent.in_upload().ok_or(Errno::EIO)?,
-                },
-            });
-        }
-        Ok(parts)
+        Err(Errno::ESTALE)
     }
 
-    /// Sends a full chunk of a sequential writer in the background.
-    pub(crate) async fn stream_chunk(&self, number: u64, draft: &mut Draft, chunk: Range<u64>) -> Result<()> {
-        let result = Box::pin(self.send_chunk(number, draft, vec![chunk])).await;
-        if result == Err(Errno::ENOENT) && draft.restart_upload().await {
-            return Ok(());
+    /// Returns the entry if the last attempt has stored the whole draft after all.
+    async fn settle_attempt(&self, number: u64, file: &mut OpenFile) -> Result<Option<Node>> {
+        let Some(attempt) = self.draft(file)?.attempt.clone() else { return Ok(None) };
+        let plan = self.plan(number, file, None)?;
+        let applied = settle(&self.server, &plan, &attempt).await?;
+        self.draft(file)?.attempt = None;
+        let Some(Applied { id, etag, size }) = applied else { return Ok(None) };
+        let name = self.with_inode(number, |inode| inode.name.clone())?;
+        let node = Node {
+            id,
+            name,
+            kind: EntryKind::File,
+            size,
+            etag,
+            modified: self.wall_time(),
+            attributes: plan.attributes(),
+        };
+        if !attempt.is_outdated {
+            return Ok(Some(node));
         }
-        match result {
-            Ok(()) => draft.settle(),
-            Err(_) => draft.rewind().await,
+        if let Some(start) = &mut file.changes.appended_from {
+            *start = attempt.size;
+        } else if size == attempt.size {
+            file.version = Some(Version::new(self.data.written(node.clone(), None), None));
+            self.with_inode(number, |inode| inode.stored = Some(node))?;
         }
-        result
-    }
-
-    async fn send_chunk(&self, number: u64, draft: &mut Draft, ranges: Vec<Range<u64>>) -> Result<()> {
-        if draft.upload.is_none() {
-            let path = self.path(number)?;
-            let id = self.server.call(|| self.client().begin_stream_upload(&path, UPLOAD_TTL, None)).await?;
-            draft.upload = Some(Upload::new(id, self.server.clone()));
-        }
-        let permit = self.chunk_permits.clone().acquire_owned().await.map_err(|_| Errno::EIO)?;
-        draft.wait_for_chunks(false).await?;
-        draft.send(ranges, permit)
+        Ok(None)
     }
 
     pub(crate) async fn drop_draft(&self, file: &mut OpenFile) {
-        if let Some(upload) = file.draft.take().and_then(|draft| draft.upload) {
-            self.abort_upload(&upload.id).await;
+        file.changes = Changes::default();
+        if let Some(journal) = file.journal.take() {
+            journal.remove();
         }
-    }
-
-    pub(crate) async fn abort_upload(&self, id: &str) {
-        // An upload that cannot be aborted expires.
-        let _ = self.server.call(|| self.client().abort_upload(id)).await;
+        if let Some(upload) = file.draft.take().and_then(|draft| draft.upload) {
+            self.server.abort_upload(&upload.id).await;
+        }
     }
 }
 

@@ -1,38 +1,106 @@
-//! Follows the change feed, and expires the cached metadata of what has changed.
+//! Follows change feeds: expires the cached metadata of what has changed, and follows renames.
+//!
+//! A link or shared namespace leads to another tree with its own feed. `top` is the inode at which a tree starts.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::SystemTime;
 
+use fuser::Errno;
+use hay_common::error::ErrorCode;
 use hay_http_client::api::ChangeEvent;
+use hay_http_client::remote::RemotePath;
+use tokio::task::JoinHandle;
 
 use crate::FileSystem;
 use crate::cache::inodes::ROOT;
-use crate::limits::{FEED_PAUSE, FEED_RETRY_PAUSE, FEED_WAIT};
+use crate::cache::locations::rebase;
+use crate::file_system::Feed;
+use crate::limits::{CATCH_UP_PAGES_MAX, FEED_PAUSE, FEED_RETRY_PAUSE, FEED_WAIT, FEEDS_MAX};
+use crate::server::Result;
 
 impl FileSystem {
-    /// Runs until it is cancelled.
-    pub(crate) async fn follow_feed(self: Arc<Self>) {
-        let mut cursor: Option<String> = None;
+    /// Notes the position of the feed for a directory that is being used.
+    pub(crate) async fn watch(&self, directory: u64) {
+        let top = self.top(directory);
+        {
+            let mut feeds = self.feeds.lock();
+            if feeds.contains_key(&top) || feeds.len() >= FEEDS_MAX || self.options.is_snapshot() {
+                return;
+            }
+            feeds.insert(top, Arc::default());
+        }
+        let _ = Box::pin(self.catch_up(top)).await;
+    }
+
+    /// Reads the feed up to now, and returns whether the inode is no longer at `path`.
+    pub(crate) async fn has_moved(&self, number: u64, path: &RemotePath) -> Result<bool> {
+        match Box::pin(self.catch_up(self.top(number))).await {
+            Err(Errno::EIO) => Err(Errno::EIO),
+            Ok(()) | Err(_) => Ok(self.path(number)? != *path),
+        }
+    }
+
+    async fn catch_up(&self, top: u64) -> Result<()> {
+        let Some(feed) = self.feeds.lock().get(&top).cloned() else { return Ok(()) };
+        let mut cursor = feed.cursor.lock().await;
+        let prefix = self.real_path(top)?;
+        for _ in 0..CATCH_UP_PAGES_MAX {
+            let page = self.server.call(|| self.client().changes(&prefix, cursor.as_deref(), 0)).await?;
+            self.apply(top, &prefix, &page.changes);
+            *cursor = Some(page.next);
+            if !page.more {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs until the kernel forgets `top`.
+    pub(crate) async fn follow_feed(self: Arc<Self>, top: u64, feed: Arc<Feed>) {
         let timeout = FEED_WAIT.saturating_add(self.options.io_timeout);
-        loop {
-            let wait_s = if cursor.is_some() { FEED_WAIT.as_secs() } else { 0 };
-            let request = self.client().changes(&self.options.root, cursor.as_deref(), wait_s);
-            let Ok(Ok(page)) = tokio::time::timeout(timeout, request).await else {
-                cursor = None;
-                if self.follows_feed.swap(false, Ordering::SeqCst) {
-                    tracing::warn!("change feed lost");
-                    self.expire(self.everything()).await;
+        let mut wait_s = 0;
+        while let Ok(prefix) = self.real_path(top) {
+            let after = feed.cursor.lock().await.clone();
+            let page = match tokio::time::timeout(
+                timeout,
+                self.client().changes(&prefix, after.as_deref(), wait_s),
+            )
+            .await
+            {
+                Ok(Ok(page)) => page,
+                failed => {
+                    if top == ROOT && self.follows_feed.swap(false, Ordering::SeqCst) {
+                        tracing::warn!("change feed lost");
+                        self.expire(self.everything());
+                    }
+                    // After an outage, the cursor leads to the renames that were missed.
+                    if matches!(failed, Ok(Err(error)) if !error.is_transient() || error.code() == Some(ErrorCode::ChangesGone))
+                    {
+                        *feed.cursor.lock().await = None;
+                    }
+                    wait_s = 0;
+                    tokio::time::sleep(FEED_RETRY_PAUSE).await;
+                    continue;
                 }
-                tokio::time::sleep(FEED_RETRY_PAUSE).await;
-                continue;
             };
-            self.follows_feed.store(true, Ordering::SeqCst);
-            self.expire(self.affected(&page.changes)).await;
-            cursor = Some(page.next);
+            wait_s = FEED_WAIT.as_secs();
+            self.follows_feed.fetch_or(top == ROOT, Ordering::SeqCst);
+            let mut cursor = feed.cursor.lock().await;
+            if *cursor != after {
+                continue;
+            }
+            let notifying = self.apply(top, &prefix, &page.changes);
+            *cursor = Some(page.next);
+            drop(cursor);
+            if let Some(notifying) = notifying {
+                let _ = notifying.await;
+            }
             if !page.more {
                 tokio::time::sleep(FEED_PAUSE).await;
             }
         }
+        self.feeds.lock().remove(&top);
     }
 
     fn everything(&self) -> Vec<u64> {
@@ -40,32 +108,50 @@ impl FileSystem {
         self.inodes.lock().numbers(|_| true)
     }
 
-    fn affected(&self, changes: &[ChangeEvent]) -> Vec<u64> {
-        let (root, mut numbers) = (self.options.root.as_str(), Vec::new());
+    fn apply(&self, top: u64, prefix: &RemotePath, changes: &[ChangeEvent]) -> Option<JoinHandle<()>> {
+        let shown = self.inodes.lock().location(&self.options.root, top).ok()?;
+        // A write must not follow a file out of a link, because the link may restrict it.
+        let as_shown = |path: &String| {
+            let path = RemotePath::parse(path).ok()?;
+            if *prefix == shown { Some(path) } else { rebase(&path, prefix, &shown) }
+        };
+        let mut numbers = Vec::new();
+        let mut affects_all = false;
         for change in changes {
             let paths = change.from.iter().chain([&change.path]);
-            let inside: Vec<&str> = paths.filter_map(|path| path.strip_prefix(root)).collect();
+            let inside: Vec<&str> = paths.filter_map(|path| path.strip_prefix(prefix.as_str())).collect();
             // The change is to a directory above the mounted one.
-            if inside.is_empty() {
-                return self.everything();
+            affects_all |= inside.is_empty();
+            for relative in inside {
+                shown.join(relative).iter().for_each(|path| self.data.forget(path));
+                self.add_affected(top, change, relative, &mut numbers);
             }
-            for path in inside {
-                self.add_affected(change, path, &mut numbers);
+            if let Some((from, to)) = change.from.as_ref().and_then(as_shown).zip(as_shown(&change.path)) {
+                self.inodes.lock().follow_rename(&self.options.root, &change.id, &from, &to);
             }
         }
         numbers.sort_unstable();
         numbers.dedup();
-        numbers
+        self.expire(if affects_all { self.everything() } else { numbers })
     }
 
-    fn add_affected(&self, change: &ChangeEvent, relative: &str, numbers: &mut Vec<u64>) {
-        if let Ok(path) = self.options.root.join(relative) {
-            self.data.forget(&path);
-        }
-        let (mut inodes, mut number) = (self.inodes.lock(), ROOT);
-        for name in relative.split_terminator('/') {
+    fn add_affected(&self, top: u64, change: &ChangeEvent, relative: &str, numbers: &mut Vec<u64>) {
+        let mut inodes = self.inodes.lock();
+        let mut number = top;
+        let mut names = relative.split_terminator('/').peekable();
+        while let Some(name) = names.next() {
             if let Ok(directory) = inodes.get_mut(number) {
                 directory.children_changed_at = self.now();
+                // An earlier change must not undo a time that this mount has set since, as `tar` does.
+                if names.peek().is_none()
+                    && change.change != "replaced"
+                    && let Ok(time) = change.time.0.parse::<jiff::Timestamp>().map(SystemTime::from)
+                    && time > directory.changed
+                {
+                    directory.changed = time;
+                    directory.status.modified = time;
+                    self.expire_status(number);
+                }
             }
             let Some(child) = inodes.child(number, name) else { return };
             number = child;
@@ -88,7 +174,7 @@ impl FileSystem {
         }
     }
 
-    async fn expire(&self, numbers: Vec<u64>) {
+    fn expire(&self, numbers: Vec<u64>) -> Option<JoinHandle<()>> {
         let mut entries = Vec::new();
         for number in numbers {
             entries.extend(self.with_inode(number, |inode| {
@@ -96,15 +182,15 @@ impl FileSystem {
                 (number, inode.parent, inode.name.clone(), inode.status.is_directory())
             }));
         }
-        let Some(kernel) = self.kernel.get().filter(|_| !entries.is_empty()).cloned() else { return };
-        let notify = move || {
-            for (number, parent, name, is_directory) in entries {
-                kernel.expire_status(number);
-                if number != ROOT {
-                    kernel.expire_name(parent, &name, is_directory);
+        (!entries.is_empty()).then(|| {
+            self.notify(move |kernel| {
+                for (number, parent, name, is_directory) in entries {
+                    kernel.expire_status(number);
+                    if number != ROOT {
+                        kernel.expire_name(parent, &name, is_directory);
+                    }
                 }
-            }
-        };
-        let _ = tokio::task::spawn_blocking(notify).await;
+            })
+        })
     }
 }

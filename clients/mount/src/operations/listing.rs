@@ -1,11 +1,12 @@
 //! Reads a directory, with one page of it in memory.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use fuser::Errno;
 use hay_common::limits::SEGMENT_BYTES_MAX;
 use hay_common::model::EntryKind;
 use hay_http_client::Node;
+use hay_http_client::remote::RemotePath;
 
 use crate::FileSystem;
 use crate::cache::inodes::Validity;
@@ -32,6 +33,8 @@ pub(crate) struct Listing {
     unstored: HashSet<String>,
     /// Files for which a later page may have a directory of the same name.
     deferred: Vec<Node>,
+    /// The real paths of the page's links and shared namespaces.
+    targets: HashMap<String, RemotePath>,
 }
 
 impl Listing {
@@ -89,6 +92,9 @@ impl FileSystem {
                 ),
             };
             let Some(child) = child else { continue };
+            if let Some(target) = listing.targets.get(name) {
+                inodes.set_target(child, Some(target.clone()));
+            }
             let is_added = add(next, name, self.reference(&mut inodes, child)?);
             // The kernel counts no reference for the dots.
             if !is_added || matches!(item, Item::Dot(..)) {
@@ -103,6 +109,7 @@ impl FileSystem {
 
     async fn load_page(&self, number: u64, listing: &mut Listing) -> Result<()> {
         let _paths = self.paths.read().await;
+        self.watch(number).await;
         let (path, validity) = (self.path(number)?, self.validity());
         let mut items = Vec::new();
         if !listing.is_started {
@@ -115,6 +122,7 @@ impl FileSystem {
         let page = self.server.call(|| self.client().list_nodes(&path, after)).await;
         let page = page.map_err(|errno| self.detach_if_gone(number, errno))?;
         self.data.listed(&path, &page.nodes);
+        listing.targets.clear();
         let mut nodes = Vec::with_capacity(page.nodes.len());
         for node in page.nodes {
             if matches!(node.kind, EntryKind::File | EntryKind::Directory) {
@@ -122,8 +130,11 @@ impl FileSystem {
                 continue;
             }
             let link = self.child_path(number, &node.name)?;
-            match self.server.call(|| self.client().node(&link)).await {
-                Ok(target) => nodes.push(Node { name: node.name, ..target }),
+            match self.resolve(number, &link).await {
+                Ok((found, target)) => {
+                    listing.targets.extend(target.map(|target| (node.name.clone(), target)));
+                    nodes.push(Node { name: node.name, ..found });
+                }
                 Err(Errno::ENOENT | Errno::EACCES) => {}
                 Err(errno) => return Err(errno),
             }

@@ -1,7 +1,14 @@
-//! The methods of [`crate::FileSystem`] that read contents or change something.
+//! The methods of [`crate::FileSystem`] .
 
 pub(crate) mod commit;
+pub(crate) mod deferral;
 pub(crate) mod feed;
+pub(crate) mod fences;
 pub(crate) mod files;
 pub(crate) mod listing;
+pub(crate) mod locks;
+pub(crate) mod lookup;
 pub(crate) mod names;
+pub(crate) mod quota;
+pub(crate) mod upkeep;
+pub(crate) mod writes;

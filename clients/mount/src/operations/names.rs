@@ -3,19 +3,25 @@
 use bytes::Bytes;
 use fuser::Errno;
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{Attributes, Node, Precondition};
+use hay_http_client::{Attributes, Client, Node, Part, Precondition};
 
 use crate::FileSystem;
 use crate::attributes::{FileKind, PERMISSION_BITS, guess_content_type};
 use crate::cache::inodes::{Inode, Validity};
-use crate::cache::open_file::{OpenFile, Orphan};
+use crate::cache::open_file::OpenFile;
 use crate::file_system::Entry;
-use crate::limits::{ORPHAN_BYTES_MAX, WRITABLE_TTL};
+use crate::limits::{RACE_ATTEMPTS_MAX, WRITABLE_TTL};
 use crate::operations::files::OpenMode;
 use crate::server::Result;
 use crate::status::{DIRECTORY_MODE, Status};
+use crate::version::Version;
 
-const HIDDEN_PREFIX: &str = ".hay-removed-";
+/// What the caller chooses for a new entry.
+#[derive(Clone, Copy)]
+pub struct Creation {
+    pub mode: u32,
+    pub owner: Option<(u32, u32)>,
+}
 
 impl FileSystem {
     /// Records that this mount added or removed `path` in the directory `parent`.
@@ -42,66 +48,125 @@ impl FileSystem {
         self.reference(&mut inodes, number)
     }
 
-    pub(crate) async fn make_directory(&self, parent: u64, name: &str, mode: u32) -> Result<Entry> {
+    pub(crate) async fn make_directory(
+        &self,
+        parent: u64,
+        name: &str,
+        Creation { mode, owner }: Creation,
+    ) -> Result<Entry> {
         self.check_not_read_only()?;
         let _paths = self.paths.read().await;
         let (path, validity) = (self.child_path(parent, name)?.as_directory(), self.validity());
         let mut node =
             self.server.change(|| self.client().create_directory(&path)).await.map_err(name_taken)?;
-        if mode != DIRECTORY_MODE {
-            node = self.store_status(&path, Status { mode, ..Status::of(&node) }, Precondition::None).await?;
+        if mode != DIRECTORY_MODE || owner.is_some() {
+            node = self
+                .store_status(&path, Status { mode, owner, ..Status::of(&node) }, Precondition::None)
+                .await?;
         }
         self.add(Inode::new(parent, name, Status::of(&node), Some(node)), &path, validity)
     }
 
-    async fn store_new(&self, path: &RemotePath, status: Status, bytes: Bytes) -> Result<Node> {
+    /// Without `bytes`, stores a placeholder.
+    pub(crate) async fn store_new(
+        &self,
+        path: &RemotePath,
+        status: Status,
+        bytes: Option<Bytes>,
+    ) -> Result<Node> {
         let content_type = guess_content_type(path.as_str()).filter(|_| status.kind == FileKind::Regular);
         let attributes =
             Attributes { content_type: content_type.map(str::to_owned), metadata: status.to_metadata() };
-        let put = || self.client().put_if(path, bytes.clone(), &attributes, Precondition::Absent);
-        self.server.change(put).await.map_err(name_taken)
+        let client = self.server.editor(self.client().idempotency_key(), |options| {
+            options.edit = false;
+            options.placeholder = bytes.is_none();
+        });
+        let put =
+            || client.put_if(path, bytes.clone().unwrap_or_default(), &attributes, Precondition::Absent);
+        self.server.call(put).await.map_err(name_taken)
     }
 
-    pub(crate) async fn make_symlink(&self, parent: u64, name: &str, target: Bytes) -> Result<Entry> {
+    pub(crate) async fn make_symlink(
+        &self,
+        parent: u64,
+        name: &str,
+        target: Bytes,
+        owner: Option<(u32, u32)>,
+    ) -> Result<Entry> {
         self.check_not_read_only()?;
         self.check_symlink(parent, parent, &target).await?;
         let _paths = self.paths.read().await;
         let (path, validity) = (self.child_path(parent, name)?, self.validity());
         let size = target.len() as u64;
-        let status =
-            Status { kind: FileKind::Symlink, size, mode: PERMISSION_BITS, modified: self.wall_time() };
-        let node = self.store_new(&path, status, target.clone()).await?;
+        let status = Status {
+            kind: FileKind::Symlink,
+            size,
+            mode: PERMISSION_BITS,
+            modified: self.wall_time(),
+            owner,
+        };
+        let node = self.store_new(&path, status, Some(target.clone())).await?;
         let mut inode = Inode::new(parent, name, status, Some(node));
         inode.symlink_target = Some(target);
         self.add(inode, &path, validity)
     }
 
-    /// Creates and opens a file.
-    pub(crate) async fn create(&self, parent: u64, name: &str, mode: u32, open: OpenMode) -> Result<Entry> {
+    /// Creates and opens a file. Fails with `EEXIST` if another client was faster.
+    pub(crate) async fn create(
+        &self,
+        parent: u64,
+        name: &str,
+        Creation { mode, owner }: Creation,
+        open: OpenMode,
+    ) -> Result<Entry> {
         self.check_not_read_only()?;
         let _paths = self.paths.read().await;
         let (path, validity) = (self.child_path(parent, name)?, self.validity());
-        let status = Status { kind: FileKind::Regular, size: 0, mode, modified: self.wall_time() };
-        let mut file =
-            OpenFile { writers: open.writes.into(), overwrites: open.truncates, ..OpenFile::default() };
+        let status = Status { kind: FileKind::Regular, size: 0, mode, modified: self.wall_time(), owner };
+        let mut file = OpenFile::default();
         let mut node = None;
         if open.truncates && !open.is_exclusive {
             // The caller would overwrite another client's file anyway, so the first commit can create it.
             self.check_writable(parent, &path).await?;
             self.draft(&mut file)?;
+            file.changes.overwrites = true;
         } else {
-            let created = match self.store_new(&path, status, Bytes::new()).await {
-                // Another client was faster. The kernel starts again, and opens that file.
-                Err(Errno::EEXIST) if !open.is_exclusive => return Err(Errno::ESTALE),
-                created => created?,
-            };
-            file.version = Some(self.data.written(created.clone(), Some(Bytes::new())));
+            let created = self.store_new(&path, status, None).await?;
+            file.version = Some(Version::new(self.data.written(created.clone(), Some(Bytes::new())), None));
+            file.is_placeholder = true;
             node = Some(created);
         }
-        let mut inode = Inode::new(parent, name, status, node);
-        inode.handles = 1;
-        inode.file = tokio::sync::RwLock::new(file).into();
-        self.add(inode, &path, validity)
+        let inode = Inode::new(parent, name, status, node);
+        let mut locked = inode.file.clone().write_owned().await;
+        *locked = file;
+        let entry = self.add(inode, &path, validity)?;
+        self.count_open(entry.number, &mut locked, open)?;
+        Ok(entry)
+    }
+
+    /// Opens a file that other clients keep creating and removing, as they do with lock files.
+    pub(crate) async fn create_or_open(
+        &self,
+        parent: u64,
+        name: &str,
+        creation: Creation,
+        open: OpenMode,
+    ) -> Result<Entry> {
+        for _ in 0..RACE_ATTEMPTS_MAX {
+            match self.create(parent, name, creation, open).await {
+                Err(Errno::EEXIST) if open.is_retry && !open.is_exclusive => {}
+                // The kernel starts again, and checks the mode of that file.
+                Err(Errno::EEXIST) if !open.is_exclusive => break,
+                result => return result,
+            }
+            let Ok(found) = self.lookup(parent, name).await else { continue };
+            let is_own_file = found.status.kind == FileKind::Regular && found.status.owner == creation.owner;
+            if is_own_file && self.open(found.number, open).await.is_ok() {
+                return self.with_inode(found.number, |inode| self.entry(found.number, inode));
+            }
+            self.inodes.lock().forget(found.number, 1);
+        }
+        Err(Errno::ESTALE)
     }
 
     /// Removes a file, a symlink or an empty directory.
@@ -110,63 +175,48 @@ impl FileSystem {
         let _paths = self.paths.read().await;
         let number = self.child(parent, name).ok_or(Errno::ESTALE)?;
         let mut file = self.file(number)?.write_owned().await;
-        let path = self.path(number)?;
-        let mut hidden = self.prepare_removal(number, &mut file).await?;
-        let mut removed = Ok(());
-        if let Some(name) = &hidden {
-            let to = self.child_path(parent, name)?;
-            removed = self.server.change(|| self.client().rename(&path, &to, false)).await.map(drop);
+        let path = &self.path(number)?;
+        self.finish_deferred(path).await?;
+        self.prepare_removal(number, &mut file).await?;
+        if self.with_inode(number, |inode| inode.stored.is_some())? {
+            let remove = |client: Client| async move { client.remove_if_match(path, None).await };
+            self.change_fenced(parent, remove).await.map_err(|errno| self.detach_if_gone(number, errno))?;
         }
-        // A bucket with versioning refuses renames. That must not prevent the removal.
-        if removed == Err(Errno::ESTALE) {
-            hidden = None;
-        }
-        if hidden.is_none() && self.with_inode(number, |inode| inode.stored.is_some())? {
-            removed = self.server.change(|| self.client().remove_if_match(&path, None)).await;
-        }
-        removed.map_err(|errno| self.detach_if_gone(number, errno))?;
-        self.finish_removal(number, &mut file, hidden)?;
-        self.touch_directory(parent, &path)
+        self.finish_removal(number, &mut file)?;
+        self.touch_directory(parent, path)
     }
 
-    /// Keeps an open file readable after its removal. Returns a hidden name if it must stay on the server.
-    async fn prepare_removal(&self, number: u64, file: &mut OpenFile) -> Result<Option<String>> {
+    /// Keeps an open file readable after its removal.
+    async fn prepare_removal(&self, number: u64, file: &mut OpenFile) -> Result<()> {
         if !self.inodes.lock().unstored_children(number)?.is_empty() {
             return Err(Errno::ENOTEMPTY);
         }
-        if file.orphan == Some(Orphan::Hidden) {
-            return Err(Errno::EBUSY);
-        }
-        if self.with_inode(number, |inode| inode.handles == 0)? {
-            return Ok(None);
+        if !file.needs_data {
+            return Ok(());
         }
         // A full disk or quota must not prevent a removal, so after a failure here the readers get the error.
-        let Ok(draft) = self.draft(file) else { return Ok(None) };
-        let stored = draft.extents.stored();
-        let stored_bytes: u64 = stored.iter().map(|range| range.end - range.start).sum();
-        if stored_bytes <= ORPHAN_BYTES_MAX && !draft.extents.has_discarded() {
-            let _ = self.copy_to_spill(number, file, stored).await;
-            return Ok(None);
+        if file.draft.as_ref().is_some_and(|draft| draft.extents.has_discarded()) {
+            let _ = self.commit(number, file).await;
         }
-        let is_stored = self.store_if_new(number, file).await.is_ok();
-        Ok(is_stored.then(|| format!("{HIDDEN_PREFIX}{}", self.client().idempotency_key())))
-    }
-
-    fn finish_removal(&self, number: u64, file: &mut OpenFile, hidden: Option<String>) -> Result<()> {
-        let mut inodes = self.inodes.lock();
-        inodes.detach(number);
-        let inode = inodes.get_mut(number)?;
-        (inode.is_removed, inode.changed) = (true, self.wall_time());
-        let parent = inode.parent;
-        file.orphan = Some(if hidden.is_some() { Orphan::Hidden } else { Orphan::Local });
-        hidden.map_or(Ok(()), |name| inodes.rename(number, parent, &name))
-    }
-
-    async fn store_if_new(&self, number: u64, file: &mut OpenFile) -> Result<()> {
-        if self.with_inode(number, |inode| inode.stored.is_none())? {
-            self.commit(number, file).await?;
+        if self.localise(number, file).await.is_err()
+            && let Some(version) = &file.version
+        {
+            version.hold(&self.server, &self.real_path(number)?).await;
         }
         Ok(())
+    }
+
+    fn finish_removal(&self, number: u64, file: &mut OpenFile) -> Result<()> {
+        file.is_orphan = true;
+        file.version.take_if(|_| file.draft.as_ref().is_some_and(|draft| draft.extents.stored().is_empty()));
+        if let Some(version) = &file.version {
+            version.displace();
+        }
+        if let Some(journal) = file.journal.take() {
+            journal.remove();
+        }
+        self.inodes.lock().detach(number);
+        self.with_inode(number, |inode| (inode.is_removed, inode.changed) = (true, self.wall_time()))
     }
 
     pub(crate) async fn rename(
@@ -183,49 +233,67 @@ impl FileSystem {
         let _exclusive = if is_directory { Some(self.paths.write().await) } else { None };
         let _shared = if is_directory { None } else { Some(self.paths.read().await) };
         let mut file = self.file(number)?.write_owned().await;
-        if file.orphan.is_some() {
-            return Err(Errno::EBUSY);
-        }
-        let (from, to) = (self.path(number)?, self.child_path(new_parent, new_name)?);
-        let to = if is_directory { to.as_directory() } else { to };
+        let (from, to) = (self.child_path(parent, name)?, self.child_path(new_parent, new_name)?);
+        let is_top = self.top(number) == number;
+        // Without its slash, the name of a link means the link itself.
+        let is_link = is_top && self.real_path(number)? != self.path(number)?;
+        let (from, to) =
+            &if is_directory && !is_link { (from.as_directory(), to.as_directory()) } else { (from, to) };
+        self.finish_deferred(from).await?;
+        self.finish_deferred(to).await?;
         // A program that renames before it closes expects the new name to have the data.
         self.commit(number, &mut file).await?;
-
-        let (mut replaced, mut hidden) = (None, None);
+        let mut replaced = None;
         if let Some(target) = self.child(new_parent, new_name).filter(|target| replace && *target != number) {
             let mut target_file = self.file(target)?.write_owned().await;
-            if let Some(name) = self.prepare_removal(target, &mut target_file).await? {
-                // Unlike a rename, a copy never leaves the target's name absent.
-                let path = self.child_path(new_parent, &name)?;
-                let copied = self.server.change(|| self.client().copy(&to, &path, 0)).await;
-                hidden = copied.ok().map(|_| (name, path));
-            }
+            self.prepare_removal(target, &mut target_file).await?;
             replaced = Some((target, target_file));
         }
-        if let Err(errno) = self.server.change(|| self.client().rename(&from, &to, replace)).await {
-            if let Some((_, path)) = &hidden {
-                self.remove_hidden(path).await;
+        let is_save = !is_directory && parent == new_parent;
+        let rename = |client: Client| async move { client.rename(from, to, replace).await };
+        match self.change_fenced(new_parent, rename).await {
+            Ok(_) => {}
+            Err(Errno::EINVAL) if is_save && replace && !is_top => {
+                self.move_by_copy(number, from, to).await?
             }
-            return Err(match errno {
-                // The kernel has refused all other invalid renames. `mv` copies after `EXDEV`.
-                Errno::EINVAL | Errno::EPERM | Errno::ESTALE => Errno::EXDEV,
-                Errno::ENOENT => self.detach_if_gone(number, errno),
-                _ => errno,
-            });
+            Err(Errno::ESTALE) if is_save => return Err(Errno::ESTALE),
+            // `mv` would copy the files behind a link, and then remove them.
+            Err(Errno::EINVAL | Errno::EPERM | Errno::ESTALE) if is_top => return Err(Errno::EBUSY),
+            // The kernel has refused all other invalid renames. `mv` copies after `EXDEV`.
+            Err(Errno::EINVAL | Errno::EPERM | Errno::ESTALE) => return Err(Errno::EXDEV),
+            Err(Errno::ENOENT) => return Err(self.detach_if_gone(number, Errno::ENOENT)),
+            Err(errno) => return Err(errno),
         }
         if let Some((target, mut target_file)) = replaced {
-            self.finish_removal(target, &mut target_file, hidden.map(|(name, _)| name))?;
+            self.finish_removal(target, &mut target_file)?;
         }
         self.inodes.lock().rename(number, new_parent, new_name)?;
+        // An open file must know the id and the type that it may have inherited.
+        if let Some(version) = &file.version
+            && let Ok(node) = self.server.attempt(self.client().node(to)).await
+            && version.has_data_of(&node)
+        {
+            self.with_inode(number, |inode| inode.stored = Some(node))?;
+        }
         self.with_inode(number, |inode| (inode.changed, inode.updated_at) = (self.wall_time(), self.now()))?;
-        self.touch_directory(parent, &from)?;
-        self.touch_directory(new_parent, &to)
+        self.touch_directory(parent, from)?;
+        self.touch_directory(new_parent, to)
     }
 
-    pub(crate) async fn remove_hidden(&self, path: &RemotePath) {
-        if self.server.change(|| self.client().remove_if_match(path, None)).await.is_err() {
-            tracing::warn!(path = %path.display(), "cannot remove a hidden file; remove it with `hay rm`");
+    /// Saves over a file that has its own encryption. Programs such as `sed -i` would fail after `EXDEV`.
+    async fn move_by_copy(&self, number: u64, from: &RemotePath, to: &RemotePath) -> Result<()> {
+        let Node { etag, size, mut attributes, .. } = self.server.call(|| self.client().node(from)).await?;
+        if attributes.content_type.is_none() {
+            attributes.content_type =
+                self.server.call(|| self.client().node(to)).await?.attributes.content_type;
         }
+        let parts = &[Part::File { path: from.clone(), etag: etag.ok_or(Errno::ESTALE)?, range: 0..size }];
+        let attributes = &attributes;
+        self.change_fenced(number, |client| async move {
+            client.compose(to, parts, attributes, Precondition::None).await
+        })
+        .await?;
+        self.change_fenced(number, |client| async move { client.remove_if_match(from, etag).await }).await
     }
 }
 

@@ -1,0 +1,243 @@
+//! Looks entries up, and decides which version an inode shows.
+
+use std::sync::Arc;
+
+use fuser::Errno;
+use hay_common::model::EntryKind;
+use hay_http_client::Node;
+use hay_http_client::remote::RemotePath;
+
+use crate::FileSystem;
+use crate::cache::inodes::{Inode, Observed, ROOT, Validity};
+use crate::cache::open_file::OpenFile;
+use crate::file_system::Entry;
+use crate::limits::{FETCHED_BYTES_MAX, RACE_ATTEMPTS_MAX};
+use crate::server::{Result, is_gone};
+use crate::status::Status;
+use crate::version::{Handle, Version};
+
+impl FileSystem {
+    /// An unknown name is always asked for, because the lookup may be part of an `open`.
+    pub(crate) async fn lookup(&self, parent: u64, name: &str) -> Result<Entry> {
+        if let Some(known) = self.child(parent, name) {
+            ignore_stale(self.refresh(known).await)?;
+            let mut inodes = self.inodes.lock();
+            if let Some(known) = inodes.child(parent, name) {
+                return self.reference(&mut inodes, known);
+            }
+        }
+        let _paths = self.paths.read().await;
+        let path = self.child_path(parent, name)?;
+        self.finish_deferred(&path).await?;
+        self.watch(parent).await;
+        let validity = self.validity();
+        let (node, target) = self.resolve(parent, &path).await?;
+        let mut inodes = self.inodes.lock();
+        let number = inodes.observe_child(parent, name, &node, validity)?;
+        inodes.set_target(number, target);
+        self.reference(&mut inodes, number)
+    }
+
+    /// Returns the entry at `path` in `parent`, with its real path if it is a link or a shared namespace.
+    pub(crate) async fn resolve(&self, parent: u64, path: &RemotePath) -> Result<(Node, Option<RemotePath>)> {
+        let (node, target) = self.server.call(|| self.client().resolve_node(path)).await?;
+        let mut names = path.as_str().split_terminator('/').skip(usize::from(path.tenant().is_some()));
+        let is_namespace = names.next() == Some("shared") && names.count() == 1;
+        let target = match target {
+            Some(_) if self.real_path(parent) != self.path(parent) => None,
+            None if is_namespace && node.kind != EntryKind::File => Some(path.clone()),
+            target => target,
+        };
+        let target =
+            target.map(|target| if node.kind == EntryKind::File { target } else { target.as_directory() });
+        Ok((node, target))
+    }
+
+    /// With `is_retry`, a replaced file keeps its last status, because the kernel would not look it up once more.
+    pub(crate) async fn status(&self, number: u64, is_retry: bool) -> Result<Entry> {
+        ignore_stale(self.refresh(number).await)?;
+        self.with_inode(number, |inode| {
+            let is_in_use = inode.is_removed || inode.handles > 0 || inode.moved.is_some();
+            let is_usable = !inode.is_detached || is_in_use || (is_retry && !inode.status.is_directory());
+            if is_usable { Ok(self.entry(number, inode)) } else { Err(Errno::ESTALE) }
+        })?
+    }
+
+    /// Asks the server about an inode whose metadata has expired.
+    pub(crate) async fn refresh(&self, number: u64) -> Result<()> {
+        let is_current = |inode: &mut Inode| {
+            inode.is_dirty || (inode.is_detached && inode.moved.is_none()) || inode.expires > self.now()
+        };
+        if self.with_inode(number, is_current)? {
+            return Ok(());
+        }
+        let _paths = self.paths.read().await;
+        let file = self.file(number)?.read_owned().await;
+        if self.with_inode(number, is_current)? {
+            return Ok(());
+        }
+        let validity = self.validity();
+        let node = self.locate(number).await.map_err(|errno| self.detach_if_gone(number, errno))?;
+        let observed = self.inodes.lock().observe(number, &node, validity)?;
+        if observed != Observed::Same {
+            self.data.forget(&self.path(number)?);
+        }
+        drop(file);
+        match observed {
+            Observed::Diverged if node.kind == EntryKind::File => {
+                Box::pin(self.follow_growth(number, node)).await
+            }
+            // Another directory has taken the name, as happens to those that S3 creates.
+            Observed::Diverged => self.with_inode(number, |inode| {
+                inode.update(&node, validity);
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the entry at an inode's path, after following any rename of an open file or a directory.
+    pub(crate) async fn locate(&self, number: u64) -> Result<Node> {
+        let (id, parent, follows) = self.with_inode(number, |inode| {
+            (inode.id(), inode.parent, inode.handles > 0 || inode.status.is_directory())
+        })?;
+        for _ in 0..RACE_ATTEMPTS_MAX {
+            let path = self.path(number)?;
+            let found = self.resolve(parent, &path).await;
+            let has_left = found.as_ref().map_or_else(
+                |errno| is_gone(*errno),
+                |(node, _)| id.as_ref().is_some_and(|id| *id != node.id),
+            );
+            if has_left && follows && self.has_moved(number, &path).await? {
+                continue;
+            }
+            let (node, target) = found?;
+            if number != ROOT {
+                self.inodes.lock().set_target(number, target);
+            }
+            return Ok(node);
+        }
+        Err(Errno::ESTALE)
+    }
+
+    async fn follow_growth(&self, number: u64, node: Node) -> Result<()> {
+        let mut file = self.file(number)?.write_owned().await;
+        if self.with_inode(number, |inode| inode.is_dirty || inode.handles == 0)? {
+            return Ok(());
+        }
+        let validity = self.validity();
+        let may_have_grown = file.needs_data && node.size > file.stored_size();
+        let version = self
+            .fetch_version(number, &file, node, may_have_grown)
+            .await
+            .map_err(|errno| self.detach_if_gone(number, errno))?;
+        if !self.adopt(number, &mut file, version, validity).await? {
+            file.paged = None;
+        }
+        Ok(())
+    }
+
+    /// Returns the version at an inode's path. With `needs_data`, it stays readable if it is replaced.
+    pub(crate) async fn fetch_version(
+        &self,
+        number: u64,
+        file: &OpenFile,
+        mut known: Node,
+        needs_data: bool,
+    ) -> Result<Arc<Version>> {
+        let path = self.path(number)?;
+        if !needs_data {
+            let node = self.server.call(|| self.client().node(&path)).await?;
+            return Ok(Version::new(self.data.written(node, None), None));
+        }
+        for _ in 0..RACE_ATTEMPTS_MAX {
+            let mut stored = self.server.call(|| self.data.open(&path, Some(&known))).await?;
+            let is_expected = stored.node().etag == known.etag;
+            known = stored.node().clone();
+            if known.size <= FETCHED_BYTES_MAX {
+                let version = Version::new(stored, None);
+                // The cache has the version that was expected.
+                if is_expected || version.read(&self.server, &path, 0..known.size).await != Err(Errno::ESTALE)
+                {
+                    return Ok(version);
+                }
+                self.data.forget(&path);
+                continue;
+            }
+            let is_held =
+                file.version.as_ref().is_some_and(|old| old.has_data_of(&known) && old.address().is_some());
+            // `--open-ttl` promises opens without a request, so the handle follows later.
+            if is_held || self.options.is_snapshot() || !self.options.absent_ttl.is_zero() {
+                return Ok(Version::new(stored, None));
+            }
+            let handle = Handle::open(&self.server, &self.real_path(number)?, None).await.ok();
+            if let Some(handle) = handle.as_ref().filter(|handle| handle.etag != known.etag) {
+                stored = self.server.call(|| self.data.open(&handle.address, None)).await?;
+            }
+            return Ok(Version::new(stored, handle));
+        }
+        Err(Errno::ESTALE)
+    }
+
+    /// Moves a clean inode to `version`, or detaches it if its readers must keep theirs: the kernel has one page
+    /// cache for each inode. Returns whether the cached pages stay valid.
+    pub(crate) async fn adopt(
+        &self,
+        number: u64,
+        file: &mut OpenFile,
+        version: Arc<Version>,
+        validity: Validity,
+    ) -> Result<bool> {
+        let node = version.node();
+        let (id, kind) = self.with_inode(number, |inode| (inode.id(), inode.status.kind))?;
+        let can_follow = match &file.version {
+            None => true,
+            Some(_) if id.as_ref() != Some(&node.id) => false,
+            Some(old) => {
+                old.has_data_of(node)
+                    || !file.needs_data
+                    || Box::pin(self.has_grown(number, old, &version)).await?
+            }
+        };
+        if !can_follow || Status::of(node).kind != kind {
+            self.detach(number)?;
+            return Ok(true);
+        }
+        self.show(number, file, version, validity)
+    }
+
+    /// Like [`Self::adopt`], whatever the readers have seen.
+    pub(crate) fn show(
+        &self,
+        number: u64,
+        file: &mut OpenFile,
+        version: Arc<Version>,
+        validity: Validity,
+    ) -> Result<bool> {
+        if self.with_inode(number, |inode| inode.update(version.node(), validity))? {
+            self.expire_status(number);
+        }
+        // A clean file can have a draft without changes, which has the old size.
+        file.draft = None;
+        file.is_placeholder &= version.node().size == 0;
+        let same =
+            file.version.clone().filter(|old| old.has_data_of(version.node()) && version.address().is_none());
+        Ok(file.set_version(same.unwrap_or(version)))
+    }
+
+    async fn has_grown(&self, number: u64, old: &Version, new: &Version) -> Result<bool> {
+        if new.node().size <= old.node().size {
+            return Ok(false);
+        }
+        let path = self.path(number)?;
+        let old_path = old.address().unwrap_or_else(|| path.clone());
+        let new_path = new.address().unwrap_or(path);
+        match self.server.call(|| old.file.is_prefix_of(&old_path, &new.file, &new_path)).await {
+            Err(Errno::ESTALE) => Ok(false),
+            result => result,
+        }
+    }
+}
+
+fn ignore_stale(result: Result<()>) -> Result<()> {
+    if result == Err(Errno::ESTALE) { Ok(()) } else { result }
+}

@@ -1,0 +1,89 @@
+//! Checks the quota before a `write` succeeds, because many programs ignore the errors of `close`.
+
+use fuser::Errno;
+use hay_http_client::api::WriteCheckRequest;
+
+use crate::FileSystem;
+use crate::cache::open_file::OpenFile;
+use crate::file_system::SpareQuota;
+use crate::limits::{CHUNK_BYTES, CLAIM_AHEAD_BYTES_MAX, SPARE_TTL, UNCHECKED_TIME};
+use crate::server::Result;
+
+impl FileSystem {
+    /// Fails unless the draft may have `size` bytes.
+    pub(crate) async fn claim_quota(
+        &self,
+        number: u64,
+        file: &mut OpenFile,
+        size: u64,
+        appends: bool,
+    ) -> Result<()> {
+        if size <= file.changes.claimed_size {
+            return Ok(());
+        }
+        let top = self.top(number);
+        if let Some(spare) = self.spare_quota.lock().get_mut(&top).filter(|spare| spare.expires > self.now())
+            && let Some(left) = spare.bytes.checked_sub(size - file.changes.claimed_size)
+        {
+            spare.bytes = left;
+            file.changes.claimed_size = size;
+            return Ok(());
+        }
+        let ahead = size.saturating_sub(file.stored_size()).min(CLAIM_AHEAD_BYTES_MAX);
+        match Box::pin(self.ask(number, file, size + ahead, appends)).await {
+            Err(Errno::EDQUOT) => {}
+            result => return result,
+        }
+        // Chunks in flight may have counted twice.
+        let draft = self.draft(file)?;
+        match draft.wait_for_chunks(true).await {
+            Ok(()) => draft.settle(),
+            Err(_) => draft.rewind().await,
+        }
+        Box::pin(self.ask(number, file, size, appends)).await
+    }
+
+    async fn ask(&self, number: u64, file: &mut OpenFile, size: u64, append: bool) -> Result<()> {
+        // Only a draft that the spill file has in full can do without its upload at the commit.
+        let local = file
+            .draft
+            .as_ref()
+            .filter(|draft| !draft.extents.has_discarded() && draft.extents.stored().is_empty());
+        let request = WriteCheckRequest {
+            path: self.real_path(number)?.absolute(),
+            size,
+            other_bytes: self.growth_of_others(number),
+            uploaded_bytes: local.map_or(0, |draft| draft.uploaded_bytes()),
+            append,
+        };
+        let spare = match self.server.attempt(self.client().check_write(&request)).await {
+            Ok(result) => SpareQuota { bytes: result.spare_bytes, expires: self.now() + SPARE_TTL },
+            Err(errno @ (Errno::EDQUOT | Errno::EACCES)) => return Err(errno),
+            // Programs continue during an outage, and their commits are deferred.
+            Err(Errno::EIO) => SpareQuota { bytes: u64::MAX, expires: self.now() + UNCHECKED_TIME },
+            Err(_) => SpareQuota { bytes: u64::MAX, expires: self.now() + SPARE_TTL },
+        };
+        let top = self.top(number);
+        let mut trees = self.spare_quota.lock();
+        trees.retain(|_, spare| spare.expires > self.now());
+        trees.insert(top, spare);
+        file.changes.claimed_size = size;
+        Ok(())
+    }
+
+    /// What the other drafts in the tree will add. Those that stream count on the server, except for a chunk.
+    fn growth_of_others(&self, number: u64) -> u64 {
+        let inodes = self.inodes.lock();
+        let top = inodes.top(number);
+        let others = inodes.open.iter().filter(|other| **other != number && inodes.top(**other) == top);
+        let drafts = others
+            .filter_map(|other| inodes.get(*other).ok())
+            .filter(|inode| inode.is_dirty && !inode.is_removed);
+        drafts
+            .map(|inode| {
+                inode.status.size.saturating_sub(inode.stored.as_ref().map_or(0, |node| node.size))
+                    % CHUNK_BYTES
+            })
+            .sum()
+    }
+}

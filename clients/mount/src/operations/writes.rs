@@ -1,0 +1,192 @@
+//! Changes the data and the attributes of files.
+
+use std::time::SystemTime;
+
+use fuser::Errno;
+use hay_common::limits::FILE_BYTES_MAX;
+use hay_http_client::remote::RemotePath;
+use hay_http_client::{Node, Precondition};
+
+use crate::FileSystem;
+use crate::cache::open_file::OpenFile;
+use crate::draft::Draft;
+use crate::file_system::Entry;
+use crate::limits::DIRTY_RANGES_MAX;
+use crate::operations::files::OpenMode;
+use crate::server::Result;
+use crate::status::Status;
+
+impl FileSystem {
+    pub(crate) fn draft<'f>(&self, file: &'f mut OpenFile) -> Result<&'f mut Draft> {
+        if file.draft.is_none() {
+            let draft =
+                self.data.evicting(|| Draft::new(&self.options.spill_directory, file.stored_size()))?;
+            file.draft = Some(Box::new(draft));
+        }
+        file.draft.as_deref_mut().ok_or(Errno::EIO)
+    }
+
+    fn mark_written(&self, number: u64, file: &mut OpenFile) -> Result<()> {
+        self.draft(file)?.mark_changed();
+        file.changes.has_failed = false;
+        file.changes.since.get_or_insert(self.now());
+        self.with_inode(number, |inode| {
+            (inode.is_dirty, inode.changed) = (true, self.wall_time());
+            (inode.status.size, inode.status.modified) = (file.size(), inode.changed);
+        })
+    }
+
+    /// With `appends`, `offset` is only the kernel's idea of the file's size, which may predate the open.
+    pub(crate) async fn write(&self, number: u64, offset: u64, bytes: &[u8], appends: bool) -> Result<()> {
+        let _paths = self.paths.read().await;
+        let mut file = self.file(number)?.write_owned().await;
+        let start = if appends { file.size() } else { offset };
+        let end = start.saturating_add(bytes.len() as u64);
+        if end > FILE_BYTES_MAX {
+            return Err(Errno::EFBIG);
+        }
+        let result = self.write_at(number, &mut file, start, bytes, appends).await;
+        result.inspect_err(|errno| file.changes.failed_write = Some((end, *errno)))?;
+        if start != offset {
+            // The kernel may have cached these bytes in the wrong place, and keeps those pages locked for now.
+            self.notify(move |kernel| kernel.drop_pages(number));
+        }
+        Ok(())
+    }
+
+    /// Whatever can fail comes first, so that a failed write leaves the file as it was.
+    async fn write_at(
+        &self,
+        number: u64,
+        file: &mut OpenFile,
+        start: u64,
+        bytes: &[u8],
+        appends: bool,
+    ) -> Result<()> {
+        let is_first = !self.is_dirty(number)? || (file.stays_empty() && !file.changes.sets_status);
+        let appended_from = file.changes.appended_from.or(is_first.then_some(start)).filter(|_| appends);
+        if file.is_orphan {
+            if self.draft(file)?.extents.count() > 10 * DIRTY_RANGES_MAX {
+                return Err(Errno::ENOSPC);
+            }
+        } else {
+            self.claim_quota(
+                number,
+                file,
+                file.size().max(start + bytes.len() as u64),
+                appended_from.is_some(),
+            )
+            .await?;
+            let extents = &self.draft(file)?.extents;
+            if extents.is_too_fragmented() {
+                Box::pin(self.commit(number, file)).await?;
+            } else if appended_from.is_none()
+                && let Some(chunk) = extents.full_chunk_before(start)
+            {
+                self.publisher(number, file)?.stream_chunk(self.draft(file)?, chunk).await?;
+            }
+        }
+        let draft = self.draft(file)?;
+        self.data.evicting(|| draft.write(start, bytes))?;
+        file.changes.appended_from = appended_from;
+        self.mark_written(number, file)
+    }
+
+    pub(crate) fn resize(&self, number: u64, file: &mut OpenFile, size: u64) -> Result<()> {
+        self.draft(file)?.resize(size)?;
+        file.changes.overwrites |= size == 0;
+        file.changes.appended_from = None;
+        file.changes.failed_write.take_if(|_| size == 0);
+        self.mark_written(number, file)?;
+        // The record must not name bytes that the spill file has lost.
+        if file.journal.is_some() { self.record(number, file) } else { Ok(()) }
+    }
+
+    /// Resizes a file that is open for writing.
+    pub(crate) async fn truncate(&self, number: u64, size: u64) -> Result<()> {
+        if size > FILE_BYTES_MAX {
+            return Err(Errno::EFBIG);
+        }
+        let mut file = self.file(number)?.write_owned().await;
+        if size > file.size() && !file.is_orphan {
+            let claimed = self.claim_quota(number, &mut file, size, false).await;
+            claimed.inspect_err(|errno| file.changes.failed_write = Some((size, *errno)))?;
+        }
+        self.resize(number, &mut file, size)
+    }
+
+    /// Resizes a file that the caller has not opened, and commits it.
+    pub(crate) async fn truncate_by_name(&self, number: u64, size: u64) -> Result<()> {
+        let keeps_pages = self.open(number, OpenMode { writes: true, ..OpenMode::default() }).await?;
+        let mut result = self.truncate(number, size).await;
+        if result.is_ok() {
+            result = self.sync(number).await;
+        }
+        if !keeps_pages {
+            self.file(number)?.write_owned().await.paged = None;
+        }
+        result.and(self.release(number, true).await)
+    }
+
+    /// Changes the mode or the time. On a changed file, they become part of the next commit.
+    pub(crate) async fn set_status(
+        &self,
+        number: u64,
+        mode: Option<u32>,
+        modified: Option<SystemTime>,
+    ) -> Result<Entry> {
+        self.check_not_read_only()?;
+        // The attribute that is not set is stored again, so it must be current.
+        self.status(number, false).await?;
+        let sets_status = mode.is_some() || modified.is_some();
+        if sets_status {
+            self.commit_appends(number).await?;
+        }
+        let _paths = self.paths.read().await;
+        let mut file = self.file(number)?.write_owned().await;
+        if sets_status && file.is_placeholder && file.writers > 0 {
+            self.mark_placeholder(number, &mut file)?;
+        }
+        if sets_status && let Some(draft) = &mut file.draft {
+            draft.mark_changed();
+            file.changes.sets_status = true;
+        }
+        let (old, stored) = self
+            .with_inode(number, |inode| (inode.status, inode.stored.clone().filter(|_| !inode.is_dirty)))?;
+        let status =
+            Status { mode: mode.unwrap_or(old.mode), modified: modified.unwrap_or(old.modified), ..old };
+        // The root of a tree has no id, and no entry that could hold attributes.
+        if let Some(stored) = stored.filter(|node| !(node.id.is_empty() && status.is_directory()))
+            && !file.is_orphan
+            && sets_status
+            && Status::of(&stored) != status
+        {
+            let condition = stored.etag.map_or(Precondition::None, Precondition::Matches);
+            let updated = self.store_status(&self.path(number)?, status, condition).await;
+            self.with_inode(number, |inode| match &updated {
+                // The response may already show a change by another client.
+                Ok(node) if node.etag == stored.etag && Status::of(node) == status => {
+                    (inode.stored, inode.updated_at) = (Some(node.clone()), self.now())
+                }
+                _ => inode.invalidate(self.now()),
+            })?;
+            updated?;
+        }
+        self.with_inode(number, |inode| {
+            (inode.status, inode.changed) = (status, self.wall_time());
+            self.entry(number, inode)
+        })
+    }
+
+    pub(crate) async fn store_status(
+        &self,
+        path: &RemotePath,
+        status: Status,
+        condition: Precondition,
+    ) -> Result<Node> {
+        let metadata = status.to_metadata();
+        let node = self.server.change(|| self.client().update_metadata(path, &metadata, condition)).await;
+        self.data.forget(path);
+        node
+    }
+}
