@@ -252,7 +252,9 @@ def test_rename_carries_no_acl_past_a_denial(tenant, s3, bucket):
 
 
 def test_s3_deletes_keep_directories_that_others_use(server, tenant, s3, bucket):
-    tenant.file("PUT", f"{bucket}/team/inbox/")
+    # An explicitly created directory would stay even without the grant.
+    tenant.file("PUT", f"{bucket}/team/inbox/first")
+    tenant.file("DELETE", f"{bucket}/team/inbox/first")
     grant(tenant, f"/{bucket}/team/", tenant.new_user(), "editor")
     s3.put_object(Bucket=bucket, Key="team/inbox/x")
     s3.delete_object(Bucket=bucket, Key="team/inbox/x")

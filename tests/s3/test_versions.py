@@ -139,8 +139,9 @@ def test_native_renames_that_touch_settings_or_versions_are_refused(tenant, s3, 
     s3.put_bucket_tagging(Bucket=tagged, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
     for name in [versioned, plain]:
         put(s3, name, "k")
+    put(s3, versioned, "d/k")
     for old, new in [
-        (f"{versioned}/k", f"{versioned}/l"),
+        (f"{versioned}/d/", f"{versioned}/e/"),
         (f"{versioned}/k", f"{plain}/l"),
         (f"{plain}/k", f"{versioned}/k"),
         (f"{versioned}/", "other/"),
@@ -153,8 +154,8 @@ def test_native_renames_that_touch_settings_or_versions_are_refused(tenant, s3, 
 
 
 def test_implicit_parents_go_with_their_last_object(tenant, s3, bucket):
-    kept = ["chunked", "granted", "marker", "shared"]
-    keys = [f"{name}/x/k" for name in ["gone", "made", *kept]]
+    kept = ["chunked", "granted", "made", "marker", "shared"]
+    keys = [f"{name}/x/k" for name in ["gone", *kept]]
     for key in [*keys, "marker/"]:
         put(s3, bucket, key)
     tenant.file("PUT", f"{bucket}/made/")

@@ -12,6 +12,7 @@
 mod applications;
 mod entries;
 mod limits;
+mod open_files;
 mod public_links;
 mod s3;
 mod undo;
@@ -40,7 +41,7 @@ use crate::{admin, offline};
 const CREATED_MS: u64 = 1_700_000_000_000;
 const DAY_MS: u64 = 24 * 3_600_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
-const NEWEST: &str = "stores-14";
+const NEWEST: &str = "stores-15";
 const ENGINES: [&str; 3] = ["rocksdb", "leveldb", "memory"];
 /// The master key that wraps the stores' secrets.
 const MASTER_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
@@ -387,6 +388,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     undo::fill(store, "2026").await;
     applications::fill(store, "2026").await;
     entries::fill(store, "2026").await;
+    open_files::fill(store, "2026").await;
     public_links::fill(store, "2026").await;
     limits::fill(store, "2026").await;
 
@@ -404,6 +406,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     undo::fill(store, "2027").await;
     applications::fill(store, "2027").await;
     entries::fill(store, "2027").await;
+    open_files::fill(store, "2027").await;
     public_links::fill(store, "2027").await;
     limits::fill(store, "2027").await;
 
@@ -640,6 +643,7 @@ async fn open(packed: &Path, engine: &str) {
             assert_eq!(response.status, if now_ms < CREATED_MS + DAY_MS { 200 } else { 401 });
         }
         limits::assert_kept(&store, unexpired).await;
+        open_files::assert_usable(&store, unexpired).await;
         continue_using(&store).await;
         let verify = AuditCommand::Verify { tenant: None, heads: Vec::new() };
         let verified = admin::audit::run(verify, store.server.context()).await.unwrap();

@@ -31,6 +31,7 @@ mod hash_access;
 mod hints;
 mod identities;
 mod invitations;
+mod leases;
 mod leaves;
 mod lifecycle;
 mod links;

@@ -34,7 +34,7 @@ const VersioningDialog = ({ bucket, isOn }) => {
     : html`<${Dialog} title="Turn on versioning" submit="Keep versions" onSubmit=${submit}>
         <p>Versions count against the quota. A lifecycle rule can delete old ones.</p>
         <${Notice} tone="warn"
-          >Files in this bucket can then never be renamed or moved, even if you suspend versioning.<//
+          >Folders can then never be renamed, nor files moved in or out, even if you suspend versioning.<//
         >
       <//>`;
 };

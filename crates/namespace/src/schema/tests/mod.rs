@@ -40,6 +40,7 @@ mod commands;
 mod events;
 mod features;
 mod key_layouts;
+mod leases;
 mod offsite;
 mod public_links;
 mod rows;

@@ -39,6 +39,7 @@ use crate::rows::{Batch, MemoryRows, Order, RenameOverlay, Rows, Walk};
 use crate::schema::charging::{Side, shared_content};
 use crate::schema::jobs::{CursorRow, queue_front};
 use crate::schema::keys::{self, Family};
+use crate::schema::leases::{LeaseRow, removal};
 use crate::schema::leaves::Part;
 use crate::schema::principals;
 use crate::schema::s3::multipart::{MultipartRow, PartRow};
@@ -582,6 +583,10 @@ pub fn check_invariants(engine: &dyn Engine) -> Counters {
     assert_eq!(rows_of::<EmptyValue>(&all_rows, Family::DrainQueue).len() as u64, counted.manifests_draining);
     counted.delete_queue = rows_of::<EmptyValue>(&all_rows, Family::DeleteQueue).len() as u64;
     counted.sessions = rows_of::<SessionRow>(&all_rows, Family::Session).len() as u64;
+    let leases = rows_of::<LeaseRow>(&all_rows, Family::Lease);
+    let removals: BTreeSet<_> = leases.iter().map(|(key, row)| removal(row.removal_ms, key)).collect();
+    let queued = all_rows.range(keys::all(Family::LeaseRemoval)).map(|(key, _)| key);
+    assert!(queued.eq(&removals), "each lease is queued for removal once");
     let idempotency = rows_of::<IdempotencyRow>(&all_rows, Family::Idempotency).len();
     assert_eq!(rows_of::<EmptyValue>(&all_rows, Family::IdempotencyExpiry).len(), idempotency);
     let row =

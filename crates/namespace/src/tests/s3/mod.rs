@@ -5,6 +5,7 @@ use hay_metadata::s3::*;
 use super::*;
 
 mod buckets;
+mod edits;
 mod histories;
 mod lifecycle;
 mod multipart;
