@@ -162,9 +162,18 @@ impl DirectoryCopy<'_> {
             for file in clashes.remove_from(&mut page.entries, page.next.is_some()) {
                 self.fail(&file.path, &name_clash_error());
             }
-            for entry in &page.entries {
+            for (index, entry) in page.entries.iter().enumerate() {
                 if self.fatal_error.is_some() {
                     break;
+                }
+                // A directory that its entries create also goes when S3 deletes them.
+                let is_child = |next: &Entry| {
+                    next.path.starts_with(&entry.path)
+                        && matches!(next.kind, EntryKind::File | EntryKind::Directory)
+                };
+                if entry.kind == EntryKind::Directory && page.entries.get(index + 1).is_some_and(is_child) {
+                    self.totals.directories += 1;
+                    continue;
                 }
                 self.start(entry);
                 while self.running.len() >= jobs {

@@ -449,7 +449,7 @@ impl DirectoryGet<'_> {
         // Writing through the link would overwrite another file, which the link's author chose.
         if root.may_be_restored_symlink(&relative) {
             if !self.restores_symlinks {
-                let message = "the local target is a relative symlink; add --symlinks to replace it";
+                let message = "the local target is a restored symlink; add --symlinks to replace it";
                 return self.fail(&entry.path, &CommandError::local(message));
             }
             root = root.replacing();

@@ -1,6 +1,5 @@
 //! What concerns the process behind a request: its signals, its waits, and the kernel's retries for it.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,12 +13,17 @@ use crate::operations::locks::{FLOCK_RANGE, LockChange};
 use crate::server::Result;
 
 /// A process, and the directory and name that it uses.
-pub type Call = (u32, u64, String);
+type Name = (u32, u64, String);
+
+pub struct Call {
+    pub name: Name,
+    pub inode: Option<u64>,
+}
 
 pub struct Callers {
     fs: Arc<FileSystem>,
-    /// When calls failed with `ESTALE`.
-    stale: Mutex<HashMap<Call, Duration>>,
+    /// When calls failed with `ESTALE`, and on which inode.
+    stale: Mutex<Vec<(Call, Duration)>>,
 }
 
 impl Callers {
@@ -28,21 +32,31 @@ impl Callers {
     }
 
     pub fn call_on(&self, context: &RequestContext, number: u64) -> Result<Call> {
-        self.fs.with_inode(number, |inode| (context.pid(), inode.parent, inode.name.clone()))
+        self.fs.with_inode(number, |inode| Call {
+            name: (context.pid(), inode.parent, inode.name.clone()),
+            inode: Some(number),
+        })
     }
 
     pub fn is_retry(&self, call: &Call) -> bool {
-        self.stale.lock().get(call).is_some_and(|time| *time + KERNEL_RETRY_TIME > self.fs.now())
+        self.stale.lock().iter().any(|failed| self.repeats(call, failed))
+    }
+
+    /// All invisible processes have the id 0. Only a different inode then shows that the name was looked up again.
+    fn repeats(&self, call: &Call, (failed, time): &(Call, Duration)) -> bool {
+        let is_certain = call.name.0 != 0 || call.inode.is_none() || call.inode != failed.inode;
+        call.name == failed.name && is_certain && *time + KERNEL_RETRY_TIME > self.fs.now()
     }
 
     /// A call that `ends` the system call clears its mark.
     pub fn note<T>(&self, call: Call, ends: bool, result: Result<T>) -> Result<T> {
         let mut stale = self.stale.lock();
-        if matches!(result, Err(Errno::ESTALE)) {
-            stale.retain(|_, time| *time + KERNEL_RETRY_TIME > self.fs.now());
-            stale.insert(call, self.fs.now());
-        } else if ends {
-            stale.remove(&call);
+        stale.retain(|(_, time)| *time + KERNEL_RETRY_TIME > self.fs.now());
+        let is_stale = matches!(result, Err(Errno::ESTALE));
+        match stale.iter().position(|failed| self.repeats(&call, failed)) {
+            Some(index) if ends || is_stale => drop(stale.swap_remove(index)),
+            None if is_stale => stale.push((call, self.fs.now())),
+            _ => {}
         }
         result
     }

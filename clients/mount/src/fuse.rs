@@ -28,7 +28,7 @@ use rustix::fs::OFlags;
 
 use crate::FileSystem;
 use crate::attributes::{FileKind, PERMISSION_BITS};
-use crate::callers::Callers;
+use crate::callers::{Call, Callers};
 use crate::file_system::Entry;
 use crate::limits::{BLOCK_BYTES, IO_BYTES, METADATA_TTL, UNLIMITED_BYTES, UNLIMITED_FILES, WRITE_BYTES_MAX};
 use crate::operations::files::OpenMode;
@@ -75,13 +75,23 @@ impl Fuse {
         FileHandle(self.next_handle.fetch_add(2, Ordering::Relaxed) + u64::from(writes))
     }
 
+    fn opening(&self, call: &Call, flags: OpenFlags) -> OpenMode {
+        let mode = open_mode(flags);
+        OpenMode {
+            pid: call.name.0,
+            descriptor: self.new_handle(mode.writes).0,
+            is_retry: self.callers.is_retry(call),
+            ..mode
+        }
+    }
+
     fn opened(&self, mode: OpenMode, keeps_pages: bool) -> OpenResponse {
         let mut flags = FopenFlags::empty();
         flags.set(FopenFlags::FOPEN_KEEP_CACHE, keeps_pages);
         flags.set(FopenFlags::FOPEN_NOFLUSH, !mode.writes);
         // The page cache splits writes, and another client's append could land between the pieces.
         flags.set(FopenFlags::FOPEN_DIRECT_IO, mode.only_appends());
-        OpenResponse::new(self.new_handle(mode.writes), flags)
+        OpenResponse::new(FileHandle(mode.descriptor), flags)
     }
 
     fn attributes(&self, entry: Entry) -> FileAttr {
@@ -208,7 +218,9 @@ impl AsyncFilesystem for Fuse {
     ) -> Result<AttrResponse> {
         // A new owner is ignored. Refusing it would fail `tar x`, `cp -a` and `rsync -a` for root.
         match changes.size {
-            Some(size) if handle.is_some_and(is_writer) => self.fs.truncate(inode.0, size).await?,
+            Some(size) if handle.is_some_and(is_writer) => {
+                self.fs.truncate(inode.0, size, handle.map(|handle| handle.0)).await?
+            }
             Some(size) => self.fs.truncate_by_name(inode.0, size).await?,
             None => {}
         }
@@ -282,9 +294,8 @@ impl AsyncFilesystem for Fuse {
         owner: Owner,
     ) -> Result<(EntryResponse, OpenResponse)> {
         let name = parse_name(name)?;
-        let call = (context.pid(), parent.0, name.to_owned());
-        let open =
-            OpenMode { pid: context.pid(), is_retry: self.callers.is_retry(&call), ..open_mode(flags) };
+        let call = Call { name: (context.pid(), parent.0, name.to_owned()), inode: None };
+        let open = self.opening(&call, flags);
         let created =
             Box::pin(self.fs.create_or_open(parent.0, name, self.creation(mode, owner), open)).await;
         Ok((self.entry(self.callers.note(call, true, created)?), self.opened(open, false)))
@@ -329,8 +340,7 @@ impl AsyncFilesystem for Fuse {
         _: bool,
     ) -> Result<OpenResponse> {
         let call = self.callers.call_on(context, inode.0)?;
-        let mode =
-            OpenMode { pid: context.pid(), is_retry: self.callers.is_retry(&call), ..open_mode(flags) };
+        let mode = self.opening(&call, flags);
         let opened = self.callers.killable(context, self.fs.open(inode.0, mode)).await;
         Ok(self.opened(mode, self.callers.note(call, true, opened)?))
     }
@@ -447,6 +457,8 @@ impl AsyncFilesystem for Fuse {
         _: Option<LockOwner>,
         _: bool,
     ) -> Result<()> {
+        // A failure stays with the draft.
+        let _ = self.fs.commit_truncation(inode.0, handle.0).await;
         self.fs.unlock(inode.0, |_, lease| lease.descriptor == handle.0).await;
         self.fs.release(inode.0, is_writer(handle)).await
     }

@@ -50,6 +50,8 @@ pub const LOG_TIME_LEAD_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// How long the row of an expired lock stays. Until another holder wants the lock, its holder can renew it.
 pub const LOCK_KEPT: Duration = Duration::from_secs(24 * 3600);
+/// The same for a lock on a removed file, whose id cannot be checked.
+pub const REMOVED_LOCK_KEPT: Duration = Duration::from_secs(300);
 /// Holders of locks on one file.
 pub const LOCK_HOLDERS_MAX: usize = 4096;
 /// How long a handle keeps a file that has left its path.

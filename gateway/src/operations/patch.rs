@@ -259,14 +259,22 @@ async fn try_patch(
 /// retry.
 async fn create_for_append(app: &Arc<App>, target: &Target, data: &PatchBody) -> Result<Put, Failure> {
     let condition = Condition { if_none_match_any: true, ..target.put.condition.clone() };
-    // A retry would not help if a lease or an anchor is what failed.
-    let has_condition = token(&target.caller)
-        .options
-        .is_some_and(|options| options.anchor.is_some() || options.lease.is_some());
-    let must_exist = condition.if_match_any || !condition.if_match.is_empty() || has_condition;
+    let must_exist = condition.if_match_any || !condition.if_match.is_empty();
     let put = PutFile { condition, ..target.put.clone() };
     match build_file(app, &Target { put, ..target.clone() }, &[data.segment()], &[]).await {
         Err(error) if error.code == ErrorCode::PreconditionFailed && !must_exist => {
+            // A retry would not help if a lease or an anchor is what failed.
+            let caller = token(&target.caller);
+            if caller.options.is_some()
+                && app
+                    .deps
+                    .filer
+                    .resolve(caller, target.put.path.clone(), ChunkRange::default())
+                    .await
+                    .is_err()
+            {
+                return Err(error);
+            }
             let message = "another request created the file concurrently; try again";
             Err(Failure::new(ErrorCode::SourceChanged, message))
         }

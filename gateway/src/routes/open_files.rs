@@ -39,6 +39,7 @@ pub(super) fn operations() -> Vec<Operation> {
                 ErrorCode::NotDirectory,
                 ErrorCode::IsLink,
                 ErrorCode::ShareWithdrawn,
+                ErrorCode::QuotaExceeded,
                 ErrorCode::StorageFull,
             ]),
         Operation::post("/api/nfs/writes/check", "checkWrite", AccessLevel::Editor)

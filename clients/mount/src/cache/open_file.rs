@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use fuser::Errno;
 use hay_common::ids::ContentHash;
+use rangemap::RangeMap;
 
 use crate::draft::Draft;
 use crate::pending::Journal;
@@ -40,14 +41,16 @@ pub struct Changes {
     pub since: Option<Duration>,
     /// Whether a writer emptied the file, so that the commit replaces any version.
     pub overwrites: bool,
+    /// The descriptor through which it did.
+    pub emptied_by: Option<u64>,
     /// Where the new bytes start, if all of them were written with `O_APPEND`.
     pub appended_from: Option<u64>,
     /// Whether the mode or the time was set.
     pub sets_status: bool,
     /// The size up to which the quota has been checked.
     pub claimed_size: u64,
-    /// The end and the error of a write that failed.
-    pub failed_write: Option<(u64, Errno)>,
+    /// The ranges of failed writes that have not been written since.
+    pub failed_writes: RangeMap<u64, Errno>,
     /// Whether a writer has been told that the draft could not be committed.
     pub has_failed: bool,
 }
@@ -80,8 +83,8 @@ impl OpenFile {
 
     /// The error of a failed write, if the draft would replace a whole file with a fragment.
     pub fn fragment_error(&self) -> Option<Errno> {
-        let (end, errno) = self.changes.failed_write?;
-        (self.changes.overwrites && self.stored_size() > 0 && self.size() < end).then_some(errno)
+        let (_, errno) = self.changes.failed_writes.iter().next()?;
+        (self.changes.overwrites && self.stored_size() > 0).then_some(*errno)
     }
 
     pub fn method(&self) -> Method {

@@ -51,6 +51,8 @@ pub struct Draft {
     pub upload: Option<Upload>,
     /// The last commit, while its outcome is unknown.
     pub attempt: Option<Attempt>,
+    /// A record on local disk relies on the spill file, so nothing more is discarded.
+    pub is_recorded: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -93,6 +95,7 @@ impl SavedDraft {
         Draft {
             extents: Extents::from_saved(&self.extents),
             spill: Spill { file },
+            is_recorded: true,
             upload,
             attempt: self.attempt.clone(),
         }
@@ -106,6 +109,7 @@ impl Draft {
             spill: Spill::new(directory)?,
             upload: None,
             attempt: None,
+            is_recorded: false,
         })
     }
 
@@ -155,7 +159,7 @@ impl Draft {
         let Some(upload) = &mut self.upload else { return };
         while let Some(chunk) = upload.recent.pop_front_if(|chunk| chunk.request.is_none()) {
             upload.settled += 1;
-            if !self.spill.is_too_large() {
+            if self.is_recorded || !self.spill.is_too_large() {
                 continue;
             }
             for range in self.extents.discard(&chunk.extents) {

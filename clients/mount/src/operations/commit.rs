@@ -39,6 +39,15 @@ impl FileSystem {
         self.sync(number).await
     }
 
+    /// Commits a truncation whose `flush` was skipped, although others keep the file open, as they do with a log.
+    pub(crate) async fn commit_truncation(&self, number: u64, descriptor: u64) -> Result<()> {
+        let file = self.file(number)?.read_owned().await;
+        let is_due =
+            file.writers > 1 && file.changes.emptied_by == Some(descriptor) && !file.changes.has_failed;
+        drop(file);
+        if is_due { Box::pin(self.sync(number)).await } else { Ok(()) }
+    }
+
     /// Makes the next commit replace a placeholder, even if nothing is written.
     pub(crate) fn mark_placeholder(&self, number: u64, file: &mut OpenFile) -> Result<()> {
         if file.is_placeholder {

@@ -58,6 +58,7 @@ impl FileSystem {
         let lease = self.fences(number).into_iter().next();
         let plan = self.plan(number, file, lease)?;
         let record = self.describe(file, plan)?;
+        self.draft(file)?.is_recorded = true;
         let spill = self.draft(file)?.spill.file.clone();
         self.save(&mut file.journal, &spill, &record)
     }
@@ -119,7 +120,13 @@ impl FileSystem {
         }
         let is_worthless = file.fragment_error().is_some() && file.size() == 0;
         if !is_worthless {
-            let _ = self.record(number, file);
+            if self.record(number, file).is_err()
+                && let Some(journal) = &file.journal
+            {
+                // An earlier record would store only a part. Without one, the data stays listed.
+                journal.remove_record();
+                let _ = self.record(number, file);
+            }
             // An upload with the only copy of some data must stay.
             let draft = file.draft.take();
             if let Some(version) = &file.version

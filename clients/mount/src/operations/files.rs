@@ -20,6 +20,7 @@ pub struct OpenMode {
     pub truncates: bool,
     pub is_exclusive: bool,
     pub pid: u32,
+    pub descriptor: u64,
     /// The kernel has looked the name up again after `ESTALE`, and would pass a second one to the program.
     pub is_retry: bool,
 }
@@ -65,6 +66,9 @@ impl FileSystem {
         if mode.writes {
             file.writers += 1;
             file.opener = mode.pid;
+        }
+        if mode.truncates {
+            file.changes.emptied_by = Some(mode.descriptor);
         }
         self.inodes.lock().count_handle(number, self.now())
     }

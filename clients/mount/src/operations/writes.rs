@@ -42,11 +42,15 @@ impl FileSystem {
         let mut file = self.file(number)?.write_owned().await;
         let start = if appends { file.size() } else { offset };
         let end = start.saturating_add(bytes.len() as u64);
+        if bytes.is_empty() {
+            return Ok(());
+        }
         if end > FILE_BYTES_MAX {
             return Err(Errno::EFBIG);
         }
         let result = self.write_at(number, &mut file, start, bytes, appends).await;
-        result.inspect_err(|errno| file.changes.failed_write = Some((end, *errno)))?;
+        result.inspect_err(|errno| file.changes.failed_writes.insert(start..end, *errno))?;
+        file.changes.failed_writes.remove(start..end);
         if start != offset {
             // The kernel may have cached these bytes in the wrong place, and keeps those pages locked for now.
             self.notify(move |kernel| kernel.drop_pages(number));
@@ -63,7 +67,8 @@ impl FileSystem {
         bytes: &[u8],
         appends: bool,
     ) -> Result<()> {
-        let is_first = !self.is_dirty(number)? || (file.stays_empty() && !file.changes.sets_status);
+        let is_first = !self.is_dirty(number)?
+            || (file.stays_empty() && !file.changes.sets_status && self.draft(file)?.attempt.is_none());
         let appended_from = file.changes.appended_from.or(is_first.then_some(start)).filter(|_| appends);
         if file.is_orphan {
             if self.draft(file)?.extents.count() > 10 * DIRTY_RANGES_MAX {
@@ -96,21 +101,27 @@ impl FileSystem {
         self.draft(file)?.resize(size)?;
         file.changes.overwrites |= size == 0;
         file.changes.appended_from = None;
-        file.changes.failed_write.take_if(|_| size == 0);
+        if size == 0 {
+            file.changes.failed_writes.clear();
+        }
         self.mark_written(number, file)?;
         // The record must not name bytes that the spill file has lost.
         if file.journal.is_some() { self.record(number, file) } else { Ok(()) }
     }
 
     /// Resizes a file that is open for writing.
-    pub(crate) async fn truncate(&self, number: u64, size: u64) -> Result<()> {
+    pub(crate) async fn truncate(&self, number: u64, size: u64, descriptor: Option<u64>) -> Result<()> {
         if size > FILE_BYTES_MAX {
             return Err(Errno::EFBIG);
         }
         let mut file = self.file(number)?.write_owned().await;
         if size > file.size() && !file.is_orphan {
             let claimed = self.claim_quota(number, &mut file, size, false).await;
-            claimed.inspect_err(|errno| file.changes.failed_write = Some((size, *errno)))?;
+            claimed.inspect_err(|errno| file.changes.failed_writes.insert(size - 1..size, *errno))?;
+            file.changes.failed_writes.remove(size - 1..size);
+        }
+        if size == 0 {
+            file.changes.emptied_by = descriptor;
         }
         self.resize(number, &mut file, size)
     }
@@ -118,7 +129,7 @@ impl FileSystem {
     /// Resizes a file that the caller has not opened, and commits it.
     pub(crate) async fn truncate_by_name(&self, number: u64, size: u64) -> Result<()> {
         let keeps_pages = self.open(number, OpenMode { writes: true, ..OpenMode::default() }).await?;
-        let mut result = self.truncate(number, size).await;
+        let mut result = self.truncate(number, size, None).await;
         if result.is_ok() {
             result = self.sync(number).await;
         }

@@ -1,6 +1,7 @@
 //! Finishes deferred commits, each at most once.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use tokio::task::block_in_place;
 use super::journal::{Journal, Record, data_files};
 use crate::data::Data;
 use crate::draft::Draft;
-use crate::limits::PENDING_PAUSE;
+use crate::limits::{OPTIONAL_REQUEST_TIMEOUT, PENDING_PAUSE, RETRY_PAUSE};
 use crate::publish::{Method, Plan, Publisher, new_attempt, settle};
 use crate::server::{Result, Server};
 use crate::version::Version;
@@ -85,7 +86,10 @@ impl Finisher {
             false => *waiting == path.absolute(),
         };
         let must_wait = self.waiting.lock().values().any(is_affected);
-        if must_wait { Box::pin(self.finish_all(false)).await } else { Ok(()) }
+        if must_wait && Box::pin(self.finish_all(false)).await?.iter().any(is_affected) {
+            return Err(Errno::EIO);
+        }
+        Ok(())
     }
 
     /// Runs until it is cancelled.
@@ -108,7 +112,7 @@ impl Finisher {
         Ok(principal)
     }
 
-    fn scan(&self, includes_refused: bool) -> Vec<PathBuf> {
+    fn scan(&self, includes_refused: bool) -> BTreeMap<PathBuf, String> {
         let principal = self.principal.lock().clone();
         let mut waiting = self.waiting.lock();
         waiting.clear();
@@ -121,23 +125,50 @@ impl Finisher {
             }
         }
         self.accepted.lock().retain(|data| waiting.contains_key(data));
-        waiting.keys().cloned().collect()
+        waiting.clone()
     }
 
-    pub(crate) async fn finish_all(&self, includes_refused: bool) -> Result<()> {
+    /// Returns the paths of the closed files that still wait. The commits of one path keep their order.
+    async fn finish_all(&self, includes_refused: bool) -> Result<Vec<String>> {
         let _running = self.running.lock().await;
-        for data in self.scan(includes_refused) {
-            let Ok((journal, record, spill)) = Journal::open(&data) else { continue };
-            if self.identify().await? == record.principal {
-                let draft = record.draft.restore(spill, &self.server);
-                Box::pin(self.finish(journal, record, draft)).await;
+        let mut unfinished = Vec::new();
+        for (data, path) in self.scan(includes_refused) {
+            if unfinished.contains(&path) {
+                continue;
             }
+            let is_waiting = match self.open(&data).await {
+                Ok((journal, record, spill)) if self.identify().await? == record.principal => {
+                    let draft = record.draft.restore(spill, &self.server);
+                    !Box::pin(self.finish(journal, record, draft)).await
+                }
+                Ok(_) => false,
+                Err(error) => self.is_taken(&data, &error),
+            };
+            unfinished.extend(is_waiting.then_some(path));
         }
         self.scan(false);
-        Ok(())
+        Ok(unfinished)
     }
 
-    async fn finish(&self, mut journal: Journal, mut record: Record, mut draft: Draft) {
+    /// Whether another mount is finishing a commit of this one. Other locked commits may belong to open files.
+    fn is_taken(&self, data: &PathBuf, error: &io::Error) -> bool {
+        error.kind() == io::ErrorKind::WouldBlock && self.accepted.lock().contains(data)
+    }
+
+    async fn open(&self, data: &PathBuf) -> io::Result<(Journal, Record, Arc<File>)> {
+        let deadline = self.server.clock.monotonic() + OPTIONAL_REQUEST_TIMEOUT;
+        loop {
+            match Journal::open(data) {
+                Err(error) if self.is_taken(data, &error) && self.server.clock.monotonic() < deadline => {
+                    tokio::time::sleep(RETRY_PAUSE).await
+                }
+                opened => return opened,
+            }
+        }
+    }
+
+    /// Returns false if the commit must be tried again.
+    async fn finish(&self, mut journal: Journal, mut record: Record, mut draft: Draft) -> bool {
         let result = self.store(&mut journal, &mut record, &mut draft).await;
         let upload = if result.is_ok() { draft.upload.take() } else { draft.take_upload() };
         if let Some(upload) = upload {
@@ -163,6 +194,7 @@ impl Finisher {
                 let _ = self.save(&mut journal, &mut record, &draft);
             }
         }
+        result != Err(Errno::EIO)
     }
 
     fn save(&self, journal: &mut Journal, record: &mut Record, draft: &Draft) -> Result<()> {

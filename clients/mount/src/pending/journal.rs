@@ -119,7 +119,11 @@ impl Journal {
     /// If the files survive a crash, their attempt shows that they are done.
     pub fn remove(self) {
         let _ = fs::remove_file(&self.data);
-        let _ = fs::remove_file(self.data.with_extension(RECORD_EXTENSION));
+        self.remove_record();
         drop(self.locked);
+    }
+
+    pub fn remove_record(&self) {
+        let _ = fs::remove_file(self.data.with_extension(RECORD_EXTENSION));
     }
 }

@@ -310,7 +310,7 @@ fn apply_action(
         Action::PutStaged(request) => staging::put_staged(context, auth, request),
         Action::AddReferences(request) => manifest::add_references(context, auth, request),
         Action::AbandonManifest { manifest } => manifest::abandon(context, auth, *manifest),
-        Action::MakeDirectory(request) => directory::make_directory(context, auth, request),
+        Action::MakeDirectory(request) => directory::make_permanent_directory(context, auth, request),
         Action::Delete(request) => delete::delete(context, auth, request, None),
         Action::ContinueDelete(directory_id, request) => {
             delete::delete(context, auth, request, Some(*directory_id))

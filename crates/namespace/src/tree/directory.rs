@@ -139,6 +139,24 @@ pub(crate) fn check_condition(
     Ok(())
 }
 
+/// Like [`make_directory`], for one that a user has named. It stays when S3 deletes its last object.
+pub(crate) fn make_permanent_directory(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    request: &MakeDirectory,
+) -> OpResult<Answer> {
+    let answer = make_directory(context, auth, request)?;
+    if context.version >= leases::SINCE
+        && !request.path.is_empty()
+        && let Some(mut row) = entry_at(context.batch, auth.tenant, &request.path)?
+        && !row.attributes.contains(&Attribute::Permanent)
+    {
+        row.attributes.push(Attribute::Permanent);
+        context.batch.put(keys::entry(auth.tenant, request.path.as_bytes()), &row);
+    }
+    Ok(answer)
+}
+
 /// Creates a directory and its missing parents.
 pub(crate) fn make_directory(
     context: &mut Context<'_, '_>,
@@ -152,15 +170,6 @@ pub(crate) fn make_directory(
             return refuse(ErrorCode::IsDirectory, format!("directory {:?} already exists", request.path));
         }
         make_explicit(context, tenant, path.as_str(), &existing);
-        if context.version >= leases::SINCE
-            && !path.is_root()
-            && !existing.attributes.contains(&Attribute::Permanent)
-        {
-            let mut row = existing.clone();
-            row.attributes.retain(|attribute| *attribute != Attribute::Implicit);
-            row.attributes.push(Attribute::Permanent);
-            context.batch.put(keys::entry(tenant, path.as_str().as_bytes()), &row);
-        }
         return Ok(Answer::Directory { id: existing.id, created: false, modified_ms: existing.modified_ms });
     }
     check_name_available(context.batch, tenant, path.as_str())?;
@@ -168,8 +177,8 @@ pub(crate) fn make_directory(
     let usage_before = quota::usage(context.batch, tenant)?;
     let missing_directories = missing_parents(context.batch, tenant, path)?;
     make_parents(context, tenant, &missing_directories, request.directory_seed)?;
-    let mut row = EntryRow::directory(request.entry_id, context.wall_ms);
-    row.attributes.extend((context.version >= leases::SINCE).then_some(Attribute::Permanent));
+    let row = EntryRow::directory(request.entry_id, context.wall_ms);
+
     context.batch.put(keys::entry(tenant, path.as_str().as_bytes()), &row);
     context.update_usage(tenant, |u| u.directories += 1)?;
     quota::enforce(context, tenant, &usage_before)?;

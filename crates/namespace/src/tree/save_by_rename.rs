@@ -14,9 +14,9 @@ use crate::rows::OpResult;
 use crate::schema::keys;
 use crate::schema::values::{Attribute, EntryRow, FileSummary, ObjectEvent, TreeChange};
 use crate::tree::directory::{shared_entries, track_path_size};
-use crate::tree::feed::append_events;
+use crate::tree::feed::{append_events, append_object_event};
 use crate::tree::saved::trash;
-use crate::tree::versioning::history::{add_marker, release, supersede};
+use crate::tree::versioning::history::{add_marker, needs_marker, release, supersede};
 use crate::tree::versioning::lock::{apply_default_retention, check_not_imported};
 use crate::tree::versioning::relabel::keep_labels;
 
@@ -28,9 +28,13 @@ pub(super) fn save_by_rename(
     mut file: EntryRow,
     mut old: Option<EntryRow>,
 ) -> OpResult<EntryId> {
+    // An empty file that replaces another is a real one.
+    if old.is_some() || !file.is_placeholder() {
+        file.attributes.retain(|attribute| *attribute != Attribute::Placeholder);
+    }
     let Rename { from, to, directory_seed: seed, .. } = request;
     let settings = settings_at(context.batch, tenant, Address::parse(to).original)?.unwrap_or_default();
-    if settings.versioning == Versioning::Off {
+    if settings.versioning == Versioning::Off || !needs_marker(context.batch, tenant, from, &file)? {
         context.batch.remove(keys::entry(tenant, from.as_bytes()));
     } else {
         leave_version(context, tenant, request, &mut file, settings.versioning)?;
@@ -57,7 +61,9 @@ pub(super) fn save_by_rename(
         path: to.clone(),
         file: FileSummary::of(&file.content),
     };
-    let event = (!file.is_placeholder()).then(|| ObjectEvent::created(context.operation, &file));
+    let version = (settings.versioning != Versioning::Off).then(|| file.version_id());
+    let event = (!file.is_placeholder())
+        .then(|| ObjectEvent { version, ..ObjectEvent::created(context.operation, &file) });
     append_events(context, tenant, [(change, event)])?;
     Ok(file.id)
 }
@@ -78,7 +84,7 @@ fn leave_version(
     })?;
     let mut left = file.clone();
     take_grants(&mut left);
-    add_marker(
+    let marker = add_marker(
         context,
         tenant,
         &request.from,
@@ -86,6 +92,7 @@ fn leave_version(
         versioning,
         request.directory_seed.rotate_left(64),
     )?;
+    append_object_event(context, tenant, &request.from, file.id, ObjectEvent::marker_created(marker))?;
     file.modified_ms = context.wall_ms;
     for attribute in &mut file.attributes {
         if let Attribute::Object(object) = attribute {

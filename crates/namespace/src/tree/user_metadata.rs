@@ -44,7 +44,9 @@ pub(crate) fn update(
     check_attributes(None, &pairs)?;
     let mut attributes = existing.attributes.clone();
     // An implicit directory would disappear with its last object.
-    attributes.retain(|attribute| !matches!(attribute, Attribute::UserMetadata(_) | Attribute::Implicit));
+    attributes.retain(|attribute| {
+        !matches!(attribute, Attribute::UserMetadata(_) | Attribute::Implicit | Attribute::Placeholder)
+    });
     attributes.extend(file_attributes(None, &pairs));
     if existing.content == Content::Directory {
         let change = TreeChange::DirectoryUpdated { id: existing.id, path: path.to_owned() };

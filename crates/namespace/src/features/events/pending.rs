@@ -163,7 +163,12 @@ fn effects(row: &ChangeRow) -> Vec<Effect<'_>> {
             bare("ObjectRemoved:RenameDirectory", from.as_str(), true),
             bare("ObjectCreated:RenameDirectory", path, true),
         ],
-        TreeChange::Renamed { from, file: Some(_), .. } => vec![bare("ObjectRemoved:Delete", from, false)],
+        // A placeholder has no event, and a delete marker has a record of its own.
+        TreeChange::Renamed { from, file: Some(_), .. }
+            if row.event.is_some_and(|event| event.version.is_none()) =>
+        {
+            vec![bare("ObjectRemoved:Delete", from, false)]
+        }
         _ => Vec::new(),
     };
     if let Some(object) = row.event {

@@ -118,7 +118,9 @@ pub(super) fn hold(
             quota::total_bytes_after(context, auth.tenant, 0, entry.content.size())?;
         }
         let change = if is_displaced { Totals::plus } else { Totals::minus };
+        let usage_before = quota::usage(context.batch, auth.tenant)?;
         count(context, auth.tenant, &mut set, change, totals_of(&entry))?;
+        quota::enforce(context, auth.tenant, &usage_before)?;
     }
     let removal_ms = context.expiry_after(HANDLE_TTL);
     let id = set.id;

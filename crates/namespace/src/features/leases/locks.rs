@@ -6,7 +6,7 @@ use hay_metadata::leases::{LeaseAnswer, LockRange, SetLocks};
 
 use super::rows;
 use crate::command::Context;
-use crate::limits::{LOCK_HOLDERS_MAX, LOCK_KEPT};
+use crate::limits::{LOCK_HOLDERS_MAX, LOCK_KEPT, REMOVED_LOCK_KEPT};
 use crate::rows::{OpResult, Order, Rows, Walk, entry_at, refuse};
 use crate::schema::leases::{LeaseRow, Leased};
 use crate::schema::path::EntryPath;
@@ -41,12 +41,24 @@ pub(super) fn set(
         }
         return Ok(LeaseAnswer::Done);
     }
+    // Access was checked for the path, so the id must belong to it. That cannot be shown for a removed file.
+    let (path, removal_ms) = match &old {
+        _ if is_at(context, auth, &request.path, request)? => {
+            (Some(request.path.clone()), context.expiry_after(LOCK_KEPT))
+        }
+        // The file may have moved out of the holder's reach, so its locks neither grow nor last for ever.
+        Some(old) if old.path.as_ref() == Some(&request.path) && old.ranges == request.ranges => {
+            (old.path.clone(), old.removal_ms)
+        }
+        _ if request.is_removed => (None, context.expiry_after(REMOVED_LOCK_KEPT)),
+        _ => return has_moved(request),
+    };
     let row = LeaseRow {
-        removal_ms: context.expiry_after(LOCK_KEPT),
+        removal_ms,
         expires_ms: context.expiry_after(LOCK_TTL),
         sequence: request.sequence,
         ranges: request.ranges.clone(),
-        path: verified_path(context, auth, request, old.as_ref())?,
+        path,
     };
     let is_renewal = old.is_some_and(|old| old.ranges == row.ranges && old.path == row.path);
     if !is_renewal && let Some(conflict) = displace_others(context, auth, request, &row)? {
@@ -58,22 +70,13 @@ pub(super) fn set(
     Ok(LeaseAnswer::Done)
 }
 
-/// Access was checked for the path, so the id must belong to it. That cannot be shown for a removed file.
-fn verified_path(
-    context: &Context<'_, '_>,
-    auth: &TokenRow,
-    request: &SetLocks,
-    old: Option<&LeaseRow>,
-) -> OpResult<Option<String>> {
-    let path = EntryPath::stored(&request.path)?.as_str();
-    if entry_at(context.batch, auth.tenant, path)?.is_some_and(|entry| entry.id == request.entry) {
-        return Ok(Some(path.to_owned()));
-    }
-    match old {
-        Some(old) if old.path.as_deref() == Some(path) => Ok(old.path.clone()),
-        _ if request.is_removed => Ok(None),
-        _ => refuse(ErrorCode::NotFound, format!("{path:?} is not the file with this id; look it up again")),
-    }
+fn is_at(context: &Context<'_, '_>, auth: &TokenRow, path: &str, request: &SetLocks) -> OpResult<bool> {
+    let entry = entry_at(context.batch, auth.tenant, EntryPath::stored(path)?.as_str())?;
+    Ok(entry.is_some_and(|entry| entry.id == request.entry))
+}
+
+fn has_moved<T>(request: &SetLocks) -> OpResult<T> {
+    refuse(ErrorCode::NotFound, format!("{:?} is not the file with this id; look it up again", request.path))
 }
 
 /// Returns a lock that prevents `wanted`. If there is none, ends the expired leases that are in the way.
@@ -95,7 +98,12 @@ fn displace_others(
     let is_full = others.len() >= LOCK_HOLDERS_MAX;
     let mut displaced = Vec::new();
     for (key, other) in &others {
-        // A false claim that a file was removed must not block those who have access to it.
+        // A false claim that a file was removed must not affect those who have access to it.
+        if let (None, Some(path)) = (&wanted.path, &other.path)
+            && is_at(context, auth, path, request)?
+        {
+            return has_moved(request);
+        }
         let yields =
             other.expires_ms <= context.timestamp_ms() || (other.path.is_none() && wanted.path.is_some());
         let conflict =

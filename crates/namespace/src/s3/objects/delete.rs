@@ -166,6 +166,7 @@ fn remove(context: &mut Context<'_, '_>, target: Target<'_>, version: Version) -
     }
     match path.ends_with('/') {
         true => folders::delete_marker(context, tenant, path, entry)?,
+        false if entry.is_placeholder() => folders::remove_entry(context, tenant, path, entry, None)?,
         false => folders::remove_entry(context, tenant, path, entry, Some(event))?,
     }
     folders::remove_empty_parents(context, tenant, path, top)

@@ -65,6 +65,17 @@ pub(crate) fn newest(rows: &dyn Rows, tenant: TenantId, path: &str) -> Result<Ar
     Ok(Some((parse(&key)?.1, EntryRow::decode(&value)?)))
 }
 
+/// Whether the removal of `entry` needs a delete marker. That of a placeholder must leave no trace.
+pub(crate) fn needs_marker(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    path: &str,
+    entry: &EntryRow,
+) -> Result<bool, RowsError> {
+    Ok(!entry.is_placeholder()
+        || newest(rows, tenant, path)?.is_some_and(|(_, newest)| !newest.delete_marker))
+}
+
 fn newest_number(rows: &dyn Rows, tenant: TenantId, path: &str) -> Result<u64, RowsError> {
     Ok(newest(rows, tenant, path)?.map_or(0, |(number, _)| number))
 }

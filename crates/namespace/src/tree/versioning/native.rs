@@ -8,7 +8,7 @@ use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::{ObjectEncryption, VersionId, Versioning};
 use hay_metadata::undo::Address;
 
-use super::history::add_marker;
+use super::history::{add_marker, needs_marker};
 use crate::access::buckets::{is_encrypted_by_default, settings_at};
 use crate::command::Context;
 use crate::contents::encryption::keeps_sse;
@@ -81,7 +81,7 @@ pub(crate) fn retain_versions(
     if versioning == Versioning::Off {
         return Ok(entries);
     }
-    let (files, others): (Vec<_>, _) =
+    let (files, mut others): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|(_, entry)| entry.content.hash().is_some());
     let history = history_under(tenant, path.as_str().as_bytes());
     let is_bucket = path.parents().next().is_none();
@@ -96,6 +96,10 @@ pub(crate) fn retain_versions(
         // A native delete carries no random value, but an entry's id is random and is deleted only once.
         let seed = entry.id.0.as_u128().rotate_left(64);
         let path = String::from_utf8_lossy(keys::entry_path(&key));
+        if !needs_marker(context.batch, tenant, &path, &entry)? {
+            others.push((key, entry));
+            continue;
+        }
         markers.insert(entry.id, add_marker(context, tenant, &path, Some(entry), versioning, seed)?);
     }
     Ok(others)
