@@ -1,10 +1,17 @@
 """Runs `hay mount` for tests."""
 
 import errno
+import json
 import os
+import select
 import signal
+import socket
+import ssl
 import subprocess
+import threading
 from contextlib import contextmanager, suppress
+from socketserver import ThreadingTCPServer
+from urllib.parse import urlsplit
 
 import pytest
 from bench import fuse
@@ -35,19 +42,80 @@ def gives(*names):
     assert caught.value.errno in [getattr(errno, name) for name in names], caught.value
 
 
+class Proxy(ThreadingTCPServer):
+    """A loopback proxy for the native API, which gives one mount an outage while `is_down` is set.
+
+    The next request that starts with one of `loses_response_to` is applied. An outage then replaces its response.
+    """
+
+    daemon_threads = True
+    request_queue_size = 128
+
+    def __init__(self, server):
+        super().__init__(("127.0.0.1", 0), None)
+        self.url = f"http://127.0.0.1:{self.server_address[1]}"
+        self.upstream_port = urlsplit(server.native_url).port
+        self.tls = server.ca_file and ssl.create_default_context(cafile=server.ca_file)
+        self.restore()
+        threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
+
+    def __exit__(self, *_):
+        self.is_down = True
+        self.shutdown()
+        self.server_close()
+
+    def restore(self):
+        self.loses_response_to = ()
+        self.is_down = False
+
+    def connect(self):
+        upstream = socket.create_connection(("127.0.0.1", self.upstream_port))
+        return self.tls.wrap_socket(upstream, server_hostname="127.0.0.1") if self.tls else upstream
+
+    def finish_request(self, client, _):
+        with suppress(OSError), self.connect() as upstream:
+            peers = {client: upstream, upstream: client}
+            for peer in peers:
+                peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            loses_response = False
+            while not self.is_down:
+                for source in select.select(list(peers), [], [], 0.05)[0]:
+                    if (data := receive(source)) is None:
+                        continue
+                    if source is client:
+                        loses_response |= data.startswith(self.loses_response_to)
+                    elif loses_response and self.loses_response_to and not data.startswith(b"HTTP/1.1 100"):
+                        self.is_down = True
+                    if self.is_down or not data:
+                        return
+                    peers[source].sendall(data)
+
+
+def receive(readable):
+    """Returns `None` if only a message of TLS itself has arrived."""
+    readable.setblocking(False)
+    try:
+        return readable.recv(1 << 16)
+    except ssl.SSLWantReadError:
+        return None
+    finally:
+        readable.setblocking(True)
+
+
 class Mount:
     """`mount / NAME` is a path in the mount.
 
     No signal interrupts a call into a stuck mount, so another process kills the mount after `seconds`.
     """
 
-    def __init__(self, key, path="/", *flags, cache=None, seconds=240):
+    def __init__(self, key, path="/", *flags, cache=None, proxy=None, seconds=240):
         self.group = Group(key.server.directory.parent.resolve() / unique("mount"))
         self.root, self.cache = self.group.directory / "files", cache or self.group.directory / "cache"
         self.root.mkdir()
         self.seconds = seconds
         command = [hay_binary(), "mount", path, self.root, "--cache-dir", self.cache, *flags]
-        self.group.start("mount", ["timeout", "-sKILL", seconds, *command], environment=environment(key))
+        variables = {"HAY_SERVER": proxy.url, "HAY_TOKEN": key.token} if proxy else environment(key)
+        self.group.start("mount", ["timeout", "-sKILL", seconds, *command], environment=variables)
         self.process = self.group.processes[0].child
         try:
             self.group.wait_for(lambda: fuse.require_mounted(self.root))
@@ -60,6 +128,12 @@ class Mount:
 
     def log(self):
         return (self.group.directory / "mount.log").read_text()
+
+    def pending(self):
+        """The pending writes in the cache directory. The command gets neither a server nor a key."""
+        command = [hay_binary(), "--json", "mount", "pending", "--cache-dir", self.cache]
+        output = subprocess.check_output(command, env={"HOME": str(self.group.directory)}, timeout=60)
+        return json.loads(output)["pending"]
 
     def shell(self, script, *arguments):
         """Runs a script in the mount, and returns its output."""

@@ -83,8 +83,8 @@ def test_removed_and_replaced_files_stay_readable(tenant, mount, size):
         tenant.file("PUT", f"d/{name}", data=data)
     with open(mount / "d/a", "rb") as removed, open(mount / "d/b", "rb") as replaced:
         mount.shell("rm d/a; mv d/c d/b; mv d e")
+        assert os.listdir(mount / "e") == ["b"]
         assert hash((removed.read(), replaced.read())) == hash((files["a"], files["b"]))
-    wait_for(lambda: os.listdir(mount / "e"), ["b"])
     assert (mount / "e/b").read_text() == "new"
 
 

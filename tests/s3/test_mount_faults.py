@@ -5,6 +5,7 @@ A new process closes its copies of the test's descriptors, which commits their f
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -18,6 +19,7 @@ from mounts import gives, needs_root, traffic
 from test_entries import entry, grant
 from test_lifecycle import wait_for
 from test_listing import hay
+from test_open_files import set_quota
 
 pytestmark = pytest.mark.interop
 
@@ -32,10 +34,6 @@ def text_or_error(path):
         return path.read_text()
     except OSError as error:
         return error
-
-
-def set_quota(tenant, size):
-    tenant.admin("PUT", f"tenants/{tenant.name}/quota", json={"hard_bytes": size})
 
 
 @contextmanager
@@ -69,7 +67,8 @@ def test_calls_fail_without_the_server_and_work_when_it_returns(new_server, new_
             for call in [threads.submit(call) for call in calls]:
                 with gives("EIO"):
                     call.result()
-        assert kept(mount, "/f") == b"unsaved"
+            assert kept(mount, "/f") == b"unsaved"
+        wait_for(lambda: text_or_error(mount / "f"), "unsaved")
         wait_for(lambda: text_or_error(mount / "cached"), "cached")
         (mount / "g").write_text("stored")
 
@@ -83,15 +82,19 @@ def test_df_shows_an_ordinary_user_the_quota_but_no_usage(tenant, new_mount):
     assert output.split()[-4:] == ["1024", "0", "1024", "0"]
 
 
-def test_a_full_quota_shows_in_df_and_fails_close(tenant, mount):
+def test_a_full_quota_shows_in_df_and_fails_write(tenant, mount):
     set_quota(tenant, MIB)
     (mount / "f").write_text(old := "x" * 4096)
     assert mount.shell("df -k --output=size,used,avail .").split()[-3:] == ["1024", "4", "1020"]
     with open(mount / "f", "wb", 0) as file:
-        file.write(data := os.urandom(2 * MIB))
+        file.write(b"fragment")
+        with gives("EDQUOT"):
+            file.writelines(bytes(MIB // 16) for _ in range(32))
         with gives("EDQUOT"):
             file.close()
-    assert hash(kept(mount, "/f")) == hash(data)
+    [write] = mount.pending()
+    assert "incomplete" in write["refused"]
+    assert kept(mount, "/f").startswith(b"fragment")
     wait_for(lambda: os.path.getsize(mount / "f"), len(old))
     assert (mount / "f").read_text() == tenant.file("GET", "f").text == old
 
@@ -99,9 +102,9 @@ def test_a_full_quota_shows_in_df_and_fails_close(tenant, mount):
 @pytest.mark.parametrize("mebibytes", [17, pytest.param(201, marks=pytest.mark.soak)])
 def test_a_failed_fsync_keeps_streamed_data_and_can_be_repeated(tenant, mount, mebibytes):
     data = os.urandom(mebibytes * MIB)
-    set_quota(tenant, len(data) - 1)
     with open(mount / "f", "wb", 0) as file:
-        file.write(data)
+        assert file.write(data) == len(data)
+        set_quota(tenant, len(data) - 1)
         with gives("EDQUOT"):
             os.fsync(file)
         assert hash(kept(mount, "/f")) == hash(data)
@@ -147,7 +150,8 @@ def test_kill_9_around_a_commit_leaves_one_version(tenant, mount, new_mount, mom
     allowed = {"before": [old], "during": [old, new], "after": [new]}[moment]
     assert hash(tenant.file("GET", "f").content) in map(hash, allowed)
     assert "f" in os.listdir(new_mount(tenant, cache=mount.cache).root)
-    assert os.listdir(mount.cache / "spill") == []
+    wait_for(mount.pending, [])
+    assert hash(tenant.file("GET", "f").content) in map(hash, allowed)
 
 
 def test_a_redirection_stores_no_empty_version(tenant, mount):
@@ -209,6 +213,28 @@ def test_a_full_local_disk_fails_only_writes(tenant, small_disk, new_mount):
     assert hash((mount / "f").read_bytes()) == hash(data)
     (small_disk / "filler").unlink()
     (mount / "f").write_text("fits")
+
+
+@needs_root
+def test_the_read_cache_yields_to_a_write(tenant, small_disk, new_mount):
+    subprocess.run(["mount", "-o", "remount,size=16m", small_disk], check=True)
+    tenant.file("PUT", "cached", data=os.urandom(8 * MIB))
+    mount = new_mount(tenant, cache=small_disk)
+    (mount / "cached").read_bytes()
+    data = os.urandom(13 * MIB)
+    wait_for(lambda: shutil.disk_usage(small_disk).free < len(data), True)
+    (mount / "f").write_bytes(data)
+    assert hash(tenant.file("GET", "f").content) == hash(data)
+
+
+@needs_root
+def test_a_copy_that_fills_the_local_disk_leaves_the_old_file(tenant, small_disk, new_mount):
+    tenant.file("PUT", "f", data="old")
+    mount = new_mount(tenant, cache=small_disk)
+    with gives("ENOSPC"):
+        (mount / "f").write_bytes(os.urandom(3 * MIB))
+    wait_for(lambda: os.path.getsize(mount / "f"), 3)
+    assert tenant.file("GET", "f").content == b"old"
 
 
 @needs_root

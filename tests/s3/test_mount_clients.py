@@ -1,0 +1,131 @@
+"""Open files and lookups while other clients append, rename, replace and remove."""
+
+import os
+from concurrent.futures import ThreadPoolExecutor
+from threading import Event
+
+import pytest
+
+from harness import MIB, Tenant, unique
+from mounts import gives
+from test_entries import entry
+from test_lifecycle import versions, wait_for
+from test_native import set_versioning
+from test_open_files import enable_trash, read, rename, revoke, trash, user_with
+
+pytestmark = pytest.mark.interop
+
+
+def test_appends_of_two_mounts_are_all_stored_in_order(tenant, mount, new_mount):
+    mounts = {"a": mount, "b": new_mount(tenant)}
+    script = 'for n in $(seq 0 24); do echo "$1$n" >>log; done'
+    with ThreadPoolExecutor() as threads:
+        list(threads.map(lambda name: mounts[name].shell(script, name), mounts))
+    lines = read(tenant, "log").decode().splitlines()
+    assert sorted(lines, key=lambda line: line[0]) == [f"{name}{n}" for name in mounts for n in range(25)]
+
+
+@pytest.mark.parametrize("mode", ["ab", pytest.param("r+b", marks=pytest.mark.soak)])
+def test_an_open_log_reaches_a_reader_without_filling_the_trash(tenant, mount, new_mount, mode):
+    enable_trash(tenant)
+    tenant.file("PUT", "log", data="first")
+    with open(new_mount(tenant) / "log", "rb", 0) as tail, open(mount / "log", mode, 0) as log:
+        assert tail.read() == b"first"
+        log.seek(0, os.SEEK_END)
+        log.write(b"second")
+        wait_for(tail.read, b"second")
+    assert (read(tenant, "log"), trash(tenant)) == (b"firstsecond", [])
+
+
+@pytest.mark.soak
+def test_an_open_log_with_versioning_waits_on_local_disk(tenant, s3, bucket, mount, new_mount):
+    set_versioning(s3, bucket, "Enabled")
+    s3.put_object(Bucket=bucket, Key="log", Body=b"first")
+    with gives("ENOTCONN", "ECONNABORTED"), open(mount / bucket / "log", "ab", 0) as log:
+        log.write(b"second")
+        # Starting `hay mount pending` would close a copy of the descriptor, and thus commit.
+        wait_for(lambda: len(list(mount.cache.glob("spill/*.json"))), 1)
+        assert len(versions(s3, bucket)[0]) == 1
+        mount.kill()
+    wait_for(new_mount(tenant, cache=mount.cache).pending, [])
+    assert tenant.get(bucket, "log") == b"firstsecond"
+
+
+@pytest.mark.parametrize(("source", "target"), [("d/", "e/"), ("d/f", "e/f")])
+@pytest.mark.parametrize(("mode", "expected"), [("ab", b"old+"), ("r+b", b"+ld"), ("wb", b"+")])
+def test_a_writer_follows_a_rename(tenant, mount, source, target, mode, expected):
+    tenant.file("PUT", "d/f", data="old")
+    with open(mount / "d/f", mode, 0) as file:
+        file.write(b"+")
+        rename(tenant, source, target)
+    assert read(tenant, "e/f") == expected
+    entry(tenant, source, expect=404)
+
+
+@pytest.mark.parametrize("change", ["rename", "replace", "remove"])
+def test_a_reader_keeps_its_version(tenant, mount, change):
+    tenant.file("PUT", "d/f", data=(data := os.urandom(9 * MIB)))
+    with open(mount / "d/f", "rb") as file:
+        if change == "rename":
+            rename(tenant, "d/", "e/")
+        else:
+            tenant.file("PUT" if change == "replace" else "DELETE", "d/f")
+        wait_for(lambda: mount.shell("test -s d/f || echo changed"), "changed\n")
+        assert hash(file.read()) == hash(data)
+
+
+def test_revocation_ends_the_reads_of_a_removed_file(tenant, new_mount):
+    tenant.file("PUT", "d/f", data=os.urandom(10 * MIB))
+    viewer = user_with(tenant, "viewer")
+    with open(new_mount(viewer, "/d") / "f", "rb", 0) as file:
+        tenant.file("DELETE", "d/f")
+        revoke(tenant, viewer)
+        with gives("ESTALE"):
+            os.pread(file.fileno(), 1, 9 * MIB)
+
+
+@pytest.mark.parametrize("method", ["put", "rename"])
+def test_lookups_and_opens_never_fail_during_constant_replacement(tenant, mount, method):
+    contents = [bytes([n]) * (100 + n * 37 % 50) for n in range(100)]
+    tenant.file("PUT", "f", data=contents[0])
+    done = Event()
+
+    def keep_reading():
+        newest = 0
+        while not done.is_set():
+            assert (mount / "f").stat().st_size >= 100
+            data = (mount / "f").read_bytes()
+            assert data == contents[data[0]]
+            assert data[0] >= newest
+            newest = data[0]
+
+    with ThreadPoolExecutor() as threads:
+        readers = [threads.submit(keep_reading) for _ in range(4)]
+        try:
+            for data in contents[1:]:
+                tenant.file("PUT", "f" if method == "put" else "new", data=data)
+                if method == "rename":
+                    rename(tenant, "new", "f")
+        finally:
+            done.set()
+        for reader in readers:
+            reader.result()
+
+
+def test_attributes_and_renames_are_followed_in_a_shared_namespace(server, tenant, new_mount):
+    member = Tenant(server)
+    name = unique("team")
+    path = f"shared/{name}"
+    members = [{"tenant": member.name, "permission": "editor"}]
+    tenant.native("POST", "namespaces", json={"path": f"/{path}", "members": members})
+    member.native("POST", f"namespaces/{name}/join")
+    # The mount ends before cached attributes could expire several times.
+    mount = new_mount(member, seconds=100)
+    for size in range(1, 5):
+        tenant.file("PUT", f"{path}/f", data=bytes(size))
+        wait_for(lambda: (mount / path / "f").stat().st_size, size)
+    with open(mount / path / "f", "wb", 0) as file:
+        file.write(b"new")
+        rename(tenant, f"{path}/f", f"{path}/g")
+    assert read(member, f"{path}/g") == b"new"
+    entry(member, f"{path}/f", expect=404)

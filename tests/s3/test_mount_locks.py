@@ -1,0 +1,138 @@
+"""`flock` and `fcntl` locks across mounts, and programs that rely on them."""
+
+import fcntl
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from mounts import Proxy, gives
+from test_lifecycle import wait_for
+from test_mount_pending import conflicts
+from test_open_files import read, user_with
+
+pytestmark = pytest.mark.interop
+
+EXCLUSIVE = fcntl.LOCK_EX | fcntl.LOCK_NB
+SHARED = fcntl.LOCK_SH | fcntl.LOCK_NB
+
+COUNT_IN_PLACE = """
+import fcntl
+for _ in range(10):
+    with open("f", "r+") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        count = int(file.read())
+        file.seek(0)
+        file.write(str(count + 1))
+"""
+COUNT_WITH_LOCK_FILE = """
+import fcntl, pathlib
+counter = pathlib.Path("f")
+for _ in range(10):
+    with open("lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        counter.write_text(str(int(counter.read_text()) + 1))
+"""
+FILL_CACHE = """
+import filelock, pathlib
+for name in "abcdef":
+    item = pathlib.Path("cache", name)
+    with filelock.FileLock(f"{item}.lock"):
+        if not item.exists():
+            print(name)
+            item.with_suffix(".part").write_text(name * 1000)
+            item.with_suffix(".part").replace(item)
+        assert item.read_text() == name * 1000
+"""
+INSERT_ROWS = """
+import sqlite3
+database = sqlite3.connect("db", timeout=60, isolation_level=None)
+for _ in range(5):
+    database.execute("begin immediate")
+    database.execute("create table if not exists numbers (n)")
+    [(count,)] = database.execute("select count(*) from numbers")
+    database.execute("insert into numbers values (?)", [count])
+    database.execute("commit")
+    print(count)
+assert list(database.execute("pragma integrity_check")) == [("ok",)]
+"""
+
+
+@pytest.fixture
+def mounts(tenant, new_mount):
+    tenant.file("PUT", "d/f", data="0")
+    return [new_mount(tenant, "/d") for _ in range(2)]
+
+
+def run_on_each(mounts, program):
+    """Runs a Python program on all mounts at once, and returns the words that it prints."""
+    with ThreadPoolExecutor(len(mounts)) as threads:
+        outputs = threads.map(lambda mount: mount.shell('"$1" -IBc "$2"', sys.executable, program), mounts)
+        return "".join(outputs).split()
+
+
+def test_flock_holds_across_mounts_until_close(mounts):
+    with open(mounts[0] / "f") as first, open(mounts[1] / "f") as second:
+        fcntl.flock(first, EXCLUSIVE)
+        with gives("EAGAIN"):
+            fcntl.flock(second, SHARED)
+        fcntl.flock(first, SHARED)
+        fcntl.flock(second, SHARED)
+        with gives("EAGAIN"):
+            fcntl.flock(second, EXCLUSIVE)
+        first.close()
+        fcntl.flock(second, fcntl.LOCK_EX)
+
+
+def test_fcntl_locks_cover_only_their_ranges(mounts):
+    with open(mounts[0] / "f", "r+") as first, open(mounts[1] / "f", "r+") as second:
+        fcntl.lockf(first, EXCLUSIVE, 30, 0)
+        fcntl.lockf(first, fcntl.LOCK_UN, 10, 10)
+        for offset in 0, 9, 20, 29:
+            with gives("EAGAIN"):
+                fcntl.lockf(second, SHARED, 1, offset)
+        for offset in 10, 19, 30:
+            fcntl.lockf(second, EXCLUSIVE, 1, offset)
+        first.close()
+        fcntl.lockf(second, EXCLUSIVE)
+
+
+def test_a_viewer_gets_only_shared_locks(tenant, new_mount):
+    tenant.file("PUT", "d/f")
+    with open(new_mount(user_with(tenant, "viewer"), "/d") / "f") as file:
+        with gives("ENOLCK"):
+            fcntl.flock(file, EXCLUSIVE)
+        fcntl.flock(file, SHARED)
+
+
+@pytest.mark.parametrize("program", [COUNT_IN_PLACE, COUNT_WITH_LOCK_FILE], ids=["in_place", "lock_file"])
+def test_a_counter_under_flock_is_exact(tenant, mounts, program):
+    run_on_each(mounts * 2, program)
+    assert (read(tenant, "d/f"), conflicts(tenant)) == (b"40", [])
+
+
+def test_filelock_fills_each_item_of_a_cache_once(mounts):
+    assert sorted(run_on_each(mounts * 2, FILL_CACHE)) == list("abcdef")
+    assert list(mounts[0].root.glob("cache/*.conflict-*")) == []
+
+
+def test_sqlite_serialises_transactions_of_two_mounts(mounts):
+    assert sorted(map(int, run_on_each(mounts, INSERT_ROWS))) == list(range(10))
+
+
+@pytest.mark.soak
+def test_a_write_under_a_lost_lease_becomes_a_conflict_file(server, tenant, mount, new_mount):
+    for name in "f", "lock":
+        tenant.file("PUT", f"d/{name}", data="old")
+    with Proxy(server) as proxy:
+        former = new_mount(tenant, proxy=proxy)
+        with open(former / "d/lock") as lost, open(mount / "d/lock") as taken:
+            fcntl.flock(lost, EXCLUSIVE)
+            proxy.is_down = True
+            fcntl.flock(taken, fcntl.LOCK_EX)
+            proxy.restore()
+            wait_for(lambda: "f" in former.shell("ls d || true").split(), True)
+            with gives("ESTALE"):
+                (former / "d/f").write_text("late")
+        wait_for(former.pending, [])
+    assert (read(tenant, "d/f"), conflicts(tenant)) == (b"old", [b"late"])
