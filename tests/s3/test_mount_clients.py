@@ -129,3 +129,34 @@ def test_attributes_and_renames_are_followed_in_a_shared_namespace(server, tenan
         rename(tenant, f"{path}/f", f"{path}/g")
     assert read(member, f"{path}/g") == b"new"
     entry(member, f"{path}/f", expect=404)
+
+
+def test_a_new_entry_follows_a_directory_that_was_just_renamed(tenant, mount):
+    (mount / "0").mkdir()
+    directory = os.open(mount / "0", os.O_RDONLY)
+    for number in range(6):
+        tenant.native("POST", "rename", json={"from": f"{number}/", "to": f"{number + 1}/"})
+        create = os.mkdir if number % 2 else os.mknod
+        create(f"new-{number}", dir_fd=directory)
+    os.close(directory)
+    assert os.listdir(mount.root) == ["6"]
+    assert len(os.listdir(mount / "6")) == 6
+
+
+def test_a_reader_beside_an_appender_sees_the_stored_order(tenant, mount):
+    tenant.file("PUT", "log", data="start,")
+    with open(mount / "log", "rb", 0) as tail, open(mount / "log", "ab", 0) as log:
+        seen = bytearray(tail.read())
+        log.write(b"mine,")
+        tenant.file("PATCH", "log", params={"append": "true"}, data="other,")
+        seen += tail.read()
+        os.fsync(log)
+        wait_for(lambda: seen.extend(tail.read()) or seen, read(tenant, "log"))
+
+
+def test_an_open_file_that_was_removed_accepts_a_mode(tenant, mount):
+    tenant.file("PUT", "f", data="old")
+    with open(mount / "f", "rb") as file:
+        tenant.file("DELETE", "f")
+        os.fchmod(file.fileno(), 0o600)
+        assert os.fstat(file.fileno()).st_mode & 0o777 == 0o600

@@ -65,7 +65,7 @@ def test_nothing_is_written_through_a_restored_symlink(hay, source, copy, s3, bu
     s3.delete_object(Bucket=bucket, Key="folder")
     for name in "latest", "sub/up", "folder/new":
         s3.put_object(Bucket=bucket, Key=name, Body=b"new")
-    assert "relative symlink" in hay("get", "-r", source, copy, code=6).stderr
+    assert "restored symlink" in hay("get", "-r", source, copy, code=6).stderr
     hay("get", "-r", f"{source}/sub", copy / "sub", code=1)
     assert (copy / "blob").read_text() == "weights"
     hay("get", "-r", "--symlinks", source, copy, code=6)
@@ -83,3 +83,11 @@ def test_sync_neither_copies_nor_deletes_symlinks(hay, source, copy):
     hay("sync", "--delete", f"hay:{source}", copy)
     assert links(copy) == INSIDE
     assert (copy / "parent").read_text() == "local"
+
+
+def test_the_users_own_symlink_is_still_followed(hay, source, copy):
+    copy.mkdir()
+    (copy / "mine").write_text("old")
+    (copy / "blob").symlink_to("mine")
+    hay("get", "-r", source, copy)
+    assert (copy / "mine").read_text() == "weights"

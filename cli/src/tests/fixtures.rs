@@ -693,13 +693,13 @@ async fn current_store_round_trips_as_fixture() {
     if let Some(output) = std::env::var_os("HAY_FIXTURE").map(PathBuf::from) {
         for engine in ENGINES {
             let dir = tempfile::tempdir().unwrap();
-            create_fixture(dir.path(), engine).await;
+            Box::pin(create_fixture(dir.path(), engine)).await;
             pack(dir.path(), &output.join(name(engine)));
         }
         return;
     }
     let (dir, packed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    create_fixture(dir.path(), ENGINES[0]).await;
+    Box::pin(create_fixture(dir.path(), ENGINES[0])).await;
     let packed = packed.path().join(name(ENGINES[0]));
     pack(dir.path(), &packed);
     Box::pin(open(&packed, ENGINES[0])).await;

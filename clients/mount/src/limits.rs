@@ -80,6 +80,8 @@ pub const LOCK_RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The first pause of a process that waits for a lock.
 pub const LOCK_PAUSE_MIN: Duration = Duration::from_millis(20);
 pub const LOCK_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The server receives a larger append in an upload.
+pub const INLINE_APPEND_BYTES_MAX: u64 = 64 << 10;
 /// How long spare quota is trusted.
 pub const SPARE_TTL: Duration = Duration::from_secs(1);
 /// How long writes skip the quota check after the server has failed to answer it.

@@ -46,16 +46,18 @@ pub(crate) enum Position {
     At(u64, u64),
 }
 
-/// The received body: in memory if small, otherwise in a temporary upload without a path.
+/// The received body: in memory if small, otherwise in a  temporary upload.
 enum PatchBody {
     Small(BufferedChunk),
     Uploaded(UploadHandle, Box<Upload>),
 }
 
 impl PatchBody {
+    /// An upload gets the encryption of the file at `path`, or without one, that of the tree's strictest directory.
     async fn receive(
         app: &Arc<App>,
         caller: Authenticated,
+        path: Option<&str>,
         mut body: Chunker<impl ByteStream>,
         digest: Option<[u8; 32]>,
     ) -> Result<Self, StoreError> {
@@ -71,15 +73,19 @@ impl PatchBody {
             app.meters.received_bytes.increment(buffered.data.len() as u64);
             return Ok(Self::Small(buffered));
         }
-        let put =
-            PutFile::new(String::new(), Attributes::default(), NewIds::generate(app.deps.random.as_ref()));
+        let put = PutFile::new(
+            path.unwrap_or_default().to_owned(),
+            Attributes::default(),
+            NewIds::generate(app.deps.random.as_ref()),
+        );
         let id = UploadId::from_random(app.deps.random.u128());
         let command = BeginUpload {
             upload: id,
             file: put,
             size: length,
             mode: UploadMode::Sequential,
-            digest: None,
+            // No data has this digest, so an upload that is left behind cannot replace the file.
+            digest: path.map(|_| [0; 32]),
             client_metadata: String::new(),
             ttl_ms: TEMPORARY_UPLOAD_TTL.as_millis() as u64,
         };
@@ -157,7 +163,15 @@ pub(crate) async fn patch_file(
             let target = target(app, &destination, write.path(), position, hashed.size, Some(hashed.hash))?;
             return Ok(stored_response(&app.writes, &target.caller, &target.put).await?);
         }
-        let data = Box::pin(PatchBody::receive(app, destination.caller, body, sha256)).await?;
+        let is_encrypted = matches!(begun, BeginResult::Proceed { required_encryption: Some(_), .. });
+        let data = Box::pin(PatchBody::receive(
+            app,
+            destination.caller,
+            is_encrypted.then(|| write.path()),
+            body,
+            sha256,
+        ))
+        .await?;
         let put = Box::pin(apply_patch(app, &destination, write.path(), position, &data)).await;
         if let PatchBody::Uploaded(handle, _) = &data {
             abort_upload(app, handle).await;

@@ -114,7 +114,8 @@ impl FileSystem {
 
     /// Gives up the draft of a closed file, which returns to its stored version.
     pub(crate) async fn defer(&self, number: u64, file: &mut OpenFile) -> Result<()> {
-        if !matches!(file.method(), Method::Append(_)) {
+        let is_append = matches!(file.method(), Method::Append(_));
+        if !is_append {
             // A conflict file needs the unchanged ranges too.
             let _ = tokio::time::timeout(SLOW_COMMIT_TIME, self.localise(number, file)).await;
         }
@@ -130,6 +131,7 @@ impl FileSystem {
             // An upload with the only copy of some data must stay.
             let draft = file.draft.take();
             if let Some(version) = &file.version
+                && !is_append
                 && draft.is_some_and(|draft| !draft.extents.stored().is_empty())
             {
                 version.abandon_handle();
@@ -138,16 +140,22 @@ impl FileSystem {
                 self.finisher.accept(journal, self.path(number)?.absolute());
             }
         }
-        // The page cache has parts of the draft, so the remaining readers must not mix in stored data.
-        file.version = None;
+
         file.paged = None;
         file.is_placeholder = false;
         self.with_inode(number, |inode| {
             inode.is_dirty = false;
+            inode.lost_lease = None;
             inode.status = inode.stored.as_ref().map_or(inode.status, Status::of);
             inode.invalidate(self.now());
         })?;
         self.expire_status(number);
+        if is_append {
+            self.notify(move |kernel| kernel.drop_pages(number));
+            return Ok(());
+        }
+        // The page cache has parts of the draft, so the remaining readers must not mix in stored data.
+        file.version = None;
         self.detach(number)
     }
 }

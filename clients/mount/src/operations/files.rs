@@ -141,6 +141,7 @@ impl FileSystem {
 
     /// May be cancelled. Returns `None` if the range needs a commit, because an unfinished upload cannot be read.
     pub(crate) async fn read(&self, number: u64, range: Range<u64>) -> Result<Option<Bytes>> {
+        self.place_appends(number, range.end).await?;
         for _ in 0..RACE_ATTEMPTS_MAX {
             let paths = self.paths.read().await;
             let file = self.file(number)?.read_owned().await;

@@ -217,12 +217,13 @@ impl FileSystem {
             return Ok(EntryId::from_random(self.id_seed ^ u128::from(number)).to_string());
         }
         for _ in 0..RACE_ATTEMPTS_MAX {
-            let (id, status) = self.with_inode(number, |inode| (inode.id(), inode.status))?;
+            let (id, status, parent, name) = self
+                .with_inode(number, |inode| (inode.id(), inode.status, inode.parent, inode.name.clone()))?;
             if let Some(id) = id {
                 return Ok(id);
             }
             let path = self.path(number)?;
-            let node = match self.store_new(&path, status, None).await {
+            let node = match self.store_new(parent, &name, status, None).await {
                 Err(Errno::EEXIST) => self.server.call(|| self.client().node(&path)).await,
                 created => created,
             };

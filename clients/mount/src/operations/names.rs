@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use fuser::Errno;
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{Attributes, Client, Node, Part, Precondition};
+use hay_http_client::{ApiError, Attributes, Client, Node, Part, Precondition};
 
 use crate::FileSystem;
 use crate::attributes::{FileKind, PERMISSION_BITS, guess_content_type};
@@ -56,9 +56,10 @@ impl FileSystem {
     ) -> Result<Entry> {
         self.check_not_read_only()?;
         let _paths = self.paths.read().await;
-        let (path, validity) = (self.child_path(parent, name)?.as_directory(), self.validity());
-        let mut node =
-            self.server.change(|| self.client().create_directory(&path)).await.map_err(name_taken)?;
+        let validity = self.validity();
+        let create = |client: Client, path: RemotePath| async move { client.create_directory(&path).await };
+        let mut node = self.create_in(parent, name, false, create).await?;
+        let path = self.child_path(parent, name)?.as_directory();
         if mode != DIRECTORY_MODE || owner.is_some() {
             node = self
                 .store_status(&path, Status { mode, owner, ..Status::of(&node) }, Precondition::None)
@@ -70,20 +71,52 @@ impl FileSystem {
     /// Without `bytes`, stores a placeholder.
     pub(crate) async fn store_new(
         &self,
-        path: &RemotePath,
+        parent: u64,
+        name: &str,
         status: Status,
         bytes: Option<Bytes>,
     ) -> Result<Node> {
-        let content_type = guess_content_type(path.as_str()).filter(|_| status.kind == FileKind::Regular);
+        let content_type = guess_content_type(name).filter(|_| status.kind == FileKind::Regular);
         let attributes =
             Attributes { content_type: content_type.map(str::to_owned), metadata: status.to_metadata() };
-        let client = self.server.editor(self.client().idempotency_key(), |options| {
-            options.edit = false;
-            options.placeholder = bytes.is_none();
-        });
-        let put =
-            || client.put_if(path, bytes.clone().unwrap_or_default(), &attributes, Precondition::Absent);
-        self.server.call(put).await.map_err(name_taken)
+        let put = |client: Client, path: RemotePath| {
+            let bytes = bytes.clone().unwrap_or_default();
+            let attributes = &attributes;
+            async move { client.put_if(&path, bytes, attributes, Precondition::Absent).await }
+        };
+        self.create_in(parent, name, bytes.is_none(), put).await
+    }
+
+    /// Creates an entry in the directory `parent`, even if another client has just renamed that.
+    async fn create_in<F>(
+        &self,
+        parent: u64,
+        name: &str,
+        is_placeholder: bool,
+        request: impl Fn(Client, RemotePath) -> F,
+    ) -> Result<Node>
+    where
+        F: Future<Output = Result<Node, ApiError>>,
+    {
+        let key = self.client().idempotency_key();
+        let mut anchor = self.with_inode(parent, |directory| directory.id())?;
+        for _ in 0..RACE_ATTEMPTS_MAX {
+            let directory = self.path(parent)?;
+            let path = self.child_path(parent, name)?;
+            let client = self.server.editor(key.clone(), |options| {
+                options.edit = false;
+                options.placeholder = is_placeholder;
+                options.anchor.clone_from(&anchor);
+            });
+            let result = self.server.call(|| request(client.clone(), path.clone())).await;
+            if result != Err(Errno::ESTALE) || anchor.is_none() {
+                return result.map_err(name_taken);
+            }
+            if !self.has_moved(parent, &directory).await? {
+                anchor = None;
+            }
+        }
+        Err(Errno::ESTALE)
     }
 
     pub(crate) async fn make_symlink(
@@ -105,7 +138,7 @@ impl FileSystem {
             modified: self.wall_time(),
             owner,
         };
-        let node = self.store_new(&path, status, Some(target.clone())).await?;
+        let node = self.store_new(parent, name, status, Some(target.clone())).await?;
         let mut inode = Inode::new(parent, name, status, Some(node));
         inode.symlink_target = Some(target);
         self.add(inode, &path, validity)
@@ -131,7 +164,7 @@ impl FileSystem {
             self.draft(&mut file)?;
             file.changes.overwrites = true;
         } else {
-            let created = self.store_new(&path, status, None).await?;
+            let created = self.store_new(parent, name, status, None).await?;
             file.version = Some(Version::new(self.data.written(created.clone(), Some(Bytes::new())), None));
             file.is_placeholder = true;
             node = Some(created);

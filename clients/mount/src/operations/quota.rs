@@ -6,7 +6,7 @@ use hay_http_client::api::WriteCheckRequest;
 use crate::FileSystem;
 use crate::cache::open_file::OpenFile;
 use crate::file_system::SpareQuota;
-use crate::limits::{CHUNK_BYTES, CLAIM_AHEAD_BYTES_MAX, SPARE_TTL, UNCHECKED_TIME};
+use crate::limits::{CHUNK_BYTES, CLAIM_AHEAD_BYTES_MAX, INLINE_APPEND_BYTES_MAX, SPARE_TTL, UNCHECKED_TIME};
 use crate::server::Result;
 
 impl FileSystem {
@@ -49,10 +49,18 @@ impl FileSystem {
             .draft
             .as_ref()
             .filter(|draft| !draft.extents.has_discarded() && draft.extents.stored().is_empty());
+        // Otherwise the new bytes count twice for a moment, unless they are few.
+        let added = size.saturating_sub(file.stored_size());
+        let keeps_stored = append || (local.is_none() && file.stored_size() > 0);
+        let in_upload = if keeps_stored && added > INLINE_APPEND_BYTES_MAX {
+            added.saturating_sub(file.draft.as_ref().map_or(0, |draft| draft.uploaded_bytes()))
+        } else {
+            0
+        };
         let request = WriteCheckRequest {
             path: self.real_path(number)?.absolute(),
             size,
-            other_bytes: self.growth_of_others(number),
+            other_bytes: self.growth_of_others(number) + in_upload,
             uploaded_bytes: local.map_or(0, |draft| draft.uploaded_bytes()),
             append,
         };

@@ -107,25 +107,43 @@ impl FileSystem {
         (is_due && !file.is_orphan).then_some(age)
     }
 
-    async fn commit_growth(&self, number: u64) -> Result<()> {
-        let lock = self.file(number)?;
-        if self.age_of_log(&*lock.read().await).is_none() {
-            return Ok(());
-        }
-        // A commit would block the writer during an outage, and this request does not.
+    /// A commit would block the writer during an outage, and this request does not.
+    async fn may_commit(&self, number: u64, age: Duration) -> Result<bool> {
         let request = WriteCheckRequest {
             path: self.real_path(number)?.absolute(),
             append: true,
             ..Default::default()
         };
-        let checked = self.server.attempt(self.client().check_write(&request)).await;
+        Ok(match self.server.attempt(self.client().check_write(&request)).await {
+            Ok(result) => !result.keeps_versions || age >= VERSIONED_DELAY,
+            Err(errno) => errno != Errno::EIO,
+        })
+    }
+
+    /// Commits appends before they are read, because those of other clients may take their offsets.
+    pub(crate) async fn place_appends(&self, number: u64, read_end: u64) -> Result<()> {
+        let file = self.file(number)?.read_owned().await;
+        let is_provisional = file.changes.appended_from.is_some_and(|start| start < read_end)
+            && !file.is_orphan
+            && file.journal.is_none();
+        drop(file);
+        if is_provisional {
+            // After a failure, the reader sees the draft.
+            let _ = Box::pin(self.commit_growth(number)).await;
+        }
+        Ok(())
+    }
+
+    async fn commit_growth(&self, number: u64) -> Result<()> {
+        let lock = self.file(number)?;
+        let Some(age) = self.age_of_log(&*lock.read().await) else { return Ok(()) };
+        let may_commit = self.may_commit(number, age).await?;
         let _paths = self.paths.read().await;
         let mut file = lock.write().await;
-        let Some(age) = self.age_of_log(&file) else { return Ok(()) };
-        match checked {
-            Err(Errno::EIO) => self.record(number, &mut file),
-            Ok(result) if result.keeps_versions && age < VERSIONED_DELAY => self.record(number, &mut file),
-            Ok(_) | Err(_) => self.commit(number, &mut file).await,
+        match self.age_of_log(&file) {
+            None => Ok(()),
+            Some(_) if may_commit => self.commit(number, &mut file).await,
+            Some(_) => self.record(number, &mut file),
         }
     }
 }

@@ -173,7 +173,11 @@ impl FileSystem {
             && Status::of(&stored) != status
         {
             let condition = stored.etag.map_or(Precondition::None, Precondition::Matches);
-            let updated = self.store_status(&self.path(number)?, status, condition).await;
+            let path = self.path(number)?;
+            let mut updated = self.store_status(&path, status, condition).await;
+            if updated == Err(Errno::ENOENT) && self.has_moved(number, &path).await? {
+                updated = self.store_status(&self.path(number)?, status, condition).await;
+            }
             self.with_inode(number, |inode| match &updated {
                 // The response may already show a change by another client.
                 Ok(node) if node.etag == stored.etag && Status::of(node) == status => {
@@ -181,7 +185,10 @@ impl FileSystem {
                 }
                 _ => inode.invalidate(self.now()),
             })?;
-            updated?;
+            // An open file keeps its attributes in memory after another client has removed it.
+            if updated != Err(Errno::ENOENT) || file.version.is_none() {
+                updated?;
+            }
         }
         self.with_inode(number, |inode| {
             (inode.status, inode.changed) = (status, self.wall_time());

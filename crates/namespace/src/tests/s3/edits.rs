@@ -14,7 +14,7 @@ fn rename(from: &str, to: &str) -> Action {
         from: from.into(),
         to: to.into(),
         replace: true,
-        condition: Condition::default(),
+        condition: Default::default(),
         directory_seed: 0x5000,
         batch_size: 9,
         idempotency: None,
