@@ -167,3 +167,15 @@ def test_a_reader_can_be_killed_in_an_outage(tenant, new_mount, proxy):
     wait_for(lambda: proxy.is_down, True)
     reader.kill()
     wait_for(reader.poll, -9)
+
+
+def test_a_reader_outlives_a_deferred_append(tenant, new_mount, proxy):
+    mount = new_mount(tenant, "/d", "--io-timeout", "1s", proxy=proxy)
+    with open(mount / "f", "rb", 0) as tail:
+        assert tail.read() == b"old"
+        with gives("EIO"), open(mount / "f", "ab", 0) as log:
+            log.write(b"new")
+            proxy.is_down = True
+        proxy.is_down = False
+        wait_for(lambda: read(tenant, "d/f"), b"oldnew")
+        wait_for(tail.read, b"new")

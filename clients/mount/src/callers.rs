@@ -39,13 +39,13 @@ impl Callers {
     }
 
     pub fn is_retry(&self, call: &Call) -> bool {
-        self.stale.lock().iter().any(|failed| self.repeats(call, failed))
+        self.stale.lock().iter().any(|(failed, time)| self.repeats(call, failed, *time))
     }
 
     /// All invisible processes have the id 0. Only a different inode then shows that the name was looked up again.
-    fn repeats(&self, call: &Call, (failed, time): &(Call, Duration)) -> bool {
+    fn repeats(&self, call: &Call, failed: &Call, time: Duration) -> bool {
         let is_certain = call.name.0 != 0 || call.inode.is_none() || call.inode != failed.inode;
-        call.name == failed.name && is_certain && *time + KERNEL_RETRY_TIME > self.fs.now()
+        call.name == failed.name && is_certain && time + KERNEL_RETRY_TIME > self.fs.now()
     }
 
     /// A call that `ends` the system call clears its mark.
@@ -53,7 +53,7 @@ impl Callers {
         let mut stale = self.stale.lock();
         stale.retain(|(_, time)| *time + KERNEL_RETRY_TIME > self.fs.now());
         let is_stale = matches!(result, Err(Errno::ESTALE));
-        match stale.iter().position(|failed| self.repeats(&call, failed)) {
+        match stale.iter().position(|(failed, time)| self.repeats(&call, failed, *time)) {
             Some(index) if ends || is_stale => drop(stale.swap_remove(index)),
             None if is_stale => stale.push((call, self.fs.now())),
             _ => {}

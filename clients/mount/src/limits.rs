@@ -75,10 +75,13 @@ pub const GROWTH_DELAY: Duration = Duration::from_secs(30);
 pub const VERSIONED_DELAY: Duration = Duration::from_secs(300);
 /// An open fetches a file up to this size. A larger one gets its handle at once.
 pub const FETCHED_BYTES_MAX: u64 = 1 << 20;
+/// Several renewals may fail before a handle expires.
 pub const HANDLE_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
+/// The same for a lock.
 pub const LOCK_RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The first pause of a process that waits for a lock.
 pub const LOCK_PAUSE_MIN: Duration = Duration::from_millis(20);
+/// Each pause doubles, up to this.
 pub const LOCK_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The server receives a larger append in an upload.
 pub const INLINE_APPEND_BYTES_MAX: u64 = 64 << 10;

@@ -7,6 +7,7 @@ pub mod chunking;
 pub mod copies;
 pub mod encryption;
 pub mod events;
+mod family;
 mod feed;
 pub mod grants;
 pub mod hints;

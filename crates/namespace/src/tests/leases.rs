@@ -197,6 +197,7 @@ fn deleted_tenant_leaves_no_handles() {
     assert_eq!(driver.counters().references, 0);
     for _ in 0..=HANDLE_TTL.as_secs() {
         driver.wall_ms += 1_000;
+        driver.op(Op::Tick);
         driver.op(Op::Expire);
     }
     assert_eq!(rows.range(keys::all(Family::SavedState).start..).count(), 0);
