@@ -153,10 +153,11 @@ def _mount_rows() -> list[Row]:
     weed = side(SEAWEEDFS, "weed mount", "weed")
     rclone = side(HAYSTORE_S3, "rclone", "rclone")
     caching_rclone = side(HAYSTORE_S3, "rclone, full cache", "rclone", "--vfs-cache-mode=full")
-    writers = hay, weed, rclone
-    cold = hay, weed, caching_rclone, rclone
+    baseline = side(BASELINE, "Baseline", "baseline")
+    writers = hay, baseline, weed, rclone
+    cold = hay, baseline, weed, caching_rclone, rclone
     unchecked = side(HAYSTORE, "hay mount --open-ttl 1h", "hay", "--open-ttl=1h")
-    cached = hay, weed, caching_rclone, unchecked
+    cached = hay, baseline, weed, caching_rclone, unchecked
     small, large = 16 * KIB, 64 * MIB
     rows = [
         Row("mount-write", "Sequential write, 64 MiB", "PUT", large, "mount-write", writers, 4),
@@ -345,7 +346,7 @@ def resolve(row: Row, programs: set[str], scale: float) -> Row:
     sides = tuple(
         replace(side, files=scaled(side.files or row.files), store=side.store or row.store)
         for side in row.sides
-        if side.system.program in programs
+        if programs.issuperset([side.system.program, *side.mount[:1]])
     )
     return replace(row, sides=sides, files=scaled(row.files))
 
