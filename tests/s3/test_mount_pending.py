@@ -55,9 +55,9 @@ def defer(new_mount, proxy):
     def write(key, mode="wb", is_applied=False):
         mount = new_mount(key, "/d", "--io-timeout", "1s", proxy=proxy)
         with open(mount / "f", mode, 0) as file:
-            file.write(b"new")
             proxy.loses_response_to = (b"PATCH ", b"PUT ")
             proxy.is_down = not is_applied
+            file.write(b"new")
             with gives("EIO"):
                 file.close()
         assert [(write["path"], write["refused"]) for write in mount.pending()] == [("/d/f", None)]
@@ -174,8 +174,8 @@ def test_a_reader_outlives_a_deferred_append(tenant, new_mount, proxy):
     with open(mount / "f", "rb", 0) as tail:
         assert tail.read() == b"old"
         with gives("EIO"), open(mount / "f", "ab", 0) as log:
-            log.write(b"new")
             proxy.is_down = True
+            log.write(b"new")
         proxy.is_down = False
         wait_for(lambda: read(tenant, "d/f"), b"oldnew")
         wait_for(tail.read, b"new")

@@ -1,5 +1,6 @@
 //! What concerns the process behind a request: its signals, its waits, and the kernel's retries for it.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,9 +66,8 @@ impl Callers {
     pub async fn killable<T>(
         &self,
         context: &RequestContext,
-        work: impl Future<Output = Result<T>>,
+        mut work: Pin<Box<impl Future<Output = Result<T>>>>,
     ) -> Result<T> {
-        let mut work = Box::pin(work);
         if let Ok(result) = context.interruptible(&mut work).await {
             return result;
         }

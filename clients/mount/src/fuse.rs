@@ -183,7 +183,7 @@ impl AsyncFilesystem for Fuse {
     }
 
     async fn lookup(&self, context: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<EntryResponse> {
-        match self.callers.killable(context, self.fs.lookup(parent.0, parse_name(name)?)).await {
+        match self.callers.killable(context, Box::pin(self.fs.lookup(parent.0, parse_name(name)?))).await {
             Err(Errno::ENOENT) if !self.fs.options.absent_ttl.is_zero() => Ok(self.absent()),
             found => Ok(self.entry(found?)),
         }
@@ -204,7 +204,7 @@ impl AsyncFilesystem for Fuse {
     ) -> Result<AttrResponse> {
         let call = self.callers.call_on(context, inode.0)?;
         let status = self.fs.status(inode.0, self.callers.is_retry(&call));
-        let entry = self.callers.note(call, false, self.callers.killable(context, status).await)?;
+        let entry = self.callers.note(call, false, self.callers.killable(context, Box::pin(status)).await)?;
         Ok(AttrResponse::new(entry.ttl, self.attributes(entry)))
     }
 
@@ -341,7 +341,7 @@ impl AsyncFilesystem for Fuse {
     ) -> Result<OpenResponse> {
         let call = self.callers.call_on(context, inode.0)?;
         let mode = self.opening(&call, flags);
-        let opened = self.callers.killable(context, self.fs.open(inode.0, mode)).await;
+        let opened = self.callers.killable(context, Box::pin(self.fs.open(inode.0, mode))).await;
         Ok(self.opened(mode, self.callers.note(call, true, opened)?))
     }
 
@@ -356,7 +356,10 @@ impl AsyncFilesystem for Fuse {
         _: Option<LockOwner>,
     ) -> Result<ReadResponse> {
         let read = || {
-            self.callers.killable(context, self.fs.read(inode.0, offset..offset.saturating_add(size.into())))
+            self.callers.killable(
+                context,
+                Box::pin(self.fs.read(inode.0, offset..offset.saturating_add(size.into()))),
+            )
         };
         if let Some(bytes) = read().await? {
             return Ok(ReadResponse::new(bytes));
@@ -457,8 +460,10 @@ impl AsyncFilesystem for Fuse {
         _: Option<LockOwner>,
         _: bool,
     ) -> Result<()> {
-        // A failure stays with the draft.
-        let _ = self.fs.commit_truncation(inode.0, handle.0).await;
+        if is_writer(handle) {
+            // A failure stays with the draft.
+            let _ = self.fs.commit_truncation(inode.0, handle.0).await;
+        }
         self.fs.unlock(inode.0, |_, lease| lease.descriptor == handle.0).await;
         self.fs.release(inode.0, is_writer(handle)).await
     }
@@ -479,8 +484,10 @@ impl AsyncFilesystem for Fuse {
         // The kernel sends one request at a time for each handle.
         let mut listing = self.listings.lock().remove(&handle.0).unwrap_or_default();
         let add = |next: u64, name: &str, entry: Entry| builder.add(next, name, &self.entry(entry)).is_ok();
-        let result =
-            self.callers.killable(context, self.fs.read_directory(inode.0, &mut listing, offset, add)).await;
+        let result = self
+            .callers
+            .killable(context, Box::pin(self.fs.read_directory(inode.0, &mut listing, offset, add)))
+            .await;
         self.listings.lock().insert(handle.0, listing);
         result.map(|()| builder.build())
     }
@@ -506,7 +513,7 @@ impl AsyncFilesystem for Fuse {
 
     async fn statfs(&self, context: &RequestContext, _: INodeNo) -> Result<StatfsResponse> {
         let request = self.fs.server.call(|| self.fs.client().space(&self.fs.options.root));
-        let space = self.callers.killable(context, request).await?;
+        let space = self.callers.killable(context, Box::pin(request)).await?;
         let used = space.used_bytes.unwrap_or(0);
         let total = space.quota_bytes.unwrap_or(used.saturating_add(UNLIMITED_BYTES));
         let mut response = StatfsResponse::default();

@@ -21,7 +21,7 @@ pub const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How much longer than its timeout a request may take while the server answers probes.
 pub const SLOW_REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
 /// How long a `close` looks for other descriptors of its file.
-pub const PROC_SCAN_TIMEOUT: Duration = Duration::from_secs(1);
+pub const PROC_SCAN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The size of the chunks that a writer uploads.
 pub const CHUNK_BYTES: u64 = hay_common::limits::CHUNK_BYTES_MAX as u64;

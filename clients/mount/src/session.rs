@@ -90,7 +90,7 @@ impl Mount {
         // A node may never mount a pod's volume again, so its process stays for the deferred commits.
         let lingers = !is_stopped && file_system.device.get().is_none();
         let finished = async {
-            while file_system.finisher.has_own_commits() {
+            while file_system.finisher.has_own_commits("/") {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         };
@@ -101,7 +101,7 @@ impl Mount {
         if let Some(upkeep) = upkeep {
             upkeep.abort();
         }
-        if failures > 0 || file_system.finisher.has_own_commits() {
+        if failures > 0 || file_system.finisher.has_own_commits("/") {
             return Err(io::Error::other(
                 "some files could not be stored in place; see the log and `hay mount pending`",
             ));

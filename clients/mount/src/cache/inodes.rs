@@ -3,8 +3,8 @@
 //! An inode lives until the kernel forgets it, so the kernel's cache bounds the table. It is *detached* once
 //! its name leads elsewhere, and then serves only those who still have it open.
 
-use std::collections::{HashMap, HashSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::collections::{BTreeSet, HashMap};
+use std::hash::{BuildHasherDefault, DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -112,12 +112,15 @@ impl Inode {
 
     /// Takes over the server's entry. Returns whether its data or status has changed.
     pub fn update(&mut self, node: &Node, validity: Validity) -> bool {
+        self.renew(validity);
+        if self.stored.as_ref() == Some(node) {
+            return false;
+        }
         let status = Status::of(node);
         let is_same = self
             .stored
             .replace(node.clone())
             .is_some_and(|old| old.etag == node.etag && Status::of(&old) == status);
-        self.renew(validity);
         if validity.asked < self.updated_at && !is_same {
             // A concurrent listing may have seen a later version.
             self.expires = Duration::ZERO;
@@ -145,23 +148,41 @@ pub enum Observed {
     Diverged,
 }
 
+/// An inode's number is a hash already. Its top bits are zero, and the table needs them.
+#[derive(Default)]
+struct NumberHasher(u64);
+
+impl Hasher for NumberHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes.iter().fold(self.0, |hash, byte| hash.rotate_left(8) ^ u64::from(*byte));
+    }
+
+    fn write_u64(&mut self, number: u64) {
+        self.0 = number ^ (number << 32);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 pub struct Inodes {
-    by_number: HashMap<u64, Inode>,
+    by_number: HashMap<u64, Inode, BuildHasherDefault<NumberHasher>>,
     unstored_count: u64,
     /// The inodes that have handles.
-    pub open: HashSet<u64>,
+    pub open: BTreeSet<u64>,
     /// The inodes that have been detached or moved.
-    pub(super) displaced: HashSet<u64>,
+    pub(super) displaced: BTreeSet<u64>,
 }
 
 impl Inodes {
     pub fn new(root: Node) -> Self {
         let root = Inode::new(ROOT, "", Status::of(&root), Some(root));
         Self {
-            by_number: [(ROOT, root)].into(),
+            by_number: HashMap::from_iter([(ROOT, root)]),
             unstored_count: 0,
-            open: HashSet::new(),
-            displaced: HashSet::new(),
+            open: BTreeSet::new(),
+            displaced: BTreeSet::new(),
         }
     }
 

@@ -47,7 +47,7 @@ impl FileSystem {
         if !file.is_orphan {
             if mode.writes {
                 self.check_not_read_only()?;
-                self.check_writable(parent, &self.path(number)?).await?;
+                Box::pin(self.check_writable(parent, &self.path(number)?)).await?;
             }
             keeps_pages = self.open_version(number, &mut file, mode).await?;
         } else if !is_open {
@@ -94,13 +94,13 @@ impl FileSystem {
         let needs_data = !mode.truncates && !mode.only_appends();
         if needs_data && file.changes.appended_from.is_some() {
             // Only the server knows where the appends go among those of other clients.
-            let node = self.server.call(|| self.client().node(&path)).await;
+            let node = Box::pin(self.server.call(|| self.client().node(&path))).await;
             if node.is_ok_and(|node| node.etag != known.etag) {
                 Box::pin(self.commit(number, file)).await?;
             }
         }
         let validity = self.validity();
-        let version = self.fetch_version(number, file, known.clone(), needs_data || file.needs_data).await;
+        let version = self.fetch_version(number, &path, file, &known, needs_data || file.needs_data).await;
         let version = version.map_err(|errno| self.detach_if_gone(number, errno))?;
         let mut keeps_pages = true;
         if !self.is_dirty(number)? {
@@ -197,10 +197,12 @@ impl FileSystem {
         let mut result = Ok(());
         file.writers = file.writers.saturating_sub(writes.into());
         if file.writers == 0 && (writes || file.is_placeholder) {
-            result = self.finish_writing(number, &mut file).await;
+            result = Box::pin(self.finish_writing(number, &mut file)).await;
         }
         if self.with_inode(number, |inode| inode.handles <= 1)? {
-            self.drop_draft(&mut file).await;
+            if file.draft.is_some() {
+                Box::pin(self.drop_draft(&mut file)).await;
+            }
             file.version = None;
             file.needs_data = false;
         }

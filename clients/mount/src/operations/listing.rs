@@ -76,6 +76,7 @@ impl FileSystem {
     ) -> Result<()> {
         if offset == 0 || offset < listing.start {
             *listing = Listing::default();
+            self.finisher.hurry(&self.path(number)?).await;
         }
         while !listing.is_started || (offset >= listing.end() && listing.next.is_some()) {
             self.load_page(number, listing).await?;
@@ -110,8 +111,6 @@ impl FileSystem {
     async fn load_page(&self, number: u64, listing: &mut Listing) -> Result<()> {
         let _paths = self.paths.read().await;
         self.watch(number).await;
-        // A file that still waits for the server is left out.
-        let _ = self.finish_deferred(&self.path(number)?).await;
         let (path, validity) = (self.path(number)?, self.validity());
         let mut items = Vec::new();
         if !listing.is_started {

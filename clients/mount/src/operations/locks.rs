@@ -78,6 +78,9 @@ impl FileSystem {
 
     /// Releases all locks of the owners that `selects` accepts.
     pub(crate) async fn unlock(&self, number: u64, selects: impl Fn(u64, &Lease) -> bool) {
+        if self.leases.lock().is_empty() {
+            return;
+        }
         let keys: Vec<LockKey> = {
             let leases = self.leases.lock();
             leases
@@ -261,9 +264,10 @@ impl FileSystem {
             return Ok(());
         }
         self.commit(number, &mut file).await?;
-        self.data.forget(&self.path(number)?);
+        let path = self.path(number)?;
+        self.data.forget(&path);
         let validity = self.validity();
-        let version = self.fetch_version(number, &file, node, file.needs_data).await?;
+        let version = self.fetch_version(number, &path, &file, &node, file.needs_data).await?;
         self.show(number, &mut file, version, validity)?;
         drop((file, paths));
         let _ = self.notify(move |kernel| kernel.drop_pages(number)).await;

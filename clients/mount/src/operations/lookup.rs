@@ -10,6 +10,7 @@ use hay_http_client::remote::RemotePath;
 use crate::FileSystem;
 use crate::cache::inodes::{Inode, Observed, ROOT, Validity};
 use crate::cache::open_file::OpenFile;
+use crate::data::StoredFile;
 use crate::file_system::Entry;
 use crate::limits::{FETCHED_BYTES_MAX, RACE_ATTEMPTS_MAX};
 use crate::server::{Result, is_gone};
@@ -77,7 +78,7 @@ impl FileSystem {
             return Ok(());
         }
         let validity = self.validity();
-        let node = self.locate(number).await.map_err(|errno| self.detach_if_gone(number, errno))?;
+        let node = Box::pin(self.locate(number)).await.map_err(|errno| self.detach_if_gone(number, errno))?;
         let observed = self.inodes.lock().observe(number, &node, validity)?;
         if observed != Observed::Same {
             self.data.forget(&self.path(number)?);
@@ -127,7 +128,7 @@ impl FileSystem {
         let validity = self.validity();
         let may_have_grown = file.needs_data && node.size > file.stored_size();
         let version = self
-            .fetch_version(number, &file, node, may_have_grown)
+            .fetch_version(number, &self.path(number)?, &file, &node, may_have_grown)
             .await
             .map_err(|errno| self.detach_if_gone(number, errno))?;
         if !self.adopt(number, &mut file, version, validity).await? {
@@ -140,27 +141,40 @@ impl FileSystem {
     pub(crate) async fn fetch_version(
         &self,
         number: u64,
+        path: &RemotePath,
         file: &OpenFile,
-        mut known: Node,
+        known: &Node,
         needs_data: bool,
     ) -> Result<Arc<Version>> {
-        let path = self.path(number)?;
         if !needs_data {
-            let node = self.server.call(|| self.client().node(&path)).await?;
+            let node = self.server.call(|| self.client().node(path)).await?;
             return Ok(Version::new(self.data.written(node, None), None));
         }
+        let stored = self.server.call(|| self.data.open(path, Some(known))).await?;
+        // The cache has a small file in the version that was expected.
+        if stored.node().size <= FETCHED_BYTES_MAX && stored.node().etag == known.etag {
+            return Ok(Version::new(stored, None));
+        }
+        Box::pin(self.retain(number, path, file, stored)).await
+    }
+
+    /// Fetches a small file, or opens a handle on a large one. If it is replaced meanwhile, returns the new version.
+    async fn retain(
+        &self,
+        number: u64,
+        path: &RemotePath,
+        file: &OpenFile,
+        mut stored: Arc<StoredFile>,
+    ) -> Result<Arc<Version>> {
         for _ in 0..RACE_ATTEMPTS_MAX {
-            let mut stored = self.server.call(|| self.data.open(&path, Some(&known))).await?;
-            let is_expected = stored.node().etag == known.etag;
-            known = stored.node().clone();
+            let known = stored.node().clone();
             if known.size <= FETCHED_BYTES_MAX {
                 let version = Version::new(stored, None);
-                // The cache has the version that was expected.
-                if is_expected || version.read(&self.server, &path, 0..known.size).await != Err(Errno::ESTALE)
-                {
+                if version.read(&self.server, path, 0..known.size).await != Err(Errno::ESTALE) {
                     return Ok(version);
                 }
-                self.data.forget(&path);
+                self.data.forget(path);
+                stored = self.server.call(|| self.data.open(path, Some(&known))).await?;
                 continue;
             }
             let is_held =
@@ -188,17 +202,23 @@ impl FileSystem {
         validity: Validity,
     ) -> Result<bool> {
         let node = version.node();
-        let (id, kind) = self.with_inode(number, |inode| (inode.id(), inode.status.kind))?;
+        let (has_id, has_kind) = self.with_inode(number, |inode| {
+            let stored = inode.stored.as_ref();
+            (
+                stored.is_some_and(|stored| stored.id == node.id),
+                stored == Some(node) || Status::of(node).kind == inode.status.kind,
+            )
+        })?;
         let can_follow = match &file.version {
             None => true,
-            Some(_) if id.as_ref() != Some(&node.id) => false,
+            Some(_) if !has_id => false,
             Some(old) => {
                 old.has_data_of(node)
                     || !file.needs_data
                     || Box::pin(self.has_grown(number, old, &version)).await?
             }
         };
-        if !can_follow || Status::of(node).kind != kind {
+        if !can_follow || !has_kind {
             self.detach(number)?;
             return Ok(true);
         }

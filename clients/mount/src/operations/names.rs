@@ -209,6 +209,10 @@ impl FileSystem {
         let number = self.child(parent, name).ok_or(Errno::ESTALE)?;
         let mut file = self.file(number)?.write_owned().await;
         let path = &self.path(number)?;
+        // Another client may have renamed the file while this waited for its lock.
+        if self.child(parent, name) != Some(number) {
+            return Err(Errno::ESTALE);
+        }
         self.finish_deferred(path).await?;
         self.prepare_removal(number, &mut file).await?;
         if self.with_inode(number, |inode| inode.stored.is_some())? {
@@ -284,8 +288,13 @@ impl FileSystem {
         }
         let is_save = !is_directory && parent == new_parent;
         let rename = |client: Client| async move { client.rename(from, to, replace).await };
+        let mut has_replaced = true;
         match self.change_fenced(new_parent, rename).await {
-            Ok(_) => {}
+            // An open target that another client has just renamed keeps its writes.
+            Ok(existed) => {
+                has_replaced =
+                    existed || replaced.as_ref().is_some_and(|(_, target)| target.version.is_none())
+            }
             Err(Errno::EINVAL) if is_save && replace && !is_top => {
                 self.move_by_copy(number, from, to).await?
             }
@@ -297,7 +306,10 @@ impl FileSystem {
             Err(Errno::ENOENT) => return Err(self.detach_if_gone(number, Errno::ENOENT)),
             Err(errno) => return Err(errno),
         }
-        if let Some((target, mut target_file)) = replaced {
+        if let Some((target, mut target_file)) = replaced
+            && has_replaced
+            && self.with_inode(target, |inode| inode.moved.is_none())?
+        {
             self.finish_removal(target, &mut target_file)?;
         }
         self.inodes.lock().rename(number, new_parent, new_name)?;

@@ -19,7 +19,7 @@ use tokio::task::block_in_place;
 use super::journal::{Journal, Record, data_files};
 use crate::data::Data;
 use crate::draft::Draft;
-use crate::limits::{OPTIONAL_REQUEST_TIMEOUT, PENDING_PAUSE, RETRY_PAUSE};
+use crate::limits::{OPTIONAL_REQUEST_TIMEOUT, PENDING_PAUSE, RETRY_PAUSE, SLOW_COMMIT_TIME};
 use crate::publish::{Method, Plan, Publisher, new_attempt, settle};
 use crate::server::{Result, Server};
 use crate::version::Version;
@@ -74,9 +74,9 @@ impl Finisher {
     }
 
     /// Whether a file that was closed in this mount still waits for the server.
-    pub(crate) fn has_own_commits(&self) -> bool {
+    pub(crate) fn has_own_commits(&self, prefix: &str) -> bool {
         let waiting = self.waiting.lock();
-        self.accepted.lock().iter().any(|data| waiting.contains_key(data))
+        self.accepted.lock().iter().any(|data| waiting.get(data).is_some_and(|path| path.starts_with(prefix)))
     }
 
     /// Lets the commits at or below `path` go first, so that a program sees what it has closed.
@@ -90,6 +90,15 @@ impl Finisher {
             return Err(Errno::EIO);
         }
         Ok(())
+    }
+
+    /// Gives this mount's commits below a directory a moment to appear in its listing.
+    pub(crate) async fn hurry(&self, directory: &RemotePath) {
+        let deadline = self.server.clock.monotonic() + SLOW_COMMIT_TIME;
+        while self.has_own_commits(&directory.absolute()) && self.server.clock.monotonic() < deadline {
+            self.wakeup.notify_one();
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
     }
 
     /// Runs until it is cancelled.
