@@ -66,3 +66,6 @@ def test_choice_of_proxy(monkeypatch):
     with pytest.raises(errors.ConfigError, match="NO_PROXY") as caught:
         _proxies.proxy_for("https://othercorp.test")
     assert "secret" not in str(caught.value)
+    monkeypatch.delenv("HTTPS_PROXY")
+    monkeypatch.setenv("ALL_PROXY", "socks5://127.0.0.1")
+    assert _proxies.proxy_for("https://othercorp.test") is None

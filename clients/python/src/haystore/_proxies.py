@@ -18,6 +18,9 @@ def proxy_for(server: str) -> Url | None:
     url = parse_url(server)
     host = (url.host or "").strip("[]")
     variables = getproxies_environment()
+    # Other programs use a SOCKS proxy in this variable, which must not stop this one.
+    if variables.get("all", "").startswith("socks"):
+        del variables["all"]
     address = variables.get(url.scheme or "") or variables.get("all")
     exemptions = variables.get("no", "").lower().replace(",", " ").split()
     if (
