@@ -102,3 +102,5 @@ pub const SSO_RESPONSE_BYTES_MAX: u64 = 256 << 10;
 
 /// Connections that `hay login` serves at once.
 pub const SSO_CONNECTIONS_MAX: usize = 16;
+/// How long `hay logout` tries to revoke a sign-in.
+pub const LOGOUT_TIMEOUT: Duration = Duration::from_secs(20);

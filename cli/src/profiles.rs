@@ -5,16 +5,17 @@ use std::path::Path;
 
 use hay_command::{CommandError, Context, Exit, Output};
 use hay_common::text_file;
-use hay_http_client::ApiError;
 use hay_http_client::config::{
     self, ConfigError, DEFAULT_CREDENTIALS, Profile, Profiles, Sources, Target, Token,
 };
+use hay_http_client::{ApiError, Client};
 use serde_json::json;
 
 use crate::flags::{LoginArgs, LogoutArgs, ProfileCommand};
-use crate::limits::TOKEN_INPUT_BYTES_MAX;
+use crate::limits::{LOGOUT_TIMEOUT, TOKEN_INPUT_BYTES_MAX};
 use crate::sso;
 use crate::support::display::{optional, print, table_of, text};
+use crate::support::environment::random;
 
 /// Stands in for the token until the user has signed in or entered one.
 const NO_TOKEN: &str = "none-yet";
@@ -142,13 +143,13 @@ fn ask_for_token() -> Result<Token, CommandError> {
 }
 
 /// Removes the named or current profile.
-pub fn logout(args: &LogoutArgs, sources: &Sources, out: Output) -> Result<Exit, CommandError> {
+pub async fn logout(args: &LogoutArgs, sources: &Sources, out: Output) -> Result<Exit, CommandError> {
     let (profiles, name) = sources.selected_profile()?;
-    remove(profiles, &name, args.dry_run, out)
+    remove(profiles, &name, sources, args.dry_run, out).await
 }
 
 /// Runs a profile subcommand.
-pub fn profile(command: ProfileCommand, sources: &Sources, out: Output) -> Result<Exit, CommandError> {
+pub async fn profile(command: ProfileCommand, sources: &Sources, out: Output) -> Result<Exit, CommandError> {
     let profiles = sources.profiles.as_ref().ok_or(ConfigError::NoHome)?;
     match command {
         ProfileCommand::List => list(profiles, &sources.selected_profile()?.1, out),
@@ -157,7 +158,7 @@ pub fn profile(command: ProfileCommand, sources: &Sources, out: Output) -> Resul
             note_local_credentials(out, &name);
             print(out, &json!({ "current": name }), |_| format!("the current profile is {name}"))
         }
-        ProfileCommand::Remove { name, dry_run } => remove(profiles, &name, dry_run, out),
+        ProfileCommand::Remove { name, dry_run } => remove(profiles, &name, sources, dry_run, out).await,
     }
 }
 
@@ -180,13 +181,46 @@ fn list(profiles: &Profiles, current: &str, out: Output) -> Result<Exit, Command
     })
 }
 
-fn remove(profiles: &Profiles, name: &str, dry_run: bool, out: Output) -> Result<Exit, CommandError> {
+/// Revokes the profile's sign-in at its issuer. Returns whether that succeeded, or `None` if it has no sign-in.
+async fn revoke(profiles: &Profiles, name: &str, sources: &Sources, out: Output) -> Option<bool> {
+    let sources = Sources {
+        server: None,
+        token: None,
+        credentials: None,
+        profile: Some(name.to_owned()),
+        ..sources.clone()
+    };
+    let client = Client::new(config::resolve(&sources, Path::new(".")).ok()?, random().ok()?).ok()?;
+    let cause = match tokio::time::timeout(LOGOUT_TIMEOUT, client.sign_out(profiles, name)).await {
+        Ok(Ok(None)) => return None,
+        Ok(Ok(Some(result))) if result.revoked => return Some(true),
+        Ok(Ok(Some(_))) => "the issuer offers no revocation".to_owned(),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the server did not answer in time".to_owned(),
+    };
+    out.note(format_args!(
+        "hay: warning: the sign-in was not revoked ({}); end it at the issuer",
+        text(cause)
+    ));
+    Some(false)
+}
+
+async fn remove(
+    profiles: &Profiles,
+    name: &str,
+    sources: &Sources,
+    dry_run: bool,
+    out: Output,
+) -> Result<Exit, CommandError> {
     if !dry_run {
+        let revoked = Box::pin(revoke(profiles, name, sources, out)).await;
         profiles.remove(name)?;
-        return print(out, &json!({ "removed": name }), |_| {
-            format!(
-                "removed the profile {name}; its token stays valid until its key is revoked or it expires"
-            )
+        let (result, end) = match revoked {
+            Some(revoked) => (json!({ "removed": name, "revoked": revoked }), "it expires"),
+            None => (json!({ "removed": name }), "its key is revoked or it expires"),
+        };
+        return print(out, &result, |_| {
+            format!("removed the profile {name}; its token stays valid until {end}")
         });
     }
     if !profiles.path(name)?.exists() {

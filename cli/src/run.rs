@@ -112,8 +112,8 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::Login(args) => {
             block_on(profiles::login(args, global.sources(), |target| connect(target, out)))
         }
-        Command::Logout(args) => profiles::logout(&args, &global.sources(), out),
-        Command::Profile(command) => profiles::profile(command, &global.sources(), out),
+        Command::Logout(args) => block_on(profiles::logout(&args, &global.sources(), out)),
+        Command::Profile(command) => block_on(profiles::profile(command, &global.sources(), out)),
         Command::Completions(args) => completions(args.shell),
         Command::ManPages { dir } => man_pages(&dir),
         Command::Openapi => {

@@ -60,8 +60,9 @@ pub async fn sign_in(context: &Context) -> Result<SignIn, CommandError> {
     match client.whoami().await {
         Ok(_) => Ok(sign_in),
         Err(error) if error.code() == Some(ErrorCode::Unauthenticated) => Err(denied(format!(
-            "the store has no user with the subject {subject}; ask an administrator to add it with `hay user \
-             identity add`"
+            "the store has no user with the subject {subject} ({}); ask an administrator to correct the rule, or to \
+             add the subject with `hay user identity add`",
+            text(error.to_string())
         ))),
         Err(error) => Err(error.into()),
     }

@@ -7,6 +7,8 @@ pub(crate) mod path_locks;
 pub(crate) mod rereads;
 pub(crate) mod space;
 
+pub(crate) use authentication::{Lifetime, needs_upgrade};
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -146,7 +146,7 @@ pub const ISSUED_TOKEN_TTL_DEFAULT: Duration = Duration::from_secs(3600);
 /// External token issuers per gateway.
 pub const OIDC_ISSUERS_MAX: usize = 8;
 /// Length of an external issuer's token.
-pub const OIDC_TOKEN_BYTES_MAX: usize = 16 * KIB;
+pub const OIDC_TOKEN_BYTES_MAX: usize = 28 * KIB;
 /// Size of each document fetched from an issuer.
 pub const OIDC_DOCUMENT_BYTES_MAX: usize = 256 * KIB;
 /// Signing keys per issuer. Further keys are ignored.
@@ -168,16 +168,26 @@ pub const OIDC_WAITING_MAX: usize = 64;
 pub const OIDC_LEEWAY: Duration = Duration::from_secs(60);
 /// Timeout for a request to the issuer during single sign-on.
 pub const SSO_REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a spent refresh token still leads to its successor.
+pub const SSO_REPEAT_WINDOW: Duration = Duration::from_secs(15 * 60);
+/// Maximum number of subjects whose spent refresh tokens are remembered.
+pub const SSO_SUBJECTS_MAX: usize = 4_096;
+/// Maximum number of remembered refresh tokens for each of them.
+pub const SSO_SPENT_TOKENS_MAX: usize = 16;
+/// Longest lifetime of a token after a renewal that returned no ID token.
+pub const SSO_TOKEN_TTL_MAX: Duration = Duration::from_secs(3600);
+/// Maximum number of keys that are tried for one token. There are several if it has no `kid`.
+pub const OIDC_KEYS_TRIED_MAX: usize = 4;
+/// Maximum number of rules that the error for a refused token names.
+pub const OIDC_RULES_EXPLAINED_MAX: usize = 3;
 /// Rules that map claims to tenants.
 pub const OIDC_RULES_MAX: usize = 1_000;
 /// Length of a role's name, as in AWS.
 pub const OIDC_ROLE_BYTES_MAX: usize = 64;
 /// Groups that a rule yields for one token.
-pub const OIDC_GROUPS_MAX: usize = 256;
-/// Lifetimes that an STS request may ask for, as in AWS.
-pub const STS_DURATION_SECONDS: std::ops::RangeInclusive<u64> = 900..=12 * 3600;
+pub const OIDC_GROUPS_MAX: usize = 2_000;
 /// Size of the body of an STS request.
-pub const STS_BODY_BYTES_MAX: usize = OIDC_TOKEN_BYTES_MAX + 8 * KIB;
+pub const STS_BODY_BYTES_MAX: usize = OIDC_TOKEN_BYTES_MAX + 16 * KIB;
 
 // ---- shares between tenants ----
 

@@ -4,16 +4,14 @@ use std::error::Error;
 use std::fs::File;
 use std::iter::successors;
 use std::path::Path;
+use std::sync::Arc;
 
 use hay_common::address::is_loopback;
-use hay_common::text_file;
-use reqwest::{Certificate, Client, ClientBuilder, Url, redirect};
+use reqwest::{Client, ClientBuilder, Url, redirect};
 
-use crate::limits::TEXT_FILE_BYTES_MAX;
-
-/// Certificate authorities that are trusted in addition to the system's.
+/// Certificate authorities that are trusted in addition to the system's. A server's own certificate counts too.
 #[derive(Debug, Clone, Default)]
-pub struct CaBundle(Vec<Certificate>);
+pub struct CaBundle(Option<Arc<rustls::ClientConfig>>);
 
 /// Why a file of CA certificates is unusable.
 #[derive(Debug, thiserror::Error)]
@@ -32,13 +30,9 @@ impl CaBundle {
     /// # Errors
     /// See [`CaBundleError`].
     pub fn read(file: &Path) -> Result<Self, CaBundleError> {
-        let text = text_file::decode_lossy(&text_file::read_bytes(File::open(file)?, TEXT_FILE_BYTES_MAX)?);
-        let certificates = Certificate::from_pem_bundle(text.as_bytes()).unwrap_or_default();
-        // reqwest parses the certificates only when it builds a client.
-        if certificates.is_empty() || builder().tls_certs_only(certificates.clone()).build().is_err() {
-            return Err(CaBundleError::Invalid);
-        }
-        Ok(Self(certificates))
+        File::open(file)?;
+        let config = hay_tls::client_config(Some(file)).map_err(|_| CaBundleError::Invalid)?;
+        Ok(Self(Some(Arc::new(config))))
     }
 }
 
@@ -66,7 +60,10 @@ pub(crate) fn client(address: &Url, ca: &CaBundle) -> ClientBuilder {
         // Plain HTTP needs no root certificates, and loading them would fail on a machine that has none.
         return builder.tls_certs_only([]);
     }
-    builder.tls_certs_merge(ca.0.clone())
+    match ca.0.as_deref() {
+        Some(config) => builder.tls_backend_preconfigured(config.clone()),
+        None => builder,
+    }
 }
 
 /// Returns the innermost cause of an error. Unlike the outer ones, it contains no URL.

@@ -70,6 +70,27 @@ the same access as a tenant key, and also manages users, their keys and groups."
         #[arg(value_enum)]
         role: Role,
     },
+    /// Refuse all of a user's keys, tokens, sessions and links at once
+    #[command(after_help = "\
+Examples:
+  hay user disable acme ann
+  hay user disable acme trainer:system:serviceaccount:ml:trainer
+
+The user keeps its grants and groups. A rule does not recreate a disabled user, as it does a deleted one.")]
+    Disable {
+        /// Tenant name; a manager may omit it
+        tenant: String,
+        /// User name
+        name: String,
+    },
+    /// Enable a disabled user; credentials that have not expired work again
+    #[command(after_help = "Example:\n  hay user enable acme ann")]
+    Enable {
+        /// Tenant name; a manager may omit it
+        tenant: String,
+        /// User name
+        name: String,
+    },
     /// Manage a user's OpenID Connect identities, which can be used instead of keys
     #[command(subcommand)]
     Identity(IdentityCommand),
@@ -206,6 +227,8 @@ pub async fn run_user(mut command: UserCommand, context: Context) -> Result<Exit
         UserCommand::List { tenant } => own_tenant::fill_in(tenant, None, &context).await?,
         UserCommand::Create { tenant, name, .. }
         | UserCommand::Role { tenant, name, .. }
+        | UserCommand::Disable { tenant, name }
+        | UserCommand::Enable { tenant, name }
         | UserCommand::Delete { tenant, name, .. }
         | UserCommand::Identity(
             IdentityCommand::List { tenant, user: name }
@@ -217,18 +240,23 @@ pub async fn run_user(mut command: UserCommand, context: Context) -> Result<Exit
     match command {
         UserCommand::List { tenant } => {
             let users = all_pages(async |after| {
-                client.users(&tenant, after).await.map(|page| (page.users, page.next))
+                client.user_states(&tenant, after).await.map(|page| (page.users, page.next))
             })
             .await?;
             print(out, &json!({ "users": users }), |_| {
-                table_of(["NAME", "ROLE", "CREATED", "ID"], &users, |user| {
-                    [
-                        text(&user.name),
-                        variant_name(user.role),
-                        optional(user.created.as_ref()),
-                        text(user.id),
-                    ]
-                })
+                table_of(
+                    ["NAME", "ROLE", "CREATED", "ID", "STATE"],
+                    &users,
+                    |api::UserState { user, disabled }| {
+                        [
+                            text(&user.name),
+                            variant_name(user.role),
+                            optional(user.created.as_ref()),
+                            text(user.id),
+                            state_name(*disabled).to_owned(),
+                        ]
+                    },
+                )
             })
         }
         UserCommand::Create { tenant, name, role } => {
@@ -244,6 +272,8 @@ pub async fn run_user(mut command: UserCommand, context: Context) -> Result<Exit
             let result = json!({ "tenant": tenant, "name": name, "role": role.name() });
             print(out, &result, |_| format!("user {name} of tenant {tenant} is now a {}", role.name()))
         }
+        UserCommand::Disable { tenant, name } => set_disabled(&tenant, &name, true, &context).await,
+        UserCommand::Enable { tenant, name } => set_disabled(&tenant, &name, false, &context).await,
         UserCommand::Identity(command) => identity(command, &context).await,
         UserCommand::Delete { tenant, name, confirmation: Confirmation { dry_run, yes } } => {
             // Fails if the user does not exist.
@@ -260,6 +290,23 @@ pub async fn run_user(mut command: UserCommand, context: Context) -> Result<Exit
             print(out, &json!({ "deleted": user }), |_| format!("deleted {description}"))
         }
     }
+}
+
+fn state_name(is_disabled: bool) -> &'static str {
+    if is_disabled { "disabled" } else { "enabled" }
+}
+
+async fn set_disabled(
+    tenant: &str,
+    name: &str,
+    is_disabled: bool,
+    context: &Context,
+) -> Result<Exit, CommandError> {
+    context.client.set_user_disabled(tenant, name, is_disabled).await?;
+    let result = json!({ "tenant": tenant, "name": name, "disabled": is_disabled });
+    print(context.out, &result, |_| {
+        format!("{} user {} of tenant {tenant}", state_name(is_disabled), text(name))
+    })
 }
 
 fn api_role(role: Role) -> api::Role {

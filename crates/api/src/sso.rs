@@ -33,3 +33,10 @@ pub struct SsoToken {
     /// The secret that obtains the next token, or null if the issuer does not renew tokens.
     pub ticket: Option<String>,
 }
+
+/// The result of signing out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SsoLogout {
+    /// Whether the issuer has revoked the refresh token. False if it offers no revocation.
+    pub revoked: bool,
+}

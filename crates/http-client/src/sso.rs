@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use hay_api::{SsoStart, SsoStatus, SsoToken};
+use hay_api::{SsoLogout, SsoStart, SsoStatus, SsoToken};
 use hay_common::clock::SharedClock;
 use hay_common::error::ErrorCode;
 use http::Method;
@@ -34,13 +34,24 @@ impl Client {
         self.acting_as(Token::new(ticket)).json(Method::POST, &format!("/api/nfs/sso/token{query}")).await
     }
 
+    /// Revokes the refresh token of the profile `name`. Returns `None` if the profile has none for this server.
+    pub async fn sign_out(&self, profiles: &Profiles, name: &str) -> Result<Option<SsoLogout>, ApiError> {
+        let locked = profiles.clone();
+        // A renewal in another process would replace the ticket. Without the lock, revoking is still worth a try.
+        let _lock = tokio::task::spawn_blocking(move || locked.lock()).await;
+        let sign_in = profiles.sign_in(name, self.target()).ok().flatten();
+        let Some(ticket) = sign_in.and_then(|sign_in| sign_in.renewal.ticket) else { return Ok(None) };
+        self.acting_as(Token::new(&ticket)).json(Method::POST, "/api/nfs/sso/logout").await.map(Some)
+    }
+
     /// Uses and renews the token of the profile `name`, if that token comes from single sign-on.
     ///
     /// # Errors
     /// Fails if the profile cannot be read.
     pub fn renewing(self, profiles: &Profiles, name: &str, clock: SharedClock) -> Result<Self, ConfigError> {
         let Some(sign_in) = profiles.sign_in(name, self.target())? else { return Ok(self) };
-        let state = Arc::new(Mutex::new(State { sign_in, failure: None, retry_ms: 0 }));
+        let state =
+            Arc::new(Mutex::new(State { saved: sign_in.token.clone(), sign_in, failure: None, retry_ms: 0 }));
         let (client, profiles, name) = (self.clone(), profiles.clone(), name.to_owned());
         Ok(self.with_renewer(Renewer { client, profiles, name, clock, state }))
     }
@@ -57,6 +68,8 @@ pub(crate) struct Renewer {
 
 struct State {
     sign_in: SignIn,
+    /// The token in the profile when it was last read. It is outdated if a renewal could not be saved.
+    saved: Token,
     /// Why the last renewal failed.
     failure: Option<ApiError>,
     retry_ms: u64,
@@ -71,7 +84,7 @@ impl Renewer {
             if now_ms >= state.sign_in.renewal.due_ms.max(state.retry_ms) {
                 // A cancelled request must not lose the new ticket, because the old one may be used up.
                 let renewing = tokio::spawn(async move {
-                    state.failure = self.renew(&mut state.sign_in).await.err();
+                    state.failure = self.renew(&mut state).await.err();
                     state.retry_ms = self.clock.wall_ms() + RETRY_INTERVAL_MS;
                     state
                 });
@@ -84,7 +97,8 @@ impl Renewer {
         })
     }
 
-    async fn renew(&self, current: &mut SignIn) -> Result<(), ApiError> {
+    async fn renew(&self, state: &mut State) -> Result<(), ApiError> {
+        let current = &mut state.sign_in;
         let unusable = |error: ConfigError| self.ended(&error.to_string());
         let profiles = self.profiles.clone();
         // An issuer may end the session if two processes use one ticket.
@@ -92,7 +106,11 @@ impl Renewer {
         let _lock = locking.await.map_err(|_| ApiError::Cancelled)?.map_err(unusable)?;
         let saved = self.profiles.sign_in(&self.name, self.client.target()).map_err(unusable)?;
         let saved = saved.filter(|saved| saved.renewal.subject == current.renewal.subject);
-        *current = saved.ok_or_else(|| self.ended("the profile now belongs to another user or server"))?;
+        let saved = saved.ok_or_else(|| self.ended("the profile now belongs to another user or server"))?;
+        if saved.token.reveal() != state.saved.reveal() || saved.token.reveal() == current.token.reveal() {
+            state.saved = saved.token.clone();
+            *current = saved.clone();
+        }
         if self.clock.wall_ms() < current.renewal.due_ms {
             return Ok(());
         }
@@ -103,8 +121,8 @@ impl Renewer {
                 Some(ErrorCode::Unauthenticated) => self.ended(&error.to_string()),
                 _ => error,
             })?;
-        let previous = std::mem::replace(current, SignIn::new(issued, self.clock.wall_ms()));
-        self.profiles.replace_sign_in(&self.name, &previous, current).map_err(unusable)
+        *current = SignIn::new(issued, self.clock.wall_ms());
+        self.profiles.replace_sign_in(&self.name, &saved, current).map_err(unusable)
     }
 
     fn ended(&self, cause: &str) -> ApiError {

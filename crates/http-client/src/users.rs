@@ -28,6 +28,22 @@ impl Client {
         self.json(Method::GET, &page(routes::USERS, tenant, after)).await
     }
 
+    /// Like [`Client::users`], and reports which users are disabled.
+    pub async fn user_states(&self, tenant: &str, after: &str) -> Result<api::UserStatePage, ApiError> {
+        self.json(Method::GET, &page(routes::USERS, tenant, after)).await
+    }
+
+    /// Disables a user, or enables it again.
+    pub async fn set_user_disabled(
+        &self,
+        tenant: &str,
+        name: &str,
+        is_disabled: bool,
+    ) -> Result<(), ApiError> {
+        let route = format!("{}/{}", routes::user(name), if is_disabled { "disable" } else { "enable" });
+        self.mutate::<IgnoredAny>(Method::POST, &in_tenant(&route, tenant)).await.map(drop)
+    }
+
     /// Creates a user.
     pub async fn create_user(
         &self,

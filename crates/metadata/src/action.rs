@@ -12,6 +12,7 @@ use crate::files::{
 use crate::leases::{LeaseAnswer, LeaseOp};
 use crate::permissions::{PermissionChange, SetPermission};
 use crate::presigned::{PresignedEvent, PresignedMethod};
+use crate::principals::IssuedSession;
 use crate::s3::{S3Command, S3Write, Written};
 use crate::shares::{ImportProgress, Sharing, SharingChange};
 use crate::tenants::Administer;
@@ -77,6 +78,8 @@ pub enum Action {
     RevokePublicLink { id: u64, idempotency: Option<Idempotency> },
     /// Changes a lock or a handle.
     Lease(LeaseOp),
+    /// Records in the audit log that the caller obtains temporary credentials.
+    RecordSession(IssuedSession),
 }
 
 impl Action {
@@ -98,6 +101,7 @@ impl Action {
             | Self::ContinueDelete(..)
             | Self::ReportDamaged { .. }
             | Self::RevokePublicLink { .. }
+            | Self::RecordSession(_)
             | Self::Discard(_) => false,
             Self::Upload(request) => !matches!(request, UploadOp::Abort { .. }),
             Self::SetPermission(set) => matches!(set.change, PermissionChange::Grant { .. }),
@@ -117,7 +121,10 @@ impl Action {
     /// one.
     pub fn changes_tree(&self) -> bool {
         match self {
-            Self::ReportDamaged { .. } | Self::Administer(_) | Self::RevokePublicLink { .. } => false,
+            Self::ReportDamaged { .. }
+            | Self::Administer(_)
+            | Self::RecordSession(_)
+            | Self::RevokePublicLink { .. } => false,
             Self::Lease(op) => op.needs_write_access(),
             Self::S3(command) => !matches!(command.op, S3Write::ReportDamaged(..)),
             Self::Presigned(event) | Self::CreatePublicLink { event, .. } => {
@@ -182,7 +189,7 @@ impl Action {
             Self::CreatePublicLink { idempotency, .. } | Self::RevokePublicLink { idempotency, .. } => {
                 idempotency.as_ref()
             }
-            Self::Upload(_) | Self::Lease(_) => None,
+            Self::Upload(_) | Self::Lease(_) | Self::RecordSession(_) => None,
             Self::AddReferences(_)
             | Self::AbandonManifest { .. }
             | Self::ReportDamaged { .. }

@@ -68,6 +68,8 @@ pub enum PrincipalChange {
     AddIdentity { user: String, identity: Identity },
     /// Removes such a mapping.
     RemoveIdentity { user: String, identity: Identity },
+    /// Refuses all of a user's credentials, or accepts them again.
+    SetDisabled { user: String, is_disabled: bool },
 }
 
 impl PrincipalChange {
@@ -83,6 +85,29 @@ pub struct SignIn {
     pub identity: Identity,
     /// Without a rule, the identity must already be mapped to a user.
     pub rule: Option<RuleMatch>,
+}
+
+/// Like [`SignIn`], for credentials that keep the groups of their own token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenSignIn {
+    pub sign_in: SignIn,
+    /// When the issuer made the token, in ms since the Unix epoch.
+    pub issued_ms: u64,
+    /// The result must stay usable until this time.
+    pub until_ms: u64,
+    /// Whether the result is for a link that outlives the token. Such a link also loses the groups that the
+    /// user's newest token lacks.
+    pub outlives_token: bool,
+}
+
+/// Describes temporary S3 credentials for the audit log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IssuedSession {
+    pub access_key_id: String,
+    /// The caller's `RoleSessionName`.
+    pub name: String,
+    pub expires_ms: u64,
+    pub has_policy: bool,
 }
 
 /// What a gateway's rule assigns to a token.
@@ -140,6 +165,7 @@ pub struct PrincipalSummary {
     pub name: PrincipalRef,
     /// Whether the user is a manager of the tenant.
     pub is_manager: bool,
+    pub is_disabled: bool,
     /// Creation time, in ms since the Unix epoch.
     pub created_ms: u64,
     /// The user's OpenID Connect identities, each with its creation time in ms. Set only for

@@ -12,7 +12,7 @@ use crate::leases::{WriteCheck, WriteProspect};
 use crate::lookup::{SearchPage, SearchQuery};
 use crate::offsite::{OffsiteReply, OffsiteRequest, OffsiteStatus, PlacedContent};
 use crate::presigned::{PublicLinkPage, PublicLinkQuery};
-use crate::principals::{SignIn, SignedIn};
+use crate::principals::{SignIn, SignedIn, TokenSignIn};
 use crate::s3::{EntryTraits, TraitsQuery};
 use crate::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
 use crate::tenants::{CallerTenant, InitialItem, TenantState};
@@ -72,6 +72,17 @@ pub enum MetadataQuery {
     Offsite(OffsiteRequest),
     FormerGrants(FormerGrantsQuery),
     CheckWrite(WriteCheck),
+    /// The reply is that of `SignIn`.
+    TokenSignIn(TokenSignIn),
+    /// Fails if the caller comes from an external identity whose user has not signed in for this long.
+    CheckSignIn {
+        idle_ms_max: u64,
+    },
+    /// Like `PublicLinks`, with states that take `CheckSignIn` into account.
+    PublicLinksWithin {
+        query: PublicLinkQuery,
+        idle_ms_max: u64,
+    },
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -99,6 +110,7 @@ pub enum MetadataReply {
     Offsite(OffsiteReply),
     FormerGrants(FormerGrantsPage),
     CheckWrite(WriteProspect),
+    CheckSignIn,
 }
 
 /// How a gateway chooses the filer for a request.

@@ -358,3 +358,12 @@ pub const PUBLIC_LINKS_PER_TENANT_MAX: usize = 5_000;
 pub const PUBLIC_LINKS_PAGE_MAX: usize = 100;
 /// Characters in a public link's label.
 pub const PUBLIC_LINK_LABEL_CHARS_MAX: usize = 100;
+
+/// Maximum number of different sets of groups among a user's unexpired credentials.
+pub const CREDENTIALS_PER_USER_MAX: usize = 1_000;
+/// Number of a tree's latest directory renames that its trash and snapshots can follow.
+pub const DIRECTORY_MOVES_KEPT: u64 = 65_536;
+/// Maximum number of renamed directories above a saved entry that are followed.
+pub const DIRECTORY_MOVES_FOLLOWED_MAX: usize = 32;
+/// How long a credential is kept after its last token has expired.
+pub const CREDENTIAL_GRACE: Duration = Duration::from_secs(24 * 3600);

@@ -11,5 +11,6 @@ pub mod limits;
 pub mod operation;
 pub mod params;
 pub mod signature;
+pub mod sts;
 pub mod time;
 pub mod xml;

@@ -80,3 +80,11 @@ pub const DELETE_VERSION_BYTES_MAX: usize = 128;
 pub const DELETE_KEYS_IN_FLIGHT: usize = 64;
 /// How often a copy is attempted if its source is replaced meanwhile.
 pub const COPY_ATTEMPTS_MAX: u32 = 5;
+/// Maximum size of a session policy. Every request of the session carries it.
+pub const SESSION_POLICY_BYTES_MAX: usize = 4 << 10;
+/// The lifetimes of temporary credentials that a caller may ask for, as at AWS.
+pub const SESSION_SECONDS: std::ops::RangeInclusive<u64> = 900..=12 * 3600;
+/// Their lifetime if the caller asks for none.
+pub const SESSION_SECONDS_DEFAULT: u64 = 3600;
+/// Maximum length of `RoleSessionName`. AWS allows 64.
+pub const SESSION_NAME_BYTES_MAX: usize = 512;

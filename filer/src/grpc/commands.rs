@@ -129,7 +129,9 @@ impl ReplyContext {
                 UndoOp::CreateSnapshot { path, .. } => other(Attempt::ADMINISTER, path),
                 _ => other(Attempt::ADMINISTER, ""),
             },
-            Action::Administer(_) | Action::RevokePublicLink { .. } => other(Attempt::ADMINISTER, ""),
+            Action::Administer(_) | Action::RevokePublicLink { .. } | Action::RecordSession(_) => {
+                other(Attempt::ADMINISTER, "")
+            }
             Action::AbandonManifest { .. } | Action::Discard(_) | Action::S3(_) => Self::Unaudited,
             _ => other(Attempt::WRITE, ""),
         }

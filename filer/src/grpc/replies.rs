@@ -84,6 +84,7 @@ pub(super) fn principal(
     PrincipalSummary {
         id,
         is_manager: row.kind == PrincipalKind::User(Role::Manager),
+        is_disabled: row.is_disabled,
         created_ms: row.created_ms,
         name: if row.is_group() { PrincipalRef::Group(row.name) } else { PrincipalRef::User(row.name) },
         identities: identities.into_iter().map(|row| (row.identity, row.created_ms)).collect(),

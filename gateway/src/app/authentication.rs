@@ -1,13 +1,14 @@
 //! Identifies and authorises callers, with the help of the filer.
 
 use hay_client::filer::s3::ANONYMOUS;
-use hay_client::filer::{Caller, MetadataQuery, MetadataReply, SignIn, SignedIn, Whoami};
+use hay_client::filer::{Caller, MetadataQuery, MetadataReply, SignIn, SignedIn, TokenSignIn, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use http::HeaderMap;
 
 use super::App;
 use crate::identity::auth::{Authenticated, bearer_token, token};
-use crate::identity::oidc::Verified;
+use crate::identity::oidc::{OidcRule, Verified};
+use crate::limits::PUBLIC_LINK_TTL_MAX;
 
 /// Explains that authorisation failed because the filer is unreachable.
 fn explain_filer_outage(failure: Failure) -> Failure {
@@ -22,6 +23,22 @@ fn explain_filer_outage(failure: Failure) -> Failure {
         _ => failure,
     }
 }
+
+/// Whether a request was refused because a filer runs an older release. Released filers show that only in the text.
+pub(crate) fn needs_upgrade(failure: &Failure) -> bool {
+    failure.code == ErrorCode::Overloaded && failure.message.contains("; retry after upgrading")
+}
+
+/// How long the result of a sign-in will be used.
+#[derive(Clone, Copy)]
+pub(crate) enum Lifetime {
+    /// In Unix milliseconds.
+    Until(u64),
+    /// By a link that outlives the token.
+    OfLink,
+}
+
+const DAY_MS: u64 = 86_400_000;
 
 impl App {
     /// Parses the bearer token and verifies what the gateway can. The filer does the rest on each call.
@@ -38,20 +55,67 @@ impl App {
 
     /// Rules come before mapped identities, or a tenant's manager could claim the subjects of another's rule.
     async fn apply_rules(&self, token: Verified) -> Result<Authenticated, Failure> {
-        let token_hash = match self.credentials.issuers.match_rule(&token, None)? {
+        let issuers = &self.credentials.issuers;
+        let token_hash = match issuers.rules_of(&token.identity.issuer).next() {
             None => token.identity.token_hash(),
-            rule => self.sign_in(SignIn { identity: token.identity, rule }).await?.token.0,
+            Some(_) => {
+                self.sign_in(&token, issuers.select_rule(&token, None), Lifetime::Until(token.expires_ms))
+                    .await?
+                    .token
+                    .0
+            }
         };
         Ok(Authenticated::from_identity(token_hash, token.expires_ms))
     }
 
-    /// Returns the user of a verified identity.
-    pub(crate) async fn sign_in(&self, request: SignIn) -> Result<SignedIn, Failure> {
+    /// Returns the user that `rule` gives to a token, or else the one to which its identity is mapped.
+    pub(crate) async fn sign_in(
+        &self,
+        token: &Verified,
+        rule: Option<&OidcRule>,
+        lifetime: Lifetime,
+    ) -> Result<SignedIn, Failure> {
         // The request has not been admitted yet.
         let _permit = self.admission.request_permit().await?;
-        match self.deps.filer.query(Caller::from(&ANONYMOUS), &MetadataQuery::SignIn(request)).await? {
-            MetadataReply::SignIn(user) => Ok(user),
-            _ => Err(Failure::new(ErrorCode::Internal, "the filer's reply has an unexpected type")),
+        self.sign_in_admitted(token, rule, lifetime).await
+    }
+
+    /// Like [`App::sign_in`], for a request that holds a permit.
+    pub(crate) async fn sign_in_admitted(
+        &self,
+        token: &Verified,
+        rule: Option<&OidcRule>,
+        lifetime: Lifetime,
+    ) -> Result<SignedIn, Failure> {
+        let sign_in = SignIn {
+            identity: token.identity.clone(),
+            rule: rule.map(|rule| rule.apply(token)).transpose()?,
+        };
+        let until_ms = match lifetime {
+            Lifetime::Until(ms) => ms,
+            // Rounded, so that the filer extends it only once a day.
+            Lifetime::OfLink => {
+                self.deps.clock.wall_ms().next_multiple_of(DAY_MS) + PUBLIC_LINK_TTL_MAX.as_millis() as u64
+            }
+        };
+        let request = TokenSignIn {
+            sign_in: sign_in.clone(),
+            issued_ms: token.issued_ms,
+            until_ms,
+            outlives_token: matches!(lifetime, Lifetime::OfLink),
+        };
+        let caller = Caller::from(&ANONYMOUS);
+        let mut reply = self.deps.filer.query(caller, &MetadataQuery::TokenSignIn(request)).await;
+        if reply.as_ref().is_err_and(needs_upgrade) {
+            reply = self.deps.filer.query(caller, &MetadataQuery::SignIn(sign_in)).await;
+        }
+        match reply {
+            Ok(MetadataReply::SignIn(user)) => Ok(user),
+            Ok(_) => Err(Failure::new(ErrorCode::Internal, "the filer's reply has an unexpected type")),
+            Err(failure) if failure.code == ErrorCode::Unauthenticated => {
+                Err(self.credentials.issuers.explain_refusal(token))
+            }
+            Err(failure) => Err(failure),
         }
     }
 

@@ -7,7 +7,7 @@
 //! [`crate::identity::tokens`]). An external issuer's token acts as the user with that identity (see [`crate::identity::oidc`]).
 
 use hay_client::filer::leases::WriteOptions;
-use hay_client::filer::{Caller, Connection, TokenHash};
+use hay_client::filer::{Caller, Connection, SignedIn, TokenHash};
 use hay_common::clock::Clock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
@@ -33,6 +33,7 @@ pub(crate) struct Authenticated {
     /// Whether the token comes from an external issuer.
     is_external: bool,
     is_presigned: bool,
+    has_session_policy: bool,
     /// The id of the public link that the caller holds.
     public_link: Option<u64>,
     connection: Option<Connection>,
@@ -73,15 +74,26 @@ impl Authenticated {
             expires_ms: None,
             is_external: false,
             is_presigned: false,
+            has_session_policy: false,
             public_link: None,
             connection: None,
             options: None,
         }
     }
 
-    /// Returns the caller of an external issuer's verified token, or of S3 credentials that were issued for one.
+    /// Returns the caller of an external issuer's verified token.
     pub(crate) fn from_identity(token_hash: [u8; 32], expires_ms: u64) -> Self {
         Self { expires_ms: Some(expires_ms), is_external: true, ..Self::from_signature(token_hash) }
+    }
+
+    /// Returns the caller of temporary S3 credentials.
+    pub(crate) fn from_session(token_hash: [u8; 32], expires_ms: u64, has_session_policy: bool) -> Self {
+        Self { has_session_policy, ..Self::from_identity(token_hash, expires_ms) }
+    }
+
+    /// Returns the same caller under another token that its sign-in has yielded.
+    pub(crate) fn signed_in_as(self, user: &SignedIn) -> Self {
+        Self { token_hash: user.token.0, ..self }
     }
 
     /// Returns the key for which a verified presigned URL acts. The handler must keep to the grant.
@@ -129,9 +141,9 @@ impl Authenticated {
     }
 
     /// Whether a write may skip bytes that the tenant already has. Its speed would tell the holder of a
-    /// presigned URL that the tenant has the content.
+    /// presigned URL or a limited session that the tenant has the content.
     pub(crate) fn may_deduplicate(&self) -> bool {
-        !self.is_presigned
+        !self.is_presigned && !self.has_session_policy
     }
 
     /// The expiry in Unix milliseconds, unless the caller has an API key.

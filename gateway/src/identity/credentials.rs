@@ -1,5 +1,7 @@
 //! The state with which a gateway issues and verifies credentials.
 
+use std::sync::Arc;
+
 use hay_common::clock::SharedClock;
 use hay_common::random::SharedRandom;
 use hay_proto::rpc::credential::ClusterKey;
@@ -19,7 +21,7 @@ pub(crate) struct Credentials {
     pub(crate) audited_downloads: AuditedDownloads,
     /// Verifies tokens from external issuers.
     pub(crate) issuers: Issuers,
-    pub(crate) sso: Option<Sso>,
+    pub(crate) sso: Option<Arc<Sso>>,
     /// Encrypts API key secrets for storage in the filer.
     pub(crate) key_secret_cipher: SecretCipher,
     pub(crate) s3_secrets: SecretCache,
@@ -38,12 +40,17 @@ impl Credentials {
             tokens: Tokens::new(key),
             url_signer: UrlSigner::new(key),
             audited_downloads: AuditedDownloads::default(),
-            issuers: Issuers::new(oidc, clock),
-            sso: Sso::new(oidc, key, clock, random),
+            issuers: Issuers::new(oidc, clock).with_own_tokens(key),
+            sso: Sso::new(oidc, key, clock, random).map(Arc::new),
             key_secret_cipher: key.access_key_cipher(),
             s3_secrets: SecretCache::default(),
             s3_sessions: SessionKeys::new(key),
             tenant_cache: TenantCache::default(),
         }
+    }
+
+    /// For how long after its creator's last sign-in a link works, if that is limited.
+    pub(crate) fn link_idle_ms_max(&self) -> Option<u64> {
+        self.sso.as_ref()?.link_max_idle().map(|idle| idle.as_millis() as u64)
     }
 }

@@ -11,7 +11,12 @@
 //! There is one algorithm, and no field selects it. The gateway verifies a token locally, and the filer then
 //! checks the underlying key. Revoking a key therefore invalidates its temporary tokens with the commit. The
 //! mask hides the key's hash from the token's holder.
+//!
+//! A session token may continue with `-` and a payload in base64url, which the tag also covers. Older gateways
+//! refuse such a token.
 
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use hay_common::clock::Clock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ClusterId;
@@ -70,6 +75,23 @@ impl AcceptedKeys {
     }
 }
 
+/// The contents of a genuine token.
+pub(crate) struct Opened {
+    pub(crate) token_hash: [u8; 32],
+    pub(crate) expires_ms: u64,
+    pub(crate) payload: Vec<u8>,
+}
+
+/// Returns the bytes that a token's tag covers, and the tag.
+fn decode(encoded: &str) -> Option<(Vec<u8>, [u8; TAG_BYTES])> {
+    let (fixed, payload) =
+        encoded.split_once('-').filter(|(_, payload)| !payload.is_empty()).unwrap_or((encoded, ""));
+    let mut bytes = [0; SIGNED_BYTES + TAG_BYTES];
+    hex::decode_to_slice(fixed, &mut bytes).ok()?;
+    let (signed, tag) = bytes.split_last_chunk()?;
+    Some(([signed, &BASE64_URL_SAFE_NO_PAD.decode(payload).ok()?].concat(), *tag))
+}
+
 /// Issues and verifies temporary tokens.
 pub(crate) struct Tokens {
     /// The cluster for which tokens are valid.
@@ -100,15 +122,24 @@ impl Tokens {
     /// Returns the seed that a token was issued under. Outside a rotation, this does not verify the token.
     pub(crate) fn seed_of(&self, token: &str) -> Seed {
         let issuer = self.keys.alternate.as_ref().and_then(|_| {
-            let bytes = hex::decode(token.strip_prefix(PREFIX)?).ok()?;
-            let (signed, tag) = bytes.split_at_checked(SIGNED_BYTES)?;
-            self.keys.verify(signed, tag)
+            let (signed, tag) = decode(token.strip_prefix(PREFIX)?)?;
+            self.keys.verify(&signed, &tag)
         });
         issuer.unwrap_or(&self.keys.current).seed
     }
 
     /// Issues a token for the key with the hash `token_hash`.
     pub(crate) fn issue(&self, token_hash: [u8; 32], expires_ms: u64, random: &dyn Random) -> String {
+        self.issue_with(token_hash, expires_ms, &[], random)
+    }
+
+    pub(crate) fn issue_with(
+        &self,
+        token_hash: [u8; 32],
+        expires_ms: u64,
+        payload: &[u8],
+        random: &dyn Random,
+    ) -> String {
         let mut salt = [0; SALT_BYTES];
         random.fill(&mut salt);
         let mut token = Vec::with_capacity(SIGNED_BYTES + TAG_BYTES);
@@ -117,9 +148,10 @@ impl Tokens {
         token.extend(self.audience.as_bytes());
         token.extend(expires_ms.to_be_bytes());
         token.extend(mask(&self.keys.current.masking, token_hash, &salt));
-        let tag = hmac::sign(&self.keys.current.signing, &token);
+        let tag = hmac::sign(&self.keys.current.signing, &[&token, payload].concat());
         token.extend(tag.as_ref());
-        format!("{PREFIX}{}", hex::encode(token))
+        let separator = if payload.is_empty() { "" } else { "-" };
+        format!("{PREFIX}{}{separator}{}", hex::encode(token), BASE64_URL_SAFE_NO_PAD.encode(payload))
     }
 
     /// Verifies a temporary token. Returns its key's hash and its expiry in Unix milliseconds, or `None` if
@@ -128,7 +160,7 @@ impl Tokens {
     /// # Errors
     /// Returns `unauthenticated` if the token is forged, expired or from another cluster.
     pub(crate) fn verify(&self, token: &str, clock: &dyn Clock) -> Result<Option<([u8; 32], u64)>, Failure> {
-        match self.open(token)? {
+        match self.open(token)?.map(|opened| (opened.token_hash, opened.expires_ms)) {
             Some((_, expires_ms)) if clock.wall_ms() >= expires_ms => Err(Failure::new(
                 ErrorCode::Unauthenticated,
                 "the bearer token has expired; request a new one",
@@ -138,19 +170,18 @@ impl Tokens {
     }
 
     /// Like [`Tokens::verify`], but leaves the expiry to the caller.
-    pub(crate) fn open(&self, token: &str) -> Result<Option<([u8; 32], u64)>, Failure> {
+    pub(crate) fn open(&self, token: &str) -> Result<Option<Opened>, Failure> {
         let Some(encoded) = token.strip_prefix(PREFIX) else { return Ok(None) };
         let unauthenticated = |reason: &str| Failure::new(ErrorCode::Unauthenticated, reason);
         let unknown = || unauthenticated("the bearer token was not issued by this cluster");
-        let mut bytes = [0; SIGNED_BYTES + TAG_BYTES];
-        hex::decode_to_slice(encoded, &mut bytes).map_err(|_| unknown())?;
-        let (signed, tag) = bytes.split_at(SIGNED_BYTES);
-        let keys = self.keys.verify(signed, tag).ok_or_else(unknown)?;
-        let (cluster, expires_ms, hash) = Self::read(keys, signed).ok_or_else(unknown)?;
+        let (mut signed, tag) = decode(encoded).ok_or_else(unknown)?;
+        let keys = self.keys.verify(&signed, &tag).ok_or_else(unknown)?;
+        let payload = signed.split_off(SIGNED_BYTES);
+        let (cluster, expires_ms, token_hash) = Self::read(keys, &signed).ok_or_else(unknown)?;
         if cluster != self.audience {
             return Err(unauthenticated("the bearer token is for another cluster"));
         }
-        Ok(Some((hash, expires_ms)))
+        Ok(Some(Opened { token_hash, expires_ms, payload }))
     }
 
     fn read(keys: &TokenKeys, signed: &[u8]) -> Option<(ClusterId, u64, [u8; 32])> {

@@ -329,7 +329,7 @@ mod tests {
             routes.flat_map(|route| &route.operations).map(|operation| operation.path).collect()
         };
         let page = ["/ui/upload", "/ui/upload.css", "/ui/upload.js", "/ui/tus.min.js", "/ui/presigned.js"];
-        let sso = ["/api/nfs/sso", "/api/nfs/sso/start", "/api/nfs/sso/token"];
+        let sso = ["/api/nfs/sso", "/api/nfs/sso/start", "/api/nfs/sso/token", "/api/nfs/sso/logout"];
         let pages = [&page[..], &["/ui/", "/ui/console/{*file}"], &sso].concat();
         assert_eq!(public_paths(false), [&["/healthz", "/readyz"][..], &pages].concat());
         assert_eq!(public_paths(true), [&["/healthz", "/readyz", "/metrics"][..], &pages].concat());

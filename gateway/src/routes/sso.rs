@@ -1,14 +1,17 @@
 //! The routes of single sign-on. They take no body, because the gateway never waits for an anonymous client.
 
+use std::sync::Arc;
+
 use hay_api as api;
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 use http::request::Parts;
 
 use super::table::{AccessLevel, Handler, Operation, Parameter};
-use crate::app::App;
+use crate::app::{App, Lifetime};
 use crate::identity::auth::bearer_token;
 use crate::identity::oidc::Sso;
+use crate::limits::STATUS_TIMEOUT;
 use crate::message::reply;
 use crate::message::reply::{HttpError, Reply};
 use crate::message::request::query::Query;
@@ -39,6 +42,11 @@ pub(super) fn operations() -> Vec<Operation> {
             .summary("Completes or renews a sign-in. Send the latest ticket as the bearer token.")
             .query([Parameter::text("code", "The code from the issuer's redirect. Omit it to renew.")])
             .errors([ErrorCode::Unauthenticated, ErrorCode::PreconditionFailed]),
+        Operation::post("/api/nfs/sso/logout", "revokeSsoTicket", AccessLevel::Public)
+            .handler(Handler::Public(|app, head| Box::pin(logout(app, head))))
+            .json_response::<api::SsoLogout>(200)
+            .summary("Ends the renewal of a sign-in. Send the latest ticket as the bearer token.")
+            .errors([ErrorCode::Unauthenticated, ErrorCode::PreconditionFailed]),
     ]
 }
 
@@ -49,7 +57,7 @@ fn status(app: &App) -> Reply {
     )
 }
 
-fn configured(app: &App) -> Result<&Sso, HttpError> {
+fn configured(app: &App) -> Result<&Arc<Sso>, HttpError> {
     let text = "single sign-on is not configured; start the gateways with --sso-issuer and --sso-client-id";
     app.credentials.sso.as_ref().ok_or_else(|| HttpError::new(ErrorCode::PreconditionFailed, text))
 }
@@ -63,7 +71,20 @@ async fn start(app: &App, head: &Parts) -> Result<Reply, HttpError> {
 
 async fn token(app: &App, head: &Parts) -> Result<Reply, HttpError> {
     let (sso, query) = (configured(app)?, Query::parse(head.uri.query())?);
-    let token =
+    let (token, verified) =
         sso.redeem(&app.credentials.issuers, bearer_token(&head.headers)?, query.text("code")).await?;
+    // Records the time and the groups. The client needs its new ticket whatever happens, and its next request
+    // reports a refusal.
+    let rule = app.credentials.issuers.select_rule(&verified, None);
+    let _ = tokio::time::timeout(
+        STATUS_TIMEOUT,
+        app.sign_in(&verified, rule, Lifetime::Until(verified.expires_ms)),
+    )
+    .await;
     Ok(reply::json(StatusCode::OK, &token))
+}
+
+async fn logout(app: &App, head: &Parts) -> Result<Reply, HttpError> {
+    let revoked = configured(app)?.revoke(bearer_token(&head.headers)?).await?;
+    Ok(reply::json(StatusCode::OK, &api::SsoLogout { revoked }))
 }

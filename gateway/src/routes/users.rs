@@ -13,7 +13,7 @@ use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use http::StatusCode;
 use http::request::Parts;
 
-use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, TENANT, handler};
+use super::table::{AFTER, AccessLevel, Call, HttpRequest, LIMIT, Operation, Parameter, TENANT, handler};
 use super::tenants::managed_tenant;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -27,14 +27,14 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/users", "listUsers", AccessLevel::Manager)
             .handler(handler!(call => users(call.app, &call.caller, call.query())))
-            .json_response::<api::UserPage>(200)
+            .json_response::<api::UserStatePage>(200)
             .summary("Lists a tenant's users, sorted by name.")
             .query([TENANT, AFTER, LIMIT])
             .errors([ErrorCode::NotFound]),
         Operation::post("/api/nfs/users", "createUser", AccessLevel::Manager)
             .handler(handler!(call => create_user(call.app, &call.caller, call.request)))
             .json_body::<api::CreateUserRequest>()
-            .json_response::<api::User>(201)
+            .json_response::<api::UserState>(201)
             .summary("Creates a user. A user who is not a manager has no access until it is granted.")
             .idempotent()
             .errors([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
@@ -52,6 +52,20 @@ pub(super) fn operations() -> Vec<Operation> {
             )
             .empty_response(204)
             .summary("Deletes a user and invalidates the user's keys.")
+            .query([TENANT])
+            .idempotent()
+            .errors([ErrorCode::NotFound]),
+        Operation::post("/api/nfs/users/{name}/disable", "disableUser", AccessLevel::Manager)
+            .handler(handler!(call => set_disabled(call, true)))
+            .empty_response(204)
+            .summary("Disables a user, whose keys, tokens, sessions and links are then refused.")
+            .query([TENANT])
+            .idempotent()
+            .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
+        Operation::post("/api/nfs/users/{name}/enable", "enableUser", AccessLevel::Manager)
+            .handler(handler!(call => set_disabled(call, false)))
+            .empty_response(204)
+            .summary("Enables a disabled user. Credentials that have not expired work again.")
             .query([TENANT])
             .idempotent()
             .errors([ErrorCode::NotFound]),
@@ -130,13 +144,14 @@ fn principal_name(principal: &PrincipalRef) -> &str {
     name
 }
 
-fn user_json(principal: &PrincipalSummary) -> api::User {
-    api::User {
+fn user_json(principal: &PrincipalSummary) -> api::UserState {
+    let user = api::User {
         id: principal.id,
         name: principal_name(&principal.name).to_owned(),
         role: if principal.is_manager { api::Role::Manager } else { api::Role::Member },
         created: Some(api::Timestamp::from_unix_ms(principal.created_ms)),
-    }
+    };
+    api::UserState { user, disabled: principal.is_disabled }
 }
 
 fn group_json(principal: &PrincipalSummary) -> api::Group {
@@ -171,7 +186,7 @@ pub(super) async fn users(
 ) -> Result<Reply, HttpError> {
     let (users, next) = page(app, caller, query, PrincipalSelector::Users).await?;
     let users = users.iter().map(user_json).collect();
-    Ok(reply::json(StatusCode::OK, &api::UserPage { users, next }))
+    Ok(reply::json(StatusCode::OK, &api::UserStatePage { users, next }))
 }
 
 pub(super) async fn groups(
@@ -242,10 +257,8 @@ pub(super) async fn create_user(
         kind: PrincipalKind::User(filer_role(role == api::Role::Manager)),
     };
     let assigned_id = change(app, caller, &request.head, tenant, update, fingerprint).await?;
-    Ok(reply::json(
-        StatusCode::CREATED,
-        &api::User { id: assigned_id.unwrap_or(id), name, role, created: None },
-    ))
+    let user = api::User { id: assigned_id.unwrap_or(id), name, role, created: None };
+    Ok(reply::json(StatusCode::CREATED, &api::UserState { user, disabled: false }))
 }
 
 pub(super) async fn create_group(
@@ -302,6 +315,23 @@ pub(super) async fn set_role(
     let fingerprint = Fingerprint::new("set role").with(user.as_bytes()).with(&[is_manager.into()]);
     let update = PrincipalChange::SetRole { user, role: filer_role(is_manager) };
     change(app, caller, &request.head, tenant, update, fingerprint).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+async fn set_disabled(call: Call<'_>, is_disabled: bool) -> Result<Reply, HttpError> {
+    let Call { app, caller, params, request } = call;
+    let user = path::decode(params.0)?.into_owned();
+    let tenant = tenant_from_query(app, &caller, &Query::parse(request.head.uri.query())?).await?;
+    let fingerprint = Fingerprint::new("set disabled").with(user.as_bytes()).with(&[is_disabled.into()]);
+    change(
+        app,
+        &caller,
+        &request.head,
+        tenant,
+        PrincipalChange::SetDisabled { user, is_disabled },
+        fingerprint,
+    )
+    .await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 

@@ -4,7 +4,9 @@
 //! Secrets are cached without expiry. A verified signature only yields the token's hash, which the filer checks
 //! on every call. Revocation is therefore immediate.
 
-use hay_client::filer::s3::{ANONYMOUS, ErrorFields, S3Code};
+use std::sync::Arc;
+
+use hay_client::filer::s3::{ANONYMOUS, ErrorFields, S3Code, SessionPolicy};
 use hay_common::error::{ErrorCode, Failure};
 use hay_s3::address::Address;
 use hay_s3::signature::{ChunkSigner, Claim};
@@ -20,13 +22,19 @@ use crate::identity::s3_secrets::Secret;
 pub(crate) struct Identity {
     pub(crate) caller: Authenticated,
     pub(crate) is_anonymous: bool,
+    pub(crate) session: Option<Arc<SessionPolicy>>,
     /// Verifies the body's chunks, if they are signed.
     pub(super) signing: Option<Box<ChunkSigner>>,
 }
 
 impl Identity {
     pub(crate) fn anonymous() -> Self {
-        Self { caller: Authenticated::from_signature(ANONYMOUS.0), is_anonymous: true, signing: None }
+        Self {
+            caller: Authenticated::from_signature(ANONYMOUS.0),
+            is_anonymous: true,
+            session: None,
+            signing: None,
+        }
     }
 }
 
@@ -50,11 +58,16 @@ pub(crate) async fn authenticate(
 /// hold that secret.
 pub(super) async fn verify(app: &App, claim: Claim, is_presigned: bool) -> Result<Identity, Failure> {
     if let Some(token) = &claim.session_token {
-        let caller =
+        let (caller, session) =
             app.credentials.s3_sessions.caller(&claim.access_key_id, token, app.deps.clock.wall_ms())?;
         let key = claim.signing_key(app.credentials.s3_sessions.secret(token).as_bytes());
         let signing = claim.verify(&key)?;
-        return Ok(Identity { caller: caller.presigned(is_presigned), is_anonymous: false, signing });
+        return Ok(Identity {
+            caller: caller.presigned(is_presigned),
+            session,
+            is_anonymous: false,
+            signing,
+        });
     }
     let id = key_id(&claim.access_key_id);
     let verify_and_cache = |stored: StoredSecret| {
@@ -76,7 +89,7 @@ pub(super) async fn verify(app: &App, claim: Claim, is_presigned: bool) -> Resul
         None => verify_and_cache(Box::pin(fetch_secret(app, &claim.access_key_id)).await?)?,
     };
     let caller = Authenticated::from_signature(token_hash).presigned(is_presigned);
-    Ok(Identity { caller, is_anonymous: false, signing })
+    Ok(Identity { caller, session: None, is_anonymous: false, signing })
 }
 
 /// Returns the caller that an access key id stands for, without any proof that the request comes from it.

@@ -120,7 +120,7 @@ async fn rules_for_key(request: &S3Request, id: &str) -> Result<Vec<CorsRule>, F
     let found = async {
         let caller = match presigning_session(&request.params) {
             Some(token) => match app.credentials.s3_sessions.caller(id, token, app.deps.clock.wall_ms()) {
-                Ok(caller) => caller,
+                Ok((caller, _)) => caller,
                 Err(_) => return Ok(Vec::new()),
             },
             None => unverified_caller(app, id).await?,

@@ -50,7 +50,10 @@ pub(super) async fn post_object(
     }
     let app = &post.app;
     if let Some(claim) = Claim::from_form(&form)? {
-        (request.caller, request.is_anonymous) = (verify(app, claim, true).await?.caller, false);
+        let identity = verify(app, claim, true).await?;
+        request.caller = identity.caller;
+        request.session = identity.session;
+        request.is_anonymous = false;
         *signer = Some(request.caller);
         let policy = PostPolicy::parse(form.require("policy")?)?;
         policy.check(&form, &request.bucket, app.deps.clock.wall_ms())?;

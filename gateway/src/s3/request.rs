@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use hay_client::filer::s3::{
-    BucketRequest, ConditionKey, ObjectRef, RequestContext, S3Code, S3Read, S3Reply, S3Write, VersionId,
-    Written,
+    BucketRequest, ConditionKey, ObjectRef, RequestContext, S3Code, S3Read, S3Reply, S3Write, SessionPolicy,
+    VersionId, Written,
 };
 use hay_client::filer::{Ticket, TokenHash};
 use hay_common::error::{ErrorCode, Failure};
@@ -45,6 +45,8 @@ const CONDITION_PARAMS: [(&str, ConditionKey); 3] = [
 pub(crate) struct S3Request {
     pub(crate) app: Arc<App>,
     pub(crate) caller: Authenticated,
+    /// Limits the caller. Every filer call gets it from [`S3Request::in_context`].
+    pub(crate) session: Option<Arc<SessionPolicy>>,
     pub(crate) is_anonymous: bool,
     /// The address of the connection's other end.
     pub(crate) peer: Option<IpAddr>,
@@ -175,6 +177,13 @@ impl S3Request {
     }
 
     fn in_bucket<Op>(&self, op: Op) -> BucketRequest<Op> {
-        BucketRequest { bucket: self.bucket.clone(), context: self.context.clone(), op }
+        self.in_context(self.context.clone(), op)
+    }
+
+    pub(super) fn in_context<Op>(&self, mut context: RequestContext, op: Op) -> BucketRequest<Op> {
+        context.values.extend(
+            self.session.as_deref().map(|policy| (ConditionKey::Session(policy.clone()), String::new())),
+        );
+        BucketRequest { bucket: self.bucket.clone(), context, op }
     }
 }

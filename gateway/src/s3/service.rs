@@ -86,6 +86,7 @@ async fn admit(
     let mut request = S3Request {
         app: Arc::clone(app),
         caller: identity.caller,
+        session: identity.session,
         is_anonymous: identity.is_anonymous,
         peer,
         method: head.method,

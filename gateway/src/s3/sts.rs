@@ -1,100 +1,49 @@
-//! STS `AssumeRoleWithWebIdentity`, which exchanges an external issuer's token for temporary S3 credentials.
+//! STS, which exchanges a key or an external issuer's token for temporary S3 credentials.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use hay_client::filer::s3::S3Code;
-use hay_client::filer::{SignIn, SignedIn};
+use hay_client::filer::{Action, IssuedSession, TokenHash, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use hay_proto::rpc::request_id;
 use hay_s3::address::Address;
 use hay_s3::limits::FORM_FIELDS_MS_MAX;
 use hay_s3::params::Params;
+use hay_s3::signature::Claim;
+use hay_s3::sts::{Call, SessionRequest};
 use hay_s3::time::iso8601_seconds;
 use hay_s3::xml::XmlWriter;
 use http::request::Parts;
 use http::{Method, StatusCode};
 
-use super::auth::Identity;
+use super::auth::{self, Identity};
 use super::payload::Payload;
 use super::response::{self, set_header};
-use crate::admission::Admission;
-use crate::app::App;
+use crate::admission::{Admission, Api, RequestKind, Subject};
+use crate::app::{App, Lifetime, needs_upgrade};
+use crate::identity::auth::{Authenticated, token};
 use crate::identity::oidc::{EXPIRED, INVALID_TOKEN, Verified};
 use crate::identity::s3_sessions::access_key_id;
-use crate::limits::{ISSUED_TOKEN_TTL_DEFAULT, OIDC_LEEWAY, STS_BODY_BYTES_MAX, STS_DURATION_SECONDS};
+use crate::limits::{OIDC_LEEWAY, STS_BODY_BYTES_MAX};
 use crate::message::reply::Reply;
 use crate::message::unread::RequestBody;
 
 const NAMESPACE: &str = r#" xmlns="https://sts.amazonaws.com/doc/2011-06-15/""#;
-const PARAMETERS: [&str; 6] =
-    ["Action", "Version", "RoleArn", "RoleSessionName", "WebIdentityToken", "DurationSeconds"];
-
-struct AssumeRole<'p> {
-    /// The ARN's account, unless it is empty or the twelve digits that some tools insist on.
-    tenant: Option<&'p str>,
-    role: &'p str,
-    session_name: &'p str,
-    token: &'p str,
-    duration_ms: u64,
-}
-
-impl<'p> AssumeRole<'p> {
-    fn parse(params: &'p Params) -> Result<Self, Failure> {
-        if params.get("Action") != Some("AssumeRoleWithWebIdentity") {
-            return S3Code::InvalidAction.fail("the only supported STS action is AssumeRoleWithWebIdentity");
-        }
-        // Ignoring a session policy would give more access than the caller expects. An empty list holds none.
-        let mut given = params.iter().filter(|param| *param != ("PolicyArns", ""));
-        if let Some((name, _)) = given.find(|(name, _)| !PARAMETERS.contains(name)) {
-            return S3Code::ValidationError.fail(format!(
-                "parameter {name:?} is not supported; to narrow access, use a role with fewer grants"
-            ));
-        }
-        let required = |name| {
-            params.get(name).ok_or_else(|| S3Code::ValidationError.failure(format!("{name} is required")))
-        };
-        let arn = required("RoleArn")?.strip_prefix("arn:aws:iam::");
-        let Some((account, role)) = arn.and_then(|rest| rest.split_once(":role/")) else {
-            return S3Code::ValidationError.fail("RoleArn must have the form arn:aws:iam::TENANT:role/NAME");
-        };
-        let is_placeholder =
-            matches!(account.len(), 0 | 12) && account.bytes().all(|byte| byte.is_ascii_digit());
-        let seconds =
-            params.get("DurationSeconds").map_or(Ok(ISSUED_TOKEN_TTL_DEFAULT.as_secs()), str::parse);
-        let Some(seconds) = seconds.ok().filter(|seconds| STS_DURATION_SECONDS.contains(seconds)) else {
-            let (min, max) = STS_DURATION_SECONDS.into_inner();
-            return S3Code::ValidationError.fail(format!("DurationSeconds must be from {min} to {max}"));
-        };
-        let session_name = params.get("RoleSessionName").unwrap_or("session");
-        if !session_name.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return S3Code::ValidationError.fail("RoleSessionName must be printable ASCII without spaces");
-        }
-        // SDKs send a token file with its final line break.
-        let token = required("WebIdentityToken")?.trim();
-        Ok(Self {
-            tenant: (!is_placeholder).then_some(account),
-            role,
-            session_name,
-            token,
-            duration_ms: seconds * 1_000,
-        })
-    }
-}
 
 /// Whether a request on the S3 port is meant for STS.
 pub(super) fn is_call(method: &Method, address: &Address, params: &Params) -> bool {
     address.bucket.is_empty() && (method == Method::POST || (method == Method::GET && params.has("Action")))
 }
 
-/// Answers an STS request. A signature is ignored: only the identity token counts.
+/// Answers an STS request.
 pub(super) async fn answer(app: &Arc<App>, head: &Parts, body: RequestBody) -> Reply {
-    let mut reply = assume_role(app, head, body).await.unwrap_or_else(|failure| error(&failure));
+    let mut reply = handle(app, head, body).await.unwrap_or_else(|failure| error(&failure));
     set_header(&mut reply, "cache-control", "no-store");
     reply
 }
 
-async fn assume_role(app: &Arc<App>, head: &Parts, body: RequestBody) -> Result<Reply, Failure> {
+async fn handle(app: &Arc<App>, head: &Parts, body: RequestBody) -> Result<Reply, Failure> {
     let sender = Identity::anonymous();
     // The client sets the pace until its token has arrived.
     app.admission.begin_transfer(&Admission::current(), 1)?;
@@ -104,35 +53,122 @@ async fn assume_role(app: &Arc<App>, head: &Parts, body: RequestBody) -> Result<
         tokio::time::timeout(Duration::from_millis(FORM_FIELDS_MS_MAX), form).await.map_err(too_slow)??;
     let query = head.uri.query().unwrap_or_default();
     let params = Params::parse(&format!("{query}&{}", String::from_utf8_lossy(&form)))?;
-    let request = AssumeRole::parse(&params)?;
-    let token = verify(app, request.token).await?;
-    // The credentials end with the token, so that a stolen one cannot be turned into longer access.
-    let now_ms = app.deps.clock.wall_ms();
-    let expires_ms =
-        token.expires_ms.saturating_sub(OIDC_LEEWAY.as_millis() as u64).min(now_ms + request.duration_ms);
-    if expires_ms <= now_ms {
-        return Err(invalid_token(EXPIRED));
+    match Call::parse(&params)? {
+        Call::GetCallerIdentity => {
+            let caller = signer(app, head, &form).await?;
+            admit(app, &caller).await?;
+            let identity = app.whoami(&caller).await?;
+            Ok(result("GetCallerIdentity", |xml| {
+                xml.field("Arn", arn(&identity));
+                xml.field("UserId", identity.principal.id);
+                xml.field("Account", &identity.tenant_name);
+            }))
+        }
+        Call::AssumeRole(request) => {
+            let caller = signer(app, head, &form).await?;
+            if caller.require_api_key().is_err() {
+                return S3Code::AccessDenied
+                    .fail("temporary credentials cannot obtain others; sign with a permanent key");
+            }
+            let expires_ms = app.deps.clock.wall_ms() + request.duration.as_millis() as u64;
+            let session = Session::issue(app, &caller, &request, expires_ms).await?;
+            Ok(result("AssumeRole", |xml| session.write(xml)))
+        }
+        // A signature is ignored: only the identity token counts.
+        Call::AssumeRoleWithWebIdentity { token, role, session: request } => {
+            let token = verify(app, token).await?;
+            let (caller, expires_ms) = sign_in(app, &token, role, request.duration).await?;
+            let session = Session::issue(app, &caller, &request, expires_ms).await?;
+            Ok(result("AssumeRoleWithWebIdentity", |xml| {
+                session.write(xml);
+                xml.field("SubjectFromWebIdentityToken", &token.identity.subject);
+                xml.field("Provider", &token.identity.issuer);
+            }))
+        }
     }
-    let user = sign_in(app, &request, &token).await?;
-    let session = app.credentials.s3_sessions.issue(user.token, expires_ms, app.deps.random.as_ref());
-    Ok(response::xml(XmlWriter::with_attributes("AssumeRoleWithWebIdentityResponse", NAMESPACE, |xml| {
-        xml.element("AssumeRoleWithWebIdentityResult", |xml| {
-            xml.element("Credentials", |xml| {
-                xml.field("AccessKeyId", access_key_id(&session));
-                xml.field("SecretAccessKey", app.credentials.s3_sessions.secret(&session));
-                xml.field("SessionToken", &session);
-                xml.field("Expiration", iso8601_seconds(expires_ms));
-            });
-            xml.element("AssumedRoleUser", |xml| {
-                // The ARN by which bucket policies know the caller.
-                xml.field("Arn", format_args!("arn:aws:iam::{}:user/{}", user.tenant_name, user.user_name));
-                xml.field("AssumedRoleId", format_args!("{}:{}", user.user, request.session_name));
-            });
-            xml.field("SubjectFromWebIdentityToken", &token.identity.subject);
-            xml.field("Provider", &token.identity.issuer);
-        });
+}
+
+async fn signer(app: &App, head: &Parts, body: &[u8]) -> Result<Authenticated, Failure> {
+    let claim = Claim::from_sts_request(head, body, app.deps.clock.wall_ms())?;
+    Ok(auth::verify(app, claim, false).await?.caller)
+}
+
+async fn admit(app: &App, caller: &Authenticated) -> Result<(), Failure> {
+    app.admission
+        .admit(&Admission::current(), Api::S3, Some(Subject::Caller(caller)), RequestKind::Other, false)
+        .await
+}
+
+/// The ARN by which bucket policies know a caller.
+fn arn(identity: &Whoami) -> String {
+    match &identity.user {
+        Some(user) => format!("arn:aws:iam::{}:user/{user}", identity.tenant_name),
+        None => format!("arn:aws:iam::{}:root", identity.tenant_name),
+    }
+}
+
+fn result(action: &str, write: impl FnOnce(&mut XmlWriter)) -> Reply {
+    response::xml(XmlWriter::with_attributes(&format!("{action}Response"), NAMESPACE, |xml| {
+        xml.element(&format!("{action}Result"), write);
         xml.element("ResponseMetadata", |xml| xml.optional("RequestId", request_id()));
-    })))
+    }))
+}
+
+/// Temporary credentials that have been audited.
+struct Session {
+    record: IssuedSession,
+    token: String,
+    secret: String,
+    owner: Whoami,
+}
+
+impl Session {
+    async fn issue(
+        app: &App,
+        caller: &Authenticated,
+        request: &SessionRequest<'_>,
+        expires_ms: u64,
+    ) -> Result<Self, Failure> {
+        admit(app, caller).await?;
+        let owner = app.whoami(caller).await?;
+        if request.tenant.is_some_and(|tenant| tenant != owner.tenant_name) {
+            return S3Code::AccessDenied
+                .fail(format!("the caller's tenant is {:?}; correct RoleArn", owner.tenant_name));
+        }
+        let keys = &app.credentials.s3_sessions;
+        let issued = keys.issue(
+            TokenHash(caller.token_hash()),
+            expires_ms,
+            request.policy.as_ref(),
+            app.deps.random.as_ref(),
+        );
+        let record = IssuedSession {
+            access_key_id: access_key_id(&issued),
+            name: request.name.to_owned(),
+            expires_ms,
+            has_policy: request.policy.is_some(),
+        };
+        match app.deps.filer.commit(token(caller), Action::RecordSession(record.clone())).await {
+            Ok(_) => {}
+            // What earlier releases issued must stay available during an upgrade.
+            Err(failure) if needs_upgrade(&failure) && caller.is_external() && !record.has_policy => {}
+            Err(failure) => return Err(failure),
+        }
+        Ok(Self { record, secret: keys.secret(&issued), token: issued, owner })
+    }
+
+    fn write(&self, xml: &mut XmlWriter) {
+        xml.element("Credentials", |xml| {
+            xml.field("AccessKeyId", &self.record.access_key_id);
+            xml.field("SecretAccessKey", &self.secret);
+            xml.field("SessionToken", &self.token);
+            xml.field("Expiration", iso8601_seconds(self.record.expires_ms));
+        });
+        xml.element("AssumedRoleUser", |xml| {
+            xml.field("Arn", arn(&self.owner));
+            xml.field("AssumedRoleId", format_args!("{}:{}", self.owner.principal.id, self.record.name));
+        });
+    }
 }
 
 async fn verify(app: &App, token: &str) -> Result<Verified, Failure> {
@@ -150,21 +186,34 @@ fn invalid_token(reason: &str) -> Failure {
     code.failure(format!("the web identity token is invalid: {reason}"))
 }
 
-/// A role is a rule, or else the user to which the token's identity is mapped.
-async fn sign_in(app: &App, request: &AssumeRole<'_>, token: &Verified) -> Result<SignedIn, Failure> {
-    let denied =
-        |reason: &str| S3Code::AccessDenied.fail(format!("cannot assume role {:?}: {reason}", request.role));
-    let rule = app.credentials.issuers.match_rule(token, Some(request.role))?;
-    let has_rule = rule.is_some();
-    let user = match app.sign_in(SignIn { identity: token.identity.clone(), rule }).await {
-        Ok(user) if has_rule || user.user_name == request.role => user,
-        Err(failure) if failure.code != ErrorCode::Unauthenticated => return Err(failure),
-        _ => return denied("no rule has this role, and the token is not mapped to a user of this name"),
-    };
-    if request.tenant.is_some_and(|tenant| tenant != user.tenant_name) {
-        return denied(&format!("the token's tenant is {:?}; correct RoleArn", user.tenant_name));
+/// Returns the token's caller, and when its credentials expire. A role is a rule, or else the user to which the
+/// token's identity is mapped.
+async fn sign_in(
+    app: &App,
+    token: &Verified,
+    role: Option<&str>,
+    duration: Duration,
+) -> Result<(Authenticated, u64), Failure> {
+    let now_ms = app.deps.clock.wall_ms();
+    let remaining =
+        Duration::from_millis(token.expires_ms.saturating_sub(now_ms)).saturating_sub(OIDC_LEEWAY);
+    if remaining.is_zero() {
+        return Err(invalid_token(EXPIRED));
     }
-    Ok(user)
+    let rule = app.credentials.issuers.select_rule(token, role);
+    // By default the credentials end with the token, so that a stolen one cannot be turned into longer access.
+    let longest = rule.and_then(|rule| rule.max_duration).unwrap_or(remaining);
+    let expires_ms = now_ms + duration.min(longest).as_millis() as u64;
+    match (app.sign_in(token, rule, Lifetime::Until(expires_ms)).await, role) {
+        (Ok(user), _) if rule.is_some() || role.is_none_or(|role| role == user.user_name) => {
+            Ok((Authenticated::from_identity(user.token.0, expires_ms), expires_ms))
+        }
+        (Err(failure), _) if failure.code != ErrorCode::Unauthenticated => Err(failure),
+        (Err(failure), None) => S3Code::AccessDenied.fail(failure.message),
+        _ => S3Code::AccessDenied.fail(format!(
+            "cannot assume role {:?}: no rule has this role, and the token is not mapped to a user of this name", role.unwrap_or_default()
+        )),
+    }
 }
 
 /// STS wraps its errors in another document than S3.

@@ -53,8 +53,7 @@ impl TryFrom<PrincipalChange> for WireChange {
             PrincipalChange::RemoveIdentity { user, identity } => {
                 Self::RemoveIdentity(mapping(user, identity))
             }
-            #[allow(unreachable_patterns, reason = "for new variants")]
-            _ => return Err(NoMessage),
+            PrincipalChange::SetDisabled { .. } => return Err(NoMessage),
         })
     }
 }
@@ -154,6 +153,7 @@ impl From<PrincipalSummary> for v1::PrincipalReport {
             id: principal.id.to_wire(),
             name: Some(principal.name.into()),
             manager: principal.is_manager,
+            disabled: principal.is_disabled,
             created_ms: principal.created_ms,
             identities: principal.identities.into_iter().map(identity).collect(),
         }
@@ -170,6 +170,7 @@ impl TryFrom<v1::PrincipalReport> for PrincipalSummary {
             id: PrincipalId::from_wire("principal.id", &report.id)?,
             name: required("principal.name", report.name)?.into(),
             is_manager: report.manager,
+            is_disabled: report.disabled,
             created_ms: report.created_ms,
             identities: report.identities.into_iter().map(identity).collect(),
         })

@@ -2,11 +2,12 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context;
 use hay_common::address::parse_listen_address;
 use hay_common::text_file;
-use hay_common::units::parse_size;
+use hay_common::units::{parse_duration, parse_size};
 use hay_gateway::{Algorithm, CaBundle, OidcConfig, OidcRule, SsoClient};
 
 use super::internal_tls::InternalTlsFlags;
@@ -88,6 +89,9 @@ pub struct OidcFlags {
     /// lists
     #[arg(long, value_name = "SCOPE,…", value_delimiter = ',', env = "HAY_SSO_SCOPES")]
     pub sso_scopes: Vec<String>,
+    /// Refuse the public links and presigned URLs of a user who has not signed in for this long, e.g. 30d
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, env = "HAY_SSO_LINK_MAX_IDLE")]
+    pub sso_link_max_idle: Option<Duration>,
 }
 
 const RULES_FILE_BYTES_MAX: u64 = 1 << 20;
@@ -137,13 +141,27 @@ impl OidcFlags {
     fn sso_client(&self) -> anyhow::Result<Option<SsoClient>> {
         let (issuer, id) = match (&self.sso_issuer, &self.sso_client_id) {
             (Some(issuer), Some(id)) if !id.is_empty() => (issuer.clone(), id.clone()),
-            (None, None) if self.sso_client_secret_file.is_none() && self.sso_scopes.is_empty() => {
+            (None, None)
+                if self.sso_client_secret_file.is_none()
+                    && self.sso_scopes.is_empty()
+                    && self.sso_link_max_idle.is_none() =>
+            {
                 return Ok(None);
             }
             _ => anyhow::bail!("single sign-on needs both --sso-issuer and --sso-client-id"),
         };
+        anyhow::ensure!(
+            self.sso_link_max_idle != Some(Duration::ZERO),
+            "--sso-link-max-idle must not be 0; omit it for no limit"
+        );
         let secret = self.sso_client_secret_file.as_deref().map(client_secret).transpose()?;
-        Ok(Some(SsoClient { issuer, id, secret, scopes: self.sso_scopes.clone() }))
+        Ok(Some(SsoClient {
+            issuer,
+            id,
+            secret,
+            scopes: self.sso_scopes.clone(),
+            link_max_idle: self.sso_link_max_idle,
+        }))
     }
 }
 

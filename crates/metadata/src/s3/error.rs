@@ -110,6 +110,7 @@ codes! {
     MalformedACLError = 400, InvalidArgument;
     MalformedPOSTRequest = 400, InvalidArgument;
     MalformedPolicy = 400, InvalidArgument;
+    MalformedPolicyDocument = 400, InvalidArgument;
     MalformedTrailerError = 400, InvalidArgument;
     MalformedXML = 400, InvalidArgument;
     MaxMessageLengthExceeded = 400, TooLarge;

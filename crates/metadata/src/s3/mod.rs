@@ -58,6 +58,14 @@ impl RequestContext {
     /// sees it, because an object's tags come from the object.
     pub const FORM_UPLOAD: ConditionKey = ConditionKey::ExistingObjectTag(String::new());
 
+    /// The policy that limits the caller's temporary credentials.
+    pub fn session(&self) -> Option<&SessionPolicy> {
+        self.values.iter().find_map(|(key, _)| match key {
+            ConditionKey::Session(policy) => Some(policy),
+            _ => None,
+        })
+    }
+
     pub fn has(&self, key: &ConditionKey) -> bool {
         self.values.iter().any(|(present, _)| present == key)
     }

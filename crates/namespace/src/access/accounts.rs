@@ -111,6 +111,10 @@ pub fn find_principal(
     refuse(ErrorCode::NotFound, format!("{reference} not found in the tenant"))
 }
 
+pub(crate) fn is_disabled(rows: &dyn Rows, tenant: TenantId, user: PrincipalId) -> Result<bool, RowsError> {
+    Ok(read::<PrincipalRow>(rows, &principal(tenant, user))?.is_some_and(|row| row.is_disabled))
+}
+
 /// Whether a key belongs to a user rather than to the tenant itself.
 pub(crate) fn is_user_key(rows: &dyn Rows, tenant: TenantId, key: &KeyRow) -> Result<bool, RowsError> {
     Ok(rows.get(&principal(tenant, key.principal))?.is_some())

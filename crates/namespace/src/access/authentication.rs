@@ -12,9 +12,10 @@ use crate::schema::values::{Access, TokenRow};
 /// Returns the principal that a token identifies.
 ///
 /// # Errors
-/// `unauthenticated` if the token is unknown or has expired; `forbidden` if its tenant is suspended.
+/// `unauthenticated` if the token is unknown or has expired; `forbidden` if its tenant is suspended or its
+/// user is disabled.
 pub fn authenticate(rows: &dyn Rows, token: &TokenHash) -> OpResult<TokenRow> {
-    let Some(auth) = read::<TokenRow>(rows, &keys::token(token))? else {
+    let Some(auth) = token_row(rows, token)? else {
         return refuse(
             ErrorCode::Unauthenticated,
             "the bearer token is invalid; it is unknown or was revoked",
@@ -30,7 +31,18 @@ pub fn authenticate(rows: &dyn Rows, token: &TokenHash) -> OpResult<TokenRow> {
         let text = "the tenant is suspended; its keys are disabled until a cluster administrator resumes it";
         return refuse(ErrorCode::Forbidden, text);
     }
+    if auth.is_disabled {
+        return refuse(ErrorCode::Forbidden, "the user is disabled; a manager can run `hay user enable`");
+    }
     Ok(auth)
+}
+
+/// A credential has the present state of its identity.
+fn token_row(rows: &dyn Rows, token: &TokenHash) -> OpResult<Option<TokenRow>> {
+    let row = read::<TokenRow>(rows, &keys::token(token))?;
+    let Some(credential) = row.and_then(|row| row.credential) else { return Ok(row) };
+    let parent = read::<TokenRow>(rows, &keys::token(&credential.parent))?;
+    Ok(parent.map(|parent| TokenRow { credential: Some(credential), ..parent }))
 }
 
 /// Fails with `forbidden` unless the principal has write access.

@@ -54,6 +54,7 @@ pub(crate) fn destination(action: &Action) -> Option<&str> {
         | Action::Presigned(_)
         | Action::CreatePublicLink { .. }
         | Action::RevokePublicLink { .. }
+        | Action::RecordSession(_)
         | Action::UpdateMetadata(_)
         | Action::S3(_) => None,
     }

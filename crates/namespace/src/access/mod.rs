@@ -8,3 +8,4 @@ pub(crate) mod invitation;
 pub(crate) mod membership;
 pub mod permission_query;
 pub mod permissions;
+pub(crate) mod rule_owners;

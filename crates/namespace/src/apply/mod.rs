@@ -4,7 +4,7 @@ pub mod prefetch;
 mod sweep;
 
 use hay_common::error::{ErrorCode, Failure, Remedy};
-use hay_common::ids::TenantId;
+use hay_common::ids::{PrincipalId, TenantId};
 
 use crate::access::authentication::require_write;
 use crate::access::buckets::{self, Denials};
@@ -14,7 +14,8 @@ use crate::command::{
     Action, Audited, Bootstrap, Bootstrapped, ClientCommand, Context, Details, Op, Proposal, Reply,
 };
 use crate::contents::{backup, encryption, gc, leaves, losses, manifest, merge, references, stored_backup};
-use crate::features::principals::sign_in;
+use crate::features::principals::sign_in::Request;
+use crate::features::principals::{credentials, sign_in};
 use crate::features::session::{self, Admission};
 use crate::features::{
     charging, compose, events, leases, offsite, presigned, public_links, refused, shares, staging, tenants,
@@ -91,7 +92,10 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
             run_or_rollback(context, |c| bootstrap(c, request)).map(Reply::Bootstrapped)
         }
         Op::SignIn { request, new_user } => {
-            run_or_rollback(context, |c| sign_in::apply(c, request, *new_user)).map(Reply::Client)
+            apply_sign_in(context, &Request::Shared((**request).clone()), *new_user)
+        }
+        Op::TokenSignIn { request, new_user, .. } => {
+            apply_sign_in(context, &Request::Token((**request).clone()), *new_user)
         }
         Op::Tick => Ok(tick(context)),
         Op::Drain => sweep::drain(context),
@@ -167,6 +171,14 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
             dispatch(context, op)
         }
     }
+}
+
+fn apply_sign_in(
+    context: &mut Context<'_, '_>,
+    request: &Request,
+    new_user: PrincipalId,
+) -> Result<Reply, RowsError> {
+    run_or_rollback(context, |c| sign_in::apply(c, request, new_user)).map(Reply::Client)
 }
 
 /// Runs an operation and rolls back its writes if it is refused.
@@ -326,6 +338,7 @@ fn apply_action(
         Action::Lease(op) => leases::apply(context, requester, op).map(Answer::Lease),
         Action::Undo(step) => undo::apply(context, requester, step).map(Answer::Undo),
         Action::UpdateMetadata(request) => user_metadata::update(context, requester, request),
+        Action::RecordSession(session) => credentials::record_session(context, auth, session),
         Action::Presigned(event) => presigned::record(context, auth, event),
         Action::CreatePublicLink { event, label, .. } => {
             public_links::create(context, command.token, auth, event, label)

@@ -109,7 +109,8 @@ pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
         | Action::Sharing(_)
         | Action::Upload(_)
         | Action::Undo(_)
-        | Action::RevokePublicLink { .. } => {}
+        | Action::RevokePublicLink { .. }
+        | Action::RecordSession(_) => {}
     }
 }
 

@@ -20,7 +20,7 @@ use hay_common::ids::{
 use hay_common::model::{Copy, Md5};
 use hay_metadata::leases::WriteOptions;
 use hay_metadata::policies::KeyMaintenance;
-use hay_metadata::principals::SignIn;
+use hay_metadata::principals::{SignIn, TokenSignIn};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -222,6 +222,13 @@ pub enum Op {
         /// types differs between releases.
         suggested_type: Option<String>,
         op: Box<Op>,
+    },
+    /// Like [`Op::SignIn`]. See [`crate::schema::credentials::SINCE`].
+    TokenSignIn {
+        /// The user's expected tenant. It only selects the lock in a database.
+        tenant: TenantId,
+        request: Box<TokenSignIn>,
+        new_user: PrincipalId,
     },
 }
 

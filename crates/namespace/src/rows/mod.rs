@@ -5,6 +5,7 @@ mod entries;
 pub(crate) mod entry_cache;
 pub mod log_state;
 pub mod meter;
+pub(crate) mod origin;
 mod overlay;
 pub mod refusal;
 pub(crate) mod saved;
@@ -14,6 +15,7 @@ use std::ops::{Bound, Range};
 
 use hay_common::ids::{PrincipalId, TenantId};
 
+use crate::schema::credentials::CredentialId;
 use crate::schema::hot_rows::HotRow;
 use crate::schema::keys::{Family, Key};
 use crate::schema::values::{DecodeRowError, Role, Row};
@@ -274,6 +276,8 @@ pub(crate) fn is_before(a: &[u8], b: &[u8], order: Order) -> bool {
 /// A key of the decision cache: a principal and a directory that it may or may not view.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct DecisionKey {
+    /// Set if the caller has the groups of its own token.
+    pub credential: Option<CredentialId>,
     /// The principal's own tenant.
     pub(crate) home: TenantId,
     pub(crate) principal: PrincipalId,

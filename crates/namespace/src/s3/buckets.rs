@@ -2,7 +2,7 @@
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::s3::{
-    ANONYMOUS, Acl, CreateBucket, LockSettings, S3Action, S3Code, Setting, Versioning, Written,
+    ANONYMOUS, Acl, CreateBucket, LockSettings, S3Action, S3Code, S3Command, Setting, Versioning, Written,
 };
 
 use super::{audit, objects, settings};
@@ -15,12 +15,13 @@ use crate::tree::directory::make_directory;
 pub(super) fn create(
     context: &mut Context<'_, '_>,
     caller: Caller,
-    name: &str,
+    command: &S3Command,
     request: &CreateBucket,
 ) -> OpResult<Written> {
+    let name = command.bucket.as_str();
     check_new_name(name)?;
-    let mut bucket = Bucket::new(context.batch, caller, name, request.entry_id);
-    if caller.0 == ANONYMOUS {
+    let mut bucket = Bucket::new(context.batch, caller, name, request.entry_id).for_request(&command.context);
+    if caller.0 == ANONYMOUS || !bucket.session_allows(context.batch, S3Action::CreateBucket, None, None)? {
         return Err(bucket.denial().into());
     }
     let tenant = bucket.tenant;

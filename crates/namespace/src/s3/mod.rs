@@ -4,7 +4,7 @@
 //! needs.
 
 use hay_common::error::ErrorCode;
-use hay_common::ids::{KeyId, TenantId};
+use hay_common::ids::{EntryId, KeyId, TenantId};
 use hay_metadata::s3::{S3Action, S3Code, S3Command, S3Query, S3Read, S3Reply, S3Write, Written};
 
 use self::lookup::look_up;
@@ -56,9 +56,7 @@ pub(crate) fn apply(
         Admission::New(admitted) => admitted,
     };
     let written = match &request.op {
-        S3Write::CreateBucket(create) => {
-            buckets::create(context, (command.token, caller), &request.bucket, create)?
-        }
+        S3Write::CreateBucket(create) => buckets::create(context, (command.token, caller), request, create)?,
         S3Write::SetStore(change) => store::change(context, &caller, *change)?,
         write => {
             let bucket = Bucket::open(context.batch, &command.token, request)?.at_version(context.version);
@@ -128,6 +126,9 @@ pub fn query(
     match &request.op {
         S3Read::AccessKey(id) => secret_of(rows, *id),
         S3Read::ListBuckets { prefix, after, limit } => {
+            Bucket::new(rows, caller()?, "", EntryId::from_random(0))
+                .for_request(&request.context)
+                .check_bucket_list(rows)?;
             Ok(bucket_list::list(rows, caller()?, prefix, after, *limit)?.into())
         }
         S3Read::StoreSettings => Ok(store::report(rows, &caller()?.1)?.into()),

@@ -71,7 +71,13 @@ pub(super) fn set(
         }
         Setting::Notifications(rules) => {
             event_rules::end(context, bucket.tenant, |old| old.configures(&bucket.directory))?;
-            event_rules::add(context, bucket.tenant, &bucket.directory, rules)?;
+            event_rules::add(
+                context,
+                bucket.tenant,
+                &bucket.directory,
+                rules,
+                bucket.requester().rule_owner(),
+            )?;
         }
         Setting::Cors(rules) => {
             settings.has_cors = write(context, bucket, listed(rules).map(|rules| CorsRow { rules }))?;

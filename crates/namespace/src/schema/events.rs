@@ -2,15 +2,17 @@
 
 use std::ops::Range;
 
-use hay_common::ids::TenantId;
+use hay_common::ids::{PrincipalId, TenantId};
 use hay_metadata::events::{Audience, DeliveryStatus, EventRule};
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, Key, key, under};
-use super::values::Row;
+use super::values::{DecodeRowError, Row, decode_extended, encode_extended};
 
 /// First state-machine version with webhooks.
 pub const SINCE: u8 = 13;
+/// First version in which a rule has an owner, and a bucket's policy binds the native rules.
+pub const OWNERS_SINCE: u8 = 18;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TargetRow {
@@ -45,6 +47,17 @@ pub struct StoredRule {
     pub after: u64,
     /// The last change before the rule was removed. The rule stays until that change has been delivered.
     pub until: Option<u64>,
+    /// `None` before [`OWNERS_SINCE`].
+    #[serde(skip)]
+    pub owner: Option<RuleOwner>,
+}
+
+/// The caller that set a rule. The rule sends events only while its owner has access.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleOwner {
+    pub tenant: TenantId,
+    /// `None` for one of the tenant's own keys, so that replacing a key ends no rule.
+    pub user: Option<PrincipalId>,
 }
 
 impl StoredRule {
@@ -91,6 +104,20 @@ impl Row for TargetRow {
 
 impl Row for RulesRow {
     const NAME: &'static str = "event rules";
+    const VERSION: u8 = 2;
+
+    fn encode(&self) -> Vec<u8> {
+        let owners: Vec<_> = self.rules.iter().map(|rule| rule.owner).collect();
+        encode_extended(self, owners.iter().any(Option::is_some).then_some(owners))
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        let (mut row, owners): (Self, Vec<_>) = decode_extended(bytes)?;
+        for (rule, owner) in row.rules.iter_mut().zip(owners) {
+            rule.owner = owner;
+        }
+        Ok(row)
+    }
 }
 
 impl Row for CursorRow {

@@ -228,6 +228,8 @@ pub enum Family {
 
     /// {tenant}{directory id} → its last rename in the change feed.
     LastRename = 0xb6,
+    /// {tenant}{kind}{directory id or number} → where a directory was renamed to: see [`super::moves`].
+    DirectoryMove = 0xb7,
 
     // ---- webhooks: see [`super::events`] ----
     /// {name} → a URL that can receive events.
@@ -254,4 +256,10 @@ pub enum Family {
     Lease = 0xc4,
     /// {removal ms}{key of the lease} → empty.
     LeaseRemoval = 0xc5,
+
+    // ---- sign-ins: see [`super::credentials`] ----
+    /// {tenant}{user} → the times of the user's newest token.
+    LastSignIn = 0xc8,
+    /// {tenant}{user}{credential} → the groups of an external token.
+    Credential = 0xc9,
 }

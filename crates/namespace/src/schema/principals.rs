@@ -9,9 +9,10 @@ use hay_metadata::caller::TokenHash;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::credentials::Credential;
 use super::hot_rows::hot_row;
 use super::keys::{Family, Key, key, under};
-use super::values::{Access, DecodeRowError, Row, TokenRow, decode_current};
+use super::values::{Access, DecodeRowError, Row, decode_extended, encode_extended, encode_fields};
 
 pub use hay_metadata::principals::{PrincipalKind, Role};
 
@@ -54,6 +55,9 @@ pub struct PrincipalRow {
     /// The creation time, in ms.
     pub created_ms: u64,
     pub kind: PrincipalKind,
+    /// Copied into each of the user's token rows.
+    #[serde(skip)]
+    pub is_disabled: bool,
 }
 
 impl PrincipalRow {
@@ -79,6 +83,16 @@ pub struct IdentityRow {
 }
 
 impl IdentityRow {
+    /// The issuer in the identity of a rule's user. No real issuer has this form.
+    pub fn issuer_of_rule(role: &str, tenant: TenantId, issuer: &str) -> String {
+        format!("role {role} in {tenant} of {issuer}")
+    }
+
+    /// The role of the rule that created the identity.
+    pub fn role(&self) -> Option<&str> {
+        self.identity.issuer.strip_prefix("role ")?.split(' ').next()
+    }
+
     /// The hash of a second token row, which is written at the first sign-in. Unlike the identity's own hash, it
     /// changes when the identity is mapped again, so credentials that were issued before stay invalid.
     pub fn sign_in_token(&self) -> TokenHash {
@@ -87,6 +101,30 @@ impl IdentityRow {
         let hasher = hasher.chain_update(self.user.as_bytes()).chain_update(self.created_ms.to_be_bytes());
         TokenHash(hasher.finalize().into())
     }
+}
+
+/// The principal that a bearer token identifies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenRow {
+    pub principal: PrincipalId,
+    /// The tenant whose tree the token's paths refer to.
+    pub tenant: TenantId,
+    /// Whether the principal is a cluster administrator.
+    pub administrator: bool,
+    /// The token's access to the tenant's tree.
+    pub access: Access,
+    /// The role of the user who holds the key, or `None` for one of the tenant's own keys.
+    pub user: Option<Role>,
+    /// The token is invalid from this time on, in ms.
+    pub ends_ms: Option<u64>,
+    /// Whether the tenant is suspended, which disables the token.
+    pub is_suspended: bool,
+    /// Whether the user is disabled.
+    #[serde(skip)]
+    pub is_disabled: bool,
+    /// Set if the token has its own groups.
+    #[serde(skip)]
+    pub credential: Option<Credential>,
 }
 
 impl TokenRow {
@@ -100,6 +138,8 @@ impl TokenRow {
             user: None,
             ends_ms: None,
             is_suspended: false,
+            is_disabled: false,
+            credential: None,
         }
     }
 
@@ -117,19 +157,17 @@ impl TokenRow {
 
 impl Row for TokenRow {
     const NAME: &'static str = "token";
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
     hot_row!(Token);
 
     /// A row without the newer fields is still encoded as version 1, so that older filers in the same group
     /// write identical bytes.
     fn encode(&self) -> Vec<u8> {
-        let Self { principal, tenant, administrator, access, user, ends_ms, is_suspended } = *self;
-        let encoded = match (user, ends_ms, is_suspended) {
-            (None, None, false) => postcard::to_extend(&(principal, tenant, administrator, access), vec![1]),
-            _ => postcard::to_extend(self, vec![Self::VERSION]),
-        };
-        // Growing a `Vec` cannot fail, and postcard supports all of these types.
-        encoded.unwrap_or_default()
+        let Self { principal, tenant, administrator, access, is_disabled, credential, .. } = *self;
+        if *self == (Self { administrator, ..Self::new(principal, tenant, access) }) {
+            return encode_fields(1, &(principal, tenant, administrator, access), 0);
+        }
+        encode_extended(self, (is_disabled || credential.is_some()).then_some((is_disabled, credential)))
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
@@ -140,13 +178,26 @@ impl Row for TokenRow {
                 }
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
-            _ => decode_current(bytes),
+            _ => {
+                let (row, (is_disabled, credential)) = decode_extended(bytes)?;
+                Ok(Self { is_disabled, credential, ..row })
+            }
         }
     }
 }
 
 impl Row for PrincipalRow {
     const NAME: &'static str = "principal";
+    const VERSION: u8 = 2;
+
+    fn encode(&self) -> Vec<u8> {
+        encode_extended(self, self.is_disabled.then_some(true))
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        let (row, is_disabled) = decode_extended(bytes)?;
+        Ok(Self { is_disabled, ..row })
+    }
 }
 
 impl Row for PrincipalNameRow {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::grants::GrantRow;
 use super::keys::{Family, ID_BYTES, Key, key, under};
-use super::values::{PendingRename, Row};
+use super::values::{DecodeRowError, PendingRename, Row, decode_extended, encode_extended};
 
 /// First state-machine version with the trash and snapshots.
 pub const SINCE: u8 = 12;
@@ -60,6 +60,9 @@ pub struct SetRow {
     pub policies: Vec<(String, Encryption)>,
     /// For each unfinished restore, its token and the next original path.
     pub restores: Vec<(u64, Vec<u8>)>,
+    /// The ids of the directories in `path`, outermost first. Empty before [`super::moves::SINCE`].
+    #[serde(skip)]
+    pub directories: Vec<EntryId>,
 }
 
 impl SetRow {
@@ -145,6 +148,16 @@ impl Row for SavedStateRow {
 
 impl Row for SetRow {
     const NAME: &'static str = "saved-set";
+    const VERSION: u8 = 2;
+
+    fn encode(&self) -> Vec<u8> {
+        encode_extended(self, Some(&self.directories).filter(|ids| !ids.is_empty()))
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        let (row, directories) = decode_extended(bytes)?;
+        Ok(Self { directories, ..row })
+    }
 }
 
 impl Row for SetNameRow {
@@ -153,6 +166,12 @@ impl Row for SetNameRow {
 
 impl Row for TaskRow {
     const NAME: &'static str = "saved-task";
+}
+
+/// Converts an entry's id to that of its copy in a set, or back. A share is bound to an id, and must not pass to a
+/// later snapshot of the same name.
+pub fn convert_id(id: EntryId, set: u64) -> EntryId {
+    EntryId::from_random(id.0.as_u128() ^ (u128::from(set) << 80))
 }
 
 /// The key of a [`SavedStateRow`].

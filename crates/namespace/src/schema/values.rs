@@ -3,7 +3,7 @@
 //! Adding a field requires a new row version. A value with a newer version is refused, never guessed at.
 
 use hay_common::encryption::Encryption;
-use hay_common::ids::{ContentHash, Cookie, EntryId, ManifestId, PrincipalId, ShareId, TenantId};
+use hay_common::ids::{ContentHash, Cookie, EntryId, ManifestId, ShareId, TenantId};
 use hay_common::model::{Chunk, EntryInfo, EntryKind};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,8 @@ pub use hay_metadata::keys::Access;
 
 /// The version of the database layout, stored in the row [`super::keys::format`].
 pub const FORMAT_VERSION: u32 = 2;
+
+pub use super::principals::TokenRow;
 
 /// The highest state-machine version that this program supports.
 ///
@@ -91,7 +93,10 @@ pub const FORMAT_VERSION: u32 = 2;
 /// Version 16 adds former grants in the trash ([`super::saved::SAFE_RESTORE_SINCE`]).
 ///
 /// Version 17 adds locks, handles and write options ([`super::leases::SINCE`]).
-pub const STATE_VERSION: u8 = 17;
+///
+/// Version 18 adds groups per token, disabled users and session policies ([`super::credentials::SINCE`]), owners of
+/// event rules ([`super::events::OWNERS_SINCE`]), and saved sets that follow renames ([`super::moves::SINCE`]).
+pub const STATE_VERSION: u8 = 18;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
 
@@ -182,6 +187,28 @@ pub(super) fn decode_fields<T: DeserializeOwned>(
     match postcard::take_from_bytes(bytes) {
         Ok((fields, [])) => Ok(fields),
         Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row }),
+    }
+}
+
+/// Encodes a row whose newest fields are skipped by serde, and given in `added`. Without them, the row keeps its
+/// previous version, so that older filers in the same group write identical bytes.
+pub(super) fn encode_extended<R: Row>(row: &R, added: Option<impl Serialize>) -> Vec<u8> {
+    match added {
+        Some(added) => encode_fields(R::VERSION, &(row, added), 0),
+        None => encode_fields(R::VERSION - 1, row, 0),
+    }
+}
+
+/// The inverse of [`encode_extended`].
+pub(super) fn decode_extended<R: Row, A: DeserializeOwned + Default>(
+    bytes: &[u8],
+) -> Result<(R, A), DecodeRowError> {
+    match bytes.split_first() {
+        Some((version, rest)) if *version == R::VERSION => decode_fields(R::NAME, rest),
+        Some((version, rest)) if *version == R::VERSION - 1 => {
+            Ok((decode_fields(R::NAME, rest)?, A::default()))
+        }
+        _ => Ok((decode_current(bytes)?, A::default())),
     }
 }
 
@@ -325,24 +352,6 @@ pub struct MarkedRow {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantNameRow {
     pub tenant: TenantId,
-}
-
-/// The principal that a bearer token identifies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TokenRow {
-    pub principal: PrincipalId,
-    /// The tenant whose tree the token's paths refer to.
-    pub tenant: TenantId,
-    /// Whether the principal is a cluster administrator.
-    pub administrator: bool,
-    /// The token's access to the tenant's tree.
-    pub access: Access,
-    /// The role of the user who holds the key, or `None` for one of the tenant's own keys.
-    pub user: Option<Role>,
-    /// The token is invalid from this time on, in ms.
-    pub ends_ms: Option<u64>,
-    /// Whether the tenant is suspended, which disables the token.
-    pub is_suspended: bool,
 }
 
 /// The file, directory or link at a path.

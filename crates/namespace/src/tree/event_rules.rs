@@ -4,12 +4,16 @@ use std::collections::BTreeSet;
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
-use hay_metadata::events::{DeliveryStatus, EVENT_NAMES, EventRule, selects};
+use hay_metadata::events::{Audience, DeliveryStatus, EVENT_NAMES, EventRule, selects};
 
+use crate::access::membership::is_owner;
+use crate::access::rule_owners::owner_has_access;
 use crate::command::Context;
 use crate::limits::{EVENT_RULE_NAME_BYTES_MAX, EVENT_RULES_BYTES_MAX, WEBHOOK_CURSORS_MAX};
 use crate::rows::{OpResult, Order, Rows, RowsError, collect_keys, read, refuse};
-use crate::schema::events::{self as schema, CursorRow, RulesRow, SINCE, StoredRule, TargetRow};
+use crate::schema::events::{
+    self as schema, CursorRow, OWNERS_SINCE, RuleOwner, RulesRow, SINCE, StoredRule, TargetRow,
+};
 use crate::schema::keys::{self, Family};
 use crate::schema::values::Row;
 use crate::tree::feed::read_feed;
@@ -35,6 +39,7 @@ pub(crate) fn add(
     tree: TenantId,
     directory: &str,
     new: &[EventRule],
+    owner: RuleOwner,
 ) -> OpResult<()> {
     if new.is_empty() {
         return Ok(());
@@ -52,7 +57,16 @@ pub(crate) fn add(
             ));
         }
         open_cursor(context, tree, &rule.target, after)?;
-        rules.push(StoredRule { directory: directory.to_owned(), rule: rule.clone(), after, until: None });
+        let owner = (context.version >= OWNERS_SINCE).then_some(owner);
+        let stored =
+            StoredRule { directory: directory.to_owned(), rule: rule.clone(), after, until: None, owner };
+        if !owner_has_access(context.batch, tree, &stored, context.timestamp_ms())? {
+            let text = format!(
+                "an event rule works only while its owner has access; ask for `viewer` on {directory:?}"
+            );
+            return refuse(ErrorCode::Forbidden, text);
+        }
+        rules.push(stored);
     }
     let row = RulesRow { rules };
     if row.encode().len() > EVENT_RULES_BYTES_MAX {
@@ -131,6 +145,35 @@ pub(crate) fn end(
     }
     context.batch.put(schema::rules(tree), &RulesRow { rules });
     discard_finished(context, tree)
+}
+
+/// Removes the rules of a tenant that leaves a shared namespace. A rule from before [`OWNERS_SINCE`] counts as the
+/// tenant's if its target lists that tenant, and no other owner of the namespace.
+pub(crate) fn on_member_removed(
+    context: &mut Context<'_, '_>,
+    namespace: TenantId,
+    member: TenantId,
+) -> Result<(), RowsError> {
+    if context.version < OWNERS_SINCE {
+        return Ok(());
+    }
+    let mut targets: BTreeSet<_> =
+        load(context.batch, namespace)?.into_iter().map(|stored| stored.rule.target).collect();
+    for name in std::mem::take(&mut targets) {
+        let Some(TargetRow { audience: Audience::Only(trees), .. }) = context.read(&schema::target(&name))?
+        else {
+            continue;
+        };
+        let mut is_members = trees.contains(&member);
+        for other in trees.into_iter().filter(|tree| *tree != member) {
+            is_members = is_members && !is_owner(context.batch, namespace, other)?;
+        }
+        targets.extend(is_members.then_some(name));
+    }
+    discard(context, namespace, |stored| match stored.owner {
+        Some(owner) => owner.tenant == member,
+        None => targets.contains(&stored.rule.target),
+    })
 }
 
 /// Removes the ended rules that have nothing left to deliver.

@@ -26,7 +26,7 @@ use crate::tree::feed::append_events;
 use crate::tree::follow::check_no_link;
 use crate::tree::pending_renames::{check_name_available, check_subtree_available, pending};
 use crate::tree::save_by_rename::save_by_rename;
-use crate::tree::saved::trash;
+use crate::tree::saved::{moves, trash};
 use crate::tree::versioning::native::{check_rename, versioning_at};
 
 /// Renames a file or directory atomically, whatever its size: see [`crate::tree::pending_renames`].
@@ -90,6 +90,7 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
     encryption::on_rename(context, tenant, from.as_str(), to.as_str())?;
     chunking::on_rename(context, tenant, from.as_str(), to.as_str())?;
     buckets::on_rename(context, tenant, from, to, existing.id)?;
+    moves::on_rename(context, tenant, existing.id, to.as_str())?;
     let batch_size = (request.batch_size as usize).clamp(1, RENAME_BATCH_ENTRIES_MAX);
     let old_key = keys::entry(tenant, from.as_str().as_bytes());
     let range = match from.is_directory() {

@@ -63,7 +63,7 @@ impl Condition {
             return self.if_exists || self.is_negated;
         }
         let passes = |value| self.passes(value, request.requester.user_name, matcher);
-        let second = request.requester.key_arn.filter(|_| self.key == ConditionKey::PrincipalArn);
+        let second = request.requester.second_arn.filter(|_| self.key == ConditionKey::PrincipalArn);
         (passes(value.as_deref()) || second.is_some() && passes(second)) != self.is_negated
     }
 

@@ -8,6 +8,7 @@ mod decide;
 mod pattern;
 mod policy;
 mod request;
+mod session;
 
 pub use acl::{Acl, AclGrant, AclGrantee, AclPermission, PublicAccessBlock};
 pub use condition::{Comparison, Condition, Test};
@@ -15,3 +16,4 @@ pub use decide::{Controls, decide};
 pub use pattern::{Pattern, USER_NAME_VARIABLE};
 pub use policy::{Effect, Member, NamedPrincipal, Policy, Principal, Selection, Statement};
 pub use request::{ConditionKey, Request, Requester, S3Action};
+pub use session::SessionPolicy;

@@ -80,24 +80,7 @@ impl Policy {
     }
 
     fn evaluate(&self, request: &Request<'_>, matcher: &Matcher) -> Option<Effect> {
-        let action = request.action.name().to_ascii_lowercase();
-        let resource =
-            request.key.map_or_else(|| self.bucket.clone(), |key| format!("{}/{key}", self.bucket));
-        let name = request.requester.user_name;
-        let mut effect = None;
-        for statement in &self.statements {
-            let applies = statement.names(&request.requester)
-                && statement.actions.selects(|pattern| matcher.matches(pattern, &action, None))
-                && statement.resources.selects(|pattern| matcher.matches(pattern, &resource, name))
-                && statement.conditions.iter().all(|condition| condition.holds(request, matcher));
-            if matcher.is_exhausted() || (applies && statement.effect == Effect::Deny) {
-                return Some(Effect::Deny);
-            }
-            if applies {
-                effect = Some(Effect::Allow);
-            }
-        }
-        effect
+        effect_of(&self.statements, request.action.name(), &self.bucket, request, matcher)
     }
 
     /// The statements that bind the native API: the denials. If the request's connection is unknown, the conditions
@@ -156,10 +139,7 @@ impl Policy {
 
     /// Whether evaluation reads [`Requester::user_name`] or [`Requester::arn`].
     pub fn needs_names(&self) -> bool {
-        self.statements.iter().any(|statement| {
-            statement.resources.items.iter().any(Pattern::has_variable)
-                || statement.conditions.iter().any(Condition::needs_names)
-        })
+        self.statements.iter().any(Statement::needs_names)
     }
 
     /// The principals whose ids must be filled in.
@@ -179,7 +159,39 @@ impl Policy {
     }
 }
 
+/// Returns the combined effect of the statements on `action` in `bucket`.
+pub(super) fn effect_of(
+    statements: &[Statement],
+    action: &str,
+    bucket: &str,
+    request: &Request<'_>,
+    matcher: &Matcher,
+) -> Option<Effect> {
+    let action = action.to_ascii_lowercase();
+    let resource = request.key.map_or_else(|| bucket.to_owned(), |key| format!("{bucket}/{key}"));
+    let name = request.requester.user_name;
+    let mut effect = None;
+    for statement in statements {
+        let applies = statement.names(&request.requester)
+            && statement.actions.selects(|pattern| matcher.matches(pattern, &action, None))
+            && statement.resources.selects(|pattern| matcher.matches(pattern, &resource, name))
+            && statement.conditions.iter().all(|condition| condition.holds(request, matcher));
+        if matcher.is_exhausted() || (applies && statement.effect == Effect::Deny) {
+            return Some(Effect::Deny);
+        }
+        if applies {
+            effect = Some(Effect::Allow);
+        }
+    }
+    effect
+}
+
 impl Statement {
+    pub(super) fn needs_names(&self) -> bool {
+        self.resources.items.iter().any(Pattern::has_variable)
+            || self.conditions.iter().any(Condition::needs_names)
+    }
+
     fn names(&self, requester: &Requester<'_>) -> bool {
         let root_covers_tenant = self.effect == Effect::Deny && !self.principals.is_negated;
         self.principals.selects(|principal| match principal {

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
+use super::SessionPolicy;
+
 macro_rules! actions {
     ($($name:ident,)*) => {
         /// An action that a policy can allow or deny. A policy names it with the prefix `s3:`.
@@ -106,6 +108,9 @@ pub enum ConditionKey {
     CurrentTime,
     UserName,
     PrincipalArn,
+    /// No condition tests this. It carries a session's policy to the filer, because the encoding of the rest of a
+    /// request is frozen. An older filer cannot decode it, and so never ignores it.
+    Session(SessionPolicy),
 }
 
 /// The caller of a request. The default is the caller of an unsigned request.
@@ -124,8 +129,8 @@ pub struct Requester<'a> {
     pub user_name: Option<&'a str>,
     /// `aws:PrincipalArn`. Needed only if [`super::Policy::needs_names`].
     pub arn: Option<&'a str>,
-    /// A second value of `aws:PrincipalArn`, which names one of the tenant's own keys.
-    pub key_arn: Option<&'a str>,
+    /// A second value of `aws:PrincipalArn`, which names the caller's role, or one of the tenant's own keys.
+    pub second_arn: Option<&'a str>,
 }
 
 /// One action on a bucket or an object.

@@ -14,7 +14,7 @@ const ANN: Requester<'static> = Requester {
     tenant: Some(TENANT),
     user: Some(2),
     key: Some(3),
-    key_arn: None,
+    second_arn: None,
     is_root: false,
     is_foreign: false,
     user_name: Some("ann"),

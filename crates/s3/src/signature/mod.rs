@@ -17,6 +17,7 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use ring::hmac;
+use sha2::{Digest, Sha256};
 
 use crate::form::Form;
 use crate::headers::text_of;
@@ -66,7 +67,7 @@ impl Claim {
         let claim = match (authorizations.next(), authorizations.next(), is_v4_url, is_v2_url) {
             (None, _, false, false) => return Ok(None),
             (Some(value), None, false, false) => match text_of(value).split_once(' ') {
-                Some((v4::ALGORITHM, fields)) => v4::from_header(head, &query, fields, now_ms)?,
+                Some((v4::ALGORITHM, fields)) => v4::from_header(head, &query, fields, None, now_ms)?,
                 Some(("AWS", fields)) => v2::from_header(head, &query, host_bucket, fields, now_ms)?,
                 other => return Err(unsupported_scheme(other.unwrap_or_default().0)),
             },
@@ -83,6 +84,21 @@ impl Claim {
             _ => return S3Code::InvalidArgument.fail("the request has several signatures; send only one"),
         };
         Ok(Some(claim.with_session_token(head.headers.get(SESSION_TOKEN).map(text_of))))
+    }
+
+    /// Reads the signature of an STS request. Its scope differs from S3's, so no presigned URL can pass for one.
+    ///
+    /// # Errors
+    /// Fails unless a header has a well-formed signature of version 4.
+    pub fn from_sts_request(head: &Parts, body: &[u8], now_ms: u64) -> Result<Self, Failure> {
+        let authorization = head.headers.get(AUTHORIZATION).and_then(|value| text_of(value).split_once(' '));
+        let Some((v4::ALGORITHM, fields)) = authorization else {
+            return S3Code::AccessDenied
+                .fail("this STS action must be signed with AWS4-HMAC-SHA256 in the Authorization header");
+        };
+        let query = Query(form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()).collect());
+        let claim = v4::from_header(head, &query, fields, Some(&hex::encode(Sha256::digest(body))), now_ms)?;
+        Ok(claim.with_session_token(head.headers.get(SESSION_TOKEN).map(text_of)))
     }
 
     /// Reads the signature of a form's policy, or returns `None` if the form has neither.

@@ -44,11 +44,19 @@ struct Fields<'a> {
     signature: &'a str,
     timestamp: &'a str,
     payload_hash: &'a str,
+    service: &'a str,
     /// The error code for a malformed field.
     malformed: S3Code,
 }
 
-pub(super) fn from_header(head: &Parts, query: &Query, text: &str, now_ms: u64) -> Result<Claim, Failure> {
+/// `sts_body_hash` is set for a request to STS, whose signature always covers its body.
+pub(super) fn from_header(
+    head: &Parts,
+    query: &Query,
+    text: &str,
+    sts_body_hash: Option<&str>,
+    now_ms: u64,
+) -> Result<Claim, Failure> {
     let malformed = S3Code::AuthorizationHeaderMalformed;
     let field = |name: &str| {
         let value = text.split([',', ' ']).find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
@@ -65,13 +73,15 @@ pub(super) fn from_header(head: &Parts, query: &Query, text: &str, now_ms: u64) 
         }
     };
     check_skew(signed_ms, now_ms)?;
-    let Some(payload_hash) = head.headers.get(CONTENT_SHA256).map(text_of) else {
+    let service = if sts_body_hash.is_some() { "sts" } else { "s3" };
+    let Some(payload_hash) = sts_body_hash.or_else(|| head.headers.get(CONTENT_SHA256).map(text_of)) else {
         return S3Code::InvalidRequest.fail(
             "the request has no x-amz-content-sha256 header; send the body's hash or UNSIGNED-PAYLOAD",
         );
     };
     let timestamp = timestamp.as_ref();
-    Fields { credential, signed_headers, signature, timestamp, payload_hash, malformed }.claim(head, query)
+    Fields { credential, signed_headers, signature, timestamp, payload_hash, service, malformed }
+        .claim(head, query)
 }
 
 pub(super) fn from_url(head: &Parts, query: &Query, now_ms: u64) -> Result<Claim, Failure> {
@@ -105,6 +115,7 @@ pub(super) fn from_url(head: &Parts, query: &Query, now_ms: u64) -> Result<Claim
         signature: field("X-Amz-Signature")?,
         timestamp,
         payload_hash: sent_hash.unwrap_or(UNSIGNED_PAYLOAD),
+        service: "s3",
         malformed,
     };
     fields.claim(head, query)
@@ -116,7 +127,7 @@ pub(super) fn from_form(form: &Form) -> Result<Claim, Failure> {
         other => return Err(unsupported_scheme(other)),
     }
     let (credential, timestamp) = (form.require("x-amz-credential")?, form.require("x-amz-date")?);
-    let (access_key_id, scope) = split_credential(credential, timestamp, S3Code::InvalidArgument)?;
+    let (access_key_id, scope) = split_credential(credential, timestamp, "s3", S3Code::InvalidArgument)?;
     Ok(Claim {
         access_key_id: access_key_id.to_owned(),
         session_token: None,
@@ -130,7 +141,8 @@ pub(super) fn from_form(form: &Form) -> Result<Claim, Failure> {
 
 impl Fields<'_> {
     fn claim(&self, head: &Parts, query: &Query) -> Result<Claim, Failure> {
-        let (access_key_id, scope) = split_credential(self.credential, self.timestamp, self.malformed)?;
+        let (access_key_id, scope) =
+            split_credential(self.credential, self.timestamp, self.service, self.malformed)?;
         let after_path = self.canonical_request_after_path(head, query)?;
         let string_to_sign = |path: &str| {
             let start =
@@ -225,14 +237,17 @@ fn push_values<'a>(text: &mut Vec<u8>, values: impl Iterator<Item = &'a HeaderVa
 fn split_credential<'a>(
     text: &'a str,
     timestamp: &str,
+    service: &str,
     malformed: S3Code,
 ) -> Result<(&'a str, &'a str), Failure> {
     let (access_key_id, scope) = text.split_once('/').unwrap_or_default();
-    let (date, region) =
-        scope.strip_suffix("/s3/aws4_request").and_then(|s| s.split_once('/')).unwrap_or_default();
+    let date_and_region =
+        scope.strip_suffix("/aws4_request").and_then(|s| s.strip_suffix(service)?.strip_suffix('/'));
+    let (date, region) = date_and_region.and_then(|s| s.split_once('/')).unwrap_or_default();
     if text.len() > CREDENTIAL_BYTES_MAX || region.contains('/') || timestamp.get(..8) != Some(date) {
-        return malformed
-            .fail("the credential must be KEY/DATE/REGION/s3/aws4_request, with the request's date");
+        return malformed.fail(format!(
+            "the credential must be KEY/DATE/REGION/{service}/aws4_request, with the request's date"
+        ));
     }
     Ok((access_key_id, scope))
 }

@@ -181,6 +181,7 @@ impl Postgres {
             Op::OpenSessions { .. }
                 | Op::Bootstrap(_)
                 | Op::SignIn { .. }
+                | Op::TokenSignIn { .. }
                 | Op::RecordLegacyDenials { .. }
                 | Op::RecordDenials { .. }
                 | Op::RecordRead(_)
@@ -207,6 +208,7 @@ impl Postgres {
             Op::MoveEntries { tenant, .. }
             | Op::SweepSaved { tenant, .. }
             | Op::AdvanceWebhook { tenant, .. }
+            | Op::TokenSignIn { tenant, .. }
             | Op::DedupLeaf { tenant, .. }
             | Op::ExpireFeed { tenant, .. }
             | Op::RefreshHints { tenant, .. } => Some(*tenant),

@@ -65,6 +65,7 @@ fn required_version(action: &Action) -> Option<u8> {
         Action::Discard(_) => Some(REFUSED_SINCE),
         Action::Undo(_) => Some(UNDO_SINCE),
         Action::Lease(_) => Some(leases::SINCE),
+        Action::RecordSession(_) => Some(hay_namespace::principals::credentials::SINCE),
         Action::UpdateMetadata(_) => Some(hay_namespace::user_metadata::SINCE),
         Action::Presigned(_) => Some(PRESIGNED_SINCE),
         Action::CreatePublicLink { .. } | Action::RevokePublicLink { .. } => {
@@ -152,6 +153,7 @@ impl Core {
             Action::AddReferences(_)
                 | Action::MakeDirectory(_)
                 | Action::ReportDamaged { .. }
+                | Action::RecordSession(_)
                 | Action::Presigned(_)
                 | Action::Lease(_)
                 | Action::Upload(UploadOp::Begin(_) | UploadOp::AddChunks(_))
@@ -162,6 +164,7 @@ impl Core {
             Action::Sharing(_)
                 | Action::Administer(_)
                 | Action::SetPermission(_)
+                | Action::RecordSession(_)
                 | Action::Presigned(_)
                 | Action::Undo(_)
                 | Action::CreatePublicLink { .. }

@@ -3,10 +3,13 @@
 use hay_common::error::Failure;
 use hay_common::staged::StagedData;
 use hay_metadata::caller::Caller;
+use hay_metadata::presigned::PublicLinkQuery;
 use hay_metadata::query::{MetadataQuery, MetadataReply, Route};
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::events::query::{rules, targets};
 use hay_namespace::leases::check_write;
+use hay_namespace::principals::credentials::check_sign_in;
+use hay_namespace::principals::sign_in::Request;
 use hay_namespace::public_links::query as public_links;
 use hay_namespace::query::traits::traits;
 use hay_namespace::query::{quota_bytes, search};
@@ -21,6 +24,16 @@ use crate::server::core::Core;
 use crate::store::Effort;
 
 impl Core {
+    async fn public_links(
+        &self,
+        caller: Caller,
+        query: PublicLinkQuery,
+        idle_ms_max: Option<u64>,
+    ) -> Result<MetadataReply, Failure> {
+        let list = move |rows: &dyn Rows| public_links::list(rows, caller, &query, idle_ms_max);
+        self.read_as(caller, Attempt::READ, Effort::Large, list).await.map(MetadataReply::PublicLinks)
+    }
+
     /// Answers a query. The function that each arm calls checks the caller's access and the query's values.
     pub async fn query(&self, caller: Caller, query: MetadataQuery) -> Result<MetadataReply, Failure> {
         match query {
@@ -52,7 +65,18 @@ impl Core {
                 let read = move |rows: &dyn Rows| traits(rows, caller, &query).map(MetadataReply::Traits);
                 self.read_as(caller, Attempt::READ, Effort::Large, read).await
             }
-            MetadataQuery::SignIn(request) => self.sign_in(request).await.map(MetadataReply::SignIn),
+            MetadataQuery::SignIn(request) => {
+                self.sign_in(Request::Shared(request)).await.map(MetadataReply::SignIn)
+            }
+            MetadataQuery::TokenSignIn(request) => {
+                self.token_sign_in(request).await.map(MetadataReply::SignIn)
+            }
+            MetadataQuery::CheckSignIn { idle_ms_max } => {
+                let check = move |rows: &dyn Rows| check_sign_in(rows, &caller.token, idle_ms_max);
+                self.read_as(caller, Attempt::READ, Effort::Small, check)
+                    .await
+                    .map(|()| MetadataReply::CheckSignIn)
+            }
             MetadataQuery::WasCreated(item) => {
                 let check = move |rows: &dyn Rows| was_created(rows, &item).map(MetadataReply::WasCreated);
                 self.admin_read(caller.token, Effort::Small, check).await
@@ -66,9 +90,9 @@ impl Core {
                 let list = move |rows: &dyn Rows| rules(rows, caller).map(MetadataReply::EventRules);
                 self.read_as(caller, Attempt::ADMINISTER, Effort::Large, list).await
             }
-            MetadataQuery::PublicLinks(query) => {
-                let list = move |rows: &dyn Rows| public_links::list(rows, caller, &query);
-                self.read_as(caller, Attempt::READ, Effort::Large, list).await.map(MetadataReply::PublicLinks)
+            MetadataQuery::PublicLinks(query) => self.public_links(caller, query, None).await,
+            MetadataQuery::PublicLinksWithin { query, idle_ms_max } => {
+                self.public_links(caller, query, Some(idle_ms_max)).await
             }
             MetadataQuery::CheckPublicLink { id, expires_ms } => {
                 let check = move |rows: &dyn Rows| public_links::check(rows, caller, id, expires_ms);

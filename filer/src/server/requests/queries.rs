@@ -4,13 +4,14 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{PrincipalId, ShareId};
 use hay_metadata::caller::{Caller, TokenHash};
 use hay_metadata::keys::{KeyInfo, KeyQuery};
-use hay_metadata::principals::{PrincipalsQuery, SignIn, SignedIn};
+use hay_metadata::principals::{PrincipalsQuery, SignedIn, TokenSignIn};
 use hay_metadata::shares::ShareQuery;
 use hay_metadata::tenants::TenantSelector;
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{Op, Reply};
+use hay_namespace::principals::credentials;
 use hay_namespace::principals::query::{PrincipalPage, list_principals};
-use hay_namespace::principals::sign_in::{self, Found};
+use hay_namespace::principals::sign_in::{self, Found, Request};
 use hay_namespace::refusal::OpResult;
 use hay_namespace::rows::Rows;
 use hay_namespace::schema::shares::ShareRow;
@@ -52,29 +53,46 @@ impl Core {
         found
     }
 
-    /// Returns the user of a verified identity. Only its first sign-in, or a change of its groups, is a write.
-    pub(crate) async fn sign_in(&self, request: SignIn) -> Result<SignedIn, Failure> {
-        if let Found::Current(user) = self.find_sign_in(request.clone()).await? {
-            return Ok(user);
+    /// Like [`Core::sign_in`]. While an older filer may be running, the user's credentials share their groups.
+    pub(crate) async fn token_sign_in(&self, request: TokenSignIn) -> Result<SignedIn, Failure> {
+        if !self.is_version_cached(credentials::SINCE) {
+            self.backend.read_barrier().await?;
         }
-        self.reserve.check()?;
+        let is_supported = self.is_version_active(credentials::SINCE).await?;
+        self.sign_in(if is_supported { Request::Token(request) } else { Request::Shared(request.sign_in) })
+            .await
+    }
+
+    /// Returns the user of a verified identity. Only the first use of a token, or a change of its groups, is a write.
+    pub(crate) async fn sign_in(&self, request: Request) -> Result<SignedIn, Failure> {
+        let tenant = match self.find_sign_in(request.clone()).await? {
+            Found::Current(user) => return Ok(user),
+            Found::Nothing { tenant, is_new_user: true } => self.reserve.check().map(|()| tenant)?,
+            // Existing users must be able to read and delete on a full disk.
+            Found::Nothing { tenant, .. } | Found::Outdated(tenant, _) => tenant,
+        };
         self.require_version(sign_in::SINCE).await?;
         let new_user = PrincipalId::from_random(self.random.u128());
-        match self.propose(Op::SignIn { request: Box::new(request.clone()), new_user }).await? {
+        let op = match request.clone() {
+            Request::Shared(request) => Op::SignIn { request: Box::new(request), new_user },
+            Request::Token(request) => Op::TokenSignIn { tenant, request: Box::new(request), new_user },
+        };
+        match self.propose(op).await? {
             Reply::Client(answer) => answer?,
             _ => return Err(unexpected_reply()),
         };
         match self.find_sign_in(request).await? {
             // Another token of the subject may have changed the groups again.
-            Found::Current(user) | Found::Outdated(user) => Ok(user),
-            Found::Nothing => {
-                Err(Failure::new(ErrorCode::Forbidden, "the user was deleted while signing in"))
-            }
+            Found::Current(user) | Found::Outdated(_, user) => Ok(user),
+            Found::Nothing { .. } => Err(Failure::new(
+                ErrorCode::Unavailable,
+                "the user or its groups changed during the sign-in; try again",
+            )),
         }
     }
 
-    async fn find_sign_in(&self, request: SignIn) -> Result<Found, Failure> {
-        let caller = Caller::new(TokenHash(request.identity.token_hash()), None);
+    async fn find_sign_in(&self, request: Request) -> Result<Found, Failure> {
+        let caller = Caller::new(TokenHash(request.sign_in().identity.token_hash()), None);
         self.read_as(caller, Attempt::READ, Effort::Small, move |rows| sign_in::find(rows, &request)).await
     }
 

@@ -114,6 +114,9 @@ impl Core {
         if matches!(command.op, S3Write::SetBucket(Setting::Notifications(_))) {
             Box::pin(self.require_version(hay_namespace::events::SINCE)).await?;
         }
+        if command.context.session().is_some() {
+            Box::pin(self.require_version(hay_namespace::principals::credentials::SINCE)).await?;
+        }
         if let Some(ObjectData::Staged(_)) = command.op.data() {
             command = self.admit_staged_object(token, command).await?;
         }

@@ -23,6 +23,9 @@ use crate::limits::{
     WEBHOOK_PROBLEM_CHARS_MAX, WEBHOOK_REQUESTS_MAX, WEBHOOK_RESPONSE_BYTES_MAX, WEBHOOK_TIMEOUT,
 };
 
+/// The MD5 of no bytes.
+const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
+
 /// The connections to one target, which the tasks of all trees share.
 pub(super) struct Sender {
     pub target: TargetRow,
@@ -41,7 +44,9 @@ impl Sender {
     /// Sends one request. The error contains neither the URL nor the response's body, which can hold secrets.
     pub async fn send(&self, batch: &[Notification], now_ms: u64) -> Result<(), String> {
         let records: Vec<_> = batch.iter().map(|event| record(event, self.target.epoch_ms)).collect();
-        let result = self.post(json!({ "Records": records }).to_string(), now_ms / 1_000).await;
+        let ids: Vec<u8> = batch.iter().flat_map(|event| event.id.0).collect();
+        let id = format!("msg_{}", content_hash(&ids));
+        let result = self.post(id, json!({ "Records": records }).to_string(), now_ms / 1_000).await;
         let target = self.target.name.clone();
         match result {
             Ok(()) => metrics::counter!("hay_filer_webhook_events_total", "target" => target)
@@ -51,9 +56,9 @@ impl Sender {
         result
     }
 
-    async fn post(&self, body: String, now_s: u64) -> Result<(), String> {
+    async fn post(&self, id: String, body: String, now_s: u64) -> Result<(), String> {
         let client = self.client.get_or_try_init(|| new_client(&self.target.url)).await?;
-        let id = format!("msg_{}", content_hash(body.as_bytes()));
+
         let signature = hmac::sign(&self.key, format!("{id}.{now_s}.{body}").as_bytes());
         let request = client
             .post(&self.target.url)
@@ -106,10 +111,13 @@ fn record(event: &Notification, epoch_ms: u64) -> Value {
     let (bucket, key) = event.bucket_and_key();
     // S3 encodes a key like a form value, but keeps its slashes.
     let key = form_urlencoded::byte_serialize(key.as_bytes()).collect::<String>().replace("%2F", "/");
+    // AWS's parsers require both fields unless an object was removed, so a directory appears as an empty object.
+    let is_directory = event.object.is_none() && !event.event.starts_with("ObjectRemoved");
+    let etag = event.object.and_then(|object| object.etag).map(|etag| etag.to_string());
     let fields = [
         ("key", Some(Value::from(key))),
-        ("size", event.size.map(Value::from)),
-        ("eTag", event.object.and_then(|object| object.etag).map(|etag| etag.to_string().into())),
+        ("size", event.size.or(is_directory.then_some(0)).map(Value::from)),
+        ("eTag", etag.as_deref().or(is_directory.then_some(EMPTY_ETAG)).map(Value::from)),
         ("versionId", event.object.and_then(|object| object.version).map(|id| id.to_string().into())),
         ("sequencer", Some(format!("{epoch_ms:012X}{:016X}", event.number).into())),
     ];
@@ -135,6 +143,6 @@ fn record(event: &Notification, epoch_ms: u64) -> Value {
             },
             "object": object,
         },
-        "haystore": { "path": event.native_path() },
+        "haystore": { "path": event.native_path(), "eventId": event.id.to_string() },
     })
 }

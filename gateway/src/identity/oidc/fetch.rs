@@ -123,7 +123,12 @@ async fn fetch_json<T: DeserializeOwned>(
     read_json(response).await
 }
 
-pub(super) async fn read_json<T: DeserializeOwned>(mut response: Response) -> Result<T, FetchError> {
+pub(super) async fn read_json<T: DeserializeOwned>(response: Response) -> Result<T, FetchError> {
+    let url = response.url().clone();
+    serde_json::from_slice(&read_body(response).await?).map_err(|error| FetchError::Malformed(url, error))
+}
+
+pub(super) async fn read_body(mut response: Response) -> Result<Vec<u8>, FetchError> {
     let url = response.url().clone();
     let failed = |error| FetchError::Http(url.clone(), error);
     let mut bytes = Vec::new();
@@ -133,5 +138,5 @@ pub(super) async fn read_json<T: DeserializeOwned>(mut response: Response) -> Re
         }
         bytes.extend_from_slice(&piece);
     }
-    serde_json::from_slice(&bytes).map_err(|error| FetchError::Malformed(url, error))
+    Ok(bytes)
 }

@@ -14,11 +14,11 @@ use ring::signature::{
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::limits::{OIDC_KEYS_MAX, OIDC_RSA_MODULUS_BYTES};
+use crate::limits::{OIDC_KEYS_MAX, OIDC_KEYS_TRIED_MAX, OIDC_RSA_MODULUS_BYTES};
 
 /// What a key must be to verify tokens, for error messages.
 pub(super) const USABLE_KEY: &str =
-    "a key needs a `kid`, an algorithm of --oidc-algorithms and, for RSA, 2048 to 8192 bits";
+    "a key needs an algorithm of --oidc-algorithms and, for RSA, 2048 to 8192 bits";
 
 /// A signature algorithm, as named in RFC 7518 and RFC 8037.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl FromStr for Algorithm {
 
 /// A public key that verifies signatures.
 struct Key {
-    id: String,
+    id: Option<String>,
     algorithm: Algorithm,
     public: PublicKey,
 }
@@ -80,7 +80,7 @@ enum PublicKey {
 #[derive(Deserialize)]
 struct JsonWebKey {
     kty: String,
-    kid: String,
+    kid: Option<String>,
     #[serde(rename = "use")]
     usage: Option<String>,
     key_ops: Option<Vec<String>>,
@@ -172,18 +172,29 @@ impl KeySet {
 
     /// Whether a key has this ID.
     pub fn has(&self, id: &str) -> bool {
-        self.0.iter().any(|key| key.id == id)
+        self.0.iter().any(|key| key.id.as_deref() == Some(id))
     }
 
-    /// Verifies a signature with the key that has this ID and algorithm.
-    pub fn verify_signature(&self, id: &str, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
-        self.0.iter().filter(|key| key.id == id && key.algorithm == algorithm).any(|key| {
-            let verified = match &key.public {
-                PublicKey::Rsa(scheme, key) => key.verify(scheme, message, signature),
-                PublicKey::Other(key) => key.verify(message, signature),
-            };
-            verified.is_ok()
-        })
+    /// Verifies a signature with the key that has this ID and algorithm. An issuer with one key need not name it.
+    pub fn verify_signature(
+        &self,
+        id: Option<&str>,
+        algorithm: Algorithm,
+        message: &[u8],
+        signature: &[u8],
+    ) -> bool {
+        let may_have_id = |key: &Key| id.is_none() || key.id.is_none() || key.id.as_deref() == id;
+        self.0
+            .iter()
+            .filter(|key| may_have_id(key) && key.algorithm == algorithm)
+            .take(OIDC_KEYS_TRIED_MAX)
+            .any(|key| {
+                let verified = match &key.public {
+                    PublicKey::Rsa(scheme, key) => key.verify(scheme, message, signature),
+                    PublicKey::Other(key) => key.verify(message, signature),
+                };
+                verified.is_ok()
+            })
     }
 }
 

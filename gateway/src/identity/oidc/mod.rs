@@ -22,22 +22,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use hay_client::filer::RuleMatch;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::identity::Identity;
+use hay_proto::rpc::credential::ClusterKey;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::limits::{
-    OIDC_FETCH_INTERVAL_MIN, OIDC_FETCH_TIMEOUT, OIDC_KEYS_TTL, OIDC_REFRESH_INTERVAL, OIDC_TOKEN_BYTES_MAX,
-    OIDC_WAITING_MAX,
+    OIDC_FETCH_INTERVAL_MIN, OIDC_FETCH_TIMEOUT, OIDC_KEYS_TTL, OIDC_REFRESH_INTERVAL,
+    OIDC_RULES_EXPLAINED_MAX, OIDC_TOKEN_BYTES_MAX, OIDC_WAITING_MAX,
 };
 use crate::outbound::CaBundle;
 use fetch::FetchError;
 use keys::{KeySet, USABLE_KEY};
-use token::Jwt;
+use token::{Jwt, OwnTokens};
 
 pub use config::{OidcConfig, OidcConfigError};
 pub use keys::{Algorithm, ParseAlgorithmError};
@@ -45,6 +45,8 @@ pub use rules::OidcRule;
 pub(crate) use sso::Sso;
 pub use sso::SsoClient;
 pub(crate) use token::EXPIRED;
+
+const GOOGLE: &str = "https://accounts.google.com";
 
 /// Precedes the reason in the error for an invalid token.
 pub(crate) const INVALID_TOKEN: &str = "the bearer token is invalid: ";
@@ -54,6 +56,8 @@ pub(crate) struct Verified {
     pub(crate) identity: Identity,
     /// In Unix milliseconds, including the allowance for clock skew.
     pub(crate) expires_ms: u64,
+    /// When the issuer made it.
+    pub(crate) issued_ms: u64,
     claims: Value,
 }
 
@@ -121,29 +125,31 @@ impl Issuer {
         self.cached.lock().is_reachable = false;
     }
 
-    /// Returns the cached keys if they are still valid and include `id`.
-    fn keys_with(&self, id: &str) -> Option<Arc<KeySet>> {
-        let cached = self.cached.lock();
-        let (keys, since) = cached.keys.as_ref()?;
-        let is_valid = self.clock.monotonic() < *since + OIDC_KEYS_TTL && keys.has(id);
-        is_valid.then(|| Arc::clone(keys))
+    /// Whether a valid cached key has signed the token. `None` if the key may be one that is not cached.
+    fn check_cached(&self, jwt: &Jwt<'_>) -> Option<bool> {
+        let (keys, since) = self.cached.lock().keys.clone()?;
+        if self.clock.monotonic() >= since + OIDC_KEYS_TTL {
+            return None;
+        }
+        let is_signed = jwt.is_signed_by(&keys);
+        (is_signed || jwt.key.as_ref().is_some_and(|id| keys.has(id))).then_some(is_signed)
     }
 
-    /// Like `keys_with`, but fetches the keys if `id` is unknown. Fetches are rate-limited against forged key
+    /// Like `check_cached`, but fetches the keys if necessary. Fetches are rate-limited against forged key
     /// IDs, and all requests that arrived before a fetch share its result. Recent forged tokens can delay a
     /// valid one, but never cause it to be rejected.
-    async fn find_key(
+    async fn has_signed(
         self: &Arc<Self>,
-        id: &str,
+        jwt: &Jwt<'_>,
         wait_permits: &Arc<Semaphore>,
-    ) -> Result<Arc<KeySet>, Failure> {
-        if let Some(keys) = self.keys_with(id) {
-            return Ok(keys);
+    ) -> Result<bool, Failure> {
+        if let Some(is_signed) = self.check_cached(jwt) {
+            return Ok(is_signed);
         }
         let arrived_at = self.clock.monotonic();
         let _permit = try_acquire(wait_permits)?;
         let mut last_fetch = Arc::clone(&self.last_fetch).lock_owned().await;
-        if self.keys_with(id).is_none() && last_fetch.is_none_or(|fetched_at| fetched_at < arrived_at) {
+        if self.check_cached(jwt).is_none() && last_fetch.is_none_or(|fetched_at| fetched_at < arrived_at) {
             let next = last_fetch.map_or(Duration::ZERO, |fetched_at| fetched_at + OIDC_FETCH_INTERVAL_MIN);
             let pause = next.saturating_sub(self.clock.monotonic());
             if !pause.is_zero() {
@@ -159,8 +165,9 @@ impl Issuer {
             // A panic counts as a fetch without a result.
             let _ = fetching.await;
         }
-        match self.keys_with(id) {
-            Some(keys) => Ok(keys),
+        match self.check_cached(jwt) {
+            Some(is_signed) => Ok(is_signed),
+            None if jwt.key.is_none() && self.cached.lock().is_reachable => Ok(false),
             None if self.cached.lock().is_reachable => {
                 Err(unauthenticated(&format!("its issuer has no usable key with its `kid`; {USABLE_KEY}")))
             }
@@ -176,6 +183,7 @@ impl Issuer {
 pub(crate) struct Issuers {
     all: Vec<Arc<Issuer>>,
     rules: Vec<OidcRule>,
+    own_tokens: Option<OwnTokens>,
     clock: SharedClock,
     /// One permit per request waiting for an issuer. This is limited because each also holds one of the
     /// gateway's shared request permits.
@@ -201,9 +209,15 @@ impl Issuers {
         Self {
             all,
             rules: config.rules.clone(),
+            own_tokens: None,
             clock: clock.clone(),
             wait_permits: Arc::new(Semaphore::new(OIDC_WAITING_MAX)),
         }
+    }
+
+    /// Also accepts the tokens that single sign-on makes.
+    pub(crate) fn with_own_tokens(self, key: &ClusterKey) -> Self {
+        Self { own_tokens: Some(OwnTokens::new(key)), ..self }
     }
 
     /// Fetches all keys at startup and then periodically, so that withdrawn keys soon stop working. Never
@@ -251,20 +265,29 @@ impl Issuers {
         !self.rules.is_empty()
     }
 
-    /// Applies the rule of `role`, or else the first rule that matches. Returns `None` if there is no such rule.
-    ///
-    /// # Errors
-    /// Returns `forbidden` if the rule does not admit the token.
-    pub(crate) fn match_rule(
-        &self,
-        token: &Verified,
-        role: Option<&str>,
-    ) -> Result<Option<RuleMatch>, Failure> {
-        let is_selected = |rule: &&OidcRule| match role {
+    pub(crate) fn rules_of(&self, issuer: &str) -> impl Iterator<Item = &OidcRule> {
+        self.rules.iter().filter(move |rule| rule.issuer == issuer)
+    }
+
+    /// Returns the rule of `role`, which need not admit the token, or else the first rule that does.
+    pub(crate) fn select_rule(&self, token: &Verified, role: Option<&str>) -> Option<&OidcRule> {
+        self.rules.iter().find(|rule| match role {
             Some(role) => rule.role == role,
-            None => rule.mismatch(token).is_none(),
-        };
-        self.rules.iter().find(is_selected).map(|rule| rule.apply(token)).transpose()
+            None => rule.mismatches(token).next().is_none(),
+        })
+    }
+
+    /// The error for a token that has neither a rule nor a user. It names the rules that came closest.
+    pub(crate) fn explain_refusal(&self, token: &Verified) -> Failure {
+        let mut rules: Vec<_> = self.rules_of(&token.identity.issuer).collect();
+        rules.sort_by_cached_key(|rule| rule.mismatches(token).count());
+        let mut reasons = vec![
+            "authentication failed: the bearer token is valid, but its identity is not mapped to a user"
+                .to_owned(),
+        ];
+        let refusals = rules.iter().take(OIDC_RULES_EXPLAINED_MAX).filter_map(|rule| rule.apply(token).err());
+        reasons.extend(refusals.map(|failure| failure.message));
+        Failure::new(ErrorCode::Unauthenticated, reasons.join("; "))
     }
 
     /// Like [`Issuers::verify`], but returns the token's identity and claims.
@@ -273,19 +296,26 @@ impl Issuers {
             return Ok(None);
         }
         if token.len() > OIDC_TOKEN_BYTES_MAX {
-            return Err(unauthenticated("it is too long"));
+            return Err(unauthenticated("it is too long; have the issuer send fewer groups or other claims"));
         }
         let jwt = Jwt::read(token).map_err(unauthenticated)?;
-        let issuer = self.all.iter().find(|issuer| issuer.name == jwt.claims.iss);
+        // Google documents both spellings.
+        let name = if jwt.claims.iss == "accounts.google.com" { GOOGLE } else { &jwt.claims.iss };
+        let issuer = self.all.iter().find(|issuer| issuer.name == name);
         let issuer = issuer.ok_or_else(|| unauthenticated("its issuer is not configured"))?;
         // Do the cheap checks first, so that an expired token never triggers a fetch.
         let expires_ms = jwt.expires_ms(&issuer.audiences, self.clock.wall_ms()).map_err(unauthenticated)?;
-        // Boxed, so that it does not enlarge the future of every request.
-        if !jwt.is_signed_by(Box::pin(issuer.find_key(&jwt.key, &self.wait_permits)).await?.as_ref()) {
+        let is_signed = match jwt.is_own() {
+            true => self.own_tokens.as_ref().is_some_and(|own| own.has_signed(&jwt)),
+            // Boxed, so that it does not enlarge the future of every request.
+            false => Box::pin(issuer.has_signed(&jwt, &self.wait_permits)).await?,
+        };
+        if !is_signed {
             return Err(unauthenticated("its signature does not match"));
         }
-        let identity = Identity { issuer: jwt.claims.iss, subject: jwt.claims.sub };
-        Ok(Some(Verified { identity, expires_ms, claims: jwt.document }))
+        let issued_ms = jwt.issued_ms();
+        let identity = Identity { issuer: issuer.name.clone(), subject: jwt.claims.sub };
+        Ok(Some(Verified { identity, expires_ms, issued_ms, claims: jwt.document }))
     }
 }
 

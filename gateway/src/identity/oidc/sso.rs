@@ -1,9 +1,13 @@
 //! Single sign-on: the authorization code flow with PKCE (RFC 7636), for the console and `hay login`.
 //!
 //! The gateway calls the issuer for its clients, because Google demands a client secret even with PKCE, and the
-//! console may contact no other origin. It keeps no state. The client holds an encrypted *ticket* with the
+//! console may contact no other origin. It stores nothing. The client holds an encrypted *ticket* with the
 //! PKCE verifier or the refresh token, so any gateway can continue, and no other secret can reach the issuer.
 
+mod provider;
+mod rotations;
+
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,26 +20,27 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::random::SharedRandom;
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::secrets::SecretCipher;
-use parking_lot::Mutex;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::StatusCode;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
-use tokio::sync::Semaphore;
+use tokio::sync::OwnedMutexGuard;
 
-use super::fetch::{self, FetchError};
-use super::{Issuers, OidcConfig, Verified};
-use crate::limits::{OIDC_LEEWAY, OIDC_REFRESH_INTERVAL, OIDC_WAITING_MAX, SSO_REQUEST_TIMEOUT};
-use crate::outbound::{self, CaBundle, trusted};
+use super::token::OwnTokens;
+use super::{GOOGLE, Issuers, OidcConfig, OidcRule, Verified, fetch};
+use crate::limits::{OIDC_LEEWAY, SSO_REQUEST_TIMEOUT, SSO_TOKEN_TTL_MAX};
+use crate::outbound::trusted;
+use provider::{Discovery, Provider, TokenResponse};
+use rotations::{Rotations, SpentTokens};
 
 /// Requested if the issuer lists them. Entra and Dex renew tokens only with `offline_access`, and Google refuses it.
 const DEFAULT_SCOPES: [&str; 3] = ["profile", "email", "offline_access"];
-const GOOGLE: &str = "https://accounts.google.com";
+
 /// Google returns a refresh token only with these parameters.
 const GOOGLE_PARAMETERS: [(&str, &str); 2] = [("access_type", "offline"), ("prompt", "consent")];
-/// Escaped in a client's credentials (RFC 6749, section 2.3.1).
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// The claims by which issuers name the client that asked for a token.
+const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "appid", "cid"];
+/// The claims that describe a token and not its user. UserInfo cannot supply them.
+const TOKEN_CLAIMS: [&str; 7] = ["iss", "sub", "aud", "azp", "exp", "iat", "nbf"];
 
 /// The store's registration with an issuer.
 #[derive(Clone)]
@@ -46,6 +51,8 @@ pub struct SsoClient {
     pub secret: Option<String>,
     /// Replaces the default scopes, unless it is empty.
     pub scopes: Vec<String>,
+    /// A link works only this long after its creator's last sign-in.
+    pub link_max_idle: Option<Duration>,
 }
 
 impl fmt::Debug for SsoClient {
@@ -57,43 +64,40 @@ impl fmt::Debug for SsoClient {
     }
 }
 
-#[derive(Deserialize)]
-struct Discovery {
-    authorization_endpoint: String,
-    token_endpoint: String,
-    #[serde(default)]
-    scopes_supported: Vec<String>,
-    token_endpoint_auth_methods_supported: Option<Vec<String>>,
-}
-
 #[derive(Serialize, Deserialize)]
 enum Ticket {
-    Code { verifier: String, nonce: String, redirect_uri: String },
-    Refresh { token: String, subject: String },
-}
-
-#[derive(Deserialize)]
-struct TokenResponse {
-    id_token: Option<String>,
-    refresh_token: Option<String>,
-    error: Option<String>,
-    error_description: Option<String>,
+    Code {
+        verifier: String,
+        nonce: String,
+        redirect_uri: String,
+    },
+    Refresh {
+        token: String,
+        subject: String,
+        /// The claims of the last ID token that rules read.
+        #[serde(default)]
+        claims: Vec<String>,
+    },
 }
 
 pub(crate) struct Sso {
-    client: SsoClient,
-    ca: CaBundle,
+    provider: Provider,
+    rotations: Rotations,
+    own_tokens: OwnTokens,
     cipher: SecretCipher,
     clock: SharedClock,
     random: SharedRandom,
-    /// The issuer's discovery document, and when it was fetched.
-    discovery: Mutex<Option<(Arc<Discovery>, Duration)>>,
-    /// One permit per request to the issuer, since anonymous callers cause them.
-    permits: Arc<Semaphore>,
 }
 
 fn refused(reason: &str) -> Failure {
     Failure::new(ErrorCode::Unauthenticated, reason)
+}
+
+fn audiences(token: &Verified) -> &[Value] {
+    match token.claims.get("aud") {
+        Some(Value::Array(audiences)) => audiences,
+        audience => audience.map_or(&[], std::slice::from_ref),
+    }
 }
 
 impl Sso {
@@ -105,29 +109,35 @@ impl Sso {
         random: &SharedRandom,
     ) -> Option<Self> {
         Some(Self {
-            client: config.sso.clone()?,
-            ca: config.ca.clone(),
+            provider: Provider::new(config.sso.clone()?, config.ca.clone(), clock.clone()),
+            rotations: Rotations::new(),
+            own_tokens: OwnTokens::new(key),
             // This key derivation label must never change.
             cipher: key.cipher("tickets of single sign-on"),
             clock: clock.clone(),
             random: random.clone(),
-            discovery: Mutex::default(),
-            permits: Arc::new(Semaphore::new(OIDC_WAITING_MAX)),
         })
     }
 
     pub(crate) fn issuer(&self) -> &str {
-        &self.client.issuer
+        &self.provider.client.issuer
     }
 
-    /// Whether the issuer made a token for this client, and not for a workload.
+    pub(crate) fn link_max_idle(&self) -> Option<Duration> {
+        self.provider.client.link_max_idle
+    }
+
+    /// Whether the issuer made a token for this client, and not for a workload or another client.
     pub(crate) fn is_client_of(&self, token: &Verified) -> bool {
-        let is_client = |audience: &Value| audience.as_str() == Some(self.client.id.as_str());
+        self.may_be_client_of(token) && (audiences(token).len() == 1 || token.claims.get("azp").is_some())
+    }
+
+    /// Also true for a token with several audiences that names no client.
+    fn may_be_client_of(&self, token: &Verified) -> bool {
+        let is_client = |name: &Value| name.as_str() == Some(self.provider.client.id.as_str());
         token.identity.issuer == self.issuer()
-            && match token.claims.get("aud") {
-                Some(Value::Array(audiences)) => audiences.iter().any(is_client),
-                audience => audience.is_some_and(is_client),
-            }
+            && audiences(token).iter().any(is_client)
+            && CLIENT_CLAIMS.iter().find_map(|claim| token.claims.get(claim)).is_none_or(is_client)
     }
 
     /// Begins a sign-in. With a `port` in the state, the console hands the code on to `hay login`.
@@ -141,36 +151,42 @@ impl Sso {
                         address that is registered with the issuer";
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
-        let discovery = self.discovery().await?;
+        let discovery = self.provider.discovery().await?;
         let mut url = fetch::endpoint(self.issuer(), &discovery.authorization_endpoint)
-            .map_err(|error| self.unavailable(&error))?;
+            .map_err(|error| self.provider.unavailable(&error))?;
         let secret = || format!("{:032x}{:032x}", self.random.u128(), self.random.u128());
         let (verifier, nonce) = (secret(), secret());
         let state = port.map_or_else(secret, |port| format!("{}.{port}", secret()));
+        let scopes = self.scopes(&discovery);
         url.query_pairs_mut()
             .append_pair("response_type", "code")
-            .append_pair("client_id", &self.client.id)
+            .append_pair("client_id", &self.provider.client.id)
             .append_pair("redirect_uri", redirect_uri)
-            .append_pair("scope", &self.scope(&discovery))
+            .append_pair("scope", &scopes.join(" "))
             .append_pair("state", &state)
             .append_pair("nonce", &nonce)
             .append_pair("code_challenge", &BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(&verifier)))
             .append_pair("code_challenge_method", "S256");
         if self.issuer() == GOOGLE {
             url.query_pairs_mut().extend_pairs(GOOGLE_PARAMETERS);
+        } else if scopes.contains(&"offline_access") && !discovery.is_entra() {
+            // Required by OpenID Connect Core, section 11. Entra would stop every user who may not give consent.
+            url.query_pairs_mut().append_pair("prompt", "consent");
         }
         let ticket = self.encrypt(&Ticket::Code { verifier, nonce, redirect_uri: redirect_uri.to_owned() });
         Ok(api::SsoStart { url: url.into(), state, ticket })
     }
 
-    fn scope(&self, discovery: &Discovery) -> String {
+    fn scopes<'a>(&'a self, discovery: &'a Discovery) -> Vec<&'a str> {
         let mut scopes = vec!["openid"];
-        if self.client.scopes.is_empty() {
+        if self.provider.client.scopes.is_empty() {
             let supported = discovery.scopes_supported.iter().map(String::as_str);
             scopes.extend(supported.filter(|scope| DEFAULT_SCOPES.contains(scope)));
         }
-        scopes.extend(self.client.scopes.iter().map(String::as_str).filter(|scope| *scope != "openid"));
-        scopes.join(" ")
+        scopes.extend(
+            self.provider.client.scopes.iter().map(String::as_str).filter(|scope| *scope != "openid"),
+        );
+        scopes
     }
 
     /// Obtains a token with a ticket. The first ticket of a sign-in also needs the `code`.
@@ -178,122 +194,158 @@ impl Sso {
     /// # Errors
     /// Returns `unauthenticated` if the user must sign in again.
     pub(crate) async fn redeem(
-        &self,
+        self: &Arc<Self>,
         issuers: &Issuers,
         ticket: &str,
         code: Option<&str>,
-    ) -> Result<api::SsoToken, Failure> {
-        let ticket =
-            self.decrypt(ticket).ok_or_else(|| refused("the sign-in did not begin at this store"))?;
-        let (form, claim, expected, previous) = match (&ticket, code) {
+    ) -> Result<(api::SsoToken, Verified), Failure> {
+        let (response, id_token, subject, earlier_claims) = match (self.open(ticket)?, code) {
             (Ticket::Code { verifier, nonce, redirect_uri }, Some(code)) => {
-                let form = vec![
-                    ("grant_type", "authorization_code"),
-                    ("code", code),
-                    ("code_verifier", verifier.as_str()),
-                    ("redirect_uri", redirect_uri.as_str()),
-                ];
+                let fields = [("code", code), ("code_verifier", &verifier), ("redirect_uri", &redirect_uri)];
+                let response = self.provider.request_token("authorization_code", &fields).await?;
                 // The nonce binds the code to the ticket even if the issuer ignores PKCE.
-                (form, "nonce", nonce, None)
+                let id_token = self.id_token(issuers, &response, "nonce", &nonce).await?;
+                let subject = id_token
+                    .as_ref()
+                    .ok_or_else(|| refused("the issuer returned no ID token"))?
+                    .identity
+                    .subject
+                    .clone();
+                (response, id_token, subject, Vec::new())
             }
-            (Ticket::Refresh { token, subject }, None) => {
-                let form = vec![("grant_type", "refresh_token"), ("refresh_token", token.as_str())];
-                (form, "sub", subject, Some(token.clone()))
+            (Ticket::Refresh { token, subject, claims }, None) => {
+                let response = self.refresh(&subject, token).await?;
+                let id_token = self.id_token(issuers, &response, "sub", &subject).await?;
+                (response, id_token, subject, claims)
             }
             _ => {
                 let text = "send `code` with the first ticket of a sign-in, and with no other";
                 return Err(Failure::new(ErrorCode::InvalidArgument, text));
             }
         };
-        let discovery = self.discovery().await?;
-        let response = self.call(self.request_token(&discovery, form)).await?;
-        if let Some(error) = response.error {
-            let description = response.error_description.map(|text| format!(": {text}")).unwrap_or_default();
-            let advice = match error.as_str() {
-                "invalid_client" | "unauthorized_client" => {
-                    "; check --sso-client-id and --sso-client-secret-file"
-                }
-                _ => "",
-            };
-            return Err(refused(&format!("the issuer refused the sign-in ({error}{description}){advice}")));
-        }
-        // An access token is opaque or meant for another audience at most issuers.
-        let token = response.id_token.unwrap_or_default();
+        let mut needed: BTreeSet<_> =
+            issuers.rules_of(self.issuer()).flat_map(OidcRule::claim_names).collect();
+        needed.retain(|name| !TOKEN_CLAIMS.contains(&name.as_str()));
+        let token = self.bearer_token(&response, id_token.as_ref(), &subject, &needed).await?;
         let verified =
-            issuers.read(&token).await?.ok_or_else(|| refused("the issuer returned no ID token"))?;
-        if !self.is_client_of(&verified)
-            || verified.claims.get(claim).and_then(Value::as_str) != Some(expected.as_str())
+            issuers.read(&token).await?.ok_or_else(|| refused("the issuer's ID token is not a JWT"))?;
+        let was_in_id_token = |name: &String| {
+            id_token.as_ref().map_or(earlier_claims.contains(name), |id| id.claims.get(name).is_some())
+        };
+        let claims: Vec<_> = needed.into_iter().filter(was_in_id_token).collect();
+        // Keeping the old value would keep a group that the issuer has removed.
+        if let Some(name) = claims.iter().find(|name| verified.claims.get(name).is_none()) {
+            return Err(refused(&format!(
+                "the issuer renewed the sign-in without an ID token, and its UserInfo lacks the claim {name:?}"
+            )));
+        }
+        let accepted_for = Duration::from_millis(verified.expires_ms.saturating_sub(self.clock.wall_ms()));
+        let ticket = response
+            .refresh_token
+            .map(|token| self.encrypt(&Ticket::Refresh { token, subject: subject.clone(), claims }));
+        Ok((
+            api::SsoToken {
+                token,
+                subject,
+                expires_in: accepted_for.saturating_sub(OIDC_LEEWAY).as_secs(),
+                ticket,
+            },
+            verified,
+        ))
+    }
+
+    /// Verifies the response's ID token, whose `claim` must tie it to the ticket. A renewal need not have one.
+    async fn id_token(
+        &self,
+        issuers: &Issuers,
+        response: &TokenResponse,
+        claim: &str,
+        expected: &str,
+    ) -> Result<Option<Verified>, Failure> {
+        let Some(token) = issuers.read(response.id_token.as_deref().unwrap_or_default()).await? else {
+            return Ok(None);
+        };
+        if !self.may_be_client_of(&token) || token.claims.get(claim).and_then(Value::as_str) != Some(expected)
         {
             return Err(refused("the issuer's token belongs to another sign-in"));
         }
-        let subject = verified.identity.subject;
-        let accepted_for = Duration::from_millis(verified.expires_ms.saturating_sub(self.clock.wall_ms()));
-        let next = response.refresh_token.or(previous);
-        let ticket = next.map(|token| self.encrypt(&Ticket::Refresh { token, subject: subject.clone() }));
-        Ok(api::SsoToken {
-            token,
-            subject,
-            expires_in: accepted_for.saturating_sub(OIDC_LEEWAY).as_secs(),
-            ticket,
-        })
+        Ok(Some(token))
     }
 
-    async fn request_token<'a>(
-        &'a self,
-        discovery: &Discovery,
-        mut form: Vec<(&'a str, &'a str)>,
-    ) -> Result<TokenResponse, FetchError> {
-        let url = fetch::endpoint(self.issuer(), &discovery.token_endpoint)?;
-        let failed = |error| FetchError::Http(url.clone(), error);
-        let mut request = outbound::client(&url, &self.ca).build().map_err(failed)?.post(url.clone());
-        let methods = discovery.token_endpoint_auth_methods_supported.as_ref();
-        let takes_basic =
-            methods.is_none_or(|methods| methods.iter().any(|name| name == "client_secret_basic"));
-        let id = self.client.id.as_str();
-        match self.client.secret.as_deref() {
-            Some(secret) if takes_basic => {
-                request = request.basic_auth(
-                    utf8_percent_encode(id, RESERVED),
-                    Some(utf8_percent_encode(secret, RESERVED)),
-                );
-            }
-            Some(secret) => form.extend([("client_id", id), ("client_secret", secret)]),
-            None => form.push(("client_id", id)),
+    /// Returns the ID token if it suffices, or else signs one with the `needed` claims. An access token is opaque or meant
+    /// for another audience at most issuers.
+    async fn bearer_token(
+        &self,
+        response: &TokenResponse,
+        id_token: Option<&Verified>,
+        subject: &str,
+        needed: &BTreeSet<String>,
+    ) -> Result<String, Failure> {
+        let of_id_token = |name: &str| id_token?.claims.get(name).cloned();
+        let mut claims = Map::new();
+        if needed.iter().any(|name| of_id_token(name).is_none()) {
+            claims = self.provider.user_info(response.access_token.as_deref(), subject).await?;
+            claims.retain(|name, _| needed.contains(name) && of_id_token(name).is_none());
         }
-        let response = request.form(&form).send().await.map_err(failed)?;
-        let status = response.status();
-        if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-            return Err(FetchError::Status(url, status));
-        }
-        fetch::read_json(response).await
-    }
-
-    async fn discovery(&self) -> Result<Arc<Discovery>, Failure> {
-        let (cached, now) = (self.discovery.lock().clone(), self.clock.monotonic());
-        if let Some((discovery, fetched_at)) = cached
-            && now < fetched_at + OIDC_REFRESH_INTERVAL
+        if let Some(token) = &response.id_token
+            && claims.is_empty()
+            && id_token.is_some_and(|id| self.is_client_of(id))
         {
-            return Ok(discovery);
+            return Ok(token.clone());
         }
-        let discovery = Arc::new(self.call(fetch::discover(self.issuer(), &self.ca, None)).await?);
-        *self.discovery.lock() = Some((Arc::clone(&discovery), now));
-        Ok(discovery)
+        let now_s = self.clock.wall_ms() / 1_000;
+        let lifetime = response.lifetime().unwrap_or(SSO_TOKEN_TTL_MAX).min(SSO_TOKEN_TTL_MAX);
+        let client = self.provider.client.id.as_str();
+        for (name, text) in [("iss", self.issuer()), ("sub", subject), ("aud", client), ("azp", client)] {
+            claims.insert(name.to_owned(), text.into());
+        }
+        claims.insert("iat".to_owned(), now_s.into());
+        claims.insert("exp".to_owned(), (now_s + lifetime.as_secs()).into());
+        for name in needed.iter().map(String::as_str).chain(["aud", "exp", "_claim_names"]) {
+            claims.extend(of_id_token(name).map(|value| (name.to_owned(), value)));
+        }
+        Ok(self.own_tokens.sign(&claims.into()))
     }
 
-    async fn call<T>(&self, request: impl Future<Output = Result<T, FetchError>>) -> Result<T, Failure> {
-        let _permit = super::try_acquire(&self.permits)?;
-        match tokio::time::timeout(SSO_REQUEST_TIMEOUT, request).await {
-            Ok(result) => result.map_err(|error| self.unavailable(&error)),
-            Err(_) => Err(self.unavailable(&"the request timed out")),
-        }
+    /// Spends a refresh token. The response always has the next one.
+    async fn refresh(self: &Arc<Self>, subject: &str, presented: String) -> Result<TokenResponse, Failure> {
+        let mut spent = self.lock(subject).await?;
+        let sso = Arc::clone(self);
+        // In a task of its own, so that the successor is recorded even if the client disconnects.
+        let exchange = tokio::spawn(async move {
+            let token = spent.latest(&presented, sso.clock.monotonic());
+            let mut response =
+                sso.provider.request_token("refresh_token", &[("refresh_token", &token)]).await?;
+            match &response.refresh_token {
+                Some(successor) if *successor != token => {
+                    spent.record(&presented, &token, successor, sso.clock.monotonic())
+                }
+                _ => response.refresh_token = Some(token),
+            }
+            Ok(response)
+        });
+        exchange.await.map_err(|error| self.provider.unavailable(&error))?
     }
 
-    /// Logs the cause, which anonymous callers should not see.
-    fn unavailable(&self, problem: &dyn fmt::Display) -> Failure {
-        tracing::warn!(issuer = self.issuer(), %problem, "single sign-on failed");
-        let text =
-            format!("the issuer {} is unavailable; try again later, or see the gateway's log", self.issuer());
-        Failure::new(ErrorCode::Unavailable, text)
+    /// Revokes a ticket's refresh token. Returns false if the issuer offers no revocation.
+    pub(crate) async fn revoke(&self, ticket: &str) -> Result<bool, Failure> {
+        let Ticket::Refresh { token, subject, .. } = self.open(ticket)? else {
+            return Err(Failure::new(
+                ErrorCode::InvalidArgument,
+                "this sign-in was never completed; send the latest ticket",
+            ));
+        };
+        let mut spent = self.lock(&subject).await?;
+        self.provider.revoke(&spent.latest(&token, self.clock.monotonic())).await
+    }
+
+    async fn lock(&self, subject: &str) -> Result<OwnedMutexGuard<SpentTokens>, Failure> {
+        let locked = tokio::time::timeout(SSO_REQUEST_TIMEOUT, self.rotations.lock(subject)).await;
+        locked.map_err(|_| self.provider.unavailable(&"another renewal of the same user takes too long"))
+    }
+
+    fn open(&self, ticket: &str) -> Result<Ticket, Failure> {
+        self.decrypt(ticket).ok_or_else(|| refused("the sign-in did not begin at this store"))
     }
 
     fn encrypt(&self, ticket: &Ticket) -> String {

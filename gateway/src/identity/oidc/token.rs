@@ -2,11 +2,14 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use hay_proto::rpc::credential::ClusterKey;
+use ring::hmac;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::keys::{Algorithm, KeySet};
+use crate::identity::tokens::AcceptedKeys;
 use crate::limits::OIDC_LEEWAY;
 
 /// The reason for refusing an expired token.
@@ -21,7 +24,7 @@ pub(super) fn looks_like_jwt(token: &str) -> bool {
 #[derive(Deserialize)]
 struct JwtHeader {
     alg: String,
-    kid: String,
+    kid: Option<String>,
     typ: Option<String>,
     /// Extensions that the reader must understand. None is supported.
     crit: Option<Value>,
@@ -51,16 +54,17 @@ pub(super) struct Claims {
 /// A parsed token that has not been verified yet.
 pub(super) struct Jwt<'t> {
     /// ID of the signing key.
-    pub key: String,
+    pub key: Option<String>,
     pub claims: Claims,
     /// All claims, for the rules.
     pub document: Value,
-    algorithm: Algorithm,
+    /// `None` for a token that a gateway has signed.
+    algorithm: Option<Algorithm>,
     message: &'t [u8],
     signature: Vec<u8>,
 }
 
-fn decoded<T: DeserializeOwned>(part: &str) -> Option<T> {
+pub(super) fn decoded<T: DeserializeOwned>(part: &str) -> Option<T> {
     serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }
 
@@ -81,11 +85,14 @@ impl<'t> Jwt<'t> {
     /// # Errors
     /// Returns the reason why the token is malformed or unsupported.
     pub fn read(token: &'t str) -> Result<Self, &'static str> {
-        let malformed = "it is not a JWT, or lacks one of kid, iss, sub, aud and exp";
+        let malformed = "it is not a JWT, or lacks one of iss, sub, aud and exp";
         let (message, signature) = token.rsplit_once('.').ok_or(malformed)?;
         let (head, claims) = message.split_once('.').ok_or(malformed)?;
         let JwtHeader { alg, kid, typ, crit } = decoded(head).ok_or(malformed)?;
-        let algorithm = alg.parse().map_err(|_| "its signature algorithm is not supported")?;
+        let algorithm = (head != own_head())
+            .then(|| alg.parse())
+            .transpose()
+            .map_err(|_| "its signature algorithm is not supported")?;
         // Other kinds of token, such as logout tokens, have the same signing key and audience.
         if !typ.as_deref().is_none_or(is_access_type) {
             return Err("its `typ` is neither JWT nor at+jwt");
@@ -104,7 +111,19 @@ impl<'t> Jwt<'t> {
 
     /// Whether one of `keys` signed the token.
     pub fn is_signed_by(&self, keys: &KeySet) -> bool {
-        keys.verify_signature(&self.key, self.algorithm, self.message, &self.signature)
+        self.algorithm.is_some_and(|algorithm| {
+            keys.verify_signature(self.key.as_deref(), algorithm, self.message, &self.signature)
+        })
+    }
+
+    /// Whether the token claims to come from [`OwnTokens`].
+    pub fn is_own(&self) -> bool {
+        self.algorithm.is_none()
+    }
+
+    /// Orders the tokens of a subject. Without `iat`, the other times have the same order.
+    pub fn issued_ms(&self) -> u64 {
+        ms(self.claims.iat.or(self.claims.nbf).unwrap_or(self.claims.exp))
     }
 
     /// Checks that the token is currently valid for one of `audiences`, and returns its expiry in Unix
@@ -132,5 +151,29 @@ impl<'t> Jwt<'t> {
             return Err("it is not valid yet; check the clocks of its issuer and of this gateway");
         }
         Ok(expires_ms)
+    }
+}
+
+fn own_head() -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(r#"{"alg":"HS256","kid":"haystore"}"#)
+}
+
+/// Signs the claims of a sign-in when the issuer has supplied no ID token with all of them.
+pub(super) struct OwnTokens(AcceptedKeys);
+
+impl OwnTokens {
+    pub fn new(key: &ClusterKey) -> Self {
+        // This key derivation label must never change.
+        Self(AcceptedKeys::new(key, "tokens of single sign-on"))
+    }
+
+    pub fn sign(&self, claims: &Value) -> String {
+        let message = format!("{}.{}", own_head(), BASE64_URL_SAFE_NO_PAD.encode(claims.to_string()));
+        let tag = hmac::sign(&self.0.current.signing, message.as_bytes());
+        format!("{message}.{}", BASE64_URL_SAFE_NO_PAD.encode(tag))
+    }
+
+    pub fn has_signed(&self, jwt: &Jwt<'_>) -> bool {
+        self.0.verify(jwt.message, &jwt.signature).is_some()
     }
 }

@@ -12,7 +12,7 @@ use http::{HeaderMap, StatusCode};
 use percent_encoding::utf8_percent_encode;
 
 use super::{PREFIX, SIGNATURE};
-use crate::app::App;
+use crate::app::{App, Lifetime};
 use crate::identity::auth::{Authenticated, bearer_token, token};
 use crate::identity::presigned::{Grant, Purpose, Salt};
 use crate::limits::{PRESIGNED_TTL_DEFAULT, PRESIGNED_TTL_MAX};
@@ -34,7 +34,7 @@ pub(super) async fn create(
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
     let own_tenant = app.whoami(&caller).await?.principal.tenant;
-    let end_ms = latest_expiry(app, &caller, &request.head.headers).await?;
+    let (caller, end_ms) = creator(app, caller, &request.head.headers).await?;
     let params: api::PresignRequest = json::read(request.body).await?;
     let lifetime_s = params.expires_in.unwrap_or(PRESIGNED_TTL_DEFAULT.as_secs());
     let expires_ms = expiry(lifetime_s, PRESIGNED_TTL_MAX, app.deps.clock.wall_ms(), end_ms)?;
@@ -121,17 +121,28 @@ async fn resolve(
     Ok((found.path, found.caller))
 }
 
-/// A URL ends with the token that requests it. Single sign-on is exempt, because its tokens last only minutes.
-pub(super) async fn latest_expiry(
+/// Returns the caller as which a new URL acts, and the URL's latest expiry. A URL ends with the token that requests
+/// it. Single sign-on is exempt, because its tokens last only minutes.
+pub(super) async fn creator(
     app: &App,
-    caller: &Authenticated,
+    caller: Authenticated,
     headers: &HeaderMap,
-) -> Result<Option<u64>, Failure> {
-    let Some(sso) = &app.credentials.sso else { return Ok(caller.expires_ms()) };
-    match app.credentials.issuers.read(bearer_token(headers)?).await? {
-        Some(verified) if sso.is_client_of(&verified) => Ok(None),
-        _ => Ok(caller.expires_ms()),
-    }
+) -> Result<(Authenticated, Option<u64>), Failure> {
+    let issuers = &app.credentials.issuers;
+    let Some(verified) = issuers.read(bearer_token(headers)?).await? else {
+        return Ok((caller, caller.expires_ms()));
+    };
+    let is_sign_in = app.credentials.sso.as_ref().is_some_and(|sso| sso.is_client_of(&verified));
+    let end_ms = (!is_sign_in).then_some(verified.expires_ms);
+    // Unlike the identity itself, the result never passes to another user.
+    let user = app
+        .sign_in_admitted(
+            &verified,
+            issuers.select_rule(&verified, None),
+            end_ms.map_or(Lifetime::OfLink, Lifetime::Until),
+        )
+        .await?;
+    Ok((caller.signed_in_as(&user), end_ms))
 }
 
 /// Returns a new URL's expiry in Unix milliseconds. It is never later than `token_expires_ms`.

@@ -6,7 +6,7 @@ mod public_links;
 mod upload;
 
 use hay_api as api;
-use hay_client::filer::Action;
+use hay_client::filer::{Action, MetadataQuery};
 use hay_common::error::{ErrorCode, Failure};
 
 use super::table::{AccessLevel, Call, HttpRequest, Operation, Parameter, handler};
@@ -92,6 +92,10 @@ async fn serve(
         return Err(HttpError::new(ErrorCode::Unauthenticated, "this route requires a presigned URL"));
     };
     app.writes.check_public_link(&caller).await.map_err(|failure| redact(failure, grant.purpose))?;
+    if let Some(idle_ms_max) = app.credentials.link_idle_ms_max() {
+        let checked = app.deps.filer.query(token(&caller), &MetadataQuery::CheckSignIn { idle_ms_max }).await;
+        checked.map_err(|failure| redact(failure, grant.purpose))?;
+    }
     let result = match (grant.purpose, request.head.method.is_safe()) {
         (Purpose::Upload, true) => upload::page(app, &caller, raw_path).await,
         (Purpose::Upload, false) => {

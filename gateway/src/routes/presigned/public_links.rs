@@ -8,7 +8,7 @@ use hay_client::filer::{
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
-use super::create::{CREATION_ERRORS, commit, expiry, latest_expiry, prepare, url_of};
+use super::create::{CREATION_ERRORS, commit, creator, expiry, prepare, url_of};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::limits::{PUBLIC_LINK_TTL_DEFAULT, PUBLIC_LINK_TTL_MAX};
@@ -63,7 +63,7 @@ pub(super) fn operations() -> [Operation; 3] {
 async fn create(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
     let home = app.whoami(&caller).await?.principal.tenant;
     let key = idempotency::key(&request.head.headers)?;
-    let end_ms = latest_expiry(app, &caller, &request.head.headers).await?;
+    let (caller, end_ms) = creator(app, caller, &request.head.headers).await?;
     let api::PublicLinkRequest { path, method, expires_in, inline, label } = json::read(request.body).await?;
     let lifetime_s = expires_in.unwrap_or(PUBLIC_LINK_TTL_DEFAULT.as_secs());
     let expires_ms = expiry(lifetime_s, PUBLIC_LINK_TTL_MAX, app.deps.clock.wall_ms(), end_ms)?;
@@ -146,7 +146,11 @@ async fn find(
     selector: PublicLinkSelector,
     after: Option<u128>,
 ) -> Result<(Vec<PublicLinkInfo>, Option<u128>), Failure> {
-    let query = MetadataQuery::PublicLinks(PublicLinkQuery { selector, after });
+    let query = PublicLinkQuery { selector, after };
+    let query = match app.credentials.link_idle_ms_max() {
+        Some(idle_ms_max) => MetadataQuery::PublicLinksWithin { query, idle_ms_max },
+        None => MetadataQuery::PublicLinks(query),
+    };
     match app.deps.filer.query(token(caller), &query).await? {
         MetadataReply::PublicLinks(page) => Ok((page.links, page.next)),
         _ => Err(Failure::new(ErrorCode::Internal, "the filer's reply has an unexpected type")),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::{StreamExt, TryStreamExt, stream};
 use hay_client::filer::TokenHash;
 use hay_client::filer::s3::{
-    ConditionKey, DeleteObject, ObjectRef, RequestContext, S3Code, S3Command, S3Read, S3Write, VersionId,
+    ConditionKey, DeleteObject, ObjectRef, RequestContext, S3Code, S3Read, S3Write, VersionId,
     WriteCondition, Written,
 };
 use hay_common::error::{Failure, Remedy};
@@ -78,7 +78,7 @@ impl Item {
             self.version.as_deref().map(|text| VersionId::parse(text).ok_or_else(invalid)).transpose()?;
         context.values.extend(version.map(|version| (ConditionKey::VersionId, version.to_string())));
         let op = command(request, ObjectRef { key: self.key.clone(), version }, self.condition.clone());
-        let command = S3Command { bucket: request.bucket.clone(), context, op };
+        let command = request.in_context(context, op);
         request.app.deps.filer.s3_commit(TokenHash(request.caller.token_hash()), command).await
     }
 

@@ -254,6 +254,7 @@ mod tests {
                 bucket: String::new(),
                 key: String::new(),
                 context: RequestContext::default(),
+                session: None,
             };
             require_private_connection(&request).is_ok()
         };

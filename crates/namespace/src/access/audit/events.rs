@@ -215,6 +215,7 @@ pub fn record_write(
         | ClientAction::Presigned(_)
         | ClientAction::CreatePublicLink { .. }
         | ClientAction::RevokePublicLink { .. }
+        | ClientAction::RecordSession(_)
         | ClientAction::Sharing(_) => return Ok(()),
     };
     let event = Event { detail, ..new_event(Action::Write, path.clone()) };

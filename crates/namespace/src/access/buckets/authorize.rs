@@ -10,11 +10,11 @@ use hay_metadata::s3::{
 };
 
 use super::scope::{Bucket, Route, is_granted};
-use crate::access::accounts::{find_tenant, is_user_key, keys_of_principal, name_of};
+use super::snapshot::Placement;
+use crate::access::accounts::{find_tenant, is_user_key};
 use crate::access::invitation::check_not_reserved;
 use crate::access::permissions::RequiredAccess;
 use crate::limits::ACL_GRANTS_MAX;
-use crate::rows::log_state::is_agreement_active;
 use crate::rows::{OpResult, Refusal, Rows, RowsError, entry_at, read};
 use crate::schema::keys;
 use crate::schema::path::EntryPath;
@@ -195,7 +195,11 @@ impl Bucket {
         object: Option<&ObjectAttributes>,
     ) -> OpResult<bool> {
         let right = Right::of(action);
-        if !self.is_possible(right) {
+        if !self.is_possible(right) || !self.session_allows(rows, action, key, object)? {
+            return Ok(false);
+        }
+        let placement = self.placement(rows, action, key, object)?;
+        if placement == Placement::Denied {
             return Ok(false);
         }
         if !self.is_restricted() && self.policy.is_none() {
@@ -203,6 +207,9 @@ impl Bucket {
         }
         let has_native_right =
             self.has_native_right(rows, right, subject, key.unwrap_or_default(), self.now_ms(rows)?)?;
+        if placement == Placement::Elsewhere && !has_native_right {
+            return Ok(false);
+        }
         Ok(self.with_request(rows, action, key, object, |controls, request| {
             let put = Request { action: S3Action::PutObject, ..*request };
             let is_acl_writer =
@@ -230,7 +237,7 @@ impl Bucket {
     }
 
     /// Describes a request and the settings that govern it to `judge`.
-    fn with_request<T>(
+    pub(super) fn with_request<T>(
         &self,
         rows: &dyn Rows,
         action: S3Action,
@@ -240,14 +247,17 @@ impl Bucket {
     ) -> Result<T, RowsError> {
         let right = Right::of(action);
         // Every step of an upload sees the tags of the object that it replaces.
-        let replaced = match key.filter(|_| action == S3Action::PutObject && self.policy.is_some()) {
+        let replaced = match key
+            .filter(|_| action == S3Action::PutObject && (self.policy.is_some() || self.session.is_some()))
+        {
             Some(key) => entry_at(rows, self.tenant, &self.unchecked_path(key))?,
             None => None,
         };
         let object = object.or(replaced.as_ref().and_then(EntryRow::object));
-        let needs_names = !self.is_anonymous() && self.policy.as_ref().is_some_and(Policy::needs_names);
+        let needs_names = !self.is_anonymous()
+            && (self.policy.as_ref().is_some_and(Policy::needs_names) || self.session_needs_names());
         let (user_name, arn) = if needs_names { self.caller_names(rows)? } else { (None, None) };
-        let key_arn = if needs_names { self.key_arn(rows)? } else { None };
+        let second_arn = if needs_names { self.second_arn(rows)? } else { None };
         let controls = Controls {
             policy: self.policy.as_ref(),
             bucket_acl: Some(&self.settings.acl),
@@ -260,7 +270,7 @@ impl Bucket {
             requester: Requester {
                 user_name: user_name.as_deref(),
                 arn: arn.as_deref(),
-                key_arn: key_arn.as_deref(),
+                second_arn: second_arn.as_deref(),
                 ..self.caller_ids()
             },
             action,
@@ -310,6 +320,7 @@ impl Bucket {
         }
         let full_path = self.unchecked_path(key);
         let parent = full_path.rfind('/').and_then(|end| full_path.get(..=end)).unwrap_or_default();
+        let address = self.snapshot_address(rows, if right == Right::List { parent } else { &full_path })?;
         let path = match right {
             _ if subject == Subject::History => {
                 self.directory.split_inclusive('/').next().unwrap_or_default()
@@ -320,6 +331,7 @@ impl Bucket {
             _ if EntryPath::stored(parent).is_ok() => parent,
             _ => &self.directory,
         };
+        let path = address.as_deref().unwrap_or(path);
         let (need, now_ms) = match right {
             Right::List | Right::Read => (RequiredAccess::Read(path), now_ms),
             Right::Write => (RequiredAccess::Write(path), now_ms),
@@ -340,46 +352,6 @@ impl Bucket {
         let prefix = self.settings_key(prefix.map_or("", |(_, prefix)| prefix)).into_owned();
         let others = self.values.iter().filter(|(key, _)| *key != ConditionKey::Prefix).cloned();
         others.chain([(ConditionKey::Prefix, prefix)]).collect()
-    }
-
-    fn caller_ids(&self) -> Requester<'static> {
-        if self.is_anonymous() {
-            return Requester::default();
-        }
-        let (_, caller) = &self.caller;
-        let (principal, is_root) = (caller.principal.0.as_u128(), caller.user.is_none());
-        Requester {
-            tenant: Some(caller.tenant.0.as_u128()),
-            user: (!is_root).then_some(principal),
-            key: is_root.then_some(principal),
-            is_root,
-            is_foreign: self.is_foreign(),
-            ..Requester::default()
-        }
-    }
-
-    /// The values of `aws:username` and `aws:PrincipalArn`.
-    fn caller_names(&self, rows: &dyn Rows) -> Result<(Option<String>, Option<String>), RowsError> {
-        let (tenant, user) = (name_of(rows, self.caller.1.tenant)?, self.user_name(rows)?);
-        let member = user.as_ref().map_or_else(|| "root".to_owned(), |user| format!("user/{user}"));
-        // Another tenant chooses its users' names, so they must not match those of the owner's users.
-        Ok((user.filter(|_| !self.is_foreign()), Some(format!("arn:aws:iam::{tenant}:{member}"))))
-    }
-
-    /// The ARN of the caller's key, if it is one of the tenant's own and the policy tests ARNs.
-    fn key_arn(&self, rows: &dyn Rows) -> Result<Option<String>, RowsError> {
-        if let Some(known) = self.key_arn.get() {
-            return Ok(known.clone());
-        }
-        let (_, caller) = &self.caller;
-        let is_tested = self.policy.as_ref().is_some_and(|policy| policy.arn_conditions().next().is_some());
-        if !is_tested || caller.user.is_some() || !is_agreement_active(rows)? {
-            return Ok(None);
-        }
-        let (tenant, found) =
-            (name_of(rows, caller.tenant)?, keys_of_principal(rows, caller.tenant, caller.principal)?);
-        let name = found.first().map(|(key, _)| String::from_utf8_lossy(keys::tenant_key_name(key)));
-        Ok(self.key_arn.get_or_init(|| name.map(|name| format!("arn:aws:iam::{tenant}:key/{name}"))).clone())
     }
 
     /// Refuses a condition on the ARN of a user's key. It would never match, because such a key has its user's ARN.

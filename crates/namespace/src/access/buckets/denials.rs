@@ -10,7 +10,7 @@ use hay_metadata::files::PutStaged;
 use hay_metadata::presigned::PresignedMethod;
 use hay_metadata::s3::{ANONYMOUS, ConditionKey, NativeDenials, S3Action};
 use hay_metadata::shares::{Sharing, SharingChange};
-use hay_metadata::undo::{Address, OriginalPath};
+use hay_metadata::undo::{Address, OriginalPath, Source};
 use hay_metadata::uploads::UploadOp;
 
 use super::scope::{Bucket, Route};
@@ -18,6 +18,7 @@ use super::{settings_at, settings_in_force};
 use crate::access::permissions::Requester;
 use crate::command::{Action, Connection, Delete, Rename};
 use crate::limits::{DELETE_BATCH_MAX, DENIAL_STEPS_MAX, DENIALS_CHECKED_MAX};
+use crate::rows::origin::Origin;
 use crate::rows::saved::{SavedView, has_lost_policy};
 use crate::rows::{OpResult, Rows, RowsError, entry_at, has_marker, last_entries, refuse};
 use crate::schema::keys;
@@ -30,6 +31,8 @@ pub(crate) struct Denials<'r> {
     requester: Requester,
     /// The last top-level directory that was looked at, with its bucket if that has denials.
     last: Option<(String, Option<Bucket>)>,
+    /// The last saved directory that was looked at, with its present address if it has moved.
+    last_saved: Option<(String, Option<String>)>,
     /// Steps of pattern matching so far.
     pub steps: usize,
 }
@@ -37,7 +40,7 @@ pub(crate) struct Denials<'r> {
 impl<'r> Denials<'r> {
     /// `rows` must have the tree's overlay.
     pub fn new(rows: &'r dyn Rows, requester: &Requester) -> Self {
-        Self { rows, requester: *requester, last: None, steps: 0 }
+        Self { rows, requester: *requester, last: None, last_saved: None, steps: 0 }
     }
 
     /// Returns the bucket of a path and the key in it, if the bucket has denials that bind the native API.
@@ -80,8 +83,51 @@ impl<'r> Denials<'r> {
             && has_lost_policy(self.rows, self.requester.auth.tenant, address)?)
     }
 
-    /// Whether an action on the entry at `path` is denied. A directory counts as its folder marker.
+    /// If the directory of a saved entry has been renamed, returns the address with its present path.
+    fn moved_address(&mut self, text: &str) -> Result<Option<String>, RowsError> {
+        let directory = text.trim_end_matches(|c| c != '/');
+        let Some((source, path)) = Source::split(directory) else { return Ok(None) };
+        if self.last_saved.as_ref().is_none_or(|(last, _)| last != directory) {
+            let origin = Origin::find(self.rows, self.requester.auth.tenant, Some(&source))?;
+            let present = origin.filter(Origin::has_moves).map(|origin| origin.locate(path)).transpose()?;
+            let moved =
+                present.filter(|present| present.path != path).map(|present| source.address(&present.path));
+            self.last_saved = Some((directory.to_owned(), moved));
+        }
+        let moved = self.last_saved.as_ref().and_then(|(_, moved)| moved.as_ref());
+        Ok(moved.map(|moved| text.replacen(directory, moved, 1)))
+    }
+
+    /// Whether an action on the bucket that contains `path` is denied.
+    pub fn denies_setting(&mut self, action: S3Action, path: &str) -> Result<bool, RowsError> {
+        let rows = self.rows;
+        let Some((bucket, _)) = self.locate(Address::parse(path).original)? else { return Ok(false) };
+        Ok(bucket.is_denied(rows, action, None, None)?.0)
+    }
+
+    /// # Errors
+    /// `forbidden` if [`Denials::denies_setting`].
+    pub fn check_setting(&mut self, action: S3Action, path: &str) -> OpResult<()> {
+        if self.denies_setting(action, path)? { denied(action, path) } else { Ok(()) }
+    }
+
+    /// Whether an action on the entry at `path` is denied. A directory counts as its folder marker. A saved entry has
+    /// the denials of both its original and its present path.
     pub fn denies(
+        &mut self,
+        action: S3Action,
+        path: &str,
+        entry: Option<&EntryRow>,
+    ) -> Result<bool, RowsError> {
+        if let Some(moved) = self.moved_address(path)?
+            && self.denies_at(action, &moved, entry)?
+        {
+            return Ok(true);
+        }
+        self.denies_at(action, path, entry)
+    }
+
+    fn denies_at(
         &mut self,
         action: S3Action,
         path: &str,
@@ -145,6 +191,15 @@ impl<'r> Denials<'r> {
     }
 
     pub fn denies_listing(&mut self, prefix: &str, is_recursive: bool) -> Result<bool, RowsError> {
+        if let Some(moved) = self.moved_address(prefix)?
+            && self.denies_listing_at(&moved, is_recursive)?
+        {
+            return Ok(true);
+        }
+        self.denies_listing_at(prefix, is_recursive)
+    }
+
+    fn denies_listing_at(&mut self, prefix: &str, is_recursive: bool) -> Result<bool, RowsError> {
         let rows = self.rows;
         let address = Address::parse(prefix);
         if self.has_lost_policy(&address)? {

@@ -4,7 +4,10 @@
 
 mod authorize;
 mod denials;
+mod names;
 pub(crate) mod scope;
+mod session;
+mod snapshot;
 
 use hay_common::ids::TenantId;
 use hay_metadata::s3::{NativeDenials, StoreSettings};

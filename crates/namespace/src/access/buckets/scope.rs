@@ -4,13 +4,14 @@
 //! only the buckets that have claimed their name for the whole cluster.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use hay_common::error::Failure;
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
 use hay_common::limits::{S3_KEY_BYTES_MAX, STORED_PATH_BYTES_MAX};
 use hay_metadata::s3::{
-    ANONYMOUS, BucketRequest, ConditionKey, LifecycleRule, Policy, S3Code, VersionId, Versioning,
-    is_bucket_name,
+    ANONYMOUS, BucketRequest, ConditionKey, LifecycleRule, Policy, S3Code, SessionPolicy, VersionId,
+    Versioning, is_bucket_name,
 };
 use hay_metadata::undo::{Address, Source, split_bucket};
 
@@ -75,6 +76,12 @@ pub(crate) enum Route {
     Mount,
 }
 
+#[derive(Debug, Clone)]
+pub(crate) struct Snapshot {
+    pub id: u64,
+    pub name: String,
+}
+
 /// A bucket as one caller sees it. Opening it grants nothing: see [`Bucket::authorize`].
 #[derive(Debug, Clone)]
 pub(crate) struct Bucket {
@@ -94,7 +101,9 @@ pub(crate) struct Bucket {
     pub(crate) settings_id: EntryId,
     pub(crate) policy: Option<Policy>,
     /// The snapshot from which objects are read, if the request names one.
-    pub(crate) snapshot: Option<u64>,
+    pub(crate) snapshot: Option<Snapshot>,
+    /// The policy of the caller's temporary credentials.
+    pub(crate) session: Option<Arc<SessionPolicy>>,
     pub(crate) route: Route,
     pub(crate) caller: Caller,
     /// Kept because a [`TreeView`] has no clock.
@@ -102,7 +111,7 @@ pub(crate) struct Bucket {
     /// Whether a key may be other than a valid native path. See [`Bucket::at_version`].
     has_all_keys: bool,
     /// Finding the name of the caller's key scans the tenant's keys, so it is done once.
-    pub(crate) key_arn: std::sync::OnceLock<Option<String>>,
+    pub(crate) second_arn: std::sync::OnceLock<Option<String>>,
 }
 
 impl Bucket {
@@ -117,7 +126,7 @@ impl Bucket {
     ) -> OpResult<Self> {
         let caller = (*token, identify(rows, token)?);
         let bucket = Self::find(rows, caller, &request.bucket, request.context.expected_owner.as_deref())?;
-        Ok(Self { values: request.context.values.clone(), ..bucket })
+        Ok(bucket.for_request(&request.context))
     }
 
     /// The bucket as a command of this state-machine version sees it. A query needs no such step: before
@@ -144,7 +153,7 @@ impl Bucket {
         };
         let version = version.map(|version| (ConditionKey::VersionId, version.to_string()));
         let values = self.values.iter().filter(is_of_connection).cloned().chain(version).collect();
-        Ok(Self { values, has_all_keys: self.has_all_keys, ..source? })
+        Ok(Self { values, session: self.session.clone(), has_all_keys: self.has_all_keys, ..source? })
     }
 
     /// Opens a bucket that has settings for a background job, which has full access.
@@ -167,11 +176,12 @@ impl Bucket {
             settings_id: id,
             policy: None,
             snapshot: None,
+            session: None,
             route: Route::Own,
             caller,
             clock_ms: rows.clock_ms(),
             has_all_keys: true,
-            key_arn: std::sync::OnceLock::new(),
+            second_arn: std::sync::OnceLock::new(),
         }
     }
 
@@ -226,7 +236,7 @@ impl Bucket {
             return Err(self.denial().into());
         }
         check_captured(&set)?;
-        self.snapshot = Some(set.id);
+        self.snapshot = Some(Snapshot { id: set.id, name: name.to_owned() });
         if !set.path.starts_with(&self.directory)
             && entry_at(&self.objects(rows), self.tenant, &self.directory)?.is_none()
         {
@@ -238,7 +248,7 @@ impl Bucket {
 
     /// The rows from which to read objects. Access is always checked in `rows` themselves.
     pub(crate) fn objects<'r>(&self, rows: &'r dyn Rows) -> SavedView<'r> {
-        SavedView::new(rows, self.tenant, "", self.snapshot)
+        SavedView::new(rows, self.tenant, "", self.snapshot.as_ref().map(|snapshot| snapshot.id))
     }
 
     /// Moves to the target of a link or mount in the caller's tree.

@@ -23,6 +23,7 @@ use crate::access::authentication::{authenticate, require_tenant_access};
 use crate::access::membership::is_owner;
 use crate::command::{Action, Caller, Connection};
 use crate::rows::log_state::log_time;
+use crate::rows::origin::Origin;
 use crate::rows::{OpResult, Refusal, Rows, TreeView, file_or_parent, read, refuse};
 use crate::schema::keys;
 use crate::schema::path::EntryPath;
@@ -40,7 +41,7 @@ pub struct Requester {
     pub connection: Option<Connection>,
 }
 
-/// The access that an operation requires. An address has the current grants of its original path.
+/// The access that an operation requires. An address has the current grants of the directories that it came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequiredAccess<'p> {
     /// Read the entry at a path, or anything below it.
@@ -111,6 +112,7 @@ impl<'p> RequiredAccess<'p> {
             Action::S3(_) => [None, None],
             // The operation checks who created the link.
             Action::RevokePublicLink { .. } => [None, None],
+            Action::RecordSession(_) => [None, None],
         }
     }
 
@@ -237,7 +239,12 @@ impl Requester {
     /// As [`Requester::authorize`].
     pub fn authorize_action(&self, rows: &dyn Rows, action: &Action, now_ms: u64) -> OpResult<()> {
         if self.restricted_home.is_none()
-            || matches!(action, Action::RevokePublicLink { .. } | Action::Lease(LeaseOp::CloseHandle { .. }))
+            || matches!(
+                action,
+                Action::RevokePublicLink { .. }
+                    | Action::RecordSession(_)
+                    | Action::Lease(LeaseOp::CloseHandle { .. })
+            )
         {
             return Ok(());
         }
@@ -352,18 +359,22 @@ impl Requester {
             RequiredAccess::RemoveOrReplace(path) => (path, false),
         };
         let relation = need.relation();
-        let path = governing_path(rows, tenant, &Address::parse(path))?;
-        let tuples_on_path = tuples.at(path, include_self)?;
-        if tuples_on_path.has_with_known_grant(&known_grant, relation, now_ms)? {
-            return Ok(());
+        let paths = governing_paths(rows, tenant, path)?;
+        for path in &paths {
+            let tuples_on_path = tuples.at(EntryPath::stored(path)?, include_self)?;
+            if tuples_on_path.has_with_known_grant(&known_grant, relation, now_ms)? {
+                return Ok(());
+            }
         }
-        match relation != Relation::VIEWER && tuples.at(path, true)?.is_visible(&known_grant, now_ms)? {
-            true => refuse(
-                ErrorCode::Forbidden,
-                format!("this operation on {:?} requires more than `viewer` access", path.as_str()),
-            ),
-            false => no_access(),
+        for path in paths.iter().filter(|_| relation != Relation::VIEWER) {
+            if tuples.at(EntryPath::stored(path)?, true)?.is_visible(&known_grant, now_ms)? {
+                return refuse(
+                    ErrorCode::Forbidden,
+                    format!("this operation on {path:?} requires more than `viewer` access"),
+                );
+            }
         }
+        no_access()
     }
 
     /// Returns the subjects that can match this caller, whose tenant is `home`. Tuples in a shared namespace
@@ -399,9 +410,15 @@ impl Requester {
     }
 }
 
-/// The path whose grants decide access to `address`.
-fn governing_path<'a>(rows: &dyn Rows, tenant: TenantId, address: &Address<'a>) -> OpResult<EntryPath<'a>> {
+/// The paths whose grants give access to a path or an address.
+fn governing_paths(rows: &dyn Rows, tenant: TenantId, text: &str) -> OpResult<Vec<String>> {
+    let address = Address::parse(text);
     let path = address.original.as_str();
+    if let Some(origin) = Origin::find(rows, tenant, address.source.as_ref())?
+        && origin.overlaps(path)
+    {
+        return Ok(origin.governing_paths(EntryPath::stored(path)?.as_str())?);
+    }
     let governing = match address.source {
         None => path,
         // As in S3, the history needs access to the whole bucket.
@@ -410,5 +427,5 @@ fn governing_path<'a>(rows: &dyn Rows, tenant: TenantId, address: &Address<'a>) 
             file_or_parent(rows, tenant, path)?
         }
     };
-    Ok(EntryPath::stored(governing)?)
+    Ok(vec![governing.to_owned()])
 }

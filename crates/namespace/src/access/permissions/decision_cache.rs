@@ -23,7 +23,8 @@ impl Requester {
     /// The cache key for this caller, whose tenant is `home`, and a path.
     pub fn decision_key(&self, home: TenantId, path: OriginalPath<'_>) -> DecisionKey {
         let directory = keys::entry(self.auth.tenant, directory_of(path).as_bytes());
-        DecisionKey { home, principal: self.auth.principal, user: self.auth.user, directory }
+        let credential = self.auth.credential.map(|credential| credential.id);
+        DecisionKey { credential, home, principal: self.auth.principal, user: self.auth.user, directory }
     }
 
     /// Whether the caller has full access or a cached decision to read `address`. Other callers need a check

@@ -11,6 +11,7 @@ use super::{RENEWAL_SINCE, remove};
 use crate::command::Context;
 use crate::limits::{DELETE_BATCH_MAX, GROUPS_PER_TENANT_MAX};
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
+use crate::schema::credentials::CredentialRow;
 use crate::schema::grants;
 use crate::schema::keys::{Family, Key};
 use crate::schema::principals::principal;
@@ -139,7 +140,44 @@ pub(super) fn groups_of(
     subject: Subject,
     budget: &ReadBudget,
 ) -> Result<Vec<Id>, RowsError> {
-    let (mut found, mut pending): (Vec<Id>, _) = (Vec::new(), vec![subject]);
+    add_outer_groups(rows, home, Vec::new(), vec![subject], budget)
+}
+
+/// Like [`groups_of`], for a user with the groups of one token. Of the user's stored memberships, those that a
+/// manager has added count too.
+pub(super) fn groups_of_credential(
+    rows: &dyn Rows,
+    home: TenantId,
+    user: PrincipalId,
+    credential: &CredentialRow,
+    budget: &ReadBudget,
+) -> Result<Vec<Id>, RowsError> {
+    let mut direct = BTreeSet::new();
+    if !credential.outlives_token {
+        direct.extend(&credential.groups);
+    }
+    for (group, added_by) in direct_groups(rows, home, user)? {
+        if added_by != user || credential.groups.binary_search(&group).is_ok() {
+            direct.insert(group);
+        }
+    }
+    let mut found = Vec::new();
+    for group in direct {
+        if budget.take(rows)? && rows.get(&principal(home, group))?.is_some() {
+            found.push(id_of(group));
+        }
+    }
+    let pending = found.iter().map(|id| Subject::Set(members_of_group(*id))).collect();
+    add_outer_groups(rows, home, found, pending, budget)
+}
+
+fn add_outer_groups(
+    rows: &dyn Rows,
+    home: TenantId,
+    mut found: Vec<Id>,
+    mut pending: Vec<Subject>,
+    budget: &ReadBudget,
+) -> Result<Vec<Id>, RowsError> {
     let mut is_exhausted = false;
     while let (Some(subject), false) = (pending.pop(), is_exhausted) {
         let mut direct_groups = Vec::new();
@@ -172,9 +210,14 @@ pub(super) fn join_times(
     home: TenantId,
     user: Id,
     groups: &[Id],
+    credential: Option<&CredentialRow>,
 ) -> Result<BTreeMap<Subject, u64>, RowsError> {
     let (mut times, budget) = (BTreeMap::new(), ReadBudget::default());
     let mut pending = BTreeSet::from([(0_u64, Subject::Principal(user))]);
+    if let Some(credential) = credential {
+        let existing = credential.groups.iter().filter(|group| groups.binary_search(&id_of(**group)).is_ok());
+        pending.extend(existing.map(|group| (credential.since_ms, subject_of(*group, true))));
+    }
     while let Some((ms, subject)) = pending.pop_first() {
         if times.contains_key(&subject) {
             continue;

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use hay_common::ids::TenantId;
 use hay_permissions::{Id, Kind, Object, Relation, Subject, Userset};
 
-use super::groups::{groups_of, join_times, members_of_group, principal_in};
+use super::groups::{groups_of, groups_of_credential, join_times, members_of_group, principal_in};
 use crate::limits::PERMISSION_READS_MAX;
 use crate::rows::log_state::active_version;
 use crate::rows::{Rows, RowsError, read};
+use crate::schema::credentials::{CredentialRow, credential};
 use crate::schema::grants::NO_TENANT;
 use crate::schema::principals::principal;
 use crate::schema::values::{PrincipalKind, PrincipalRow, Role, TokenRow};
@@ -58,6 +59,8 @@ pub struct SubjectSet {
     acts_for_tenant: bool,
     /// The principal's groups, sorted by id.
     groups: Vec<Id>,
+    /// Set if the principal has the groups of one token.
+    credential: Option<CredentialRow>,
     /// The read budget left after finding the groups.
     pub budget: ReadBudget,
 }
@@ -67,12 +70,15 @@ impl SubjectSet {
     /// addressed tree.
     pub fn for_token(rows: &dyn Rows, home: TenantId, auth: &TokenRow) -> Result<Self, RowsError> {
         let (principal, budget) = (Id(*auth.principal.as_bytes()), ReadBudget::default());
-        let groups = match auth.user {
+        let key = auth.credential.map(|own| credential(home, auth.principal, &own.id));
+        let credential = key.map_or(Ok(None), |key| read::<CredentialRow>(rows, &key))?;
+        let groups = match &credential {
+            Some(credential) => groups_of_credential(rows, home, auth.principal, credential, &budget)?,
             // Only users can be in groups, so other principals skip the lookup.
-            None => Vec::new(),
-            Some(_) => groups_of(rows, home, Subject::Principal(principal), &budget)?,
+            None if auth.user.is_none() || auth.credential.is_some() => Vec::new(),
+            None => groups_of(rows, home, Subject::Principal(principal), &budget)?,
         };
-        Ok(Self { home, principal, acts_for_tenant: !auth.is_ordinary_user(), groups, budget })
+        Ok(Self { home, principal, acts_for_tenant: !auth.is_ordinary_user(), groups, credential, budget })
     }
 
     /// Builds the principal that a subject of `home` represents. For a tenant or group, that is an anonymous
@@ -85,6 +91,7 @@ impl SubjectSet {
                 principal: anonymous,
                 acts_for_tenant: true,
                 groups: Vec::new(),
+                credential: None,
                 budget,
             });
         };
@@ -97,7 +104,7 @@ impl SubjectSet {
         }
         let acts_for_tenant = matches!(kind, None | Some(PrincipalKind::User(Role::Manager)));
         let principal = if kind == Some(PrincipalKind::Group) { anonymous } else { id };
-        Ok(Self { home, principal, acts_for_tenant, groups, budget })
+        Ok(Self { home, principal, acts_for_tenant, groups, credential: None, budget })
     }
 
     pub fn principal(&self) -> Id {
@@ -119,7 +126,7 @@ impl SubjectSet {
 
     /// Since when the principal has been in each of its groups, in ms.
     pub fn join_times(&self, rows: &dyn Rows) -> Result<BTreeMap<Subject, u64>, RowsError> {
-        join_times(rows, self.home, self.principal, &self.groups)
+        join_times(rows, self.home, self.principal, &self.groups, self.credential.as_ref())
     }
 
     /// If `userset` is a tenant or group set, returns whether `subject` is this principal and belongs to the

@@ -10,11 +10,13 @@ use hay_common::audit::{Action, CLUSTER, Event};
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_metadata::events::{Audience, DeliveryStatus, EventChange, SetTarget};
+use hay_metadata::s3::S3Action;
 
 use self::query::{all_rows, incarnation, tree_name};
 use crate::access::audit::new_event;
 use crate::access::authentication::{require_administrator, require_write};
-use crate::access::permissions::{RequiredAccess, identify};
+use crate::access::buckets::Denials;
+use crate::access::permissions::{Requester, RequiredAccess, identify};
 use crate::command::{Context, Reply, TokenHash};
 use crate::limits::{
     WEBHOOK_AUDIENCE_MAX, WEBHOOK_BATCH_MAX, WEBHOOK_NAME_BYTES_MAX, WEBHOOK_TARGETS_MAX,
@@ -24,6 +26,8 @@ use crate::rows::{OpResult, Rows, RowsError, TreeView, entry_at, read, refuse};
 use crate::schema::events::{self as schema, Checkpoint, CursorRow, TargetRow};
 use crate::schema::keys::{self, Family};
 use crate::schema::path::EntryPath;
+use crate::schema::s3::buckets::BucketSettings;
+use crate::schema::s3::buckets::buckets;
 use crate::schema::shared_namespaces::{MOUNT_DIRECTORY, SharedNamespaceRow, namespace_key};
 use crate::schema::values::{Answer, TenantNameRow, TokenRow};
 use crate::tree::event_rules;
@@ -50,29 +54,52 @@ pub(crate) fn change(
             context.batch.remove(schema::target(name));
         }
         EventChange::SetRule { tree, directory, rule } => {
-            let tree = managed_tree(context, token, *tree)?;
+            let requester = manager(context, token, *tree)?;
+            let tree = requester.auth.tenant;
             // The view has its own overlay, which may be another tree's.
             context.batch.set_overlay(None);
             let path = EntryPath::directory(directory)?.as_str();
             if entry_at(&TreeView::new(context.batch, tree)?, tree, path)?.is_none() {
                 return refuse(ErrorCode::NotFound, format!("directory {path:?} not found; create it first"));
             }
+            check_denials(context, &requester, path)?;
+            if path.is_empty() {
+                // A rule on the root sends the events of every bucket.
+                for bucket in all_rows::<BucketSettings>(context.batch, &buckets(tree))?
+                    .iter()
+                    .filter(|bucket| bucket.has_policy)
+                {
+                    check_denials(context, &requester, &format!("{}/", bucket.name))?;
+                }
+            }
             event_rules::end(context, tree, |old| old.directory == path && old.rule.name == rule.name)?;
-            event_rules::add(context, tree, path, std::slice::from_ref(rule))?;
+            event_rules::add(context, tree, path, std::slice::from_ref(rule), requester.rule_owner())?;
         }
         EventChange::DeleteRule { tree, directory, name } => {
-            let tree = managed_tree(context, token, *tree)?;
+            let requester = manager(context, token, *tree)?;
+            let tree = requester.auth.tenant;
+            context.batch.set_overlay(None);
+            check_denials(context, &requester, directory)?;
             event_rules::end(context, tree, |old| old.directory == *directory && old.rule.name == *name)?;
         }
     }
     Ok(Answer::Done)
 }
 
-fn managed_tree(context: &Context<'_, '_>, token: &TokenHash, tree: Option<TenantId>) -> OpResult<TenantId> {
+/// The batch must have no overlay.
+fn check_denials(context: &Context<'_, '_>, requester: &Requester, directory: &str) -> OpResult<()> {
+    if context.version < schema::OWNERS_SINCE {
+        return Ok(());
+    }
+    Denials::new(&TreeView::new(context.batch, requester.auth.tenant)?, requester)
+        .check_setting(S3Action::PutBucketNotification, directory)
+}
+
+fn manager(context: &Context<'_, '_>, token: &TokenHash, tree: Option<TenantId>) -> OpResult<Requester> {
     let requester = identify(context.batch, context.caller(*token, tree))?;
     requester.authorize(context.batch, RequiredAccess::Manage, context.timestamp_ms())?;
     require_write(&requester.auth)?;
-    Ok(requester.auth.tenant)
+    Ok(requester)
 }
 
 /// Returns the owner of the audit chain for a change, and its event.

@@ -2,14 +2,17 @@
 
 use std::ops::Range;
 
-use hay_common::ids::TenantId;
+use hay_common::hashing::content_hash;
+use hay_common::ids::{ContentHash, TenantId};
 use hay_metadata::events::selects;
+use percent_encoding::percent_decode_str;
 
 use super::query::tree_name;
 use crate::access::buckets::scope::SHARED_PREFIX;
+use crate::access::rule_owners::owner_has_access;
 use crate::limits::{WEBHOOK_BATCH_MAX, WEBHOOK_SCANNED_MAX};
 use crate::rows::log_state::log_time;
-use crate::rows::{OpResult, Rows, read};
+use crate::rows::{OpResult, Rows, TreeView, read};
 use crate::schema::events::{self as schema, CursorRow, StoredRule, TargetRow};
 use crate::schema::path::escape::unescape;
 use crate::schema::shared_namespaces::MOUNT_DIRECTORY;
@@ -24,6 +27,8 @@ const LOST_EVENT: &str = "Haystore:EventsLost";
 /// One event of one rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notification {
+    /// The same for every delivery of this event, and for no other event.
+    pub id: ContentHash,
     /// The number of the change.
     pub number: u64,
     pub ms: u64,
@@ -79,11 +84,17 @@ pub fn pending(
     let cursor = read::<CursorRow>(rows, &schema::cursor(&target.name, tree))?.filter(|_| is_current);
     let (Some(cursor), Some(name)) = (cursor, tree_name(rows, tree)?) else { return Ok(None) };
     let (start, feed) = (position.max(cursor.position), read_feed(rows, tree)?);
-    let mut rules = event_rules::load(rows, tree)?;
-    rules.retain(|stored| stored.rule.target == target.name);
+    let view = TreeView::new(rows, tree)?;
+    let mut rules = Vec::new();
+    for stored in event_rules::load(rows, tree)? {
+        if stored.rule.target == target.name && owner_has_access(&view, tree, &stored, rows.clock_ms())? {
+            rules.push(stored);
+        }
+    }
     if start < feed.expired {
         let ms = log_time(rows)?;
         let notify = |stored: StoredRule| Notification {
+            id: event_id(tree, feed.expired, target.epoch_ms, LOST_EVENT, &stored),
             number: feed.expired,
             ms,
             event: LOST_EVENT,
@@ -105,6 +116,7 @@ pub fn pending(
                 let Some(path) = effect.path_for(stored) else { continue };
                 let actor = row.actor.map(|actor| actors.name(actor)).transpose()?;
                 notifications.push(Notification {
+                    id: event_id(tree, number, row.ms, effect.event, stored),
                     number,
                     ms: row.ms,
                     event: effect.event,
@@ -128,6 +140,21 @@ pub fn pending(
     Ok(Some(Pending { span: start..end, notifications, is_lost: false, more: end < feed.last }))
 }
 
+/// Uses no name that can change. A restored store reuses change numbers, but with other times.
+fn event_id(tree: TenantId, number: u64, ms: u64, event: &str, stored: &StoredRule) -> ContentHash {
+    let StoredRule { directory, rule, .. } = stored;
+    content_hash(
+        format!("{tree} {number} {ms} {event} {}\0{}\0{directory}", rule.target, rule.name).as_bytes(),
+    )
+}
+
+/// Tests a value of a rule's filter. AWS requires it to be URL-encoded, and other stores take it literally.
+fn filter_matches(stored: &StoredRule, value: &str, test: impl Fn(&str) -> bool) -> bool {
+    test(value)
+        || (stored.rule.arn.is_some()
+            && test(&percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy()))
+}
+
 /// What a change does to one path.
 struct Effect<'r> {
     event: &'static str,
@@ -148,10 +175,10 @@ impl<'r> Effect<'r> {
             return Some(directory);
         }
         let key = unescape(self.path.strip_prefix(directory)?);
-        let is_match = match self.is_subtree {
-            true => key.starts_with(&rule.prefix) || rule.prefix.starts_with(&*key),
-            false => key.starts_with(&rule.prefix) && key.ends_with(&rule.suffix),
-        };
+        let starts = |prefix: &str| key.starts_with(prefix) || (self.is_subtree && prefix.starts_with(&*key));
+        let ends = |suffix: &str| self.is_subtree || key.ends_with(suffix);
+        let is_match =
+            filter_matches(stored, &rule.prefix, starts) && filter_matches(stored, &rule.suffix, ends);
         is_match.then_some(self.path)
     }
 }

@@ -4,11 +4,14 @@ use std::ops::Range;
 
 use hay_common::ids::TenantId;
 use hay_metadata::events::{Audience, DeliveryStatus, RuleInfo, TargetInfo, TreeRules};
+use hay_metadata::s3::S3Action;
 
 use crate::access::authentication::{authenticate, require_administrator};
-use crate::access::permissions::{RequiredAccess, authorize_for};
+use crate::access::buckets::Denials;
+use crate::access::permissions::{RequiredAccess, identify};
+use crate::access::rule_owners::owner_has_access;
 use crate::command::{Caller, TokenHash};
-use crate::rows::{OpResult, Order, Rows, RowsError, Walk, read};
+use crate::rows::{OpResult, Order, Rows, RowsError, TreeView, Walk, read};
 use crate::schema::events::{self as schema, CursorRow, TargetRow};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::values::{RestoredRow, Row, TenantRow};
@@ -82,7 +85,9 @@ pub fn targets(rows: &dyn Rows, token: &TokenHash) -> OpResult<Vec<TargetInfo>> 
 
 /// Returns the rules of a tree that the caller manages.
 pub fn rules(rows: &dyn Rows, caller: Caller) -> OpResult<TreeRules> {
-    let tree = authorize_for(rows, caller, RequiredAccess::Manage)?.tenant;
+    let requester = identify(rows, caller)?;
+    requester.authorize_now(rows, RequiredAccess::Manage)?;
+    let tree = requester.auth.tenant;
     let (mut targets, mut failing) = (Vec::new(), Vec::new());
     for target in all_rows::<TargetRow>(rows, &keys::all(Family::WebhookTarget))? {
         if !target.admits(tree) {
@@ -95,11 +100,17 @@ pub fn rules(rows: &dyn Rows, caller: Caller) -> OpResult<TreeRules> {
         }
         targets.push(target.name);
     }
-    let current = event_rules::load(rows, tree)?.into_iter().filter(|stored| stored.until.is_none());
-    let rules = current.map(|stored| RuleInfo {
-        is_failing: failing.contains(&stored.rule.target),
-        directory: stored.directory,
-        rule: stored.rule,
-    });
-    Ok(TreeRules { rules: rules.collect(), targets })
+    let view = TreeView::new(rows, tree)?;
+    let mut denials = Denials::new(&view, &requester);
+    let mut rules = Vec::new();
+    for stored in event_rules::load(rows, tree)? {
+        if stored.until.is_none()
+            && !denials.denies_setting(S3Action::GetBucketNotification, &stored.directory)?
+        {
+            let is_failing = failing.contains(&stored.rule.target)
+                || !owner_has_access(&view, tree, &stored, rows.clock_ms())?;
+            rules.push(RuleInfo { is_failing, directory: stored.directory, rule: stored.rule });
+        }
+    }
+    Ok(TreeRules { rules, targets })
 }

@@ -11,7 +11,7 @@ use hay_common::limits::IDENTITY_BYTES_MAX;
 
 use super::PrincipalRef;
 use crate::access::accounts::{
-    existing_tenant, find_principal, identities_of, identity_key, principal_by_id, remove_key,
+    existing_tenant, find_principal, identities_of, identity_key, is_disabled, principal_by_id, remove_key,
 };
 use crate::command::{Context, TokenHash};
 use crate::limits::{IDENTITIES_PER_TENANT_MAX, IDENTITIES_PER_USER_MAX};
@@ -78,7 +78,13 @@ pub(super) fn insert(
         }
     }
     let is_suspended = existing_tenant(context.batch, tenant)?.suspended_ms.is_some();
-    let token = TokenRow { user: Some(role), is_suspended, ..TokenRow::new(user, tenant, Access::Write) };
+    let is_disabled = is_disabled(context.batch, tenant, user)?;
+    let token = TokenRow {
+        user: Some(role),
+        is_suspended,
+        is_disabled,
+        ..TokenRow::new(user, tenant, Access::Write)
+    };
     context.batch.put(keys::token(&hash), &token);
     let row = IdentityRow { user, identity: new_identity.clone(), created_ms: context.wall_ms };
     context.batch.put(identity(tenant, user, &hash), &row);

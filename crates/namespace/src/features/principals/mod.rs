@@ -16,12 +16,14 @@ use crate::access::permissions::{self, subject_of};
 use crate::command::{Change, Context};
 use crate::limits::GROUPS_PER_TENANT_MAX;
 use crate::rows::{OpResult, Order, Rows, RowsError, collect_keys, read, refuse};
+use crate::schema::credentials::last_sign_ins;
 use crate::schema::keys;
 use crate::schema::principals::{principal, principal_name, principal_names, principals};
 use crate::schema::values::{Answer, KeyRow, PrincipalKind, PrincipalNameRow, PrincipalRow, Role, TokenRow};
 
 pub use hay_metadata::principals::{PrincipalChange, PrincipalRef};
 
+pub mod credentials;
 pub mod identities;
 pub mod query;
 pub mod sign_in;
@@ -76,6 +78,9 @@ pub(crate) fn change(
         PrincipalChange::Create { id, name, kind } => create(context, tenant, *id, name, *kind),
         PrincipalChange::Delete(target) => delete(context, tenant, target),
         PrincipalChange::SetRole { user, role } => set_role(context, tenant, user, *role),
+        PrincipalChange::SetDisabled { user, is_disabled } => {
+            set_disabled(context, auth, tenant, user, *is_disabled)
+        }
         PrincipalChange::AddMember { group, member } => {
             let (group, (member, is_group)) = membership(context.batch, tenant, group, member)?;
             if group == member {
@@ -86,7 +91,8 @@ pub(crate) fn change(
         }
         PrincipalChange::RemoveMember { group, member } => {
             let (id, (found, is_group)) = membership(context.batch, tenant, group, member)?;
-            match permissions::leave(context, tenant, id, subject_of(found, is_group))? {
+            let was_member = permissions::leave(context, tenant, id, subject_of(found, is_group))?;
+            match credentials::remove_group(context, tenant, found, id)? || was_member {
                 true => Ok(Answer::Done),
                 false => {
                     refuse(ErrorCode::NotFound, format!("{member} is not a direct member of group {group}"))
@@ -138,7 +144,7 @@ fn create(
         return refuse(ErrorCode::TooLarge, format!("a tenant can have at most {max} {noun}s"));
     }
     context.batch.put(name_key, &PrincipalNameRow { principal: id });
-    let row = PrincipalRow { name: name.to_owned(), created_ms: context.wall_ms, kind };
+    let row = PrincipalRow { name: name.to_owned(), created_ms: context.wall_ms, kind, is_disabled: false };
     context.batch.put(principal(tenant, id), &row);
     Ok(Answer::Key { id })
 }
@@ -151,6 +157,7 @@ fn delete(context: &mut Context<'_, '_>, tenant: TenantId, target: &PrincipalRef
     for (key, row) in keys_of_principal(context.batch, tenant, id)? {
         remove_key(context, key, &row);
     }
+    credentials::on_user_deleted(context, tenant, id)?;
     permissions::remove_principal_grants(context, tenant, id, is_group)?;
     Ok(Answer::Done)
 }
@@ -165,11 +172,35 @@ fn set_role(context: &mut Context<'_, '_>, tenant: TenantId, user: &str, role: R
     Ok(Answer::Done)
 }
 
+fn set_disabled(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    tenant: TenantId,
+    user: &str,
+    is_disabled: bool,
+) -> OpResult<Answer> {
+    let (id, row) = find_principal(&PrincipalRef::User(user.to_owned()), context.batch, tenant)?;
+    if is_disabled && id == auth.principal {
+        return refuse(
+            ErrorCode::PreconditionFailed,
+            "you cannot disable your own user; ask another manager or an administrator",
+        );
+    }
+    context.batch.put(principal(tenant, id), &PrincipalRow { is_disabled, ..row });
+    for (_, key) in keys_of_principal(context.batch, tenant, id)? {
+        change_tokens(context, &key, |row| TokenRow { is_disabled, ..row })?;
+    }
+    Ok(Answer::Done)
+}
+
 /// Removes up to `max` rows of a deleted tenant's users and groups. Returns the number removed.
 pub(crate) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize) -> Result<usize, RowsError> {
+    if let done @ 1.. = credentials::clear(context, tenant, None, max)? {
+        return Ok(done);
+    }
     let mut removed = Vec::new();
     let (user_names, group_names) = (principal_names(tenant, false), principal_names(tenant, true));
-    for range in [user_names, group_names, principals(tenant)] {
+    for range in [user_names, group_names, principals(tenant), last_sign_ins(tenant)] {
         removed.extend(collect_keys(context.batch, &range, Order::Forward, max - removed.len())?);
     }
     let done = removed.len();

@@ -3,14 +3,16 @@
 //! A rule's user is an ordinary user with one identity. That identity's issuer also names the role and the
 //! tenant, so no token reaches the user except through the rule.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use hay_common::audit::{Action, Event};
 use hay_common::error::ErrorCode;
 use hay_common::identity::Identity;
 use hay_common::ids::{PrincipalId, TenantId};
-use hay_metadata::principals::{RuleMatch, SignIn, SignedIn};
+use hay_metadata::principals::{RuleMatch, SignIn, SignedIn, TokenSignIn};
 
+use super::credentials::Wanted;
 use super::{create, identities};
 use crate::access::accounts::{check_name, find_tenant, is_active, name_of};
 use crate::access::audit::{self, attribute_to, in_permissions_stream, new_event};
@@ -19,6 +21,7 @@ use crate::access::permissions::{self, direct_groups, subject_of};
 use crate::command::{Context, TokenHash};
 use crate::limits::AUDIT_PERMISSIONS_KEPT_MAX;
 use crate::rows::{OpResult, Rows, RowsError, read, refuse};
+use crate::schema::credentials::{LastSignInRow, last_sign_in};
 use crate::schema::keys;
 use crate::schema::principals::{IdentityRow, identity, principal, principal_name};
 use crate::schema::values::{Answer, PrincipalKind, PrincipalNameRow, PrincipalRow, Role, TokenRow};
@@ -28,11 +31,29 @@ pub const SINCE: u8 = 13;
 
 /// What the rows hold for a sign-in.
 pub enum Found {
-    /// [`crate::command::Op::SignIn`] must be applied first.
-    Nothing,
-    /// The user's groups differ from the rule's.
-    Outdated(SignedIn),
+    /// The sign-in must be applied first.
+    Nothing {
+        tenant: TenantId,
+        is_new_user: bool,
+    },
+    /// The user can act, but its stored groups or the time of its last sign-in differ from the token's.
+    Outdated(TenantId, SignedIn),
     Current(SignedIn),
+}
+
+/// A sign-in, in either of its forms.
+#[derive(Clone)]
+pub enum Request {
+    /// All credentials of the user get the groups of this token. Only a cluster with older servers uses this.
+    Shared(SignIn),
+    Token(TokenSignIn),
+}
+
+impl Request {
+    pub fn sign_in(&self) -> &SignIn {
+        let (Self::Shared(sign_in) | Self::Token(TokenSignIn { sign_in, .. })) = self;
+        sign_in
+    }
 }
 
 enum User {
@@ -40,11 +61,14 @@ enum User {
     New { tenant: TenantId, name: String, identity: Identity },
 }
 
-/// The memberships that a sign-in changes.
+/// What a sign-in changes for its user.
 #[derive(Default)]
-struct GroupChanges {
+struct Changes {
     join: BTreeSet<PrincipalId>,
     leave: Vec<PrincipalId>,
+    /// Set if the token is the user's newest so far.
+    last: Option<LastSignInRow>,
+    credential: Option<Wanted>,
 }
 
 /// Looks up the user of a sign-in.
@@ -52,36 +76,54 @@ struct GroupChanges {
 /// # Errors
 /// `unauthenticated` if there is neither a rule nor a mapping. `forbidden` if the tenant is suspended, or the
 /// rule cannot be applied to it.
-pub fn find(rows: &dyn Rows, request: &SignIn) -> OpResult<Found> {
-    let (User::Existing(auth, row), changes) = plan(rows, request)? else { return Ok(Found::Nothing) };
-    let token = row.sign_in_token();
-    if read::<TokenRow>(rows, &keys::token(&token))?.is_none() {
-        return Ok(Found::Nothing);
+pub fn find(rows: &dyn Rows, request: &Request) -> OpResult<Found> {
+    let (auth, row, groups) = match resolve(rows, request.sign_in())? {
+        (User::Existing(auth, row), groups) => (auth, row, groups),
+        (User::New { tenant, .. }, _) => return Ok(Found::Nothing { tenant, is_new_user: true }),
+    };
+    let changes = plan(rows, request, &auth, &row, groups)?;
+    let (token, is_stored) = match &changes.credential {
+        Some(wanted) => (wanted.row.token, wanted.is_stored(rows)?),
+        None => (row.sign_in_token(), read::<TokenRow>(rows, &keys::token(&row.sign_in_token()))?.is_some()),
+    };
+    if !is_stored {
+        return Ok(Found::Nothing { tenant: auth.tenant, is_new_user: false });
     }
     let (user_name, tenant_name) = (display_name(rows, auth.tenant, row.user)?, name_of(rows, auth.tenant)?);
     let signed_in = SignedIn { token, user: row.user, user_name, tenant_name };
-    let is_current = changes.join.is_empty() && changes.leave.is_empty();
-    Ok(if is_current { Found::Current(signed_in) } else { Found::Outdated(signed_in) })
+    let is_current = changes.join.is_empty() && changes.leave.is_empty() && changes.last.is_none();
+    Ok(if is_current { Found::Current(signed_in) } else { Found::Outdated(auth.tenant, signed_in) })
 }
 
 /// Writes the rows that [`find`] needs. Idempotent.
 pub(crate) fn apply(
     context: &mut Context<'_, '_>,
-    request: &SignIn,
+    request: &Request,
     new_user: PrincipalId,
 ) -> OpResult<Answer> {
-    let (user, changes) = plan(context.batch, request)?;
+    let (user, groups) = resolve(context.batch, request.sign_in())?;
     let (auth, row) = match user {
         User::Existing(auth, row) => (auth, row),
         User::New { tenant, name, identity } => {
             create(context, tenant, new_user, &name, PrincipalKind::User(Role::Member))?;
             let (auth, row) = identities::insert(context, tenant, new_user, Role::Member, &identity)?;
-            let detail = format!("member, principal {new_user}, by a rule for {}", request.identity.issuer);
+            let detail =
+                format!("member, principal {new_user}, by a rule for {}", request.sign_in().identity.issuer);
             record(context, &auth, Action::CreateUser, new_user, detail)?;
             (auth, row)
         }
     };
     context.batch.put(keys::token(&row.sign_in_token()), &auth);
+    let changes = plan(context.batch, request, &auth, &row, groups)?;
+    if let Some(last) = changes.last {
+        context.batch.put(
+            last_sign_in(auth.tenant, row.user),
+            &LastSignInRow { seen_ms: context.timestamp_ms(), ..last },
+        );
+    }
+    if let Some(wanted) = changes.credential {
+        wanted.store(context)?;
+    }
     let member = format!("user {}", display_name(context.batch, auth.tenant, row.user)?);
     for group in changes.join {
         permissions::join(context, auth.tenant, &auth, group, subject_of(row.user, false))?;
@@ -94,11 +136,12 @@ pub(crate) fn apply(
     Ok(Answer::Done)
 }
 
-fn plan(rows: &dyn Rows, request: &SignIn) -> OpResult<(User, GroupChanges)> {
+/// Returns the user, and the groups that the rule gives to the token.
+fn resolve(rows: &dyn Rows, request: &SignIn) -> OpResult<(User, BTreeSet<PrincipalId>)> {
     identities::check_usable(&request.identity)?;
     let Some(rule) = &request.rule else {
         return match existing_user(rows, &request.identity)? {
-            Some(user) => Ok((user, GroupChanges::default())),
+            Some(user) => Ok((user, BTreeSet::new())),
             None => refuse(ErrorCode::Unauthenticated, "the identity is not mapped to a user"),
         };
     };
@@ -109,16 +152,44 @@ fn plan(rows: &dyn Rows, request: &SignIn) -> OpResult<(User, GroupChanges)> {
         return unusable(rule, "the tenant is suspended until a cluster administrator resumes it");
     }
     let user = user_of_rule(rows, tenant, rule, &request.identity)?;
-    let mut changes = GroupChanges { join: groups_of_rule(rows, tenant, rule)?, leave: Vec::new() };
-    if let User::Existing(_, row) = &user {
-        for (group, added_by) in direct_groups(rows, tenant, row.user)? {
-            // Memberships that a manager has added stay.
-            if !changes.join.remove(&group) && added_by == row.user {
-                changes.leave.push(group);
-            }
+    Ok((user, groups_of_rule(rows, tenant, rule)?))
+}
+
+/// The user's stored memberships follow its newest token, so an older one restores nothing.
+fn plan(
+    rows: &dyn Rows,
+    request: &Request,
+    auth: &TokenRow,
+    row: &IdentityRow,
+    mut groups: BTreeSet<PrincipalId>,
+) -> OpResult<Changes> {
+    let has_rule = request.sign_in().rule.is_some();
+    let mut changes = Changes::default();
+    let mut recency = Ordering::Greater;
+    if let Request::Token(token) = request {
+        let last: Option<LastSignInRow> = read(rows, &last_sign_in(auth.tenant, row.user))?;
+        recency = Some(token.issued_ms).cmp(&last.as_ref().map(|last| last.issued_ms));
+        let last = last.unwrap_or_default();
+        for (group, _) in last.removals.iter().filter(|(_, removed_ms)| token.issued_ms <= *removed_ms) {
+            groups.remove(group);
+        }
+        changes.credential = has_rule.then(|| Wanted::new(auth, row.sign_in_token(), &groups, &last, token));
+        changes.last = recency.is_gt().then_some(LastSignInRow { issued_ms: token.issued_ms, ..last });
+    }
+    if !has_rule || recency.is_lt() {
+        return Ok(changes);
+    }
+    for (group, added_by) in direct_groups(rows, auth.tenant, row.user)? {
+        // Memberships that a manager has added stay.
+        if !groups.remove(&group) && added_by == row.user {
+            changes.leave.push(group);
         }
     }
-    Ok((user, changes))
+    // Of two tokens with the same time, either may be the older one.
+    if recency.is_gt() {
+        changes.join = groups;
+    }
+    Ok(changes)
 }
 
 fn existing_user(rows: &dyn Rows, mapped: &Identity) -> OpResult<Option<User>> {
@@ -131,7 +202,7 @@ fn existing_user(rows: &dyn Rows, mapped: &Identity) -> OpResult<Option<User>> {
 }
 
 fn user_of_rule(rows: &dyn Rows, tenant: TenantId, rule: &RuleMatch, verified: &Identity) -> OpResult<User> {
-    let issuer = format!("role {} in {tenant} of {}", rule.role, verified.issuer);
+    let issuer = IdentityRow::issuer_of_rule(&rule.role, tenant, &verified.issuer);
     let identity = Identity { issuer, subject: verified.subject.clone() };
     if let Some(user) = existing_user(rows, &identity)? {
         return Ok(user);
@@ -148,6 +219,8 @@ fn user_of_rule(rows: &dyn Rows, tenant: TenantId, rule: &RuleMatch, verified: &
 }
 
 fn groups_of_rule(rows: &dyn Rows, tenant: TenantId, rule: &RuleMatch) -> OpResult<BTreeSet<PrincipalId>> {
+    let valid = rule.claimed_groups.iter().filter(|name| check_name("group", name).is_ok());
+    rows.prefetch(valid.map(|name| principal_name(tenant, true, name)).collect())?;
     let mut ids = BTreeSet::new();
     for name in rule.groups.iter().chain(&rule.claimed_groups) {
         let row: Option<PrincipalNameRow> = match check_name("group", name) {

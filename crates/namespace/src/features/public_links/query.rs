@@ -12,6 +12,7 @@ use hay_metadata::undo::Address;
 use super::{Authority, unless_refused};
 use crate::access::permissions::{Requester, RequiredAccess, identify};
 use crate::command::Caller;
+use crate::features::principals::credentials::check_sign_in;
 use crate::limits::PUBLIC_LINKS_PAGE_MAX;
 use crate::rows::{OpResult, Order, Rows, TreeView, Walk, read, refuse};
 use crate::schema::keys;
@@ -39,7 +40,12 @@ pub fn check(rows: &dyn Rows, caller: Caller, id: u64, expires_ms: u64) -> OpRes
 ///
 /// # Errors
 /// As [`identify`].
-pub fn list(rows: &dyn Rows, caller: Caller, query: &PublicLinkQuery) -> OpResult<PublicLinkPage> {
+pub fn list(
+    rows: &dyn Rows,
+    caller: Caller,
+    query: &PublicLinkQuery,
+    idle_ms_max: Option<u64>,
+) -> OpResult<PublicLinkPage> {
     let requester = identify(rows, caller)?;
     let (requester, path) = match &query.selector {
         PublicLinkSelector::Path(path) => {
@@ -84,7 +90,7 @@ pub fn list(rows: &dyn Rows, caller: Caller, query: &PublicLinkQuery) -> OpResul
         page.links.push(PublicLinkInfo {
             tree_prefix: tree_prefix(rows, row.tree, authority.caller.tenant)?,
             creator: names.name(Actor::Foreign(row.home, row.creator))?,
-            state: unless_refused(state(rows, &row))?.unwrap_or(PublicLinkState::NoAccess),
+            state: unless_refused(state(rows, &row, idle_ms_max))?.unwrap_or(PublicLinkState::NoAccess),
             created_ms: row.created_ms,
             url: row.url,
             label: row.label,
@@ -124,7 +130,8 @@ fn tree_prefix(rows: &dyn Rows, tree: TenantId, home: TenantId) -> OpResult<Stri
 }
 
 /// Fails if the creator has lost access.
-fn state(rows: &dyn Rows, row: &PublicLinkRow) -> OpResult<PublicLinkState> {
+fn state(rows: &dyn Rows, row: &PublicLinkRow, idle_ms_max: Option<u64>) -> OpResult<PublicLinkState> {
+    idle_ms_max.map_or(Ok(()), |max| check_sign_in(rows, &row.token, max))?;
     let (creator, path) = (identify(rows, Caller::new(row.token, Some(row.tree)))?, row.url.path.as_str());
     if creator.auth.principal != row.creator {
         return Ok(PublicLinkState::NoAccess);

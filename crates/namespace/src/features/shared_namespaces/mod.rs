@@ -26,6 +26,7 @@ use crate::schema::shared_namespaces::{
     namespace_key,
 };
 use crate::schema::values::{Answer, DeletedTenantRow, EmptyValue, Row, TenantRow, TokenRow};
+use crate::tree::event_rules;
 
 mod mount;
 pub mod query;
@@ -369,6 +370,7 @@ fn remove_membership(
     context.batch.remove(membership(tenant, row.has_joined, id));
     if row.has_joined {
         revoke_member(context, id, tenant)?;
+        event_rules::on_member_removed(context, id, tenant)?;
         mount::deactivate(context, auth, namespace, tenant)?;
     }
     Ok(())

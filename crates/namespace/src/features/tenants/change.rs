@@ -35,6 +35,9 @@ pub fn required_version(change: &Change) -> u8 {
             change: PrincipalChange::AddIdentity { .. } | PrincipalChange::RemoveIdentity { .. },
             ..
         } => principals::identities::SINCE,
+        Change::Principals { change: PrincipalChange::SetDisabled { .. }, .. } => {
+            principals::credentials::SINCE
+        }
         Change::Principals { .. }
         | Change::MakeKey(_)
         | Change::RotateKey { .. }
@@ -280,6 +283,10 @@ fn principal_event(change: &PrincipalChange) -> Event {
         PrincipalChange::Delete(PrincipalRef::User(name)) => (Action::DeleteUser, name, String::new()),
         PrincipalChange::Delete(PrincipalRef::Group(name)) => (Action::DeleteGroup, name, String::new()),
         PrincipalChange::SetRole { user, role } => (Action::SetRole, user, role_name(*role).to_owned()),
+        // Older gateways and clients cannot read a log with an action that they do not know.
+        PrincipalChange::SetDisabled { user, is_disabled } => {
+            (Action::SetRole, user, if *is_disabled { "disabled" } else { "enabled" }.to_owned())
+        }
         PrincipalChange::AddMember { group, member } => (Action::AddMember, group, member.to_string()),
         PrincipalChange::RemoveMember { group, member } => (Action::RemoveMember, group, member.to_string()),
         PrincipalChange::AddIdentity { user, identity }

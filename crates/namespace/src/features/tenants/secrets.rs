@@ -9,7 +9,9 @@ use hay_common::ids::{KeyId, TenantId};
 use hay_common::limits::KEYS_PER_TENANT_MAX;
 use hay_metadata::principals::PrincipalRef;
 
-use crate::access::accounts::{check_name, existing_tenant, find_principal, remove_key, remove_secret};
+use crate::access::accounts::{
+    check_name, existing_tenant, find_principal, is_disabled, remove_key, remove_secret,
+};
 use crate::command::{Context, TokenHash};
 use crate::limits::KEY_PREVIOUS_SECRETS_MAX;
 use crate::rows::{OpResult, Order, collect_keys, refuse};
@@ -33,7 +35,8 @@ pub(super) fn create_rotatable(context: &mut Context<'_, '_>, request: &NewKey) 
         }
     };
     let (tenant, access, ends_ms) = (*tenant, *access, *ends_ms);
-    let row = TokenRow { user, ends_ms, ..TokenRow::new(principal, tenant, access) };
+    let is_disabled = is_disabled(context.batch, tenant, principal)?;
+    let row = TokenRow { user, ends_ms, is_disabled, ..TokenRow::new(principal, tenant, access) };
     create(context, name, secret.token, Some(secret.id), &row)?;
     store_encrypted(context, secret)?;
     Ok(Answer::Secret { id: secret.id })

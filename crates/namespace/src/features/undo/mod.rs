@@ -19,10 +19,10 @@ use crate::limits::{
 };
 use crate::rows::saved::require_set;
 use crate::rows::{OpResult, entry_at, refuse};
-use crate::schema::keys;
 use crate::schema::path::EntryPath;
 use crate::schema::saved::{self, SetRow};
 use crate::schema::values::TenantRow;
+use crate::schema::{keys, moves};
 use crate::tree::directory::not_found;
 use crate::tree::follow::check_no_link;
 use crate::tree::saved::{capture, discard, scan};
@@ -57,6 +57,12 @@ pub(crate) fn apply(
 
 fn authorize(context: &Context<'_, '_>, requester: &Requester, need: RequiredAccess<'_>) -> OpResult<()> {
     requester.authorize(context.batch, need, context.wall_ms.max(context.log_ms))
+}
+
+fn require_owner(context: &Context<'_, '_>, requester: &Requester, set: &SetRow) -> OpResult<()> {
+    let address = set.source().address(&set.path);
+    let path = if context.version < moves::SINCE { &set.path } else { &address };
+    authorize(context, requester, RequiredAccess::Share(path))
 }
 
 fn record(
@@ -191,7 +197,7 @@ fn continue_snapshot(
         );
         return refuse(ErrorCode::QuotaExceeded, text);
     };
-    authorize(context, requester, RequiredAccess::Share(&set.path))?;
+    require_owner(context, requester, &set)?;
     if !set.is_capturing() {
         return Ok(UndoProgress { totals: set.totals, ..UndoProgress::default() });
     }
@@ -205,6 +211,6 @@ fn delete_snapshot(
     name: &str,
 ) -> OpResult<UndoProgress> {
     let set = require_set(context.batch, requester.auth.tenant, &Source::Snapshot(name.to_owned()))?;
-    authorize(context, requester, RequiredAccess::Share(&set.path))?;
+    require_owner(context, requester, &set)?;
     remove(context, requester, &set, Action::DeleteSnapshot)
 }

@@ -172,14 +172,15 @@ pub fn former_grants(
     let tenant = requester.auth.tenant;
     let source = Source::Trash(query.item);
     EntryPath::stored(&query.path)?;
-    requester.authorize_now(rows, RequiredAccess::Share(&query.path))?;
-    requester.authorize_now(rows, RequiredAccess::Read(&source.address(&query.path)))?;
-    let root = saved::entry(tenant, require_set(rows, tenant, &source)?.id, b"");
-    let scan_directory = |path: &str| scan_entries(rows, &root, path, query.from.as_bytes(), SAVED_BATCH_MAX);
-    let found = match read::<EntryRow>(rows, &[&root, query.path.as_bytes()].concat())? {
-        _ if query.path.is_empty() || query.path.ends_with('/') => scan_directory(&query.path)?,
-        Some(file) => Scanned { rows: vec![(query.path.clone().into_bytes(), file)], next: None },
-        None => scan_directory(&format!("{}/", query.path))?,
+    let is_directory = query.path.is_empty() || query.path.ends_with('/');
+    let root = saved::entry(tenant, query.item, b"");
+    let file = read::<EntryRow>(rows, &[&root, query.path.as_bytes()].concat())?.filter(|_| !is_directory);
+    let path = if is_directory || file.is_some() { query.path.clone() } else { format!("{}/", query.path) };
+    requester.authorize_now(rows, RequiredAccess::Share(&source.address(&path)))?;
+    require_set(rows, tenant, &source)?;
+    let found = match file {
+        Some(file) => Scanned { rows: vec![(path.into_bytes(), file)], next: None },
+        None => scan_entries(rows, &root, &path, query.from.as_bytes(), SAVED_BATCH_MAX)?,
     };
     let names_visible_in = (!requester.is_foreign()).then_some(tenant);
     let tree = TreeView::new(rows, tenant)?;

@@ -1,5 +1,7 @@
 //! Puts entries from the trash, a snapshot or the history back into the tree.
 
+use std::collections::BTreeSet;
+
 use hay_common::audit::Action;
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
@@ -16,6 +18,7 @@ use crate::contents::losses::Record;
 use crate::contents::manifest::{drop_content, keep_content};
 use crate::contents::{encryption, quota};
 use crate::limits::{DELETE_BATCH_MAX, DENIAL_STEPS_PER_FILE, RESTORE_GRACE, RESTORES_KEPT_MAX};
+use crate::rows::origin::{Origin, directories_in, directory_entries};
 use crate::rows::saved::{check_captured, require_set};
 use crate::rows::{OpResult, Refusal, Rows, add_path_keys, entry_at, file_or_parent, refuse};
 use crate::schema::keys;
@@ -79,6 +82,14 @@ pub(super) fn restore(
     found.rows.iter().for_each(|(path, _)| add_path_keys(&target_of(path), tenant, &mut target_keys));
     context.batch.prefetch(target_keys)?;
     prefetch_contents(context.batch, tenant, &found.rows)?;
+    if from == to
+        && let Some(origin) = Origin::find(context.batch, tenant, Some(source))?.filter(Origin::has_moves)
+    {
+        let paths = found.rows.iter().map(|(path, _)| String::from_utf8_lossy(path));
+        let directories: BTreeSet<_> =
+            paths.map(|path| path.trim_end_matches(|c| c != '/').to_owned()).collect();
+        directories.iter().try_for_each(|path| check_same_audience(context.batch, tenant, &origin, path))?;
+    }
     let usage_before = quota::usage(context.batch, tenant)?;
     let checks_losses = request.existing == Existing::Replace && context.version >= saved::SAFE_RESTORE_SINCE;
     let losses = if checks_losses { affecting_files(context.batch, None)? } else { Record::new() };
@@ -147,6 +158,36 @@ fn check_target(rows: &dyn Rows, tenant: TenantId, to: &str, existing: Existing)
                 "{path:?} already exists; restore to another path, or choose to keep or replace existing files"
             );
             return refuse(ErrorCode::AlreadyExists, text);
+        }
+    }
+    Ok(())
+}
+
+/// Refuses to restore entries to their original directory path if a rename has put it under other grants or settings.
+fn check_same_audience(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    origin: &Origin<'_>,
+    directory: &str,
+) -> OpResult<()> {
+    let entries = directory_entries(rows, tenant, directory)?;
+    let is_shared = |entry: &EntryRow| entry.has_grants() || entry.has_settings();
+    if !entries.iter().any(is_shared) {
+        return Ok(());
+    }
+    let governing = origin.governing_paths(directory)?;
+    let mut is_renamed = origin.locate(directory)?.path != directory;
+    for (path, entry) in directories_in(directory).zip(entries) {
+        if governing.iter().any(|own| own.starts_with(path)) {
+            continue;
+        }
+        is_renamed |= origin.move_of(entry.id)?.is_some();
+        if is_renamed && is_shared(&entry) {
+            let text = format!(
+                "after a rename, {directory:?} is no longer the directory that these files came from, and those \
+                 with access to {path:?} could read them; restore to another path"
+            );
+            return refuse(ErrorCode::PreconditionFailed, text);
         }
     }
     Ok(())

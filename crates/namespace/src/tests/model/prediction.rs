@@ -327,6 +327,7 @@ impl Model {
             | Action::Presigned(_)
             | Action::CreatePublicLink { .. }
             | Action::RevokePublicLink { .. }
+            | Action::RecordSession(_)
             | Action::UpdateMetadata(_)
             | Action::Discard(_) => panic!("histories cover one tenant and complete files only"),
         }

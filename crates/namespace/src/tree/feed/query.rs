@@ -98,10 +98,13 @@ pub const DEPENDENCY_FAMILIES: [Family; 4] =
 pub fn dependencies(rows: &dyn Rows, caller: &Caller, tenant: TenantId) -> Result<Vec<Key>, RowsError> {
     let token = keys::token(&caller.token);
     let mut watched_keys = vec![keys::feed(tenant)];
+    let auth = read::<TokenRow>(rows, &token)?;
+    watched_keys
+        .extend(auth.and_then(|auth| auth.credential).map(|credential| keys::token(&credential.parent)));
     if let Some(tree) = caller.tree {
         watched_keys.push(keys::tenant(tree));
         // Access to a shared namespace's feed lasts as long as the caller's tenant is a member.
-        watched_keys.extend(read::<TokenRow>(rows, &token)?.map(|auth| member(tree, auth.tenant)));
+        watched_keys.extend(auth.map(|auth| member(tree, auth.tenant)));
     }
     watched_keys.push(token);
     Ok(watched_keys)

@@ -4,12 +4,13 @@
 //! set therefore frees quota at once, while its references are released in the background.
 
 pub(crate) mod capture;
+pub(crate) mod moves;
 pub mod sweep;
 pub(crate) mod trash;
 
 use std::ops::Range;
 
-use hay_common::ids::{EntryId, TenantId};
+use hay_common::ids::TenantId;
 use hay_metadata::s3::Acl;
 use hay_metadata::undo::{SavedKind, Source, Totals};
 
@@ -128,8 +129,7 @@ pub(crate) fn save(
     grants: Option<FormerGrants>,
 ) -> Result<(), RowsError> {
     keep_content(context, tenant, &entry.content)?;
-    // A share is bound to an id, and must not pass to a later snapshot of the same name.
-    let id = EntryId::from_random(entry.id.0.as_u128() ^ (u128::from(set) << 80));
+    let id = saved::convert_id(entry.id, set);
     let mut entry = EntryRow { id, ..detached(entry) };
     entry.attributes.extend(grants.map(Attribute::FormerGrants));
     context.batch.put(saved::entry(tenant, set, path), &entry);
@@ -192,6 +192,7 @@ pub(crate) fn new_set(
         deleting: None,
         policies: Vec::new(),
         restores: Vec::new(),
+        directories: moves::directory_ids(context, tenant, path)?,
     })
 }
 

@@ -12,6 +12,7 @@ use crate::limits::SAVED_BATCH_MAX;
 use crate::rows::log_state::log_time;
 use crate::rows::{Order, Rows, RowsError, collect_keys};
 use crate::schema::keys::{self, Family, Key};
+use crate::schema::moves;
 use crate::schema::saved::{self, CAPTURE, PURGE, SetRow, Task, TaskRow};
 
 /// The least work that a task counts as, in entries, because it needs a scan of its own.
@@ -116,6 +117,7 @@ pub(crate) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize)
     }
     let mut rest =
         collect_keys(context.batch, &keys::under(saved::deleted_policy(tenant, "")), Order::Forward, max)?;
+    rest.extend(collect_keys(context.batch, &moves::all(tenant), Order::Forward, max - rest.len())?);
     rest.extend((rest.len() < max).then(|| saved::state(tenant)));
     rest.iter().for_each(|key| context.batch.remove(key.clone()));
     Ok(rest.len())

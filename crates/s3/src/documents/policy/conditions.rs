@@ -11,6 +11,7 @@ use jiff::tz::TimeZone;
 use serde_json::Value;
 
 use super::{each_text, malformed, pattern};
+use crate::sts::is_placeholder_account;
 
 pub(super) fn parse(json: &Value, has_variables: bool) -> Result<Vec<Condition>, Failure> {
     let not_an_object = || malformed("Condition must map operators to objects of keys and values");
@@ -38,6 +39,9 @@ fn condition(operator: &str, name: &str, values: &Value, has_variables: bool) ->
         _ => (base.to_owned(), false),
     };
     let unsupported = || malformed(format!("condition operator {operator:?} is not supported for {name}"));
+    if key == ConditionKey::PrincipalArn {
+        each_text(values, name, check_role_arn)?;
+    }
     let is_time = key == ConditionKey::CurrentTime;
     let text = |has_wildcards| each_text(values, name, |text| pattern(text, has_wildcards, has_variables));
     let lower = |text: &str| pattern(&text.to_lowercase(), false, has_variables);
@@ -60,6 +64,22 @@ fn condition(operator: &str, name: &str, values: &Value, has_variables: bool) ->
         },
     };
     Ok(Condition { key, test, is_negated, if_exists })
+}
+
+/// Refuses the spellings of a role that STS or AWS accept, but that no caller here has.
+fn check_role_arn(arn: &str) -> Result<(), Failure> {
+    let Some((start, role)) = arn.split_once(":role/").or_else(|| arn.split_once(":assumed-role/")) else {
+        return Ok(());
+    };
+    let has_no_tenant = start.rsplit(':').next().is_some_and(is_placeholder_account);
+    if has_no_tenant
+        || role.contains('/')
+        || arn.contains(":assumed-role/")
+        || start.starts_with("arn:minio:")
+    {
+        return Err(invalid_value(arn, "arn:aws:iam::TENANT:role/NAME, with the tenant's name"));
+    }
+    Ok(())
 }
 
 /// Names are case-insensitive, except for the name of a tag.

@@ -5,6 +5,7 @@
 
 mod actions;
 mod conditions;
+pub mod session;
 
 use std::fmt::Display;
 
@@ -38,6 +39,15 @@ pub fn parse(body: &[u8], bucket: &str) -> Result<PolicyDocument, Failure> {
     }
     let text = str::from_utf8(body).map_err(|_| malformed("the policy is not UTF-8"))?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let statements = each_statement(text, |json, has_variables| statement(json, bucket, has_variables))?;
+    Ok(PolicyDocument { text: text.to_owned(), policy: Policy { bucket: bucket.to_owned(), statements } })
+}
+
+/// Calls `parse` with each statement, and whether the policy's version has variables.
+fn each_statement<T>(
+    text: &str,
+    parse: impl Fn(&Value, bool) -> Result<T, Failure>,
+) -> Result<Vec<T>, Failure> {
     let json: Value =
         serde_json::from_str(text).map_err(|error| malformed(format!("the policy is not JSON: {error}")))?;
     if members_in(&json) != members_written(text) {
@@ -50,18 +60,20 @@ pub fn parse(body: &[u8], bucket: &str) -> Result<PolicyDocument, Failure> {
         Some(_) => return Err(malformed("Version must be 2012-10-17 or 2008-10-17")),
     };
     let statements = items(root.get("Statement").unwrap_or(&Value::Null), "Statement")?;
-    let statements = statements.iter().map(|json| statement(json, bucket, has_variables));
-    let policy = Policy { bucket: bucket.to_owned(), statements: statements.collect::<Result<_, _>>()? };
-    Ok(PolicyDocument { text: text.to_owned(), policy })
+    statements.iter().map(|json| parse(json, has_variables)).collect()
+}
+
+fn effect(fields: &Object) -> Result<Effect, Failure> {
+    match fields.get("Effect").and_then(Value::as_str) {
+        Some("Allow") => Ok(Effect::Allow),
+        Some("Deny") => Ok(Effect::Deny),
+        _ => Err(malformed("Effect must be Allow or Deny")),
+    }
 }
 
 fn statement(json: &Value, bucket: &str, has_variables: bool) -> Result<Statement, Failure> {
     let fields = object(json, "a statement", &STATEMENT_ELEMENTS)?;
-    let effect = match fields.get("Effect").and_then(Value::as_str) {
-        Some("Allow") => Effect::Allow,
-        Some("Deny") => Effect::Deny,
-        _ => return Err(malformed("Effect must be Allow or Deny")),
-    };
+    let effect = effect(fields)?;
     let principals = selection(fields, "Principal", principals)?;
     if principals.is_negated && effect == Effect::Allow {
         return Err(malformed("NotPrincipal can be used only with Deny"));

@@ -1,0 +1,58 @@
+//! Decides whether the owner of an event rule still has access to the rule's directory.
+
+use hay_common::ids::{PrincipalId, TenantId};
+use hay_metadata::keys::Access;
+use hay_metadata::s3::{ANONYMOUS, S3Action};
+
+use super::accounts::is_active;
+use super::buckets::Bucket;
+use super::buckets::scope::is_granted;
+use super::permissions::{Requester, RequiredAccess};
+use crate::rows::refusal::OpResult;
+use crate::rows::{Rows, entry_at, read};
+use crate::schema::events::{RuleOwner, StoredRule};
+use crate::schema::principals::{PrincipalKind, PrincipalRow, principal};
+use crate::schema::values::TokenRow;
+
+impl Requester {
+    /// The owner of the rules that this caller sets. An administrator acts for the tree.
+    pub(crate) fn rule_owner(&self) -> RuleOwner {
+        RuleOwner {
+            tenant: self.restricted_home.unwrap_or(self.auth.tenant),
+            user: self.auth.user.map(|_| self.auth.principal),
+        }
+    }
+}
+
+/// `rows` must have the overlay of `tree`.
+pub(crate) fn owner_has_access(
+    rows: &dyn Rows,
+    tree: TenantId,
+    stored: &StoredRule,
+    now_ms: u64,
+) -> OpResult<bool> {
+    let Some(RuleOwner { tenant: home, user }) = stored.owner else { return Ok(true) };
+    let mut auth = TokenRow::new(user.unwrap_or(PrincipalId(home.0)), tree, Access::Write);
+    if let Some(user) = user {
+        let Some(PrincipalRow { kind: PrincipalKind::User(role), is_disabled: false, .. }) =
+            read(rows, &principal(home, user))?
+        else {
+            return Ok(false);
+        };
+        auth.user = Some(role);
+    }
+    let restricted_home = (home != tree || auth.is_ordinary_user()).then_some(home);
+    let requester = Requester { auth, restricted_home, connection: None };
+    if is_granted(requester.authorize(rows, RequiredAccess::Read(&stored.directory), now_ms))? {
+        return Ok(home == tree || is_active(rows, home)?);
+    }
+    // A bucket's policy can let a user without grants configure it.
+    let directory = entry_at(rows, tree, &stored.directory)?;
+    let Some(directory) = directory.filter(|_| home == tree && stored.rule.arn.is_some()) else {
+        return Ok(false);
+    };
+    let mut bucket =
+        Bucket::new(rows, (ANONYMOUS, auth), stored.directory.trim_end_matches('/'), directory.id);
+    bucket.load_settings(rows, &directory)?;
+    bucket.allows(rows, S3Action::PutBucketNotification, None, None)
+}

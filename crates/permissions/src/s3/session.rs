@@ -1,0 +1,28 @@
+//! Session policies, which limit temporary credentials.
+
+use serde::{Deserialize, Serialize};
+
+use super::pattern::Matcher;
+use super::policy::effect_of;
+use super::{Effect, Request, Statement};
+
+/// Grants nothing by itself. A request needs both the access of the session's owner and an Allow here.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionPolicy(pub Vec<Statement>);
+
+impl SessionPolicy {
+    /// Returns the effect on a request that names `bucket`, or `None` if no statement applies.
+    pub fn effect(&self, bucket: &str, request: &Request<'_>) -> Option<Effect> {
+        effect_of(&self.0, request.action.name(), bucket, request, &Matcher::new())
+    }
+
+    /// Whether the session may list the buckets. Only the resource `*` covers that. The request's action is ignored.
+    pub fn allows_bucket_list(&self, request: &Request<'_>) -> bool {
+        effect_of(&self.0, "ListAllMyBuckets", "", request, &Matcher::new()) == Some(Effect::Allow)
+    }
+
+    /// See [`super::Policy::needs_names`].
+    pub fn needs_names(&self) -> bool {
+        self.0.iter().any(Statement::needs_names)
+    }
+}
