@@ -2,10 +2,10 @@
 
 import { Button, Icon, Name } from './components/basics.js';
 import { Empty, Failure } from './components/states.js';
-import { call, isConnected } from './lib/api.js';
+import { call, isConnected, signOut } from './lib/api.js';
 import { html, useEffect, useErrorBoundary, useRef, useState, useStore } from './lib/preact.js';
 import { linkTo, route } from './lib/router.js';
-import { endSession, managesTenant, me } from './lib/session.js';
+import { managesTenant, me } from './lib/session.js';
 import { theme, toggleTheme } from './lib/theme.js';
 import { Audit } from './views/audit.js';
 import { Files } from './views/files.js';
@@ -79,8 +79,8 @@ const Boundary = ({ children }) => {
 const Brand = () => html`<a class="brand" href="#/"><img src="console/logo.svg" alt="" />Haystore</a>`;
 
 /** @type {() => void} */
-function signOut() {
-  endSession();
+function leave() {
+  signOut();
   // The next user starts at their own home view.
   location.replace('#/');
 }
@@ -98,7 +98,7 @@ const Account = () => {
         <small>${role}${access === 'read' && ', read-only'}</small>
       </div>
       <${Button} kind="quiet" small icon=${isDark ? 'sun' : 'moon'} label=${themeLabel} onClick=${toggleTheme} />
-      <${Button} kind="quiet" small icon="log-out" label="Sign out" onClick=${signOut} />
+      <${Button} kind="quiet" small icon="log-out" label="Sign out" onClick=${leave} />
     </div>
   `;
 };

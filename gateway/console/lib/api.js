@@ -1,6 +1,14 @@
 // The client of the public HTTP API. The type checker derives `Api` from docs/openapi.json.
 
-import { credentialsOf, endSession, isRotating, saveCredentials, savedCredentials, session } from './session.js';
+import {
+  credentialsOf,
+  endSession,
+  isRotating,
+  saveCredentials,
+  savedCredentials,
+  session,
+  signOutReason,
+} from './session.js';
 import { BASE } from './storage.js';
 import { Store } from './store.js';
 
@@ -11,6 +19,8 @@ const READ_TIMEOUT_MS = 30_000;
 export const ANONYMOUS = 'none';
 
 export const SIGN_IN_ENDED = 'Your sign-in has expired or was revoked. Sign in again.';
+
+const NOT_REVOKED = 'You have signed out here, but the sign-in could not be revoked at the issuer.';
 
 /** @typedef {import('./session.js').Credentials} Credentials */
 
@@ -100,6 +110,7 @@ async function renew(credentials, ticket) {
   try {
     Object.assign(credentials, credentialsOf(await call('POST sso/token', { token: ticket })));
   } catch (error) {
+    // After an outage, the next request tries the same ticket again.
     if (!(error instanceof ApiError && error.status === 401)) throw error;
     // The issuer has ended its session. This one ends when the gateway rejects the token.
     if (renewal) renewal.ticket = null;
@@ -123,6 +134,26 @@ export async function tokenOf(credentials) {
     else renewed.catch(() => {});
   }
   return credentials.token;
+}
+
+/**
+ * Ends the session at once, and then asks the issuer to revoke its renewal.
+ * @returns {Promise<void>}
+ */
+export async function signOut() {
+  const credentials = session.value;
+  endSession();
+  if (!credentials) return;
+  // A renewal in progress replaces the ticket.
+  await renewals.get(credentials)?.catch(() => {});
+  const ticket = credentials.renewal?.ticket;
+  if (!ticket) return;
+  delete credentials.renewal;
+  const problem = await call('POST sso/logout', { token: ticket }).then(
+    ({ revoked }) => (revoked ? '' : 'The issuer offers no revocation.'),
+    messageOf,
+  );
+  if (problem && !session.value) signOutReason.set(`${NOT_REVOKED} ${problem}`);
 }
 
 /**

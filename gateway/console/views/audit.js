@@ -10,7 +10,16 @@ import { formatTime } from '../lib/format.js';
 import { html, useState } from '../lib/preact.js';
 import { refresh, usePages, useQuery, useSettled } from '../lib/query.js';
 import { me } from '../lib/session.js';
-import { CATEGORIES, OUTCOMES, RecordDialog, actionOf, actorOf, outcomeOf, tenantOf } from './account/audit-record.js';
+import {
+  CATEGORIES,
+  OUTCOMES,
+  RecordDialog,
+  actionOf,
+  actorOf,
+  filterLabelOf,
+  outcomeOf,
+  tenantOf,
+} from './account/audit-record.js';
 import { useTenant } from './account/tenant-picker.js';
 
 const PAGE_SIZE = 50;
@@ -83,7 +92,7 @@ async function loadActions(signal) {
   const { components } = await (await send('GET openapi.json', { signal })).json();
   /** @type {Api.Action[]} */
   const actions = components.schemas.Action.enum;
-  return Object.fromEntries(actions.sort().map((action) => [action, actionOf({ action })]));
+  return Object.fromEntries(actions.sort().map((action) => [action, filterLabelOf(action)]));
 }
 
 /** @type {(props: { filters: Filters, onChange: (filters: Filters) => void }) => View} */

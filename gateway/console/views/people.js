@@ -12,7 +12,14 @@ import { html } from '../lib/preact.js';
 import { usePages } from '../lib/query.js';
 import { CreateKeyDialog } from './account/create-key.js';
 import { useTenant } from './account/tenant-picker.js';
-import { AddGroupDialog, AddUserDialog, DeleteDialog, RoleDialog } from './people/change.js';
+import {
+  AddGroupDialog,
+  AddUserDialog,
+  DeleteDialog,
+  DisableDialog,
+  EnableDialog,
+  RoleDialog,
+} from './people/change.js';
 import { DetailsDialog } from './people/details.js';
 import { ICONS, isSelf } from './people/principals.js';
 import { IconLabel } from './share/parts.js';
@@ -30,7 +37,7 @@ const nameCell = (who) => html`
     <button type="button" class="record-link line" onClick=${show(DetailsDialog, { who })}>
       <${IconLabel} icon=${ICONS[who.kind]} text=${who.name} />
     </button>
-    ${isSelf(who) && html`<${Badge} tone="info">You<//>`}
+    ${isSelf(who) && html`<${Badge} tone="info">You<//>`} ${who.disabled && html`<${Badge} tone="warn">Disabled<//>`}
   </div>
 `;
 
@@ -43,6 +50,8 @@ function actionsCell(who) {
     { text: 'Access', icon: 'folder', run: show(DetailsDialog, { who, first: 'Access' }) },
     isUser && { text: 'Create key', icon: 'key-round', run: show(CreateKeyDialog, { tenant: who.tenant, who }) },
     isUser && isOther && { text: 'Change role', icon: 'shield', run: show(RoleDialog, { who }) },
+    isUser && isOther && !who.disabled && { text: 'Disable', icon: 'ban', run: show(DisableDialog, { who }) },
+    Boolean(who.disabled) && { text: 'Enable', icon: 'circle-check', run: show(EnableDialog, { who }) },
     isOther && { text: 'Delete', icon: 'trash', danger: true, run: show(DeleteDialog, { who }) },
   ];
   return html`<${Menu} label="Actions for ${visible(who.name)}" items=${items} />`;

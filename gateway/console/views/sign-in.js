@@ -11,21 +11,23 @@ import { finishSso, hasAnswer, startSso } from '../lib/sso.js';
 
 const REJECTED = 'The server does not accept this token. It may have expired or been revoked.';
 
+/** @typedef {{ subject: string, refusal: string }} Unknown A user whom the issuer knows, and the store does not. */
+
 /**
- * Starts a session, and returns whether the server accepts the token.
+ * Starts a session, or returns why the server rejects the token.
  * @param {import('../lib/session.js').Credentials} credentials
- * @returns {Promise<boolean>}
+ * @returns {Promise<string | null>}
  */
 async function signIn(credentials) {
   try {
     const me = await call('GET whoami', { token: await tokenOf(credentials) });
     // Not a copy, because a renewal may be in progress.
     startSession(Object.assign(credentials, { me }));
-    return true;
+    return null;
   } catch (error) {
     if (!(error instanceof ApiError && error.status === 401)) throw error;
     endSession();
-    return false;
+    return messageOf(error);
   }
 }
 
@@ -36,12 +38,12 @@ async function signIn(credentials) {
 async function signInWithToken(text) {
   const token = /token\s*=\s*"([^"]*)"/.exec(text)?.[1] ?? text.trim();
   if (!/^[\x21-\x7e]+$/.test(token)) throw new Error('A token has no spaces or special characters.');
-  if (!(await signIn({ token }))) throw new Error(REJECTED);
+  if (await signIn({ token })) throw new Error(REJECTED);
 }
 
 /**
  * Continues after a redirect from the issuer, or a reload.
- * @param {(subject: string) => void} onUnknownUser
+ * @param {(user: Unknown) => void} onUnknownUser
  * @returns {Promise<void>}
  */
 async function resume(onUnknownUser) {
@@ -49,17 +51,19 @@ async function resume(onUnknownUser) {
   // The Back button leads to the issuer, which answers again although the user is signed in.
   const issued = hasAnswer() && (await finishSso().catch((error) => (saved ? null : Promise.reject(error))));
   if (issued) {
-    if (!(await signIn(credentialsOf(issued)))) onUnknownUser(issued.subject);
-  } else if (saved && !(await signIn(saved))) {
+    const refusal = await signIn(credentialsOf(issued));
+    if (refusal) onUnknownUser({ subject: issued.subject, refusal });
+  } else if (saved && (await signIn(saved))) {
     throw new Error(saved.renewal ? SIGN_IN_ENDED : REJECTED);
   }
 }
 
-/** @type {(props: { subject: string }) => View} */
-const UnknownUser = ({ subject }) => html`
+/** @type {(props: Unknown) => View} */
+const UnknownUser = ({ subject, refusal }) => html`
   <${Notice} tone="warn"
     >You have no user here yet. Send this subject to your administrator, who adds it under People.<//
   >
+  <p class="muted"><${Name} text=${refusal} wrap /></p>
   <${CopyField} label="Your subject" value=${subject} />
   <${Toasts} />
 `;
@@ -69,7 +73,7 @@ export const SignIn = () => {
   const reason = useStore(signOutReason);
   const [isLoading, setLoading] = useState(true);
   const [hasSso, setHasSso] = useState(false);
-  const [subject, setSubject] = useState('');
+  const [unknown, setUnknown] = useState(/** @type {Unknown | null} */ (null));
   const [state, setState] = useState({ busy: '', error: '' });
   const input = useRef(/** @type {HTMLInputElement | null} */ (null));
 
@@ -81,7 +85,7 @@ export const SignIn = () => {
   useEffect(() => {
     document.title = 'Sign in · Haystore';
     const status = call('GET sso', { token: ANONYMOUS }).then(({ issuer }) => setHasSso(Boolean(issuer)));
-    Promise.allSettled([status, attempt('', resume(setSubject))]).then(() => setLoading(false));
+    Promise.allSettled([status, attempt('', resume(setUnknown))]).then(() => setLoading(false));
   }, []);
   useEffect(() => (document.getElementById('sso') ?? input.current)?.focus(), [isLoading]);
   if (isLoading) return html`<main class="sign-in"><${Loading} /></main>`;
@@ -104,7 +108,7 @@ export const SignIn = () => {
         <h1>Sign in</h1>
         ${reason && !state.error && html`<${Notice} tone="warn">${reason}<//>`}
         ${state.error && html`<${Notice} tone="bad"><${Name} text=${state.error} wrap /><//>`}
-        ${subject && html`<${UnknownUser} subject=${subject} />`} ${hasSso && sso}
+        ${unknown && html`<${UnknownUser} ...${unknown} />`} ${hasSso && sso}
         <${Field} label="Token" hint="It is kept in this tab until you sign out or close the tab.">
           <input ref=${input} name="token" type="password" required autocomplete="current-password" />
         <//>

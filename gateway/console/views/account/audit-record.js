@@ -34,9 +34,25 @@ export const CATEGORIES = {
 /** @type {(text: string) => View} */
 const muted = (text) => html`<span class="muted">${text}</span>`;
 
-/** @type {(record: Pick<Api.Record, 'action'>) => string} */
-export const actionOf = ({ action }) =>
-  action ? (ACTIONS[action] ?? capitalize(action.replaceAll('_', ' '))) : 'Unreadable record';
+/** @type {(action: Api.Action) => string} */
+const labelOf = (action) => ACTIONS[action] ?? capitalize(action.replaceAll('_', ' '));
+
+/**
+ * The label of an action in the filter. Two actions cover several kinds of record.
+ * @type {(action: Api.Action) => string}
+ */
+export function filterLabelOf(action) {
+  if (action === 'set_role') return 'Set role, disable or enable';
+  return action === 'create_key' ? 'Create key or S3 session' : labelOf(action);
+}
+
+/** @type {(record: Api.Record) => string} */
+export function actionOf({ action, detail, stream }) {
+  if (action === 'set_role' && detail === 'disabled') return 'Disable user';
+  if (action === 'set_role' && detail === 'enabled') return 'Enable user';
+  if (action === 'create_key' && stream === 'guests') return 'Create S3 session';
+  return action ? labelOf(action) : 'Unreadable record';
+}
 
 /** @type {(record: Api.Record) => View} */
 export function outcomeOf({ outcome, count = 1 }) {

@@ -1,4 +1,4 @@
-// The dialogs that add and delete users and groups, and change a role.
+// The dialogs that add and delete users and groups, and change a user's role or state.
 
 import { Field, Name, Notice } from '../../components/basics.js';
 import { Dialog, openDialog } from '../../components/dialog.js';
@@ -85,8 +85,34 @@ export const RoleDialog = ({ who: { tenant, name, role } }) => {
   `;
 };
 
+/** @type {(props: { who: Principal }) => View} */
+export const DisableDialog = ({ who: { tenant, name } }) => {
+  const disable = async () => {
+    await call('POST users/{name}/disable', { params: { name }, query: { tenant } });
+    toast(`Disabled ${name}.`);
+  };
+  return html`
+    <${Dialog} title=${html`Disable <${Name} text=${name} />`} submit="Disable user" danger onSubmit=${disable}>
+      <p>The user's keys, sign-ins and links stop working until you enable the user again.</p>
+    <//>
+  `;
+};
+
+/** @type {(props: { who: Principal }) => View} */
+export const EnableDialog = ({ who: { tenant, name } }) => {
+  const enable = async () => {
+    await call('POST users/{name}/enable', { params: { name }, query: { tenant } });
+    toast(`Enabled ${name}.`);
+  };
+  return html`
+    <${Dialog} title=${html`Enable <${Name} text=${name} />`} submit="Enable user" onSubmit=${enable}>
+      <p>The user's keys, sign-ins and links work again, unless they have expired.</p>
+    <//>
+  `;
+};
+
 const CONSEQUENCES = {
-  user: "The user's keys, single sign-on and permissions stop working immediately. Their files remain.",
+  user: "The user's keys, single sign-on and permissions stop working immediately. Their files remain. If a rule admits the user, the next sign-in creates a new one; disable the user to prevent that.",
   group: 'Its members remain, but lose the access that this group gave them.',
 };
 

@@ -7,7 +7,13 @@ import { me, session } from '../../lib/session.js';
 
 /**
  * A user or a group.
- * @typedef {{ tenant: string, kind: 'user' | 'group', name: string, role?: Api.Role, created?: string | null }} Principal
+ * @typedef {object} Principal
+ * @property {string} tenant
+ * @property {'user' | 'group'} kind
+ * @property {string} name
+ * @property {Api.Role} [role]
+ * @property {boolean} [disabled]
+ * @property {string | null} [created]
  */
 
 /** A page of this size holds all of a tenant's users, groups or keys. */

@@ -60,9 +60,24 @@ async fn console_sets_up_a_colleague_who_previews_files() {
 
     let carol = api.with_token(Some(&token));
     carol.send(Method::GET, "/api/nfs/permissions?tenant=default", &[], "").await.refused(403, "forbidden");
+    disable_and_enable(&browser, &url, &carol).await;
     switch_to(&browser, &carol).await;
     check_previews(&browser, &url, &carol).await;
     assert_no_browser_errors(&browser).await;
+}
+
+async fn disable_and_enable(browser: &Browser, url: &str, carol: &Api) {
+    choose_action(browser, "carol", "Disable").await;
+    submit(browser, "Disable user").await;
+    browser.shows_in("tr", &["carol", "Disabled"]).await;
+    carol.get("team/0.csv").await.refused(403, "forbidden");
+    choose_action(browser, "carol", "Enable").await;
+    submit(browser, "Enable user").await;
+    carol.get("team/0.csv").await.ok();
+
+    browser.open(&format!("{url}/ui/#/audit/acme")).await;
+    browser.shows_in("tr", &["Disable user", "carol"]).await;
+    browser.shows_in("tr", &["Enable user", "carol"]).await;
 }
 
 async fn check_previews(browser: &Browser, url: &str, api: &Api) {

@@ -21,6 +21,26 @@ const EXPIRE: &str = "return import(new URL('console/lib/session.js', location.h
     Object.assign(session.value.renewal, { dueMs: 0, expiresMs: 0 });
 })";
 
+/// Fails renewals with 503 and with a network error, and then lets one through. Returns each status.
+const RENEW_DURING_OUTAGE: &str = "async () => {
+    const original = fetch;
+    const statuses = [];
+    const unavailable = async () => Response.json({ error: { code: 'unavailable' } }, { status: 503 });
+    for (const renew of [unavailable, () => Promise.reject(new TypeError()), original]) {
+        window.fetch = (url, init) => (String(url).includes('sso/token') ? renew : original)(url, init);
+        statuses.push((await send('GET whoami').catch((error) => error)).status);
+    }
+    return statuses;
+}";
+
+/// Makes the next sign-out fail to reach the gateway, and keeps its `Authorization` header.
+const FAIL_LOGOUT: &str = "const original = fetch;
+    window.fetch = async (url, init) => {
+        if (!String(url).includes('sso/logout')) return original(url, init);
+        window.logout = init.headers.get('Authorization');
+        throw new TypeError();
+    }";
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn console_new_user_signs_in_restores_a_version_and_revokes_a_link() {
     let (_permit, dir, proxy) = (cluster_permit().await, tempfile::tempdir().unwrap(), free_address());
@@ -34,7 +54,14 @@ async fn console_new_user_signs_in_restores_a_version_and_revokes_a_link() {
         .send(Method::POST, &format!("/register?client_id=hay&redirect_uris={url}/ui/"), &[], "")
         .await
         .ok();
-    let args = vec![format!("--sso-issuer={issuer}"), "--sso-client-id=hay".to_owned()];
+    let rules = dir.path().join("rules.toml");
+    let rule = format!("[[rule]]\nrole='staff'\nissuer='{issuer}'\ntenant='default'\nclaims.sub='id-dave'");
+    std::fs::write(&rules, rule).unwrap();
+    let args = vec![
+        format!("--sso-issuer={issuer}"),
+        "--sso-client-id=hay".to_owned(),
+        format!("--oidc-rules-file={}", rules.display()),
+    ];
     let server = Server::start_with(StartOptions { args, ..StartOptions::default() });
     let location = format!("proxy_pass {}/; proxy_set_header X-Forwarded-Prefix /store;", server.url());
     let _nginx = start_nginx(
@@ -56,6 +83,7 @@ async fn console_new_user_signs_in_restores_a_version_and_revokes_a_link() {
     browser.fill("User name", "carol").await;
     browser.press("Log in").await;
     let subject = browser.value_of("Your subject").await;
+    browser.shows_in("form", &["\"staff\"", "\"sub\""]).await;
 
     sign_in(&browser, &admin).await;
     add_user(&browser, &subject).await;
@@ -89,8 +117,26 @@ async fn console_new_user_signs_in_restores_a_version_and_revokes_a_link() {
     browser.run("location.hash = '#/trash'").await;
     browser.shows("Your sign-in has expired").await;
 
+    renew_and_sign_out(&browser).await;
     sign_in_to_the_command_line(&browser, &url).await;
     assert_no_browser_errors(&browser).await;
+}
+
+async fn renew_and_sign_out(browser: &Browser) {
+    browser.press(SSO).await;
+    browser.shows_in(".account", &["carol"]).await;
+    browser.run("return import(new URL('console/lib/api.js', location.href)).then((api) => { window.send = api.send })").await;
+    // In one script, so that no request of the view renews the token first.
+    let statuses = browser.run(&format!("{EXPIRE}.then({RENEW_DURING_OUTAGE})")).await;
+    assert_eq!(statuses, json!([503, 0, 200]));
+
+    let latest = browser.run("return 'Bearer ' + JSON.parse(sessionStorage['store/renewal']).ticket").await;
+    browser.run(FAIL_LOGOUT).await;
+    browser.press("Sign out").await;
+    browser.shows("could not be revoked").await;
+    assert_eq!(browser.run("return window.logout").await, latest);
+    let saved = "return sessionStorage['store/token'] ?? sessionStorage['store/renewal']";
+    assert_eq!(browser.run(saved).await, json!(null));
 }
 
 async fn add_user(browser: &Browser, subject: &str) {
