@@ -234,10 +234,15 @@ class Rendering(unittest.TestCase):
     def test_single_sign_on_has_its_own_issuer_and_rules(self) -> None:
         sso = "sso.issuer=https://127.0.0.1:5556,sso.clientId=hay,sso.existingSecret=dex,sso.scopes={email,groups}"
         rule = "sso.rules[0].role=staff,sso.rules[0].tenant=acme,sso.rules[0].claims.groups=staff"
-        objects = render(HA, OIDC, sso, rule)
+        objects = render(HA, OIDC, sso, rule, "oidc.rules[0].max_duration=1h30m,sso.linkMaxIdle=30d")
         rules = tomllib.loads(objects["ConfigMap/oidc-rules"]["data"]["rules.toml"])["rule"]
         self.assertEqual([rule["issuer"][-4:] for rule in rules], ["6443", "5556"])
-        for flag in "client-id=hay", "scopes=email,groups", "client-secret-file=/oidc/client-secret":
+        self.assertEqual([rule.get("max_duration") for rule in rules], ["1h30m", None])
+        for parent, name in ("oidc.rules[0]", "max_duration"), ("sso", "linkMaxIdle"):
+            with self.assertRaisesRegex(Refused, name):
+                render(OIDC, sso, f"{parent}.{name}=0s")
+        flags = "client-id=hay", "link-max-idle=30d", "scopes=email,groups", "client-secret-file=/oidc/client-secret"
+        for flag in flags:
             self.assertIn(f"--sso-{flag}", pod(objects["Deployment/gateway"])["containers"][0]["command"])
         with self.assertRaisesRegex(Refused, "both sso.issuer and sso.clientId"):
             render(rule)

@@ -149,7 +149,7 @@ oidc:
   audience: haystore
   # Whether the issuer is this cluster's API server. The gateways then get its CA and a token to fetch its keys.
   inCluster: false
-  # Each has `role`, `claims`, `tenant` and optionally `groups`.
+  # Each has `role`, `claims`, `tenant` and optionally `groups` and `max_duration` (15m to 12h).
   rules: []
 
 # Single sign-on for the console and `hay login`: see docs/single-sign-on.md. Applies to both modes.
@@ -160,6 +160,8 @@ sso:
   existingSecret: ""
   # Empty for those of profile, email and offline_access that the issuer lists.
   scopes: []
+  # Refuses the links of a user who has not signed in for this long, such as 30d. Empty for no limit.
+  linkMaxIdle: ""
   # As in oidc.rules.
   rules: []
 

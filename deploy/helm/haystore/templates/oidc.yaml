@@ -29,6 +29,9 @@
 {{- with $sso.scopes }}
 {{- include "haystore.add" (list $c "command" (print "--sso-scopes=" (join "," .))) }}
 {{- end }}
+{{- with $sso.linkMaxIdle }}
+{{- include "haystore.add" (list $c "command" (print "--sso-link-max-idle=" .)) }}
+{{- end }}
 {{- with $sso.existingSecret }}
 {{- $sources = append $sources (dict "secret" (dict "name" . "items" (list (dict "key" "client-secret" "path" "client-secret" "mode" 0440)))) }}
 {{- include "haystore.add" (list $c "command" "--sso-client-secret-file=/oidc/client-secret") }}
