@@ -13,6 +13,7 @@ mod applications;
 mod entries;
 mod limits;
 mod open_files;
+mod ownership;
 mod public_links;
 mod s3;
 mod undo;
@@ -41,7 +42,7 @@ use crate::{admin, offline};
 const CREATED_MS: u64 = 1_700_000_000_000;
 const DAY_MS: u64 = 24 * 3_600_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
-const NEWEST: &str = "stores-15";
+const NEWEST: &str = "stores-16";
 const ENGINES: [&str; 3] = ["rocksdb", "leveldb", "memory"];
 /// The master key that wraps the stores' secrets.
 const MASTER_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
@@ -389,6 +390,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     applications::fill(store, "2026").await;
     entries::fill(store, "2026").await;
     open_files::fill(store, "2026").await;
+    ownership::fill(store, "2026").await;
     public_links::fill(store, "2026").await;
     limits::fill(store, "2026").await;
 
@@ -407,6 +409,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     applications::fill(store, "2027").await;
     entries::fill(store, "2027").await;
     open_files::fill(store, "2027").await;
+    ownership::fill(store, "2027").await;
     public_links::fill(store, "2027").await;
     limits::fill(store, "2027").await;
 
@@ -644,6 +647,7 @@ async fn open(packed: &Path, engine: &str) {
         }
         limits::assert_kept(&store, unexpired).await;
         open_files::assert_usable(&store, unexpired).await;
+        ownership::assert_usable(&store, &["2026", "2027"]).await;
         continue_using(&store).await;
         let verify = AuditCommand::Verify { tenant: None, heads: Vec::new() };
         let verified = admin::audit::run(verify, store.server.context()).await.unwrap();
@@ -668,6 +672,7 @@ async fn open(packed: &Path, engine: &str) {
     applications::assert_usable(&store, true).await;
     public_links::assert_usable(&store, &["2026"]).await;
     limits::assert_kept(&store, &["2026"]).await;
+    ownership::assert_usable(&store, &["2026"]).await;
     store.server.stop().await;
 }
 

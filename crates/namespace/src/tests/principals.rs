@@ -317,7 +317,12 @@ fn add_many_groups(rows: &mut MemoryRows, group_count: u128, is_cyclic: bool) {
     let group_ids = (1..=group_count).map(|group_number| PrincipalId::from_random(group_number << 32));
     let group_ids: Vec<_> = group_ids.chain([principal_id(3)]).collect();
     for id in &group_ids {
-        let row = PrincipalRow { name: id.to_string(), created_ms: 0, kind: PrincipalKind::Group };
+        let row = PrincipalRow {
+            name: id.to_string(),
+            created_ms: 0,
+            kind: PrincipalKind::Group,
+            is_disabled: false,
+        };
         rows.insert(principal(tenant_id(1), *id), row.encode());
         // Each member is (principal, whether it is a group).
         let members: Vec<_> = match is_cyclic {

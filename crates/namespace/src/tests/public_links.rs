@@ -81,7 +81,7 @@ fn pages_continue_among_links_of_one_instant() {
     repeat(&mut world, PUBLIC_LINKS_PAGE_MAX, tenant_id(1), None);
     let page = |after| {
         let query = PublicLinkQuery { selector: PublicLinkSelector::All, after };
-        list(&world.rows, Caller::new(token(1), None), &query).unwrap()
+        list(&world.rows, Caller::new(token(1), None), &query, None).unwrap()
     };
     let first = page(None);
     let last = page(first.next);

@@ -5,6 +5,8 @@
 //! The last argument of the namespace helpers, such as `create` and `join`, only seeds unique ids. The flag
 //! of `delete` means recursive.
 
+mod ownership;
+
 use hay_common::audit::{Action as AuditAction, CLUSTER, Stream};
 use hay_permissions::Relation;
 

@@ -67,6 +67,8 @@ async fn only_valid_tokens_yield_an_identity() {
         let token = issuer.sign(&with_field(&head, "typ", json!(typ)), &claims);
         assert_eq!(issuers.verify(&token).await, Ok(Some((identity_hash, expires_ms))), "{typ}");
     }
+    let without_kid = issuer.sign(&with_field(&head, "kid", Value::Null), &claims);
+    assert_eq!(issuers.verify(&without_kid).await, Ok(Some((identity_hash, expires_ms))));
     assert_eq!(issuers.verify("hay_0123").await, Ok(None), "an API key is not an external token");
 
     for (name, bad) in [
@@ -97,7 +99,6 @@ async fn only_valid_tokens_yield_an_identity() {
         ("alg", json!("none")),
         ("alg", Value::Null),
         ("kid", json!("another")),
-        ("kid", Value::Null),
         ("typ", json!("logout+jwt")),
         ("typ", json!("application/logout+jwt")),
         ("typ", json!("text/at+jwt")),

@@ -6,7 +6,7 @@ use hay_metadata::tenants::Change;
 
 use super::s3_buckets::check_spaced;
 use super::*;
-use crate::schema::events::{self, Checkpoint, CursorRow, RulesRow, StoredRule, TargetRow};
+use crate::schema::events::{self, Checkpoint, CursorRow, RuleOwner, RulesRow, StoredRule, TargetRow};
 
 const RULE: &str = "016e 0174 010161 010165 0170 0173";
 
@@ -15,7 +15,7 @@ fn rule() -> EventRule {
     EventRule { name, target, arn: Some(arn), events: vec![event], prefix, suffix }
 }
 
-fn check_bytes(value: &impl serde::Serialize, expected: &str) {
+pub(super) fn check_bytes(value: &impl serde::Serialize, expected: &str) {
     assert_eq!(hex(&postcard::to_allocvec(value).unwrap()), expected.replace(' ', ""));
 }
 
@@ -28,8 +28,13 @@ fn golden_webhook_rows() {
     let target =
         TargetRow { name, url, audience, batch_events: 2, salt: 3, incarnation: Some(4), epoch_ms: 5 };
     check_spaced(target, &format!("01 0174 0175 010110{T} 02 03 0104 05"));
-    let rules = vec![StoredRule { directory: "d".into(), rule: rule(), after: 2, until: Some(3) }];
-    check_spaced(RulesRow { rules }, &format!("01 01 0164 {RULE} 02 0103"));
+    let stored = |owner| StoredRule { directory: "d".into(), rule: rule(), after: 2, until: Some(3), owner };
+    check_spaced(RulesRow { rules: vec![stored(None)] }, &format!("01 01 0164 {RULE} 02 0103"));
+    let owner = RuleOwner { tenant: tenant(), user: Some(sample_id(PrincipalId::from_random)) };
+    check_spaced(
+        RulesRow { rules: vec![stored(None), stored(Some(owner))] },
+        &format!("02 02 0164 {RULE} 02 0103 0164 {RULE} 02 0103 02 00 01 10{T} 0110{M}"),
+    );
     let status = DeliveryStatus { waiting_ms: Some(4), problem: Some("p".into()), lost_changes: 5 };
     check_spaced(
         CursorRow { tree: tenant(), position: 2, lost_until: 3, status },

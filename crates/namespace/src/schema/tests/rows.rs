@@ -48,9 +48,15 @@ fn golden_values() {
     check(TokenRow { is_suspended: true, ..row }, &format!("0210{M}10{T}0001000001"));
     let row = TokenRow { access: Access::Read, user: Some(Role::Manager), ends_ms: Some(300), ..row };
     check(row, &format!("0210{M}10{T}0000010101ac0200"));
-    let row = PrincipalRow { name: "a".into(), created_ms: 300, kind: PrincipalKind::User(Role::Member) };
-    check(row, "010161ac020000");
-    check(PrincipalRow { name: "a".into(), created_ms: 5, kind: PrincipalKind::Group }, "0101610501");
+    let row = PrincipalRow {
+        name: "a".into(),
+        created_ms: 300,
+        kind: PrincipalKind::User(Role::Member),
+        is_disabled: false,
+    };
+    check(row.clone(), "010161ac020000");
+    check(PrincipalRow { is_disabled: true, ..row.clone() }, "020161ac02000001");
+    check(PrincipalRow { created_ms: 5, kind: PrincipalKind::Group, ..row }, "0101610501");
     check(PrincipalNameRow { principal: sample_id(PrincipalId::from_random) }, &format!("0110{M}"));
     let identity = Identity { issuer: "i".into(), subject: "s".into() };
     let row =

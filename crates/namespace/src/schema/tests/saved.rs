@@ -6,6 +6,7 @@ use hay_metadata::undo::{Existing, SavedKind, SavedList, Source, Totals, UndoOp,
 use super::s3_buckets::check_spaced;
 use super::*;
 use crate::model::undo_suite::{restore, snapshot, step};
+use crate::schema::moves::{self, MoveNumberRow, MoveRow, MovesRow};
 use crate::schema::saved::{self, Capture, SavedStateRow, SetNameRow, SetRow, Task, TaskRow};
 
 #[test]
@@ -54,8 +55,12 @@ fn golden_saved_rows() {
             deleting: Some(sample_id(EntryId::from_random)),
             policies: vec![("b".into(), Encryption::Tenant)],
             restores: vec![(7, b"c".into())],
+            directories: Vec::new(),
         };
-        check_spaced(set, &format!("01 04 {bytes} 0161 05 0106 010203 0110{M} 01016202 01070163"));
+        let fields = format!("04 {bytes} 0161 05 0106 010203 0110{M} 01016202 01070163");
+        check_spaced(set.clone(), &format!("01 {fields}"));
+        let directories = vec![sample_id(EntryId::from_random)];
+        check_spaced(SetRow { directories, ..set }, &format!("02 {fields} 0110{M}"));
     }
     check_spaced(SetNameRow { id: 4 }, "01 04");
     check_spaced(TaskRow { next: b"a".into() }, "01 0161");
@@ -78,4 +83,19 @@ fn golden_undo_commands() {
     }
     let op = Op::SweepSaved { tenant: tenant(), tasks: vec![Task { due_ms: 2, id: 3 }], entries: 4 };
     check_spaced(Proposal { wall_ms: 5, op }, &format!("01 05 24 10{T} 010203 04"));
+}
+
+#[test]
+fn golden_directory_moves() {
+    let id = sample_id(EntryId::from_random);
+    assert_eq!(hex(&moves::state(tenant())), format!("b7{T}00"));
+    assert_eq!(hex(&moves::of_directory(tenant(), id)), format!("b7{T}01{M}"));
+    assert_eq!(hex(&moves::numbered(tenant(), 3)), format!("b7{T}020000000000000003"));
+    check_spaced(MovesRow { last: 4, last_set: 3, forgotten_set: 2 }, "01 04 03 02");
+    check_spaced(
+        MoveRow { number: 4, last_set: 3, path: "a/".into(), directories: vec![id] },
+        &format!("01 04 03 02612f 0110{M}"),
+    );
+    check_spaced(MoveNumberRow(id), &format!("01 10{M}"));
+    assert_eq!(hex(saved::convert_id(id, 1).as_bytes()), "2222222222234222a222222222222222");
 }

@@ -391,14 +391,7 @@ pub fn check_invariants(engine: &dyn Engine) -> Counters {
         rows_of::<PendingRenamesRow>(&all_rows, Family::PendingRenames).len(),
         "the tenants' flags disagree with the pending rename rows"
     );
-    for (key, token) in rows_of::<TokenRow>(&all_rows, Family::Token) {
-        let tenant = all_rows.get(&keys::tenant(token.tenant)).map(|row| TenantRow::decode(row).unwrap());
-        let is_suspended = tenant.map(|row| row.suspended_ms.is_some());
-        assert_eq!(is_suspended, Some(token.is_suspended), "suspension flag of token {key:?}");
-        let user = all_rows.get(&principals::principal(token.tenant, token.principal));
-        let user = user.map(|row| PrincipalRow::decode(row).unwrap().kind);
-        assert_eq!(token.user.map(PrincipalKind::User), user, "a token's role differs from its user's");
-    }
+    principal_suite::audit_tokens(&all_rows);
     let mut access_key_count = 0;
     for (key, row) in rows_of::<KeyRow>(&all_rows, Family::TenantKey) {
         let current_secret = [(row.token, row.id, row.ends_ms)];

@@ -15,6 +15,29 @@ use super::*;
 use crate::access::permissions::{Grantee, PermissionChange, SetPermission};
 use crate::features::principals::{PrincipalChange, PrincipalRef};
 use crate::features::tenants::{NewKey, NewSecret};
+use crate::schema::credentials::{CredentialRow, credential};
+
+/// Checks each token row against its tenant and user, or against its credential.
+pub(super) fn audit_tokens(all_rows: &MemoryRows) {
+    let mut credential_count = 0;
+    for (key, token) in rows_of::<TokenRow>(all_rows, Family::Token) {
+        if let Some(own) = token.credential {
+            // Only its parent's row follows the tenant and the user.
+            let row = &all_rows[&credential(token.tenant, token.principal, &own.id)];
+            assert_eq!(keys::token(&CredentialRow::decode(row).unwrap().token), key);
+            credential_count += 1;
+            continue;
+        }
+        let tenant = all_rows.get(&keys::tenant(token.tenant)).map(|row| TenantRow::decode(row).unwrap());
+        let is_suspended = tenant.map(|row| row.suspended_ms.is_some());
+        assert_eq!(is_suspended, Some(token.is_suspended), "suspension flag of token {key:?}");
+        let user = all_rows.get(&principals::principal(token.tenant, token.principal));
+        let user = user.map(|row| PrincipalRow::decode(row).unwrap()).map(|row| (row.kind, row.is_disabled));
+        let copied = token.user.map(|role| (PrincipalKind::User(role), token.is_disabled));
+        assert_eq!(copied, user, "a token's role or state differs from its user's");
+    }
+    assert_eq!(all_rows.range(keys::all(Family::Credential)).count(), credential_count);
+}
 
 pub fn principal_id(principal_number: u8) -> PrincipalId {
     // Shifted above the UUID's version bits.
