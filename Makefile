@@ -56,7 +56,7 @@ test: lint-scripts ## Run the lints and tests that need only Debian, crates.io a
 	python3 -B -m unittest discover --quiet --start-directory scripts/release_check/tests --top-level-directory .
 	@bash scripts/test.sh
 
-test-interop: setup-tests setup-interop ## Test against MinIO, Vault, CockroachDB, S3 clients and Helm, and lint the console, as CI does after make test
+test-interop: setup-tests setup-interop ## Test against MinIO, Vault, CockroachDB, oidc-provider, S3 clients and Helm, and lint the console, as CI does after make test
 	@$(INTEROP) bash scripts/test.sh interop
 
 test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root: test the image and the chart on real nodes [T=SCENARIO]
@@ -100,6 +100,7 @@ setup-tests:
 
 setup-interop:
 	@sh scripts/setup-interop.sh
+	@sh scripts/setup-node-provider.sh
 
 setup-bench:
 	@sh scripts/setup.sh bench

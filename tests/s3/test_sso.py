@@ -14,6 +14,8 @@ from harness import Tenant, native
 from servers import ROOT, hay_binary
 
 SECRET = "a secret+with/odd:characters~%41"
+GROUPS = ["hr", "sales"]
+PROFILE = ".config/hay/profiles/default.toml"
 
 
 @contextmanager
@@ -65,8 +67,8 @@ def start(store):
 
 
 def redeem(store, ticket, code=None, expect=200):
-    """Calls the gateway that did not begin the sign-in."""
-    url, headers = f"{store.native_urls[1]}/api/nfs/sso/token", {"Authorization": f"Bearer {ticket}"}
+    """In a cluster, calls the gateway that did not begin the sign-in."""
+    url, headers = f"{store.native_urls[-1]}/api/nfs/sso/token", {"Authorization": f"Bearer {ticket}"}
     response = requests.post(url, params={"code": code}, headers=headers, timeout=60)
     assert response.status_code == expect, response.text
     return response.json()
@@ -92,9 +94,49 @@ def printed_url(login):
 
 
 def expire(home):
-    profile = home / ".config/hay/profiles/default.toml"
+    profile = home / PROFILE
     text = re.sub(r"_ms = \d+", "_ms = 0", profile.read_text())
     profile.write_text(re.sub("token = .*", 'token = "expired"', text))
+
+
+def log_in(store, home, answer_to):
+    """Runs `hay login`, pastes the answer to its URL, and returns the saved ticket."""
+    with hay(home, "login", "--sso", store.native_url) as login:
+        print(urlencode(answer_to(printed_url(login))), file=login.stdin, flush=True)
+        status, output = result(login)
+    assert status == 0, output
+    return re.search('ticket = "(.*)"', (home / PROFILE).read_text())[1]
+
+
+def log_out(home):
+    with hay(home, "logout") as logout:
+        status, output = result(logout)
+    assert status == 0 and not (home / PROFILE).exists(), output
+    return output
+
+
+def flags_with_groups(issuer, directory):
+    """Flags for a public client, and a rule that reads the claims `tenant` and `groups`."""
+    rule = 'role = "staff", claims.sub = "*", tenant = "{tenant}", groups = ["{groups}"]'
+    (directory / "rules").write_text(f'rule = [{{issuer = "{issuer}", {rule}}}]')
+    return [f"--sso-issuer={issuer}", "--sso-client-id=hay", f"--oidc-rules-file={directory}/rules"]
+
+
+def claims_in_new_tenant(store):
+    """Returns ann's claims in a tenant where each of her groups may read `GROUP/file`."""
+    tenant = Tenant(store)
+    for group in GROUPS:
+        tenant.admin("POST", "groups", json={"tenant": tenant.name, "name": group})
+        tenant.file("PUT", f"{group}/file", data=b"text")
+        grant = {"path": f"/{group}", "to": f"group:{group}", "permission": "viewer"}
+        tenant.native("POST", "permissions", json=grant)
+    return {"sub": "ann", "tenant": tenant.name, "groups": GROUPS}
+
+
+def readable(store, token):
+    """Returns the groups whose file the token reads."""
+    url, headers = f"{store.native_url}/api/nfs/files", {"Authorization": f"Bearer {token}"}
+    return [group for group in GROUPS if requests.get(f"{url}/{group}/file", headers=headers, timeout=60).ok]
 
 
 def test_another_gateway_completes_and_renews_a_sign_in(store):
@@ -134,6 +176,11 @@ def test_commands_share_one_renewal_until_the_issuer_ends_the_session(store, iss
     expire(tmp_path)
     status, output = whoami(tmp_path)
     assert status == 4 and "run `hay login --sso --profile default`" in output, output
+
+
+def test_logout_warns_if_the_issuer_lists_no_revocation_endpoint(store, tmp_path):
+    log_in(store, tmp_path, lambda url: authorize(url, "ann"))
+    assert "the issuer offers no revocation" in log_out(tmp_path)
 
 
 def test_a_pasted_code_of_an_unknown_user_names_the_subject(store, tmp_path):
