@@ -1,10 +1,12 @@
 """AssumeRoleWithWebIdentity, session tokens, and the rules that map claims to a tenant and groups."""
 
 import os
+import re
 import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 from types import SimpleNamespace
 from urllib.parse import quote
 
@@ -15,6 +17,8 @@ from botocore.config import Config
 from harness import SESSION, Tenant, error_code, fails, native
 from issuer import Issuer
 from servers import hay_binary
+from test_access import put_policy, statement
+from test_sessions import allow, audit_record, connect, fill, policy, readable
 from test_signatures import LARGE, SIGNED_TRAILER, chunked
 
 RULE = """
@@ -40,7 +44,8 @@ def issuer(tmp_path_factory):
 def server(new_server, issuer):
     rules = issuer.directory / "rules.toml"
     without_groups = RULE.replace('"pod"', '"idle"').replace("groups =", "#")
-    rules.write_text((RULE + without_groups).replace("ISSUER", issuer.url))
+    longer = RULE.replace('"pod"', '"job"') + 'max_duration = "2h"'
+    rules.write_text((RULE + without_groups + longer).replace("ISSUER", issuer.url))
     with new_server(*issuer.flags, f"--oidc-rules-file={rules}", anonymous=False) as server:
         yield server
         assert not [text for text in ("panicked", "hayt_", "eyJ") if text in server.logs()]
@@ -82,18 +87,6 @@ def manage(tenant, method, path, **options):
     return tenant.admin(method, path, params={"tenant": tenant.name}, **options)
 
 
-def connect(server, credentials, signature="s3v4"):
-    return SESSION.client(
-        "s3",
-        endpoint_url=server.s3_url,
-        verify=server.verify,
-        aws_access_key_id=credentials["AccessKeyId"],
-        aws_secret_access_key=credentials["SecretAccessKey"],
-        aws_session_token=credentials["SessionToken"],
-        config=Config(retries=NO_RETRIES, signature_version=signature),
-    )
-
-
 def user_of(server, token):
     return native(server, token, "GET", "whoami").json()["user"]
 
@@ -106,6 +99,30 @@ def test_boto3_needs_only_a_token_file_a_role_and_an_endpoint(server, tenant, bu
     code = f"import boto3, io; boto3.client('s3').upload_fileobj(io.BytesIO(bytes(9 << 20)), '{bucket}', 'k')"
     subprocess.run([sys.executable, "-c", code], env=environment, check=True)
     assert native(server, token, "GET", f"files/{bucket}/k").content == bytes(9 << 20)
+
+
+@pytest.mark.interop
+def test_object_store_also_needs_an_sts_endpoint_with_https(new_server, issuer, tmp_path):
+    (tmp_path / "rules").write_text(RULE.replace("ISSUER", issuer.url))
+    with new_server(*issuer.flags, f"--oidc-rules-file={tmp_path}/rules", https=True) as server:
+        tenant = Tenant(server)
+        bucket = bucket_of_group(tenant, "pods")
+        (tmp_path / "token").write_text(issuer.token(tenant.name))
+        environment = {
+            "AWS_WEB_IDENTITY_TOKEN_FILE": tmp_path / "token",
+            "AWS_ROLE_ARN": f"arn:aws:iam::{tenant.name}:role/pod",
+            "AWS_REGION": "us-east-1",
+            "AWS_ENDPOINT_URL": server.s3_url,
+            # Without this, object_store sends the token to AWS.
+            "AWS_ENDPOINT_URL_STS": server.s3_url,
+            # Keeps the fallback to instance credentials on loopback.
+            "AWS_METADATA_ENDPOINT": server.s3_url,
+            "SSL_CERT_FILE": server.ca_file,
+        }
+        code = f"import obstore; s = obstore.store.S3Store('{bucket}'); s.put('b', s.get('a').bytes())"
+        tenant.s3.put_object(Bucket=bucket, Key="a", Body=b"data")
+        subprocess.run([sys.executable, "-c", code], env=environment, check=True, timeout=60)
+        assert tenant.get(bucket, "b") == b"data"
 
 
 @pytest.mark.parametrize("signature", ["s3v4", "s3"])
@@ -163,6 +180,70 @@ def test_nothing_outlives_the_identity_token(server, issuer, tenant, token, assu
     native(server, token, "POST", "tokens", json={}, expect=403)
     key = {"tenant": tenant.name, "name": "k", "user": user, "access": "write"}
     native(server, token, "POST", "keys", json=key, expect=403)
+
+
+def test_max_duration_lets_credentials_outlive_the_token(issuer, tenant, bucket, assume):
+    start = int(time.time())
+    token = issuer.token(tenant.name, exp=start + 300)
+    for options, seconds in ({}, 3600), ({"DurationSeconds": 900}, 900), ({"DurationSeconds": 43200}, 7200):
+        end = assume(token, "arn:aws:iam:::role/job", **options)["Expiration"]
+        assert start <= end.timestamp() - seconds <= time.time()
+
+
+def test_policy_only_narrows_the_access_of_a_token(server, tenant, bucket, token, assume):
+    private = fill(tenant, tenant.new_bucket())
+    fill(tenant, bucket)
+    s3 = connect(server, assume(token, Policy=policy(allow("s3:GetObject", "*/in/*"))))
+    assert readable(s3, f"{bucket}/in/a", f"{bucket}/out/a", f"{private}/in/a") == [f"{bucket}/in/a"]
+    with fails("AccessDenied"):
+        s3.put_object(Bucket=bucket, Key="in/a")
+
+
+def test_session_is_audited_and_identified_but_yields_no_other(server, tenant, token, assume):
+    issued, user = assume(token), user_of(server, token)
+    assert user in audit_record(tenant, issued)["principal_name"]
+    sts = connect(server, issued, "v4", "sts")
+    identity = sts.get_caller_identity()
+    assert (identity["Account"], identity["Arn"]) == (tenant.name, f"arn:aws:iam::{tenant.name}:user/{user}")
+    with fails("AccessDenied"):
+        sts.assume_role(RoleArn=ROLE)
+
+
+def test_minio_sdks_may_omit_the_role_and_ask_for_any_duration(server, tenant, bucket, token):
+    base = {"Action": "AssumeRoleWithWebIdentity", "Version": "2011-06-15", "WebIdentityToken": token}
+    for place, more, seconds_max in [
+        ("params", {}, 3600),
+        ("data", {"DurationSeconds": 300, "WebIdentityAccessToken": "opaque"}, 300),
+        ("params", {"DurationSeconds": 604800, "RoleArn": "arn:minio:iam:::role/pod"}, 7200),
+    ]:
+        response = requests.post(server.s3_url, verify=server.verify, **{place: base | more})
+        assert response.ok, response.text
+        issued = dict(re.findall(r"<(\w+)>([^<]+)</", response.text))
+        assert datetime.fromisoformat(issued["Expiration"]).timestamp() <= time.time() + seconds_max
+        connect(server, issued).put_object(Bucket=bucket, Key="k")
+
+
+def test_bucket_policy_denies_a_role_by_its_arn(server, tenant, bucket, token, assume):
+    def deny_reads(operator, arn):
+        condition = {operator: {"aws:PrincipalArn": arn}}
+        put_policy(tenant.s3, bucket, statement("Deny", "*", "s3:GetObject", path, Condition=condition))
+
+    path = f"{fill(tenant, bucket)}/in/a"
+    sessions = [connect(server, assume(token, f"arn:aws:iam:::role/{role}")) for role in ("pod", "job")]
+    for operator, expected, status in ("ArnEquals", [[], [path]], 403), ("ArnNotEquals", [[path], []], 200):
+        deny_reads(operator, f"arn:aws:iam::{tenant.name}:role/pod")
+        assert [readable(s3, path) for s3 in sessions] == expected
+        native(server, token, "GET", f"files/{path}", expect=status)
+    for spelling in [
+        ROLE,
+        "arn:aws:iam:::role/pod",
+        f"arn:minio:iam::{tenant.name}:role/pod",
+        f"arn:aws:iam::{tenant.name}:role/path/pod",
+        f"arn:aws:sts::{tenant.name}:assumed-role/pod/*",
+    ]:
+        with fails("MalformedPolicy") as caught:
+            deny_reads("ArnLike", spelling)
+        assert "arn:aws:iam::TENANT:role/NAME" in str(caught.value)
 
 
 def test_credentials_end_with_their_user_or_tenant(server, tenant, bucket, token, assume):
@@ -224,6 +305,41 @@ def test_groups_follow_the_claims_and_keep_what_a_manager_added(
     assert "pods" in native(server, token, "GET", "whoami", expect=403).text
 
 
+def test_many_groups_and_keycloak_paths(server, issuer, tenant, bucket, assume):
+    staff, berlin = (bucket_of_group(tenant, group) for group in ("idp-staff", "idp-staff%2Fberlin"))
+    for groups, expected in [
+        ([f"{n:036}" for n in range(299)] + ["staff"], {staff}),
+        (["/staff"], {staff}),
+        (["/staff/berlin"], {berlin}),
+        (["/other/staff", "/staff%2Fberlin"], set()),
+        ("/staff", set()),
+    ]:
+        token = issuer.token(tenant.name, groups=groups)
+        listed = connect(server, assume(token)).list_buckets()["Buckets"]
+        assert {item["Name"] for item in listed} == {bucket} | expected
+        assert user_of(server, token).startswith("pod:")
+
+
+def test_refusal_names_the_claim_and_the_rule(server, issuer, tenant, bucket, assume):
+    account = 'claim "/kubernetes.io/serviceaccount/name"'
+    for changes, status, reason in [
+        ({"account": "other"}, 401, f"{account} does not match"),
+        ({"kubernetes.io": {}}, 401, f"lacks the {account}"),
+        # Entra sends one of these in place of too many groups.
+        ({"_claim_names": {"groups": "src1"}}, 403, 'claim "groups" (group overage)'),
+        ({"hasgroups": True}, 403, 'claim "groups" (group overage)'),
+    ]:
+        token = issuer.token(tenant.name, **changes)
+        messages = [str(native(server, token, "GET", "whoami", expect=status).json())]
+        for role in ROLE, "":
+            with fails("AccessDenied") as caught:
+                assume(token, role)
+            messages.append(str(caught.value))
+        for message in messages:
+            assert 'role "pod"' in message and reason in message
+    assert assume(issuer.token(tenant.name, hasgroups=True), "arn:aws:iam:::role/idle")["SessionToken"]
+
+
 def test_concurrent_sign_ins_create_and_audit_one_user(server, issuer, tenant, bucket, assume):
     token = issuer.token(tenant.name, sub="repo:acme/app")
     with ThreadPoolExecutor(8) as pool:
@@ -257,12 +373,12 @@ def test_bad_tokens_are_refused_with_the_reason(issuer, tenant, token, assume):
         (issuer.token(name, key="ca.key"), invalid, "signature"),
         (altered, invalid, "signature"),
         (tenant.token, invalid, "not a JWT"),
-        ("x" * 30_000, "MaxMessageLengthExceeded", "limit"),
+        ("x" * 50_000, "MaxMessageLengthExceeded", "limit"),
         (issuer.token(name, "website"), "AccessDenied", "serviceaccount/name"),
         (issuer.token("absent"), "AccessDenied", "does not exist"),
         (issuer.token(tenant.id), "AccessDenied", "exactly one tenant"),
         (issuer.token([name, "default"]), "AccessDenied", "exactly one tenant"),
-        (issuer.token(name, groups=list(range(300))), "AccessDenied", "groups"),
+        (issuer.token(name, groups=list(range(2001))), "AccessDenied", "more than 2000 groups"),
     ]:
         with fails(code) as caught:
             assume(bad)
@@ -272,7 +388,6 @@ def test_bad_tokens_are_refused_with_the_reason(issuer, tenant, token, assume):
 
 def test_unsupported_parameters_are_refused(server, token, assume):
     for options in [
-        {"Policy": "{}"},
         {"PolicyArns": [{"arn": "arn:aws:iam::aws:policy/ReadOnlyAccess"}]},
         {"ProviderId": "provider"},
         {"DurationSeconds": 899},
@@ -287,7 +402,7 @@ def test_unsupported_parameters_are_refused(server, token, assume):
     valid = {"Action": "AssumeRoleWithWebIdentity", "RoleArn": ROLE, "WebIdentityToken": token}
     for query, form, expected in [
         (valid, {}, "<SessionToken>"),
-        ({"Policy": "{}"}, valid, "ValidationError"),
+        ({"Policy": "{}"}, valid, "MalformedPolicyDocument"),
         ({}, valid | {"Action": "GetSessionToken"}, "InvalidAction"),
     ]:
         assert expected in requests.post(server.s3_url, form, params=query, verify=server.verify).text
@@ -301,6 +416,7 @@ def test_unsupported_parameters_are_refused(server, token, assume):
         ("train*", "*train", "only at their end"),
         ("claims =", "claims = {} #", "tests no claim"),
         ("claims =", "claims.a.b = 'c' #", "nested claim"),
+        ("groups =", "max_duration = '13h' #", "from 15m to 12h"),
         ("idp-", "{a}", "at most one"),
         ('"pod"', '"a:b"', "a role has"),
         ("[[rule]]", RULE + "[[rule]]", "same role"),

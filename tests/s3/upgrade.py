@@ -9,7 +9,7 @@ import shutil
 import subprocess
 import tempfile
 import time
-from contextlib import nullcontext
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 import pytest
@@ -18,11 +18,14 @@ from bench.errors import BenchError
 from bench.processes import free_address
 from bench.servers import minio_s3, start_postgres
 
-from harness import Tenant
+from harness import Tenant, fails
 from servers import ROOT, Server, hay_binary
+from test_sessions import allow, policy, readable, session, sts_of
 from upgrade_load import SEVERAL_CHUNKS_BYTES, SIZES, Balancer, Files, Load
 
 OLD_BINARY = Path(os.environ.get("HAY_OLD_BINARY") or ROOT / ".cache/old-hay").resolve()
+# The state-machine version from which filers apply session policies.
+SESSION_POLICIES_SINCE = 18
 
 
 class OldCluster(Server):
@@ -61,6 +64,20 @@ class OldCluster(Server):
         url = f"http://{self._operations[name]}/readyz?for=reads"
         self.group.wait_for(lambda: requests.get(url, timeout=10).raise_for_status())
         self.hay("wait --healthy")
+
+    @contextmanager
+    def early_gateway(self):
+        """Runs an additional gateway of the new release, outside the load, and yields its S3 URL."""
+        arguments, environment = self._commands["gateway-0"]
+        arguments = list(arguments)
+        addresses = {flag: free_address() for flag in ("--http", "--s3", "--operations")}
+        for flag, address in addresses.items():
+            arguments[arguments.index(flag) + 1] = address
+        self.group.start("early-gateway", [hay_binary(), *arguments], environment=environment)
+        url = f"http://{addresses['--operations']}/readyz?for=reads"
+        self.group.wait_for(lambda: requests.get(url, timeout=10).raise_for_status())
+        yield f"http://{addresses['--s3']}"
+        self.stop("early-gateway")
 
     def move(self, volume, tier):
         self.hay(f"volume move {volume} --to {tier} --wait")
@@ -178,11 +195,20 @@ def test_rolling_upgrade_fails_no_request(cluster):
         "get_object", {"Bucket": tiered.bucket, "Key": min(tiered.digests)}
     )
     tiers, apis = itertools.cycle(["cold", "hot", "warm"]), itertools.cycle(["native", "s3"])
+    paths = [f"{tiered.bucket}/{key}" for key in tiered.digests]
+    only_first = allow("s3:GetObject", paths[0])
+    old_versions = re.findall(r"state-machine version activated version=(\d+)", cluster.logs())
+    lacks_session_policies = all(int(version) < SESSION_POLICIES_SINCE for version in old_versions)
 
     with Load([tiered.verify, plain.change, encrypted.change]) as load:
         load.complete_round()
         for role in "master", "volume-server", "filer", "gateway":
             for name in cluster.in_upgrade_order(role):
+                if role == "filer" and lacks_session_policies:
+                    # This filer is still old, and would ignore the policy.
+                    with cluster.early_gateway() as url, fails("SlowDown", 503) as caught:
+                        sts_of(tenant, url).assume_role(Policy=policy(only_first))
+                    assert "retry after upgrading" in str(caught.value)
                 report(f"upgrading {name}")
                 with balancer.without(int(name[-1])) if role == "gateway" else nullcontext():
                     cluster.stop(name)
@@ -204,6 +230,7 @@ def test_rolling_upgrade_fails_no_request(cluster):
     latencies = [seconds for files in buckets for seconds in files.latencies]
     report(f"{len(latencies)} requests, none failed, the slowest took {max(latencies):.1f} s")
     complete_upload()
+    assert readable(session(tenant, only_first), *paths) == paths[:1]
     assert requests.get(presigned, timeout=60).content == tenant.get(tiered.bucket, min(tiered.digests))
     for files in buckets:
         files.verify()
