@@ -153,7 +153,12 @@ def test_link_outlives_a_sign_in_but_not_its_user(new_server, tmp_path):
             for route in "presign", "public-links":
                 short, full = (native(server, t, "POST", route, json=request) for t in (workload, person))
                 assert seconds_left(short.json()) < DAY < seconds_left(full.json())
-            tokens = issuer.token(tenant.name, aud=["haystore", "console"]), person
+            both = ["haystore", "console"]
+            for claims in {"aud": both}, {"aud": both, "azp": "other"}:
+                of_other_client = issuer.token(tenant.name, **claims)
+                link = native(server, of_other_client, "POST", "public-links", json=request).json()
+                assert seconds_left(link) < DAY
+            tokens = issuer.token(tenant.name, aud=both, azp="console"), person
             links = [native(server, t, "POST", "public-links", json={"path": bucket}).json() for t in tokens]
             for link in links:
                 assert seconds_left(link) > 6 * DAY and use(server, link).ok

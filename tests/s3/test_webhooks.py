@@ -1,6 +1,7 @@
 """Webhook targets, event rules of both APIs, and what a receiver on loopback gets."""
 
 import base64
+import hashlib
 import hmac
 import json
 import shutil
@@ -15,6 +16,7 @@ import requests
 
 from harness import Tenant, fails, unique
 from servers import hay_binary
+from test_access import arn, denied, grant, put_policy, statement
 from test_lifecycle import wait_for
 from test_undo import hay
 
@@ -25,6 +27,7 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         body = self.rfile.read(int(self.headers["Content-Length"]))
         self.server.paths.append(self.path)
+        self.server.attempts.append((self.headers["webhook-id"], json.loads(body)["Records"]))
         status = self.server.answer()
         if status == 200:
             self.server.accepted.append((self.headers, body))
@@ -44,6 +47,7 @@ class Target(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.tenant, self.name = tenant, unique("target")
         self.paths, self.accepted, self.answer = [], [], lambda: 200
+        self.attempts = []
         self.url = f"http://127.0.0.1:{self.server_port}/private-path"
         threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
         self.arn = self.set(url=self.url, tenants=[tenant.name])["arn"]
@@ -165,6 +169,9 @@ def test_rule_sees_renames_and_recursive_deletes_and_stays_at_its_path(tenant, t
         "ObjectRemoved:RenameDirectory /top/in/",
     ]
     wait_for(target.events, expected)
+    directory = target.records()[3]["s3"]["object"]
+    assert (directory["size"], directory["eTag"]) == (0, hashlib.md5(b"").hexdigest())
+    assert len({record["haystore"]["eventId"] for record in target.records()}) == len(expected)
     for flags, code in ((["--dry-run"], 0), ([], 0), ([], 3)):
         hay(tenant, "webhook", "rule", "delete", "all", "/top/in", *flags, expect=code)
     wait_for(lambda: target.state()["used_by"], 0)
@@ -334,3 +341,107 @@ def test_form_upload_and_native_delete_name_their_operations(server, tenant, s3,
     wait_for(lambda: [record["eventName"].split(":")[1] for record in target.records()], names)
     [marker] = s3.list_object_versions(Bucket=bucket)["DeleteMarkers"]
     assert target.records()[1]["s3"]["object"]["versionId"] == marker["VersionId"]
+
+
+def failing_rules(tenant, path="/"):
+    rules = tenant.native("GET", "webhooks/rules", params={"path": path}).json()["rules"]
+    return {rule["name"]: rule["failing"] for rule in rules}
+
+
+def notified_rules(target, path):
+    """Writes a file, and returns the rules that report it. The rule `witness` shows when delivery is over."""
+
+    def rules_of(path):
+        return {r["s3"]["configurationId"] for r in target.records() if r["haystore"]["path"] == f"/{path}"}
+
+    put(target.tenant, path, f"{path}.end")
+    wait_for(lambda: "witness" in rules_of(f"{path}.end"), True)
+    return rules_of(path) - {"witness"}
+
+
+@pytest.mark.parametrize("api", ["native", "s3"])
+def test_rule_sends_nothing_while_its_owner_lacks_access(tenant, bucket, target, api):
+    def manage(method, path, **options):
+        tenant.admin(method, path, params={"tenant": tenant.name}, **options)
+
+    def expect(is_sent):
+        assert notified_rules(target, f"{bucket}/{unique('f')}") == ({"own"} if is_sent else set())
+        assert failing_rules(tenant) == {"witness": False, "own": not is_sent}
+
+    owner, key = tenant.new_user("manager"), tenant.new_key()
+    # This rule belongs to the tenant, and outlives the key.
+    target.watch("/", key, name="witness")
+    manage("DELETE", f"keys/{key.name}")
+    if api == "native":
+        target.watch(bucket, owner, name="own")
+    else:
+        configure(owner.s3, bucket, {"Id": "own", "QueueArn": target.arn, "Events": ALL})
+    manage("POST", f"users/{owner.user}/disable")
+    expect(is_sent=False)
+    manage("POST", f"users/{owner.user}/enable")
+    expect(is_sent=True)
+    manage("PUT", f"users/{owner.user}", json={"role": "member"})
+    expect(is_sent=False)
+    grant(tenant, bucket, owner, "viewer")
+    expect(is_sent=True)
+    manage("DELETE", f"users/{owner.user}")
+    tenant.admin("POST", "users", json={"tenant": tenant.name, "name": owner.user, "role": "manager"})
+    expect(is_sent=False)
+
+
+def test_removal_from_a_namespace_deletes_the_tenants_rules(server, tenant, target):
+    other, space = Tenant(server), unique("space")
+    root, member = f"shared/{space}", f"tenant:{other.name}"
+    tenant.native("POST", "namespaces", json={"path": root})
+    tenant.native("POST", f"namespaces/{space}/members", json={"tenant": member, "permission": "owner"})
+    other.native("POST", f"namespaces/{space}/join")
+    target.set(tenants=[root])
+    target.watch(root, name="witness")
+    target.watch(root, other, name="other")
+    assert notified_rules(target, f"{root}/before") == {"other"}
+    tenant.native("DELETE", f"namespaces/{space}/members", params={"member": member})
+    assert notified_rules(target, f"{root}/after") == set()
+    assert failing_rules(tenant, root) == {"witness": False}
+
+
+def test_denial_of_notifications_binds_the_native_api(tenant, s3, bucket, target):
+    manager = tenant.new_user("manager")
+    put(tenant, f"{bucket}/inner/", "other/")
+    put_policy(s3, bucket, statement("Deny", arn(tenant, manager), "s3:PutBucketNotification", bucket))
+    target.watch(bucket, name="kept")
+    with denied():
+        configure(manager.s3, bucket)
+    for path in (bucket, f"{bucket}/inner", "/"):
+        target.watch(path, manager, expect=403)
+    hay(manager, "webhook", "rule", "delete", "kept", f"/{bucket}", expect=4)
+    target.watch("other", manager, name="allowed")
+    assert set(failing_rules(tenant)) == {"kept", "allowed"}
+
+
+def test_s3_filters_match_encoded_or_literally_and_native_ones_only_literally(s3, bucket, target):
+    queue = {"Id": "s3", "QueueArn": target.arn, "Events": ALL}
+    queue["Filter"] = filters(("prefix", "a+b%3D1/"), ("suffix", "%C3%A9"))
+    configure(s3, bucket, queue)
+    assert queues(s3, bucket) == [queue]
+    target.watch(bucket, name="native", prefix="a+b%3D1/")
+    target.watch("/", name="witness")
+    for key, rules in ("a b=1/é", {"s3"}), ("a+b%3D1/%C3%A9", {"s3", "native"}), ("a b=1/e", set()):
+        assert notified_rules(target, f"{bucket}/{key}") == rules
+
+
+def test_repeated_delivery_has_the_same_ids_although_its_body_differs(tenant, target):
+    user = tenant.new_user("manager")
+    target.answer = lambda: 500
+    target.watch("/")
+    put(user, "a")
+    wait_for(lambda: bool(target.attempts), True)
+    tenant.admin("DELETE", f"users/{user.user}", params={"tenant": tenant.name})
+    first_id, [first] = target.attempts[0]
+    target.answer = lambda: 500 if target.attempts[-1][1] == [first] else 200
+    wait_for(target.events, ["ObjectCreated:Put /a"])
+    repeat_id, [repeat] = target.attempts[-1]
+    assert (repeat_id, repeat["haystore"]["eventId"]) == (first_id, first["haystore"]["eventId"])
+    put(tenant, "a")
+    wait_for(lambda: len(target.records()), 2)
+    next_id, [following] = target.attempts[-1]
+    assert next_id != first_id and following["haystore"]["eventId"] != first["haystore"]["eventId"]
