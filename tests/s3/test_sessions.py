@@ -249,6 +249,17 @@ def test_policy_sees_links_namespaces_and_snapshots_by_their_own_names(server, t
     assert set(paths) - set(readable(s3, *paths)) == {f"{bucket}/out/a", f"{bucket}_v1/out/a"}
 
 
+@pytest.mark.parametrize("exclusion", ["NotResource", "Deny"])
+def test_snapshot_avoids_no_exclusion_of_its_bucket(tenant, bucket, exclusion):
+    tenant.native("POST", "snapshots", json={"path": f"/{bucket}", "name": "v1"})
+    statements = {
+        "NotResource": [{"Effect": "Allow", "Action": "s3:*", "NotResource": f"arn:aws:s3:::{bucket}/out/*"}],
+        "Deny": [allow("s3:*", "*"), deny("s3:GetObject", f"{bucket}/out/*")],
+    }[exclusion]
+    paths = [f"{name}/{key}" for key in ("in/a", "out/a") for name in (bucket, f"{bucket}_v1")]
+    assert readable(session(tenant, *statements), *paths) == paths[:2]
+
+
 def test_bucket_policy_denies_a_session_but_does_not_widen_it(tenant, bucket):
     user, paths = tenant.new_user(), [f"{bucket}/in/a", f"{bucket}/out/a"]
     sessions = [session(key, allow("s3:*", f"{bucket}/in/*")) for key in (tenant, user)]

@@ -20,6 +20,7 @@ from servers import hay_binary
 from test_access import put_policy, statement
 from test_sessions import allow, audit_record, connect, fill, policy, readable
 from test_signatures import LARGE, SIGNED_TRAILER, chunked
+from test_undo import hay
 
 RULE = """
 [[rule]]
@@ -303,6 +304,25 @@ def test_groups_follow_the_claims_and_keep_what_a_manager_added(
     assert visible(token, "arn:aws:iam:::role/idle") == [False, False, False]
     manage(tenant, "DELETE", "groups/pods")
     assert "pods" in native(server, token, "GET", "whoami", expect=403).text
+
+
+def test_removing_a_group_of_only_an_older_token_ends_cached_access(server, issuer, tenant, bucket, assume):
+    path, now = f"{fill(tenant, bucket_of_group(tenant, 'idp-ml'))}/in/a", int(time.time())
+    manager = tenant.new_user("manager")
+    user = user_of(server, issuer.token(tenant.name, iat=now))
+    older = issuer.token(tenant.name, iat=now - 60, groups=["ml"])
+    s3 = connect(server, assume(older))
+    url = (
+        server.native_url + native(server, older, "POST", "presign", json={"path": f"/{path}"}).json()["url"]
+    )
+
+    def read():
+        # Only native reads use the cache of decisions.
+        return readable(s3, path), requests.get(url, verify=server.verify).status_code
+
+    assert read() == read() == ([path], 200)
+    hay(manager, "group", "remove", "idp-ml", f"user:{user}")
+    assert read() == ([], 404)
 
 
 def test_many_groups_and_keycloak_paths(server, issuer, tenant, bucket, assume):
