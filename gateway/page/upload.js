@@ -1,7 +1,7 @@
 // Browser upload page. It shows the progress of the upload queue, which it shares with the console.
 // File names are always inserted as text, never as HTML.
 
-import { call, messageOf, send } from './console/lib/api.js';
+import { call, messageOf, send, signOut as revokeSignIn } from './console/lib/api.js';
 import { formatBytes, formatDuration, plural } from './console/lib/format.js';
 import { nameOf, parentOf } from './console/lib/paths.js';
 import { endSession, session, signOutReason, startSession } from './console/lib/session.js';
@@ -377,7 +377,7 @@ $('sign-in').addEventListener('submit', (event) => {
 });
 $('sign-out').addEventListener('click', () => {
   control('pause', inStates('waiting', 'running'));
-  signOut();
+  revokeSignIn().then(() => session.value || showSignIn());
 });
 addEventListener('hashchange', readLink);
 readLink();

@@ -7,7 +7,7 @@ pub(crate) mod path_locks;
 pub(crate) mod rereads;
 pub(crate) mod space;
 
-pub(crate) use authentication::{Lifetime, needs_upgrade};
+pub(crate) use authentication::Lifetime;
 
 use std::sync::Arc;
 use std::time::Duration;

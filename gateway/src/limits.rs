@@ -170,6 +170,10 @@ pub const OIDC_LEEWAY: Duration = Duration::from_secs(60);
 pub const SSO_REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a spent refresh token still leads to its successor.
 pub const SSO_REPEAT_WINDOW: Duration = Duration::from_secs(15 * 60);
+/// The same, once a client has presented that successor. After this, the issuer can detect a stolen token again.
+pub const SSO_OVERLAP_WINDOW: Duration = Duration::from_secs(60);
+/// The lifetime that is assumed for a token that does not say when it was issued.
+pub const OIDC_ASSUMED_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 /// Maximum number of subjects whose spent refresh tokens are remembered.
 pub const SSO_SUBJECTS_MAX: usize = 4_096;
 /// Maximum number of remembered refresh tokens for each of them.
@@ -187,7 +191,7 @@ pub const OIDC_ROLE_BYTES_MAX: usize = 64;
 /// Groups that a rule yields for one token.
 pub const OIDC_GROUPS_MAX: usize = 2_000;
 /// Size of the body of an STS request.
-pub const STS_BODY_BYTES_MAX: usize = OIDC_TOKEN_BYTES_MAX + 16 * KIB;
+pub const STS_BODY_BYTES_MAX: usize = 2 * OIDC_TOKEN_BYTES_MAX + 16 * KIB;
 
 // ---- shares between tenants ----
 

@@ -92,7 +92,7 @@ def test_only_the_renamed_directorys_owner_restores_and_deletes(tenant, insider,
     swap(tenant)
     for number, address in enumerate(saved):
         restore(outsider, address, 404, to="staff/taken")
-        assert "restore to another path" in restore(tenant, address, 412)
+        assert "to another path" in restore(tenant, address, 412)
         restore(insider, address, to=f"former/{number}")
         assert insider.file("GET", f"former/{number}").content == b"data"
     expect(["staff/pay/f", "staff/taken"], 404, tenant)

@@ -220,3 +220,19 @@ def test_logout_removes_the_profile_while_the_server_is_down(new_store, issuer, 
         issuer.reset(**claims_in_new_tenant(store))
         log_in(store, tmp_path, authorize)
     assert "the sign-in was not revoked" in log_out(tmp_path)
+
+
+@pytest.mark.parametrize("change", ["no rule matches", "no claim", "issuer's clock is ahead"])
+def test_links_lose_their_groups_in_an_unusual_renewal(store, issuer, change):
+    issuer.claims["iat"] = int(time.time()) + 30
+    session = sign_in(store)
+    links = new_links(store, session["token"])
+    assert statuses(store, links) == {200}
+    issuer.sends_id_token = change == "no rule matches"
+    issuer.user_info["groups"] = ["sales"]
+    if change == "no rule matches":
+        del issuer.claims["tenant"], issuer.user_info["tenant"]
+    elif change == "no claim":
+        del issuer.user_info["groups"]
+    redeem(store, session["ticket"], expect=401 if change == "no claim" else 200)
+    assert statuses(store, links) == {404}

@@ -393,7 +393,7 @@ def test_bad_tokens_are_refused_with_the_reason(issuer, tenant, token, assume):
         (issuer.token(name, key="ca.key"), invalid, "signature"),
         (altered, invalid, "signature"),
         (tenant.token, invalid, "not a JWT"),
-        ("x" * 50_000, "MaxMessageLengthExceeded", "limit"),
+        ("x" * 100_000, "MaxMessageLengthExceeded", "limit"),
         (issuer.token(name, "website"), "AccessDenied", "serviceaccount/name"),
         (issuer.token("absent"), "AccessDenied", "does not exist"),
         (issuer.token(tenant.id), "AccessDenied", "exactly one tenant"),

@@ -103,7 +103,7 @@ class OldCluster(Server):
         ]
 
     def require_newest_version(self):
-        source = (ROOT / "crates/namespace/src/schema/values.rs").read_text()
+        source = (ROOT / "crates/namespace/src/schema/state_version.rs").read_text()
         version = re.search(r"const STATE_VERSION: u8 = (\d+)", source)[1]
         if f"state-machine version activated version={version} " not in self.logs():
             raise BenchError(f"no filer has activated state-machine version {version}")

@@ -482,7 +482,7 @@ const PARTIAL_UPLOAD_HEADER: (&str, &str) = ("content-type", "application/partia
 /// Creates a fixture in `dir`: a store as a killed server would leave it, and its recorded responses.
 async fn create_fixture(dir: &Path, engine: &str) {
     let scratch = tempfile::tempdir().unwrap();
-    let mut store = Store::start(scratch.path(), engine, CREATED_MS, Expected::default()).await;
+    let mut store = Box::pin(Store::start(scratch.path(), engine, CREATED_MS, Expected::default())).await;
     fill(&mut store, scratch.path()).await;
     store.record_responses().await;
     // Copy the metadata first, so that the logs cover all of it and the volumes hold everything it
@@ -635,7 +635,7 @@ async fn open(packed: &Path, engine: &str) {
     for now_ms in [CREATED_MS + 60_000, CREATED_MS + 3_000 * DAY_MS] {
         let dir = tempfile::tempdir().unwrap();
         unpack(packed, dir.path());
-        let store = Store::start(dir.path(), engine, now_ms, load_expected(dir.path())).await;
+        let store = Box::pin(Store::start(dir.path(), engine, now_ms, load_expected(dir.path()))).await;
         store.assert_unchanged().await;
         applications::assert_usable(&store, false).await;
         let unexpired: &[&str] = if now_ms < CREATED_MS + DAY_MS { &["2026", "2027"] } else { &[] };
@@ -647,13 +647,14 @@ async fn open(packed: &Path, engine: &str) {
         }
         limits::assert_kept(&store, unexpired).await;
         open_files::assert_usable(&store, unexpired).await;
-        ownership::assert_usable(&store, &["2026", "2027"]).await;
+        ownership::assert_usable(&store, &["2026", "2027"], false).await;
         continue_using(&store).await;
         let verify = AuditCommand::Verify { tenant: None, heads: Vec::new() };
         let verified = admin::audit::run(verify, store.server.context()).await.unwrap();
         assert_eq!(verified, Exit::Ok);
         store.server.stop().await;
-        let store = Store::start(dir.path(), engine, now_ms + DAY_MS, load_expected(dir.path())).await;
+        let store =
+            Box::pin(Store::start(dir.path(), engine, now_ms + DAY_MS, load_expected(dir.path()))).await;
         assert_continued(&store).await;
         store.server.stop().await;
     }
@@ -667,12 +668,13 @@ async fn open(packed: &Path, engine: &str) {
     let random = SystemRandom::shared().unwrap();
     offline::restore(&restore, Output::new(true), &random, &OffsetClock::starting_at(CREATED_MS + DAY_MS))
         .unwrap();
-    let store = Store::start(dir.path(), engine, CREATED_MS + DAY_MS, load_expected(dir.path())).await;
+    let store =
+        Box::pin(Store::start(dir.path(), engine, CREATED_MS + DAY_MS, load_expected(dir.path()))).await;
     store.assert_contents_unchanged(|call| !call.contains("2027") && !call.contains("table")).await;
     applications::assert_usable(&store, true).await;
     public_links::assert_usable(&store, &["2026"]).await;
     limits::assert_kept(&store, &["2026"]).await;
-    ownership::assert_usable(&store, &["2026"]).await;
+    ownership::assert_usable(&store, &["2026"], true).await;
     store.server.stop().await;
 }
 

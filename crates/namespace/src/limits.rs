@@ -367,3 +367,5 @@ pub const DIRECTORY_MOVES_KEPT: u64 = 65_536;
 pub const DIRECTORY_MOVES_FOLLOWED_MAX: usize = 32;
 /// How long a credential is kept after its last token has expired.
 pub const CREDENTIAL_GRACE: Duration = Duration::from_secs(24 * 3600);
+/// A step of a restore ends once the directories that it has checked for renames have this many segments in total.
+pub const RESTORE_SEGMENTS_CHECKED_MAX: usize = 256;

@@ -1,7 +1,10 @@
 //! Identifies and authorises callers, with the help of the filer.
 
 use hay_client::filer::s3::ANONYMOUS;
-use hay_client::filer::{Caller, MetadataQuery, MetadataReply, SignIn, SignedIn, TokenSignIn, Whoami};
+use hay_client::filer::{
+    Caller, MetadataQuery, MetadataReply, RuleMatch, SignIn, SignedIn, TokenSignIn, Whoami,
+    is_from_older_filer,
+};
 use hay_common::error::{ErrorCode, Failure};
 use http::HeaderMap;
 
@@ -22,11 +25,6 @@ fn explain_filer_outage(failure: Failure) -> Failure {
         }
         _ => failure,
     }
-}
-
-/// Whether a request was refused because a filer runs an older release. Released filers show that only in the text.
-pub(crate) fn needs_upgrade(failure: &Failure) -> bool {
-    failure.code == ErrorCode::Overloaded && failure.message.contains("; retry after upgrading")
 }
 
 /// How long the result of a sign-in will be used.
@@ -87,10 +85,22 @@ impl App {
         rule: Option<&OidcRule>,
         lifetime: Lifetime,
     ) -> Result<SignedIn, Failure> {
-        let sign_in = SignIn {
-            identity: token.identity.clone(),
-            rule: rule.map(|rule| rule.apply(token)).transpose()?,
-        };
+        self.send_sign_in(token, rule.map(|rule| rule.apply(token)).transpose()?, lifetime).await
+    }
+
+    /// Takes the rule's groups from a user whom `token` no longer reaches, and so from that user's links.
+    pub(crate) async fn remove_groups(&self, token: &Verified, user: RuleMatch) -> Result<(), Failure> {
+        let _permit = self.admission.request_permit().await?;
+        self.send_sign_in(token, Some(user), Lifetime::Until(token.expires_ms)).await.map(drop)
+    }
+
+    async fn send_sign_in(
+        &self,
+        token: &Verified,
+        rule: Option<RuleMatch>,
+        lifetime: Lifetime,
+    ) -> Result<SignedIn, Failure> {
+        let sign_in = SignIn { identity: token.identity.clone(), rule };
         let until_ms = match lifetime {
             Lifetime::Until(ms) => ms,
             // Rounded, so that the filer extends it only once a day.
@@ -106,7 +116,7 @@ impl App {
         };
         let caller = Caller::from(&ANONYMOUS);
         let mut reply = self.deps.filer.query(caller, &MetadataQuery::TokenSignIn(request)).await;
-        if reply.as_ref().is_err_and(needs_upgrade) {
+        if reply.as_ref().is_err_and(is_from_older_filer) {
             reply = self.deps.filer.query(caller, &MetadataQuery::SignIn(sign_in)).await;
         }
         match reply {

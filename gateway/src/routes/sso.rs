@@ -10,7 +10,7 @@ use http::request::Parts;
 use super::table::{AccessLevel, Handler, Operation, Parameter};
 use crate::app::{App, Lifetime};
 use crate::identity::auth::bearer_token;
-use crate::identity::oidc::Sso;
+use crate::identity::oidc::{Redeemed, Sso};
 use crate::limits::STATUS_TIMEOUT;
 use crate::message::reply;
 use crate::message::reply::{HttpError, Reply};
@@ -71,17 +71,19 @@ async fn start(app: &App, head: &Parts) -> Result<Reply, HttpError> {
 
 async fn token(app: &App, head: &Parts) -> Result<Reply, HttpError> {
     let (sso, query) = (configured(app)?, Query::parse(head.uri.query())?);
-    let (token, verified) =
+    let Redeemed { token, verified, former_user } =
         sso.redeem(&app.credentials.issuers, bearer_token(&head.headers)?, query.text("code")).await?;
     // Records the time and the groups. The client needs its new ticket whatever happens, and its next request
     // reports a refusal.
     let rule = app.credentials.issuers.select_rule(&verified, None);
-    let _ = tokio::time::timeout(
-        STATUS_TIMEOUT,
-        app.sign_in(&verified, rule, Lifetime::Until(verified.expires_ms)),
-    )
-    .await;
-    Ok(reply::json(StatusCode::OK, &token))
+    let record = async {
+        if let Some(user) = former_user {
+            let _ = app.remove_groups(&verified, user).await;
+        }
+        app.sign_in(&verified, rule, Lifetime::Until(verified.expires_ms)).await
+    };
+    let _ = tokio::time::timeout(STATUS_TIMEOUT, record).await;
+    Ok(reply::json(StatusCode::OK, &token?))
 }
 
 async fn logout(app: &App, head: &Parts) -> Result<Reply, HttpError> {

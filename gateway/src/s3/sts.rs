@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_client::filer::s3::S3Code;
-use hay_client::filer::{Action, IssuedSession, TokenHash, Whoami};
+use hay_client::filer::{Action, IssuedSession, TokenHash, Whoami, is_from_older_filer};
 use hay_common::error::{ErrorCode, Failure};
 use hay_proto::rpc::request_id;
 use hay_s3::address::Address;
@@ -21,7 +21,7 @@ use super::auth::{self, Identity};
 use super::payload::Payload;
 use super::response::{self, set_header};
 use crate::admission::{Admission, Api, RequestKind, Subject};
-use crate::app::{App, Lifetime, needs_upgrade};
+use crate::app::{App, Lifetime};
 use crate::identity::auth::{Authenticated, token};
 use crate::identity::oidc::{EXPIRED, INVALID_TOKEN, Verified};
 use crate::identity::s3_sessions::access_key_id;
@@ -151,7 +151,7 @@ impl Session {
         match app.deps.filer.commit(token(caller), Action::RecordSession(record.clone())).await {
             Ok(_) => {}
             // What earlier releases issued must stay available during an upgrade.
-            Err(failure) if needs_upgrade(&failure) && caller.is_external() && !record.has_policy => {}
+            Err(failure) if is_from_older_filer(&failure) && caller.is_external() && !record.has_policy => {}
             Err(failure) => return Err(failure),
         }
         Ok(Self { record, secret: keys.secret(&issued), token: issued, owner })

@@ -57,6 +57,7 @@ pub use hay_metadata::uploads::*;
 pub use hay_metadata::usage::*;
 pub use maintenance::FilerStatus;
 pub use session::{Session, Ticket};
+pub use tenant_calls::is_from_older_filer;
 
 /// A unary method of the filer service.
 type Method<Q, R> = for<'a> fn(&'a dyn Filer, Request<Q>) -> BoxFuture<'a, Result<Response<R>, Status>>;

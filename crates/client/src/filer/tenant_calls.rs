@@ -10,7 +10,7 @@ use hay_metadata::tenants::{CallerTenant, TenantState};
 use super::FilerClient;
 
 /// Released filers refuse an unknown query as `overloaded`, so only the text tells that from real overload.
-fn is_from_older_filer(failure: &Failure) -> bool {
+pub fn is_from_older_filer(failure: &Failure) -> bool {
     failure.code == ErrorCode::Overloaded && failure.message.contains("retry after upgrading")
 }
 

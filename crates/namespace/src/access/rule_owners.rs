@@ -2,7 +2,7 @@
 
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_metadata::keys::Access;
-use hay_metadata::s3::{ANONYMOUS, S3Action};
+use hay_metadata::s3::{ANONYMOUS, Condition, ConditionKey, Effect, S3Action};
 
 use super::accounts::is_active;
 use super::buckets::Bucket;
@@ -43,16 +43,34 @@ pub(crate) fn owner_has_access(
     }
     let restricted_home = (home != tree || auth.is_ordinary_user()).then_some(home);
     let requester = Requester { auth, restricted_home, connection: None };
-    if is_granted(requester.authorize(rows, RequiredAccess::Read(&stored.directory), now_ms))? {
-        return Ok(home == tree || is_active(rows, home)?);
+    let is_viewer = is_granted(requester.authorize(rows, RequiredAccess::Read(&stored.directory), now_ms))?;
+    if home != tree {
+        return Ok(is_viewer && is_active(rows, home)?);
     }
-    // A bucket's policy can let a user without grants configure it.
-    let directory = entry_at(rows, tree, &stored.directory)?;
-    let Some(directory) = directory.filter(|_| home == tree && stored.rule.arn.is_some()) else {
-        return Ok(false);
-    };
+    // An ordinary user sets rules only on buckets, whose policy can give or take its access.
+    if !auth.is_ordinary_user() || stored.rule.arn.is_none() {
+        return Ok(is_viewer);
+    }
+    let Some(directory) = entry_at(rows, tree, &stored.directory)? else { return Ok(is_viewer) };
     let mut bucket =
         Bucket::new(rows, (ANONYMOUS, auth), stored.directory.trim_end_matches('/'), directory.id);
     bucket.load_settings(rows, &directory)?;
-    bucket.allows(rows, S3Action::PutBucketNotification, None, None)
+    bucket.values = vec![(ConditionKey::Prefix, stored.rule.prefix.clone())];
+    if let Some(policy) = &mut bucket.policy {
+        // The question is whether the owner has access over any connection.
+        let tests_connection = |condition: &Condition| {
+            matches!(
+                condition.key,
+                ConditionKey::SourceIp | ConditionKey::SecureTransport | ConditionKey::Referer
+            )
+        };
+        policy.statements.retain(|statement| {
+            statement.effect == Effect::Allow || !statement.conditions.iter().any(tests_connection)
+        });
+        for statement in &mut policy.statements {
+            statement.conditions.retain(|condition| !tests_connection(condition));
+        }
+    }
+    let (is_denied, _) = bucket.is_denied(rows, S3Action::ListBucket, Some(&stored.rule.prefix), None)?;
+    Ok(!is_denied && (is_viewer || bucket.allows(rows, S3Action::PutBucketNotification, None, None)?))
 }

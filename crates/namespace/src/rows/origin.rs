@@ -46,8 +46,8 @@ fn segments(path: &str, ids: &[EntryId]) -> Vec<Segment> {
 pub(crate) struct Location {
     /// The original path, after the renames of its directories.
     pub path: String,
-    /// The longest start of `path` whose entries are still the same.
-    pub surviving: String,
+    /// The longest start of `path` whose entries are still the same. `None` if a directory may have moved anywhere.
+    pub surviving: Option<String>,
 }
 
 /// Relates the entries of one saved set to the tree.
@@ -110,12 +110,16 @@ impl<'r> Origin<'r> {
     /// has left its parent, because access to a saved directory covers all that was saved with it.
     pub fn governing_paths(&self, path: &str) -> Result<Vec<String>, RowsError> {
         let mut recorded = self.recorded(self.narrow_prefix(path))?;
-        let mut paths = vec![self.follow(recorded.clone())?.surviving];
-        let depth = directories_in(&self.set.path).count();
+        let mut paths = Vec::from_iter(self.follow(recorded.clone())?.surviving);
+        // A deleted directory cannot have moved, so its parent always governs it.
+        let is_deleted = self.set.kind == SavedKind::Deleted && self.set.deleting.is_none();
+        let depth =
+            directories_in(if is_deleted { self.set.path.trim_end_matches('/') } else { &self.set.path })
+                .count();
         while recorded.len() > depth && paths.len() < DIRECTORY_MOVES_FOLLOWED_MAX {
             let id = recorded.pop().and_then(|segment| segment.id);
             if self.has_forgotten_moves() || id.map_or(Ok(None), |id| self.move_of(id))?.is_some() {
-                paths.push(self.follow(recorded.clone())?.surviving);
+                paths.extend(self.follow(recorded.clone())?.surviving);
             }
         }
         Ok(paths)
@@ -177,7 +181,7 @@ impl<'r> Origin<'r> {
                 }
             }
         }
-        let mut location = Location::default();
+        let mut location = Location { path: String::new(), surviving: Some(String::new()) };
         let mut is_same = true;
         for Segment { name, id } in present.into_iter().rev() {
             location.path.push_str(&name);
@@ -185,10 +189,9 @@ impl<'r> Origin<'r> {
                 && entry_at(self.rows, self.tenant, &location.path)?
                     .is_some_and(|entry| Some(entry.id) == id);
             if is_same {
-                location.surviving.push_str(&name);
+                location.surviving = Some(location.path.clone());
             } else if self.has_forgotten_moves() && name.ends_with('/') {
-                // The directory may have moved anywhere.
-                location.surviving.clear();
+                location.surviving = None;
             }
         }
         Ok(location)

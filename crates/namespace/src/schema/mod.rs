@@ -35,6 +35,7 @@ pub mod shares;
 mod staged;
 pub mod tenants;
 pub mod uploads;
+mod state_version;
 pub mod values;
 
 #[cfg(test)]

@@ -80,7 +80,7 @@ impl Policy {
     }
 
     fn evaluate(&self, request: &Request<'_>, matcher: &Matcher) -> Option<Effect> {
-        effect_of(&self.statements, request.action.name(), &self.bucket, request, matcher)
+        effect_of(&self.statements, request.action.name(), &self.bucket, None, request, matcher)
     }
 
     /// The statements that bind the native API: the denials. If the request's connection is unknown, the conditions
@@ -159,22 +159,32 @@ impl Policy {
     }
 }
 
-/// Returns the combined effect of the statements on `action` in `bucket`.
+/// Returns the combined effect of the statements on `action` in `bucket`. If that is a snapshot of the bucket
+/// `original`, it needs its own Allow, but avoids no Deny or `NotResource` that names the original.
 pub(super) fn effect_of(
     statements: &[Statement],
     action: &str,
     bucket: &str,
+    original: Option<&str>,
     request: &Request<'_>,
     matcher: &Matcher,
 ) -> Option<Effect> {
     let action = action.to_ascii_lowercase();
-    let resource = request.key.map_or_else(|| bucket.to_owned(), |key| format!("{bucket}/{key}"));
+    let resource_in =
+        |bucket: &str| request.key.map_or_else(|| bucket.to_owned(), |key| format!("{bucket}/{key}"));
+    let resource = resource_in(bucket);
+    let original = original.map(resource_in);
     let name = request.requester.user_name;
     let mut effect = None;
     for statement in statements {
+        let original =
+            original.as_ref().filter(|_| statement.effect == Effect::Deny || statement.resources.is_negated);
+        let is_named = |pattern: &Pattern| {
+            original.into_iter().chain([&resource]).any(|text| matcher.matches(pattern, text, name))
+        };
         let applies = statement.names(&request.requester)
             && statement.actions.selects(|pattern| matcher.matches(pattern, &action, None))
-            && statement.resources.selects(|pattern| matcher.matches(pattern, &resource, name))
+            && statement.resources.selects(is_named)
             && statement.conditions.iter().all(|condition| condition.holds(request, matcher));
         if matcher.is_exhausted() || (applies && statement.effect == Effect::Deny) {
             return Some(Effect::Deny);

@@ -11,14 +11,16 @@ use super::{Effect, Request, Statement};
 pub struct SessionPolicy(pub Vec<Statement>);
 
 impl SessionPolicy {
-    /// Returns the effect on a request that names `bucket`, or `None` if no statement applies.
-    pub fn effect(&self, bucket: &str, request: &Request<'_>) -> Option<Effect> {
-        effect_of(&self.0, request.action.name(), bucket, request, &Matcher::new())
+    /// Whether the session may make a request to `bucket`, or to one of its snapshots.
+    pub fn allows(&self, bucket: &str, snapshot: Option<&str>, request: &Request<'_>) -> bool {
+        let name = snapshot.map_or_else(|| bucket.to_owned(), |snapshot| format!("{bucket}_{snapshot}"));
+        effect_of(&self.0, request.action.name(), &name, snapshot.map(|_| bucket), request, &Matcher::new())
+            == Some(Effect::Allow)
     }
 
     /// Whether the session may list the buckets. Only the resource `*` covers that. The request's action is ignored.
     pub fn allows_bucket_list(&self, request: &Request<'_>) -> bool {
-        effect_of(&self.0, "ListAllMyBuckets", "", request, &Matcher::new()) == Some(Effect::Allow)
+        effect_of(&self.0, "ListAllMyBuckets", "", None, request, &Matcher::new()) == Some(Effect::Allow)
     }
 
     /// See [`super::Policy::needs_names`].

@@ -42,8 +42,8 @@ use token::{Jwt, OwnTokens};
 pub use config::{OidcConfig, OidcConfigError};
 pub use keys::{Algorithm, ParseAlgorithmError};
 pub use rules::OidcRule;
-pub(crate) use sso::Sso;
 pub use sso::SsoClient;
+pub(crate) use sso::{Redeemed, Sso};
 pub(crate) use token::EXPIRED;
 
 const GOOGLE: &str = "https://accounts.google.com";

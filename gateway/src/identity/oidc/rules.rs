@@ -244,3 +244,9 @@ impl OidcRule {
         Ok(RuleMatch { role: self.role.clone(), tenant, groups, claimed_groups })
     }
 }
+
+/// Whether claims that the token lacks could change which rule admits it, or what that rule gives.
+pub(super) fn need_more_claims<'r>(mut rules: impl Iterator<Item = &'r OidcRule>, token: &Verified) -> bool {
+    let first_possible = rules.find(|rule| rule.mismatches(token).all(|claim| find(token, claim).is_none()));
+    first_possible.is_some_and(|rule| rule.claim_names().iter().any(|name| token.claims.get(name).is_none()))
+}

@@ -15,6 +15,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use hay_api as api;
+use hay_client::filer::RuleMatch;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::random::SharedRandom;
@@ -25,6 +26,7 @@ use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 use tokio::sync::OwnedMutexGuard;
 
+use super::rules::need_more_claims;
 use super::token::OwnTokens;
 use super::{GOOGLE, Issuers, OidcConfig, OidcRule, Verified, fetch};
 use crate::limits::{OIDC_LEEWAY, SSO_REQUEST_TIMEOUT, SSO_TOKEN_TTL_MAX};
@@ -74,10 +76,27 @@ enum Ticket {
     Refresh {
         token: String,
         subject: String,
-        /// The claims of the last ID token that rules read.
         #[serde(default)]
-        claims: Vec<String>,
+        earlier: Earlier,
     },
+}
+
+/// What a renewal must know about the previous token.
+#[derive(Default, Serialize, Deserialize)]
+struct Earlier {
+    /// The claims of the last ID token that rules read.
+    claims: Vec<String>,
+    issued_ms: u64,
+    /// The role and the tenant, without groups.
+    user: Option<RuleMatch>,
+}
+
+/// The issuer's answer to a ticket.
+pub(crate) struct Redeemed {
+    pub(crate) token: Result<api::SsoToken, Failure>,
+    pub(crate) verified: Verified,
+    /// The previous token's user, if its rule does not admit the new token.
+    pub(crate) former_user: Option<RuleMatch>,
 }
 
 pub(crate) struct Sso {
@@ -198,8 +217,8 @@ impl Sso {
         issuers: &Issuers,
         ticket: &str,
         code: Option<&str>,
-    ) -> Result<(api::SsoToken, Verified), Failure> {
-        let (response, id_token, subject, earlier_claims) = match (self.open(ticket)?, code) {
+    ) -> Result<Redeemed, Failure> {
+        let (response, id_token, subject, earlier) = match (self.open(ticket)?, code) {
             (Ticket::Code { verifier, nonce, redirect_uri }, Some(code)) => {
                 let fields = [("code", code), ("code_verifier", &verifier), ("redirect_uri", &redirect_uri)];
                 let response = self.provider.request_token("authorization_code", &fields).await?;
@@ -211,12 +230,12 @@ impl Sso {
                     .identity
                     .subject
                     .clone();
-                (response, id_token, subject, Vec::new())
+                (response, id_token, subject, Earlier::default())
             }
-            (Ticket::Refresh { token, subject, claims }, None) => {
+            (Ticket::Refresh { token, subject, earlier }, None) => {
                 let response = self.refresh(&subject, token).await?;
                 let id_token = self.id_token(issuers, &response, "sub", &subject).await?;
-                (response, id_token, subject, claims)
+                (response, id_token, subject, earlier)
             }
             _ => {
                 let text = "send `code` with the first ticket of a sign-in, and with no other";
@@ -226,32 +245,35 @@ impl Sso {
         let mut needed: BTreeSet<_> =
             issuers.rules_of(self.issuer()).flat_map(OidcRule::claim_names).collect();
         needed.retain(|name| !TOKEN_CLAIMS.contains(&name.as_str()));
-        let token = self.bearer_token(&response, id_token.as_ref(), &subject, &needed).await?;
+        let token =
+            self.bearer_token(issuers, &response, id_token.as_ref(), &subject, &needed, &earlier).await?;
         let verified =
             issuers.read(&token).await?.ok_or_else(|| refused("the issuer's ID token is not a JWT"))?;
         let was_in_id_token = |name: &String| {
-            id_token.as_ref().map_or(earlier_claims.contains(name), |id| id.claims.get(name).is_some())
+            id_token.as_ref().map_or(earlier.claims.contains(name), |id| id.claims.get(name).is_some())
         };
         let claims: Vec<_> = needed.into_iter().filter(was_in_id_token).collect();
+        let user = issuers.select_rule(&verified, None).and_then(|rule| rule.apply(&verified).ok());
+        let user = user.map(|user| RuleMatch { groups: Vec::new(), claimed_groups: Vec::new(), ..user });
+        let former_user = earlier.user.filter(|former| Some(former) != user.as_ref());
         // Keeping the old value would keep a group that the issuer has removed.
         if let Some(name) = claims.iter().find(|name| verified.claims.get(name).is_none()) {
-            return Err(refused(&format!(
+            let token = Err(refused(&format!(
                 "the issuer renewed the sign-in without an ID token, and its UserInfo lacks the claim {name:?}"
             )));
+            return Ok(Redeemed { token, verified, former_user });
         }
         let accepted_for = Duration::from_millis(verified.expires_ms.saturating_sub(self.clock.wall_ms()));
+        let expires_in = accepted_for.saturating_sub(OIDC_LEEWAY).as_secs();
+        let earlier = Earlier { claims, issued_ms: verified.issued_ms, user };
         let ticket = response
             .refresh_token
-            .map(|token| self.encrypt(&Ticket::Refresh { token, subject: subject.clone(), claims }));
-        Ok((
-            api::SsoToken {
-                token,
-                subject,
-                expires_in: accepted_for.saturating_sub(OIDC_LEEWAY).as_secs(),
-                ticket,
-            },
+            .map(|token| self.encrypt(&Ticket::Refresh { token, subject: subject.clone(), earlier }));
+        Ok(Redeemed {
+            token: Ok(api::SsoToken { token, subject, expires_in, ticket }),
             verified,
-        ))
+            former_user,
+        })
     }
 
     /// Verifies the response's ID token, whose `claim` must tie it to the ticket. A renewal need not have one.
@@ -276,14 +298,18 @@ impl Sso {
     /// for another audience at most issuers.
     async fn bearer_token(
         &self,
+        issuers: &Issuers,
         response: &TokenResponse,
         id_token: Option<&Verified>,
         subject: &str,
         needed: &BTreeSet<String>,
+        earlier: &Earlier,
     ) -> Result<String, Failure> {
         let of_id_token = |name: &str| id_token?.claims.get(name).cloned();
         let mut claims = Map::new();
-        if needed.iter().any(|name| of_id_token(name).is_none()) {
+        if id_token
+            .map_or(!needed.is_empty(), |token| need_more_claims(issuers.rules_of(self.issuer()), token))
+        {
             claims = self.provider.user_info(response.access_token.as_deref(), subject).await?;
             claims.retain(|name, _| needed.contains(name) && of_id_token(name).is_none());
         }
@@ -299,9 +325,10 @@ impl Sso {
         for (name, text) in [("iss", self.issuer()), ("sub", subject), ("aud", client), ("azp", client)] {
             claims.insert(name.to_owned(), text.into());
         }
-        claims.insert("iat".to_owned(), now_s.into());
+        // The issuer's clock may be ahead. Only a token that is not older removes groups.
+        claims.insert("iat".to_owned(), now_s.max(earlier.issued_ms.div_ceil(1_000)).into());
         claims.insert("exp".to_owned(), (now_s + lifetime.as_secs()).into());
-        for name in needed.iter().map(String::as_str).chain(["aud", "exp", "_claim_names"]) {
+        for name in needed.iter().map(String::as_str).chain(["aud", "exp", "iat", "_claim_names"]) {
             claims.extend(of_id_token(name).map(|value| (name.to_owned(), value)));
         }
         Ok(self.own_tokens.sign(&claims.into()))

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::keys::{Algorithm, KeySet};
 use crate::identity::tokens::AcceptedKeys;
-use crate::limits::OIDC_LEEWAY;
+use crate::limits::{OIDC_ASSUMED_LIFETIME, OIDC_LEEWAY};
 
 /// The reason for refusing an expired token.
 pub(crate) const EXPIRED: &str = "it has expired; request a new one";
@@ -123,7 +123,11 @@ impl<'t> Jwt<'t> {
 
     /// Orders the tokens of a subject. Without `iat`, the other times have the same order.
     pub fn issued_ms(&self) -> u64 {
-        ms(self.claims.iat.or(self.claims.nbf).unwrap_or(self.claims.exp))
+        ms(self
+            .claims
+            .iat
+            .or(self.claims.nbf)
+            .unwrap_or(self.claims.exp - OIDC_ASSUMED_LIFETIME.as_secs_f64()))
     }
 
     /// Checks that the token is currently valid for one of `audiences`, and returns its expiry in Unix

@@ -20,10 +20,10 @@ use crate::command::{Action, Connection, Delete, Rename};
 use crate::limits::{DELETE_BATCH_MAX, DENIAL_STEPS_MAX, DENIALS_CHECKED_MAX};
 use crate::rows::origin::Origin;
 use crate::rows::saved::{SavedView, has_lost_policy};
-use crate::rows::{OpResult, Rows, RowsError, entry_at, has_marker, last_entries, refuse};
+use crate::rows::{OpResult, Rows, RowsError, entry_at, has_marker, last_entries, read, refuse};
 use crate::schema::keys;
 use crate::schema::path::escape::unescape;
-use crate::schema::values::{Content, EntryRow, TokenRow};
+use crate::schema::values::{Content, EntryRow, TenantRow, TokenRow};
 
 /// The denials for one caller in one tree.
 pub(crate) struct Denials<'r> {
@@ -88,7 +88,10 @@ impl<'r> Denials<'r> {
         let directory = text.trim_end_matches(|c| c != '/');
         let Some((source, path)) = Source::split(directory) else { return Ok(None) };
         if self.last_saved.as_ref().is_none_or(|(last, _)| last != directory) {
-            let origin = Origin::find(self.rows, self.requester.auth.tenant, Some(&source))?;
+            let tenant = self.requester.auth.tenant;
+            let has_policies = read::<TenantRow>(self.rows, &keys::tenant(tenant))?
+                .is_some_and(|row| row.has_bucket_settings);
+            let origin = Origin::find(self.rows, tenant, has_policies.then_some(&source))?;
             let present = origin.filter(Origin::has_moves).map(|origin| origin.locate(path)).transpose()?;
             let moved =
                 present.filter(|present| present.path != path).map(|present| source.address(&present.path));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hay_metadata::s3::{ConditionKey, Effect, Request, RequestContext, S3Action, S3Code};
+use hay_metadata::s3::{ConditionKey, Request, RequestContext, S3Action, S3Code};
 
 use super::Bucket;
 use crate::rows::refusal::OpResult;
@@ -37,12 +37,11 @@ impl Bucket {
         let Some(session) = &self.session else { return Ok(true) };
         self.with_request(rows, action, key, object, |_, request| {
             let request = Request { key: request.key.and(key), values: &self.values, ..*request };
-            let effect = match (session.effect(&self.name, &request), &self.snapshot) {
-                // A snapshot needs its own Allow, but does not avoid a Deny on its bucket.
-                (effect @ Some(Effect::Deny), _) | (effect, None) => effect,
-                (_, Some(snapshot)) => session.effect(&format!("{}_{}", self.name, snapshot.name), &request),
-            };
-            effect == Some(Effect::Allow)
+            session.allows(
+                &self.name,
+                self.snapshot.as_ref().map(|snapshot| snapshot.name.as_str()),
+                &request,
+            )
         })
     }
 

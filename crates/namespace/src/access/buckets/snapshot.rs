@@ -50,7 +50,11 @@ impl Bucket {
         let path = if is_listing { origin.narrow_prefix(&path) } else { &path };
         let present = origin.locate(path)?;
         if present.path == path {
-            return Ok(if present.surviving.is_empty() { Placement::Elsewhere } else { Placement::Here });
+            return Ok(if present.surviving.is_none_or(|path| path.is_empty()) {
+                Placement::Elsewhere
+            } else {
+                Placement::Here
+            });
         }
         if self.is_restricted()
             && has_lost_policy(rows, self.tenant, &Address::parse(&source.address(&present.path)))?

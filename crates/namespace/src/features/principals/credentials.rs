@@ -22,6 +22,7 @@ use crate::schema::credentials::{
     Credential, CredentialRow, LastSignInRow, credential, credentials, last_sign_in,
 };
 use crate::schema::keys::{self, Key};
+use crate::schema::principals::{PrincipalRow, principal};
 use crate::schema::values::{Answer, Row, TokenRow};
 
 pub use crate::schema::credentials::SINCE;
@@ -153,6 +154,10 @@ pub(super) fn remove_group(
             context.batch.put(key, &row);
             was_member = true;
         }
+    }
+    if was_member && let Some(row) = context.read::<PrincipalRow>(&principal(tenant, user))? {
+        // Cached permission decisions depend on this row, but not on credentials, which every renewal rewrites.
+        context.batch.put(principal(tenant, user), &row);
     }
     Ok(was_member)
 }

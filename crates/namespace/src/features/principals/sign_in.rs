@@ -166,8 +166,8 @@ fn plan(
     let has_rule = request.sign_in().rule.is_some();
     let mut changes = Changes::default();
     let mut recency = Ordering::Greater;
+    let last: Option<LastSignInRow> = read(rows, &last_sign_in(auth.tenant, row.user))?;
     if let Request::Token(token) = request {
-        let last: Option<LastSignInRow> = read(rows, &last_sign_in(auth.tenant, row.user))?;
         recency = Some(token.issued_ms).cmp(&last.as_ref().map(|last| last.issued_ms));
         let last = last.unwrap_or_default();
         for (group, _) in last.removals.iter().filter(|(_, removed_ms)| token.issued_ms <= *removed_ms) {
@@ -175,6 +175,9 @@ fn plan(
         }
         changes.credential = has_rule.then(|| Wanted::new(auth, row.sign_in_token(), &groups, &last, token));
         changes.last = recency.is_gt().then_some(LastSignInRow { issued_ms: token.issued_ms, ..last });
+    } else if let Some(last) = last {
+        // An older gateway does not report the token's age.
+        groups.retain(|group| last.removals.iter().all(|(removed, _)| removed != group));
     }
     if !has_rule || recency.is_lt() {
         return Ok(changes);

@@ -17,7 +17,9 @@ use crate::command::Context;
 use crate::contents::losses::Record;
 use crate::contents::manifest::{drop_content, keep_content};
 use crate::contents::{encryption, quota};
-use crate::limits::{DELETE_BATCH_MAX, DENIAL_STEPS_PER_FILE, RESTORE_GRACE, RESTORES_KEPT_MAX};
+use crate::limits::{
+    DELETE_BATCH_MAX, DENIAL_STEPS_PER_FILE, RESTORE_GRACE, RESTORE_SEGMENTS_CHECKED_MAX, RESTORES_KEPT_MAX,
+};
 use crate::rows::origin::{Origin, directories_in, directory_entries};
 use crate::rows::saved::{check_captured, require_set};
 use crate::rows::{OpResult, Refusal, Rows, add_path_keys, entry_at, file_or_parent, refuse};
@@ -85,10 +87,7 @@ pub(super) fn restore(
     if from == to
         && let Some(origin) = Origin::find(context.batch, tenant, Some(source))?.filter(Origin::has_moves)
     {
-        let paths = found.rows.iter().map(|(path, _)| String::from_utf8_lossy(path));
-        let directories: BTreeSet<_> =
-            paths.map(|path| path.trim_end_matches(|c| c != '/').to_owned()).collect();
-        directories.iter().try_for_each(|path| check_same_audience(context.batch, tenant, &origin, path))?;
+        check_audiences(context.batch, tenant, &origin, &mut found)?;
     }
     let usage_before = quota::usage(context.batch, tenant)?;
     let checks_losses = request.existing == Existing::Replace && context.version >= saved::SAFE_RESTORE_SINCE;
@@ -163,6 +162,30 @@ fn check_target(rows: &dyn Rows, tenant: TenantId, to: &str, existing: Existing)
     Ok(())
 }
 
+/// Checks the directories of a batch, and shortens the batch if it has too many.
+fn check_audiences(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    origin: &Origin<'_>,
+    batch: &mut Scanned<EntryRow>,
+) -> OpResult<()> {
+    let mut checked = BTreeSet::new();
+    let mut segments = 0;
+    for (path, entry) in std::mem::take(&mut batch.rows) {
+        let directory = String::from_utf8_lossy(&path).trim_end_matches(|c| c != '/').to_owned();
+        if checked.insert(directory.clone()) {
+            if segments >= RESTORE_SEGMENTS_CHECKED_MAX {
+                batch.next = Some(path);
+                break;
+            }
+            segments += directories_in(&directory).count();
+            check_same_audience(rows, tenant, origin, &directory)?;
+        }
+        batch.rows.push((path, entry));
+    }
+    Ok(())
+}
+
 /// Refuses to restore entries to their original directory path if a rename has put it under other grants or settings.
 fn check_same_audience(
     rows: &dyn Rows,
@@ -185,7 +208,7 @@ fn check_same_audience(
         if is_renamed && is_shared(&entry) {
             let text = format!(
                 "after a rename, {directory:?} is no longer the directory that these files came from, and those \
-                 with access to {path:?} could read them; restore to another path"
+                 with access to {path:?} could read them; restore the remaining files to another path"
             );
             return refuse(ErrorCode::PreconditionFailed, text);
         }

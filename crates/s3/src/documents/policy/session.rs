@@ -1,7 +1,7 @@
 //! The JSON form of a session policy. It names no principals, and may name any bucket.
 
 use hay_common::error::Failure;
-use hay_metadata::s3::{Pattern, Principal, S3Code, Selection, SessionPolicy, Statement};
+use hay_metadata::s3::{Effect, Pattern, Principal, S3Code, Selection, SessionPolicy, Statement};
 use serde_json::Value;
 
 use super::{actions, conditions, each_statement, each_text, effect, malformed, object, pattern, selection};
@@ -48,6 +48,9 @@ fn statement(json: &Value, has_variables: bool) -> Result<Option<Statement>, Fai
     let resources = selection(fields, "Resource", |json| {
         items_of_s3(json, "Resource", |arn| resource(arn, has_variables))
     })?;
+    if resources.items.is_empty() && !resources.is_negated && effect == Effect::Deny {
+        return Err(malformed("a Deny of S3 actions names no S3 resource; use * or arn:aws:s3:::BUCKET/KEY"));
+    }
     let conditions =
         fields.get("Condition").map(|json| conditions::parse(json, has_variables)).transpose()?;
     let principals = Selection { items: vec![Principal::Everyone], is_negated: false };

@@ -10,7 +10,7 @@ use lru::LruCache;
 use sha2::{Digest, Sha256};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use crate::limits::{SSO_REPEAT_WINDOW, SSO_SPENT_TOKENS_MAX, SSO_SUBJECTS_MAX};
+use crate::limits::{SSO_OVERLAP_WINDOW, SSO_REPEAT_WINDOW, SSO_SPENT_TOKENS_MAX, SSO_SUBJECTS_MAX};
 
 pub(super) struct Rotations(parking_lot::Mutex<LruCache<String, Arc<Mutex<SpentTokens>>>>);
 
@@ -20,7 +20,7 @@ pub(super) struct SpentTokens(Vec<Spent>);
 
 struct Spent {
     hash: [u8; 32],
-    at: Duration,
+    until: Duration,
     /// The unspent token of the same sign-in.
     latest: Arc<str>,
 }
@@ -51,7 +51,10 @@ fn hash(token: &str) -> [u8; 32] {
 impl SpentTokens {
     /// The token to present to the issuer in place of `token`.
     pub fn latest(&mut self, token: &str, now: Duration) -> String {
-        self.0.retain(|spent| now < spent.at + SSO_REPEAT_WINDOW);
+        self.0.retain(|spent| now < spent.until);
+        for spent in self.0.iter_mut().filter(|spent| *spent.latest == *token) {
+            spent.until = spent.until.min(now + SSO_OVERLAP_WINDOW);
+        }
         let hash = hash(token);
         self.0.iter().find(|spent| spent.hash == hash).map_or(token, |spent| &spent.latest).to_owned()
     }
@@ -62,7 +65,7 @@ impl SpentTokens {
         for spent in self.0.iter_mut().filter(|spent| *spent.latest == *used) {
             spent.latest = Arc::clone(&latest);
         }
-        self.0.insert(0, Spent { hash: hash(used), at: now, latest });
+        self.0.insert(0, Spent { hash: hash(used), until: now + SSO_REPEAT_WINDOW, latest });
         // A client's many attempts must not displace the token that it still holds.
         let presented = hash(presented);
         self.0.sort_by_key(|spent| spent.hash != presented);

@@ -1,0 +1,70 @@
+//! The versions of the state machine.
+
+/// The highest state-machine version that this program supports.
+///
+/// Filers of one group must produce identical rows. A release that changes a command's behaviour therefore
+/// raises this number, and uses the new behaviour only if the active version (`Context::version`) allows it.
+/// The active version is raised once all filers support it (docs/design/metadata.md).
+///
+/// Version 2 adds the audit log ([`crate::audit::SINCE`]), permissions ([`PERMISSIONS_SINCE`]) and
+/// shares ([`crate::shares::SINCE`]).
+///
+/// Version 3 adds auditing of cross-tenant access ([`crate::audit::CROSS_TENANT_SINCE`]), links
+/// ([`crate::links::SINCE`]), and users, groups and key rotation
+/// ([`crate::principals::SINCE`]).
+///
+/// Version 4 adds:
+/// - shared namespaces ([`crate::shared_namespaces::SINCE`]);
+/// - OpenID Connect identities ([`crate::principals::identities::SINCE`]);
+/// - resumable uploads, and garbage collection of refused commands' copies ([`crate::uploads::SINCE`]);
+/// - usage metering ([`crate::charging::SINCE`]);
+/// - batched audit records of reads ([`crate::audit::READS_SINCE`]);
+/// - upload deduplication across tenants ([`crate::cross_tenant::SINCE`]);
+/// - encryption at rest ([`crate::encryption::SINCE`]);
+/// - shared manifest leaves ([`crate::leaves::SINCE`]);
+/// - server-side copies ([`crate::compose::SINCE`]);
+/// - content-defined chunking ([`crate::chunking::SINCE`]).
+///
+/// Version 5 adds:
+/// - a separate audit stream for cross-tenant writes ([`crate::audit::CROSS_TENANT_WRITES_SINCE`]);
+/// - auditing of an inactive mount's removal in the caller's own log
+///   ([`crate::audit::INACTIVE_MOUNTS_SINCE`]);
+/// - recursive deletes that never continue in another directory of the same name ([`crate::delete::SINCE`]);
+/// - a limit on the rows read to find a caller's groups and their grants;
+/// - a limit on a tenant's bytes that every engine can represent.
+///
+/// Version 6 adds:
+/// - mount paths that an invitation reserves ([`crate::access::invitation::RESERVED_SINCE`]);
+/// - denials in the log of the tree's owner ([`crate::audit::OWNER_DENIALS_SINCE`]);
+/// - the shares through which a content was imported ([`crate::contents::imports::SOURCES_SINCE`]).
+///
+/// Version 7 adds location hints ([`crate::hints::SINCE`]).
+///
+/// Version 8 adds the S3 API ([`crate::s3::SINCE`]).
+///
+/// Version 9 adds the audit records of presigned URLs ([`crate::presigned::SINCE`]).
+///
+/// Version 10 adds:
+/// - the record of losses ([`crate::losses::SINCE`]);
+/// - timestamps that follow the clock after a long downtime ([`crate::command::context::LONG_LEAD_SINCE`]).
+///
+/// Version 11 changes the rules that S3 and the native API share ([`crate::s3::AGREEMENT_SINCE`]).
+///
+/// Version 12 adds the off-site copy ([`crate::offsite::SINCE`]), the trash and snapshots ([`crate::undo::SINCE`]).
+///
+/// Version 13 adds actors in the change feed, event rules, imported keys and identities that are mapped by rule.
+///
+/// Version 14 adds updates of user metadata ([`crate::user_metadata::SINCE`]). A native write keeps SSE-S3.
+///
+/// Version 15 adds rate limits ([`crate::tenants::rate_limits::SINCE`]), and counts open uploads against the quota
+/// ([`crate::contents::open_uploads::SINCE`]).
+///
+/// Version 16 adds former grants in the trash ([`super::saved::SAFE_RESTORE_SINCE`]).
+///
+/// Version 17 adds locks, handles and write options ([`super::leases::SINCE`]).
+///
+/// Version 18 adds groups per token, disabled users and session policies ([`super::credentials::SINCE`]), owners of
+/// event rules ([`super::events::OWNERS_SINCE`]), and saved sets that follow renames ([`super::moves::SINCE`]).
+pub const STATE_VERSION: u8 = 18;
+/// First state-machine version with permissions.
+pub const PERMISSIONS_SINCE: u8 = 2;
