@@ -574,6 +574,15 @@ fn load_expected(dir: &Path) -> Expected {
     let (_, revoked) = &expected.contents["acme nfs/files/secret/plan.txt"];
     let shared = expected.responses.get_mut("acme nfs/shares/contents?to_others=true").unwrap();
     shared["contents"].as_array_mut().unwrap().retain(|content| content["content_hash"] != *revoked);
+    // They also named a presigned URL's creator as its user.
+    let pages = expected.responses.values_mut().filter_map(|page| page.get_mut("records")?.as_array_mut());
+    for record in pages.flatten() {
+        let is_use = record["action"] == "read" || record["action"] == "write";
+        let is_presigned = record["detail"].as_str().is_some_and(|detail| detail.starts_with("presigned "));
+        if is_use && is_presigned && record["principal_name"] == "key:office" {
+            record["principal_name"] = json!("link of key:office");
+        }
+    }
     expected
 }
 

@@ -5,8 +5,11 @@
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. The flag of `delete` means
 //! recursive.
 
+use hay_metadata::feed::{HistoryCursor, HistoryQuery};
+
 use super::*;
 use crate::model::follower::{Follower, page};
+use crate::tree::feed::history::history;
 use crate::tree::feed::query::{ChangeCursor, Since};
 
 impl World {
@@ -26,6 +29,15 @@ impl World {
             TreeChange::ObjectOnly { path, .. } => format!("object {path}"),
         };
         (page.changes.iter().map(|record| text(&record.row.change)).collect(), page.next)
+    }
+
+    /// A page of at most two changes of a path, as text, and the cursor after them.
+    fn history_page(&self, path: &str, after: Option<HistoryCursor>) -> (String, Option<HistoryCursor>) {
+        let query = HistoryQuery { path: path.to_owned(), since_ms: 0, limit: 2, after };
+        let page = history(&self.rows, Caller::from(&TOKEN), &query, 0).unwrap();
+        let changes: Vec<_> =
+            page.changes.iter().map(|change| format!("{} {}", change.kind.name(), change.path)).collect();
+        (changes.join(", "), page.next)
     }
 
     fn rename_replacing(&mut self, from: &str, to: &str, batch_size: u32) -> Result<Answer, ErrorCode> {
@@ -170,6 +182,39 @@ fn expired_cursor_is_refused() {
     assert_eq!(world.changes_since(Since::Cursor(newest_cursor), "").0, [""; 0]);
     world.put("d", NewContent::Empty).unwrap();
     assert_eq!(world.changes_since(Since::Cursor(newest_cursor), "").0, ["new d 0"]);
+}
+
+#[test]
+fn history_follows_a_rename_past_the_scan_limit() {
+    let mut world = World::new();
+    world.put("old", NewContent::Empty).unwrap();
+    for _ in 1..CHANGES_SCANNED_MAX {
+        let command = world.command(Action::PutFile(put("other", NewContent::Empty)));
+        world.send(&command).unwrap();
+    }
+    world.rename_replacing("old", "new", 10).unwrap();
+    let (changes, next) = world.history_page("new", None);
+    assert_eq!(changes, "renamed new");
+    assert_eq!(world.history_page("new", next), ("created old".to_owned(), None));
+    let (changes, next) = world.history_page("never", None);
+    assert!(changes.is_empty() && next.is_some());
+    assert_eq!(world.history_page("never", next), (String::new(), None));
+}
+
+#[test]
+fn history_ends_at_the_oldest_retained_change() {
+    let mut world = World::new();
+    for _ in 0..2 {
+        world.put("a", NewContent::Empty).unwrap();
+        world.act(delete("a", false)).unwrap();
+    }
+    let (_, next) = world.history_page("a", None);
+    world.advance(600_000);
+    for remaining in ["removed a, created a", "removed a", "", ""] {
+        assert_eq!(world.history_page("a", next.clone()), (remaining.to_owned(), None));
+        world.op(Op::ExpireChanges { kept_ms: 1, max: 1 });
+    }
+    assert_eq!(world.history_page("a", None), (String::new(), None));
 }
 
 #[test]

@@ -31,7 +31,7 @@ fn read_reporting(
     let (caller, reported) = (Caller::new(token(tenant), None), RefCell::new(Vec::new()));
     let request = ChunkRange { count: 1, hints, ..ChunkRange::default() };
     let report = |file| reported.borrow_mut().push(file);
-    let (entry, chunks) = view(driver.engine, |rows| {
+    let query::Resolution { entry, chunks, .. } = view(driver.engine, |rows| {
         with_error_code(query::resolve_reporting_hints(rows, caller, path, request, &report))
     })?;
     assert_eq!(entry.path, path);

@@ -88,6 +88,7 @@ async fn presign_download_is_audited_and_ends_with_its_key() {
     assert_eq!([&created[0]["stream"], &uses[0]["stream"]], ["guests", "guests"]);
     assert_eq!([&created[0]["object"], &created[0]["principal_name"]], ["docs/a ü?.html", "key:reader"]);
     assert_eq!(created[0]["detail"], uses[0]["detail"]);
+    assert_eq!(uses[0]["principal_name"], "link of key:reader");
 
     server.api().send(Method::DELETE, "/api/nfs/keys/reader?tenant=presign-get", &[], "").await.ok();
     get(&server, url).await.refused(401, "unauthenticated");

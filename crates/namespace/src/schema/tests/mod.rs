@@ -36,6 +36,7 @@ use crate::schema::tenants::access_key;
 use crate::schema::uploads::{UploadDoneRow, UploadKey, UploadMode, UploadRow};
 use crate::schema::values::*;
 
+mod audited;
 mod commands;
 mod events;
 mod features;

@@ -1,0 +1,25 @@
+//! Golden bytes of audited directories.
+
+use super::s3_buckets::check_spaced;
+use super::*;
+use crate::schema::{audit, keys, policy};
+
+#[test]
+fn golden_audited_directory_rows() {
+    assert_eq!(hex(&keys::audited_directories(tenant())), format!("43{T}"));
+    let directory = policy::DirectoryPolicy { path: "a/".into(), value: (), set_ms: 300 };
+    check_spaced(audit::AuditedDirectoriesRow(vec![directory]), "01 01 02612f ac02");
+    check_spaced(
+        TenantRow { is_audited: true, ..TenantRow::new("a", 5) },
+        "08 0161 05 000000 00 00 00 00 00 000000 01",
+    );
+}
+
+#[test]
+fn golden_audited_directory_commands() {
+    let change = Change::AuditDirectory { tenant: tenant(), path: "a/".into(), is_on: true };
+    assert_eq!(hex(&postcard::to_allocvec(&change).unwrap()), format!("1310{T}02612f01"));
+    let read = CrossTenantRead { tree: tenant(), path: "a".into(), entry: sample_id(EntryId::from_random) };
+    let op = Op::RecordLinkRead(read);
+    check_spaced(Proposal { wall_ms: 5, op }, &format!("01 05 2d 10{T} 0161 10{M}"));
+}
