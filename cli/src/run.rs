@@ -156,6 +156,8 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::Mkdir(args) => block_on(files::make_directory(args, global.context()?)),
         Command::Diff(args) => block_on(files::diff(args, global.context()?)),
         Command::Watch(args) => block_on(files::watch(args, global.context()?)),
+        Command::History(args) => block_on(admin::history::history(args, global.context()?)),
+        Command::Top(args) => block_on(admin::top::top(args, global.context()?)),
         Command::Presign(args) => block_on(files::presign(args, global.context()?)),
         Command::PublicLink(command) => block_on(admin::public_links::run(command, global.context()?)),
         Command::Whoami => block_on(admin::whoami::whoami(global.context()?)),

@@ -28,6 +28,7 @@ pub(crate) struct FairQueue {
 impl FairQueue {
     pub fn new(work: &'static str, running: FairPool, clock: SharedClock) -> Self {
         let waiting = FairPool::elastic(QUEUED_CALLS_MAX, QUEUED_CALLS_MAX, clock);
+        let running = running.named(&format!("filer_{work}"));
         Self { work, running, waiting, is_wait_limited: Box::new(|| false) }
     }
 

@@ -409,3 +409,8 @@ pub const OFFSITE_FETCH_RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 pub const OPTIONAL_SPACE_BYTES_MIN: u64 = 1 << 30;
 /// After this many failed audit steps in a row, the status names no recovery point.
 pub const OFFSITE_AUDIT_FAILURES_MAX: u32 = 3;
+
+/// Gateways whose activity a filer keeps.
+pub const ACTIVITY_GATEWAYS_MAX: usize = 256;
+/// How long a gateway's activity is shown after its last report.
+pub const ACTIVITY_REPORT_TTL: Duration = Duration::from_secs(6);

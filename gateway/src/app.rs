@@ -31,6 +31,7 @@ use crate::memory::responses::ResponseMemory;
 use crate::memory::spill::SpillDir;
 use crate::memory::uploads::UploadMemory;
 use crate::meters::Meters;
+use crate::records::Records;
 use crate::transfer::chunk_codec::ChunkCodec;
 use crate::transfer::download::cache::ReadCache;
 use crate::transfer::download::cold::ColdReads;
@@ -65,6 +66,7 @@ pub(crate) struct App {
     /// KiB of request data that HTTP/2 connections have received, and handlers have not read.
     pub(crate) http2_backlog: FairPool,
     pub(crate) admission: AdmissionControl,
+    pub(crate) records: Arc<Records>,
     /// Resumable uploads that are being reread, to verify a digest or to rechunk them.
     pub(crate) rereads: Rereads,
     /// Per-file locks for PATCH.
@@ -117,6 +119,7 @@ impl App {
             secrets: Arc::clone(&secrets),
             weights: Weights::new(&config),
         };
+        let admission = AdmissionControl::new(config.capacities(), &deps.filer, clock);
         let backlog_kib = HTTP2_BACKLOG_BYTES / KIB;
         Arc::new(Self {
             credentials: Credentials::new(&config.oidc, &deps.key, clock, &deps.random),
@@ -128,8 +131,10 @@ impl App {
             buffers,
             meters,
             partial_headers: BufferGauge::default(),
-            http2_backlog: FairPool::elastic(backlog_kib, backlog_kib, clock.clone()),
-            admission: AdmissionControl::new(config.capacities(), &deps.filer, clock),
+            http2_backlog: FairPool::elastic(backlog_kib, backlog_kib, clock.clone())
+                .named("http2_backlog_kib"),
+            records: Records::new(config.records.clone(), &deps, admission.tallies()),
+            admission,
             rereads: Rereads::new(clock.clone()),
             patch_locks: PathLocks::default(),
             passwords: Passwords::new(clock),

@@ -29,8 +29,8 @@ use crate::limits::{
     BODY_BYTES_PER_S_MIN, BODY_EVICT_AFTER_IDLE, BODY_MEMORY_TIMEOUT, BODY_PRESSURE_BYTES_PER_S,
     BODY_PRESSURE_WINDOW, BODY_RATE_WINDOW, BODY_SPILL_AFTER_IDLE, CHUNK_BUDGET_CODEC_PERCENT,
     CHUNK_BUDGET_GROWING_PERCENT, HTTP_IDLE_TIMEOUT, HTTP_TRANSFERS_MAX, RESPONSE_BUDGET_BYTES,
-    SHUTDOWN_GRACE, SMALL_BODY_BYTES_MAX, SPILL_BYTES_MAX, SPILL_PREFERRED_BYTES_MIN, SPILL_RETRY_PAUSE,
-    SPILL_STUCK_AFTER, SPILL_WRITES_MAX,
+    SHUTDOWN_GRACE, SLOW_REQUEST, SMALL_BODY_BYTES_MAX, SPILL_BYTES_MAX, SPILL_PREFERRED_BYTES_MIN,
+    SPILL_RETRY_PAUSE, SPILL_STUCK_AFTER, SPILL_WRITES_MAX,
 };
 use crate::memory::ledger::{LedgerLimits, SpillLimits};
 use crate::memory::rate::RateLimits;
@@ -101,6 +101,19 @@ pub struct GatewayConfig {
     pub s3: S3Config,
     /// Whether native writes compute an MD5, for S3 clients. A gateway that serves S3 turns this on.
     pub computes_md5: bool,
+    /// Which requests are logged and traced.
+    pub records: RecordConfig,
+}
+
+/// Which requests are logged and traced.
+#[derive(Debug, Clone)]
+pub struct RecordConfig {
+    /// The file that gets the record of every request, or `-` for the standard output.
+    pub access_log: Option<PathBuf>,
+    /// The duration from which a request is logged as slow.
+    pub slow_after: Duration,
+    /// The share of requests that are traced, if the process exports traces.
+    pub trace_ratio: f64,
 }
 
 impl Default for GatewayConfig {
@@ -134,6 +147,7 @@ impl Default for GatewayConfig {
             backups: None,
             s3: S3Config::default(),
             computes_md5: false,
+            records: RecordConfig { access_log: None, slow_after: SLOW_REQUEST, trace_ratio: 0.0 },
         }
     }
 }

@@ -17,6 +17,7 @@ use http::header::CONTENT_TYPE;
 use tonic::codegen::Service as _;
 use tonic::{Request, Response, Status};
 
+use crate::admission::notes::OperationName;
 use crate::admission::{Admission, Api, RequestKind, Subject};
 use crate::app::App;
 use crate::identity::auth::Authenticated;
@@ -43,6 +44,7 @@ pub(crate) async fn answer(
     request: http::Request<ClientBody>,
 ) -> Reply {
     let call = transcode::find_call(request.uri().path());
+    admission.notes.lock().operation = call.as_ref().map(|call| OperationName::Native(call.operation.id));
     let kind = call.as_ref().map_or(RequestKind::Other, transcode::Call::request_kind);
     // Authenticate before reading the body, so that an unauthenticated client costs no time or memory.
     let admitted = async {
@@ -67,8 +69,19 @@ pub(crate) async fn answer(
     }
 }
 
+/// Converts the error of a call, and notes it for the call's record.
+fn status_of(admission: &Admission, failure: Failure) -> Status {
+    admission.notes.lock().fail(failure.code.as_str(), failure.code.http_status(), &failure);
+    to_status(failure)
+}
+
+/// Like [`status_of`], for the current task's call.
+fn failed(failure: Failure) -> Status {
+    status_of(&Admission::current(), failure)
+}
+
 fn error_reply(failure: Failure) -> Reply {
-    to_status(failure).into_http::<tonic::body::Body>().map(ReplyBody::grpc)
+    failed(failure).into_http::<tonic::body::Body>().map(ReplyBody::grpc)
 }
 
 struct ChangeFeed(Arc<App>, Authenticated);
@@ -89,8 +102,8 @@ impl Watcher {
     async fn next(&mut self) -> Result<v1::WatchReply, Status> {
         let page = next_page(&self.app, &self.admission, &self.caller, self.query.clone(), self.wait)
             .await
-            .map_err(to_status)?;
-        self.caller.check_not_expired(self.app.deps.clock.as_ref()).map_err(to_status)?;
+            .and_then(|page| self.caller.check_not_expired(self.app.deps.clock.as_ref()).map(|()| page))
+            .map_err(|failure| status_of(&self.admission, failure))?;
         self.query.since = Since::Cursor(page.next);
         let page =
             encode_page(&self.app, page, |change, cursor| change_message(change, cursor, &self.tree_prefix));
@@ -104,10 +117,10 @@ impl Service for ChangeFeed {
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let v1::WatchRequest { prefix, after } = request.into_inner();
-        let prefix = TreePath::parse_unencoded(&prefix).map_err(to_status)?;
-        let (prefix, caller) = tree::open(&self.0, self.1, prefix).await.map_err(to_status)?;
+        let prefix = TreePath::parse_unencoded(&prefix).map_err(failed)?;
+        let (prefix, caller) = tree::open(&self.0, self.1, prefix).await.map_err(failed)?;
         let query = ChangesQuery {
-            since: since(&self.0, &after).map_err(to_status)?,
+            since: since(&self.0, &after).map_err(failed)?,
             prefix: prefix.as_str().to_owned(),
             limit: CHANGES_PAGE_DEFAULT,
             can_encrypt: true,

@@ -8,16 +8,17 @@
 //!
 //! A module imports only from its own layer and those before it.
 //!
-//! 1. `limits`, `meters`, `outbound`, `tasks`: constants, metrics, HTTP clients and detached tasks.
+//! 1. `limits`, `meters`, `activity`, `outbound`, `tasks`: constants, metrics, HTTP clients and detached tasks.
 //! 2. `encryption`, `identity`: the keys of contents, and the credentials of callers.
 //! 3. `admission`, `memory`, `config`: the budgets that tenants share, and their settings.
-//! 4. `transfer`: the write path and the read path, each with its own state.
+//! 4. `transfer`, `records`: the write path and the read path, each with its own state; the records of requests.
 //! 5. `message`: parses HTTP requests, and formats responses.
 //! 6. `app`: holds the state of all lower layers.
 //! 7. `operations`, `jobs`: file operations that know no protocol, and background work.
 //! 8. `routes`, `s3`, `grpc`: the three APIs.
 //! 9. `server`: accepts connections, and passes each request to its API.
 
+mod activity;
 mod admission;
 mod app;
 mod config;
@@ -33,12 +34,14 @@ mod message;
 mod meters;
 mod operations;
 mod outbound;
+mod records;
 mod routes;
 mod s3;
 mod server;
 mod tasks;
 mod transfer;
 
+pub use config::RecordConfig;
 pub use config::backups::{BackupSchedule, BackupScheduleError};
 pub use config::cors::{CorsOrigin, ParseCorsOriginError};
 pub use config::{GatewayConfig, GatewayDeps, ReadyCheck, S3Config};

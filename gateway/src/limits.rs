@@ -428,3 +428,28 @@ pub(crate) const IMPORTED_SECRET_CHARS: std::ops::RangeInclusive<usize> = 16..=1
 pub(crate) const IMPORTED_SECRET_DISTINCT_CHARS_MIN: usize = 6;
 /// How long a start waits for the filers to create an initial key or bucket.
 pub(crate) const INITIAL_SETUP_TIMEOUT: Duration = Duration::from_mins(5);
+
+/// The default duration from which a request is logged as slow.
+pub(crate) const SLOW_REQUEST: Duration = Duration::from_secs(5);
+/// A transfer may take one second longer for each this many bytes.
+pub(crate) const SLOW_TRANSFER_BYTES_PER_S: u64 = 10 << 20;
+/// Lines about slow and failed requests in each second.
+pub(crate) const LOGGED_REQUESTS_PER_S: usize = 20;
+/// One tenant's part of those lines, so that it cannot hide the others.
+pub(crate) const LOGGED_TENANT_REQUESTS_PER_S: usize = 5;
+/// Traces that clients can ask for in each second. Further requests are sampled like any other.
+pub(crate) const REQUESTED_TRACES_PER_S: usize = 100;
+/// Records that may wait for the access log. Further ones are dropped.
+pub(crate) const ACCESS_LOG_QUEUE_MAX: usize = 8_192;
+/// How long the access log collects records for one write.
+pub(crate) const ACCESS_LOG_DELAY: Duration = Duration::from_millis(10);
+/// How long shutdown waits for the access log.
+pub(crate) const ACCESS_LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer paths and messages are cut in a request's record.
+pub(crate) const RECORD_TEXT_BYTES_MAX: usize = 2_048;
+/// A shorter wait for admission does not count as throttling.
+pub(crate) const THROTTLED_AFTER: Duration = Duration::from_millis(1);
+/// Tenants that have metric series of their own.
+pub(crate) const TENANT_SERIES_MAX: usize = 100;
+/// How long the name of a key is reused. Finding it reads all keys of its tenant.
+pub(crate) const CALLER_NAME_TTL: Duration = Duration::from_secs(60);

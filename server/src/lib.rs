@@ -21,3 +21,4 @@ mod secret_file;
 mod signals;
 pub mod standalone;
 pub mod tiers;
+pub mod traces;

@@ -14,6 +14,7 @@ use hay_volume_server::INDEX_CACHE_BYTES;
 
 use crate::flags::LogFormatFlag;
 use crate::open_files;
+use crate::traces::TraceFlags;
 
 /// Threads for blocking calls: RocksDB reads that miss the cache, disk reads that miss the page cache,
 /// hashing. A process has this many for each disk, so that a hung disk cannot occupy all.
@@ -53,6 +54,8 @@ pub fn index_cache_bytes(configured_mb: Option<u32>) -> usize {
 
 /// Runs `serve` on `workers` threads, in a process that keeps volumes on `disks` disks.
 pub fn run(
+    role: &str,
+    traces: &TraceFlags,
     log_format: LogFormatFlag,
     workers: usize,
     disks: usize,
@@ -81,7 +84,9 @@ pub fn run(
         .enable_all()
         .build()
         .context("cannot start the async runtime")?;
+    let exporter = traces.start(role, runtime.handle())?;
     let result = runtime.block_on(serve);
+    drop(exporter);
     // Only reads and checks of an interrupted startup can still be running, and they can be abandoned.
     runtime.shutdown_timeout(BLOCKING_SHUTDOWN_TIMEOUT);
     result

@@ -13,6 +13,7 @@ pub mod encryption;
 pub mod filer;
 mod follow;
 pub mod fsck;
+pub mod history;
 pub mod jobs;
 pub mod keys;
 pub mod links;
@@ -32,6 +33,7 @@ pub mod tenants;
 #[cfg(test)]
 mod testing;
 pub mod tiers;
+pub mod top;
 pub mod usage;
 pub mod users;
 pub mod volume;

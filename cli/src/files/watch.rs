@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use hay_api::{AttributedChange, ChangeActor, ChangeEvent, ChangePage};
+use hay_api::{AttributedChange, ChangeEvent, ChangePage};
 use hay_command::{CommandError, Context, Exit};
 use hay_common::text::escape_controls;
 use hay_http_client::ApiError;
@@ -14,6 +14,7 @@ use super::get::{open_root, split_target};
 use super::local_error::LocalError;
 use crate::flags::WatchArgs;
 use crate::limits::CURSOR_BYTES_MAX;
+use crate::support::display::describe_actor;
 
 /// How long one long-poll request waits for a change, in seconds.
 const WAIT_S: u64 = 30;
@@ -78,7 +79,7 @@ fn print(changes: &[AttributedChange], json: bool, shows_actors: bool) -> io::Re
         } else {
             lines.extend_from_slice(line(&change.event).as_bytes());
             if let Some(actor) = change.actor.as_ref().filter(|_| shows_actors) {
-                write!(lines, "  (by {})", escape_controls(&describe(actor)))?;
+                write!(lines, "  (by {})", escape_controls(&describe_actor(actor)))?;
             }
         }
         lines.push(b'\n');
@@ -95,16 +96,6 @@ fn line(change: &ChangeEvent) -> String {
         from => format!("/{} → {path}", escape_controls(from)),
     };
     format!("{:<24}  {:<8}  {path}", escape_controls(&change.time.0), escape_controls(&change.change))
-}
-
-fn describe(actor: &ChangeActor) -> String {
-    match (actor.name.as_ref().or(actor.principal.as_ref()), &actor.tenant) {
-        (Some(who), Some(tenant)) => format!("{who} of {tenant}"),
-        (Some(who), None) => who.clone(),
-        (None, Some(tenant)) => format!("tenant:{tenant}"),
-        (None, None) if actor.kind == "principal" => "another tenant".to_owned(),
-        (None, None) => actor.kind.clone(),
-    }
 }
 
 fn read_cursor(path: &Path) -> Result<Option<String>, CommandError> {

@@ -112,7 +112,11 @@ pub enum FindType {
 pub enum TimeBound {
     Age(Duration),
     UnixMs(u64),
+    /// The start of the day, in UTC, that was this many days ago.
+    DaysAgo(u64),
 }
+
+const DAY_MS: u64 = 86_400_000;
 
 impl TimeBound {
     /// Resolves to Unix time in milliseconds.
@@ -120,6 +124,7 @@ impl TimeBound {
         match self {
             Self::Age(age) => now_ms.saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
             Self::UnixMs(ms) => ms,
+            Self::DaysAgo(days) => (now_ms / DAY_MS).saturating_sub(days) * DAY_MS,
         }
     }
 }
@@ -146,8 +151,28 @@ fn parse_lower_case_pattern(text: &str) -> Result<Pattern, String> {
 }
 
 pub fn parse_time_bound(text: &str) -> Result<TimeBound, &'static str> {
+    if let Some(days) = ["today", "yesterday"].iter().position(|day| text.eq_ignore_ascii_case(day)) {
+        return Ok(TimeBound::DaysAgo(days as u64));
+    }
     parse_timestamp(text)
         .map(TimeBound::UnixMs)
         .or_else(|_| parse_duration(text).map(TimeBound::Age))
-        .map_err(|_| "write an age such as 7d or 1h30m, or a time such as 2026-01-31 or 2026-01-31T08:15:00Z")
+        .map_err(|_| "write an age such as 7d or 1h30m, or a time such as yesterday, 2026-01-31 or 2026-01-31T08:15:00Z")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn named_days_start_at_midnight_utc() {
+        let resolve = |text, now_ms| parse_time_bound(text).unwrap().unix_ms(now_ms);
+        for now_ms in [5 * DAY_MS, 6 * DAY_MS - 1] {
+            assert_eq!(resolve("today", now_ms), 5 * DAY_MS);
+            assert_eq!(resolve("Yesterday", now_ms), 4 * DAY_MS);
+            assert_eq!(resolve("1d", now_ms), now_ms - DAY_MS);
+        }
+        assert_eq!(resolve("yesterday", 1), 0);
+        assert!(parse_time_bound("tomorrow").is_err());
+    }
 }

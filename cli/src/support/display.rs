@@ -85,3 +85,14 @@ pub fn shell_word(word: &str) -> String {
         false => format!("'{}'", word.replace('\'', r"'\''")),
     }
 }
+
+/// Names who made a change.
+pub fn describe_actor(actor: &hay_api::ChangeActor) -> String {
+    match (actor.name.as_ref().or(actor.principal.as_ref()), &actor.tenant) {
+        (Some(who), Some(tenant)) => format!("{who} of {tenant}"),
+        (Some(who), None) => who.clone(),
+        (None, Some(tenant)) => format!("tenant:{tenant}"),
+        (None, None) if actor.kind == "principal" => "another tenant".to_owned(),
+        (None, None) => actor.kind.clone(),
+    }
+}

@@ -148,6 +148,10 @@ The role is `administrator` (of the cluster), `tenant` (a key of the tenant itse
     PublicLink(admin::public_links::PublicLinkCommand),
     /// Stream changes to files and directories
     Watch(WatchArgs),
+    /// Show who created, changed, moved or deleted a file
+    History(admin::history::HistoryArgs),
+    /// Show the busiest tenants, users and keys
+    Top(admin::top::TopArgs),
     /// Send events about changed files to HTTP receivers
     #[command(subcommand)]
     Webhook(admin::webhooks::WebhookCommand),

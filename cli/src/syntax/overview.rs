@@ -7,13 +7,13 @@ pub(super) const WIDTH_MAX: usize = 110;
 /// Each heading with its commands. The remaining commands are listed last.
 const GROUPS: [(&str, &str); 8] = [
     ("Files", "ls put get sync cat cp mv rm mkdir find tree du stat diff archive concat upload watch mount"),
-    ("Restoring files", "trash versions snapshot"),
+    ("Restoring files", "history trash versions snapshot"),
     ("Sharing", "public-link presign permission shared share import link namespace"),
     ("Signing in", "login logout whoami profile"),
     ("Accounts", "user group key tenant usage audit"),
     ("Settings", "encryption chunking webhook s3"),
     ("Running servers", "server master volume-server filer gateway csi wait"),
-    ("Maintenance", "cluster volume tier job offsite fsck lost inspect bench"),
+    ("Maintenance", "cluster top volume tier job offsite fsck lost inspect bench"),
 ];
 
 pub(crate) fn with_grouped_commands(program: Command) -> Command {

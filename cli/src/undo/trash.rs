@@ -1,5 +1,7 @@
 //! `hay trash …`.
 
+use std::time::Duration;
+
 use clap::Subcommand;
 use hay_api::{EntryTotals, OnExisting, TrashItem};
 use hay_command::{CommandError, Context, Exit};
@@ -12,7 +14,8 @@ use super::grants::GrantMode;
 use super::restore::{RestoreFlags, exists, restore};
 use super::steps::{describe, run_steps};
 use crate::admin::tenants::parse_trash_period;
-use crate::support::display::{print, table_of, text};
+use crate::flags::{TimeBound, parse_time_bound};
+use crate::support::display::{describe_actor, optional, print, table_of, text};
 use crate::support::lookup::{is_within, not_found};
 use crate::support::paging::all_pages;
 use crate::support::prompt::{Confirmation, confirm};
@@ -67,9 +70,9 @@ repeated command does not bring back the files that it replaced.")]
         /// Restore from this item instead of the newest one that has PATH
         #[arg(long, conflicts_with = "since")]
         id: Option<u64>,
-        /// Restore everything that was deleted at or below PATH in this time, e.g. 2h
-        #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
-        since: Option<u64>,
+        /// Restore everything that was deleted at or below PATH since this time, e.g. 2h, yesterday or 2026-01-31
+        #[arg(long, value_name = "TIME", value_parser = parse_since)]
+        since: Option<TimeBound>,
         /// With --since, leave out the items that are newer than this one
         #[arg(long, value_name = "ID", requires = "since")]
         until_id: Option<u64>,
@@ -95,6 +98,12 @@ Examples:
         #[command(flatten)]
         confirmation: Confirmation,
     },
+}
+
+fn parse_since(text: &str) -> Result<TimeBound, &'static str> {
+    parse_seconds(text)
+        .map(|seconds| TimeBound::Age(Duration::from_secs(seconds)))
+        .or_else(|_| parse_time_bound(text))
 }
 
 /// Runs a subcommand of `hay trash`.
@@ -166,25 +175,45 @@ fn summary(items: &[TrashItem]) -> String {
     format!("{} ({})", pluralize(items.len() as u64, "item", "items"), describe(totals))
 }
 
+fn row(item: &TrashItem) -> [String; 7] {
+    [
+        text(item.id),
+        text(if item.overwritten { "overwritten" } else { "deleted" }),
+        text(&item.trashed),
+        text(&item.expires),
+        text(item.totals.files),
+        format_bytes(item.totals.bytes),
+        text(format_args!("/{}", item.path)),
+    ]
+}
+
 fn table(items: &[TrashItem]) -> String {
-    table_of(["ID", "REASON", "TIME", "EXPIRES", "FILES", "SIZE", "PATH"], items, |item| {
-        [
-            text(item.id),
-            text(if item.overwritten { "overwritten" } else { "deleted" }),
-            text(&item.trashed),
-            text(&item.expires),
-            text(item.totals.files),
-            format_bytes(item.totals.bytes),
-            text(format_args!("/{}", item.path)),
-        ]
-    })
+    table_of(["ID", "REASON", "TIME", "EXPIRES", "FILES", "SIZE", "PATH"], items, row)
 }
 
 async fn list(path: &RemotePath, context: &Context) -> Result<Exit, CommandError> {
-    let (items, period_s) =
-        (items(path, None, context).await?, context.client.trash(path, "").await?.period_s);
-    print(context.out, &json!({ "items": items, "period_s": period_s }), |_| {
-        format!("{}\n{}; {}", table(&items), summary(&items), describe_period(period_s))
+    let listed = all_pages(async |after| {
+        context.client.attributed_trash(path, after).await.map(|page| (page.items, page.next))
+    })
+    .await?;
+    let period_s = context.client.trash(path, "").await?.period_s;
+    print(context.out, &json!({ "items": listed, "period_s": period_s }), |_| {
+        let table =
+            table_of(["ID", "REASON", "TIME", "EXPIRES", "FILES", "SIZE", "BY", "PATH"], &listed, |listed| {
+                let [id, reason, time, expires, files, size, path] = row(&listed.item);
+                [
+                    id,
+                    reason,
+                    time,
+                    expires,
+                    files,
+                    size,
+                    optional(listed.actor.as_ref().map(describe_actor)),
+                    path,
+                ]
+            });
+        let items: Vec<_> = listed.iter().map(|listed| listed.item.clone()).collect();
+        format!("{table}\n{}; {}", summary(&items), describe_period(period_s))
     })
 }
 
@@ -227,12 +256,12 @@ async fn restore_newest(
 
 async fn restore_since(
     path: &RemotePath,
-    since_s: u64,
+    since: TimeBound,
     until_id: Option<u64>,
     flags: &RestoreFlags,
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let since_ms = context.clock.wall_ms().saturating_sub(since_s.saturating_mul(1000));
+    let since_ms = since.unix_ms(context.clock.wall_ms());
     let mut items = items(path, None, context).await?;
     items.retain(|item| {
         parse_timestamp(&item.trashed.0).is_ok_and(|ms| ms >= since_ms)

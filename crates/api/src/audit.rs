@@ -36,6 +36,7 @@ pub struct AuditEvent {
     /// The key or user that acted, if known.
     pub principal: Option<PrincipalId>,
     /// The actor as `user:NAME` or `key:NAME`. Null if it was deleted or the caller may not know its name.
+    /// For the use of a presigned URL or a public link, it is `link of` and the creator.
     pub principal_name: Option<String>,
     // Action and outcome are strings, so that a client can read values that a newer server adds.
     #[schemars(with = "Action")]
@@ -126,4 +127,25 @@ pub struct AuditPage {
     pub order: AuditOrder,
     /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
+}
+
+/// A directory in which the tenant's own reads, deletes and renames are recorded.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct AuditedDirectory {
+    pub path: String,
+    pub since: Timestamp,
+}
+
+impl AuditedDirectory {
+    pub fn new(path: String, since: Timestamp) -> Self {
+        Self { path, since }
+    }
+}
+
+/// All audited directories of a tree.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct AuditedDirectories {
+    pub directories: Vec<AuditedDirectory>,
 }

@@ -20,6 +20,7 @@
 //! - A released struct gains no fields, because programs build and destructure it. New fields go into a new
 //!   `#[non_exhaustive]` type that holds the released one with `#[serde(flatten)]`.
 
+mod activity;
 mod audit;
 mod backups;
 mod batch;
@@ -53,6 +54,7 @@ mod users;
 mod volumes;
 mod webhooks;
 
+pub use activity::*;
 pub use audit::*;
 pub use backups::*;
 pub use batch::*;

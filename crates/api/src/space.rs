@@ -11,7 +11,7 @@ pub struct SpaceUse {
     /// Contents of files, uploads and backups.
     pub in_use_bytes: u64,
     /// Unreferenced contents that are in their grace period, are kept for a backup, or are being deleted. Those
-    /// in the grace period are assumed to be of average size.
+    /// in the grace period are estimated from a sample if there are many.
     pub awaiting_collection_bytes: u64,
     /// Deleted needles, which compaction reclaims.
     pub garbage_bytes: u64,

@@ -20,6 +20,7 @@ use hay_common::limits::SMALL_CONTENT_BYTES_MAX;
 use hay_common::model::{Codec, SizeClass};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
+use hay_proto::rpc::Phase;
 use tokio::time::Sleep;
 
 use crate::grpc::volume::Needle;
@@ -102,6 +103,7 @@ impl Writer {
         codec: Codec,
         data: Bytes,
     ) -> Result<Stored, Failure> {
+        let _waiting = Phase::Volumes.enter();
         let content = Content { key, codec, class, data };
         self.0.hedges.record_call(content.data.len());
         let (mut attempt, mut deadline) = (0, None);

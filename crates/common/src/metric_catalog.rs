@@ -32,6 +32,20 @@ pub fn help_texts() -> impl Iterator<Item = (&'static str, &'static str)> {
     HELP.lines().filter_map(|line| line.split_once(' '))
 }
 
+/// The installed recorder cannot remove a series, so those that come and go are rendered separately.
+static CHANGING_SERIES: parking_lot::Mutex<String> = parking_lot::Mutex::new(String::new());
+
+/// Replaces the series that [`exposition`] adds.
+pub fn set_changing_series(rendered: String) {
+    *CHANGING_SERIES.lock() = rendered;
+}
+
+/// Returns the response to a scrape. `rendered` comes from the installed recorder.
+pub fn exposition(rendered: &str) -> String {
+    let all = format!("{rendered}\n{}", CHANGING_SERIES.lock());
+    annotate(&all)
+}
+
 /// Adds help texts and deprecated names to metrics in the Prometheus text format.
 pub fn annotate(rendered: &str) -> String {
     let mut text = String::with_capacity(2 * rendered.len());

@@ -11,6 +11,7 @@
 //!   cannot be taken back, so a full pool still admits a tenant up to its equal share, from a reserve.
 
 mod admission;
+mod meters;
 mod pool;
 mod state;
 #[cfg(test)]
@@ -18,6 +19,7 @@ mod tests;
 
 use hay_common::ids::TenantId;
 
+pub use meters::{CountedWait, PoolMeters};
 pub use pool::{FairPool, Permit, PoolFull, PoolStatus};
 
 /// The party that units are counted against.

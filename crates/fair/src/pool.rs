@@ -1,6 +1,6 @@
 //! The pool as tasks use it: permits that are released on drop, and waits that can be cancelled.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hay_common::clock::SharedClock;
@@ -8,9 +8,9 @@ use hay_common::ids::TenantId;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::Owner;
 use crate::admission::Size;
 use crate::state::{State, Ticket};
+use crate::{Owner, PoolMeters};
 
 /// Units of one resource, shared between tenants. Cheap to clone.
 ///
@@ -20,6 +20,7 @@ use crate::state::{State, Ticket};
 pub struct FairPool(Arc<Shared>);
 
 struct Shared {
+    meters: OnceLock<PoolMeters>,
     capacity: usize,
     clock: SharedClock,
     state: Mutex<State<oneshot::Sender<()>>>,
@@ -51,7 +52,19 @@ impl FairPool {
     /// Creates a pool that hands out up to `reserve` further units to tenants within their equal share.
     pub fn elastic(capacity: usize, reserve: usize, clock: SharedClock) -> Self {
         let capacity = capacity.max(1);
-        Self(Arc::new(Shared { capacity, clock, state: Mutex::new(State::new(Size { capacity, reserve })) }))
+        Self(Arc::new(Shared {
+            meters: OnceLock::new(),
+            capacity,
+            clock,
+            state: Mutex::new(State::new(Size { capacity, reserve })),
+        }))
+    }
+
+    /// Exports the metrics of a new pool.
+    #[must_use]
+    pub fn named(self, name: &str) -> Self {
+        self.0.meters.get_or_init(|| PoolMeters::new(name, self.0.capacity));
+        self
     }
 
     /// Takes units without waiting.
@@ -79,6 +92,7 @@ impl FairPool {
             serve_waiters(&mut state);
             (ticket, served)
         };
+        let _counted = self.0.meters.get().map(|meters| meters.begin_wait(self.0.clock.as_ref()));
         let mut wait = Wait { pool: self, owner, units, ticket: Some(ticket) };
         // The sender is dropped only by `wait`, so this cannot fail.
         served.await.ok();
@@ -122,6 +136,7 @@ impl FairPool {
     }
 
     fn permit(&self, owner: Owner, units: usize) -> Permit {
+        self.0.meters.get().inspect(|meters| meters.record_use(0, units));
         Permit { pool: self.clone(), owner, units, taken_at: self.0.clock.monotonic() }
     }
 }
@@ -173,6 +188,7 @@ impl Permit {
         if released == 0 {
             return;
         }
+        self.pool.0.meters.get().inspect(|meters| meters.record_use(self.units, units));
         self.units = units;
         let held_for = self.pool.0.clock.monotonic().saturating_sub(self.taken_at);
         let mut state = self.pool.0.state.lock();

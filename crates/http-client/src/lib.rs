@@ -35,6 +35,7 @@
 
 #![warn(missing_docs)]
 
+mod activity;
 mod archive;
 mod archive_end;
 mod audit;

@@ -33,12 +33,15 @@ pub struct Caller {
     /// Travels only with commands.
     #[serde(skip)]
     pub options: Option<WriteOptions>,
+    /// Whether the request has only a presigned URL or a public link of the token's holder.
+    #[serde(skip)]
+    pub is_link: bool,
 }
 
 impl Caller {
     /// A caller whose connection is unknown.
     pub const fn new(token: TokenHash, tree: Option<TenantId>) -> Self {
-        Self { token, tree, connection: None, options: None }
+        Self { token, tree, connection: None, options: None, is_link: false }
     }
 }
 

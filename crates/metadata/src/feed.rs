@@ -52,7 +52,7 @@ pub struct ChangesQuery {
     pub can_encrypt: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeKind {
     /// A file or directory was created.
     Created,
@@ -138,6 +138,53 @@ impl fmt::Display for NamedActor {
             Self { principal: Some(id), .. } => write!(f, "{id}"),
             Self { kind: ActorKind::Principal, .. } => f.write_str("unknown"),
             Self { kind, .. } => f.write_str(kind.name()),
+        }
+    }
+}
+
+/// Selects the changes at and below a path, newest first.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryQuery {
+    pub path: String,
+    pub since_ms: u64,
+    pub limit: usize,
+    pub after: Option<HistoryCursor>,
+}
+
+/// Where a history continues. It reveals the number of hidden changes, so the gateway encrypts it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryCursor {
+    /// The oldest change that has been examined.
+    pub number: u64,
+    /// Where the entries that came to the path were at that time.
+    pub earlier_paths: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryChange {
+    pub ms: u64,
+    pub kind: ChangeKind,
+    pub path: String,
+    pub from: Option<String>,
+    pub size: Option<u64>,
+    pub actor: Option<NamedActor>,
+}
+
+/// A page of a history. It can be empty although more follow.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryPage {
+    pub changes: Vec<HistoryChange>,
+    pub next: Option<HistoryCursor>,
+    pub retention_ms: u64,
+}
+
+impl ChangeKind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Created => "created",
+            Self::Replaced => "replaced",
+            Self::Removed => "removed",
+            Self::Renamed => "renamed",
         }
     }
 }

@@ -5,6 +5,7 @@
 //! postcard, which is positional: never reorder or remove a field or a variant, and add variants only at the end.
 
 pub mod action;
+pub mod activity;
 pub mod audit;
 pub mod backups;
 pub mod caller;

@@ -7,10 +7,13 @@ use hay_common::ids::TenantId;
 use hay_common::staged::StagedData;
 use serde::{Deserialize, Serialize};
 
+use crate::activity::{ActivityRow, ClusterActivity, Sender};
 use crate::events::{TargetInfo, TreeRules};
+use crate::feed::{HistoryPage, HistoryQuery, NamedActor};
 use crate::leases::{WriteCheck, WriteProspect};
 use crate::lookup::{SearchPage, SearchQuery};
 use crate::offsite::{OffsiteReply, OffsiteRequest, OffsiteStatus, PlacedContent};
+use crate::policies::DirectoryPolicy;
 use crate::presigned::{PublicLinkPage, PublicLinkQuery};
 use crate::principals::{SignIn, SignedIn, TokenSignIn};
 use crate::s3::{EntryTraits, TraitsQuery};
@@ -83,6 +86,23 @@ pub enum MetadataQuery {
         query: PublicLinkQuery,
         idle_ms_max: u64,
     },
+    /// Like `CallerTenant`, with names. With a bucket, it describes an unsigned request as `BucketOwner` does.
+    NamedCaller {
+        bucket: Option<String>,
+    },
+    /// Replaces a gateway's previous report. The caller is ignored.
+    ReportActivity {
+        gateway: u64,
+        rows: Vec<ActivityRow>,
+    },
+    Activity,
+    History(HistoryQuery),
+    /// Like `Saved`, with the actor of each item.
+    AttributedSaved(SavedQuery),
+    /// The audited directories of the caller's tree.
+    AuditedDirectories,
+    /// The stored bytes of the unreferenced copies that are in their grace period. The caller is ignored.
+    QueuedBytes,
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -111,6 +131,13 @@ pub enum MetadataReply {
     FormerGrants(FormerGrantsPage),
     CheckWrite(WriteProspect),
     CheckSignIn,
+    NamedCaller(Option<(CallerTenant, Sender)>),
+    ReportActivity,
+    Activity(ClusterActivity),
+    History(HistoryPage),
+    AttributedSaved(SavedPage, Vec<Option<NamedActor>>),
+    AuditedDirectories(Vec<DirectoryPolicy<()>>),
+    QueuedBytes(u64),
 }
 
 /// How a gateway chooses the filer for a request.

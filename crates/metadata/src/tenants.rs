@@ -88,6 +88,8 @@ pub enum Change {
     Events(Box<EventChange>),
     /// Replaces a tenant's rate limits.
     SetRateLimits { tenant: TenantId, limits: RateLimits },
+    /// Turns the auditing of a tenant's own reads and deletes in a directory on or off.
+    AuditDirectory { tenant: TenantId, path: String, is_on: bool },
 }
 
 impl Change {
@@ -113,6 +115,7 @@ impl Change {
             | Self::Chunking(_)
             | Self::Events(_)
             | Self::SetRateLimits { .. }
+            | Self::AuditDirectory { .. }
             | Self::SetQuota { .. } => false,
         }
     }

@@ -57,4 +57,4 @@ pub use features::{
     refused, shared_namespaces, shared_with_me, shares, staging, tenants, undo, uploads,
 };
 pub use rows::{log_state, refusal};
-pub use tree::{delete, feed, follow, hints, lost_files, pending_renames, user_metadata};
+pub use tree::{audited, delete, feed, follow, hints, lost_files, pending_renames, user_metadata};

@@ -369,3 +369,12 @@ pub const DIRECTORY_MOVES_FOLLOWED_MAX: usize = 32;
 pub const CREDENTIAL_GRACE: Duration = Duration::from_secs(24 * 3600);
 /// A step of a restore ends once the directories that it has checked for renames have this many segments in total.
 pub const RESTORE_SEGMENTS_CHECKED_MAX: usize = 256;
+
+/// The longest delete queue whose copies the status reads. A longer one is estimated from a sample of all copies.
+pub const QUEUED_COPIES_READ_MAX: usize = 4_096;
+/// A command that removes more audited entries gets one record, so that a recursive delete cannot empty the log.
+pub const AUDITED_REMOVALS_LISTED_MAX: usize = 20;
+/// Audited directories in one tree.
+pub const AUDITED_DIRECTORIES_MAX: usize = 100;
+/// The total length of the earlier paths that a history follows at once. Its cursor holds them.
+pub const HISTORY_PATHS_BYTES_MAX: usize = 4_096;

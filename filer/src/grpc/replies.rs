@@ -8,7 +8,7 @@ use hay_common::ids::{PrincipalId, ShareId, TenantId};
 use hay_common::model::Principal;
 use hay_metadata::backups::Backup;
 use hay_metadata::caller::Whoami;
-use hay_metadata::feed::{ChangeKind, FeedChange, FeedPage};
+use hay_metadata::feed::{FeedChange, FeedPage};
 use hay_metadata::files::Attributes;
 use hay_metadata::namespaces::{Member, Namespace};
 use hay_metadata::policies::{DirectoryPolicy, EffectiveChunking, EffectiveEncryption, TreeEncryption};
@@ -164,28 +164,16 @@ pub(super) fn feed_page(page: ChangesPage, retention_ms: u64) -> FeedPage {
 }
 
 fn feed_change(FeedRecord { cursor, row, actor }: FeedRecord) -> Option<FeedChange> {
-    let id = row.change.id();
-    let is_mount = matches!(row.change, TreeChange::Mounted { .. });
-    let (kind, path, from, file) = match row.change {
-        TreeChange::Put { path, created: true, file, .. } => (ChangeKind::Created, path, None, Some(file)),
-        TreeChange::Put { path, created: false, file, .. } => (ChangeKind::Replaced, path, None, Some(file)),
-        TreeChange::DirectoryCreated { path, .. }
-        | TreeChange::Linked { path, .. }
-        | TreeChange::Mounted { path, .. } => (ChangeKind::Created, path, None, None),
-        TreeChange::DirectoryUpdated { path, .. } => (ChangeKind::Replaced, path, None, None),
-        TreeChange::Removed { path, .. } => (ChangeKind::Removed, path, None, None),
-        TreeChange::Renamed { from, path, file, .. } => (ChangeKind::Renamed, path, Some(from), file),
-        TreeChange::ObjectOnly { .. } => return None,
-    };
+    let change = row.change;
     Some(FeedChange {
         cursor,
         ms: row.ms,
-        kind,
-        id,
-        path,
-        from,
-        file: file.map(|file| (file.hash, file.size)),
-        is_mount,
+        kind: change.kind()?,
+        id: change.id(),
+        path: change.path().to_owned(),
+        from: change.old_path().map(str::to_owned),
+        file: change.file().map(|file| (file.hash, file.size)),
+        is_mount: matches!(change, TreeChange::Mounted { .. }),
         actor,
     })
 }

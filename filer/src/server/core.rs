@@ -1,5 +1,6 @@
 //! The state of a running filer, and the queries and proposals that involve no feature.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8};
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use tokio::sync::Notify;
 
 use super::backend::Backend;
 use super::reader::Reader;
+use super::state::activity::ActivityReports;
 use super::state::audit::AuditState;
 use super::state::backup_export::BackupExport;
 use super::state::command_gate::CommandGate;
@@ -64,6 +66,7 @@ pub(crate) struct Core {
     /// See [`super::FilerConfig::dedup_across_tenants`].
     pub dedup_across_tenants: bool,
     pub audit_state: AuditState,
+    pub activity: Arc<ActivityReports>,
     /// Retention of daily usage records.
     pub usage_retention: Duration,
     /// Caught-up change-feed cursors of waiting clients.
@@ -98,6 +101,7 @@ impl AddressedCommand {
             tree: self.tree,
             connection: self.details.connection,
             options: self.options,
+            is_link: false,
         }
     }
 }

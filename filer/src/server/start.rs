@@ -210,6 +210,7 @@ impl Filer {
         let core = Arc::new(Core {
             reader: Reader::new(rows, &backend, clock.clone()),
             command_gate: CommandGate::new(&backend, &clock),
+            activity: Arc::default(),
             feed_waiters: FeedWaiters::new(clock.clone()),
             backend,
             clock,

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_client::FilerClient;
-use hay_client::filer::{Caller, CallerTenant, TENANT_STATES_MAX, TokenHash};
+use hay_client::filer::activity::{Sender, link_holder};
+use hay_client::filer::s3::ANONYMOUS;
+use hay_client::filer::{Caller, CallerTenant, TENANT_STATES_MAX, TokenHash, is_from_older_filer};
 use hay_common::clock::SharedClock;
 use hay_common::error::Failure;
 use hay_common::ids::TenantId;
@@ -13,9 +15,11 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::accounts::Account;
+use crate::activity::{Tallies, Tally};
 use crate::identity::auth::Authenticated;
 use crate::limits::{
-    CALLER_CACHE_ENTRIES_MAX, CALLER_TENANT_RETENTION, CALLER_TENANT_TTL, TENANT_REFRESH_INTERVAL,
+    CALLER_CACHE_ENTRIES_MAX, CALLER_NAME_TTL, CALLER_TENANT_RETENTION, CALLER_TENANT_TTL,
+    TENANT_REFRESH_INTERVAL,
 };
 
 /// What determines the tenant of a request.
@@ -61,9 +65,25 @@ pub(super) struct KnownCaller {
     pub(super) is_administrator: bool,
     /// A token can be revoked, and an identity or a bucket's name can pass to another tenant.
     expires_at: Duration,
+    names: Arc<Names>,
+}
+
+/// The tallies of a caller, which have its names.
+struct Names {
+    own: Arc<Tally>,
+    links: Arc<Tally>,
+    expires_at: Duration,
+}
+
+impl KnownCaller {
+    pub(super) fn tally(&self, subject: Subject<'_>) -> Arc<Tally> {
+        let is_link = matches!(subject, Subject::Caller(caller) if caller.is_presigned());
+        Arc::clone(if is_link { &self.names.links } else { &self.names.own })
+    }
 }
 
 pub(super) struct Callers {
+    pub(super) tallies: Tallies,
     filer: FilerClient,
     clock: SharedClock,
     known: Mutex<HashMap<CacheKey, KnownCaller>>,
@@ -73,7 +93,13 @@ pub(super) struct Callers {
 
 impl Callers {
     pub(super) fn new(filer: FilerClient, clock: SharedClock) -> Self {
-        Self { filer, clock, known: Mutex::default(), accounts: Mutex::default() }
+        Self {
+            filer,
+            clock,
+            tallies: Tallies::default(),
+            known: Mutex::default(),
+            accounts: Mutex::default(),
+        }
     }
 
     pub(super) fn cached(&self, subject: Subject<'_>) -> Option<KnownCaller> {
@@ -87,26 +113,60 @@ impl Callers {
 
     /// Asks the filer. Returns `None` unless the subject belongs to a tenant that is not suspended.
     pub(super) async fn look_up(&self, subject: Subject<'_>) -> Result<Option<KnownCaller>, Failure> {
-        let found = match subject {
-            Subject::Caller(caller) => {
-                self.filer.caller_tenant(Caller::new(TokenHash(caller.token_hash()), None)).await?
-            }
-            Subject::Bucket(name) => self.bucket_tenant(name).await?,
-        };
-        let Some(tenant) = found.filter(|tenant| !tenant.state.is_suspended) else {
+        let Some((tenant, names)) = self.identify(subject).await?.filter(|found| !found.0.state.is_suspended)
+        else {
             self.known.lock().remove(&subject.cache_key());
             return Ok(None);
         };
         let account = self.active_account(tenant.id);
         account.update(tenant.state);
         let expires_at = self.clock.monotonic() + CALLER_TENANT_TTL;
-        let caller = KnownCaller { account, is_administrator: tenant.is_administrator, expires_at };
+        let caller = KnownCaller { account, is_administrator: tenant.is_administrator, expires_at, names };
         let mut known = self.known.lock();
         if known.len() >= CALLER_CACHE_ENTRIES_MAX {
             known.clear();
         }
         known.insert(subject.cache_key(), caller.clone());
         Ok(Some(caller))
+    }
+
+    async fn identify(&self, subject: Subject<'_>) -> Result<Option<(CallerTenant, Arc<Names>)>, Failure> {
+        let (token, bucket) = match subject {
+            Subject::Caller(caller) => (TokenHash(caller.token_hash()), None),
+            Subject::Bucket(name) => (ANONYMOUS, Some(name)),
+        };
+        let caller = Caller::from(&token);
+        // A key never passes to another principal.
+        let is_key = matches!(subject, Subject::Caller(caller) if !caller.is_external());
+        let names = self
+            .outdated(subject)
+            .map(|known| known.names)
+            .filter(|names| is_key && self.clock.monotonic() < names.expires_at);
+        if names.is_none() {
+            match self.filer.named_caller(caller, bucket.map(str::to_owned)).await {
+                Err(failure) if is_from_older_filer(&failure) => {}
+                found => return Ok(found?.map(|(tenant, sender)| (tenant, self.names_of(sender)))),
+            }
+        }
+        let tenant = match bucket {
+            Some(name) => self.bucket_tenant(name).await?,
+            None => self.filer.caller_tenant(caller).await?,
+        };
+        let Some(tenant) = tenant else { return Ok(None) };
+        let names = names.filter(|names| names.own.sender.tenant == Some(tenant.id));
+        let names =
+            names.unwrap_or_else(|| self.names_of(Sender { tenant: Some(tenant.id), ..Sender::default() }));
+        Ok(Some((tenant, names)))
+    }
+
+    fn names_of(&self, sender: Sender) -> Arc<Names> {
+        let links =
+            self.tallies.of(Sender { caller: sender.caller.as_deref().map(link_holder), ..sender.clone() });
+        Arc::new(Names {
+            own: self.tallies.of(sender),
+            links,
+            expires_at: self.clock.monotonic() + CALLER_NAME_TTL,
+        })
     }
 
     async fn bucket_tenant(&self, name: &str) -> Result<Option<CallerTenant>, Failure> {

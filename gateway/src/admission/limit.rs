@@ -6,6 +6,7 @@ use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
 use hay_fair::{FairPool, Owner, Permit};
+use hay_proto::rpc::Phase;
 use metrics::{Counter, counter};
 use parking_lot::Mutex;
 
@@ -35,7 +36,7 @@ impl Limit {
     pub(crate) fn new(name: &'static str, capacity: usize, reserve: usize, clock: &SharedClock) -> Self {
         Self {
             name,
-            pool: FairPool::elastic(capacity, reserve, clock.clone()),
+            pool: FairPool::elastic(capacity, reserve, clock.clone()).named(name),
             clock: clock.clone(),
             last_refusal: Mutex::default(),
             refusals: counter!("hay_gateway_refusals_total", "limit" => name),
@@ -53,11 +54,16 @@ impl Limit {
     /// # Errors
     /// Returns `overloaded` if the units do not become available in time.
     pub(crate) async fn take(&self, owner: Owner, units: usize) -> Result<Permit, Failure> {
+        if let Ok(permit) = self.pool.try_take(owner, units) {
+            return Ok(permit);
+        }
+        let _waiting = Phase::Admission.enter();
         self.pool.take_within(owner, units, ADMISSION_WAIT_MAX).await.map_err(|_| self.refuse(owner))
     }
 
     /// Waits without a deadline. For a request that has been admitted, and holds none of these units.
     pub(crate) async fn wait(&self, owner: Owner, units: usize) -> Permit {
+        let _waiting = Phase::Admission.enter();
         self.pool.take(owner, units).await
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use hay_proto::rpc::{Phase, PhaseGuard};
 use http_body::{Frame, SizeHint};
 use tokio::time::Sleep;
 
@@ -26,11 +27,13 @@ pub(crate) struct Meter {
     held: Bytes,
     /// The size of the next slice of `held`, and its delay.
     scheduled: Option<(usize, Pin<Box<Sleep>>)>,
+    /// Set while the data waits for that delay, or while a request's body waits for the client.
+    waiting: Option<PhaseGuard>,
 }
 
 impl Meter {
     pub(crate) fn for_request(admission: Arc<Admission>) -> Self {
-        Self { admission, direction: Direction::Write, held: Bytes::new(), scheduled: None }
+        Self { admission, direction: Direction::Write, held: Bytes::new(), scheduled: None, waiting: None }
     }
 
     /// This meter also measures how fast the client reads.
@@ -52,6 +55,26 @@ impl Meter {
 
     /// Returns the next frame. `poll_body` supplies the body's own frames.
     pub(crate) fn poll_frame<E: From<Suspended>>(
+        &mut self,
+        cx: &mut Context<'_>,
+        poll_body: impl FnOnce(&mut Context<'_>) -> NextFrame<E>,
+    ) -> NextFrame<E> {
+        let frame = self.poll_paced(cx, poll_body);
+        let is_request = self.direction == Direction::Write;
+        let phase = if self.scheduled.is_some() {
+            Some(Phase::Admission)
+        } else {
+            is_request.then_some(Phase::Client)
+        };
+        self.waiting =
+            phase.filter(|_| frame.is_pending()).map(|phase| self.admission.stopwatch.enter(phase));
+        if is_request && let Poll::Ready(Some(Ok(frame))) = &frame {
+            self.admission.notes.lock().count_received(frame.data_ref().map_or(0, Bytes::len));
+        }
+        frame
+    }
+
+    fn poll_paced<E: From<Suspended>>(
         &mut self,
         cx: &mut Context<'_>,
         poll_body: impl FnOnce(&mut Context<'_>) -> NextFrame<E>,

@@ -10,6 +10,7 @@ mod accounts;
 mod callers;
 mod limit;
 mod meter;
+pub(crate) mod notes;
 pub(crate) mod pace;
 mod rate;
 mod request;
@@ -23,7 +24,9 @@ use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_LONG_POLLS_MAX;
 use hay_fair::{Owner, Permit};
+use hay_proto::rpc::Phase;
 
+use crate::activity::Tallies;
 use crate::limits::{ADMINISTRATOR_LOOKUP_TIMEOUT, RESERVE_FACTOR, UNCOUNTED_RESPONSE_BYTES_MAX};
 use callers::{Callers, KnownCaller};
 
@@ -99,6 +102,8 @@ impl AdmissionControl {
             // Boxed, so that this rare call does not enlarge the future of every request.
             Some((subject, None)) => Box::pin(self.look_up(admission, subject, kind)).await?,
         };
+        admission.notes.lock().tally =
+            caller.as_ref().zip(subject).map(|(caller, subject)| caller.tally(subject));
         let is_administrator = caller.as_ref().is_some_and(|caller| caller.is_administrator);
         let kind = match kind {
             RequestKind::Administration if !is_administrator => RequestKind::Other,
@@ -114,6 +119,7 @@ impl AdmissionControl {
                 .admit(kind.direction(), subject.is_some_and(Subject::is_visitor), api)
                 .inspect_err(|_| admission.mark_rate_limited())?;
             if !delay.is_zero() {
+                let _waiting = Phase::Admission.enter();
                 Box::pin(tokio::time::sleep(delay)).await;
             }
         }
@@ -137,6 +143,7 @@ impl AdmissionControl {
         kind: RequestKind,
     ) -> Result<Option<KnownCaller>, Failure> {
         let outdated = self.callers.outdated(subject);
+        admission.notes.lock().tally = outdated.as_ref().map(|caller| caller.tally(subject));
         let owner = match &outdated {
             Some(caller) => Owner { tenant: Some(caller.account.tenant), key: subject.key() },
             None => admission.owner(),
@@ -209,6 +216,10 @@ impl AdmissionControl {
 
     pub(crate) fn has_uploads(&self) -> bool {
         Arc::strong_count(&self.uploads) > 1
+    }
+
+    pub(crate) fn tallies(&self) -> &Tallies {
+        &self.callers.tallies
     }
 
     pub(crate) fn limits(&self) -> [&Limit; 4] {

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use hay_common::clock::{ManualClock, SharedClock};
 use hay_fair::{Owner, Permit};
-use hay_proto::rpc::RequestContext;
+use hay_proto::rpc::{RequestContext, Stopwatch};
 use parking_lot::Mutex;
 
 use super::accounts::{Account, Direction};
+use super::notes::Notes;
 use crate::admission::pace::{ClientPace, Speed};
 use crate::limits::DOWNLOAD_FAST_BYTES_PER_S;
 
@@ -50,6 +51,8 @@ pub(crate) struct Admission {
     clock: SharedClock,
     /// HTTP/2 keeps a response's body until the client's window admits it. HTTP/1.1 takes it at once.
     pub(super) is_http2: bool,
+    pub(crate) notes: Mutex<Notes>,
+    pub(crate) stopwatch: Arc<Stopwatch>,
 }
 
 struct State {
@@ -92,7 +95,13 @@ impl Admission {
             pace: ClientPace::new(DOWNLOAD_FAST_BYTES_PER_S),
             sending: None,
         };
-        Arc::new(Self { state: Mutex::new(state), clock, is_http2 })
+        Arc::new(Self {
+            state: Mutex::new(state),
+            notes: Mutex::default(),
+            stopwatch: Stopwatch::new(clock.clone()),
+            clock,
+            is_http2,
+        })
     }
 
     /// Returns the admission of the current task's request. The gateway's own work has none, and gets a blank one.

@@ -33,7 +33,7 @@ impl Passwords {
     pub(crate) fn new(clock: &SharedClock) -> Self {
         let waiting = SHARE_PASSWORDS_WAITING_MAX;
         Self {
-            workers: FairPool::strict(SHARE_PASSWORD_CONCURRENCY, clock.clone()),
+            workers: FairPool::strict(SHARE_PASSWORD_CONCURRENCY, clock.clone()).named("password_threads"),
             limit: Limit::new("passwords", waiting, RESERVE_FACTOR * waiting, clock),
         }
     }

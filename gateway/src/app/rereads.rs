@@ -35,7 +35,7 @@ impl Rereads {
     pub(crate) fn new(clock: SharedClock) -> Self {
         Self {
             in_progress: Mutex::default(),
-            rechunk_permits: FairPool::elastic(1, RECHUNK_CONCURRENCY - 1, clock),
+            rechunk_permits: FairPool::elastic(1, RECHUNK_CONCURRENCY - 1, clock).named("rechunking"),
         }
     }
 

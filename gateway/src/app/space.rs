@@ -34,6 +34,8 @@ pub(crate) struct Totals {
     copies: u64,
     copy_bytes: u64,
     queued: u64,
+    /// `None` if the filer has not measured them.
+    queued_bytes: Option<u64>,
     marked: u64,
     marked_bytes: u64,
 }
@@ -74,6 +76,10 @@ impl Totals {
         Err(Failure::new(ErrorCode::TooLarge, "there are too many volumes to add up"))
     }
 
+    pub(crate) fn with_queued_bytes(self, queued_bytes: Option<u64>) -> Self {
+        Self { queued_bytes, ..self }
+    }
+
     fn add(&mut self, volume: &VolumeInfo) {
         let VolumeInfo { size_bytes, garbage_bytes, needles, .. } = *volume;
         let overhead_bytes = if volume.is_cold_or_coded() {
@@ -96,9 +102,10 @@ impl Totals {
     fn account(&self, is_settled: bool) -> SpaceUse {
         let unmarked_bytes = self.copy_bytes.saturating_sub(self.marked_bytes);
         let unmarked = self.copies.saturating_sub(self.marked).max(1);
-        let queued_bytes =
+        let by_average =
             u128::from(unmarked_bytes) * u128::from(self.queued.min(unmarked)) / u128::from(unmarked);
-        let queued_bytes = u64::try_from(queued_bytes).unwrap_or(unmarked_bytes);
+        let queued_bytes =
+            self.queued_bytes.or(by_average.try_into().ok()).unwrap_or(u64::MAX).min(unmarked_bytes);
         // The metadata counts more than the volumes hold while a report is late or a server is down.
         let mut rest = self.size_bytes;
         let mut take = |bytes: u64| {
@@ -199,6 +206,7 @@ mod tests {
         copies: 10,
         copy_bytes: 1_000,
         queued: 3,
+        queued_bytes: None,
         marked: 2,
         marked_bytes: 200,
     };
@@ -223,6 +231,7 @@ mod tests {
         assert_eq!(parts(Totals { needles: 10, ..TOTALS }.account(true)), [500, 500, 500, 0, 0, 500]);
         assert_eq!(parts(Totals { queued: 12, ..TOTALS }.account(true)), [0, 1_000, 500, 450, 0, 50]);
         assert_eq!(parts(Totals { size_bytes: 700, ..TOTALS }.account(true)), [500, 200, 0, 0, 0, 0]);
+        assert_eq!(parts(TOTALS.with_queued_bytes(Some(790)).account(true)), [10, 990, 500, 450, 0, 50]);
         assert_eq!(parts(Totals::default().account(true)), [0; 6]);
         assert_eq!(parts(Totals { garbage_bytes: 1_020, ..TOTALS }.account(true)), [500, 500, 999, 1, 0, 0]);
     }

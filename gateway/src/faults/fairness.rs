@@ -28,13 +28,19 @@ pub(super) fn answer(fake_state: &mut FakeState, request: &v1::QueryRequest) -> 
         MetadataQuery::TenantStates(tenants) => {
             MetadataReply::TenantStates(tenants.into_iter().map(state_of).collect())
         }
-        MetadataQuery::CallerTenant => {
+        query @ (MetadataQuery::CallerTenant | MetadataQuery::NamedCaller { .. }) => {
             let is_administrator = fake_state.administrator;
             let tenant = tenant_of(&request.caller.as_ref()?.token_hash);
             let tenant = tenant.map(|id| CallerTenant { id, is_administrator, state: state_of(id) });
             fake_state.calls.push("caller_tenant");
-            MetadataReply::CallerTenant(tenant.filter(|tenant| !tenant.state.is_suspended))
+            let tenant = tenant.filter(|tenant| !tenant.state.is_suspended);
+            match query {
+                MetadataQuery::CallerTenant => MetadataReply::CallerTenant(tenant),
+                _ => MetadataReply::NamedCaller(tenant.zip(Some(Default::default()))),
+            }
         }
+        MetadataQuery::ReportActivity { .. } => MetadataReply::ReportActivity,
+        MetadataQuery::QueuedBytes => MetadataReply::QueuedBytes(0),
         _ => return None,
     };
     Some(v1::QueryReply { reply: to_postcard(&reply) })

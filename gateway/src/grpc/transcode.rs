@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use hay_common::error::{ErrorCode, Failure};
 use hay_proto::api::{DESCRIPTORS, RawCodec};
-use hay_proto::rpc::to_status;
 use http::{HeaderName, Request};
 use http_body_util::{BodyExt, Full};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -43,7 +42,7 @@ const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 #[derive(Clone)]
 pub(super) struct Call {
     method: MethodDescriptor,
-    operation: &'static Operation,
+    pub(super) operation: &'static Operation,
 }
 
 impl Call {
@@ -111,7 +110,7 @@ impl UnaryService<Bytes> for Transcoder {
                 }
                 Ok::<_, HttpError>(response)
             };
-            result.await.map_err(|error| to_status(error.into_failure()))
+            result.await.map_err(|error| super::failed(error.into_failure()))
         })
     }
 }

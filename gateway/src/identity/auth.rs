@@ -239,6 +239,7 @@ pub(crate) fn token(caller: &Authenticated) -> Caller {
         tree: caller.tree(),
         connection: caller.connection(),
         options: caller.options,
+        is_link: caller.is_presigned,
     }
 }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hay_common::clock::SharedClock;
 use hay_common::limits::{KIB, RPC_BULK_PART_BYTES};
 use hay_fair::{FairPool, Permit};
+use hay_proto::rpc::Phase;
 
 use super::gauge::{BufferGauge, GaugeGuard};
 use crate::admission::current_owner;
@@ -59,13 +60,15 @@ impl DownloadMemory {
         let transit = (total * TRANSIT_PERCENT / 100).max(part);
         let reserve = (total * RESERVE_PERCENT / 100).min(total - transit - part);
         Self {
-            read_ahead: FairPool::elastic(total - transit - reserve, reserve, clock.clone()),
-            transit: FairPool::strict(transit, clock.clone()),
+            read_ahead: FairPool::elastic(total - transit - reserve, reserve, clock.clone())
+                .named("read_ahead_kib"),
+            transit: FairPool::strict(transit, clock.clone()).named("transit_kib"),
             chunks: FairPool::elastic(
                 DOWNLOAD_PREFETCH_CHUNKS_MAX,
                 DOWNLOAD_PREFETCH_CHUNKS_MAX / 2,
                 clock.clone(),
-            ),
+            )
+            .named("prefetched_chunks"),
             gauge,
         }
     }
@@ -75,6 +78,7 @@ impl DownloadMemory {
     pub(crate) async fn reserve(&self, bytes: usize) -> PartMemory {
         let (owner, bytes) = (current_owner(), bytes.min(RPC_BULK_PART_BYTES));
         let kib = bytes.div_ceil(KIB);
+        let _waiting = Phase::Memory.enter();
         tokio::select! {
             biased;
             permit = self.read_ahead.take(owner, kib) => PartMemory::ReadAhead(self.reservation(permit, bytes)),

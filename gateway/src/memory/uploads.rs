@@ -9,7 +9,8 @@ use bytes::Bytes;
 use hay_common::buffers::Buffers;
 use hay_common::clock::SharedClock;
 use hay_common::limits::CHUNK_BYTES_MAX;
-use hay_fair::{FairPool, Permit};
+use hay_fair::{FairPool, Permit, PoolMeters};
+use hay_proto::rpc::Phase;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -73,6 +74,7 @@ struct Inner {
     spill_count: AtomicU64,
     /// Limits the spills that buffers start themselves.
     spill_turns: FairPool,
+    meters: PoolMeters,
     /// Total budget in bytes. `allocated_bytes` is the part in use.
     budget: usize,
     allocated_bytes: AtomicUsize,
@@ -125,15 +127,17 @@ impl UploadMemory {
             is_trimming: false,
             spare_was_used: false,
         };
+        let budget = limits.small_bytes + limits.growing_bytes + limits.slots * CHUNK_BYTES_MAX;
         let inner = Inner {
             state: Mutex::new(state),
-            spill_turns: FairPool::strict(limits.spill.concurrency, clock.clone()),
+            spill_turns: FairPool::strict(limits.spill.concurrency, clock.clone()).named("spills"),
             clock,
             gauge,
             wait_max,
             spill: spill.map(Arc::new),
             spill_count: AtomicU64::new(0),
-            budget: limits.small_bytes + limits.growing_bytes + limits.slots * CHUNK_BYTES_MAX,
+            budget,
+            meters: PoolMeters::new("upload_memory_bytes", budget),
             allocated_bytes: AtomicUsize::new(0),
             spare_buffers: Buffers::with_capacities(CHUNK_BUFFER_REUSED_BYTES_MIN..=CHUNK_BYTES_MAX, 0),
         };
@@ -205,6 +209,7 @@ impl Inner {
 impl Inner {
     /// Records an allocation's change in size, and frees spare buffers to stay within the budget.
     fn record_resize(&self, old_bytes: usize, new_bytes: usize) {
+        self.meters.record_use(old_bytes, new_bytes);
         self.gauge.charge(new_bytes.saturating_sub(old_bytes));
         self.gauge.release(old_bytes.saturating_sub(new_bytes));
         let allocated_bytes = match new_bytes.checked_sub(old_bytes) {
@@ -351,6 +356,9 @@ impl Allocation {
     }
 
     async fn wait(&self) -> Result<(), Evicted> {
+        let _waiting = Phase::Memory.enter();
+        let _counted = self.inner().meters.begin_wait(self.inner().clock.as_ref());
+
         loop {
             match self.decision() {
                 GRANTED => return Ok(()),

@@ -4,8 +4,9 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use hay_api as api;
+use hay_client::filer::activity::link_holder;
 use hay_client::filer::{AuditNames, AuditQuery, TimeOrder, decode_audit_cursor, encode_audit_cursor};
-use hay_common::audit::{CLUSTER, Chain, ChainPage, ChainedRecord, Record};
+use hay_common::audit::{Action, CLUSTER, Chain, ChainPage, ChainedRecord, Event, Record};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_common::limits::{AUDIT_PAGE_DEFAULT, LIST_PAGE_MAX};
@@ -148,7 +149,11 @@ async fn tenant(app: &App, caller: &Authenticated, name: &str) -> Result<Option<
     }
 }
 
-fn parse_parameter<T: FromStr>(query: &Query, name: &str, expected: &str) -> Result<Option<T>, Failure> {
+pub(super) fn parse_parameter<T: FromStr>(
+    query: &Query,
+    name: &str,
+    expected: &str,
+) -> Result<Option<T>, Failure> {
     let invalid_argument =
         |_| Failure::new(ErrorCode::InvalidArgument, format!("`{name}` must be {expected}"));
     query
@@ -179,6 +184,15 @@ fn audit_chain_json(part: &ChainPage) -> api::AuditChain {
     }
 }
 
+/// A link's use is stored under its creator, but anyone may hold the link.
+fn actor_name(event: &Event, names: &AuditNames) -> Option<String> {
+    let id = event.principal?;
+    let name = names.principals.get(&id).cloned();
+    let is_link_use = matches!(event.action, Action::Read | Action::Write)
+        && matches!(event.detail.split(' ').next(), Some("presigned" | "public"));
+    if is_link_use { Some(link_holder(&name.unwrap_or_else(|| id.to_string()))) } else { name }
+}
+
 fn audit_record_json(
     chain: Chain,
     chained: &ChainedRecord,
@@ -192,7 +206,7 @@ fn audit_record_json(
         number,
         time: api::Timestamp::from_unix_ms(ms),
         principal: event.principal,
-        principal_name: event.principal.and_then(|id| names.principals.get(&id).cloned()),
+        principal_name: actor_name(&event, names),
         action: variant_name(event.action),
         object: event.object,
         entry: event.entry,

@@ -34,7 +34,7 @@ const CURSOR_KEY: &str = "cursors of the change feed";
 /// Version, nonce, cursor, expiry and authentication tag.
 const PRIVATE_CURSOR_BYTES: usize = 1 + 12 + CHANGE_CURSOR_BYTES + 8 + 16;
 /// Filer calls that may be spent on filling one private page.
-const FILL_CALLS_MAX: usize = 100;
+pub(super) const FILL_CALLS_MAX: usize = 100;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
@@ -74,13 +74,7 @@ pub(super) fn actor_json(NamedActor { kind, tenant, principal, name }: NamedActo
 fn change_json(change: FeedChange, cursor: String, tree_prefix: &str) -> api::AttributedChange {
     let prefixed = |path: String| format!("{tree_prefix}{path}");
     let event = api::ChangeEvent {
-        change: match change.kind {
-            ChangeKind::Created => "created",
-            ChangeKind::Replaced => "replaced",
-            ChangeKind::Removed => "removed",
-            ChangeKind::Renamed => "renamed",
-        }
-        .to_owned(),
+        change: change.kind.name().to_owned(),
         kind: match change.kind {
             _ if change.path.ends_with('/') => EntryKind::Directory,
             _ if change.is_mount => EntryKind::Mount,
@@ -217,6 +211,7 @@ pub(crate) async fn next_page(
     let _watcher_permit = match wait.is_zero() {
         true => None,
         false => {
+            admission.notes.lock().is_long_poll = true;
             let permit = app.admission.watchers.try_take(admission.owner(), 1)?;
             app.admission.begin_transfer(admission, 1)?;
             Some(permit)

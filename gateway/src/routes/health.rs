@@ -141,7 +141,7 @@ pub(super) async fn metrics(app: &Arc<App>) -> Result<Reply, HttpError> {
     let handle = app.deps.metrics.clone();
     let text = tokio::task::spawn_blocking(move || {
         hay_common::process::observe();
-        hay_common::metric_catalog::annotate(&handle.render())
+        hay_common::metric_catalog::exposition(&handle.render())
     })
     .await
     .map_err(|_| HttpError::new(ErrorCode::Internal, "cannot render the metrics"))?;

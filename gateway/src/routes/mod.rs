@@ -1,9 +1,11 @@
 //! The route table and request dispatch. Protected handlers are reachable only through the table, and take an
 //! [`Authenticated`].
 
+mod activity;
 mod admin;
 mod archive;
 mod audit;
+mod audited_directories;
 mod backups;
 mod batch;
 mod buckets;
@@ -17,6 +19,7 @@ mod encryption;
 mod endpoints;
 mod entries;
 pub(crate) mod health;
+mod history;
 mod identities;
 mod ietf;
 mod ietf_start;
@@ -101,6 +104,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Files", archive::operations()),
         ("Files", batch::operations()),
         ("Files", changes::operations()),
+        ("Files", history::operations()),
         ("Open files", open_files::operations()),
         ("Buckets", buckets::operations()),
         ("Undo", undo::operations()),
@@ -120,6 +124,8 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Usage and charges", usage::operations()),
         ("Encryption", encryption::operations()),
         ("Audit log", audit::operations()),
+        ("Audit log", audited_directories::operations()),
+        ("Operations", activity::operations()),
         ("Cluster", status::operations()),
         ("Cluster", endpoints::operations()),
         ("Cluster", admin::operations()),

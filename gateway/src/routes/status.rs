@@ -86,6 +86,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         s3,
         webhook_warnings,
         volumes,
+        queued_bytes,
         unusable_master_keys,
         mut not_ready,
     ) = tokio::join!(
@@ -98,6 +99,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         within(time, "filer", s3_settings::report(app, caller)),
         within(time, "filer", webhooks::warnings(app, caller)),
         within(time, "master", Totals::of_volumes(app)),
+        within(time, "filer", app.deps.filer.queued_bytes()),
         tokio::time::timeout(time, unusable_keys(app)),
         not_ready_reasons(app),
     );
@@ -161,6 +163,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     let volumes = volumes.ok().filter(|_| cluster.is_some_and(|status| !status.servers_unknown));
     let abandoned = losses.as_ref().map_or(0, |losses| losses.abandoned);
     let space = volumes
+        .map(|volumes| volumes.with_queued_bytes(queued_bytes.ok()))
         .zip(filer)
         .map(|(volumes, filer)| app.space.measure(app, volumes, filer, abandoned, offsite.as_ref()));
     let mut status = api::ClusterStatus {

@@ -1,16 +1,19 @@
 //! Routes for the trash, snapshots and versions. Their files are read by address, through the ordinary routes.
 
+use std::collections::BTreeMap;
+
 use hay_api as api;
 use hay_client::filer::undo::{
     DeletedQuery, Existing, FileVersion, FormerGrantsQuery, Restore, SavedItem, SavedKind, SavedList,
     SavedPage, SavedQuery, Source, Totals, Undo, UndoOp, VersionsQuery,
 };
-use hay_client::filer::{Idempotency, Intent, MetadataQuery, MetadataReply};
+use hay_client::filer::{Idempotency, Intent, MetadataQuery, MetadataReply, NamedActor};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use http::StatusCode;
 use http::request::Parts;
 
+use super::changes::actor_json;
 use super::permissions::grant_json;
 use super::policy_path::open_for_policy;
 use super::table::{AFTER, AccessLevel, Call, LIMIT, Operation, Parameter, handler};
@@ -44,7 +47,7 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/trash", "listTrash", AccessLevel::Authenticated)
             .handler(handler!(call => list_trash(call)))
-            .json_response::<api::TrashPage>(200)
+            .json_response::<api::AttributedTrashPage>(200)
             .summary("Returns the trash period, and the items whose original path the caller may read.")
             .query([FILTER, AFTER, LIMIT]),
         Operation::get("/api/nfs/permissions/former", "listFormerGrants", AccessLevel::Owner)
@@ -109,7 +112,7 @@ pub(super) fn operations() -> Vec<Operation> {
 }
 
 /// The parameter `path`.
-fn selected_path(head: &Parts) -> Result<TreePath, Failure> {
+pub(super) fn selected_path(head: &Parts) -> Result<TreePath, Failure> {
     TreePath::parse_unencoded(Query::parse(head.uri.query())?.text("path").unwrap_or_default())
 }
 
@@ -132,16 +135,20 @@ fn totals_json(totals: Totals) -> api::EntryTotals {
     api::EntryTotals { files: totals.files, directories: totals.directories, bytes: totals.bytes }
 }
 
-/// Returns a page, and the prefix that its paths get in the response.
-async fn saved(call: Call<'_>, list: SavedList) -> Result<(SavedPage, String), Failure> {
+/// Returns a page, the prefix that its paths get in the response, and the actors by item.
+async fn saved(
+    call: Call<'_>,
+    list: SavedList,
+) -> Result<(SavedPage, String, BTreeMap<u64, NamedActor>), Failure> {
     let (after, limit) = page_range(&call.request.head)?;
     let (path, caller) = tree::open(call.app, call.caller, selected_path(&call.request.head)?).await?;
     let query = SavedQuery { list, prefix: path.as_str().to_owned(), after, limit };
-    let mut page = call.app.deps.filer.saved(token(&caller), query).await?;
+    let (mut page, actors) = call.app.deps.filer.attributed_saved(token(&caller), query).await?;
+    let actors = page.items.iter().zip(actors).filter_map(|(item, actor)| Some((item.id, actor?))).collect();
     // The filer compares bytes, so `data` also selects `database`.
     let is_sibling = |rest: &str| !path.is_directory() && !rest.is_empty() && !rest.starts_with('/');
     page.items.retain(|item| !item.path.strip_prefix(path.as_str()).is_some_and(is_sibling));
-    Ok((page, path.tree_prefix()))
+    Ok((page, path.tree_prefix(), actors))
 }
 
 async fn former_grants(call: Call<'_>) -> Result<Reply, HttpError> {
@@ -164,7 +171,7 @@ async fn former_grants(call: Call<'_>) -> Result<Reply, HttpError> {
 }
 
 async fn list_trash(call: Call<'_>) -> Result<Reply, HttpError> {
-    let (page, tree_prefix) = saved(call, SavedList::Trash).await?;
+    let (page, tree_prefix, mut actors) = saved(call, SavedList::Trash).await?;
     let to_json = |item: SavedItem| api::TrashItem {
         id: item.id,
         path: public_path(&tree_prefix, &item.path),
@@ -174,16 +181,18 @@ async fn list_trash(call: Call<'_>) -> Result<Reply, HttpError> {
         expires: api::Timestamp::from_unix_ms(item.expires_ms.unwrap_or_default()),
         totals: totals_json(item.totals),
     };
-    let page = api::TrashPage {
-        items: page.items.into_iter().map(to_json).collect(),
-        next: page.next.map(|next| next.to_string()),
-        period_s: page.trash_keep_ms.unwrap_or_default() / 1000,
-    };
-    Ok(reply::json(StatusCode::OK, &page))
+    let mut body = api::AttributedTrashPage::default();
+    for item in page.items {
+        let actor = actors.remove(&item.id).map(actor_json);
+        body.items.push(api::AttributedTrashItem::new(to_json(item), actor));
+    }
+    body.next = page.next.map(|next| next.to_string());
+    body.period_s = page.trash_keep_ms.unwrap_or_default() / 1000;
+    Ok(reply::json(StatusCode::OK, &body))
 }
 
 async fn list_snapshots(call: Call<'_>) -> Result<Reply, HttpError> {
-    let (page, tree_prefix) = saved(call, SavedList::Snapshots).await?;
+    let (page, tree_prefix, _) = saved(call, SavedList::Snapshots).await?;
     let to_json = |item: SavedItem| {
         let SavedKind::Snapshot(name) = item.kind else { return None };
         Some(api::Snapshot {

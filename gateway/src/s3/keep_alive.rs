@@ -62,7 +62,7 @@ fn flatten(result: Result<Result<Reply, Failure>, JoinError>) -> Result<Reply, F
 /// Returns the document of a result, without its declaration.
 fn document_of(result: Result<Reply, Failure>) -> Bytes {
     let mut reply = result.unwrap_or_else(|failure| {
-        // The request's log line and metrics show the status 200.
+        // If the client has gone, the request's record is already written.
         tracing::warn!(code = %failure.code, reason = %failure.message, "slow S3 request failed");
         response::error(&failure)
     });

@@ -90,6 +90,9 @@ impl S3Request {
         if self.method == Method::POST && self.params.iter().next().is_none() {
             values.push((RequestContext::FORM_UPLOAD, String::new()));
         }
+        if self.caller.is_presigned() {
+            values.push((RequestContext::presigned(), String::new()));
+        }
         self.context = RequestContext { values, expected_owner };
         self.check_context_size()
     }

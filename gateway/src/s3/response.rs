@@ -9,6 +9,7 @@ use hay_s3::xml::XmlWriter;
 use http::header::{CONNECTION, RETRY_AFTER};
 use http::{HeaderName, HeaderValue, StatusCode};
 
+use crate::admission::Admission;
 use crate::message::reply::{Reply, text};
 
 /// Builds a 200 response with an XML document.
@@ -33,6 +34,7 @@ pub(super) fn set_version(reply: &mut Reply, version: Option<VersionId>) {
 /// Builds an error response. A handler calls this itself only to add headers.
 pub(super) fn error(failure: &Failure) -> Reply {
     let (code, message) = S3Code::of(failure);
+    Admission::current().notes.lock().fail(code.as_str(), code.http_status(), failure);
     let document = XmlWriter::with_attributes("Error", "", |xml| {
         xml.field("Code", code.as_str());
         xml.field("Message", message);

@@ -17,6 +17,7 @@ use super::auth::{Identity, authenticate};
 use super::payload::Payload;
 use super::request::S3Request;
 use super::{buckets, cors, dispatch, form, response, sts};
+use crate::admission::notes::OperationName;
 use crate::admission::{Admission, Api, RequestKind, Subject};
 use crate::app::App;
 use crate::identity::auth::Authenticated;
@@ -67,8 +68,12 @@ async fn admit(
             _ => {}
         }
     }
+    if address.is_virtual_host {
+        admission.notes.lock().host_bucket = Some(address.bucket.clone());
+    }
     let params = Params::parse(head.uri.query().unwrap_or_default())?;
     if sts::is_call(&head.method, &address, &params) {
+        admission.notes.lock().operation = Some(OperationName::Native("STS"));
         return Ok(Box::pin(sts::answer(app, &head, body)).await);
     }
     let identity = match head.method {
@@ -81,6 +86,7 @@ async fn admit(
         head.headers.extend(authority.as_str().parse().ok().map(|host| (HOST, host)));
     }
     let operation = Operation::of(&head.method, &address, &params, &head.headers);
+    admission.notes.lock().operation = operation.as_ref().ok().copied().map(OperationName::S3);
     let has_body = !body.is_end_stream();
     let payload = Payload::new(app, body, &head, &identity);
     let mut request = S3Request {

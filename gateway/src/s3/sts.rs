@@ -219,6 +219,7 @@ async fn sign_in(
 /// STS wraps its errors in another document than S3.
 fn error(failure: &Failure) -> Reply {
     let (code, message) = S3Code::of(failure);
+    Admission::current().notes.lock().fail(code.as_str(), code.http_status(), failure);
     let mut reply = response::xml(XmlWriter::with_attributes("ErrorResponse", NAMESPACE, |xml| {
         xml.element("Error", |xml| {
             xml.field("Type", if code.http_status() < 500 { "Sender" } else { "Receiver" });

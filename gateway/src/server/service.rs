@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use hay_client::filer::Connection;
-use hay_proto::rpc::RequestContext;
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, TRAILER};
 use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Version};
 use tracing::Instrument;
 
 use super::request_id::{REQUEST_ID, id_digits, request_id};
+use crate::admission::notes::OperationName;
 use crate::admission::{Admission, AdmissionControl};
 use crate::app::App;
 use crate::message::activity::InFlight;
@@ -22,6 +22,7 @@ use crate::message::cors;
 use crate::message::head::check_head;
 use crate::message::reply::Reply;
 use crate::meters::RouteLabel;
+use crate::records::{Arrival, Recording};
 use crate::routes::TABLE;
 use crate::routes::table::RouteMatch;
 use crate::{grpc, routes, s3};
@@ -61,7 +62,20 @@ pub(crate) async fn serve(
     let is_http2 = request.version() == Version::HTTP_2;
     let is_last = app.is_stopping() && request.version() == Version::HTTP_11;
     let admission = Admission::new(Some(peer), is_http2, app.deps.clock.clone());
-    let context = RequestContext::new(id).with_attachment(admission.clone());
+    let operation = found.and_then(|found| found.route.operation(request.method()));
+    admission.notes.lock().operation = operation.map(|operation| OperationName::Native(operation.id));
+    let arrival = Arrival {
+        id,
+        at: started,
+        peer,
+        api: if is_native { "native" } else { "s3" },
+        method: request.method().clone(),
+        uri: uri.clone(),
+        route: operation.map(|operation| operation.path),
+        is_routine: label == RouteLabel::Operations || matches!(path, "/_healthz" | "/_readyz"),
+    };
+    let recording = Recording::begin(app.records.clone(), admission.clone(), arrival, request.headers());
+    let context = recording.context().with_attachment(admission.clone());
     let span = tracing::debug_span!("http", request_id = %id, method = %request.method(), path = request.uri().path());
     let cors_origin = cors::matching(&app.config.cors_origins, request.headers());
     let mut reply = match port {
@@ -102,26 +116,14 @@ pub(crate) async fn serve(
     let status = if is_rate_limited { StatusCode::TOO_MANY_REQUESTS } else { reply.status() };
     app.meters.record_request(label, status, elapsed, context.calls());
     let _entered = span.enter();
-    // S3 clients probe for features, and every server is unready while it starts. Neither is a fault.
-    let is_probe = match reply.status() {
-        StatusCode::NOT_IMPLEMENTED => !is_native,
-        StatusCode::SERVICE_UNAVAILABLE => path == if is_native { "/readyz" } else { "/_readyz" },
-        _ => false,
-    };
-    if status.is_server_error() && !is_probe {
-        tracing::warn!(
-            status = reply.status().as_u16(),
-            took_ms = elapsed.as_millis() as u64,
-            "request failed"
-        );
-    } else {
-        tracing::debug!(
-            status = reply.status().as_u16(),
-            internal_calls = context.calls(),
-            took_us = elapsed.as_micros() as u64,
-            "request finished"
-        );
-    }
+    let status = reply.status();
+    tracing::debug!(
+        status = status.as_u16(),
+        internal_calls = context.calls(),
+        took_us = elapsed.as_micros() as u64,
+        "request finished"
+    );
+    reply.body_mut().record(status, recording);
     Ok(reply)
 }
 

@@ -34,6 +34,9 @@ pub enum StartError {
          --tls-key, listen on 127.0.0.1, or pass --insecure-no-tls"
     )]
     InsecureAddress(SocketAddr),
+    /// The access log cannot be opened.
+    #[error("cannot open the access log {0}: {1}; choose another file with --access-log")]
+    AccessLog(PathBuf, std::io::Error),
     /// The TLS library refused its settings.
     #[error("cannot configure TLS: {0}")]
     Tls(#[from] rustls::Error),
@@ -90,6 +93,9 @@ impl Gateway {
         let s3 = S3Config { port: s3_address.map(|address| address.port()), ..config.s3 };
         let config = GatewayConfig { computes_md5, s3, ..config };
         let app = app::App::new(config, deps, spill, shutdown.clone());
+        if let Some(path) = &app.config.records.access_log {
+            app.records.open_access_log(path).map_err(|error| StartError::AccessLog(path.clone(), error))?;
+        }
         let jobs = run_background_jobs(Arc::clone(&app), shutdown.clone());
         let serving = server::accept::run(Arc::clone(&app), listeners, tls, shutdown.clone());
         let task = tokio::spawn(async move {
@@ -131,6 +137,7 @@ impl Gateway {
         if let Err(error) = self.task.await {
             tracing::error!(%error, "gateway task failed");
         }
+        self.app.records.flush().await;
     }
 }
 
@@ -180,6 +187,7 @@ pub(crate) async fn run_background_jobs(app: Arc<app::App>, shutdown: Cancellati
         () = certificate_reload => {}
         () = upkeep => {}
         () = app.admission.refresh_periodically() => {}
+        () = app.admission.tallies().report_periodically(&app.deps.filer, app.deps.random.u64()) => {}
         () = app.credentials.issuers.refresh_periodically() => {}
         () = jobs::rewrap::rewrap_periodically(&app) => {}
         () = jobs::key_health::monitor(&app) => {}

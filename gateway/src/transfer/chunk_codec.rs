@@ -48,7 +48,7 @@ impl ChunkCodec {
             compression_enabled: config.compress,
             encoders: ContextPool::new(clock),
             decoders: ContextPool::new(clock),
-            output_budget: FairPool::strict(output_budget, clock.clone()),
+            output_budget: FairPool::strict(output_budget, clock.clone()).named("codec_output_bytes"),
             gauge,
         })
     }
@@ -130,7 +130,7 @@ impl<T: Default> ContextPool<T> {
     fn new(clock: &SharedClock) -> Self {
         Self {
             idle_contexts: Mutex::new(Vec::new()),
-            threads: FairPool::strict(CODEC_CONTEXTS_MAX, clock.clone()),
+            threads: FairPool::strict(CODEC_CONTEXTS_MAX, clock.clone()).named("codec_threads"),
         }
     }
 

@@ -31,6 +31,7 @@ impl From<Caller> for v1::Caller {
             tree: encode_optional(caller.tree),
             peer,
             is_tls,
+            is_link: caller.is_link,
             write_options: caller.options.as_ref().map(to_postcard).unwrap_or_default(),
         }
     }
@@ -54,6 +55,7 @@ impl TryFrom<v1::Caller> for Caller {
             options: (!caller.write_options.is_empty())
                 .then(|| from_postcard("caller.write_options", &caller.write_options))
                 .transpose()?,
+            is_link: caller.is_link,
             tree: optional("caller.tree", &caller.tree)?,
             token: TokenHash::from_wire("caller.token_hash", &caller.token_hash)?,
         })

@@ -1,4 +1,4 @@
-//! Task-local request context: the request id and the number of internal calls made for it.
+//! Task-local request context: the request id, its internal calls, its times and its trace.
 
 use std::any::Any;
 use std::fmt;
@@ -8,6 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use hay_common::random::Random;
+
+use super::stopwatch::{Phase, PhaseGuard, Stopwatch};
+use super::traces::TraceParent;
 
 tokio::task_local! {
     static CURRENT: RequestContext;
@@ -54,17 +57,47 @@ impl FromStr for RequestId {
 
 /// A request's id and its count of internal calls. Clones share the count, so another task that works for the
 /// same request runs in a clone's [`RequestContext::scope`].
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct RequestContext {
     id: RequestId,
-    calls: Arc<AtomicU32>,
+    shared: Arc<Shared>,
     attachment: Option<Arc<dyn Any + Send + Sync>>,
+}
+
+struct Shared {
+    calls: AtomicU32,
+    stopwatch: Option<Arc<Stopwatch>>,
+    /// Set if the request is sampled.
+    trace: Option<TraceParent>,
+}
+
+impl Phase {
+    /// Begins a wait of the current task's request, if that is timed.
+    #[must_use]
+    pub fn enter(self) -> Option<PhaseGuard> {
+        CURRENT.try_with(|context| Some(context.shared.stopwatch.as_ref()?.enter(self))).ok()?
+    }
 }
 
 impl RequestContext {
     /// Creates a context with a call count of zero.
     pub fn new(id: RequestId) -> Self {
-        Self { id, calls: Arc::new(AtomicU32::new(0)), attachment: None }
+        Self::observed(id, None, None)
+    }
+
+    /// Creates the context of a request that is timed or traced.
+    pub fn observed(id: RequestId, stopwatch: Option<Arc<Stopwatch>>, trace: Option<TraceParent>) -> Self {
+        Self { id, shared: Arc::new(Shared { calls: AtomicU32::new(0), stopwatch, trace }), attachment: None }
+    }
+
+    /// The parent for the spans of the current task.
+    pub(super) fn current_trace() -> Option<TraceParent> {
+        CURRENT.try_with(|context| context.shared.trace).ok()?
+    }
+
+    /// Like [`RequestContext::scope`], for one poll.
+    pub fn run<T>(self, work: impl FnOnce() -> T) -> T {
+        CURRENT.sync_scope(self, work)
     }
 
     /// Attaches a service's own state, which lives until the request's last task ends. Calls do not forward it.
@@ -88,7 +121,7 @@ impl RequestContext {
 
     /// Number of internal calls made so far in this request's scope.
     pub fn calls(&self) -> u32 {
-        self.calls.load(Ordering::Relaxed)
+        self.shared.calls.load(Ordering::Relaxed)
     }
 
     /// Runs `future` in this context. Client layers then forward the id and count their calls.
@@ -98,7 +131,7 @@ impl RequestContext {
 
     /// Counts one internal call for the current task's request.
     pub(crate) fn count_call() {
-        let _ = CURRENT.try_with(|context| context.calls.fetch_add(1, Ordering::Relaxed));
+        let _ = CURRENT.try_with(|context| context.shared.calls.fetch_add(1, Ordering::Relaxed));
     }
 }
 

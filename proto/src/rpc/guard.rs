@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::{Either, select};
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
+use opentelemetry::trace::SpanKind;
 use tokio::task::coop::unconstrained;
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
@@ -22,6 +23,7 @@ use super::layer::{CallPermit, CallScope, Layer, Payload, check_message_size, de
 use super::permissions::{Lifetime, lifetime, roles};
 use super::sign::{CREDENTIAL_KEY, REQUEST_ID_KEY, timeout};
 use super::tls::CertifiedRoles;
+use super::traces::{Span, TRACEPARENT, TraceParent, end_call, is_enabled};
 use super::{Peer, RequestContext, RequestId, Rpc, to_failure, to_status};
 use crate::limits::{RPC_CALLS_MAX, RPC_FILER_CALLS_MAX};
 
@@ -165,6 +167,23 @@ async fn run<R: Payload>(
     Ok(reply)
 }
 
+fn begin_span(rpc: Rpc, metadata: &MetadataMap) -> Option<Span> {
+    if !is_enabled() {
+        return None;
+    }
+    let (kind, parent) = match metadata.get(TRACEPARENT) {
+        Some(value) => (SpanKind::Server, TraceParent::parse(value.to_str().ok()?)?),
+        None => (SpanKind::Internal, RequestContext::current_trace()?),
+    };
+    Span::for_call(rpc.service(), rpc.name(), kind, parent)
+}
+
+/// Returns `None` if the context that is in scope will do.
+fn handler_context(received_id: Option<RequestId>, span: Option<&Span>) -> Option<RequestContext> {
+    let id = received_id.or_else(|| span.and_then(|_| super::request_id()))?;
+    Some(RequestContext::observed(id, None, span.map(Span::as_parent)))
+}
+
 impl Layer for Guard {
     async fn around<Q, R, F, Fut>(
         &self,
@@ -185,15 +204,18 @@ impl Layer for Guard {
                 // The span is disabled at the default level. It would cost more than many calls do, and each
                 // log line already includes the request id.
                 let span = tracing::debug_span!("rpc", service = rpc.service(), method = rpc.name(), role = %peer.role, node = %peer.node);
+                let traced = begin_span(rpc, request.metadata());
+                let context = handler_context(request_id, traced.as_ref());
                 // Pinned, so that the wrappers move a pointer instead of the whole future.
                 let call = pin!(async {
                     let reply = run(rpc, limit, next(request)).await;
                     reply.inspect_err(|status| log_failure(rpc, Some(peer), status))
                 });
-                let reply = match request_id {
-                    Some(id) => RequestContext::new(id).scope(call.instrument(span)).await,
+                let reply = match context {
+                    Some(context) => context.scope(call.instrument(span)).await,
                     None => call.instrument(span).await,
                 };
+                end_call(traced, &reply);
                 reply.map(|reply| (reply, permit))
             }
             Err(status) => {

@@ -27,8 +27,10 @@ pub mod rotation;
 pub mod secrets;
 mod sign;
 mod status;
+mod stopwatch;
 pub mod tls;
 mod token_cache;
+pub mod traces;
 pub mod transport;
 mod unary;
 mod unavailable;
@@ -64,6 +66,7 @@ pub use multiplex::use_own_stream;
 pub use read_only::ReadOnly;
 pub use sign::{ClientLayer, Credentials, set_timeout};
 pub use status::{CODE_KEY, LEADER_KEY, leader_of, to_failure, to_status, with_leader};
+pub use stopwatch::{Phase, PhaseGuard, PhaseTimes, Stopwatch};
 pub use unary::UnaryChannel;
 pub use unavailable::Unavailable;
 

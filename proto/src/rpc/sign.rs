@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
+use opentelemetry::trace::SpanKind;
 use parking_lot::Mutex;
 use tonic::metadata::{Ascii, Binary, MetadataMap, MetadataValue};
 use tonic::{Code, Request, Response, Status};
@@ -14,7 +15,9 @@ use super::call_metrics::ClientMetrics;
 use super::credential::ClusterKey;
 use super::layer::{Layer, Payload, check_message_size, deadline_exceeded};
 use super::permissions::{Lifetime, lifetime};
+use super::stopwatch::Phase;
 use super::tls::{InternalTls, refusal};
+use super::traces::{Span, TRACEPARENT, end_call};
 use super::transport::{AddressError, Channels};
 use super::{Peer, ReadOnly, RequestContext, Role, Rpc, request_id, to_failure, to_status};
 use crate::limits::{CREDENTIAL_TTL, RPC_CLIENT_GRACE};
@@ -79,6 +82,13 @@ pub(crate) fn attach_request_id<T>(mut request: Request<T>) -> Request<T> {
     request
 }
 
+/// Begins the span of a remote call if the request is sampled, and makes it the parent of the server's.
+fn begin_span(rpc: Rpc, metadata: &mut MetadataMap) -> Option<Span> {
+    let span = Span::for_call(rpc.service(), rpc.name(), SpanKind::Client, RequestContext::current_trace()?)?;
+    metadata.insert(TRACEPARENT, span.as_parent().to_string().parse().ok()?);
+    Some(span)
+}
+
 impl Layer for ClientLayer {
     async fn around<Q, R, F, Fut>(
         &self,
@@ -94,6 +104,7 @@ impl Layer for ClientLayer {
     {
         RequestContext::count_call();
         self.call_metrics.record_call(rpc);
+        let _waiting = if rpc.service() == "volume" { Phase::Volumes } else { Phase::Metadata }.enter();
         match &self.identity {
             Identity::InProcess(peer) => {
                 request.extensions_mut().insert(*peer);
@@ -109,10 +120,13 @@ impl Layer for ClientLayer {
                 metadata.insert_bin(CREDENTIAL_KEY, credentials.current());
                 // The server enforces the deadline. This timeout only ends calls to an unresponsive server.
                 let limit = timeout(metadata, lifetime(rpc).limit()) + RPC_CLIENT_GRACE;
-                match tokio::time::timeout(limit, next(request)).await {
+                let span = begin_span(rpc, metadata);
+                let reply = match tokio::time::timeout(limit, next(request)).await {
                     Ok(reply) => reply.map_err(|status| explain_rejection(rpc, credentials.role(), status)),
                     Err(_) => Err(deadline_exceeded(rpc)),
-                }
+                };
+                end_call(span, &reply);
+                reply
             }
         }
     }

@@ -12,6 +12,7 @@ use hay_gateway::{Algorithm, CaBundle, OidcConfig, OidcRule, SsoClient};
 
 use super::internal_tls::InternalTlsFlags;
 use crate::flags::{DurabilityFlag, LogFormatFlag};
+use crate::traces::TraceFlags;
 
 /// Flags shared by all roles.
 #[derive(Debug, Clone, clap::Args)]
@@ -37,6 +38,9 @@ pub struct ProcessFlags {
     /// Format of the log on stderr. HAY_LOG sets the filter, e.g. HAY_LOG=hay_filer=debug,info
     #[arg(long, value_enum, default_value = "text", env = "HAY_LOG_FORMAT")]
     pub log_format: LogFormatFlag,
+    /// Where traces are sent.
+    #[command(flatten)]
+    pub traces: TraceFlags,
     /// TLS between the cluster's processes.
     #[command(flatten)]
     pub tls: InternalTlsFlags,

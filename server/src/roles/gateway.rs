@@ -23,6 +23,7 @@ use super::flags::{OidcFlags, ProcessFlags};
 use super::https::HttpsFlags;
 use super::master_key::MasterKeyFlags;
 use super::operations;
+use super::records::RecordFlags;
 use super::restored_filer::RestoredFiler;
 use super::s3::S3Flags;
 use super::start::{Environment, run as run_role, run_until_shutdown};
@@ -50,6 +51,9 @@ pub struct GatewayArgs {
     /// Cross-origin access.
     #[command(flatten)]
     pub cors: CorsFlags,
+    /// The records of requests.
+    #[command(flatten)]
+    pub records: RecordFlags,
     /// The S3 API.
     #[command(flatten)]
     pub s3: S3Flags,
@@ -159,6 +163,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         certificate,
         allow_insecure_http: args.process.insecure_no_tls,
         cors_origins: args.cors.cors_origins.clone(),
+        records: args.records.config(),
         connections_max: open_files::connections(),
         oidc,
         compress: args.compress == CompressFlag::Auto,

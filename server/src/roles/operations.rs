@@ -147,7 +147,7 @@ impl Handler {
         let metrics = self.metrics.clone();
         let rendering = tokio::task::spawn_blocking(move || {
             hay_common::process::observe();
-            hay_common::metric_catalog::annotate(&metrics.render())
+            hay_common::metric_catalog::exposition(&metrics.render())
         });
         match rendering.await {
             Ok(body) => reply(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", body),

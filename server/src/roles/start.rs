@@ -73,7 +73,7 @@ where
         (0, _) => (process::cores() / 2).max(1),
         (workers, _) => workers,
     };
-    process::run(flags.log_format, workers, disks, async {
+    process::run(&role.to_string(), &flags.traces, flags.log_format, workers, disks, async {
         let clock = SystemClock::shared();
         let stop = ShutdownSignals::listen(clock.clone()).context("cannot install signal handlers")?;
         let disk: SharedDisk = RealDisk::shared();

@@ -15,9 +15,10 @@ use crate::flags::{
 };
 use crate::roles::{
     BackupFlags, CorsFlags, HttpsFlags, IntegrityFlags, MasterKeyFlags, OffsiteFlags, OidcFlags,
-    PostgresFlags, S3Flags,
+    PostgresFlags, RecordFlags, S3Flags,
 };
 use crate::tiers::{TierFlags, TieringFlags, Tiers, WeightFlags};
+use crate::traces::TraceFlags;
 
 /// Flags of `hay server`.
 #[derive(Debug, Clone, clap::Args)]
@@ -57,6 +58,9 @@ pub struct Args {
     /// Cross-origin access.
     #[command(flatten)]
     pub cors: CorsFlags,
+    /// The records of requests.
+    #[command(flatten)]
+    pub records: RecordFlags,
     /// The S3 API.
     #[command(flatten)]
     pub s3: S3Flags,
@@ -156,6 +160,9 @@ pub struct Args {
     /// Format of the log on stderr. HAY_LOG sets the filter, e.g. HAY_LOG=hay_filer=debug,info
     #[arg(long, value_enum, default_value = "text")]
     pub log_format: LogFormatFlag,
+    /// Where traces are sent.
+    #[command(flatten)]
+    pub traces: TraceFlags,
     /// Command that started the server, for error messages that explain how to change a flag
     #[arg(long, hide = true, value_name = "COMMAND")]
     pub started_by: Option<String>,

@@ -43,7 +43,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         args.s3.initial_setup()?;
     }
     let workers = if args.workers == 0 { process::cores() } else { args.workers };
-    process::run(args.log_format, workers, tiers.disks(), serve(args))
+    process::run("server", &args.traces.clone(), args.log_format, workers, tiers.disks(), serve(args))
 }
 
 /// Refuses to create a store beside tier directories that already belong to one. Its new key would be left in the mount

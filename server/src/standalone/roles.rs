@@ -197,6 +197,7 @@ impl Roles {
             certificate: args.https.certificate(&deps.clock)?,
             allow_insecure_http: true,
             cors_origins: args.cors.cors_origins.clone(),
+            records: args.records.config(),
             connections_max: open_files::connections(),
             oidc: args.oidc.config()?,
             compress: args.compress == CompressFlag::Auto,

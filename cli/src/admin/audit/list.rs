@@ -9,10 +9,10 @@ use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::error::ErrorCode;
 use hay_common::limits::AUDIT_PAGE_DEFAULT;
-use hay_common::units::parse_timestamp;
 use hay_http_client::AuditFilter;
 use serde_json::json;
 
+use crate::flags::{TimeBound, parse_time_bound};
 use crate::support::display::{optional, text};
 
 /// `hay audit list`.
@@ -24,12 +24,12 @@ pub struct AuditListArgs {
     /// List only actions by this principal id
     #[arg(long, value_name = "ID")]
     pub principal: Option<String>,
-    /// Start of the time range, e.g. 2026-01-31 or 2026-01-31T08:15:30Z
-    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
-    pub since: Option<u64>,
+    /// Start of the time range, e.g. 1d, yesterday, 2026-01-31 or 2026-01-31T08:15:30Z
+    #[arg(long, value_name = "TIME", value_parser = parse_time_bound)]
+    pub since: Option<TimeBound>,
     /// End of the time range
-    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
-    pub until: Option<u64>,
+    #[arg(long, value_name = "TIME", value_parser = parse_time_bound)]
+    pub until: Option<TimeBound>,
     /// List only records whose path or object name starts with this prefix
     #[arg(long, value_name = "PREFIX")]
     pub path: Option<String>,
@@ -50,6 +50,8 @@ const HEADER: [&str; 7] = ["TIME", "TENANT", "ACTOR", "OTHER TENANT", "ACTION", 
 /// Prints the matching audit records, one page at a time.
 pub async fn audit_list(args: AuditListArgs, context: Context) -> Result<Exit, CommandError> {
     let AuditListArgs { tenant, principal, since, until, path, order, limit } = args;
+    let [since, until] =
+        [since, until].map(|bound| bound.map(|bound| bound.unix_ms(context.clock.wall_ms())));
     // Records have paths without a leading slash.
     let path = path.map(|path| match path.strip_prefix(hay_http_client::remote::STORED_PREFIX) {
         Some(stored) => stored.trim_start_matches('/').to_owned(),
@@ -120,6 +122,15 @@ fn name_or_id(name: Option<&String>, id: Option<impl std::fmt::Display>) -> Stri
     name.map_or_else(|| optional(id), text)
 }
 
+/// Presigned URLs and public links are stored under the action of shares, which released clients can verify.
+fn action_name(event: &api::AuditEvent) -> &str {
+    match (event.action.as_str(), event.detail.split(' ').next()) {
+        ("create_share", Some("presigned")) => "presign",
+        ("create_share", Some("public")) => "create_public_link",
+        (action, _) => action,
+    }
+}
+
 fn row(record: &api::AuditRecord) -> [String; HEADER.len()] {
     let tenant = match record.tenant {
         None => "cluster".to_owned(),
@@ -136,7 +147,7 @@ fn row(record: &api::AuditRecord) -> [String; HEADER.len()] {
         tenant,
         name_or_id(event.principal_name.as_ref(), event.principal),
         name_or_id(event.other_tenant_name.as_ref(), event.other_tenant),
-        text(&event.action),
+        text(action_name(event)),
         format!("{}{count}", text(&event.outcome)),
         format!("{}{detail}", text(&event.object)),
     ]

@@ -1,9 +1,9 @@
 //! The lines of `hay cluster status` that account for the bytes in the volumes.
 
-use hay_api::SpaceUse;
-use hay_common::units::format_bytes;
+use hay_api::{GcStatus, SpaceUse};
+use hay_common::units::{format_bytes, format_duration};
 
-pub(super) fn space_lines(space: &SpaceUse) -> Vec<String> {
+pub(super) fn space_lines(space: &SpaceUse, gc: Option<&GcStatus>) -> Vec<String> {
     let total = format!(
         "space       {} before replication: {} in use, {} awaiting collection, {} awaiting compaction, {} overhead",
         format_bytes(space.total_bytes),
@@ -26,5 +26,21 @@ pub(super) fn space_lines(space: &SpaceUse) -> Vec<String> {
             format_bytes(space.unconfirmed_bytes)
         )
     });
-    [total].into_iter().chain(unconfirmed).chain(orphans).collect()
+    [total].into_iter().chain(reclaim_lines(space, gc)).chain(unconfirmed).chain(orphans).collect()
+}
+
+/// Says when the space of deleted files returns.
+fn reclaim_lines(space: &SpaceUse, gc: Option<&GcStatus>) -> Vec<String> {
+    let mut lines = Vec::new();
+    if let Some(GcStatus { grace_ms: Some(grace_ms), oldest_ms: Some(oldest_ms), .. }) = gc {
+        lines.push(format!(
+            "deleted files are collected in {} to {}, unless a backup still needs them",
+            format_duration(grace_ms.saturating_sub(*oldest_ms)),
+            format_duration(*grace_ms)
+        ));
+    }
+    if space.awaiting_collection_bytes + space.garbage_bytes > 0 {
+        lines.push("collected space returns when its volume is compacted; `hay volume compact --all` does that at once".to_owned());
+    }
+    lines.iter().map(|line| format!("            {line}")).collect()
 }

@@ -125,7 +125,8 @@ fn summary(status: &api::ClusterStatus) -> Vec<String> {
         let ids = comma_separated(sample);
         lines.push(format!("            {count} under-replicated: {ids}{ellipsis}"));
     }
-    lines.extend(status.space.iter().flat_map(space_lines));
+    let gc = status.filer.as_ref().map(|filer| &filer.garbage);
+    lines.extend(status.space.iter().flat_map(|space| space_lines(space, gc)));
     // The off-site copy includes the metadata, so it makes backups optional.
     let offsite = status.offsite.as_ref().and_then(offsite_line);
     let backups = status

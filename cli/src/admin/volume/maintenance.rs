@@ -135,6 +135,11 @@ pub async fn volume_maintenance(
             }
             volume.replicas.iter().try_for_each(|replica| context.out.line(replica.line(volume.id, job)))?;
         }
+        if job == Maintenance::Compact && ids.is_empty() {
+            context.out.note(
+                "deleted files can be compacted once they are collected; `hay cluster status` says when",
+            );
+        }
         match ids.last() {
             None => context.out.line(format_args!("no volume needs {}", job_name(job)))?,
             Some(last) if has_more => {

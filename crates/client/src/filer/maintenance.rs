@@ -15,7 +15,9 @@ use hay_proto::convert::{ConvertError, WireId, encode_optional};
 use hay_proto::v1;
 use tonic::Request;
 
-use super::FilerClient;
+use super::s3::ANONYMOUS;
+use super::undo_calls::wrong_reply;
+use super::{FilerClient, MetadataQuery, MetadataReply};
 use crate::grpc::into_reply;
 use crate::grpc::members;
 
@@ -107,6 +109,14 @@ impl TryFrom<v1::FilerStatusReply> for FilerStatus {
 }
 
 impl FilerClient {
+    /// See [`MetadataQuery::QueuedBytes`].
+    pub async fn queued_bytes(&self) -> Result<u64, Failure> {
+        match self.query(Caller::from(&ANONYMOUS), &MetadataQuery::QueuedBytes).await? {
+            MetadataReply::QueuedBytes(found) => Ok(found),
+            _ => Err(wrong_reply()),
+        }
+    }
+
     /// Returns the filer's status.
     pub async fn status(&self) -> Result<FilerStatus, Failure> {
         let reply = self.0.filer.filer_status(Request::new(v1::FilerStatusRequest::default())).await;

@@ -2,6 +2,7 @@
 //!
 //! The request and reply types are those of `hay_metadata`, re-exported here.
 
+mod activity_calls;
 mod commands;
 mod loss_calls;
 mod maintenance;
@@ -22,7 +23,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use hay_proto::convert::ConvertError;
-use hay_proto::rpc::{CODE_KEY, DynFiler};
+use hay_proto::rpc::{CODE_KEY, DynFiler, Phase};
 use hay_proto::v1::filer_server::Filer;
 use tonic::{Code, Request, Response, Status};
 
@@ -30,6 +31,7 @@ use crate::grpc::into_reply;
 use session::SessionPool;
 
 pub use hay_metadata::action::*;
+pub use hay_metadata::activity;
 pub use hay_metadata::audit::*;
 pub use hay_metadata::backups::*;
 pub use hay_metadata::caller::*;
@@ -135,6 +137,7 @@ impl FilerClient {
     /// Returns a live ingest session. An upload takes one before its first append and uses it for all its
     /// commands, because copies must be committed in the session in which they were appended.
     pub async fn session(&self) -> Result<Arc<Session>, Failure> {
+        let _waiting = Phase::Metadata.enter();
         self.0.sessions.session().await
     }
 
@@ -175,6 +178,7 @@ impl FilerClient {
         Q: Clone,
         F: Future<Output = Result<T, Failure>>,
     {
+        let _waiting = Phase::Metadata.enter();
         let mut failure = first;
         for attempt in 1.. {
             let Some(pause) = self.0.retry.pause(attempt, self.0.random.as_ref()) else { break };

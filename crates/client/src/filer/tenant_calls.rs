@@ -51,7 +51,7 @@ impl FilerClient {
         }
     }
 
-    async fn query_if_known(
+    pub(super) async fn query_if_known(
         &self,
         caller: Caller,
         query: &MetadataQuery,

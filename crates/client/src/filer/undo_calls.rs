@@ -11,7 +11,7 @@ use hay_metadata::undo::{
 };
 use hay_proto::convert::required;
 
-use super::FilerClient;
+use super::{FilerClient, NamedActor};
 
 impl FilerClient {
     /// Runs all steps of an operation, and returns their sum. `seed` must be random.
@@ -51,6 +51,19 @@ impl FilerClient {
         }
     }
 
+    /// Like [`FilerClient::saved`], with the actor of each item. An older filer returns no actors.
+    pub async fn attributed_saved(
+        &self,
+        caller: Caller,
+        query: SavedQuery,
+    ) -> Result<(SavedPage, Vec<Option<NamedActor>>), Failure> {
+        match self.query_if_known(caller, &MetadataQuery::AttributedSaved(query.clone())).await? {
+            Some(MetadataReply::AttributedSaved(page, actors)) => Ok((page, actors)),
+            Some(_) => Err(wrong_reply()),
+            None => Ok((self.saved(caller, query).await?, Vec::new())),
+        }
+    }
+
     pub async fn former_grants(
         &self,
         caller: Caller,
@@ -70,6 +83,6 @@ impl FilerClient {
     }
 }
 
-fn wrong_reply() -> Failure {
+pub(super) fn wrong_reply() -> Failure {
     Failure::new(ErrorCode::Internal, "the filer's reply does not match the query")
 }

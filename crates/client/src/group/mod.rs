@@ -22,7 +22,7 @@ use hay_common::limits::{GROUP_ATTEMPT_TIMEOUT, GROUP_CALL_TIMEOUT};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use hay_proto::rpc::transport::{AddressError, Channels, check_address};
-use hay_proto::rpc::{Credentials, Role, dial, leader_of, to_failure};
+use hay_proto::rpc::{Credentials, Phase, Role, dial, leader_of, to_failure};
 use tonic::{Request, Response, Status};
 
 use crate::limits::{GROUP_LEARNED_MAX, GROUP_NEWER_WAIT};
@@ -259,6 +259,7 @@ impl<S: ?Sized + Send + Sync> Group<S> {
             if self.clock.monotonic().saturating_sub(started) + pause > GROUP_CALL_TIMEOUT {
                 return Err(status);
             }
+            let _waiting = Phase::Metadata.enter();
             tokio::time::sleep(pause).await;
         }
         Err(unavailable())

@@ -17,7 +17,7 @@ use hay_common::model::LeasedVolume;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use hay_common::tiers::Tier;
-use hay_proto::rpc::DynMaster;
+use hay_proto::rpc::{DynMaster, Phase};
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
 
@@ -110,6 +110,7 @@ impl Locations {
             Lookup::MaybeStale(addresses) if !self.may_confirm() => return Ok(addresses),
             Lookup::MaybeStale(_) | Lookup::Missing => {}
         }
+        let _waiting = Phase::Metadata.enter();
         // Fetch in a separate task, so that the lock's holder makes progress even if its reader stalls or is
         // dropped.
         let (this, master, requested_at) = (self.clone(), master.clone(), self.clock.monotonic());

@@ -11,6 +11,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_common::tiers::Tier;
+use hay_proto::rpc::Phase;
 
 use super::{Data, NeedleRange, Parts, VolumeClient, timed_out};
 use crate::addresses::ReplicaAddresses;
@@ -217,6 +218,8 @@ struct StreamingRead {
 impl StreamingRead {
     /// Returns the next part, failing over as needed.
     async fn next(&mut self) -> Result<Bytes, Failure> {
+        let _waiting = Phase::Volumes.enter();
+
         loop {
             let failure = match self.try_next().await {
                 Ok(part) => {

@@ -58,6 +58,11 @@ impl RequestContext {
     /// sees it, because an object's tags come from the object.
     pub const FORM_UPLOAD: ConditionKey = ConditionKey::ExistingObjectTag(String::new());
 
+    /// Likewise, the key that marks a request with a presigned URL, for the audit log.
+    pub fn presigned() -> ConditionKey {
+        ConditionKey::ExistingObjectTag("presigned".to_owned())
+    }
+
     /// The policy that limits the caller's temporary credentials.
     pub fn session(&self) -> Option<&SessionPolicy> {
         self.values.iter().find_map(|(key, _)| match key {

@@ -56,6 +56,7 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
         options: Default::default(),
         suggested_type: None,
         actor: Actor::System,
+        is_presigned: false,
         operation: ObjectOperation::Put,
         counters: None,
         deferred_releases: Vec::new(),
@@ -139,7 +140,10 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
         Op::RecordDenials { denials, kept_max } => audit::record_denials(context, denials, *kept_max),
         Op::ExpireAudit { kept_ms, max } => audit::expire(context, *kept_ms, *max),
         Op::RecordRead(read) => audit::record_read(context, read),
-        Op::RecordReads { tree, reads } => audit::record_reads(context, *tree, reads),
+        Op::RecordReads { tree, reads } => audit::record_reads(context, *tree, reads, ""),
+        Op::RecordLinkReads { tree, reads } => {
+            audit::record_reads(context, *tree, reads, "presigned URL or public link")
+        }
         Op::Meter(request) => charging::apply(context, request),
         Op::KeyMaintenance(result) => encryption::apply_key_maintenance(context, result),
         Op::ReencryptSecrets(secrets) => tenants::store_reencrypted(context, secrets),

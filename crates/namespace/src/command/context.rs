@@ -40,6 +40,8 @@ pub(crate) struct Context<'c, 'b> {
     pub suggested_type: Option<String>,
     /// For the change feed, which shortens a principal of the changed tree to [`Actor::Local`].
     pub actor: Actor,
+    /// Whether an S3 command comes from the holder of the actor's presigned URL.
+    pub is_presigned: bool,
     /// The event of the objects that the command creates.
     pub operation: ObjectOperation,
     /// The counters as updated so far. Cached because one command may update them several times.
@@ -51,7 +53,7 @@ pub(crate) struct Context<'c, 'b> {
 impl Context<'_, '_> {
     /// The caller of the native command that is being applied.
     pub fn caller(&self, token: TokenHash, tree: Option<TenantId>) -> Caller {
-        Caller { token, tree, connection: self.details.connection, options: None }
+        Caller { connection: self.details.connection, ..Caller::new(token, tree) }
     }
 
     pub fn log_row(&self) -> LogTimeRow {

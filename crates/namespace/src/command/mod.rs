@@ -230,6 +230,8 @@ pub enum Op {
         request: Box<TokenSignIn>,
         new_user: PrincipalId,
     },
+    /// Like `RecordReads`, for the holders of links that the callers created.
+    RecordLinkReads { tree: TenantId, reads: Vec<AuditedRead> },
 }
 
 /// What the gateway knows about a native command besides its action.

@@ -28,7 +28,7 @@ fn markable_until_ms(rows: &dyn Rows, grace_ms: u64) -> Result<Option<u64>, Rows
 
 /// Narrows a range of the delete queue to exclude its already consumed front. An engine scans over tombstones
 /// until they are compacted away, and after a large tree is deleted there are millions of them.
-fn unprocessed_range(rows: &dyn Rows, range: Range<Key>) -> Result<Range<Key>, RowsError> {
+pub(super) fn unprocessed_range(rows: &dyn Rows, range: Range<Key>) -> Result<Range<Key>, RowsError> {
     let queue_start =
         read::<QueueStartRow>(rows, &keys::queue_start())?.map(|row| row.key).unwrap_or_default();
     Ok(queue_start.max(range.start).min(range.end.clone())..range.end)

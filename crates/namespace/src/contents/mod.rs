@@ -13,7 +13,7 @@ pub mod losses;
 pub(crate) mod manifest;
 pub mod merge;
 pub(crate) mod open_uploads;
-mod policy;
+pub(crate) mod policy;
 pub(crate) mod quota;
 pub mod reconcile;
 pub(crate) mod references;

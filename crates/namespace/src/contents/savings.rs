@@ -3,16 +3,20 @@
 //! The counters give the exact encoded size of all copies, but neither their uncompressed size nor which of
 //! them are still referenced. Both are measured on a sample and scaled to the exact total.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use hay_common::backup::BackupPart;
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, CopyId};
-use hay_common::model::CopyState;
+use hay_common::model::{CopyState, Location};
 use hay_metadata::status::StorageSizes;
 
-use crate::limits::{SAVINGS_LOOKUPS_MAX, SAVINGS_SCANNED_COPIES_MAX, SAVINGS_SUMMED_ROWS_MAX};
-use crate::rows::{OpResult, Order, Rows, RowsError, Walk, first, read, refuse};
+use super::gc::unprocessed_range;
+use crate::limits::{
+    QUEUED_COPIES_READ_MAX, SAVINGS_LOOKUPS_MAX, SAVINGS_SCANNED_COPIES_MAX, SAVINGS_SUMMED_ROWS_MAX,
+};
+use crate::rows::{OpResult, Order, Rows, RowsError, Walk, collect_keys, first, read, refuse};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::values::{ContentRefRow, CopyRow, Counters, GcCountersRow, Row, UsageRow};
 
@@ -30,6 +34,40 @@ struct SampledCopy {
 /// `too_large` if there are too many tenants or backup parts to add up.
 pub fn storage_sizes(rows: &dyn Rows) -> OpResult<StorageSizes> {
     measure(rows, SAVINGS_SCANNED_COPIES_MAX, SAVINGS_LOOKUPS_MAX)
+}
+
+/// Returns the stored bytes of the unreferenced copies in volumes that are not marked yet.
+///
+/// # Errors
+/// As [`storage_sizes`].
+pub fn queued_bytes(rows: &dyn Rows) -> OpResult<u64> {
+    let queue = collect_keys(
+        rows,
+        &unprocessed_range(rows, keys::all(Family::DeleteQueue))?,
+        Order::Forward,
+        QUEUED_COPIES_READ_MAX + 1,
+    )?;
+    if queue.len() > QUEUED_COPIES_READ_MAX {
+        // The queue is in the order of deletion, so its start is no fair sample.
+        return Ok(unmarked_file_bytes(rows)?.saturating_sub(storage_sizes(rows)?.stored_bytes));
+    }
+    // A copy can be queued several times, and can be referenced again.
+    let queued: BTreeSet<_> = queue.iter().filter_map(|key| keys::queued_copy(key)).collect();
+    rows.prefetch(queued.iter().map(|(hash, id)| keys::copy(hash, *id)).collect())?;
+    let mut copies = Vec::new();
+    for (hash, id) in queued {
+        if let Some(CopyRow { copy, .. }) = read(rows, &keys::copy(&hash, id))?
+            && copy.state != CopyState::PendingDeletion
+            && matches!(copy.location, Location::Volume { .. })
+        {
+            copies.push(SampledCopy { hash, id, stored_bytes: copy.stored_bytes.into() });
+        }
+    }
+    let sample = select(&copies, SAVINGS_LOOKUPS_MAX);
+    let sampled_bytes: u64 = sample.iter().map(|(_, weight)| weight).sum();
+    let unreferenced_bytes = sampled_bytes - referenced_sizes(rows, &sample)?.1;
+    Ok(scale(unreferenced_bytes, copies.iter().map(|copy| copy.stored_bytes).sum(), sampled_bytes)
+        .unwrap_or(0))
 }
 
 fn measure(rows: &dyn Rows, scanned_max: usize, lookups_max: usize) -> OpResult<StorageSizes> {
@@ -248,6 +286,41 @@ mod tests {
         assert_eq!((estimate.logical_bytes, estimate.is_estimate), (store.exact.logical_bytes, true));
         assert!(estimate.unique_bytes.abs_diff(store.exact.unique_bytes) < store.exact.unique_bytes / 10);
         assert!(estimate.stored_bytes.abs_diff(store.exact.stored_bytes) < store.exact.stored_bytes / 10);
+    }
+
+    #[test]
+    fn long_queue_is_estimated_from_all_copies() {
+        let mut store = Store::default();
+        store.add_contents(100, MIB, MIB);
+        // The start of the queue has only small copies.
+        for (ms, count, stored_bytes) in [(1, QUEUED_COPIES_READ_MAX + 1, 1), (2, 50, MIB)] {
+            for _ in 0..count {
+                let hash = store.next_hash();
+                let id = store.add_copy(hash, stored_bytes, CopyState::Live);
+                store.rows.insert(keys::delete_queue(ms, &hash, id), EmptyValue.encode());
+            }
+        }
+        let estimate = queued_bytes(&store.rows).unwrap();
+        assert!(estimate.abs_diff(u64::from(50 * MIB)) < u64::from(5 * MIB), "{estimate}");
+    }
+
+    #[test]
+    fn short_queue_counts_each_unreferenced_copy_once() {
+        let mut store = Store::default();
+        let referenced = store.next_hash();
+        store.add_contents(30, 77, 77);
+        assert_eq!(queued_bytes(&store.rows).unwrap(), 0);
+        // The first copy was referenced again after it had been queued.
+        store.rows.insert(keys::delete_queue(1, &referenced, CopyId::from_random(1)), EmptyValue.encode());
+        assert_eq!(queued_bytes(&store.rows).unwrap(), 0);
+        for state in [CopyState::Live, CopyState::PendingDeletion] {
+            let hash = store.next_hash();
+            let id = store.add_copy(hash, MIB, state);
+            for ms in [2, 3] {
+                store.rows.insert(keys::delete_queue(ms, &hash, id), EmptyValue.encode());
+            }
+        }
+        assert_eq!(queued_bytes(&store.rows).unwrap(), u64::from(MIB));
     }
 
     #[test]

@@ -200,6 +200,8 @@ pub struct TreeView<'r> {
     overlay: Option<RenameOverlay>,
     /// [`TenantRow::is_encrypted`], so that a query need not read that row again.
     pub(crate) is_encrypted: bool,
+    /// Likewise [`TenantRow::is_audited`].
+    pub(crate) is_audited: bool,
 }
 
 impl<'r> TreeView<'r> {
@@ -207,7 +209,8 @@ impl<'r> TreeView<'r> {
     pub fn new(rows: &'r dyn Rows, tenant: TenantId) -> Result<Self, RowsError> {
         let row: Option<TenantRow> = read(rows, &keys::tenant(tenant))?;
         let overlay = RenameOverlay::load_for(rows, tenant, row.as_ref())?;
-        Ok(Self { rows, overlay, is_encrypted: row.is_some_and(|row| row.is_encrypted) })
+        let is_audited = row.as_ref().is_some_and(|row| row.is_audited);
+        Ok(Self { rows, overlay, is_audited, is_encrypted: row.is_some_and(|row| row.is_encrypted) })
     }
 
     /// Whether the tree has pending renames.

@@ -13,7 +13,8 @@ pub trait QueryHost {
     /// Reports a file whose location hint is missing or stale.
     fn stale_hint(&self, _file: FilePath) {}
 
-    /// Reports that the reply gives access to another tenant's data. The filer records this before it replies.
+    /// Reports that the reply gives access to another tenant's data, or to an audited directory. The filer records
+    /// this before it replies.
     fn foreign_read(&self, _read: CrossTenantRead) {}
 }
 

@@ -13,6 +13,7 @@ use crate::features::query::locate::chunks_of;
 use crate::rows::{OpResult, TreeView};
 use crate::schema::s3::objects::etag_of;
 use crate::schema::values::{Attribute, EntryRow};
+use crate::tree::audited;
 use crate::tree::versioning::history::Version;
 use crate::tree::versioning::lock;
 
@@ -37,7 +38,14 @@ pub(crate) fn look_up(
     let is_current = number.is_none();
     let chunks = match aspect {
         ObjectAspect::Data => {
-            if query.chunks.count > 0 && bucket.is_foreign() && !bucket.is_anonymous() {
+            if query.chunks.count > 0
+                && (bucket.is_foreign() && !bucket.is_anonymous()
+                    || audited::covers(
+                        rows,
+                        bucket.tenant,
+                        bucket.snapshot_address(rows, &path)?.as_ref().unwrap_or(&path),
+                    )?)
+            {
                 host.foreign_read(CrossTenantRead {
                     tree: bucket.tenant,
                     path: path.clone(),

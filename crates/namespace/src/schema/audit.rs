@@ -84,3 +84,11 @@ impl Row for AuditChainRow {
 impl Row for AuditRow {
     const NAME: &'static str = "audit-record";
 }
+
+/// A tree's audited directories, ordered by path. The row exists only while there is at least one.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct AuditedDirectoriesRow(pub Vec<super::policy::DirectoryPolicy<()>>);
+
+impl Row for AuditedDirectoriesRow {
+    const NAME: &'static str = "audited directories";
+}

@@ -113,6 +113,8 @@ pub enum Family {
     AuditRecord = 0x41,
     /// {ms}{tenant}{stream} → empty: chains, ordered by the time of their oldest retained record.
     AuditExpiry = 0x42,
+    /// {tenant} → the directories in which its own reads and deletes are recorded.
+    AuditedDirectories = 0x43,
 
     // ---- permissions: see [`super::grants`] ----
     /// {tenant}{object}{relation}{subject} → a relationship tuple.

@@ -1,6 +1,7 @@
 //! Values of the change feed. See [`super::values`].
 
 use hay_common::ids::{ContentHash, EntryId, PrincipalId, TenantId};
+use hay_metadata::feed::ChangeKind;
 use hay_metadata::s3::{ETag, VersionId};
 use serde::{Deserialize, Serialize};
 
@@ -174,6 +175,25 @@ impl TreeChange {
             | Self::ObjectOnly { path, .. }
             | Self::Mounted { path, .. } => path,
         }
+    }
+
+    /// What readers of the feed are told, if anything.
+    pub fn kind(&self) -> Option<ChangeKind> {
+        Some(match self {
+            Self::Put { created: true, .. }
+            | Self::DirectoryCreated { .. }
+            | Self::Linked { .. }
+            | Self::Mounted { .. } => ChangeKind::Created,
+            Self::Put { .. } | Self::DirectoryUpdated { .. } => ChangeKind::Replaced,
+            Self::Removed { .. } => ChangeKind::Removed,
+            Self::Renamed { .. } => ChangeKind::Renamed,
+            Self::ObjectOnly { .. } => return None,
+        })
+    }
+
+    /// The path before a rename.
+    pub fn old_path(&self) -> Option<&str> {
+        if let Self::Renamed { from, .. } = self { Some(from) } else { None }
     }
 
     /// The content of a file that exists after the change.

@@ -9,7 +9,8 @@ pub fn is_cached_for_readers(key: &[u8]) -> bool {
     match key {
         [first, ..] if *first == Family::Entry as u8 => is_directory(key),
         [first, ..] => {
-            const CACHED: [Family; 8] = [
+            const CACHED: [Family; 9] = [
+                Family::AuditedDirectories,
                 Family::Bucket,
                 Family::Token,
                 Family::Tenant,

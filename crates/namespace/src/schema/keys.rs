@@ -347,3 +347,8 @@ pub fn under(prefix: Key) -> Range<Key> {
 pub fn is_directory(key: &[u8]) -> bool {
     key.first() == Some(&(Family::Entry as u8)) && (key.len() == 1 + ID_BYTES || key.last() == Some(&b'/'))
 }
+
+/// The key of a tree's audited directories.
+pub fn audited_directories(tenant: TenantId) -> Key {
+    key(Family::AuditedDirectories, &[tenant.as_bytes()])
+}

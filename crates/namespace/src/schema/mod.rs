@@ -33,9 +33,9 @@ mod sessions;
 pub mod shared_namespaces;
 pub mod shares;
 mod staged;
+mod state_version;
 pub mod tenants;
 pub mod uploads;
-mod state_version;
 pub mod values;
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::undo::{HeldFile, SavedKind, SavedList, Source, Totals};
 use serde::{Deserialize, Serialize};
 
+use super::feed::Actor;
 use super::grants::GrantRow;
 use super::keys::{Family, ID_BYTES, Key, key, under};
 use super::values::{DecodeRowError, PendingRename, Row, decode_extended, encode_extended};
@@ -63,6 +64,9 @@ pub struct SetRow {
     /// The ids of the directories in `path`, outermost first. Empty before [`super::moves::SINCE`].
     #[serde(skip)]
     pub directories: Vec<EntryId>,
+    /// Who made the set. `None` before the same version.
+    #[serde(skip)]
+    pub actor: Option<Actor>,
 }
 
 impl SetRow {
@@ -151,12 +155,15 @@ impl Row for SetRow {
     const VERSION: u8 = 2;
 
     fn encode(&self) -> Vec<u8> {
-        encode_extended(self, Some(&self.directories).filter(|ids| !ids.is_empty()))
+        encode_extended(
+            self,
+            Some((&self.directories, self.actor)).filter(|(ids, actor)| !ids.is_empty() || actor.is_some()),
+        )
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
-        let (row, directories) = decode_extended(bytes)?;
-        Ok(Self { directories, ..row })
+        let (row, (directories, actor)) = decode_extended(bytes)?;
+        Ok(Self { directories, actor, ..row })
     }
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::hot_rows::hot_row;
 use super::keys::{Family, Key, key};
-use super::values::{Access, DecodeRowError, Meter, Row, decode_current};
+use super::values::{Access, DecodeRowError, Meter, Row, decode_current, decode_extended, encode_extended};
 
 pub use hay_metadata::keys::EncryptedSecret;
 pub use hay_metadata::tenants::{Quota, RateLimits};
@@ -35,6 +35,9 @@ pub struct TenantRow {
     /// Whether a snapshot is being created: see [`super::saved::Capture`].
     pub is_capturing: bool,
     pub limits: RateLimits,
+    /// Whether the tenant has a row of [`super::keys::audited_directories`].
+    #[serde(skip)]
+    pub is_audited: bool,
 }
 
 impl TenantRow {
@@ -52,6 +55,7 @@ impl TenantRow {
             trash_keep_ms: None,
             is_capturing: false,
             limits: RateLimits::default(),
+            is_audited: false,
         }
     }
 }
@@ -82,13 +86,14 @@ impl TenantRow {
             trash_keep_ms: None,
             is_capturing: false,
             limits: RateLimits::default(),
+            is_audited: false,
         }
     }
 }
 
 impl Row for TenantRow {
     const NAME: &'static str = "tenant";
-    const VERSION: u8 = 7;
+    const VERSION: u8 = 8;
     hot_row!(Tenant);
 
     /// Uses the oldest version that can hold the row, so that older filers in the same group write identical
@@ -106,10 +111,13 @@ impl Row for TenantRow {
             trash_keep_ms,
             is_capturing,
             limits,
+            is_audited,
         } = self;
         let v2_fields = (name, created_ms, has_pending_renames, path_bytes_max, path_depth_max);
         let encoded = match (suspended_ms, is_encrypted, has_bucket_settings) {
-            _ if *limits != RateLimits::default() => postcard::to_extend(self, vec![Self::VERSION]),
+            _ if *is_audited || *limits != RateLimits::default() => {
+                return encode_extended(self, is_audited.then_some(true));
+            }
             _ if trash_keep_ms.is_some() || *is_capturing => {
                 let v5_fields = (v2_fields, suspended_ms, is_encrypted, has_bucket_settings);
                 postcard::to_extend(&(v5_fields, trash_keep_ms, is_capturing), vec![6])
@@ -169,7 +177,7 @@ impl Row for TenantRow {
                 }
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
-            _ => decode_current(bytes),
+            _ => decode_extended(bytes).map(|(row, is_audited)| Self { is_audited, ..row }),
         }
     }
 }

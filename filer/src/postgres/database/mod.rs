@@ -185,6 +185,7 @@ impl Postgres {
                 | Op::RecordLegacyDenials { .. }
                 | Op::RecordDenials { .. }
                 | Op::RecordRead(_)
+                | Op::RecordLinkReads { .. }
                 | Op::RecordReads { .. }
                 | Op::KeyMaintenance(_)
                 | Op::RefreshHints { .. }
@@ -203,6 +204,7 @@ impl Postgres {
             Op::Client(command) => self.tenant_of(command.token).await?,
             Op::ClientInTree { tree, .. }
             | Op::RecordRead(CrossTenantRead { tree, .. })
+            | Op::RecordLinkReads { tree, .. }
             | Op::RecordReads { tree, .. } => Some(*tree),
             // These affect only one tenant, so they need only that tenant's lock.
             Op::MoveEntries { tenant, .. }

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use futures::future::try_join_all;
 use hay_common::error::Failure;
 use hay_common::model::EntryInfo;
 use hay_metadata::lookup::ResolveItem;
 use hay_metadata::s3::ANONYMOUS;
-use hay_namespace::command::Caller;
 use hay_namespace::command::denials::Attempt;
+use hay_namespace::command::{Caller, CrossTenantRead};
 use hay_namespace::permission_query::resolve_tree;
 use hay_namespace::query;
 use hay_namespace::query::ListQuery;
@@ -20,14 +21,21 @@ use crate::store::{Effort, to_failure};
 
 /// Returns the entry, its chunks, and the id of the tenant that `item` names, if that is not the caller's
 /// own.
-fn resolve_item(item: &ResolveItem, rows: &dyn Rows, hint_queue: &HintQueue) -> OpResult<ResolvedEntry> {
+fn resolve_item(
+    item: &ResolveItem,
+    rows: &dyn Rows,
+    hint_queue: &HintQueue,
+    audited: &mut Vec<(Caller, CrossTenantRead)>,
+) -> OpResult<ResolvedEntry> {
     let tree = match &item.tenant {
         Some(name) => resolve_tree(rows, &item.caller.token, name)?,
         None => item.caller.tree,
     };
     let caller = Caller { tree, ..item.caller };
     let report = |file| hint_queue.push(file);
-    let (entry, chunks) = query::resolve_reporting_hints(rows, caller, &item.path, item.chunks, &report)?;
+    let query::Resolution { entry, chunks, audited_read } =
+        query::resolve_reporting_hints(rows, caller, &item.path, item.chunks, &report)?;
+    audited.extend(audited_read.map(|read| (caller, read)));
     Ok((entry, chunks, tree.filter(|_| item.tenant.is_some())))
 }
 
@@ -53,17 +61,18 @@ impl Core {
         let hint_queue = self.hint_queue.clone();
         // Gateways send one item per call.
         let token = requests.iter().flatten().next().map_or(ANONYMOUS, |item| item.caller.token);
-        let resolved: Vec<Resolved> = self
+        let (resolved, audited): (Vec<Resolved>, _) = self
             .reader
             .lookup(
                 token.into(),
                 |rows| requests.iter().flatten().for_each(|item| rows.resolve(item)),
                 move |rows| {
+                    let mut audited = Vec::new();
                     let resolve = |item: &Result<ResolveItem, Failure>| match item {
-                        Ok(item) => item_result(resolve_item(item, rows, &hint_queue)),
+                        Ok(item) => item_result(resolve_item(item, rows, &hint_queue, &mut audited)),
                         Err(failure) => Ok(Err(failure.clone())),
                     };
-                    items.iter().map(resolve).collect()
+                    Ok((items.iter().map(resolve).collect::<OpResult<_>>()?, audited))
                 },
             )
             .await?;
@@ -73,7 +82,10 @@ impl Core {
                 Box::pin(self.count_denied_lookup(item.caller, Attempt::READ, tenant, path, failure)).await;
             }
         }
-        self.record_reads(&requests, &resolved).await?;
+        try_join_all(
+            audited.into_iter().map(|(caller, read)| self.audit_read(caller.token, caller.is_link, read)),
+        )
+        .await?;
         Ok(resolved)
     }
 

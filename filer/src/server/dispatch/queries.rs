@@ -5,8 +5,10 @@ use hay_common::staged::StagedData;
 use hay_metadata::caller::Caller;
 use hay_metadata::presigned::PublicLinkQuery;
 use hay_metadata::query::{MetadataQuery, MetadataReply, Route};
+use hay_namespace::audited;
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::events::query::{rules, targets};
+use hay_namespace::feed::history::history;
 use hay_namespace::leases::check_write;
 use hay_namespace::principals::credentials::check_sign_in;
 use hay_namespace::principals::sign_in::Request;
@@ -14,10 +16,12 @@ use hay_namespace::public_links::query as public_links;
 use hay_namespace::query::traits::traits;
 use hay_namespace::query::{quota_bytes, search};
 use hay_namespace::rows::Rows;
+use hay_namespace::savings::queued_bytes;
 use hay_namespace::shared_with_me;
 use hay_namespace::tenants::rate_limits::{bucket_owner, caller_tenant, tenant_states};
+use hay_namespace::tenants::senders::{anonymous_caller, named_caller, visible_tenant};
 use hay_namespace::tenants::was_created;
-use hay_namespace::undo::query::{deleted, former_grants, saved, versions};
+use hay_namespace::undo::query::{attributed_saved, deleted, former_grants, saved, versions};
 
 use crate::server::backend::Backend;
 use crate::server::core::Core;
@@ -32,6 +36,15 @@ impl Core {
     ) -> Result<MetadataReply, Failure> {
         let list = move |rows: &dyn Rows| public_links::list(rows, caller, &query, idle_ms_max);
         self.read_as(caller, Attempt::READ, Effort::Large, list).await.map(MetadataReply::PublicLinks)
+    }
+
+    async fn cluster_activity(&self, caller: Caller) -> Result<MetadataReply, Failure> {
+        self.backend.check_leader()?;
+        let (reports, now) = (self.activity.clone(), self.clock.monotonic());
+        let sum = move |rows: &dyn Rows| {
+            Ok(MetadataReply::Activity(reports.sum(visible_tenant(rows, &caller.token)?, now)))
+        };
+        self.admin_read(caller.token, Effort::Large, sum).await
     }
 
     /// Answers a query. The function that each arm calls checks the caller's access and the query's values.
@@ -115,6 +128,43 @@ impl Core {
             MetadataQuery::CallerTenant => {
                 self.backend.read_barrier().await?;
                 self.reader.identify(caller.token, caller_tenant).await.map(MetadataReply::CallerTenant)
+            }
+            MetadataQuery::NamedCaller { bucket: None } => {
+                self.backend.read_barrier().await?;
+                self.reader.identify(caller.token, named_caller).await.map(MetadataReply::NamedCaller)
+            }
+            MetadataQuery::NamedCaller { bucket: Some(name) } => {
+                let read =
+                    move |rows: &dyn Rows| anonymous_caller(rows, &name).map(MetadataReply::NamedCaller);
+                self.backend.read_barrier().await?;
+                self.reader.lookup(caller.into(), |_| (), read).await
+            }
+            MetadataQuery::ReportActivity { gateway, rows } => {
+                self.backend.check_leader()?;
+                self.backend.read_barrier().await?;
+                self.activity.store(gateway, rows, self.clock.monotonic());
+                Ok(MetadataReply::ReportActivity)
+            }
+            MetadataQuery::Activity => self.cluster_activity(caller).await,
+            MetadataQuery::History(query) => {
+                let retention_ms = self.changes_retention_ms();
+                let read = move |rows: &dyn Rows| {
+                    history(rows, caller, &query, retention_ms).map(MetadataReply::History)
+                };
+                self.read_as(caller, Attempt::READ, Effort::Large, read).await
+            }
+            MetadataQuery::AttributedSaved(query) => {
+                let list = move |rows: &dyn Rows| attributed_saved(rows, caller, &query);
+                let (page, actors) = self.read_as(caller, Attempt::READ, Effort::Large, list).await?;
+                Ok(MetadataReply::AttributedSaved(page, actors))
+            }
+            MetadataQuery::AuditedDirectories => {
+                let list =
+                    move |rows: &dyn Rows| audited::list(rows, caller).map(MetadataReply::AuditedDirectories);
+                self.read_as(caller, Attempt::ADMINISTER, Effort::Small, list).await
+            }
+            MetadataQuery::QueuedBytes => {
+                self.reader.query(Effort::Large, queued_bytes).await.map(MetadataReply::QueuedBytes)
             }
             // A suspension must reach the gateways whatever is queued.
             MetadataQuery::TenantStates(tenants) => {

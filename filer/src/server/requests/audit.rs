@@ -1,12 +1,8 @@
 //! Runtime support for the audit log: batches denied requests (denials), records cross-tenant reads, expires
 //! old records and logs the chain heads.
 
-use futures::future::try_join_all;
 use hay_common::audit::Chain;
 use hay_common::error::Failure;
-use hay_common::ids::{EntryId, TenantId};
-use hay_common::model::EntryKind;
-use hay_metadata::lookup::ResolveItem;
 use hay_namespace::audit::query::{AuditPage, AuditQuery, audit, heads};
 use hay_namespace::audit::{CROSS_TENANT_SINCE, SINCE, is_due};
 use hay_namespace::command::{Audited, AuditedRead, CrossTenantRead, Op, TokenHash};
@@ -18,7 +14,8 @@ use crate::limits::{
     AUDIT_CHAINS_PAGE_MAX, AUDIT_DENIALS_SHUTDOWN_TIMEOUT, AUDIT_EXPIRE_BATCH_MAX, AUDIT_HEADS_INTERVAL,
     EXPIRE_COMMANDS_MAX,
 };
-use crate::server::core::{Core, Resolved};
+use crate::server::core::Core;
+use crate::server::state::audit::ReadKey;
 use crate::store::Effort;
 
 mod denials;
@@ -34,58 +31,28 @@ impl Core {
         Ok(Op::Audited(Audited { token, request: request_id().map(|id| id.0), op: Box::new(op) }))
     }
 
-    /// Records cross-tenant reads in the owners' audit logs before any bytes are sent. If a record cannot be
-    /// written, the read fails.
-    pub async fn record_reads(
+    /// Records a read in the owner's audit log before any bytes are sent. If the record cannot be written, the read
+    /// fails.
+    pub async fn audit_read(
         &self,
-        items: &[Result<ResolveItem, Failure>],
-        resolved: &[Resolved],
+        token: TokenHash,
+        is_link: bool,
+        read: CrossTenantRead,
     ) -> Result<(), Failure> {
-        let now = self.clock.monotonic();
-        let to_record = items.iter().zip(resolved).filter_map(|(item, resolved)| {
-            let (Ok(ResolveItem { caller, chunks, .. }), Ok((entry, _, named_tree))) = (item, resolved)
-            else {
-                return None;
-            };
-            // A read through a link is recorded at the link's target.
-            let (tree, path) = match &entry.link {
-                Some(link) => (link.tenant, &link.path),
-                None => (named_tree.or(caller.tree)?, &entry.path),
-            };
-            let dedup_key = (caller.token, entry.id);
-            if chunks.count == 0
-                || entry.kind != EntryKind::File
-                || self.audit_state.was_read_recorded(&dedup_key, now)
-            {
-                return None;
-            }
-            let request = request_id().map(|id| id.0);
-            Some((
-                dedup_key,
-                tree,
-                AuditedRead { token: caller.token, request, path: path.clone(), entry: entry.id },
-            ))
-        });
-        let unrecorded: Vec<((TokenHash, EntryId), TenantId, AuditedRead)> = to_record.collect();
-        if unrecorded.is_empty() || !self.is_version_active(CROSS_TENANT_SINCE).await? {
+        let (key, now) = (ReadKey { token, is_link, entry: read.entry }, self.clock.monotonic());
+        if self.audit_state.was_read_recorded(&key, now)
+            || !self.is_version_active(CROSS_TENANT_SINCE).await?
+        {
             return Ok(());
         }
-        let record = async |(dedup_key, tree, read): ((TokenHash, EntryId), TenantId, AuditedRead)| {
-            self.record_read(tree, read).await?;
-            self.audit_state.remember_read(dedup_key, now);
-            Ok::<_, Failure>(())
-        };
-        try_join_all(unrecorded.into_iter().map(record)).await.map(drop)
-    }
-
-    /// Like `record_reads`, for one read.
-    pub async fn record_foreign_read(&self, token: TokenHash, read: CrossTenantRead) -> Result<(), Failure> {
-        let (CrossTenantRead { tree, path, entry }, now) = (read, self.clock.monotonic());
-        if !self.audit_state.was_read_recorded(&(token, entry), now) {
-            let request = request_id().map(|id| id.0);
-            self.record_read(tree, AuditedRead { token, request, path, entry }).await?;
-            self.audit_state.remember_read((token, entry), now);
-        }
+        let CrossTenantRead { tree, path, entry } = read;
+        self.record_read(
+            tree,
+            AuditedRead { token, request: request_id().map(|id| id.0), path, entry },
+            is_link,
+        )
+        .await?;
+        self.audit_state.remember_read(key, now);
         Ok(())
     }
 

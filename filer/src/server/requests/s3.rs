@@ -4,7 +4,9 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_metadata::s3::{ObjectData, PutObject, S3Command, S3Query, S3Read, S3Reply, S3Write, Setting};
+use hay_metadata::s3::{
+    ObjectData, PutObject, RequestContext, S3Command, S3Query, S3Read, S3Reply, S3Write, Setting,
+};
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{
     Action, ChunkRef, ClientCommand, CrossTenantRead, NewContent, Op, Reply, TokenHash,
@@ -88,7 +90,7 @@ impl Core {
             }
         };
         if let Some(read) = foreign_read {
-            Box::pin(self.record_foreign_read(token, read)).await?;
+            Box::pin(self.audit_read(token, query.context.has(&RequestContext::presigned()), read)).await?;
         }
         if let S3Reply::WriteCheck(check) = &mut reply {
             self.reserve.check()?;

@@ -26,10 +26,18 @@ pub(crate) struct AuditState {
     /// Queue of cross-tenant reads to be recorded.
     pub read_queue: ReadQueue,
     /// When each caller's cross-tenant read of a file was last recorded, on the monotonic clock.
-    reads: Mutex<HashMap<(TokenHash, EntryId), Duration>>,
+    reads: Mutex<HashMap<ReadKey, Duration>>,
     /// When the chain heads were last logged, on the monotonic clock, and the newest record time that this
     /// covered.
     pub heads_logged: Mutex<Option<(Duration, u64)>>,
+}
+
+/// The reads that share one record.
+#[derive(PartialEq, Eq, Hash)]
+pub(crate) struct ReadKey {
+    pub token: TokenHash,
+    pub is_link: bool,
+    pub entry: EntryId,
 }
 
 impl AuditState {
@@ -39,11 +47,11 @@ impl AuditState {
         Self { retention, denials, denial_wakeup, read_queue, reads, heads_logged }
     }
 
-    pub(crate) fn was_read_recorded(&self, read: &(TokenHash, EntryId), now: Duration) -> bool {
+    pub(crate) fn was_read_recorded(&self, read: &ReadKey, now: Duration) -> bool {
         self.reads.lock().get(read).is_some_and(|recorded_at| now < *recorded_at + AUDIT_READ_DEDUP_WINDOW)
     }
 
-    pub(crate) fn remember_read(&self, read: (TokenHash, EntryId), now: Duration) {
+    pub(crate) fn remember_read(&self, read: ReadKey, now: Duration) {
         let mut reads = self.reads.lock();
         if reads.len() >= AUDIT_RECENT_READS_MAX {
             // Forgetting only causes duplicate records, never missing ones.
@@ -108,6 +116,7 @@ pub(crate) fn outcome(attempt: Attempt, failure: &Failure) -> Option<Outcome> {
 pub(crate) struct QueuedRead {
     pub(crate) tree: TenantId,
     pub(crate) read: AuditedRead,
+    pub(crate) is_link: bool,
     pub(crate) done: oneshot::Sender<Result<(), Failure>>,
 }
 

@@ -28,7 +28,8 @@ impl CommandGate {
         Self {
             bulk_steps: backend.fair_queue("bulk operations", running, clock),
             uncharged: Semaphore::new(COMMANDS_UNCHARGED_MAX),
-            charged: FairPool::elastic(COMMANDS_UNCHARGED_MAX, COMMANDS_UNCHARGED_MAX, clock.clone()),
+            charged: FairPool::elastic(COMMANDS_UNCHARGED_MAX, COMMANDS_UNCHARGED_MAX, clock.clone())
+                .named("filer_charged_commands"),
         }
     }
 }

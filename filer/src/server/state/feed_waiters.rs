@@ -37,7 +37,8 @@ pub(crate) struct Waiter {
 
 impl FeedWaiters {
     pub fn new(clock: SharedClock) -> Self {
-        let calls = FairPool::elastic(CHANGES_WAITERS_MAX, CHANGES_WAITERS_RESERVE, clock);
+        let calls =
+            FairPool::elastic(CHANGES_WAITERS_MAX, CHANGES_WAITERS_RESERVE, clock).named("filer_watchers");
         Self { waiters: Mutex::default(), waiter_added: Notify::new(), calls }
     }
 

@@ -1,5 +1,6 @@
 //! The state that request handlers and background jobs share.
 
+pub(crate) mod activity;
 pub(crate) mod audit;
 pub(crate) mod backup_export;
 pub(crate) mod command_gate;

@@ -89,7 +89,7 @@ async fn cross_tenant_read_is_audited_before_the_reply() {
     let late =
         AuditedRead { token: TOKEN, request: None, path: "late".into(), entry: EntryId::from_random(1) };
     assert!(
-        filer.core.record_read(tenant, late).await.is_err(),
+        filer.core.record_read(tenant, late, false).await.is_err(),
         "a read must fail after shutdown instead of hanging"
     );
 }

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::admission::{Meter, ResponseSize};
 use crate::message::activity::InFlight;
+use crate::records::Recording;
 use crate::transfer::download::producer::{PartStream, StreamError};
 
 /// A response body. Its length is known, except for archives, batch reads and gRPC replies.
@@ -17,6 +18,7 @@ pub(crate) struct ReplyBody {
     inner: Inner,
     /// Set if a client can delay the body. The request then keeps its permit until the body is dropped.
     meter: Option<Meter>,
+    recording: Option<Box<Recording>>,
     _in_flight: Option<InFlight>,
 }
 
@@ -45,13 +47,19 @@ impl Default for ReplyBody {
 
 impl ReplyBody {
     fn new(inner: Inner) -> Self {
-        Self { inner, meter: None, _in_flight: None }
+        Self { inner, meter: None, recording: None, _in_flight: None }
     }
 
     /// Marks the body as a client's. Its connection is busy until the body is dropped.
     pub(crate) fn send_to_client(&mut self, in_flight: InFlight, meter: Option<Meter>) {
         self._in_flight = Some(in_flight);
         self.meter = meter;
+    }
+
+    /// Keeps the request's record open until the body is dropped.
+    pub(crate) fn record(&mut self, status: http::StatusCode, mut recording: Box<Recording>) {
+        recording.respond(status, self.is_end_stream());
+        self.recording = Some(recording);
     }
 
     pub(crate) fn empty() -> Self {
@@ -129,11 +137,20 @@ impl Body for ReplyBody {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, StreamError>>> {
-        let Self { inner, meter, .. } = self.get_mut();
-        match meter {
+        let Self { inner, meter, recording, .. } = self.get_mut();
+        let mut poll = || match meter {
             Some(meter) => meter.poll_frame(cx, |cx| inner.poll_frame(cx)),
             None => inner.poll_frame(cx),
+        };
+        let Some(recording) = recording else { return poll() };
+        let frame = std::task::ready!(recording.produce(poll));
+        let is_last = inner.is_end_stream() && meter.as_ref().is_none_or(Meter::is_empty);
+        match frame.as_ref().map(|frame| frame.as_ref().map(Frame::data_ref)) {
+            Some(Ok(Some(data))) => recording.send(data.len(), is_last),
+            Some(Err(error)) => recording.abort(&error.0),
+            Some(Ok(None)) | None => recording.send(0, true),
         }
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
@@ -159,9 +176,9 @@ impl Inner {
         match self {
             Inner::Full(bytes) => Poll::Ready(bytes.take().map(|b| Ok(Frame::data(b)))),
             Inner::LengthOnly(_) => Poll::Ready(None),
-            Inner::Grpc(body) => {
-                Pin::new(body).poll_frame(cx).map_err(|status| StreamError(status.message().to_owned()))
-            }
+            Inner::Grpc(body) => Pin::new(body)
+                .poll_frame(cx)
+                .map_err(|status| StreamError::internal(status.message().to_owned())),
             Inner::Chunked { stream, trailers } => stream.as_mut().poll_next(cx).map(|next| match next {
                 Some(part) => Some(part.map(Frame::data)),
                 None => trailers.take()?.try_recv().ok().map(|trailers| Ok(Frame::trailers(trailers))),
@@ -174,11 +191,11 @@ impl Inner {
                     Poll::Ready(Some(Ok(Frame::data(bytes))))
                 }
                 Poll::Ready(Some(Ok(_))) => {
-                    Poll::Ready(Some(Err(StreamError("the stream is longer than the file".into()))))
+                    Poll::Ready(Some(Err(StreamError::internal("the stream is longer than the file"))))
                 }
                 Poll::Ready(Some(Err(error))) => Poll::Ready(Some(Err(error))),
                 Poll::Ready(None) => {
-                    Poll::Ready(Some(Err(StreamError(format!("{remaining} bytes are missing")))))
+                    Poll::Ready(Some(Err(StreamError::internal(format!("{remaining} bytes are missing")))))
                 }
             },
         }
@@ -205,7 +222,7 @@ mod tests {
         length: u64,
         parts: Vec<Result<&'static [u8], &'static str>>,
     ) -> Result<Bytes, StreamError> {
-        let parts = parts.into_iter().map(|p| p.map(Bytes::from_static).map_err(|e| StreamError(e.into())));
+        let parts = parts.into_iter().map(|p| p.map(Bytes::from_static).map_err(StreamError::internal));
         ReplyBody::sized(length, Box::pin(futures::stream::iter(parts))).collect().await.map(|c| c.to_bytes())
     }
 

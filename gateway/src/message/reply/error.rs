@@ -6,6 +6,7 @@ use http::header::{ALLOW, CONNECTION, CONTENT_RANGE, RETRY_AFTER, WWW_AUTHENTICA
 use http::{HeaderName, HeaderValue, StatusCode};
 
 use super::{Reply, json};
+use crate::admission::Admission;
 
 /// An error to be sent to a client.
 #[derive(Debug, Clone, PartialEq)]
@@ -111,6 +112,7 @@ impl HttpError {
             .status
             .or_else(|| StatusCode::from_u16(code.http_status()).ok())
             .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        Admission::current().notes.lock().fail(code.as_str(), status.as_u16(), &self.failure);
         let body = ErrorBody {
             error: ErrorFields { code: code.as_str().to_owned(), message: self.failure.message },
         };

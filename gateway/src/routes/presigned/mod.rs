@@ -100,7 +100,7 @@ async fn serve(
         (Purpose::Upload, true) => upload::page(app, &caller, raw_path).await,
         (Purpose::Upload, false) => {
             upload::keep_allowed_headers(&mut request.head.headers)?;
-            upload::upload(app, caller, &grant, raw_path, request).await
+            Box::pin(upload::upload(app, caller, &grant, raw_path, request)).await
         }
         (_, true) => download::download(app, caller, &grant, raw_path, &request).await,
         (_, false) => return Err(HttpError::new(ErrorCode::Forbidden, "this link allows only downloads")),

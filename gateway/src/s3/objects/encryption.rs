@@ -201,8 +201,7 @@ impl Decryptor {
                     rest = part?;
                 }
                 let piece = rest.split_to(rest.len().min(DOWNLOAD_PIECE_BYTES));
-                let piece =
-                    decryptor.decrypt(&app, &piece).map_err(|failure| StreamError(failure.message))?;
+                let piece = decryptor.decrypt(&app, &piece).map_err(StreamError)?;
                 // Even an empty slice would keep the part's memory reserved.
                 let rest = if rest.is_empty() { Bytes::new() } else { rest };
                 Ok(Some((piece, (decryptor, app, stream, rest))))

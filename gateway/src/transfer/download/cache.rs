@@ -12,6 +12,7 @@ use futures::StreamExt;
 use hay_client::volume::{NeedleRange, Parts};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 use hay_common::limits::{RPC_BULK_PART_BYTES, TENANT_WEIGHT_MAX};
+use hay_proto::rpc::Phase;
 use lru::LruCache;
 use metrics::{Counter, counter};
 use parking_lot::Mutex;
@@ -116,6 +117,7 @@ impl ReadCache {
             // Boxed, because a future is as large as its largest state and gets moved.
             Box::pin(async move { collect(read(weight).await?, key.length as usize).await })
         };
+        let _waiting = needle.parts.get().is_none().then(|| Phase::Volumes.enter());
         if needle.parts.get_or_init(fill).await.is_none() {
             self.remove(key);
             return None;

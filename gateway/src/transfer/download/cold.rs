@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use hay_client::ReplicaAddresses;
 use hay_common::clock::SharedClock;
 use hay_fair::{FairPool, Permit};
+use hay_proto::rpc::Phase;
 use parking_lot::Mutex;
 
 use crate::admission::current_owner;
@@ -35,10 +36,14 @@ impl ColdReads {
             if !pools.contains_key(server) {
                 // Addresses can change, so unused pools must not accumulate.
                 pools.retain(|_, pool| pool.status().held > 0);
-                pools.insert(server.clone(), FairPool::strict(COLD_READS_MAX, self.clock.clone()));
+                pools.insert(
+                    server.clone(),
+                    FairPool::strict(COLD_READS_MAX, self.clock.clone()).named("cold_reads"),
+                );
             }
             pools.get(server)?.clone()
         };
+        let _waiting = Phase::Volumes.enter();
         // Boxed, so that it does not enlarge the future of every read.
         Some(Box::pin(pool.take(current_owner(), 1)).await)
     }

@@ -15,12 +15,18 @@ use crate::admission::Suspended;
 /// A body failed midway. The connection is aborted, so that the client cannot mistake the data for a complete
 /// body.
 #[derive(Debug, thiserror::Error)]
-#[error("the download was interrupted: {0}")]
-pub(crate) struct StreamError(pub(crate) String);
+#[error("the download was interrupted: {}", .0.message)]
+pub(crate) struct StreamError(pub(crate) Failure);
+
+impl StreamError {
+    pub(crate) fn internal(message: impl Into<String>) -> Self {
+        Self(Failure::new(ErrorCode::Internal, message))
+    }
+}
 
 impl From<Suspended> for StreamError {
     fn from(suspended: Suspended) -> Self {
-        Self(suspended.to_string())
+        Self(Failure::new(ErrorCode::Forbidden, suspended.to_string()))
     }
 }
 
@@ -64,7 +70,7 @@ where
         if let Err(failure) = &piece {
             tracing::warn!(code = %failure.code, reason = %failure.message, "download aborted");
         }
-        Some((piece.map_err(|f| StreamError(f.message)), (receiver, task)))
+        Some((piece.map_err(StreamError), (receiver, task)))
     });
     Ok(Box::pin(futures::stream::iter([Ok(first)]).chain(rest).fuse()))
 }
@@ -88,7 +94,8 @@ pub(crate) async fn forward<I: IntoIterator<Item = Bytes>>(
     mut frame: impl FnMut(Bytes) -> I,
 ) -> Result<(), Failure> {
     while let Some(next) = body.frame().await {
-        let next = next.map_err(|stream_error| Failure::new(ErrorCode::Unavailable, stream_error.0))?;
+        let next =
+            next.map_err(|stream_error| Failure::new(ErrorCode::Unavailable, stream_error.0.message))?;
         if let Ok(data) = next.into_data() {
             for piece in frame(data) {
                 send(sender, piece).await?;
@@ -115,7 +122,7 @@ mod tests {
         });
         let pieces: Vec<_> = started.await.unwrap().collect().await;
         let pieces: Vec<_> =
-            pieces.into_iter().map(|piece| piece.map_err(|stream_error| stream_error.0)).collect();
+            pieces.into_iter().map(|piece| piece.map_err(|stream_error| stream_error.0.message)).collect();
         assert_eq!(pieces, [Ok("first".into()), Ok("second".into()), Err("damaged".to_owned())]);
     }
 

@@ -20,6 +20,7 @@ use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_common::model::{Codec, CopyState, LocatedChunk, Location};
 use hay_common::offsite::LossSite;
 use hay_common::retry::RetryPolicy;
+use hay_proto::rpc::Phase;
 use tokio::sync::mpsc::{Permit, Sender};
 
 use super::cache::CachedNeedle;
@@ -478,6 +479,8 @@ impl<'a, C: Downloader> Reader<'a, C> {
 
     /// Prepares the next attempt, or gives up and returns the error.
     async fn recover(&mut self, failure: Failure) -> Result<(), Failure> {
+        let _waiting = Phase::Volumes.enter();
+
         self.stop_using_cache();
         if self.is_unverified && self.replace_hint().await? {
             (self.replica_index, self.attempt, self.failing_since) = (0, 0, None);

@@ -22,6 +22,7 @@ use super::{BUFFER_BYTES, CONTENT_TYPE_GRPC, MultiplexedCall, StreamDriver};
 use crate::limits::{RPC_CONNECT_TIMEOUT, RPC_MULTIPLEX_QUEUE_BYTES_MAX};
 use crate::rpc::request_id;
 use crate::rpc::sign::{CREDENTIAL_KEY, timeout_ms};
+use crate::rpc::traces::TRACEPARENT;
 use crate::rpc::unary::{Connected, UnaryChannel, connection_error};
 
 /// The outcome of trying to multiplex a call.
@@ -239,6 +240,11 @@ impl Call {
             method: Bytes::from_static(method.as_bytes()),
             request_id: request_id().map(|id| id.0),
             timeout_ms: timeout_ms(request.metadata()),
+            traceparent: request
+                .metadata()
+                .get(TRACEPARENT)
+                .map(|value| Bytes::copy_from_slice(value.as_bytes()))
+                .unwrap_or_default(),
         };
         put_nested(&mut state.out, &envelope, request.get_ref());
         let (sender, reply) = oneshot::channel();

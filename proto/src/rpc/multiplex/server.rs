@@ -25,6 +25,7 @@ use super::frames::{Encoded, Frames, put, put_nested};
 use super::{BUFFER_BYTES, CONTENT_TYPE_GRPC, MultiplexedCall, MultiplexedReply, ReplyTrailer};
 use crate::limits::{RPC_MULTIPLEX_CALLS_PER_YIELD, RPC_MULTIPLEX_INLINE_CALLS_MAX};
 use crate::rpc::credential::Credential;
+use crate::rpc::traces::TRACEPARENT;
 use crate::rpc::{Guard, Peer, RequestId, set_timeout, with_request_id};
 
 /// Starts a call to the named method. Returns `None` if the service has no such method.
@@ -58,11 +59,17 @@ impl IncomingCall {
         R: Message + 'static,
         F: Future<Output = Result<tonic::Response<R>, Status>> + Send + 'static,
     {
-        let Self { call: MultiplexedCall { id, message, request_id, timeout_ms, .. }, peer } = self;
+        let Self { call: MultiplexedCall { id, message, request_id, timeout_ms, traceparent, .. }, peer } =
+            self;
         let reply = async move {
             let message = Q::decode(message).map_err(|error| Status::internal(error.to_string()))?;
             let mut request = Request::new(message);
             request.extensions_mut().insert(peer);
+            if !traceparent.is_empty()
+                && let Ok(value) = traceparent.try_into()
+            {
+                request.metadata_mut().insert(TRACEPARENT, value);
+            }
             if let Some(ms) = timeout_ms {
                 set_timeout(&mut request, Duration::from_millis(ms));
             }

@@ -129,11 +129,17 @@ fn record_cross_tenant(
     tree: TenantId,
     event: Event,
 ) -> Result<bool, RowsError> {
-    if context.version < CROSS_TENANT_SINCE || !context.exists(&keys::tenant(tree))? {
+    let Some(owner) =
+        context.read::<TenantRow>(&keys::tenant(tree))?.filter(|_| context.version >= CROSS_TENANT_SINCE)
+    else {
         return Ok(false);
-    }
-    let auth = context.read::<TokenRow>(&keys::token(&token))?.filter(|auth| auth.tenant != tree);
-    if auth.is_some() {
+    };
+    // The lookup has found the file in an audited directory, which may have been renamed since.
+    let includes_own = owner.is_audited && event.action == Action::Read;
+    let auth =
+        context.read::<TokenRow>(&keys::token(&token))?.filter(|auth| includes_own || auth.tenant != tree);
+    let is_recorded = auth.is_some() || includes_own;
+    if is_recorded {
         let (chain, event) = attribute_to(context, auth.as_ref(), tree, event);
         // Writes have their own stream, or a caller could evict the records of its reads by writing.
         let is_separate = event.action == Action::Write && context.version >= CROSS_TENANT_WRITES_SINCE;
@@ -141,10 +147,10 @@ fn record_cross_tenant(
         let chain = Chain { stream, ..chain };
         record_bounded(context, chain, event, AUDIT_CROSS_TENANT_KEPT_MAX)?;
     }
-    Ok(auth.is_some())
+    Ok(is_recorded)
 }
 
-/// Records a cross-tenant read.
+/// Records a read by another tenant, or in an audited directory.
 pub fn record_read(context: &mut Context<'_, '_>, read: &CrossTenantRead) -> Result<Reply, RowsError> {
     let event = Event { entry: Some(read.entry), ..new_event(Action::Read, read.path.clone()) };
     let is_recorded = match context.audited_caller {
@@ -159,11 +165,13 @@ pub fn record_reads(
     context: &mut Context<'_, '_>,
     tree: TenantId,
     reads: &[AuditedRead],
+    detail: &str,
 ) -> Result<Reply, RowsError> {
     let mut done = 0;
     for AuditedRead { token, request, path, entry } in reads {
         context.audited_caller = Some((*token, *request));
-        let event = Event { entry: Some(*entry), ..new_event(Action::Read, path.clone()) };
+        let event =
+            Event { entry: Some(*entry), detail: detail.to_owned(), ..new_event(Action::Read, path.clone()) };
         done += u64::from(record_cross_tenant(context, *token, tree, event)?);
     }
     Ok(Reply::Progress { done, more: false })

@@ -4,6 +4,7 @@ use hay_common::audit::{Chain, ChainPage, Record};
 use hay_common::error::ErrorCode;
 use hay_common::limits::{AUDIT_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_metadata::audit::AuditNames;
+use hay_metadata::undo::Address;
 
 use super::decode_record;
 use super::merge::merged_page;
@@ -30,7 +31,9 @@ pub(super) fn matches_query(query: &AuditQuery, row: &AuditRow) -> bool {
     }
     // A corrupt record is always returned, because it might have matched the filter.
     let Ok(Record { event, .. }) = Record::decode(&row.chained.record) else { return true };
-    query.principal.is_none_or(|id| event.principal == Some(id)) && event.object.starts_with(&query.prefix)
+    query.principal.is_none_or(|id| event.principal == Some(id))
+        && (event.object.starts_with(&query.prefix)
+            || Address::parse(&event.object).original.as_str().starts_with(&query.prefix))
 }
 
 /// Returns a page of the audit log.

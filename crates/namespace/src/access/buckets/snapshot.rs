@@ -29,7 +29,7 @@ impl Bucket {
     }
 
     /// The address by which to check the native rights on `path`, if the request names a snapshot.
-    pub(super) fn snapshot_address(&self, rows: &dyn Rows, path: &str) -> Result<Option<String>, RowsError> {
+    pub(crate) fn snapshot_address(&self, rows: &dyn Rows, path: &str) -> Result<Option<String>, RowsError> {
         let Some(source) = self.snapshot_source() else { return Ok(None) };
         Ok((active_version(rows, u8::MAX)? >= moves::SINCE).then(|| source.address(path)))
     }

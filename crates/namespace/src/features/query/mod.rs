@@ -15,7 +15,7 @@ use crate::access::authentication::{authenticate, require_write};
 use crate::access::buckets::Denials;
 use crate::access::invitation::check_not_reserved;
 use crate::access::permissions::{Requester, RequiredAccess, identify};
-use crate::command::{Caller, Idempotency, NewContent, PutFile, TokenHash};
+use crate::command::{Caller, CrossTenantRead, Idempotency, NewContent, PutFile, TokenHash};
 use crate::contents::cross_tenant::find_shareable_copy;
 use crate::contents::gc::{Garbage, garbage};
 use crate::contents::imports::check_import_readable;
@@ -44,7 +44,7 @@ use crate::schema::values::{
 };
 use crate::tree::directory::not_found;
 use crate::tree::follow::follow;
-use crate::tree::put;
+use crate::tree::{audited, put};
 
 mod listing;
 pub(crate) mod locate;
@@ -224,6 +224,15 @@ pub fn resolve(
     request: ChunkRange,
 ) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
     resolve_reporting_hints(rows, caller.into(), path, request, &|_| ())
+        .map(|found| (found.entry, found.chunks))
+}
+
+/// The result of [`resolve_reporting_hints`].
+pub struct Resolution {
+    pub entry: EntryInfo,
+    pub chunks: Vec<LocatedChunk>,
+    /// What the audit log must have before the caller gets the chunks.
+    pub audited_read: Option<CrossTenantRead>,
 }
 
 /// Like [`resolve`], and calls `report` for a file whose location hint it finds to be missing or stale.
@@ -236,7 +245,7 @@ pub fn resolve_reporting_hints(
     path: &str,
     request: ChunkRange,
     report: &dyn Fn(FilePath),
-) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
+) -> OpResult<Resolution> {
     let requester = identify(rows, caller)?;
     let cache = EntryCache::new(rows);
     let rows: &dyn Rows = if requester.has_cached_access(rows, &Address::parse(path)) {
@@ -246,26 +255,27 @@ pub fn resolve_reporting_hints(
         &cache
     };
     let tenant = requester.auth.tenant;
+    let home = if caller.tree.is_some() { authenticate(rows, &caller.token)?.tenant } else { tenant };
     let tree = TreeView::new(rows, tenant)?;
     if let Some((source, original)) = Source::split(path) {
         let original = EntryPath::stored(original)?;
         return match readable_entry(&tree, &requester.auth, path)?.filter(|entry| !entry.is_link()) {
-            Some(entry) => with_chunks(&tree, &requester, path, entry, request, &|_| ()),
+            Some(entry) => with_chunks(&tree, &requester, home, path, entry, request, &|_| ()),
             None => not_saved(rows, tenant, &source, original),
         };
     }
     let path = EntryPath::stored(path)?;
     if let Some(entry) = entry_at(&tree, tenant, path.as_str())?.filter(|entry| !entry.is_link()) {
-        return with_chunks(&tree, &requester, path.as_str(), entry, request, report);
+        return with_chunks(&tree, &requester, home, path.as_str(), entry, request, report);
     }
     let Some(target) = follow(rows, caller, &requester, path)? else {
         return not_found(&tree, tenant, path);
     };
     let target_tree = TreeView::new(rows, target.tenant())?;
     let file = target.entry(&target_tree)?;
-    let (entry, chunks) = with_chunks(&target_tree, &target.requester, &target.path, file, request, report)?;
+    let found = with_chunks(&target_tree, &target.requester, home, &target.path, file, request, report)?;
     let link = Some(Box::new(target.target(rows)?));
-    Ok((EntryInfo { path: path.as_str().to_owned(), link, ..entry }, chunks))
+    Ok(Resolution { entry: EntryInfo { path: path.as_str().to_owned(), link, ..found.entry }, ..found })
 }
 
 /// Returns the error that explains why an address has no entry.
@@ -290,14 +300,16 @@ fn not_saved<T>(rows: &dyn Rows, tenant: TenantId, source: &Source, path: EntryP
     }
 }
 
+/// `home` is the caller's own tenant.
 fn with_chunks(
     rows: &TreeView<'_>,
     requester: &Requester,
+    home: TenantId,
     path: &str,
     entry: EntryRow,
     request: ChunkRange,
     report: &dyn Fn(FilePath),
-) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
+) -> OpResult<Resolution> {
     check_import_readable(rows, entry.source_share(), requester.is_foreign())?;
     if entry.content != Content::Directory {
         Denials::new(rows, requester).check(S3Action::GetObject, path, Some(&entry))?;
@@ -305,11 +317,20 @@ fn with_chunks(
         && Denials::new(rows, requester).denies(S3Action::GetObject, path, Some(&entry))?
     {
         // A folder marker is an object, so the denial covers its metadata.
-        return Ok((redact_entry(entry.into_info(path.to_owned()), true), Vec::new()));
+        return Ok(Resolution {
+            entry: redact_entry(entry.into_info(path.to_owned()), true),
+            chunks: Vec::new(),
+            audited_read: None,
+        });
     }
     let tenant = requester.auth.tenant;
     let chunks = chunks_of(rows, tenant, path, &entry, request, report)?;
-    Ok((entry.into_info(path.to_owned()), chunks))
+    let is_audited = request.count > 0
+        && entry.content != Content::Directory
+        && (home != tenant || audited::covers(rows, tenant, path)?);
+    let audited_read =
+        is_audited.then(|| CrossTenantRead { tree: tenant, path: path.to_owned(), entry: entry.id });
+    Ok(Resolution { entry: entry.into_info(path.to_owned()), chunks, audited_read })
 }
 
 /// Returns chunks of a manifest in the addressed tree, fewer than `count` at the end of the file.

@@ -20,6 +20,7 @@ use crate::rows::{OpResult, RowsError};
 use crate::schema::keys;
 use crate::schema::shared_namespaces::{SharedNamespaceRow, member as member_key, namespace_key};
 use crate::schema::values::{Answer, KeyRow, TenantRow, TokenRow};
+use crate::tree::audited;
 
 pub use hay_metadata::tenants::{Administer, Change};
 
@@ -50,6 +51,7 @@ pub fn required_version(change: &Change) -> u8 {
         Change::Chunking(_) => chunking::SINCE,
         Change::Events(_) => events::SINCE,
         Change::SetRateLimits { .. } => rate_limits::SINCE,
+        Change::AuditDirectory { .. } => audited::SINCE,
         Change::ImportKey { .. } | Change::CreateInitialBucket { .. } => imported::SINCE,
     }
 }
@@ -110,6 +112,7 @@ fn apply(
             Ok(Answer::Done)
         }
         Change::SetRateLimits { tenant, limits } => rate_limits::set(context, *tenant, *limits),
+        Change::AuditDirectory { tenant, path, is_on } => audited::set(context, auth, *tenant, path, *is_on),
         Change::SetCharging { mode } => {
             charging::set(context, *mode)?;
             Ok(Answer::Done)
@@ -143,6 +146,7 @@ pub fn is_valid_answer(change: &Change, answer: &Answer) -> bool {
         | Change::RevokeKey { .. }
         | Change::SetQuota { .. }
         | Change::SetRateLimits { .. }
+        | Change::AuditDirectory { .. }
         | Change::CreateInitialBucket { .. }
         | Change::SetCharging { .. }
         | Change::Encryption(_)
@@ -250,6 +254,11 @@ fn change_event(
             let (owner, event) = events::audit_event(auth, change);
             is_manager_action = *owner != CLUSTER;
             (owner, event)
+        }
+        Change::AuditDirectory { tenant, path, is_on } => {
+            is_manager_action = true;
+            let detail = format!("auditing of reads and deletes: {}", if *is_on { "on" } else { "off" });
+            (tenant, Event { detail, ..new_event(Action::ConfigureBucket, path.clone()) })
         }
         Change::SetCharging { mode } => (&CLUSTER, new_event(Action::SetCharging, mode.to_string())),
         Change::SetRateLimits { tenant, limits } => {

@@ -13,6 +13,7 @@ use crate::contents::{chunking, encryption};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, refuse};
 use crate::schema::keys::{self, Key};
 use crate::schema::values::{Answer, DeletedTenantRow, KeyRow, Row, TenantNameRow, TenantRow, TokenRow};
+use crate::tree::audited;
 use crate::tree::buckets::check_tenant_deletable;
 
 mod change;
@@ -22,6 +23,7 @@ pub mod query;
 pub mod rate_limits;
 mod reencryption;
 mod secrets;
+pub mod senders;
 
 pub(crate) use change::administer;
 pub use change::{Administer, Change, is_valid_answer, required_version};
@@ -110,6 +112,7 @@ fn delete_tenant(
     check_tenant_deletable(context.batch, tenant, &existing)?;
     encryption::on_tenant_deleted(context, tenant, &existing)?;
     chunking::on_tenant_deleted(context, tenant);
+    audited::on_tenant_deleted(context, tenant, &existing);
     let TenantRow { name, created_ms, .. } = existing;
     key_rows.into_iter().for_each(|(key, row)| remove_key(context, key, &row));
     context.batch.remove(keys::tenant_name(&name));

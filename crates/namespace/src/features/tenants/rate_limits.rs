@@ -82,7 +82,7 @@ pub fn caller_tenant(rows: &dyn Rows, token: &TokenHash) -> OpResult<Option<Call
     Ok(Some(CallerTenant { id: row.tenant, is_administrator: row.administrator, state }))
 }
 
-fn state_of(rows: &dyn Rows, tenant: TenantId) -> Result<TenantState, RowsError> {
+pub(super) fn state_of(rows: &dyn Rows, tenant: TenantId) -> Result<TenantState, RowsError> {
     if let Some(row) = read::<TenantRow>(rows, &keys::tenant(tenant))? {
         return Ok(TenantState { is_suspended: row.suspended_ms.is_some(), limits: row.limits });
     }

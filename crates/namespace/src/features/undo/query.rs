@@ -3,6 +3,7 @@
 use hay_common::error::ErrorCode;
 use hay_common::limits::LIST_PAGE_DEFAULT;
 use hay_common::model::EntryInfo;
+use hay_metadata::feed::NamedActor;
 use hay_metadata::s3::{S3Action, VersionId};
 use hay_metadata::undo::{
     DeletedPage, DeletedQuery, FileVersion, FormerGrantsPage, FormerGrantsQuery, SavedItem, SavedList,
@@ -11,6 +12,7 @@ use hay_metadata::undo::{
 use hay_permissions::Relation;
 
 use super::require_set;
+use crate::access::authentication::authenticate;
 use crate::access::buckets::Denials;
 use crate::access::buckets::scope::is_granted;
 use crate::access::permission_query::grant_info;
@@ -26,6 +28,7 @@ use crate::schema::path::EntryPath;
 use crate::schema::s3::objects::{history, history_in, history_of, history_under};
 use crate::schema::saved::{self, SetRow};
 use crate::schema::values::{Attribute, EntryRow, TenantRow};
+use crate::tree::feed::actors::ActorNames;
 use crate::tree::saved::{Scanned, scan, scan_entries};
 
 fn page_size(limit: u32) -> usize {
@@ -69,6 +72,25 @@ pub fn saved(rows: &dyn Rows, caller: Caller, query: &SavedQuery) -> OpResult<Sa
         }
     }
     Ok(SavedPage { next: found.next.and(page.next), ..page })
+}
+
+/// Like [`saved()`], with the actor of each item.
+pub fn attributed_saved(
+    rows: &dyn Rows,
+    caller: Caller,
+    query: &SavedQuery,
+) -> OpResult<(SavedPage, Vec<Option<NamedActor>>)> {
+    let page = saved(rows, caller, query)?;
+    let tenant = identify(rows, caller)?.auth.tenant;
+    let mut names = ActorNames::for_reader(rows, tenant, &authenticate(rows, &caller.token)?)?;
+    let sets: Vec<_> = page.items.iter().map(|item| saved::set(tenant, query.list, item.id)).collect();
+    rows.prefetch(sets.clone())?;
+    let mut actors = Vec::new();
+    for key in sets {
+        let actor = read::<SetRow>(rows, &key)?.and_then(|set| set.actor);
+        actors.push(actor.map(|actor| names.name(actor)).transpose()?);
+    }
+    Ok((page, actors))
 }
 
 /// Returns a page of a file's versions.

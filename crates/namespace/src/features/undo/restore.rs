@@ -27,6 +27,7 @@ use crate::schema::keys;
 use crate::schema::path::EntryPath;
 use crate::schema::saved::{self, SetRow};
 use crate::schema::values::{Attribute, Content, EntryRow, UsageRow};
+use crate::tree::audited;
 use crate::tree::directory::{make_parents, missing_parents, track_path_size};
 use crate::tree::lost_files::{affecting_files, may_be_lost};
 use crate::tree::pending_renames::check_name_available;
@@ -114,6 +115,9 @@ pub(super) fn restore(
     // Like other writes, a restore is audited if another tenant makes it.
     if foreign_caller_tenant(context, tenant)?.is_some() {
         record(context, requester, Action::Restore, &to, format!("{from:?} from {source}"))?;
+    } else if audited::is_used(context.batch, tenant)? {
+        // A restore can copy files out of an audited directory.
+        record(context, requester, Action::Restore, &from, format!("from {source} to {to:?}"))?;
     }
     let token = step.resume.unwrap_or(step.seed as u64);
     let resume = found.next.is_some().then_some(token);

@@ -19,7 +19,6 @@ fn golden_audited_directory_rows() {
 fn golden_audited_directory_commands() {
     let change = Change::AuditDirectory { tenant: tenant(), path: "a/".into(), is_on: true };
     assert_eq!(hex(&postcard::to_allocvec(&change).unwrap()), format!("1310{T}02612f01"));
-    let read = CrossTenantRead { tree: tenant(), path: "a".into(), entry: sample_id(EntryId::from_random) };
-    let op = Op::RecordLinkRead(read);
-    check_spaced(Proposal { wall_ms: 5, op }, &format!("01 05 2d 10{T} 0161 10{M}"));
+    let op = Op::RecordLinkReads { tree: tenant(), reads: Vec::new() };
+    check_spaced(Proposal { wall_ms: 5, op }, &format!("01 05 2d 10{T} 00"));
 }

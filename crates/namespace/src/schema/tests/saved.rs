@@ -56,11 +56,15 @@ fn golden_saved_rows() {
             policies: vec![("b".into(), Encryption::Tenant)],
             restores: vec![(7, b"c".into())],
             directories: Vec::new(),
+            actor: None,
         };
         let fields = format!("04 {bytes} 0161 05 0106 010203 0110{M} 01016202 01070163");
         check_spaced(set.clone(), &format!("01 {fields}"));
         let directories = vec![sample_id(EntryId::from_random)];
-        check_spaced(SetRow { directories, ..set }, &format!("02 {fields} 0110{M}"));
+        check_spaced(
+            SetRow { directories, actor: Some(crate::schema::feed::Actor::Anonymous), ..set },
+            &format!("02 {fields} 0110{M} 0102"),
+        );
     }
     check_spaced(SetNameRow { id: 4 }, "01 04");
     check_spaced(TaskRow { next: b"a".into() }, "01 0161");

@@ -18,6 +18,8 @@ pub(crate) fn attribute(context: &mut Context<'_, '_>, command: &ClientCommand) 
     let auth: Option<TokenRow> =
         if command.token == ANONYMOUS { None } else { context.read(&keys::token(&command.token))? };
     context.actor = auth.map_or(Actor::Anonymous, |auth| Actor::Foreign(auth.tenant, auth.principal));
+    context.is_presigned =
+        matches!(&command.action, Action::S3(request) if request.context.has(&RequestContext::presigned()));
     context.operation = match &command.action {
         Action::S3(request) => match request.op {
             S3Write::Multipart(_) => ObjectOperation::CompleteMultipartUpload,

@@ -7,6 +7,7 @@
 
 use hay_common::ids::{EntryId, TenantId};
 
+use super::audited::Auditor;
 use crate::command::{Context, Reply, retention};
 use crate::limits::LIST_PAGE_BYTES_MAX;
 use crate::rows::log_state::log_time;
@@ -17,6 +18,7 @@ use crate::schema::values::{
 };
 
 pub mod actors;
+pub mod history;
 pub mod query;
 mod visibility;
 
@@ -57,7 +59,9 @@ pub(crate) fn append_events(
     if feed.last == feed.expired {
         context.batch.put(keys::change_expiry(ms, tenant), &EmptyValue);
     }
+    let mut auditor = Auditor::new(tenant, actor);
     for (change, event) in changes {
+        auditor.record(context, &change, event)?;
         feed.last += 1;
         if let Some(id) = actor.and(renamed_directory(&change)) {
             context.batch.put(last_rename(tenant, id), &LastRenameRow { number: feed.last });
@@ -65,7 +69,7 @@ pub(crate) fn append_events(
         context.batch.put(keys::change(tenant, feed.last), &ChangeRow { ms, change, actor, event });
     }
     context.batch.put(key, &feed);
-    Ok(())
+    auditor.finish(context)
 }
 
 /// Appends an S3 event that is no change to the tree.

@@ -26,9 +26,9 @@ pub use hay_metadata::feed::{ChangeCursor, ChangesQuery, Since};
 /// Length of the change number in a cursor. The remaining bytes bind the cursor to its feed.
 const NUMBER_BYTES: usize = 8;
 /// Records read at a time.
-const BATCH_RECORDS_MAX: usize = 500;
+pub(super) const BATCH_RECORDS_MAX: usize = 500;
 /// An allowance for all but the paths of a record in the reply.
-const RECORD_BYTES: usize = 384;
+pub(super) const RECORD_BYTES: usize = 384;
 
 /// A change record as returned to readers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -111,7 +111,7 @@ pub fn dependencies(rows: &dyn Rows, caller: &Caller, tenant: TenantId) -> Resul
 }
 
 /// Checks that the caller may follow the query's prefix. Returns its subjects if grants decide what it sees.
-fn authorize(
+pub(super) fn authorize(
     rows: &dyn Rows,
     caller: Caller,
     requester: &Requester,

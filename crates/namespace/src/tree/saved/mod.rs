@@ -193,6 +193,7 @@ pub(crate) fn new_set(
         policies: Vec::new(),
         restores: Vec::new(),
         directories: moves::directory_ids(context, tenant, path)?,
+        actor: (context.version >= crate::schema::moves::SINCE).then_some(context.actor),
     })
 }
 

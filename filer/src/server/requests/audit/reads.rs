@@ -24,19 +24,27 @@ fn stopping() -> Failure {
 
 impl Core {
     /// Waits until the read is recorded in the audit log of `tree`.
-    pub async fn record_read(&self, tree: TenantId, read: AuditedRead) -> Result<(), Failure> {
+    pub async fn record_read(&self, tree: TenantId, read: AuditedRead, is_link: bool) -> Result<(), Failure> {
         let (done, recorded) = oneshot::channel();
         self.audit_state
             .read_queue
             .sender
-            .send(QueuedRead { tree, read, done })
+            .send(QueuedRead { tree, read, is_link, done })
             .await
             .map_err(|_| stopping())?;
         recorded.await.map_err(|_| stopping())?
     }
 
     /// Records a batch of reads in one tenant's audit log.
-    async fn record_batch(&self, tree: TenantId, reads: Vec<AuditedRead>) -> Result<(), Failure> {
+    async fn record_batch(
+        &self,
+        tree: TenantId,
+        reads: Vec<AuditedRead>,
+        is_link: bool,
+    ) -> Result<(), Failure> {
+        if is_link && self.is_version_active(hay_namespace::audited::SINCE).await? {
+            return self.propose(Op::RecordLinkReads { tree, reads }).await.map(drop);
+        }
         if self.is_version_active(READS_SINCE).await? {
             return self.propose(Op::RecordReads { tree, reads }).await.map(drop);
         }
@@ -81,10 +89,13 @@ pub(in crate::server) async fn record_queued_reads(core: Arc<Core>) {
 }
 
 async fn record_and_reply(core: &Core, tree: TenantId, batch: Vec<QueuedRead>) -> TenantId {
-    let (reads, readers): (Vec<_>, Vec<_>) =
-        batch.into_iter().map(|queued| (queued.read, queued.done)).unzip();
-    let result = core.record_batch(tree, reads).await;
-    // Send errors are ignored: the reader has stopped waiting.
-    readers.into_iter().for_each(|done| drop(done.send(result.clone())));
+    for batch in <[Vec<_>; 2]>::from(batch.into_iter().partition::<Vec<_>, _>(|queued| queued.is_link)) {
+        let Some(is_link) = batch.first().map(|queued| queued.is_link) else { continue };
+        let (reads, readers): (Vec<_>, Vec<_>) =
+            batch.into_iter().map(|queued| (queued.read, queued.done)).unzip();
+        let result = core.record_batch(tree, reads, is_link).await;
+        // Send errors are ignored: the reader has stopped waiting.
+        readers.into_iter().for_each(|done| drop(done.send(result.clone())));
+    }
     tree
 }

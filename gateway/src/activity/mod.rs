@@ -1,0 +1,83 @@
+//! Counts the requests of each caller, for `hay top` and for the metrics by tenant.
+
+mod series;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use hay_client::FilerClient;
+use hay_client::filer::activity::{
+    ActivityRow, Counts, REPORT_INTERVAL, Sender, WINDOW, by_tenant, summarize,
+};
+use hay_client::filer::is_from_older_filer;
+use hay_common::metric_catalog::set_changing_series;
+use parking_lot::Mutex;
+use tokio::time::MissedTickBehavior;
+
+use series::TenantSeries;
+
+/// Such a filer logs a warning for each report.
+const REPORTS_SKIPPED_FOR_OLDER_FILER: u32 = 15;
+
+/// What one sender has done since the last report.
+pub(crate) struct Tally {
+    pub(crate) sender: Sender,
+    pub(crate) counts: Mutex<Counts>,
+}
+
+/// The tallies that a known caller or a running request refers to.
+#[derive(Default)]
+pub(crate) struct Tallies(Mutex<BTreeMap<Sender, Arc<Tally>>>);
+
+impl Tallies {
+    pub(crate) fn of(&self, sender: Sender) -> Arc<Tally> {
+        let new = |sender: &Sender| Arc::new(Tally { sender: sender.clone(), counts: Mutex::default() });
+        Arc::clone(self.0.lock().entry(sender).or_insert_with_key(new))
+    }
+
+    fn take_rows(&self) -> Vec<ActivityRow> {
+        let mut rows = Vec::new();
+        self.0.lock().retain(|sender, tally| {
+            // Read first, because an unused tally cannot change any more.
+            let is_used = Arc::strong_count(tally) > 1;
+            let counts = std::mem::take(&mut *tally.counts.lock());
+            if counts != Counts::default() {
+                rows.push(ActivityRow { sender: sender.clone(), counts });
+            }
+            is_used
+        });
+        rows
+    }
+
+    /// Never returns. Each report covers the whole window, so a lost or repeated one changes no figure.
+    pub(crate) async fn report_periodically(&self, filer: &FilerClient, gateway: u64) {
+        let mut series = TenantSeries::default();
+        let mut intervals = VecDeque::new();
+        let mut ticks = tokio::time::interval(REPORT_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        set_changing_series(series.render());
+        let mut skipped_reports = 0;
+        loop {
+            ticks.tick().await;
+            let rows = self.take_rows();
+            series.add_interval(by_tenant(&rows));
+            if !rows.is_empty() {
+                set_changing_series(series.render());
+            }
+            intervals.push_front(summarize(rows.into_iter()));
+            intervals.truncate((WINDOW.as_secs() / REPORT_INTERVAL.as_secs()) as usize);
+            let report = summarize(intervals.iter().flatten().cloned());
+            if skipped_reports > 0 {
+                skipped_reports -= 1;
+            } else if !report.is_empty()
+                && let Ok(Err(failure)) =
+                    tokio::time::timeout(REPORT_INTERVAL, filer.report_activity(gateway, report)).await
+            {
+                if is_from_older_filer(&failure) {
+                    skipped_reports = REPORTS_SKIPPED_FOR_OLDER_FILER;
+                }
+                tracing::debug!(reason = failure.message, "cannot report the activity to the filer");
+            }
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! What the layers of the gateway find out about a request, for its record.
+
+use std::sync::Arc;
+
+use hay_common::error::Failure;
+use hay_s3::operation::Operation;
+
+use crate::activity::Tally;
+
+#[derive(Default)]
+pub(crate) struct Notes {
+    /// `None` until the sender is authenticated.
+    pub(crate) tally: Option<Arc<Tally>>,
+    pub(crate) operation: Option<OperationName>,
+    /// The bucket, if the host name selects it.
+    pub(crate) host_bucket: Option<String>,
+    pub(crate) error: Option<NotedError>,
+    /// Such a request is meant to take long.
+    pub(crate) is_long_poll: bool,
+    pub(crate) received_bytes: u64,
+    pub(crate) sent_bytes: u64,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum OperationName {
+    Native(&'static str),
+    S3(Operation),
+}
+
+pub(crate) struct NotedError {
+    /// As the client gets it.
+    pub(crate) code: &'static str,
+    /// Set only for a fault of the server. Other messages can quote the request's credentials.
+    pub(crate) server_fault: Option<String>,
+}
+
+impl Notes {
+    /// `status` is the one that the error has as an HTTP response.
+    pub(crate) fn fail(&mut self, code: &'static str, status: u16, failure: &Failure) {
+        // S3 clients probe for features.
+        let is_server_fault = status >= 500 && status != http::StatusCode::NOT_IMPLEMENTED;
+        self.error =
+            Some(NotedError { code, server_fault: is_server_fault.then(|| failure.message.clone()) });
+    }
+
+    pub(crate) fn count_received(&mut self, bytes: usize) {
+        self.received_bytes += bytes as u64;
+        if let Some(tally) = &self.tally {
+            tally.counts.lock().received_bytes += bytes as u64;
+        }
+    }
+
+    pub(crate) fn count_sent(&mut self, bytes: usize) {
+        self.sent_bytes += bytes as u64;
+        if let Some(tally) = &self.tally {
+            tally.counts.lock().sent_bytes += bytes as u64;
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! The busiest tenants and callers of all gateways.
+
+use hay_api as api;
+use hay_client::filer::activity::{ActivityRow, CALLERS_MAX, WINDOW, by_tenant};
+use http::StatusCode;
+
+use super::table::{AccessLevel, Call, Operation, Parameter, handler};
+use crate::identity::auth::token;
+use crate::message::reply::{self, HttpError, Reply};
+use crate::message::request::query::Query;
+
+const ROWS_DEFAULT: usize = 20;
+
+pub(super) fn operations() -> Vec<Operation> {
+    vec![
+        Operation::get("/api/nfs/activity", "getActivity", AccessLevel::Tenant)
+            .handler(handler!(call => activity(call)))
+            .json_response::<api::Activity>(200)
+            .summary("Returns the busiest tenants and callers. Only administrators see other tenants.")
+            .query([Parameter::number("limit", 1, CALLERS_MAX, "The length of each list. Default: 20.")]),
+    ]
+}
+
+async fn activity(call: Call<'_>) -> Result<Reply, HttpError> {
+    let limit = Query::parse(call.query())?.count("limit", ROWS_DEFAULT, CALLERS_MAX)?;
+    let found = call.app.deps.filer.activity(token(&call.caller)).await?;
+    let mut body = api::Activity::default();
+    body.window_s = WINDOW.as_secs();
+    body.gateways = found.gateways;
+    body.tenants = by_tenant(&found.rows).into_iter().take(limit).map(row_json).collect();
+    body.callers =
+        found.rows.into_iter().filter(|row| row.sender.caller.is_some()).take(limit).map(row_json).collect();
+    Ok(reply::json(StatusCode::OK, &body))
+}
+
+fn row_json(ActivityRow { sender, counts }: ActivityRow) -> api::ActivityRow {
+    let mut row = api::ActivityRow::default();
+    row.tenant = sender.tenant;
+    row.tenant_name = sender.tenant_name;
+    row.caller = sender.caller;
+    row.requests = counts.requests;
+    row.client_errors = counts.client_errors;
+    row.server_errors = counts.server_errors;
+    row.throttled = counts.throttled;
+    row.received_bytes = counts.received_bytes;
+    row.sent_bytes = counts.sent_bytes;
+    row.latency_max_us = counts.latency_max_us;
+    row.latency_mean_us = counts.latency_sum_us / counts.timed.max(1);
+    row
+}

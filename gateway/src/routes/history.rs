@@ -1,0 +1,109 @@
+//! The history of a path.
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use hay_api as api;
+use hay_client::filer::{HistoryChange, HistoryQuery};
+use hay_common::error::ErrorCode;
+use http::StatusCode;
+
+use super::audit::parse_parameter;
+use super::changes::{FILL_CALLS_MAX, actor_json};
+use super::table::{AFTER, AccessLevel, Call, Operation, Parameter, handler};
+use super::tree;
+use crate::identity::auth::token;
+use crate::message::reply::{self, HttpError, Reply};
+use crate::message::request::path::{TreePath, public_path};
+use crate::message::request::query::Query;
+
+/// The label of the key for cursors. It must never change.
+const CURSOR_KEY: &str = "cursors of histories";
+const PAGE_DEFAULT: usize = 100;
+const PAGE_MAX: usize = 1_000;
+
+pub(super) fn operations() -> Vec<Operation> {
+    vec![
+        Operation::get("/api/nfs/history", "getHistory", AccessLevel::Viewer)
+            .handler(handler!(call => history(call)))
+            .json_response::<api::HistoryPage>(200)
+            .summary(
+                "Lists who created, changed, moved or deleted a path, including under its earlier names.",
+            )
+            .query([
+                Parameter::text("path", "A file or directory, which need not exist any more. Default: `/`."),
+                Parameter::number(
+                    "since_ms",
+                    0,
+                    usize::MAX,
+                    "Start of the time range, in Unix milliseconds.",
+                ),
+                Parameter::number("limit", 1, PAGE_MAX, "The most changes in a page. Default: 100."),
+                AFTER,
+            ]),
+    ]
+}
+
+async fn history(call: Call<'_>) -> Result<Reply, HttpError> {
+    let (app, parameters) = (call.app, Query::parse(call.query())?);
+    let text = parameters.text("path").unwrap_or_default();
+    let (path, None) = TreePath::parse_unencoded(text)?.split_source() else {
+        return Err(HttpError::new(
+            ErrorCode::InvalidArgument,
+            "a saved file has no history; use its original path",
+        ));
+    };
+    let (path, caller) = tree::open(app, call.caller, path).await?;
+    let cipher = app.deps.key.cipher(CURSOR_KEY);
+    let decode = |cursor: &str| {
+        serde_json::from_slice(
+            &cipher.decrypt(text.as_bytes(), &BASE64_URL_SAFE_NO_PAD.decode(cursor).ok()?)?,
+        )
+        .ok()
+    };
+    let invalid = || {
+        HttpError::new(ErrorCode::InvalidArgument, "`after` must be the `next` of a page for the same path")
+    };
+    let mut query = HistoryQuery {
+        path: path.as_str().to_owned(),
+        since_ms: parse_parameter(&parameters, "since_ms", "a time in Unix milliseconds")?
+            .unwrap_or_default(),
+        limit: parameters.count("limit", PAGE_DEFAULT, PAGE_MAX)?,
+        after: parameters
+            .text("after")
+            .filter(|cursor| !cursor.is_empty())
+            .map(|cursor| decode(cursor).ok_or_else(invalid))
+            .transpose()?,
+    };
+    let mut body = api::HistoryPage::default();
+    for _ in 0..FILL_CALLS_MAX {
+        let page = app.deps.filer.history(token(&caller), query.clone()).await?;
+        query.limit = query.limit.saturating_sub(page.changes.len());
+        query.after = page.next;
+        body.retention_s = page.retention_ms / 1_000;
+        body.changes.extend(page.changes.into_iter().map(|change| change_json(change, &path.tree_prefix())));
+        if query.limit == 0 || query.after.is_none() {
+            break;
+        }
+    }
+    body.next = query.after.map(|cursor| {
+        // Padded, so that the length does not tell the size of the change number.
+        let padding = " ".repeat(u64::MAX.to_string().len() - cursor.number.to_string().len());
+        let plain = serde_json::json!(cursor).to_string() + &padding;
+        BASE64_URL_SAFE_NO_PAD.encode(cipher.encrypt(
+            text.as_bytes(),
+            plain.as_bytes(),
+            app.deps.random.as_ref(),
+        ))
+    });
+    Ok(reply::json(StatusCode::OK, &body))
+}
+
+fn change_json(change: HistoryChange, tree_prefix: &str) -> api::HistoryChange {
+    let time = api::Timestamp::from_unix_ms(change.ms);
+    let mut json =
+        api::HistoryChange::new(time, change.kind.name().to_owned(), public_path(tree_prefix, &change.path));
+    json.from = change.from.map(|from| public_path(tree_prefix, &from));
+    json.size = change.size;
+    json.actor = change.actor.map(actor_json);
+    json
+}
