@@ -373,3 +373,37 @@ tests:
           - {labels: '{alertname="HaystoreDiskOutOfService"}', value: 1}
           - {labels: '{alertname="HaystoreCodedVolumesAtRisk"}', value: 1}
           - {labels: '{alertname="HaystoreCodedVolumesUnreadable"}', value: 1}
+
+  - name: Lasting throttling and waits raise alerts, as does one lost record of the access log
+    interval: 1m
+    input_series:
+      - *healthy0
+      - *healthy1
+      - *healthy2
+      - *healthy3
+      - *healthy4
+      - *healthy5
+      - {series: 'hay_tenant_requests_total{tenant="limited", tenant_id="1"}', values: 0+100x60}
+      - {series: 'hay_tenant_throttled_total{tenant="limited", tenant_id="1"}', values: 0+50x60}
+      - {series: 'hay_tenant_requests_total{tenant="burst", tenant_id="2"}', values: 0+100x60}
+      - {series: 'hay_tenant_throttled_total{tenant="burst", tenant_id="2"}', values: 0+100x10 1000+5x49}
+      - {series: 'hay_tenant_requests_total{tenant="idle", tenant_id="3"}', values: 9x60}
+      - {series: 'hay_tenant_throttled_total{tenant="idle", tenant_id="3"}', values: 9x60}
+      - {series: 'hay_tenant_requests_total{tenant="other"}', values: 0+100x60}
+      - {series: 'hay_tenant_throttled_total{tenant="other"}', values: 0+100x60}
+      - {series: 'hay_pool_wait_seconds{pool="requests", quantile="0.9"}', values: 2x60}
+      - {series: 'hay_pool_wait_seconds{pool="spills", quantile="0.9"}', values: 2x10 0.1x49}
+      - {series: 'hay_pool_wait_seconds{pool="spills", quantile="1"}', values: 2x60}
+      - {series: 'hay_pool_wait_seconds{pool="rechunking", quantile="0.9"}', values: 30x60}
+      - {series: 'hay_gateway_records_dropped_total{log="access"}', values: 0x29 1x30}
+      - {series: 'hay_gateway_records_dropped_total{log="server"}', values: 0+100x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 14m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="HaystoreTenantThrottled", tenant="limited"}', value: 1}
+          - {labels: '{alertname="HaystorePoolSaturated", pool="requests"}', value: 1}
+          - {labels: '{alertname="HaystoreAccessLogDropsRecords", log="access"}', value: 1}

@@ -281,3 +281,12 @@ monitoring:
   serviceMonitor: {enabled: false, labels: {}}
   rules: {enabled: false, labels: {}}
   dashboard: {enabled: false, labels: {grafana_dashboard: "1"}}
+  # Writes a JSON line for every request to the standard output of the gateways or the single pod: see docs/requests.md.
+  accessLog: false
+  # Requests that take this long are logged. Empty for 5s.
+  slowRequest: ""
+  traces:
+    # The OTLP/HTTP collector for all roles, such as http://collector.monitoring:4318. Empty for no traces.
+    endpoint: ""
+    # The share of the requests without a `traceparent` header that are traced.
+    sampleRatio: 0.01

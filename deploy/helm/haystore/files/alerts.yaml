@@ -93,6 +93,21 @@ groups:
         expr: sum by (namespace) (rate(hay_http_requests_total{status="5xx"}[2m])) > 0
         for: 5m
         annotations: {summary: "Requests are failing with 5xx errors; check for full disks and unreachable processes", read: "docs/operations/troubleshooting.md#find-the-cause"}
+      # The series without an id is the sum of the less busy tenants and of unauthenticated requests.
+      - alert: HaystoreTenantThrottled
+        expr: |
+          sum by (namespace, tenant) (rate(hay_tenant_throttled_total{tenant_id!=""}[5m]))
+          / sum by (namespace, tenant) (rate(hay_tenant_requests_total{tenant_id!=""}[5m])) > 0.25
+        for: 30m
+        annotations: {summary: "Limits delay or refuse {{ $value | humanizePercentage }} of the requests of tenant {{ $labels.tenant }}", read: "docs/operations/troubleshooting.md#a-tenant-is-throttled"}
+      # A wait for rechunking lasts as long as another whole upload is read.
+      - alert: HaystorePoolSaturated
+        expr: max without (quantile) (hay_pool_wait_seconds{quantile="0.9", pool!="rechunking"}) > 1
+        for: 15m
+        annotations: {summary: "Requests wait over a second for the pool {{ $labels.pool }} of {{ $labels.instance }}", read: "docs/operations/troubleshooting.md#requests-wait-for-a-pool"}
+      - alert: HaystoreAccessLogDropsRecords
+        expr: increase(hay_gateway_records_dropped_total{log="access"}[15m]) > 0
+        annotations: {summary: "The access log of {{ $labels.instance }} is losing records", read: "docs/requests.md#dropped-records"}
       - alert: HaystoreDiskFails
         expr: increase(hay_volume_failed_total[15m]) > 0
         annotations: {summary: "A disk write or sync failed on {{ $labels.instance }}", read: "docs/operations/volume-servers.md#replace-a-failing-disk"}

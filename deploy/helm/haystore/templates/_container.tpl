@@ -83,6 +83,22 @@ CONTAINER is a dict with the role and the lists command, env, envFrom, mounts an
 {{- end }}
 {{- end }}
 
+{{/* Every role exports spans. Only those that serve clients sample and log requests. */}}
+{{- define "haystore.withRecords" -}}
+{{- $monitoring := (first .).Values.monitoring }}
+{{- $traces := $monitoring.traces | default dict }}
+{{- $c := last . }}
+{{- with $traces.endpoint }}{{ include "haystore.add" (list $c "command" (print "--otlp-endpoint=" .)) }}{{ end }}
+{{- if has $c.role (list "gateway" "server") }}
+{{- if $monitoring.accessLog }}{{ include "haystore.add" (list $c "command" "--access-log=-") }}{{ end }}
+{{- with $monitoring.slowRequest }}{{ include "haystore.add" (list $c "command" (print "--slow-request=" .)) }}{{ end }}
+{{- /* `with` would skip a ratio of 0. */}}
+{{- if and $traces.endpoint (hasKey $traces "sampleRatio") }}
+{{- include "haystore.add" (list $c "command" (print "--trace-sample=" $traces.sampleRatio)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "haystore.withS3" -}}
 {{- $s3 := (first .).Values.s3 | default dict }}
 {{- $c := last . }}

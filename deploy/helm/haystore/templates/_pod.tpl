@@ -38,6 +38,7 @@ has `readiness` (that probe's path) and may have `init` (a list of init containe
 {{- $c := last . }}
 {{- $selector := include "haystore.selector" $c.role }}
 {{- $_ := set $c "resources" $settings.resources }}
+{{- include "haystore.withRecords" (list $root $c) }}
 {{- include "haystore.add" (concat (list $c "command") $settings.extraArgs) }}
 {{- include "haystore.mountScratch" (list $c "tmp") }}
 {{- include "haystore.withExtras" (list $settings $c) }}
