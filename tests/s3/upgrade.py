@@ -20,6 +20,7 @@ from bench.servers import minio_s3, start_postgres
 
 from harness import Tenant, fails
 from servers import ROOT, Server, hay_binary
+from test_access import audited
 from test_sessions import allow, policy, readable, session, sts_of
 from upgrade_load import SEVERAL_CHUNKS_BYTES, SIZES, Balancer, Files, Load
 
@@ -232,8 +233,11 @@ def test_rolling_upgrade_fails_no_request(cluster):
     complete_upload()
     assert readable(session(tenant, only_first), *paths) == paths[:1]
     assert requests.get(presigned, timeout=60).content == tenant.get(tiered.bucket, min(tiered.digests))
+    assert cluster.hay(f"history /tenant:{tenant.name}/{paths[0]}")["changes"][-1]["change"] == "created"
+    cluster.hay(f"audit enable /tenant:{tenant.name}/{tiered.bucket}")
     for files in buckets:
         files.verify()
+    assert (paths[0], "") in audited(tenant, "read")
     cluster.hay("fsck --cluster")
     cluster.hay("audit verify")
     cluster.group.require_running()

@@ -65,6 +65,11 @@ def check_sharing():
     sharing.create_share(api.NewShare(path="/docs/"))
 
 
+def check_history_and_auditing():
+    assert [change.change for change in files.get_history(path="numbered").changes] == ["created"]
+    assert api.AuditLogApi(client).enable_auditing("docs").directories[0].path == "/docs/"
+
+
 def trash_address():
     undo = api.UndoApi(client)
     undo.set_trash(api.SetTrashRequest(period_s=3600))
@@ -106,5 +111,6 @@ def check_every_get():
 check_files()
 check_uploads()
 check_sharing()
+check_history_and_auditing()
 check_healing_without_offsite_copy()
 check_every_get()
