@@ -7,6 +7,7 @@ import { html, useEffect, useErrorBoundary, useRef, useState, useStore } from '.
 import { linkTo, route } from './lib/router.js';
 import { managesTenant, me } from './lib/session.js';
 import { theme, toggleTheme } from './lib/theme.js';
+import { Activity } from './views/activity.js';
 import { Audit } from './views/audit.js';
 import { Files } from './views/files.js';
 import { Jobs } from './views/jobs.js';
@@ -45,6 +46,7 @@ const VIEWS = [
   { id: 'trash', group: 'Storage', title: 'Trash', icon: 'trash', view: Trash, isShown: always },
   { id: 'lost', group: 'Storage', title: 'Lost files', icon: 'ban', view: Lost, isShown: managesTenant },
   { id: 'usage', group: 'Account', title: 'Usage', icon: 'chart-area', view: Usage, isShown: managesTenant },
+  { id: 'activity', group: 'Account', title: 'Activity', icon: 'flame', view: Activity, isShown: managesTenant },
   { id: 'people', group: 'Account', title: 'People', icon: 'users', view: People, isShown: managesKeys },
   { id: 'keys', group: 'Account', title: 'Access keys', icon: 'key-round', view: Keys, isShown: managesKeys },
   { id: 'audit', group: 'Account', title: 'Audit log', icon: 'scroll-text', view: Audit, isShown: managesTenant },

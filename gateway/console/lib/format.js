@@ -4,6 +4,7 @@ const UNKNOWN = '–';
 const LOCALE = 'en';
 const counts = new Intl.NumberFormat(LOCALE);
 const times = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'short' });
+const exactTimes = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'medium' });
 
 /** @typedef {number | null | undefined} Figure */
 
@@ -65,6 +66,13 @@ export function formatTime(time) {
   const date = new Date(time || NaN);
   return Number.isNaN(date.getTime()) ? UNKNOWN : times.format(date);
 }
+
+/**
+ * Like `formatTime`, with seconds, for events that are often less than a minute apart.
+ * @param {string} time
+ * @returns {string}
+ */
+export const formatExactTime = (time) => exactTimes.format(new Date(time));
 
 /**
  * @param {string} word

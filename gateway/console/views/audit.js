@@ -20,6 +20,7 @@ import {
   outcomeOf,
   tenantOf,
 } from './account/audit-record.js';
+import { AuditedFolders } from './account/audited-folders.js';
 import { useTenant } from './account/tenant-picker.js';
 
 const PAGE_SIZE = 50;
@@ -170,11 +171,13 @@ export const Audit = () => {
       { title: 'Time', width: '11rem', cell: ({ time }) => html`<span class="muted">${formatTime(time)}</span>` },
     ],
   });
-  const actions = html`${picker}<${Button} icon="refresh-cw" onClick=${refresh}>Refresh<//>`;
+  const showFolders = () => openDialog(html`<${AuditedFolders} tenant=${tenant || me().tenant_name} />`);
+  const folders = tenant !== 'cluster' && html`<${Button} icon="folder" onClick=${showFolders}>Audited folders<//>`;
+  const actions = html`${picker}${folders}<${Button} icon="refresh-cw" onClick=${refresh}>Refresh<//>`;
   return html`
     <${Page}
       title="Audit log"
-      description="Administrative changes, external access and denied requests."
+      description="Administrative changes, external access, audited folders and denied requests."
       actions=${actions}
     >
       <div class="audit-log">

@@ -7,6 +7,7 @@ import { formatDuration, plural } from '../lib/format.js';
 import { html } from '../lib/preact.js';
 import { useQuery } from '../lib/query.js';
 import { Name } from '../components/basics.js';
+import { DeletedSpace } from './overview/deleted-space.js';
 import { Figures, LargestTenants } from './overview/figures.js';
 import { findingsOf } from './overview/findings.js';
 import { GUIDES } from './overview/guides.js';
@@ -58,7 +59,8 @@ const content = ({ status, findings }) => html`
   <${Figures} status=${status} />
   ${status &&
   html`<${Traffic} />
-    <div class="columns"><${Savings} /><${LargestTenants} tenants=${status.filer?.tenants} /></div>`}
+    <div class="columns"><${Savings} /><${LargestTenants} tenants=${status.filer?.tenants} /></div>
+    <${DeletedSpace} status=${status} />`}
 `;
 
 /** @type {() => View} */

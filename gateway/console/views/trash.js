@@ -1,5 +1,6 @@
 // Deleted and overwritten files, and the dialogs that restore or remove them.
 
+import { changedBy } from '../components/actor.js';
 import { Button, Field, Icon, Name, Notice } from '../components/basics.js';
 import { Dialog, openDialog } from '../components/dialog.js';
 import { Card, Page } from '../components/layout.js';
@@ -15,6 +16,7 @@ import { usePages, useQuery } from '../lib/query.js';
 import { managesTenant, me } from '../lib/session.js';
 import { useTenant } from './account/tenant-picker.js';
 import { TrashPeriodDialog, useTrashPeriod } from './account/trash-period.js';
+import { showHistory } from './files/history.js';
 
 const PAGE_SIZE = 100;
 const GRANTS_SHOWN_MAX = 10;
@@ -98,10 +100,17 @@ function actionsCell(root, item) {
   const name = nameOf(item.path);
   const remove = () => openDialog(html`<${RemoveDialog} root=${root} name=${name} item=${item} />`);
   const items = [
-    { text: 'Restore', icon: 'undo-2', run: () => openDialog(html`<${RestoreDialog} item=${item} />`) },
+    canWrite() && { text: 'Restore', icon: 'undo-2', run: () => openDialog(html`<${RestoreDialog} item=${item} />`) },
+    { text: 'History', icon: 'clock', run: () => showHistory(`/${item.path}`) },
     canManage() && { text: 'Delete permanently', icon: 'trash', run: remove, danger: true },
   ];
-  return canWrite() && html`<${Menu} label="Actions for ${visible(name)}" items=${items} />`;
+  return html`<${Menu} label="Actions for ${visible(name)}" items=${items} />`;
+}
+
+/** @type {(item: Api.TrashItem) => View} */
+function expiryCell({ expires }) {
+  const leftMs = Date.parse(expires) - Date.now();
+  return html`<span title=${formatTime(expires)}>${leftMs > 0 ? `In ${formatDuration(leftMs)}` : 'Now'}</span>`;
 }
 
 /** @type {import('../components/table.js').Column<Api.TrashItem>[]} */
@@ -114,9 +123,10 @@ const COLUMNS = [
       /></span>`,
   },
   { title: 'Reason', width: '7.5rem', cell: ({ overwritten }) => (overwritten ? 'Overwritten' : 'Deleted') },
+  { title: 'By', width: '14%', cell: ({ actor }) => changedBy(actor) },
   { title: 'Time', width: '12rem', cell: ({ trashed }) => formatTime(trashed) },
-  { title: 'Expires', width: '12rem', optional: true, cell: ({ expires }) => formatTime(expires) },
-  { title: 'Files', kind: 'number', width: '6rem', optional: true, cell: ({ files }) => formatCount(files) },
+  { title: 'Expires', width: '7rem', optional: true, cell: expiryCell },
+  { title: 'Files', kind: 'number', width: '5rem', optional: true, cell: ({ files }) => formatCount(files) },
   { title: 'Size', kind: 'number', width: '6rem', cell: ({ bytes }) => formatBytes(bytes) },
 ];
 
@@ -150,7 +160,7 @@ export const Trash = () => {
   return html`
     <${Page} title="Trash" description=${description} actions=${[picker, canManage() && buttons]}>
       ${period === 0 && html`<${Notice} tone="warn">The trash is off. Files that are deleted now are not kept.<//>`}
-      <div class="corner-actions"><${Card} flush>${list}<//></div>
+      <div class="corner-actions trash"><${Card} flush>${list}<//></div>
     <//>
   `;
 };

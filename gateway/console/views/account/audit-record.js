@@ -1,6 +1,7 @@
 // How an audit record is described, in the list and in its details dialog.
 
-import { Badge, Icon, Name, Notice } from '../../components/basics.js';
+import { Actor } from '../../components/actor.js';
+import { Badge, Name, Notice } from '../../components/basics.js';
 import { Dialog } from '../../components/dialog.js';
 import { Facts } from '../../components/layout.js';
 import { capitalize, formatCount } from '../../lib/format.js';
@@ -18,6 +19,35 @@ const ACTIONS = {
   set_encryption: 'Set encryption policy',
 };
 
+/**
+ * Events that share a stored action, each with the detail that identifies it and its label.
+ * @type {[Api.Action, RegExp, string][]}
+ */
+const VARIANTS = [
+  ['set_role', /^disabled$/, 'Disable user'],
+  ['set_role', /^enabled$/, 'Enable user'],
+  ['create_share', /^presigned /, 'Create presigned URL'],
+  ['create_share', /^public /, 'Create public link'],
+  ['revoke_share', /^public /, 'Revoke public link'],
+  ['configure_bucket', /^auditing .*: on$/, 'Turn on auditing'],
+  ['configure_bucket', /^auditing .*: off$/, 'Turn off auditing'],
+  ['write', /^(presigned URL: )?(removed|delete)\b/, 'Delete'],
+  ['write', /^(presigned URL: )?renamed to /, 'Rename or move'],
+];
+
+/**
+ * The filter selects by the stored action, so its labels name all the events that share one.
+ * @type {Partial<Record<Api.Action, string>>}
+ */
+const FILTER_LABELS = {
+  set_role: 'Set role, disable or enable',
+  create_key: 'Create key or S3 session',
+  create_share: 'Create share, public link or presigned URL',
+  revoke_share: 'Revoke share or public link',
+  configure_bucket: 'Configure bucket or auditing',
+  write: 'Write, rename or delete',
+};
+
 /** @type {Record<Api.Outcome, string>} */
 export const OUTCOMES = { done: 'Succeeded', forbidden: 'Denied', unauthenticated: 'Unauthenticated' };
 
@@ -26,8 +56,8 @@ export const CATEGORIES = {
   deeds: 'Administration',
   permissions: 'Permissions',
   shares: 'Shares',
-  guests: 'External access',
-  guest_changes: 'External changes',
+  guests: 'External or audited access',
+  guest_changes: 'External or audited changes',
   denials: 'Denials',
 };
 
@@ -37,19 +67,13 @@ const muted = (text) => html`<span class="muted">${text}</span>`;
 /** @type {(action: Api.Action) => string} */
 const labelOf = (action) => ACTIONS[action] ?? capitalize(action.replaceAll('_', ' '));
 
-/**
- * The label of an action in the filter. Two actions cover several kinds of record.
- * @type {(action: Api.Action) => string}
- */
-export function filterLabelOf(action) {
-  if (action === 'set_role') return 'Set role, disable or enable';
-  return action === 'create_key' ? 'Create key or S3 session' : labelOf(action);
-}
+/** @type {(action: Api.Action) => string} */
+export const filterLabelOf = (action) => FILTER_LABELS[action] ?? labelOf(action);
 
 /** @type {(record: Api.Record) => string} */
-export function actionOf({ action, detail, stream }) {
-  if (action === 'set_role' && detail === 'disabled') return 'Disable user';
-  if (action === 'set_role' && detail === 'enabled') return 'Enable user';
+export function actionOf({ action, detail = '', stream }) {
+  const variant = VARIANTS.find(([stored, pattern]) => stored === action && pattern.test(detail));
+  if (variant) return variant[2];
   if (action === 'create_key' && stream === 'guests') return 'Create S3 session';
   return action ? labelOf(action) : 'Unreadable record';
 }
@@ -76,12 +100,9 @@ export function actorOf(record, wrap) {
   const home = ['guests', 'guest_changes', 'denials'].includes(stream) ? other : null;
   // The server omits the name of a deleted actor, and of one that the caller may not know.
   if (!name && home) return html`<${Name} text=${`Tenant ${home}`} wrap=${wrap} />`;
+  if (!principal && record.detail === 'removed by a lifecycle rule') return muted('Lifecycle rule');
   if (!name) return muted(principal ? 'Name unavailable' : 'Unknown');
-  const isUser = name.startsWith('user:');
-  return html`<span class="line actor">
-    <${Icon} name=${isUser ? 'user' : 'key-round'} /><span class="visually-hidden">${isUser ? 'User' : 'Key'}</span>
-    <${Name} text=${name.replace(/^(user|key):/, '') + (home ? ` (${home})` : '')} wrap=${wrap} />
-  </span>`;
+  return html`<${Actor} name=${name} tenant=${home} wrap=${wrap} />`;
 }
 
 const exactTimes = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'long' });

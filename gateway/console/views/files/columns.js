@@ -9,11 +9,13 @@ import { parentOf, pathOf } from '../../lib/paths.js';
 import { html } from '../../lib/preact.js';
 import { linkTo } from '../../lib/router.js';
 import { managesTenant, me } from '../../lib/session.js';
+import { AuditingDialog, canSetAuditing } from '../account/audited-folders.js';
 import { Preview } from '../preview.js';
 import { ShareDialog } from '../share-dialog.js';
 import { CopyDialog } from './copy-dialog.js';
 import { DeleteDialog } from './delete-dialog.js';
 import { contentPath, iconOf, isFolder } from './entries.js';
+import { showHistory } from './history.js';
 import { LeaveDialog } from './leave-dialog.js';
 import { RenameDialog } from './rename-dialog.js';
 import { bucketItems, traitBadges } from './traits.js';
@@ -74,7 +76,8 @@ const menuCell = (entry, { folder, shown, accessOf }) => {
   const { canWrite, canRemove, target, traits } = accessOf(entry);
   const [path, isLink, isMount] = [contentPath(entry), entry.type === 'symlink', entry.type === 'mount'];
   const hasWriteKey = me().access !== 'read';
-  const sharedPath = target ? target + path.slice(folder.length) : path;
+  const realPath = target ? target + path.slice(folder.length) : path;
+  const canAudit = entry.type === 'directory' && canSetAuditing(realPath);
   // Leaving applies to the caller's tenant, so it is not offered in another tenant's tree.
   const canLeave = isMount && hasWriteKey && managesTenant() && pathOf(entry) === `/shared/${entry.name}`;
   /** @type {(dialog: unknown, props: object) => () => void} */
@@ -82,8 +85,10 @@ const menuCell = (entry, { folder, shown, accessOf }) => {
   const items = [
     entry.type === 'file' && { text: 'Preview', icon: 'eye', run: () => preview(entry, shown) },
     { text: isFolder(entry) ? 'Download as zip' : 'Download', icon: 'download', run: () => download([path]) },
-    !isLink && { text: 'Share', icon: 'share-2', run: show(ShareDialog, { path: sharedPath }) },
+    !isLink && { text: 'Share', icon: 'share-2', run: show(ShareDialog, { path: realPath }) },
     ...bucketItems(traits, canWrite),
+    { text: 'History', icon: 'clock', run: () => showHistory(isLink ? realPath.replace(/\/$/, '') : realPath) },
+    canAudit && { text: 'Auditing', icon: 'scroll-text', run: show(AuditingDialog, { path: realPath }) },
     canRemove && !isMount && { text: 'Rename or move', icon: 'pencil', run: show(RenameDialog, { entry }) },
     hasWriteKey && {
       text: 'Copy',

@@ -14,6 +14,7 @@ import { ShareDialog } from '../share-dialog.js';
 import { Breadcrumbs, titleOf } from './breadcrumbs.js';
 import { preview } from './columns.js';
 import { stat } from './entries.js';
+import { showHistory } from './history.js';
 import { bucketButtons, useTraits } from './traits.js';
 import { Unavailable } from './unavailable.js';
 
@@ -36,12 +37,14 @@ export const SingleFile = ({ path }) => {
     if (data?.type === 'directory') location.replace(linkTo('files', `${path}/`));
     else if (file && !document.querySelector('dialog[open]')) preview(file);
   }, [data?.type]);
-  const share = () => openDialog(html`<${ShareDialog} path=${file?.target ? `/${file.target}` : path} />`);
+  const realPath = file?.target ? `/${file.target}` : path;
+  const share = () => openDialog(html`<${ShareDialog} path=${realPath} />`);
   const traits = useTraits(path, file && { target: file.target ? `/${file.target}` : undefined });
   const actions =
     file &&
     html`
       ${bucketButtons(traits(path), me().access !== 'read')}
+      <${Button} icon="clock" onClick=${() => showHistory(realPath)}>History<//>
       <${Button} icon="share-2" onClick=${share}>Share<//>
       <${Button} icon="eye" onClick=${() => preview(file)}>Preview<//>
       <${Button} kind="primary" icon="download" onClick=${() => download([path])}>Download<//>

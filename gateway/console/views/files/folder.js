@@ -18,6 +18,7 @@ import { entryColumns } from './columns.js';
 import { DeleteDialog } from './delete-dialog.js';
 import { DropZone } from './drop-zone.js';
 import { contentPath } from './entries.js';
+import { showHistory } from './history.js';
 import { useContents, useLocalPages } from './listing.js';
 import { NewFolderDialog } from './new-folder-dialog.js';
 import { Reachable } from './reachable.js';
@@ -119,6 +120,7 @@ export const Folder = ({ path }) => {
   const newFolder = () => openDialog(html`<${NewFolderDialog} parent=${path} />`);
   const actions = html`
     ${bucketButtons(traits(path), canWrite)} ${!canWrite && html`<${Badge}>View only<//>`}
+    <${Button} icon="clock" onClick=${() => showHistory(target ?? path)}>History<//>
     ${!isTreeRoot && html`<${Button} icon="share-2" onClick=${share}>Share<//>`}
     ${canWrite &&
     html`<${Button} icon="folder-plus" onClick=${newFolder}>New folder<//><${UploadButton} folder=${path} />`}

@@ -7,15 +7,13 @@ import { Pager } from '../../components/table.js';
 import { toast } from '../../components/toasts.js';
 import { call, messageOf } from '../../lib/api.js';
 import { download } from '../../lib/download.js';
-import { formatBytes, formatTime, visible } from '../../lib/format.js';
+import { formatBytes, formatExactTime, formatTime, visible } from '../../lib/format.js';
 import { nameOf, parentOf } from '../../lib/paths.js';
 import { html, useState } from '../../lib/preact.js';
 import { refresh, usePages, useQuery } from '../../lib/query.js';
 import { AccessRow } from '../share/parts.js';
 
 const PAGE_ITEMS = 50;
-/** Versions are often less than a minute apart. */
-const times = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'medium' });
 
 /** @type {(props: { path: string, canWrite: boolean }) => View} */
 export const Versions = ({ path, canWrite }) => {
@@ -49,7 +47,7 @@ export const Versions = ({ path, canWrite }) => {
   };
   /** @type {(version: Api.FileVersion, index: number) => View} */
   const row = ({ id, address, latest, size, modified }, index) => {
-    const [time, label] = [times.format(new Date(modified)), `version ${index + 1}`];
+    const [time, label] = [formatExactTime(modified), `version ${index + 1}`];
     const details = [
       address ? formatBytes(size) : 'Deleted',
       id === 'null' && versioning === 'suspended' && 'Unversioned',

@@ -13,7 +13,7 @@ const REVERSED: [&str; 2] = ["invoice\u{202e}txt.exe", "invoice⟨U+202E⟩txt.e
 
 const PHONE_WIDTH: u32 = 390;
 const DESKTOP_WIDTH: u32 = 1360;
-const VIEWS: [&str; 12] = [
+const VIEWS: [&str; 13] = [
     "Servers",
     "Tiers",
     "Jobs",
@@ -22,6 +22,7 @@ const VIEWS: [&str; 12] = [
     "Shared with me",
     "Shared by me",
     "Usage",
+    "Activity",
     "People",
     "Access keys",
     "Audit log",
@@ -104,6 +105,10 @@ async fn check_names(browser: &Browser, url: &str, long_path: &str) {
         assert_inert_and_fitting(browser).await;
         submit(browser, "Cancel").await;
     }
+    browser.press_near("New folder", "History").await;
+    browser.shows_in("dialog table", &[MARKUP, REVERSED[1], long_path]).await;
+    assert_inert_and_fitting(browser).await;
+    submit(browser, "Close").await;
 }
 
 async fn check_stored_documents(browser: &Browser, url: &str) {

@@ -1,5 +1,6 @@
 //! The web console, tested in a real browser.
 
+mod activity;
 mod bad_input;
 mod buckets;
 mod files;
