@@ -258,3 +258,5 @@ def test_link_writes_are_not_the_creators_own(server, tenant, s3):
         upload = tenant.native("POST", route, json={"path": FILE, "method": "upload"}).json()
         assert use(server, upload, "PUT", data=route).ok
     assert set(records(tenant, "write")) == {(FILE, "link of key:main")}
+    changes = tenant.native("GET", f"history?path={FILE}&limit=3").json()["changes"]
+    assert [change["actor"]["name"] for change in changes] == ["link of key:main"] * 2 + ["key:main"]

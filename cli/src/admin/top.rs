@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use console::{Term, truncate_str};
+use console::{Term, measure_text_width, truncate_str};
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::units::{format_bytes, pluralize};
@@ -40,14 +40,17 @@ pub struct TopArgs {
 pub async fn top(args: TopArgs, context: Context) -> Result<Exit, CommandError> {
     let terminal = Term::buffered_stdout();
     if args.once || context.out.json() || !terminal.is_term() {
-        return print(context.out, &context.client.activity(args.limit.into()).await?, describe);
+        return print(context.out, &context.client.activity(args.limit.into()).await?, |activity| {
+            describe(activity, usize::MAX)
+        });
     }
     loop {
+        let (height, width) = terminal.size();
         let screen = match context.client.activity(args.limit.into()).await {
             Err(error) if error.is_transient() => format!("hay: {error}; retrying"),
-            activity => describe(&activity?),
+            activity => describe(&activity?, width.into()),
         };
-        let (height, width) = terminal.size();
+
         terminal.clear_screen()?;
         for line in screen.lines().take(height.saturating_sub(1).into()) {
             terminal.write_line(&truncate_str(line, width.into(), "…"))?;
@@ -57,19 +60,32 @@ pub async fn top(args: TopArgs, context: Context) -> Result<Exit, CommandError> 
     }
 }
 
-fn describe(activity: &api::Activity) -> String {
+/// If the table is wider than `width`, each name gets a line of its own.
+fn table(title: &str, rows: &[api::ActivityRow], width: usize) -> String {
+    let header = |title| [title, "REQUESTS", "IN", "OUT", "4XX", "5XX", "THROTTLED", "MEAN", "MAX"];
+    let whole = table_of(header(title), rows, cells);
+    if whole.lines().all(|line| measure_text_width(line) <= width) {
+        return whole;
+    }
+    let figures = table_of(header(""), rows, |row| {
+        let mut cells = cells(row);
+        cells[0].clear();
+        cells
+    });
+    let names = [title.to_owned()].into_iter().chain(rows.iter().map(|row| cells(row)[0].clone()));
+    names.zip(figures.lines()).map(|(name, line)| format!(" {name}\n{line}")).collect::<Vec<_>>().join("\n")
+}
+
+fn describe(activity: &api::Activity, width: usize) -> String {
     if activity.tenants.is_empty() {
         return format!("no requests in the last {} s", activity.window_s);
     }
-    let table = |title, rows| {
-        table_of([title, "REQUESTS", "IN", "OUT", "4XX", "5XX", "THROTTLED", "MEAN", "MAX"], rows, cells)
-    };
     format!(
         "the last {} s, on {}\n\n{}\n\n{}",
         activity.window_s,
         pluralize(activity.gateways.into(), "gateway", "gateways"),
-        table("TENANT", &activity.tenants),
-        table("CALLER", &activity.callers)
+        table("TENANT", &activity.tenants, width),
+        table("CALLER", &activity.callers, width)
     )
 }
 

@@ -129,7 +129,7 @@ pub struct AuditPage {
     pub next: Option<String>,
 }
 
-/// A directory in which the tenant's own reads, deletes and renames are recorded.
+/// A directory in which the tenant's own reads, overwrites, deletes and renames are recorded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct AuditedDirectory {

@@ -32,7 +32,13 @@ pub(super) fn decode_command(command: v1::Command) -> Result<AddressedCommand, F
     apply_limits(&mut action)?;
     let command = ClientCommand { token: caller.token, session, sequence, action };
     let details = Details { md5, connection: caller.connection };
-    Ok(AddressedCommand { command, tree: caller.tree, details, options: caller.options })
+    Ok(AddressedCommand {
+        command,
+        tree: caller.tree,
+        details,
+        options: caller.options,
+        is_link: caller.is_link,
+    })
 }
 
 /// Sets the limits that are stored with an action, so that every replica applies the same ones. Rejects an

@@ -92,6 +92,8 @@ pub struct AddressedCommand {
     pub tree: Option<TenantId>,
     pub details: Details,
     pub options: Option<WriteOptions>,
+    /// See [`Caller::is_link`].
+    pub is_link: bool,
 }
 
 impl AddressedCommand {
@@ -101,7 +103,7 @@ impl AddressedCommand {
             tree: self.tree,
             connection: self.details.connection,
             options: self.options,
-            is_link: false,
+            is_link: self.is_link,
         }
     }
 }

@@ -102,8 +102,10 @@ impl AdmissionControl {
             // Boxed, so that this rare call does not enlarge the future of every request.
             Some((subject, None)) => Box::pin(self.look_up(admission, subject, kind)).await?,
         };
-        admission.notes.lock().tally =
-            caller.as_ref().zip(subject).map(|(caller, subject)| caller.tally(subject));
+        admission
+            .notes
+            .lock()
+            .identify(caller.as_ref().zip(subject).map(|(caller, subject)| caller.tally(subject)));
         let is_administrator = caller.as_ref().is_some_and(|caller| caller.is_administrator);
         let kind = match kind {
             RequestKind::Administration if !is_administrator => RequestKind::Other,
@@ -143,7 +145,7 @@ impl AdmissionControl {
         kind: RequestKind,
     ) -> Result<Option<KnownCaller>, Failure> {
         let outdated = self.callers.outdated(subject);
-        admission.notes.lock().tally = outdated.as_ref().map(|caller| caller.tally(subject));
+        admission.notes.lock().identify(outdated.as_ref().map(|caller| caller.tally(subject)));
         let owner = match &outdated {
             Some(caller) => Owner { tenant: Some(caller.account.tenant), key: subject.key() },
             None => admission.owner(),

@@ -14,6 +14,8 @@ pub(crate) struct Notes {
     pub(crate) operation: Option<OperationName>,
     /// The bucket, if the host name selects it.
     pub(crate) host_bucket: Option<String>,
+    /// The key, if a form has it.
+    pub(crate) form_key: Option<String>,
     pub(crate) error: Option<NotedError>,
     /// Such a request is meant to take long.
     pub(crate) is_long_poll: bool,
@@ -41,6 +43,14 @@ impl Notes {
         let is_server_fault = status >= 500 && status != http::StatusCode::NOT_IMPLEMENTED;
         self.error =
             Some(NotedError { code, server_fault: is_server_fault.then(|| failure.message.clone()) });
+    }
+
+    /// A form's sender is known only after a part of its body.
+    pub(super) fn identify(&mut self, tally: Option<Arc<Tally>>) {
+        if let Some(tally) = tally.as_ref().filter(|_| self.tally.is_none() && self.received_bytes > 0) {
+            tally.counts.lock().received_bytes += self.received_bytes;
+        }
+        self.tally = tally;
     }
 
     pub(crate) fn count_received(&mut self, bytes: usize) {

@@ -2,7 +2,7 @@
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,7 +25,9 @@ fn open(path: &Path) -> io::Result<Output> {
     if path == Path::new("-") {
         return Ok(Box::new(io::stdout()));
     }
-    Ok(Box::new(OpenOptions::new().append(true).create(true).mode(0o640).open(path)?))
+    // Opening a named pipe only for writing would wait for its reader.
+    let is_pipe = path.metadata().is_ok_and(|found| found.file_type().is_fifo());
+    Ok(Box::new(OpenOptions::new().read(is_pipe).append(true).create(true).mode(0o640).open(path)?))
 }
 
 impl AccessLog {

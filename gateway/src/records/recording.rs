@@ -105,6 +105,10 @@ impl Recording {
     fn record(&self, notes: Notes, times: Times) -> Record {
         let sender = notes.tally.map(|tally| tally.sender.clone()).unwrap_or_default();
         let bucket = notes.host_bucket.map(|name| format!("/{name}")).unwrap_or_default();
+        let mut path = readable_path(&(bucket + self.arrival.uri.path()));
+        if let Some(key) = notes.form_key {
+            path = bounded(&format!("{}/{key}", path.trim_end_matches('/')));
+        }
         Record {
             time: rfc3339(self.records.clock.wall_ms()),
             request_id: self.arrival.id.to_string(),
@@ -116,10 +120,13 @@ impl Recording {
             api: self.arrival.api,
             operation: notes.operation.map(|name| match name {
                 OperationName::Native(id) => id.to_owned(),
+                OperationName::S3(operation) if self.arrival.method == Method::HEAD => {
+                    format!("{operation:?}").replace("GetObject", "HeadObject")
+                }
                 OperationName::S3(operation) => format!("{operation:?}"),
             }),
             method: bounded(self.arrival.method.as_str()),
-            path: readable_path(&(bucket + self.arrival.uri.path())),
+            path,
             status: self.status,
             error: notes.error.as_ref().map(|error| error.code),
             reason: notes.error.and_then(|error| error.server_fault).as_deref().map(without_signature),

@@ -25,7 +25,7 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::put(ROUTE, "enableAuditing", AccessLevel::TenantWriter)
             .handler(handler!(call => set(call, true)))
             .json_response::<api::AuditedDirectories>(200)
-            .summary("Records the tenant's own reads, deletes and renames below a directory.")
+            .summary("Records the tenant's own reads, overwrites, deletes and renames below a directory.")
             .query([DIRECTORY])
             .errors([ErrorCode::NotFound, ErrorCode::TooLarge]),
         Operation::delete(ROUTE, "disableAuditing", AccessLevel::TenantWriter)

@@ -127,6 +127,7 @@ fn action_name(event: &api::AuditEvent) -> &str {
     match (event.action.as_str(), event.detail.split(' ').next()) {
         ("create_share", Some("presigned")) => "presign",
         ("create_share", Some("public")) => "create_public_link",
+        ("revoke_share", Some("public")) => "revoke_public_link",
         (action, _) => action,
     }
 }

@@ -29,7 +29,7 @@ TENANT is the tenant whose log has the record. OTHER TENANT is the actor's tenan
 other party to an import. An id replaces the name of a deleted tenant, user or key, and any name that you
 may not know.")]
     List(AuditListArgs),
-    /// Record the tenant's own reads, deletes and renames below a directory
+    /// Record the tenant's own reads, overwrites, deletes and renames below a directory
     #[command(after_help = "\
 Examples:
   hay audit enable /hr

@@ -33,10 +33,12 @@ pub(super) fn space_lines(space: &SpaceUse, gc: Option<&GcStatus>) -> Vec<String
 fn reclaim_lines(space: &SpaceUse, gc: Option<&GcStatus>) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(GcStatus { grace_ms: Some(grace_ms), oldest_ms: Some(oldest_ms), .. }) = gc {
+        let mut times =
+            vec![format_duration(grace_ms.saturating_sub(*oldest_ms)), format_duration(*grace_ms)];
+        times.dedup();
         lines.push(format!(
-            "deleted files are collected in {} to {}, unless a backup still needs them",
-            format_duration(grace_ms.saturating_sub(*oldest_ms)),
-            format_duration(*grace_ms)
+            "deleted files are collected in {}, unless a backup still needs them",
+            times.join(" to ")
         ));
     }
     if space.awaiting_collection_bytes + space.garbage_bytes > 0 {

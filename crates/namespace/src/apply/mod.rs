@@ -56,7 +56,7 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
         options: Default::default(),
         suggested_type: None,
         actor: Actor::System,
-        is_presigned: false,
+        is_link: false,
         operation: ObjectOperation::Put,
         counters: None,
         deferred_releases: Vec::new(),
@@ -168,6 +168,10 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
         Op::WithOptions { options, suggested_type, op } => {
             context.options = *options;
             context.suggested_type.clone_from(suggested_type);
+            dispatch(context, op)
+        }
+        Op::ThroughLink(op) => {
+            context.is_link = true;
             dispatch(context, op)
         }
         Op::AcrossTenants(op) => {

@@ -40,8 +40,8 @@ pub(crate) struct Context<'c, 'b> {
     pub suggested_type: Option<String>,
     /// For the change feed, which shortens a principal of the changed tree to [`Actor::Local`].
     pub actor: Actor,
-    /// Whether an S3 command comes from the holder of the actor's presigned URL.
-    pub is_presigned: bool,
+    /// Whether the command comes from the holder of a link that the caller created.
+    pub is_link: bool,
     /// The event of the objects that the command creates.
     pub operation: ObjectOperation,
     /// The counters as updated so far. Cached because one command may update them several times.

@@ -232,6 +232,8 @@ pub enum Op {
     },
     /// Like `RecordReads`, for the holders of links that the callers created.
     RecordLinkReads { tree: TenantId, reads: Vec<AuditedRead> },
+    /// A native command from the holder of a link that the caller created.
+    ThroughLink(Box<Op>),
 }
 
 /// What the gateway knows about a native command besides its action.
@@ -247,7 +249,10 @@ impl Op {
     pub fn inner(&self) -> &Self {
         match self {
             Self::Audited(audited) => audited.op.inner(),
-            Self::AcrossTenants(op) | Self::Detailed(_, op) | Self::WithOptions { op, .. } => op.inner(),
+            Self::AcrossTenants(op)
+            | Self::ThroughLink(op)
+            | Self::Detailed(_, op)
+            | Self::WithOptions { op, .. } => op.inner(),
             op => op,
         }
     }

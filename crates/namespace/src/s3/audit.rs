@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 use super::AGREEMENT_SINCE;
 use super::settings::action_for;
-use crate::access::audit::{attribute_to, new_event, record_bounded};
+use crate::access::audit::{attribute_to, describe_write, new_event, record_bounded};
 use crate::access::buckets::Bucket;
 use crate::command::Context;
 use crate::limits::{AUDIT_CROSS_TENANT_KEPT_MAX, AUDIT_DETAIL_BYTES_MAX, AUDIT_PERMISSIONS_KEPT_MAX};
@@ -58,7 +58,9 @@ pub(super) fn record(
         append(context, bucket, Action::ConfigureObject, key, detail, is_frequent)?;
     }
     match change.filter(|_| bucket.is_foreign()) {
-        Some(detail) => append(context, bucket, Action::Write, key, detail.to_owned(), true),
+        Some(detail) => {
+            append(context, bucket, Action::Write, key, describe_write(context, detail.to_owned()), true)
+        }
         None => Ok(()),
     }
 }

@@ -43,6 +43,8 @@ pub enum Actor {
     /// A user or key of the tree's tenant.
     Local(PrincipalId),
     Foreign(TenantId, PrincipalId),
+    /// The holder of this principal's presigned URL or public link.
+    Link(TenantId, PrincipalId),
 }
 
 /// A change in the terms of S3's event notifications.

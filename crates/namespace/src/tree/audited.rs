@@ -1,4 +1,4 @@
-//! The directories in which a tenant has its own reads, deletes and renames recorded (docs/design/access-control.md).
+//! The directories in which a tenant has its own reads, overwrites, deletes and renames recorded (docs/design/access-control.md).
 //!
 //! The setting follows a rename. Unlike other policies it outlasts its directory, or an editor could end it.
 
@@ -8,7 +8,7 @@ use hay_common::ids::TenantId;
 use hay_metadata::caller::Caller;
 use hay_metadata::undo::Address;
 
-use crate::access::audit::{self, new_event};
+use crate::access::audit::{self, describe_write, new_event};
 use crate::access::permissions::authorize_full;
 use crate::command::Context;
 use crate::contents::policy;
@@ -136,13 +136,11 @@ impl Auditor {
         let deletes_object = event.is_some_and(|event| {
             matches!(event.operation, ObjectOperation::Delete | ObjectOperation::DeleteMarkerCreated)
         });
+        // An older version that becomes current has no event.
+        let overwrites = event.is_some() && matches!(change, TreeChange::Put { created: false, .. });
         if !(deletes_object
-            || matches!(
-                change,
-                TreeChange::Removed { .. }
-                    | TreeChange::Renamed { .. }
-                    | TreeChange::Put { created: false, .. }
-            ))
+            || overwrites
+            || matches!(change, TreeChange::Removed { .. } | TreeChange::Renamed { .. }))
         {
             return Ok(());
         }
@@ -168,19 +166,20 @@ impl Auditor {
         }
         let principal = match self.actor {
             Some(Actor::Local(id)) => Some(id),
+            Some(Actor::Link(home, id)) if home == tenant => Some(id),
             // Callers from outside the tenant are recorded everywhere.
-            Some(Actor::Foreign(..) | Actor::Anonymous) => return Ok(()),
+            Some(Actor::Foreign(..) | Actor::Link(..) | Actor::Anonymous) => return Ok(()),
             _ => None,
         };
         let (object, detail) = match change.old_path() {
             Some(from) => (from, format!("renamed to {}", change.path())),
-            None if !deletes_object && change.file().is_some() => (change.path(), "stored".to_owned()),
+            None if overwrites && !deletes_object => (change.path(), "stored".to_owned()),
             None if self.actor == Some(Actor::Lifecycle) => {
                 (change.path(), "removed by a lifecycle rule".to_owned())
             }
             None => (change.path(), "removed".to_owned()),
         };
-        let detail = if context.is_presigned { format!("presigned URL: {detail}") } else { detail };
+        let detail = describe_write(context, detail);
         self.events.push(Event {
             principal,
             detail,

@@ -142,7 +142,7 @@ impl Core {
             // From now on, staged plaintext is checked against the encryption policy.
             self.staging.set_encrypting(true);
         }
-        let AddressedCommand { command, tree, details, options } = match addressed.command.action {
+        let AddressedCommand { command, tree, details, options, is_link } = match addressed.command.action {
             Action::PutStaged(_) => self.admit_staged(addressed).await?,
             _ => addressed,
         };
@@ -189,6 +189,8 @@ impl Core {
             Some(options) => Box::pin(self.with_options(options, op)).await?,
             None => op,
         };
+        let names_link = is_link && Box::pin(self.is_version_active(hay_namespace::audited::SINCE)).await?;
+        let op = if names_link { Op::ThroughLink(Box::new(op)) } else { op };
         let reply = self.propose(op).await?;
         if changes_encryption {
             // Set the flag again: the packer may have cleared it after reading the old encryption policy.
@@ -274,7 +276,13 @@ impl Core {
         let command = ClientCommand { token: caller.token, session, sequence, action };
         let details = Details { md5, connection: caller.connection };
         match self
-            .commit(AddressedCommand { command, tree: caller.tree, details, options: caller.options })
+            .commit(AddressedCommand {
+                command,
+                tree: caller.tree,
+                details,
+                options: caller.options,
+                is_link: caller.is_link,
+            })
             .await
         {
             Ok(answer) => Ok(BeginOutcome::Done(checked, answer)),

@@ -22,7 +22,7 @@ impl Core {
         addressed: AddressedCommand,
     ) -> Result<AddressedCommand, Failure> {
         let caller = addressed.caller();
-        let AddressedCommand { command, tree, details, options } = addressed;
+        let AddressedCommand { command, tree, details, options, is_link } = addressed;
         let ClientCommand { token, session, sequence, action } = command;
         let action = match action {
             Action::PutStaged(put) if put.data.length() > self.staging.bytes_max() => {
@@ -41,6 +41,7 @@ impl Core {
             self.admit(caller, put, (session, sequence)).await?;
         }
         Ok(AddressedCommand {
+            is_link,
             command: ClientCommand { token, session, sequence, action },
             tree,
             details,

@@ -220,7 +220,13 @@ async fn rejected_put_writes_no_bytes_to_the_log() {
     let command = ClientCommand { token: TOKEN, session, sequence: 2, action };
     filer
         .core
-        .commit(AddressedCommand { command, tree: None, details: Default::default(), options: None })
+        .commit(AddressedCommand {
+            command,
+            tree: None,
+            details: Default::default(),
+            options: None,
+            is_link: false,
+        })
         .await
         .unwrap();
 

@@ -177,6 +177,11 @@ pub fn record_reads(
     Ok(Reply::Progress { done, more: false })
 }
 
+/// Marks the detail of a write that came through a link. Readers of the log look for this prefix.
+pub fn describe_write(context: &Context<'_, '_>, detail: String) -> String {
+    if context.is_link { format!("presigned URL: {detail}") } else { detail }
+}
+
 /// Records a cross-tenant change to `tree`, based on the command and its reply.
 pub fn record_write(
     context: &mut Context<'_, '_>,
@@ -226,7 +231,7 @@ pub fn record_write(
         | ClientAction::RecordSession(_)
         | ClientAction::Sharing(_) => return Ok(()),
     };
-    let event = Event { detail, ..new_event(Action::Write, path.clone()) };
+    let event = Event { detail: describe_write(context, detail), ..new_event(Action::Write, path.clone()) };
     record_cross_tenant(context, command.token, tree, event).map(drop)
 }
 

@@ -33,7 +33,10 @@ pub(super) fn matches_query(query: &AuditQuery, row: &AuditRow) -> bool {
     let Ok(Record { event, .. }) = Record::decode(&row.chained.record) else { return true };
     query.principal.is_none_or(|id| event.principal == Some(id))
         && (event.object.starts_with(&query.prefix)
-            || Address::parse(&event.object).original.as_str().starts_with(&query.prefix))
+            || Address::parse(&event.object)
+                .original
+                .as_str()
+                .starts_with(query.prefix.trim_start_matches('/')))
 }
 
 /// Returns a page of the audit log.

@@ -88,7 +88,7 @@ pub fn attributed_saved(
     let mut actors = Vec::new();
     for key in sets {
         let actor = read::<SetRow>(rows, &key)?.and_then(|set| set.actor);
-        actors.push(actor.map(|actor| names.name(actor)).transpose()?);
+        actors.push(actor.map(|actor| names.name_for_people(actor)).transpose()?);
     }
     Ok((page, actors))
 }

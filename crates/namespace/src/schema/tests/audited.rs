@@ -21,4 +21,8 @@ fn golden_audited_directory_commands() {
     assert_eq!(hex(&postcard::to_allocvec(&change).unwrap()), format!("1310{T}02612f01"));
     let op = Op::RecordLinkReads { tree: tenant(), reads: Vec::new() };
     check_spaced(Proposal { wall_ms: 5, op }, &format!("01 05 2d 10{T} 00"));
+    check_spaced(
+        Proposal { wall_ms: 5, op: Op::ThroughLink(Box::new(Op::MarkGarbage { grace_ms: 1, max: 2 })) },
+        "01 05 2e 06 01 02",
+    );
 }

@@ -232,6 +232,7 @@ fn golden_changes() {
         (Actor::Anonymous, "02".to_owned()),
         (Actor::Local(principal), format!("0310{M}")),
         (Actor::Foreign(tenant(), principal), format!("0410{T}10{M}")),
+        (Actor::Link(tenant(), principal), format!("0510{T}10{M}")),
     ] {
         check(
             ChangeRow { actor: Some(actor), event, ..removed.clone() },

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{PrincipalId, TenantId};
+use hay_metadata::activity::link_holder;
 use hay_metadata::feed::{ActorKind, NamedActor};
 use hay_metadata::s3::{ANONYMOUS, ConditionKey, RequestContext, S3Write};
 
@@ -12,14 +13,18 @@ use crate::command::{Action, ClientCommand, Context};
 use crate::rows::{Rows, RowsError, read};
 use crate::schema::keys;
 use crate::schema::values::{Actor, ObjectOperation, TenantRow, TokenRow};
+use crate::tree::audited;
 
 /// Attributes the records of a command to its caller, which the command itself authenticates.
 pub(crate) fn attribute(context: &mut Context<'_, '_>, command: &ClientCommand) -> Result<(), RowsError> {
     let auth: Option<TokenRow> =
         if command.token == ANONYMOUS { None } else { context.read(&keys::token(&command.token))? };
-    context.actor = auth.map_or(Actor::Anonymous, |auth| Actor::Foreign(auth.tenant, auth.principal));
-    context.is_presigned =
-        matches!(&command.action, Action::S3(request) if request.context.has(&RequestContext::presigned()));
+    if let Action::S3(request) = &command.action {
+        context.is_link =
+            context.version >= audited::SINCE && request.context.has(&RequestContext::presigned());
+    }
+    let actor = if context.is_link { Actor::Link } else { Actor::Foreign };
+    context.actor = auth.map_or(Actor::Anonymous, |auth| actor(auth.tenant, auth.principal));
     context.operation = match &command.action {
         Action::S3(request) => match request.op {
             S3Write::Multipart(_) => ObjectOperation::CompleteMultipartUpload,
@@ -94,9 +99,19 @@ impl<'r> ActorNames<'r> {
             Actor::Lifecycle => unnamed(ActorKind::Lifecycle),
             Actor::Anonymous => unnamed(ActorKind::Anonymous),
             Actor::Local(id) => self.principal(self.tree, id)?,
-            Actor::Foreign(tenant, id) => self.principal(tenant, id)?,
+            Actor::Foreign(tenant, id) | Actor::Link(tenant, id) => self.principal(tenant, id)?,
         };
         self.known.insert(actor, named.clone());
+        Ok(named)
+    }
+
+    /// Like [`Self::name`], but tells a link's holder from its creator. The feed and its events name the creator,
+    /// because programs match that name.
+    pub(crate) fn name_for_people(&mut self, actor: Actor) -> Result<NamedActor, RowsError> {
+        let mut named = self.name(actor)?;
+        if matches!(actor, Actor::Link(..)) {
+            named.name = Some(link_holder(&named.to_string()));
+        }
         Ok(named)
     }
 

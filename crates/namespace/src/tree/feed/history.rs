@@ -130,7 +130,7 @@ pub fn history(
                     path: change.path().to_owned(),
                     from: change.old_path().map(str::to_owned),
                     size: change.file().map(|file| file.size),
-                    actor: row.actor.map(|actor| names.name(actor)).transpose()?,
+                    actor: row.actor.map(|actor| names.name_for_people(actor)).transpose()?,
                 });
             }
             let is_full = changes.len() >= query.limit || bytes >= LIST_PAGE_BYTES_MAX;
