@@ -260,6 +260,15 @@ def test_snapshot_avoids_no_exclusion_of_its_bucket(tenant, bucket, exclusion):
     assert readable(session(tenant, *statements), *paths) == paths[:2]
 
 
+def test_deny_with_not_resource_must_exempt_a_snapshot_and_its_bucket(tenant, bucket):
+    tenant.native("POST", "snapshots", json={"path": f"/{bucket}", "name": "v1"})
+    paths = [f"{bucket}_v1/in/a", f"{bucket}_v1/out/a"]
+    for exempt, expected in ([f"{bucket}/in/*", f"{bucket}_v1/*"], paths[:1]), ([f"{bucket}/*"], []):
+        resources = [f"arn:aws:s3:::{name}" for name in exempt]
+        others = {"Effect": "Deny", "Action": "s3:*", "NotResource": resources}
+        assert readable(session(tenant, allow("s3:*", "*"), others), *paths) == expected
+
+
 def test_bucket_policy_denies_a_session_but_does_not_widen_it(tenant, bucket):
     user, paths = tenant.new_user(), [f"{bucket}/in/a", f"{bucket}/out/a"]
     sessions = [session(key, allow("s3:*", f"{bucket}/in/*")) for key in (tenant, user)]

@@ -236,3 +236,12 @@ def test_links_lose_their_groups_in_an_unusual_renewal(store, issuer, change):
         del issuer.user_info["groups"]
     redeem(store, session["ticket"], expect=401 if change == "no claim" else 200)
     assert statuses(store, links) == {404}
+
+
+def test_a_renewal_that_no_rule_admits_recreates_no_user(store, issuer):
+    ticket = sign_in(store)["ticket"]
+    tenant = issuer.claims.pop("tenant")
+    del issuer.user_info["tenant"]
+    native(store, store.admin_token, "DELETE", f"users/staff:ann?tenant={tenant}")
+    redeem(store, ticket)
+    assert native(store, store.admin_token, "GET", f"users?tenant={tenant}").json()["users"] == []

@@ -103,6 +103,8 @@ pub enum MetadataQuery {
     AuditedDirectories,
     /// The stored bytes of the unreferenced copies that are in their grace period. The caller is ignored.
     QueuedBytes,
+    /// Like `TokenSignIn`, but creates no user.
+    ExistingSignIn(TokenSignIn),
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.

@@ -85,22 +85,10 @@ impl App {
         rule: Option<&OidcRule>,
         lifetime: Lifetime,
     ) -> Result<SignedIn, Failure> {
-        self.send_sign_in(token, rule.map(|rule| rule.apply(token)).transpose()?, lifetime).await
-    }
-
-    /// Takes the rule's groups from a user whom `token` no longer reaches, and so from that user's links.
-    pub(crate) async fn remove_groups(&self, token: &Verified, user: RuleMatch) -> Result<(), Failure> {
-        let _permit = self.admission.request_permit().await?;
-        self.send_sign_in(token, Some(user), Lifetime::Until(token.expires_ms)).await.map(drop)
-    }
-
-    async fn send_sign_in(
-        &self,
-        token: &Verified,
-        rule: Option<RuleMatch>,
-        lifetime: Lifetime,
-    ) -> Result<SignedIn, Failure> {
-        let sign_in = SignIn { identity: token.identity.clone(), rule };
+        let sign_in = SignIn {
+            identity: token.identity.clone(),
+            rule: rule.map(|rule| rule.apply(token)).transpose()?,
+        };
         let until_ms = match lifetime {
             Lifetime::Until(ms) => ms,
             // Rounded, so that the filer extends it only once a day.
@@ -127,6 +115,23 @@ impl App {
             }
             Err(failure) => Err(failure),
         }
+    }
+
+    /// Takes the rule's groups from a user whom `token` no longer reaches, and so from that user's links.
+    pub(crate) async fn remove_groups(&self, token: &Verified, user: RuleMatch) -> Result<(), Failure> {
+        let _permit = self.admission.request_permit().await?;
+        let sign_in = SignIn { identity: token.identity.clone(), rule: Some(user) };
+        let request = TokenSignIn {
+            sign_in,
+            issued_ms: token.issued_ms,
+            until_ms: token.expires_ms,
+            outlives_token: false,
+        };
+        self.deps
+            .filer
+            .query(Caller::from(&ANONYMOUS), &MetadataQuery::ExistingSignIn(request))
+            .await
+            .map(drop)
     }
 
     /// Verifies the caller's token with the filer. For requests that would otherwise make no filer call.

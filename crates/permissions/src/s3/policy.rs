@@ -177,14 +177,18 @@ pub(super) fn effect_of(
     let name = request.requester.user_name;
     let mut effect = None;
     for statement in statements {
-        let original =
-            original.as_ref().filter(|_| statement.effect == Effect::Deny || statement.resources.is_negated);
-        let is_named = |pattern: &Pattern| {
-            original.into_iter().chain([&resource]).any(|text| matcher.matches(pattern, text, name))
+        let selects =
+            |text: &str| statement.resources.selects(|pattern| matcher.matches(pattern, text, name));
+        let covers_resource = || match (&original, statement.effect) {
+            (Some(original), Effect::Deny) => selects(&resource) || selects(original),
+            (Some(original), Effect::Allow) if statement.resources.is_negated => {
+                selects(&resource) && selects(original)
+            }
+            _ => selects(&resource),
         };
         let applies = statement.names(&request.requester)
             && statement.actions.selects(|pattern| matcher.matches(pattern, &action, None))
-            && statement.resources.selects(is_named)
+            && covers_resource()
             && statement.conditions.iter().all(|condition| condition.holds(request, matcher));
         if matcher.is_exhausted() || (applies && statement.effect == Effect::Deny) {
             return Some(Effect::Deny);

@@ -84,6 +84,9 @@ impl Core {
             MetadataQuery::TokenSignIn(request) => {
                 self.token_sign_in(request).await.map(MetadataReply::SignIn)
             }
+            MetadataQuery::ExistingSignIn(request) => {
+                self.existing_sign_in(request).await.map(MetadataReply::SignIn)
+            }
             MetadataQuery::CheckSignIn { idle_ms_max } => {
                 let check = move |rows: &dyn Rows| check_sign_in(rows, &caller.token, idle_ms_max);
                 self.read_as(caller, Attempt::READ, Effort::Small, check)

@@ -91,6 +91,15 @@ impl Core {
         }
     }
 
+    pub(crate) async fn existing_sign_in(&self, request: TokenSignIn) -> Result<SignedIn, Failure> {
+        if let Found::Nothing { is_new_user: true, .. } =
+            self.find_sign_in(Request::Token(request.clone())).await?
+        {
+            return Err(Failure::new(ErrorCode::NotFound, "the rule has no user for this identity"));
+        }
+        self.token_sign_in(request).await
+    }
+
     async fn find_sign_in(&self, request: Request) -> Result<Found, Failure> {
         let caller = Caller::new(TokenHash(request.sign_in().identity.token_hash()), None);
         self.read_as(caller, Attempt::READ, Effort::Small, move |rows| sign_in::find(rows, &request)).await

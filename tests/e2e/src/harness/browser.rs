@@ -39,7 +39,8 @@ impl Driver {
     /// Starts ChromeDriver and returns its URL.
     fn start() -> (Self, String) {
         let started = Command::new("chromedriver")
-            .arg("--port=0")
+            // With port 0, it picks a port for IPv6 and exits if another test uses that port for IPv4.
+            .arg(format!("--port={}", super::ports::free_address().port()))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())

@@ -36,11 +36,17 @@ async fn race(seed: u64) {
     let mut acknowledged = BTreeSet::new();
     // Wipe at most one member, because no group survives the loss of a quorum's data.
     let mut may_wipe = true;
+    let mut groups_max = 2;
     for step in 0..12 {
         let n = below(3) as usize;
         match (cluster.slots[n].group.is_some(), below(6)) {
             (false, _) => cluster.start(n).await,
-            (true, 0) => cluster.kill(n).await,
+            (true, 0) => {
+                let had_group = !group_ids(&cluster).is_empty();
+                cluster.kill(n).await;
+                // An initiator reports its log before the first entry is written, so its group can vanish with it.
+                groups_max += usize::from(had_group && group_ids(&cluster).is_empty());
+            }
             (true, 1) if may_wipe => {
                 cluster.wipe(n).await;
                 may_wipe = false;
@@ -83,7 +89,7 @@ async fn race(seed: u64) {
             "seed {seed}: {acknowledged:?} of {applied_commands:?}"
         );
     }
-    assert!(all_group_ids.len() <= 2, "seed {seed}: {all_group_ids:?}");
+    assert!(all_group_ids.len() <= groups_max, "seed {seed}: {all_group_ids:?}");
     cluster.stop().await;
 }
 

@@ -110,7 +110,8 @@ impl<'r> ActorNames<'r> {
     pub(crate) fn name_for_people(&mut self, actor: Actor) -> Result<NamedActor, RowsError> {
         let mut named = self.name(actor)?;
         if matches!(actor, Actor::Link(..)) {
-            named.name = Some(link_holder(&named.to_string()));
+            let creator = named.name.take().or(named.principal.map(|id| id.to_string()));
+            named.name = Some(link_holder(creator.as_deref().unwrap_or("someone")));
         }
         Ok(named)
     }
