@@ -165,6 +165,8 @@ pub const BATCH_CONCURRENT_READS_MAX: usize = 8;
 
 /// The bytes of a shard that one call transfers.
 pub(crate) const SHARD_ROW_BYTES: usize = if cfg!(test) { 32 * KIB } else { MIB };
+/// Coded rows that may wait for their servers. Needles of 4 MiB complete this many rows at once.
+pub(crate) const SHARD_ROWS_QUEUED_MAX: usize = 4;
 /// An unfinished shard is synced at this interval, so that its last sync fits into one call.
 pub(crate) const SHARD_SYNC_BYTES: u64 = 32 * SHARD_ROW_BYTES as u64;
 /// How long after a start the masters wait for the first audits of the bucket. A bucket that has not answered by then

@@ -4,6 +4,7 @@
 //! - A *row* is the same range of every shard.
 //! - An *index server* holds a coded volume's stubs, which point into the shards, and serves its reads.
 
+mod check;
 mod client;
 mod encode;
 mod index;

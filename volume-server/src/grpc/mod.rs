@@ -101,8 +101,7 @@ impl Volume for VolumeServer {
     }
 
     async fn shard(&self, request: Request<v1::ShardRequest>) -> Result<Response<v1::ShardReply>, Status> {
-        let data = self.serve_shard(request.into_inner()).await.map_err(to_status)?;
-        Ok(Response::new(v1::ShardReply { data }))
+        self.serve_shard(request.into_inner()).await.map(Response::new).map_err(to_status)
     }
 
     async fn volume_status(

@@ -62,7 +62,7 @@ impl ReadRequest {
     }
 
     pub fn result(&self, needle: Needle) -> v1::ReadResult {
-        let crc32c = self.checksum.then(|| crc32c::crc32c(&needle.data));
+        let crc32c = self.checksum.then(|| hay_common::checksum::crc32c(&needle.data));
         v1::ReadResult { data: needle.data, codec: u32::from(needle.codec), crc32c, ..Default::default() }
     }
 }

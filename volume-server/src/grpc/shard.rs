@@ -12,7 +12,16 @@ use crate::peers::shard::decode_header;
 use crate::server::VolumeServer;
 
 impl VolumeServer {
-    pub(super) async fn serve_shard(&self, request: v1::ShardRequest) -> Result<Bytes, Failure> {
+    pub(super) async fn serve_shard(&self, request: v1::ShardRequest) -> Result<v1::ShardReply, Failure> {
+        let checksum_only = request.checksum_only;
+        let data = self.run_shard_operation(request).await?;
+        Ok(match checksum_only {
+            true => v1::ShardReply { data: Bytes::new(), crc32: Some(crc32fast::hash(&data)) },
+            false => v1::ShardReply { data, crc32: None },
+        })
+    }
+
+    async fn run_shard_operation(&self, request: v1::ShardRequest) -> Result<Bytes, Failure> {
         let id: ShardId = required("shard_request.id", request.id)?.try_into()?;
         let (shards, offset) = (&self.store.shards, request.offset);
         // A reconstruction widens its range to an alignment.

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use futures::future::try_join_all;
 use hay_common::error::Failure;
 use hay_common::ids::{Cookie, NeedleKey};
 use hay_common::tiers::{IndexSource, ShardCommand, StripeLayout};
-use hay_needle::erasure::CodedEntry;
 use tokio::sync::watch;
 
 use super::fill_progress::{FillError, FillProgress};
 use super::{Fill, Replication};
 use crate::erasure::{Coded, Encoding, StripeScan, rebuild, stub_needle};
 use crate::shutdown::stopping;
+use crate::store::AppendError;
 use crate::store::rules::{Rule, is_disabled};
 
 impl From<Failure> for FillError {
@@ -21,7 +22,7 @@ impl From<Failure> for FillError {
 }
 
 impl Replication {
-    fn coded<'a>(&'a self, fill: &'a Fill) -> Option<(&'a Coded, &'a StripeLayout, IndexSource)> {
+    fn coded<'a>(&'a self, fill: &'a Fill) -> Option<(&'a Arc<Coded>, &'a StripeLayout, IndexSource)> {
         let (layout, source) = fill.stripe.as_ref()?;
         Some((self.tiers.coded.as_ref()?, layout, *source))
     }
@@ -63,7 +64,9 @@ impl Replication {
                     "coding was interrupted, and starts again with new shards".to_owned(),
                 ));
             }
-            IndexSource::Encode => progress.encoding = Some(Box::new(Encoding::new(layout.clone()))),
+            IndexSource::Encode => {
+                progress.encoding = Some(Box::new(Encoding::start(coded.clone(), layout.clone())))
+            }
             IndexSource::Restore => {
                 let mut scan = StripeScan::start(&coded.client, layout).await?;
                 while let Some(entries) = scan.recover_row().await? {
@@ -79,7 +82,7 @@ impl Replication {
         Ok(source == IndexSource::Restore)
     }
 
-    /// Finishes the shards, and reads them back. They must hold exactly the needles of the index.
+    /// Finishes the shards, and has their servers read them back. They must hold the rows that were checked.
     pub(super) async fn finish_coding(
         &self,
         fill: &Fill,
@@ -88,20 +91,22 @@ impl Replication {
         let Some((coded, layout, _)) = self.coded(fill) else { return Ok(()) };
         coded.audit(fill.volume).await?;
         let Some(encoding) = progress.encoding.take() else { return Ok(()) };
-        encoding.finish(&coded.client, fill.class).await?;
+        let (_, needles) = self.store.version(fill.volume).ok_or(AppendError::NoVolume(fill.volume))?;
+        let checksums = encoding.finish(fill.class, needles).await?;
         if is_disabled(Rule::ShardsVerified) {
             return Ok(());
         }
-        let (mut scan, mut matching) = (StripeScan::start(&coded.client, layout).await?, 0);
-        while let Some(entries) = scan.verify_row().await? {
-            self.check_not_cancelled(fill.volume, fill.epoch)?;
-            for CodedEntry { key, cookie, stub } in entries {
-                matching += u64::from(coded.stub(fill.volume, key, cookie).await == Some(stub));
+        let reads = checksums.into_iter().enumerate().map(|(number, parts)| async move {
+            let shard = coded.client.shard(layout, number)?;
+            for (range, checksum) in parts {
+                self.check_not_cancelled(fill.volume, fill.epoch)?;
+                if shard.checksum(range).await? != checksum {
+                    return Err(FillError::Unverified(format!("shard {number} differs from the bytes sent")));
+                }
             }
-        }
-        if self.store.version(fill.volume).is_none_or(|(_, needles)| needles != matching) {
-            return Err(FillError::Unverified("the shards differ from the index".to_owned()));
-        }
+            Ok(())
+        });
+        try_join_all(reads).await?;
         tracing::info!(volume = %fill.volume, "shards verified");
         Ok(())
     }

@@ -480,7 +480,7 @@ impl Replication {
             (Some(cold), _) => {
                 cold.pack(progress.volume, progress.epoch, &mut progress.packer, needles, flush).await?
             }
-            (None, Some(encoding)) => encoding.add(&self.tiers.shard_client, needles).await?,
+            (None, Some(encoding)) => encoding.add(needles).await?,
             (None, None) => needles,
         };
         while !needles.is_empty() {

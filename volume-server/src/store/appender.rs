@@ -21,9 +21,7 @@ use super::housekeeping;
 use super::queue::{AppendResults, Control, NewNeedle, Submission, Work};
 use super::rules::{Rule, is_disabled};
 use super::volume::Volume;
-use crate::limits::{
-    ASYNC_SYNC_EVERY, DIRECT_BATCH_BYTES_MIN, DIRECT_BUFFER_BYTES, DIRECT_BUFFER_SLACK_BYTES,
-};
+use crate::limits::{ASYNC_SYNC_EVERY, DIRECT_BATCH_BYTES_MIN};
 
 /// Starts the appender of a writable volume.
 pub(crate) fn start(volume: Arc<Volume>) -> io::Result<()> {
@@ -299,21 +297,12 @@ impl Appender {
     /// and so does a batch whose callers do not wait for the disk, or for which too few buffers are idle.
     fn write(&self, builder: &BatchBuilder, is_synced: bool) -> io::Result<()> {
         let (volume, len) = (&self.volume, builder.end() - builder.start());
-        let mut buffers = Vec::new();
-        if is_synced && volume.class == SizeClass::Large && len >= DIRECT_BATCH_BYTES_MIN {
-            let mut idle = volume.shared.direct_buffers.lock();
-            if let Some(left) = idle.len().checked_sub((len as usize).div_ceil(DIRECT_BUFFER_BYTES)) {
-                buffers = idle.split_off(left);
-            }
+        let append =
+            |buffers: &mut [Vec<u8>]| volume.data.append_at(&builder.slices(), builder.start(), buffers);
+        match is_synced && volume.class == SizeClass::Large && len >= DIRECT_BATCH_BYTES_MIN {
+            true => volume.shared.with_direct_buffers(len as usize, append),
+            false => append(&mut []),
         }
-        for buffer in buffers.iter_mut().filter(|buffer| buffer.is_empty()) {
-            *buffer = vec![0; DIRECT_BUFFER_BYTES + DIRECT_BUFFER_SLACK_BYTES];
-        }
-        let written = volume.data.append_at(&builder.slices(), builder.start(), &mut buffers);
-        if !buffers.is_empty() {
-            volume.shared.direct_buffers.lock().append(&mut buffers);
-        }
-        written
     }
 
     fn write_synced(&mut self, builder: &BatchBuilder) -> Result<(), AppendError> {

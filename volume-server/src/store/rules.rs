@@ -70,7 +70,7 @@ pub(crate) enum Rule {
     StaleReleaseIgnored,
     /// New shards are read back before the full replicas may be deleted.
     ShardsVerified,
-    /// That check reconstructs data from each parity shard.
+    /// Data is reconstructed from each parity shard before a row is written.
     ParityVerified,
     /// A shard is finished only if its data matches the digest from the time of coding.
     ShardDigestCompared,

@@ -12,7 +12,7 @@ use hay_common::checksum::crc32c_append;
 use hay_common::disk::{DiskFile, OpenMode, is_full};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::tiers::{ShardId, ShardReport};
-use hay_needle::erasure::{SHARD_BLOCK_BYTES, ShardHeader, encode_blocks, file_range};
+use hay_needle::erasure::{SHARD_BLOCK_BYTES, SHARD_HEADER_BYTES, ShardHeader, encode_blocks};
 use metrics::{Counter, counter};
 use parking_lot::{Mutex, RwLock};
 
@@ -71,6 +71,24 @@ struct Writer {
     generation: u64,
     length: u64,
     crc: u32,
+    file_bytes: u64,
+    /// The bytes after `file_bytes`, which have not been written yet. At first, zeros in place of the header.
+    tail: Vec<u8>,
+}
+
+impl Writer {
+    /// Appends with direct I/O where possible. A partial disk block is held back, because it would go through the
+    /// page cache, be allocated later than its neighbours, and fragment the file.
+    fn append(&mut self, shared: &Shared, stored: &[u8]) -> io::Result<()> {
+        let excess = (self.tail.len() + stored.len()) % SHARD_BLOCK_BYTES;
+        let (body, tail) = stored.split_at(stored.len().saturating_sub(excess));
+        let parts = [IoSlice::new(&self.tail), IoSlice::new(body)];
+        let bytes = self.tail.len() + body.len();
+        shared.with_direct_buffers(bytes, |buffers| self.file.append_at(&parts, self.file_bytes, buffers))?;
+        self.file_bytes += bytes as u64;
+        self.tail = tail.to_vec();
+        Ok(())
+    }
 }
 
 pub(crate) struct Shards {
@@ -259,7 +277,7 @@ impl Shards {
         space.subtract(stored.len() as u64);
         (writer.length, writer.crc) = (offset + data.len() as u64, crc32c_append(writer.crc, data));
         if !stored.is_empty() {
-            writer.file.write_all_at(&[IoSlice::new(&stored)], file_range(&(offset..offset)).start)?;
+            writer.append(&self.shared, &stored)?;
         }
         if writer.length / SHARD_SYNC_BYTES > offset / SHARD_SYNC_BYTES {
             writer.file.sync_data()?;
@@ -277,7 +295,7 @@ impl Shards {
         self.remove(self.temporary_path(id))?;
         let file = self.shared.disk.open(&self.temporary_path(id), OpenMode::CreateNew)?;
         tracing::info!(volume = %id.volume, shard = id.number, "shard created");
-        Ok(Writer { file, generation, length: 0, crc: 0 })
+        Ok(Writer { file, generation, length: 0, crc: 0, file_bytes: 0, tail: vec![0; SHARD_HEADER_BYTES] })
     }
 
     /// Whether there is a finished shard of this generation or a later one.
@@ -289,6 +307,9 @@ impl Shards {
     pub fn write_header(&self, header: &ShardHeader) -> io::Result<()> {
         let mut writers = self.writers.lock();
         let writer = take_writer(&mut writers, header)?;
+        if !writer.tail.is_empty() {
+            writer.file.write_all_at(&[IoSlice::new(&writer.tail)], writer.file_bytes)?;
+        }
         writer.file.write_all_at(&[IoSlice::new(&header.encode())], 0)?;
         writer.file.sync_data()?;
         writers.insert(header.id, writer);

@@ -28,7 +28,10 @@ use super::rules::{Rule, is_disabled};
 use super::space::FreeSpace;
 use super::tombstones::Journal;
 use super::zero::Preallocator;
-use crate::limits::{BLOCKING_READS_MAX, DIRECT_BUFFERS_MAX, READ_PART_BUFFERS_POOLED, READ_PART_BYTES};
+use crate::limits::{
+    BLOCKING_READS_MAX, DIRECT_BUFFER_BYTES, DIRECT_BUFFER_SLACK_BYTES, DIRECT_BUFFERS_MAX,
+    READ_PART_BUFFERS_POOLED, READ_PART_BYTES,
+};
 
 /// State shared by all volumes of a store.
 pub(crate) struct Shared {
@@ -61,6 +64,21 @@ impl Shared {
         let direct_buffers = Mutex::new(vec![Vec::new(); DIRECT_BUFFERS_MAX]);
         let metrics = StoreMetrics::new();
         Self { config, disk, clock, space, polls, reads, buffers, direct_buffers, metrics, index_db }
+    }
+
+    /// Lends `append` the buffers for a direct write of `bytes`, or none if too few are idle.
+    pub fn with_direct_buffers<T>(&self, bytes: usize, append: impl FnOnce(&mut [Vec<u8>]) -> T) -> T {
+        let mut buffers = {
+            let mut idle = self.direct_buffers.lock();
+            let left = idle.len().checked_sub(bytes.div_ceil(DIRECT_BUFFER_BYTES));
+            left.map_or_else(Vec::new, |left| idle.split_off(left))
+        };
+        for buffer in buffers.iter_mut().filter(|buffer| buffer.is_empty()) {
+            *buffer = vec![0; DIRECT_BUFFER_BYTES + DIRECT_BUFFER_SLACK_BYTES];
+        }
+        let result = append(&mut buffers);
+        self.direct_buffers.lock().append(&mut buffers);
+        result
     }
 }
 

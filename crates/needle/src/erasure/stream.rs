@@ -5,7 +5,7 @@
 //! | 1 | codec | length | key | cookie | CRC32C of the data | data |   …   zeros to the end of the block
 //! ```
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use hay_common::checksum::crc32c_append;
 use hay_common::ids::{Cookie, NeedleKey};
 use hay_common::limits::NEEDLE_BYTES_MAX;
@@ -110,45 +110,66 @@ impl StripeEncoder {
 /// Finds the needles in a data shard that is read from its start.
 pub struct StreamParser {
     id: ShardId,
-    /// The bytes from `offset` on, which hold less than one needle between calls.
-    pending: BytesMut,
+    /// The position of the needle that is being read. The other fields cover its bytes so far.
     offset: u64,
+    prefix: Vec<u8>,
+    checksums: BlockChecksums,
+    data: Vec<u8>,
 }
 
 impl StreamParser {
     pub fn new(id: ShardId) -> Self {
-        Self { id, pending: BytesMut::new(), offset: 0 }
+        Self { id, offset: 0, prefix: Vec::new(), checksums: BlockChecksums::default(), data: Vec::new() }
     }
 
-    /// Returns the needles that `bytes` completes, or `None` if the stream is invalid.
+    /// Returns the needles that `bytes` completes, or `None` if the stream is invalid. It copies no data.
     pub fn feed(&mut self, bytes: &[u8]) -> Option<Vec<CodedEntry>> {
-        Some(self.feed_with_data(bytes)?.into_iter().map(|(entry, _)| entry).collect())
+        Some(self.parse(bytes, false)?.into_iter().map(|(entry, _)| entry).collect())
     }
 
-    /// Like `feed`, but also returns each needle's data.
+    /// Like `feed`, but also returns each needle's data. A stream must use only one of the two methods.
     pub fn feed_with_data(&mut self, bytes: &[u8]) -> Option<Vec<(CodedEntry, Bytes)>> {
-        self.pending.extend_from_slice(bytes);
+        self.parse(bytes, true)
+    }
+
+    fn parse(&mut self, mut bytes: &[u8], keeps_data: bool) -> Option<Vec<(CodedEntry, Bytes)>> {
         let mut entries = Vec::new();
-        while let Some(rest) = self.pending.strip_prefix(&[MARKER]) {
-            if self.pending.len() < PREFIX_BYTES {
+        loop {
+            self.prefix.extend_from_slice(take_up_to(&mut bytes, PREFIX_BYTES - self.prefix.len()));
+            let Some(rest) = self.prefix.strip_prefix(&[MARKER]) else {
+                // The first zeros stay in `prefix`, so that nothing can follow the padding.
+                return (all_zero(&self.prefix) && all_zero(bytes)).then_some(entries);
+            };
+            if self.prefix.len() < PREFIX_BYTES {
                 return Some(entries);
             }
             let mut fields = FieldReader(rest);
             let (codec, length) =
                 (fields.u8()?, fields.u32().filter(|length| *length as usize <= NEEDLE_BYTES_MAX)?);
             let (key, cookie, crc) = (NeedleKey(fields.u128_be()?), Cookie(fields.u32()?), fields.u32()?);
-            let Some(data) = fields.bytes(length as usize) else { return Some(entries) };
-            let checksums =
-                Some(BlockChecksums::of([data])).filter(|sums| sums.total() == crc)?.blocks().collect();
+            let data = take_up_to(&mut bytes, length as usize - self.checksums.len());
+            self.checksums.add(data);
+            if keeps_data {
+                self.data.extend_from_slice(data);
+            }
+            if self.checksums.len() < length as usize {
+                return Some(entries);
+            }
+            if self.checksums.total() != crc {
+                return None;
+            }
+            let checksums = std::mem::take(&mut self.checksums).blocks().collect();
             let (stripe, shard, offset) = (self.id.stripe, self.id.number, self.offset + PREFIX_BYTES as u64);
             let stub = CodedStub { codec, length, stripe, shard, offset, checksums };
             self.offset = offset + u64::from(length);
-            self.pending.advance(PREFIX_BYTES);
-            entries.push((CodedEntry { key, cookie, stub }, self.pending.split_to(length as usize).freeze()));
+            self.prefix.clear();
+            entries.push((CodedEntry { key, cookie, stub }, std::mem::take(&mut self.data).into()));
         }
-        let is_padding = all_zero(&self.pending);
-        // One zero stays, so that nothing can follow the padding.
-        self.pending.truncate(1);
-        is_padding.then_some(entries)
     }
+}
+
+fn take_up_to<'a>(bytes: &mut &'a [u8], count: usize) -> &'a [u8] {
+    let (taken, rest) = bytes.split_at(count.min(bytes.len()));
+    *bytes = rest;
+    taken
 }

@@ -82,6 +82,22 @@ fn shards_describe_their_needles() {
 }
 
 #[test]
+fn parser_joins_data_from_parts_and_rejects_a_needle_after_padding() {
+    let (entries, shards, _) = stripe(4, 2);
+    let with_data =
+        |entry: &CodedEntry| (entry.clone(), data(entry.key.0 as usize, entry.stub.length as usize));
+    let expected: Vec<_> = entries.iter().filter(|entry| entry.stub.shard == 1).map(with_data).collect();
+    for part_bytes in [1, 30, 4_096, usize::MAX] {
+        let mut parser = StreamParser::new(ID);
+        let found: Vec<_> =
+            shards[1].chunks(part_bytes).flat_map(|part| parser.feed_with_data(part).unwrap()).collect();
+        assert!(found == expected, "parts of {part_bytes} bytes");
+        assert_eq!(parser.feed_with_data(&[0]), Some(Vec::new()));
+        assert_eq!(parser.feed_with_data(&shards[1]), None);
+    }
+}
+
+#[test]
 fn headers_and_stubs_round_trip_and_reject_truncation() {
     let (entries, _, header) = stripe(4, 2);
     let (bytes, stub) = (header.encode(), entries[3].stub.encode());

@@ -1,6 +1,7 @@
 //! Codes a volume on simulated disks. The tests act as the masters.
 
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hay_common::tiers::{CODED_LABEL, Heat, IndexSource, MoveOptions, Scheme, StripeId, StripeLayout};
@@ -9,6 +10,7 @@ use hay_simulated_disk::{Choices, CrashKind, SimulatedDisk};
 
 use super::super::Fill;
 use super::*;
+use crate::erasure::{Encoding, StripeScan};
 use crate::store::NewNeedle;
 use crate::store::rules::{Rule, disable_rule};
 
@@ -115,6 +117,10 @@ impl Cluster {
     async fn encode(&mut self) -> Result<(), String> {
         self.layout.stripe.0 += 1;
         self.fill(Some(SOURCE), INDEX, Some(IndexSource::Encode)).await
+    }
+
+    fn start_encoding(&self) -> Encoding {
+        Encoding::start(self.server(INDEX).tiers.coded.clone().unwrap(), self.layout.clone())
     }
 
     async fn rebuild(&self, number: usize, target: usize, generation: u64) -> Result<(), Failure> {
@@ -252,25 +258,56 @@ async fn index_is_restored_and_volume_is_decoded_from_parity_alone() {
     assert_eq!(cluster.read_all(SPARE, &[]).await, Err(ErrorCode::NotFound));
 }
 
-/// The link changes the last parity shard without changing its checksums, as a faulty encoder would.
 #[tokio::test(start_paused = true)]
-async fn wrong_parity_is_refused_and_never_served() {
-    for planted in [None, Some(Rule::ShardsVerified), Some(Rule::ParityVerified)] {
-        disable_rule(planted);
+async fn shards_are_verified_on_their_servers_unless_those_are_older() {
+    for is_older in [false, true] {
         let mut cluster = Cluster::new(1).await;
-        cluster.links.set(INDEX, 3, LinkFault::AltersShard);
-        let encoded = cluster.encode().await;
-        if planted.is_none() {
-            assert!(encoded.unwrap_err().contains("parity shard 3 does not match"));
-            continue;
+        cluster.links.has_older_servers.store(is_older, Ordering::Relaxed);
+        for n in 0..4 {
+            cluster.links.set(INDEX, n, LinkFault::AltersShard);
+            assert!(cluster.encode().await.unwrap_err().contains(&format!("shard {n} differs")));
+            cluster.links.heal();
         }
-        assert_eq!(encoded, Ok(()), "only {planted:?} stands in the way");
-        assert_eq!(cluster.read_all(INDEX, &[0, 2]).await, Err(ErrorCode::Unavailable));
-        [0, 2].into_iter().for_each(|n| cluster.links.set_server(n, None));
-        assert!(cluster.rebuild(0, SPARE, 1).await.unwrap_err().message.contains("digest"));
-        disable_rule(Some(Rule::ShardDigestCompared));
-        assert_eq!(cluster.rebuild(0, SPARE, 2).await, Ok(()), "only the digest stands in the way");
+        assert_eq!(cluster.encode().await, Ok(()));
+        assert_eq!(cluster.links.shard_reply_bytes.load(Ordering::Relaxed) > 0, is_older);
+        assert_eq!(cluster.read_all(INDEX, &[0, 1]).await, Ok(()));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn row_with_wrong_parity_is_refused() {
+    let cluster = Cluster::new(1).await;
+    let row = || (0, [0, 0, 0, 1].map(|byte| Bytes::from(vec![byte; 4_096])).to_vec());
+    let failure = cluster.start_encoding().write_row(row()).await.unwrap_err();
+    assert!(failure.message.contains("parity shard 3 does not match"));
+    disable_rule(Some(Rule::ParityVerified));
+    assert_eq!(cluster.start_encoding().write_row(row()).await, Ok(()), "only the parity stands in the way");
+}
+
+#[tokio::test(start_paused = true)]
+async fn needle_without_a_matching_stub_is_refused() {
+    let cluster = Cluster::coded(1).await;
+    let mut encoding = cluster.start_encoding();
+    let other = NewNeedle::new(FIRST_EPOCH, NeedleKey(0), COOKIE, 0, vec![data(0, 2)], None).unwrap();
+    encoding.add(vec![other]).await.unwrap();
+    let failure = encoding.finish(SizeClass::Small, 1).await.unwrap_err();
+    assert!(failure.message.contains("differ from the index"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn wrong_parity_on_disk_is_found_by_a_scan_and_never_served() {
+    disable_rule(Some(Rule::ShardsVerified));
+    let mut cluster = Cluster::new(1).await;
+    cluster.links.set(INDEX, 3, LinkFault::AltersShard);
+    assert_eq!(cluster.encode().await, Ok(()), "only reading back stands in the way");
+    let client = cluster.server(INDEX).tiers.shard_client.clone();
+    let mut scan = StripeScan::start(&client, &cluster.layout).await.unwrap();
+    assert!(scan.verify_row().await.unwrap_err().message.contains("parity shard 3 does not match"));
+    assert_eq!(cluster.read_all(INDEX, &[0, 2]).await, Err(ErrorCode::Unavailable));
+    [0, 2].into_iter().for_each(|n| cluster.links.set_server(n, None));
+    assert!(cluster.rebuild(0, SPARE, 1).await.unwrap_err().message.contains("digest"));
+    disable_rule(Some(Rule::ShardDigestCompared));
+    assert_eq!(cluster.rebuild(0, SPARE, 2).await, Ok(()), "only the digest stands in the way");
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use hay_client::Peers;
@@ -35,6 +35,10 @@ pub(super) struct Links {
     faults: Mutex<HashMap<(usize, usize), LinkFault>>,
     /// The total number of replication batches sent.
     pub batches: AtomicUsize,
+    /// Servers ignore `checksum_only`, as an older release does.
+    pub has_older_servers: AtomicBool,
+    /// The total length of the data in replies about shards.
+    pub shard_reply_bytes: AtomicUsize,
     /// The number of replication batches per receiver.
     sent: Mutex<Vec<usize>>,
 }
@@ -46,6 +50,8 @@ impl Links {
             cores: Mutex::new(vec![None; count]),
             faults: Mutex::default(),
             batches: AtomicUsize::new(0),
+            has_older_servers: AtomicBool::new(false),
+            shard_reply_bytes: AtomicUsize::new(0),
             sent: Mutex::new(vec![0; count]),
         })
     }
@@ -164,7 +170,10 @@ impl Volume for Link {
             let mask = [0xf1, 0x76, 0xec, 0x05, 0x01].into_iter().chain(std::iter::repeat(0));
             *data = data.iter().zip(mask).map(|(byte, mask)| byte ^ mask).collect();
         }
-        self.deliver(|server_core| async move { server_core.shard(request).await }).await
+        request.get_mut().checksum_only &= !self.links.has_older_servers.load(Ordering::Relaxed);
+        let reply = self.deliver(|server_core| async move { server_core.shard(request).await }).await?;
+        self.links.shard_reply_bytes.fetch_add(reply.get_ref().data.len(), Ordering::Relaxed);
+        Ok(reply)
     }
 
     async fn delete_batch(&self, request: Request<v1::DeleteBatchRequest>) -> Reply<v1::DeleteBatchReply> {
