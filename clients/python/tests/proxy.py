@@ -1,4 +1,4 @@
-"""A reverse proxy on loopback that records requests and damages the real server's responses."""
+"""A reverse proxy on loopback that records requests, counts their bytes and damages the real server's responses."""
 
 import math
 import re
@@ -11,6 +11,9 @@ from haystore.filesystem import HayFileSystem
 
 
 class Proxy(ThreadingHTTPServer):
+    # A connection beyond the backlog would wait for a second.
+    request_queue_size = 32
+
     def __init__(self, upstream, token):
         super().__init__(("127.0.0.1", 0), Handler)
         self.upstream = upstream.removeprefix("http://")
@@ -27,6 +30,8 @@ class Proxy(ThreadingHTTPServer):
     def inject(self, fault, pattern="", times=math.inf):
         """Applies a fault to requests whose "METHOD PATH RANGE" matches, and clears the record of requests."""
         self.fault, self.pattern, self.times, self.requests = fault, pattern, times, []
+        # The sizes of the bodies, in both directions.
+        self.sizes = []
 
     def count(self, pattern):
         return sum(bool(re.search(pattern, request)) for request in self.requests)
@@ -40,14 +45,18 @@ class Handler(BaseHTTPRequestHandler):
         if proxy.times and re.search(proxy.pattern, request):
             fault, proxy.times = proxy.fault, proxy.times - 1
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if callable(fault):
+            fault()
         if fault == "refuse":
             self.send_error(502)
             return
         with closing(HTTPConnection(proxy.upstream)) as upstream:
             body = flip(body) if fault == "corrupt request" else body
-            upstream.request(self.command, self.path, body, dict(self.headers))
+            path = "/api/nfs/unknown" if fault == "unknown route" else self.path
+            upstream.request(self.command, path, body, dict(self.headers))
             response = upstream.getresponse()
             data = response.read()
+        proxy.sizes.append(len(body) + len(data))
         if fault == "lose response":
             return
         # Without a length, the end of the connection looks like the end of the body.

@@ -4,7 +4,7 @@ import io
 import json
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
 from . import errors
 from ._download import corrupt, read_verified
@@ -18,14 +18,38 @@ BUFFER_BYTES = 256 << 10
 Result = bytes | errors.HaystoreError
 
 
+class SmallFile(NamedTuple):
+    data: bytes
+    # None if the gateway is too old to report it.
+    metadata: dict[str, str] | None
+
+
+# None stands for a file that needs its own request.
+Record = SmallFile | errors.HaystoreError | None
+
+
 def read_many(http: Transport, paths: Iterable[str]) -> Iterator[tuple[str, Result]]:
+    for path, record in read_records(http, paths):
+        if isinstance(record, SmallFile):
+            yield path, record.data
+        else:
+            yield path, record or _read_one(http, path)
+
+
+def read_records(http: Transport, paths: Iterable[str]) -> Iterator[tuple[str, Record]]:
     remaining = iter(paths)
     while batch := list(islice(remaining, PATHS_MAX)):
-        for path, result in zip(batch, _read_batch(http, batch), strict=True):
-            yield path, _read_one(http, path) if result is None else result
+        yield from zip(batch, _read_batch(http, batch), strict=True)
 
 
-def _is_outage(error: errors.HaystoreError) -> bool:
+def file_error(path: str, record: Any, request_id: str | None) -> errors.ApiError:
+    message = record["error"]["message"]
+    if f'"{path.removeprefix("/")}"' not in message:
+        message = f"{path}: {message}"
+    return errors.ApiError.from_code(record["error"]["code"], message, record["status"], request_id)
+
+
+def is_outage(error: errors.HaystoreError) -> bool:
     """An outage says nothing about a file, so the file must not be omitted silently."""
     return is_transient(error) or isinstance(error, errors.Unauthenticated | errors.KeyUnavailable)
 
@@ -34,13 +58,13 @@ def _read_one(http: Transport, path: str) -> Result:
     try:
         return b"".join(read_verified(http, path))
     except errors.HaystoreError as error:
-        if _is_outage(error):
+        if is_outage(error):
             raise
         return error
 
 
-def _read_batch(http: Transport, paths: list[str]) -> Iterator[Result | None]:
-    """Yields None for a file that needs its own request. A broken response resumes at the first unread file."""
+def _read_batch(http: Transport, paths: list[str]) -> Iterator[Record]:
+    """A broken response resumes at the first unread file."""
     done = failures = 0
     while done < len(paths):
         body = json.dumps({"paths": paths[done:]}, ensure_ascii=False).encode()
@@ -65,7 +89,7 @@ def _read_batch(http: Transport, paths: list[str]) -> Iterator[Result | None]:
             http.back_off(error, failures)
 
 
-def _read_record(reader: io.BufferedIOBase, path: str, request_id: str | None) -> Result | None:
+def _read_record(reader: io.BufferedIOBase, path: str, request_id: str | None) -> Record:
     line = reader.readline(LINE_BYTES_MAX)
     if not line.endswith(b"\n"):
         raise _truncated(path)
@@ -78,25 +102,24 @@ def _read_record(reader: io.BufferedIOBase, path: str, request_id: str | None) -
             raise _truncated(path)
         if record["status"] == 200:
             return _verified(path, data, record["file"])
-        code, message = record["error"]["code"], record["error"]["message"]
+        error = file_error(path, record, request_id)
     except (ValueError, KeyError, TypeError) as cause:
         raise errors.InvalidResponse(
             f"{path}: its record in the batch is malformed; check any proxy"
         ) from cause
-    if f'"{path.removeprefix("/")}"' not in message:
-        message = f"{path}: {message}"
-    error = errors.ApiError.from_code(code, message, record["status"], request_id)
-    if isinstance(error, errors.TooLarge) or _is_outage(error):
+    if isinstance(error, errors.TooLarge) or is_outage(error):
         return None
     return error
 
 
-def _verified(path: str, data: bytes, file: Any) -> Result:
+def _verified(path: str, data: bytes, file: Any) -> Record:
     chunks, offset = [], 0
     for chunk in file["chunks"]:
         chunks.append(Chunk.of(data[offset : offset + chunk["size"]]))
         offset += chunk["size"]
-    return data if offset == len(data) and etag_of(chunks) == file["etag"] else corrupt(path)
+    if offset != len(data) or etag_of(chunks) != file["etag"]:
+        return corrupt(path)
+    return SmallFile(data, file.get("metadata"))
 
 
 def _truncated(path: str) -> errors.ConnectionFailed:

@@ -4,25 +4,44 @@ import os
 import secrets
 import shutil
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from email.utils import parsedate_to_datetime
 from hashlib import sha256
 from pathlib import Path
 from threading import Lock
+from typing import NamedTuple
 from urllib.parse import unquote
+from zlib import crc32
 
 from urllib3 import BaseHTTPResponse
 
 from . import errors
 from ._config import LocalPath
 from ._http import Transport, encode_path, file_route, header, is_transient
+from ._local import LocalFile
 from ._manifest import CHUNK_BYTES, CHUNKS_IN_FLIGHT, Chunk, etag_of
+from ._matcher import ANCHOR_BYTES, ANCHORS_PER_FETCH, Match, Matcher
 from ._threads import submit
 from .models import Stat
 
 METADATA_PREFIX = "x-haystore-meta-"
+
+
+class ChunkList(NamedTuple):
+    """One version of a stored file. `is_reusable` says whether it can be the base of an upload."""
+
+    path: str
+    etag: str
+    chunks: list[Chunk]
+    is_reusable: bool
+    wants_md5: bool
+
+
+class Piece(NamedTuple):
+    data: bytes
+    is_reused: bool = False
 
 
 def stat(http: Transport, path: str) -> Stat:
@@ -83,11 +102,25 @@ def read_verified(http: Transport, path: str, if_match: str | None = None) -> It
     etag, data = http.retry(attempt)
     if data is None:
         with _pinned(path):
-            yield from _read_chunks(http, path, etag)
+            yield from (piece.data for piece in _read_chunks(http, list_chunks(http, path, etag)))
     elif etag_of([Chunk.of(data)]) == etag:
         yield data
     else:
         raise corrupt(path)
+
+
+def read_changed(http: Transport, path: str, base: LocalPath) -> Iterator[Piece]:
+    """Like `read_verified`, but takes the chunks that the local file `base` has from there."""
+    with ExitStack() as stack:
+        file = None
+        with suppress(OSError):
+            if os.path.isfile(base) and os.path.getsize(base) >= CHUNK_BYTES:
+                file = LocalFile(stack.enter_context(open(base, "rb")))
+        if file is None:
+            yield from map(Piece, read_verified(http, path))
+            return
+        with _pinned(path):
+            yield from _read_chunks(http, list_chunks(http, path), file)
 
 
 class RangeReader:
@@ -118,7 +151,7 @@ class RangeReader:
 
     def _verify(self, data: memoryview) -> None:
         if self._hashed_end == 0:
-            self._unverified = deque(_list_chunks(self._http, self._path, self._etag))
+            self._unverified = deque(list_chunks(self._http, self._path, self._etag).chunks)
         while data and self._unverified:
             chunk_end = self._chunk_start + self._unverified[0].size
             part = data[: chunk_end - self._hashed_end]
@@ -170,30 +203,55 @@ def save(pieces: Iterable[bytes], local_path: LocalPath) -> None:
         partial.unlink(missing_ok=True)
 
 
-def _list_chunks(http: Transport, path: str, etag: str) -> list[Chunk]:
+def list_chunks(http: Transport, path: str, etag: str | None = None) -> ChunkList:
+    """Returns the verified chunks of the version `etag`, by default the current one."""
     chunks: list[Chunk] = []
     for page in http.pages(f"chunks/{encode_path(path)}"):
+        etag = etag or page["etag"]
         if page["etag"] != etag:
             raise errors.PreconditionFailed(path)
         chunks += (Chunk(bytes.fromhex(chunk["hash"]), chunk["size"]) for chunk in page["chunks"])
     if etag_of(chunks) != etag:
         raise corrupt(path)
-    return chunks
+    return ChunkList(path, page["etag"], chunks, page.get("reusable", False), page.get("wants_md5", False))
 
 
-def _read_chunks(http: Transport, path: str, etag: str) -> Iterator[bytes]:
-    def fetch(start: int, end: int, expected: list[Chunk]) -> bytes:
-        data = read_range(http, path, start, end, etag)
+def find_chunks(http: Transport, stored: ChunkList, file: LocalFile) -> dict[int, Match]:
+    """Returns where `file` has each chunk, by its number. The search ends if either side cannot be read."""
+
+    def read_anchor(start: int) -> bytes:
+        return read_range(http, stored.path, start, start + ANCHOR_BYTES, stored.etag)
+
+    def read_anchors(starts: list[int]) -> list[bytes]:
+        reads = [submit(threads, read_anchor, start) for start in starts]
+        return [read.result() for read in reads]
+
+    matcher = Matcher(stored.chunks, file.size, file.read_at, read_anchors)
+    with suppress(OSError), ThreadPoolExecutor(ANCHORS_PER_FETCH) as threads:
+        matcher.find()
+    return matcher.matches
+
+
+def _read_chunks(http: Transport, stored: ChunkList, base: LocalFile | None = None) -> Iterator[Piece]:
+    matches = find_chunks(http, stored, base) if base else {}
+
+    def fetch(start: int, end: int, numbers: slice) -> Piece:
+        if base and (match := matches.get(numbers.start)):
+            with suppress(OSError):
+                data = base.read_at(match.offset, end - start)
+                if len(data) == end - start and crc32(data) == match.checksum:
+                    return Piece(data, is_reused=True)
+        data = read_range(http, stored.path, start, end, stored.etag)
         rest = memoryview(data)
-        for chunk in expected:
+        for chunk in stored.chunks[numbers]:
             if Chunk.of(rest[: chunk.size]) != chunk:
-                raise corrupt(path)
+                raise corrupt(stored.path)
             rest = rest[chunk.size :]
-        return data[: end - start]
+        return Piece(data[: end - start])
 
     with ThreadPoolExecutor(CHUNKS_IN_FLIGHT) as threads:
-        pending: deque[Future[bytes]] = deque()
-        for span in _spans(_list_chunks(http, path, etag)):
+        pending: deque[Future[Piece]] = deque()
+        for span in _spans(stored.chunks, matches):
             if len(pending) == CHUNKS_IN_FLIGHT:
                 yield pending.popleft().result()
             pending.append(submit(threads, fetch, *span))
@@ -201,12 +259,13 @@ def _read_chunks(http: Transport, path: str, etag: str) -> Iterator[bytes]:
             yield pending.popleft().result()
 
 
-def _spans(chunks: list[Chunk]) -> Iterator[tuple[int, int, list[Chunk]]]:
-    """Groups chunks into ranges, so that a file with small chunks does not take a request for each."""
+def _spans(chunks: list[Chunk], reused: Container[int]) -> Iterator[tuple[int, int, slice]]:
+    """Groups chunks into ranges, so that small chunks do not take a request each. A reused one stays alone."""
     first = start = end = 0
     for index, chunk in enumerate(chunks):
-        if end > start and end + chunk.size - start > CHUNK_BYTES:
-            yield start, end, chunks[first:index]
+        if end > start and (end + chunk.size - start > CHUNK_BYTES or first in reused or index in reused):
+            yield start, end, slice(first, index)
             first, start = index, end
         end += chunk.size
-    yield start, end, chunks[first:]
+    if end > start:
+        yield start, end, slice(first, None)

@@ -199,7 +199,7 @@ class Transport:
     ) -> Any:
         """Sends a request with retries, and returns its JSON response. Fields that are None are omitted."""
         headers = dict(headers or {})
-        if method != "GET":
+        if method != "GET" and not headers.get("Idempotency-Key"):
             headers["Idempotency-Key"] = secrets.token_hex(16)
         if isinstance(body, Mapping):
             headers["Content-Type"] = "application/json"

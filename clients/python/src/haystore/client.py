@@ -6,16 +6,20 @@ from datetime import UTC, date, datetime
 from hashlib import sha256
 from typing import Any, Literal, Self, Unpack, cast, overload
 
-from . import _batch, _download, errors, models
+from . import _batch, _batch_write, _download, errors, models
 from ._config import LocalPath, resolve
+from ._file_upload import FileUpload
 from ._http import Fields, Transport, encode_path, file_route
+from ._local import LocalFile
 from ._manifest import CHUNK_BYTES
-from ._upload import Upload, creating
-from .models import Entry, Permission, WriteOptions
+from ._upload import Destination, Upload, creating
+from .models import Entry, Permission, TransferStats, WriteOptions
 
 WATCH_WAIT_S = 30
 # Added to the timeout of requests whose work grows with the size of a file or tree.
 BULK_TIME_S = 60 * 60
+
+_Files = Mapping[str, _batch_write.Data] | Iterable[tuple[str, _batch_write.Data]]
 
 
 class Client:
@@ -78,9 +82,29 @@ class Client:
         """Yields a file in verified pieces of up to 8 MiB."""
         return _download.read_verified(self._http, path, if_match)
 
-    def download(self, path: str, local_path: LocalPath) -> None:
-        """Saves a file. The local file appears or changes only when all data has been verified."""
-        _download.save(self.stream(path), local_path)
+    def download(
+        self,
+        path: str,
+        local_path: LocalPath,
+        *,
+        base: LocalPath | None = None,
+        stats: TransferStats | None = None,
+    ) -> None:
+        """Saves a file. The local file appears or changes only when all data has been verified.
+
+        Chunks that the local file `base` has are not fetched. By default, it is the file being replaced.
+        """
+        sizes: Counter[bool] = Counter()
+
+        def pieces() -> Iterator[bytes]:
+            for piece in _download.read_changed(self._http, path, base or local_path):
+                sizes[piece.is_reused] += len(piece.data)
+                yield piece.data
+
+        _download.save(pieces(), local_path)
+        if stats:
+            stats.sent_bytes += sizes[False]
+            stats.reused_bytes += sizes[True]
 
     @overload
     def read_many(
@@ -101,13 +125,7 @@ class Client:
         """
         if isinstance(paths, str):
             raise TypeError("paths is a single string; pass a list, or call read")
-        if on_error not in ("raise", "omit", "return"):
-            raise ValueError(f"on_error is {on_error!r}; use 'raise', 'omit' or 'return'")
-        for path, result in _batch.read_many(self._http, paths):
-            if isinstance(result, bytes) or on_error == "return":
-                yield path, result
-            elif on_error == "raise":
-                raise result
+        yield from _handle_errors(_batch.read_many(self._http, paths), on_error)
 
     def stat(self, path: str) -> models.Stat:
         """Describes a file or directory, following a link."""
@@ -141,10 +159,31 @@ class Client:
         if read := getattr(data, "read", None):
             # Iterating over a file would yield lines, which can have any length.
             data = iter(lambda: read(CHUNK_BYTES), b"")
-        with Upload(self._http, path, **options) as upload:
+        with Upload(Destination(self._http, path, **options)) as upload:
             for piece in [data] if isinstance(data, bytes | bytearray | memoryview) else data:
                 upload.write(piece)
             return upload.commit()
+
+    @overload
+    def write_many(
+        self, files: _Files, *, on_error: Literal["raise", "omit"] = "raise", **options: Unpack[WriteOptions]
+    ) -> Sequence[tuple[str, Entry]]: ...
+
+    @overload
+    def write_many(
+        self, files: _Files, *, on_error: Literal["return"], **options: Unpack[WriteOptions]
+    ) -> Sequence[tuple[str, Entry | errors.HaystoreError]]: ...
+
+    def write_many(
+        self, files: _Files, *, on_error: str = "raise", **options: Unpack[WriteOptions]
+    ) -> Sequence[tuple[str, Entry | errors.HaystoreError]]:
+        """Stores a mapping or pairs of paths and bytes, and returns each path with its entry, in order.
+
+        One request writes up to 512 files. `on_error` applies to a refused file, as in `read_many`.
+        """
+        pairs = files.items() if isinstance(files, Mapping) else files
+        # A generator would write nothing if the caller ignored the result.
+        return list(_handle_errors(_batch_write.write_many(self._http, pairs, options), on_error))
 
     def upload(
         self,
@@ -152,15 +191,28 @@ class Client:
         path: str,
         *,
         progress: Callable[[int], object] | None = None,
+        base: str | None = None,
+        force: bool = False,
+        stats: TransferStats | None = None,
         **options: Unpack[WriteOptions],
     ) -> Entry:
         """Stores a local file. Repeating an interrupted call sends only the missing or changed chunks.
 
-        `progress` is called with the size of each piece that has been read.
+        Chunks that the stored file `base` has are not sent. By default, it is the file being replaced, and
+        with `force` there is none. `progress` is called with the size of each piece that is read or reused.
         """
-        with Upload(self._http, path, **options) as upload:
-            upload.write_file(local_path, progress)
-            return upload.commit()
+        to = Destination(self._http, path, **options)
+        if force and base is not None:
+            raise ValueError("force sends the whole file; omit either base or force")
+        if base is None and to.overwrite and not force:
+            base = path
+        with open(local_path, "rb") as file:
+            upload = FileUpload(LocalFile(file), to, progress)
+            entry = upload.run(base)
+        if stats:
+            stats.sent_bytes += upload.sent_bytes
+            stats.reused_bytes += entry["size"] - upload.sent_bytes
+        return entry
 
     def append(self, path: str, data: bytes) -> Entry:
         """Appends atomically, creating the file if necessary."""
@@ -360,6 +412,16 @@ class Client:
             totals.update({name: result[name] for name in models.Restored.__annotations__})
             step = result["next"]
         return dict(totals)
+
+
+def _handle_errors(results: Iterable[tuple[str, Any]], on_error: str) -> Iterator[tuple[str, Any]]:
+    if on_error not in ("raise", "omit", "return"):
+        raise ValueError(f"on_error is {on_error!r}; use 'raise', 'omit' or 'return'")
+    for path, result in results:
+        if not isinstance(result, errors.HaystoreError) or on_error == "return":
+            yield path, result
+        elif on_error == "raise":
+            raise result
 
 
 def _directory(path: str) -> str:

@@ -7,7 +7,7 @@ Listings are not cached, so every call sees the writes of other clients.
 import os
 import sys
 import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
 from glob import has_magic
@@ -18,14 +18,16 @@ from fsspec.callbacks import DEFAULT_CALLBACK
 from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.utils import isfilelike, stringify_path
 
-from . import _moves, errors
-from ._download import RangeReader, save
+from . import _batch, _batch_write, _moves, errors
+from ._download import RangeReader, read_changed, save
 from ._http import log
+from ._local import LocalFile
 from ._manifest import CHUNK_BYTES
+from ._pairs import Pair, PairRecorder, can_batch
 from ._unwinding import is_aborting
-from ._upload import Upload
+from ._upload import Destination, Upload
 from .client import Client
-from .models import Stat
+from .models import Stat, WriteOptions
 
 Info = dict[str, Any]
 
@@ -222,12 +224,71 @@ class HayFileSystem(AbstractFileSystem):
                 raise result
         return results
 
+    def pipe(self, path: Any, value: Any = None, **kwargs: Any) -> None:
+        """Writes the files of a dictionary in batches."""
+        is_many = isinstance(path, dict) and all(
+            isinstance(data, _batch_write.Data) for data in path.values()
+        )
+        if self._intrans or not is_many:
+            super().pipe(path, value, **kwargs)
+            return
+        files = ((self._strip_protocol(name), data) for name, data in path.items())
+        self.client.write_many(files, **_write_options(kwargs.get("mode"), kwargs))
+
     def pipe_file(self, path: str, value: bytes, mode: str = "overwrite", **kwargs: Any) -> None:
         if self._intrans:
             with self.open(path, "xb" if mode == "create" else "wb", **kwargs) as file:
                 file.write(value)
         else:
             self.client.write(self._strip_protocol(path), value, **_write_options(mode, kwargs))
+
+    def put(
+        self,
+        lpath: Any,
+        rpath: Any,
+        recursive: bool = False,
+        callback: Any = DEFAULT_CALLBACK,
+        maxdepth: int | None = None,
+        **kwargs: Any,
+    ) -> None:
+        """Writes small files in batches."""
+        recorder = PairRecorder(self)
+        recorder.put(lpath, rpath, recursive, maxdepth=maxdepth, **kwargs)
+        pairs = [(source, self._strip_protocol(target)) for source, target in recorder.pairs]
+        callback.set_size(len(pairs))
+        options = _write_options(kwargs.get("mode"), kwargs)
+        is_batched = can_batch(pairs) and not self._intrans
+        # Writing a file creates its parents. Only "create" needs to know whether they existed.
+        parents = (
+            {self._parent(target) for _, target in pairs} if is_batched and options["overwrite"] else set()
+        )
+        small: dict[str, str] = {}
+        for source, target in pairs:
+            if (
+                is_batched
+                and os.path.isfile(source)
+                and os.path.getsize(source) <= _batch_write.FILE_BYTES_MAX
+            ):
+                small[target] = source
+            elif target in parents and os.path.isdir(source):
+                callback.relative_update()
+            else:
+                callback.relative_update()
+                with callback.branched(source, target) as child:
+                    self.put_file(source, target, callback=child, **kwargs)
+        self._put_small(small, callback, options)
+
+    def _put_small(self, sources: Mapping[str, str], callback: Any, options: WriteOptions) -> None:
+        def files() -> Iterator[tuple[str, bytes]]:
+            for target, source in sources.items():
+                with open(source, "rb") as file:
+                    data = b"".join(LocalFile(file).pieces())
+                yield target, data
+
+        for target, result in _batch_write.write_many(self.client._http, files(), options):
+            if isinstance(result, errors.HaystoreError):
+                raise result
+            _report_file(callback, sources[target], target, result["size"])
 
     def put_file(
         self, lpath: str, rpath: str, callback: Any = DEFAULT_CALLBACK, mode: str = "overwrite", **kwargs: Any
@@ -237,7 +298,13 @@ class HayFileSystem(AbstractFileSystem):
             return
         callback.set_size(os.path.getsize(lpath))
         options = _write_options(mode, kwargs)
-        self.client.upload(lpath, self._strip_protocol(rpath), progress=callback.relative_update, **options)
+        self.client.upload(
+            lpath,
+            self._strip_protocol(rpath),
+            progress=callback.relative_update,
+            force=kwargs.get("force", False),
+            **options,
+        )
 
     def get(
         self,
@@ -250,7 +317,33 @@ class HayFileSystem(AbstractFileSystem):
     ) -> None:
         """With `recursive` or a pattern, skips the mount's symlinks unless `skip_symlinks=False` is passed."""
         kwargs.setdefault("skip_symlinks", recursive or (isinstance(rpath, str) and has_magic(rpath)))
-        super().get(rpath, lpath, recursive, callback, maxdepth, **kwargs)
+        recorder = PairRecorder(self)
+        recorder.get(rpath, lpath, recursive, maxdepth=maxdepth, **kwargs)
+        pairs = recorder.pairs
+        callback.set_size(len(pairs))
+        has_file_objects = "outfile" in kwargs or any(isfilelike(target) for _, target in pairs)
+        if can_batch(pairs) and not has_file_objects:
+            pairs = self._get_small(pairs, callback)
+        for source, target in callback.wrap(pairs):
+            with callback.branched(source, target) as child:
+                self.get_file(source, target, callback=child, **kwargs)
+
+    def _get_small(self, pairs: list[Pair], callback: Any) -> list[Pair]:
+        """Saves directories and small files. Returns the other pairs, including symlinks and failures."""
+        others = []
+        records = _batch.read_records(self.client._http, (self._strip_protocol(path) for path, _ in pairs))
+        for (source, target), (_, record) in zip(pairs, records, strict=True):
+            match record:
+                case errors.IsDirectory():
+                    os.makedirs(target, exist_ok=True)
+                    _report_file(callback, source, target, 0)
+                case _batch.SmallFile(data, metadata) if metadata is not None and not _is_symlink(metadata):
+                    os.makedirs(os.path.dirname(target) or ".", exist_ok=True)
+                    save([data], target)
+                    _report_file(callback, source, target, len(data))
+                case _:
+                    others.append((source, target))
+        return others
 
     def get_file(
         self,
@@ -264,25 +357,25 @@ class HayFileSystem(AbstractFileSystem):
     ) -> None:
         path = self._strip_protocol(rpath)
         info = self._stat(path)
-        if _is_symlink(info):
+        if info["type"] == "file" and _is_symlink(info["metadata"]):
             outcome = "is skipped" if skip_symlinks else "is saved as a file that contains its target"
             warnings.warn(f"the symlink {path} {outcome}; `hay get -r --symlinks` restores it", stacklevel=2)
             if skip_symlinks:
                 return
         callback.set_size(info["size"])
 
-        def pieces() -> Iterator[bytes]:
-            for piece in self.client.stream(path):
+        def reported(pieces: Iterable[bytes]) -> Iterator[bytes]:
+            for piece in pieces:
                 yield piece
                 callback.relative_update(len(piece))
 
         if outfile is not None or isfilelike(lpath):
-            (lpath if outfile is None else outfile).writelines(pieces())
+            (lpath if outfile is None else outfile).writelines(reported(self.client.stream(path)))
         elif info["type"] == "directory":
             os.makedirs(lpath, exist_ok=True)
         else:
             os.makedirs(os.path.dirname(lpath) or ".", exist_ok=True)
-            save(pieces(), lpath)
+            save(reported(piece.data for piece in read_changed(self.client._http, path, lpath)), lpath)
 
     def _open(self, path: str, mode: str = "rb", **kwargs: Any) -> "HayFile":
         # This only reports the conflict early. The commit checks it atomically.
@@ -312,7 +405,7 @@ class HayFile(AbstractBufferedFile):
         elif mode == "ab" and not kwargs.get("autocommit", True):
             raise ValueError(f"cannot append to {path} in a transaction; append after it")
         else:
-            self._upload = Upload(fs.client._http, path, **_write_options(mode, kwargs))
+            self._upload = Upload(Destination(fs.client._http, path, **_write_options(mode, kwargs)))
         super().__init__(fs, path, mode, **kwargs)
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
@@ -384,16 +477,27 @@ def _info(name: str, entry: Mapping[str, Any]) -> Info:
     return info
 
 
-def _is_symlink(stat: Stat) -> bool:
+def _is_symlink(metadata: Mapping[str, str]) -> bool:
     """The mount and rclone store a file's mode in octal, and s3fs in decimal."""
-    mode = stat["metadata"].get("mode", "")
+    mode = metadata.get("mode", "")
     for base in (8,) if mode.startswith("0") else (8, 10):
         with suppress(ValueError, OverflowError):
             if S_ISLNK(int(mode, base)):
-                return stat["type"] == "file"
+                return True
     return False
 
 
-def _write_options(mode: str, kwargs: Mapping[str, Any]) -> dict[str, Any]:
-    options = {name: kwargs.get(name) for name in ("content_type", "metadata", "if_match")}
-    return options | {"overwrite": mode not in ("create", "xb")}
+def _report_file(callback: Any, source: str, target: str, size: int) -> None:
+    callback.relative_update()
+    with callback.branched(source, target) as child:
+        child.set_size(size)
+        child.relative_update(size)
+
+
+def _write_options(mode: str | None, kwargs: Mapping[str, Any]) -> WriteOptions:
+    return WriteOptions(
+        content_type=kwargs.get("content_type"),
+        metadata=kwargs.get("metadata"),
+        if_match=kwargs.get("if_match"),
+        overwrite=mode not in ("create", "xb"),
+    )

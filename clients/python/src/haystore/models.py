@@ -1,6 +1,7 @@
 """Types of arguments and results. Results are the HTTP API's JSON objects, with times in RFC 3339."""
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Literal, NotRequired, TypedDict
 
 EntryType = Literal["file", "directory", "symlink", "mount"]
@@ -14,6 +15,14 @@ class WriteOptions(TypedDict, total=False):
     metadata: Mapping[str, str] | None
     overwrite: bool
     if_match: str | None
+
+
+@dataclass
+class TransferStats:
+    """Each successful `upload` or `download` divides its file's size between these. Use one for each thread."""
+
+    sent_bytes: int = 0
+    reused_bytes: int = 0
 
 
 class ShareRef(str):
