@@ -28,18 +28,31 @@ pub const S3_HASH_FRAME_BYTES_MIN: usize = 16 * KIB;
 pub const UPLOAD_CHUNKS_IN_FLIGHT: usize = 4;
 /// Read-ahead per download.
 pub const DOWNLOAD_PREFETCH_BYTES: usize = 2 * MIB;
+/// Parts of compressed or encrypted chunks that a download reads and decodes besides the one that it needs next.
+pub(crate) const DOWNLOAD_EARLY_PARTS_MAX: usize = 4;
+/// The flow-control window of a stream from a volume server. The next plain chunk is opened this long before the
+/// current one ends, and is charged this much until its turn.
+pub(crate) const DOWNLOAD_EARLY_STREAM_BYTES: usize = 4 * MIB;
+/// Memory for reading the next chunk's frame table early: an encrypted frame and its plaintext.
+pub(crate) const DOWNLOAD_EARLY_TABLE_BYTES: usize = 2 * DOWNLOAD_PIECE_BYTES;
 /// ETags in one `If-Match` or `If-None-Match`.
 pub const CONDITION_ETAGS_MAX: usize = 64;
 /// Ranges per request. A `Range` header with more is ignored.
 pub const RANGES_MAX: usize = 64;
 /// Ranges at most this far apart are merged, since the framing of a part is about as long.
 pub const RANGE_MERGE_GAP_BYTES: u64 = 128;
-/// Paths, and hashes of cached chunks, in one batch read.
+/// Paths, and hashes of cached chunks, in one batch read. Also the files in one batch write.
 pub const BATCH_PATHS_MAX: usize = 512;
-/// Size of a file in a batch read. A larger one gains nothing from a batch, and would delay the others.
+/// Size of a file in a batch. A larger one gains nothing from a batch, and would delay the others.
 pub const BATCH_FILE_BYTES_MAX: u64 = MIB as u64;
 /// Files that a batch reads at once. Each read holds a request permit while it runs.
 pub const BATCH_READS_IN_FLIGHT: usize = 16;
+
+/// Files that a batch writes at once. Each write holds a request permit while it runs.
+pub const BATCH_WRITES_IN_FLIGHT: usize = 32;
+
+/// Size of a batch write's body. It is received into one chunk buffer, so it must be less than a chunk.
+pub const BATCH_WRITE_BYTES_MAX: usize = 4 * MIB;
 /// Size of a batch read's JSON body.
 pub const BATCH_JSON_BYTES_MAX: usize = BATCH_READS_IN_FLIGHT * HTTP_JSON_BYTES_MAX;
 /// Transfer permits of an archive or a batch read, each of which buffers several small files.
@@ -317,6 +330,7 @@ pub const COMPOSED_CHUNK_BYTES_MIN: usize = MIB;
 pub const CONCAT_JSON_BYTES_MAX: usize = 256 * KIB;
 /// Largest concatenated, patched or copied file that is read for its MD5.
 pub const COMPOSED_MD5_BYTES_MAX: u64 = 256 << 20;
+
 /// The same for an append. It is lower, because a growing file is read again for each one.
 pub const APPENDED_MD5_BYTES_MAX: u64 = 8 << 20;
 /// Manifest pages read at once, and concurrent commands that reference their chunks.

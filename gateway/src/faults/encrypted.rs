@@ -10,13 +10,13 @@ use crate::encryption::LocalKeys;
 
 const TEXT: &[u8] = b"confidential plaintext ";
 
-fn config_with_master_key() -> GatewayConfig {
+pub(super) fn config_with_master_key() -> GatewayConfig {
     let keys = LocalKeys::parse(&"ab".repeat(32)).unwrap();
     GatewayConfig { master_keys: Some(Arc::new(keys)), ..GatewayConfig::default() }
 }
 
 /// Makes the filer require encryption under the secret with this ID.
-async fn require_encryption(services: &FakeServices, id: u128) -> RequiredEncryption {
+pub(super) async fn require_encryption(services: &FakeServices, id: u128) -> RequiredEncryption {
     let master_keys = config_with_master_key().master_keys.unwrap();
     let key = master_keys.wrap(DomainKeyId::from_random(id), [id as u8; 32]).await.unwrap();
     let required = RequiredEncryption { encryption: Encryption::Tenant, key };

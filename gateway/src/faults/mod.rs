@@ -8,6 +8,7 @@ mod fairness;
 mod handshakes;
 mod hints;
 mod pools;
+mod read_ahead;
 mod services;
 mod slow_downloads;
 mod sockets;

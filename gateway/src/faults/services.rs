@@ -60,8 +60,8 @@ pub(super) struct FakeState {
     pub(super) open_reads: Arc<()>,
     /// Length of each unary read.
     pub(super) unary_read_lengths: Vec<u32>,
-    /// The weight that each read carried.
-    pub(super) read_weights: Vec<Option<u32>>,
+    /// Each read, unary or streamed.
+    pub(super) reads: Vec<v1::ReadItem>,
     /// The tier of each volume in the map.
     pub(super) volume_tiers: BTreeMap<u32, &'static str>,
     /// The tier that the volume server reports for a needle, by cookie.
@@ -414,7 +414,7 @@ impl Volume for FakeServices {
             return Err(to_status(failure(code)));
         }
         fake_state.unary_read_lengths.extend(request.get_ref().items.iter().map(|item| item.length));
-        fake_state.read_weights.extend(request.get_ref().items.iter().map(|item| item.weight));
+        fake_state.reads.extend_from_slice(&request.get_ref().items);
         let read = |item: &v1::ReadItem| {
             if item.locate {
                 let tier = fake_state.needle_tiers.get(&item.cookie).copied().unwrap_or_default();
@@ -433,7 +433,7 @@ impl Volume for FakeServices {
         let mut fake_state = self.0.lock();
         fake_state.calls.push("read");
         let item = request.into_inner();
-        fake_state.read_weights.push(item.weight);
+        fake_state.reads.push(item.clone());
         let range = item.offset as usize..(item.offset + item.length) as usize;
         let data = fake_state.needles.get(&(item.volume, item.cookie)).ok_or_else(|| to_status(absent()))?;
         let data = data.slice(range);

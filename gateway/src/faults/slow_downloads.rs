@@ -12,10 +12,10 @@ use crate::memory::gauge::BufferGauge;
 use crate::message::activity::Activity;
 use crate::message::reply::ReplyBody;
 
-const SLOW_BYTES_PER_S: f64 = 200_000.0;
+pub(super) const SLOW_BYTES_PER_S: f64 = 200_000.0;
 
 /// Returns the response to a download, as a connection gets it.
-async fn respond(download: Download, length: usize, tenant: u128) -> ReplyBody {
+pub(super) async fn respond(download: Download, length: usize, tenant: u128) -> ReplyBody {
     let admission: Arc<Admission> = admission_of(tenant, RequestKind::Read);
     let stream = in_request(Arc::clone(&admission), download.start()).await.unwrap();
     let mut body = ReplyBody::sized(length as u64, stream);
@@ -27,7 +27,7 @@ async fn respond(download: Download, length: usize, tenant: u128) -> ReplyBody {
 }
 
 /// Passes each piece to `check` after holding it for as long as it takes to send at this rate.
-async fn consume(mut body: ReplyBody, bytes_per_s: f64, mut check: impl FnMut(&Bytes)) {
+pub(super) async fn consume(mut body: ReplyBody, bytes_per_s: f64, mut check: impl FnMut(&Bytes)) {
     while let Some(frame) = body.frame().await {
         let piece = frame.unwrap().into_data().unwrap();
         if bytes_per_s.is_finite() {

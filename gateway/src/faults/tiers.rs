@@ -42,6 +42,10 @@ fn weighted(services: &FakeServices, tenant: &str, default_weight: u32) -> Arc<A
     app_with(services, GatewayConfig { tenant_weights, default_weight, ..GatewayConfig::default() })
 }
 
+fn read_weights(services: &FakeServices) -> Vec<Option<u32>> {
+    services.0.lock().reads.iter().map(|item| item.weight).collect()
+}
+
 fn count(services: &FakeServices, call: &str) -> usize {
     services.0.lock().calls.iter().filter(|name| **name == call).count()
 }
@@ -52,7 +56,7 @@ async fn uniform_weights_need_no_tenant_lookup() {
         let services = FakeServices::default();
         let app = app_with(&services, GatewayConfig { default_weight, ..GatewayConfig::default() });
         read_whole(&app.reads, &caller(), &source(), chunk_range(&services)).await.unwrap();
-        assert_eq!(services.0.lock().read_weights, [sent]);
+        assert_eq!(read_weights(&services), [sent]);
         assert_eq!(count(&services, "whoami"), 0);
     }
 }
@@ -67,7 +71,7 @@ async fn downloads_carry_the_weight_of_the_readers_tenant() {
     while let Some(piece) = body.next().await {
         piece.unwrap();
     }
-    let weights = services.0.lock().read_weights.clone();
+    let weights = read_weights(&services);
     assert!(weights.len() >= 5 && weights.iter().all(|weight| *weight == Some(4)), "{weights:?}");
     assert_eq!(count(&services, "whoami"), 1);
 }
@@ -87,7 +91,7 @@ async fn internal_reads_have_weight_zero() {
     let services = FakeServices::default();
     let app = weighted(&services, "acme", 1);
     Reader::new(&app.reads, &caller(), &source(), chunk_range(&services)).next().await.unwrap();
-    assert_eq!(services.0.lock().read_weights, [Some(0)]);
+    assert_eq!(read_weights(&services), [Some(0)]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,7 +144,7 @@ async fn file_tier_is_the_coldest_chunk_tier() {
     let bytes = [Tier::Hot, Tier::Warm, Tier::Cold].map(|tier| tiers.bytes_in(tier));
     assert_eq!(bytes, [file.0 - 300, 200, 100]);
     assert_eq!(tiers.volumes().collect::<Vec<_>>(), [1, 2, 3].map(VolumeId));
-    assert_eq!(services.0.lock().read_weights, [Some(0); 4], "only chunks outside the hot tier are queried");
+    assert_eq!(read_weights(&services), [Some(0); 4], "only chunks outside the hot tier are queried");
 
     services.0.lock().read_failures.push_back(ErrorCode::NotFound);
     assert_eq!(find().await.err().unwrap().code, ErrorCode::Corrupt);

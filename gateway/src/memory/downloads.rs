@@ -18,6 +18,8 @@ use crate::limits::DOWNLOAD_PREFETCH_CHUNKS_MAX;
 const TRANSIT_PERCENT: usize = 25;
 /// Percentage of the budget that is read-ahead for tenants within their equal share.
 const RESERVE_PERCENT: usize = 15;
+/// Percentage of the read-ahead memory up to which reads may start before their turn.
+const SPARE_PERCENT: usize = 66;
 
 /// A gateway's read-ahead budget. The units of its memory pools are KiB.
 pub(crate) struct DownloadMemory {
@@ -90,6 +92,17 @@ impl DownloadMemory {
     pub(crate) fn try_read_ahead(&self, bytes: usize) -> Option<Reservation> {
         let bytes = bytes.min(RPC_BULK_PART_BYTES);
         let permit = self.read_ahead.try_take(current_owner(), bytes.div_ceil(KIB)).ok()?;
+        Some(self.reservation(permit, bytes))
+    }
+
+    /// Reserves read-ahead memory for a read that is not yet needed, if enough remains for those that are.
+    pub(crate) fn try_spare(&self, bytes: usize) -> Option<Reservation> {
+        let kib = bytes.div_ceil(KIB);
+        let status = self.read_ahead.status();
+        if status.held + kib > status.capacity * SPARE_PERCENT / 100 {
+            return None;
+        }
+        let permit = self.read_ahead.try_take(current_owner(), kib).ok()?;
         Some(self.reservation(permit, bytes))
     }
 

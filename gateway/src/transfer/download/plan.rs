@@ -71,6 +71,13 @@ impl Plan {
         end_of(chunk) >= self.end
     }
 
+    /// Returns what [`Plan::next`] will return, if that range begins at the start of a known chunk.
+    pub(crate) fn peek(&self) -> Option<ChunkSlice> {
+        let located = self.fetched.front().filter(|located| located.offset == self.position)?;
+        let end = end_of(located).min(self.end).saturating_sub(located.offset) as u32;
+        (end > 0).then(|| ChunkSlice { located: located.clone(), start: 0, end })
+    }
+
     /// Returns the next chunk range, or `None` if the plan is done or needs more chunks.
     ///
     /// # Errors
@@ -155,6 +162,7 @@ mod tests {
     fn gap_in_chunk_list_is_an_error() {
         let mut plan = Plan::new(0, 30, vec![located(0, 0, 10), located(2, 20, 10)]);
         plan.next().unwrap();
+        assert_eq!(plan.peek(), None);
         assert_eq!(plan.next(), Err(ChunkGap(10)));
     }
 }

@@ -57,11 +57,7 @@ where
             let _ = sender.send(Err(failure)).await;
         }
     };
-    let task = match hay_proto::rpc::RequestContext::current() {
-        Some(context) => tokio::spawn(context.scope(work)),
-        None => tokio::spawn(work),
-    };
-    let task = AbortOnDropHandle::new(task);
+    let task = spawn_in_request(work);
     let first = receiver.recv().await.unwrap_or_else(|| {
         Err(Failure::new(ErrorCode::Internal, "the download task ended without sending data"))
     })?;
@@ -73,6 +69,16 @@ where
         Some((piece.map_err(StreamError), (receiver, task)))
     });
     Ok(Box::pin(futures::stream::iter([Ok(first)]).chain(rest).fuse()))
+}
+
+/// Spawns a task whose calls and memory count for the current request.
+pub(super) fn spawn_in_request<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> AbortOnDropHandle<T> {
+    AbortOnDropHandle::new(match hay_proto::rpc::RequestContext::current() {
+        Some(context) => tokio::spawn(context.scope(work)),
+        None => tokio::spawn(work),
+    })
 }
 
 /// Sends a piece, waiting for space in the queue.

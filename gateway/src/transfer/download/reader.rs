@@ -1,5 +1,6 @@
 //! Reads a range of one chunk, with retries and failover between replicas and copies.
 
+mod ahead;
 mod cached;
 mod encoded;
 
@@ -30,6 +31,8 @@ use super::plan::ChunkSlice;
 use crate::identity::auth::Authenticated;
 use crate::limits::READ_RETRY_TIMEOUT;
 use crate::memory::downloads::PartMemory;
+pub(crate) use ahead::DownloadContext;
+use ahead::EarlyReads;
 
 /// Backoff for a temporarily unreadable range, for up to [`READ_RETRY_TIMEOUT`]. The location may be stale,
 /// or the only live server may be restarting.
@@ -104,11 +107,14 @@ pub(crate) struct Reader<'a, C = Authenticated> {
     range: ChunkSlice,
     /// How many times the read counts towards the chunk's heat, the read frequency that decides its tier.
     weight: u32,
-    /// Set once the reader has had to wait: each part is fetched separately, and no read stream stays open.
+    /// Set once the reader has had to wait: each part is fetched in its turn, and no read stream stays open.
     fetch_by_part: bool,
     /// If set, the next part is fetched separately and has at most this size.
     part_bytes_max: Option<u32>,
     stream: Option<Parts>,
+    early: EarlyReads,
+    /// The reader of the download's next chunk.
+    successor: Option<Box<Self>>,
     /// `None` until the read cache has been asked. The reference is weak, so that a stalled client holds no memory.
     cached: Option<Weak<CachedNeedle>>,
     /// The frame table of a compressed chunk, once it has been read.
@@ -134,6 +140,8 @@ impl<'a, C: Downloader> Reader<'a, C> {
             fetch_by_part: false,
             part_bytes_max: None,
             stream: None,
+            early: EarlyReads::default(),
+            successor: None,
             cached: None,
             frames: None,
             replica_index: 0,
@@ -176,6 +184,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
                 }
                 Err(failure) => {
                     self.stream = None;
+                    self.close_reads();
                     self.recover(failure).await?;
                 }
             }
@@ -227,7 +236,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
     /// Limits the next parts to `bytes`, which must be a power of two, and opens no stream for them. `None` lifts
     /// the limit.
     pub(crate) fn limit_parts(&mut self, bytes: Option<usize>) {
-        if bytes.is_some() && self.stream.is_some() {
+        if bytes.is_some() && self.has_open_reads() {
             self.suspend();
         }
         self.part_bytes_max = bytes.map(|bytes| bytes as u32);
@@ -253,14 +262,11 @@ impl<'a, C: Downloader> Reader<'a, C> {
         self.stream.take()
     }
 
-    /// Closes the read stream because the download must wait, and fetches the rest part by part. Unread data
+    /// Closes the open reads because the download must wait, and fetches the rest part by part. Unread data
     /// occupies the connection that all reads from that volume server share, so a few stalled streams would
     /// block the others.
     fn suspend(&mut self) {
-        if self.stream.take().is_some() {
-            // The volume server has already counted the whole range for tiering.
-            self.weight = 0;
-        }
+        self.close_reads();
         self.fetch_by_part = true;
     }
 
@@ -295,8 +301,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
         }
         if self.stream.is_none() {
             let range = self.needle_range(self.range.start..self.range.end)?;
-            let reads = self.reads;
-            match read(reads, self.volumes(), range).await? {
+            match read(self.reads, self.volumes(), range).await? {
                 Data::Whole(bytes) => return self.check_length(bytes),
                 Data::Parts(parts) => self.stream = Some(parts),
             }
@@ -530,6 +535,14 @@ async fn read(reads: &ReadPath, volumes: VolumeClient, range: NeedleRange) -> Re
     // A cold server has fetched the whole range by the time that it sends the first part.
     let _turn = reads.cold_reads.take(&replicas).await;
     volumes.read(&replicas, range).await
+}
+
+/// Like [`read`], but returns a short range as a stream too.
+async fn read_stream(reads: &ReadPath, volumes: VolumeClient, range: NeedleRange) -> Result<Parts, Failure> {
+    Ok(match read(reads, volumes, range).await? {
+        Data::Whole(bytes) => Box::pin(futures::stream::iter([Ok(bytes)])),
+        Data::Parts(parts) => parts,
+    })
 }
 
 /// Asks the filer for the chunk's current location.

@@ -4,7 +4,7 @@
 //!
 //! | Client | Reads | Memory |
 //! |---|---|---|
-//! | fast | a stream, several parts ahead | the shared budget, for which it waits briefly |
+//! | fast | several parts ahead, and into the next chunk | the shared budget, for which it waits briefly |
 //! | uncertain | one part, when the connection asks for it | the shared budget, if it is free |
 //! | slow | one small piece, when the connection asks for it | its own |
 //!
@@ -27,10 +27,10 @@ use tokio::sync::mpsc::{self, Permit};
 
 use super::downloader::Downloader;
 use super::path::ReadPath;
-use super::plan::{ChunkSlice, Plan};
+use super::plan::Plan;
 use super::prefetch::PrefetchedPages;
 use super::producer::{PartStream, StreamItem, spawn_producer};
-use super::reader::{FileRef, Reader};
+use super::reader::{DownloadContext, FileRef, Reader};
 use crate::admission::Admission;
 use crate::admission::pace::Speed;
 use crate::identity::auth::Authenticated;
@@ -95,19 +95,22 @@ impl<C: Downloader> Download<C> {
     /// # Errors
     /// Returns the error of the first read.
     pub(crate) async fn start(self) -> Result<PartStream, Failure> {
+        let Self { reads, caller, source, plan } = self;
+        let context = Arc::new(DownloadContext { reads, caller, source });
         // The extra slot is for the part being read.
         let depth = (DOWNLOAD_PREFETCH_BYTES / RPC_BULK_PART_BYTES).max(1) + 1;
         let demand = Arc::new(Notify::new());
         let run = |sender| {
             let (demand, admission) = (Arc::clone(&demand), Admission::current());
-            self.run(Consumer {
+            let consumer = Consumer {
                 sender,
                 demand,
                 admission,
                 has_data: false,
                 has_stalled: false,
                 pieces_until_wait: 0,
-            })
+            };
+            context.run(plan, consumer)
         };
         let mut pieces = spawn_producer(depth, run).await?;
         Ok(Box::pin(stream::poll_fn(move |cx| {
@@ -118,29 +121,42 @@ impl<C: Downloader> Download<C> {
             poll
         })))
     }
+}
 
-    async fn run(mut self, mut consumer: Consumer) -> Result<(), Failure> {
+impl<C: Downloader> DownloadContext<C> {
+    async fn run(self: Arc<Self>, mut plan: Plan, mut consumer: Consumer) -> Result<(), Failure> {
         let mut prefetch = PrefetchedPages::default();
+        let mut successor = None;
         loop {
-            if let Some(number) = self.plan.missing() {
-                self.fetch_chunks(number, &mut prefetch).await?;
+            if let Some(number) = plan.missing() {
+                plan.extend(self.fetch_chunks(number, &mut prefetch).await?);
             }
-            let next = self.plan.next().map_err(|gap| Failure::new(ErrorCode::Corrupt, gap.to_string()))?;
+            let next = plan.next().map_err(|gap| Failure::new(ErrorCode::Corrupt, gap.to_string()))?;
             let Some(range) = next else { return Ok(()) };
-            let mut sending = pin!(self.send_chunk(range, &mut consumer));
-            let is_connected = tokio::select! {
-                biased;
-                () = self.prefetch_page(&mut prefetch) => sending.await,
-                // Prefetching can wait: an unresponsive filer must not delay chunks that are already known.
-                sent = &mut sending => sent,
+            let weight = self.caller.read_weight(&self.reads).await;
+            let mut reader = successor.unwrap_or_else(|| self.reader(range, weight));
+            reader.set_successor(plan.peek().map(|range| self.reader(range, weight)));
+            let is_connected = {
+                let mut sending = pin!(self.send_chunk(&mut reader, &mut consumer));
+                tokio::select! {
+                    biased;
+                    () = self.prefetch_page(&plan, &mut prefetch) => sending.await,
+                    // Prefetching can wait: an unresponsive filer must not delay chunks that are already known.
+                    sent = &mut sending => sent,
+                }
             };
             if !is_connected? {
                 return Ok(());
             }
+            successor = reader.into_successor();
         }
     }
 
-    async fn fetch_chunks(&mut self, number: u32, prefetch: &mut PrefetchedPages) -> Result<(), Failure> {
+    async fn fetch_chunks(
+        &self,
+        number: u32,
+        prefetch: &mut PrefetchedPages,
+    ) -> Result<Vec<LocatedChunk>, Failure> {
         let Some(manifest) = self.source.manifest else {
             return Err(Failure::new(ErrorCode::Corrupt, "the file's chunks do not cover its size"));
         };
@@ -161,8 +177,7 @@ impl<C: Downloader> Download<C> {
                 format!("the chunk list of the file ends before chunk {number}"),
             ));
         }
-        self.plan.extend(chunks);
-        Ok(())
+        Ok(chunks)
     }
 
     async fn page(&self, manifest: ManifestId, number: u32) -> Result<Vec<LocatedChunk>, Failure> {
@@ -172,9 +187,8 @@ impl<C: Downloader> Download<C> {
 
     /// Prefetches one manifest page, if there is one and the budget allows. Errors are ignored until the page
     /// is needed.
-    async fn prefetch_page(&self, prefetch: &mut PrefetchedPages) {
-        let (Some(manifest), Some(number)) = (self.source.manifest, prefetch.next_to_fetch(&self.plan))
-        else {
+    async fn prefetch_page(&self, plan: &Plan, prefetch: &mut PrefetchedPages) {
+        let (Some(manifest), Some(number)) = (self.source.manifest, prefetch.next_to_fetch(plan)) else {
             return;
         };
         let Some(permit) = self.reads.downloads.try_reserve_chunks(REFS_PER_ROW_MAX) else { return };
@@ -186,13 +200,19 @@ impl<C: Downloader> Download<C> {
     }
 
     /// Sends one chunk range. Returns false if the client has disconnected.
-    async fn send_chunk(&self, range: ChunkSlice, consumer: &mut Consumer) -> Result<bool, Failure> {
-        let weight = self.caller.read_weight(&self.reads).await;
-        let mut reader = Reader::new(&self.reads, &self.caller, &self.source, range).with_weight(weight);
+    async fn send_chunk(
+        self: &Arc<Self>,
+        reader: &mut Reader<'_, C>,
+        consumer: &mut Consumer,
+    ) -> Result<bool, Failure> {
+        reader.finish_opening().await;
         while reader.remaining() > 0 {
             // Wait for the client before reserving memory, so that a stalled client holds none.
-            let speed = consumer.ready(&mut reader).await;
-            let memory = self.reserve(&mut reader, speed, consumer).await;
+            let speed = consumer.ready(reader).await;
+            let memory = self.reserve(reader, speed, consumer).await;
+            if speed == Speed::Fast && matches!(memory, Some(PartMemory::ReadAhead(_))) {
+                reader.read_ahead(self);
+            }
             let sender = &consumer.sender;
             let Ok(slot) = sender.reserve().await else { return Ok(false) };
             let Some(part) = reader.next().await? else { break };
@@ -224,6 +244,9 @@ impl<C: Downloader> Download<C> {
         speed: Speed,
         consumer: &mut Consumer,
     ) -> Option<PartMemory> {
+        if let Some(reservation) = reader.take_early_memory() {
+            return Some(PartMemory::ReadAhead(reservation));
+        }
         let downloads = &self.reads.downloads;
         let mut memory = None;
         if speed == Speed::Fast && consumer.pieces_until_wait == 0 {

@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use hay_client::volume::{Data, NeedleRange};
+use hay_client::volume::NeedleRange;
 
-use super::{Reader, read};
+use super::{Reader, read_stream};
 use crate::transfer::download::cache::{CachedNeedle, Key};
 use crate::transfer::download::downloader::Downloader;
 
@@ -14,12 +14,16 @@ impl<C: Downloader> Reader<'_, C> {
     /// Returns this range of the stored data if the needle is cached. A reader counts as one read, however many
     /// ranges it needs.
     pub(super) async fn cached_bytes(&mut self, stored: Range<u32>) -> Option<Bytes> {
+        self.cached_needle().await?.read(stored)
+    }
+
+    pub(super) async fn cached_needle(&mut self) -> Option<Arc<CachedNeedle>> {
         if let Some(cached) = &self.cached {
-            return cached.upgrade()?.read(stored);
+            return cached.upgrade();
         }
         let needle = self.look_up_cache().await;
         self.cached = Some(needle.as_ref().map_or_else(Weak::new, Arc::downgrade));
-        needle?.read(stored)
+        needle
     }
 
     async fn look_up_cache(&mut self) -> Option<Arc<CachedNeedle>> {
@@ -29,10 +33,7 @@ impl<C: Downloader> Reader<'_, C> {
         let (key, whole) = self.whole_needle()?;
         let may_fill = self.remaining() >= self.range.located.chunk.size / 2;
         let fetch = |weight| async move {
-            Some(match read(reads, reads.deps.volumes.with_weight(weight), whole).await.ok()? {
-                Data::Whole(bytes) => Box::pin(futures::stream::iter([Ok(bytes)])),
-                Data::Parts(parts) => parts,
-            })
+            read_stream(reads, reads.deps.volumes.with_weight(weight), whole).await.ok()
         };
         cache.get(key, self.weight, may_fill, reads.deps.clock.monotonic(), fetch).await
     }

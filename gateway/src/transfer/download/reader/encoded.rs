@@ -43,13 +43,17 @@ impl<C: Downloader> Reader<'_, C> {
     }
 
     async fn read_and_decode(&mut self) -> Result<(Bytes, Option<Frames>), Failure> {
+        // A failure drops the table, which may be its cause.
+        let frames = self.frames.take();
+        if let Some(part) = self.take_early_part().await {
+            return Ok((part?, frames));
+        }
         if self.range.located.copy.codec.inner() == Codec::PLAIN {
-            let Range { start, end } = self.range.start..self.range.end;
-            let limit = start.saturating_add(DECRYPT_BYTES_MAX.min(self.part_bytes()));
-            let end = if limit < end { frame_aligned_end(start..limit) } else { end };
+            let start = self.range.start;
+            let end = self.encrypted_part_end(start);
             return Ok((self.read_stored(start..end).await?, None));
         }
-        let frames = match self.frames.take() {
+        let frames = match frames {
             Some(frames) => frames,
             None => self.read_frames().await?,
         };
@@ -58,7 +62,13 @@ impl<C: Downloader> Reader<'_, C> {
         Ok((self.reads.chunk_codec.decode(stored, part).await?, Some(frames)))
     }
 
-    async fn read_frames(&mut self) -> Result<Frames, Failure> {
+    /// Returns the end of the part at `start`, in a chunk that is encrypted but not compressed.
+    pub(super) fn encrypted_part_end(&self, start: u32) -> u32 {
+        let limit = start.saturating_add(DECRYPT_BYTES_MAX.min(self.part_bytes()));
+        if limit < self.range.end { frame_aligned_end(start..limit) } else { self.range.end }
+    }
+
+    pub(super) async fn read_frames(&mut self) -> Result<Frames, Failure> {
         let LocatedChunk { chunk, copy, .. } = &self.range.located;
         let size = chunk.size;
         let stored_bytes = match copy.codec.encryption_params() {
