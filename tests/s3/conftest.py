@@ -21,6 +21,7 @@ from bench import fuse
 from harness import Tenant, client
 from mounts import Mount
 from servers import Server, hay_binary
+from wire import Wire
 
 
 def pytest_addoption(parser):
@@ -78,6 +79,14 @@ def s3(tenant):
 @pytest.fixture
 def bucket(tenant):
     return tenant.new_bucket()
+
+
+@pytest.fixture
+def wire(tenant, tmp_path):
+    with Wire(tenant, tmp_path) as wire:
+        yield wire
+    # Pytest would keep the large files.
+    shutil.rmtree(tmp_path)
 
 
 @pytest.fixture(scope="session")
