@@ -54,11 +54,12 @@ def parse_arguments() -> argparse.Namespace:
     option("--no-peers", action="store_true", help="measure only the hay binaries; implies --no-docs")
     option("--slice", type=int, default=3, metavar="SECONDS", help="length of a slice (default: 3)")
     option("--pairs", type=int, default=5, help="slices for each system and row (default: 5)")
+    option("--distance-pairs", type=int, default=1, help="the same for the distance table (default: 1)")
     option(
         "--scale",
         type=float,
         default=1.0,
-        help="multiply the numbers of files and of slow clients by this, for a smoke run",
+        help="multiply the numbers of files and of slow clients, and the 1 GiB file, by this, for a smoke run",
     )
     option("--dir", type=Path, default=Path("/var/tmp"), help="where to keep the data (default: /var/tmp)")
     option("--no-docs", action="store_true", help="leave docs/ unchanged, as a scaled run does")
@@ -76,8 +77,8 @@ def parse_arguments() -> argparse.Namespace:
     arguments = parser.parse_args()
     if min(arguments.slow_rate, arguments.ramp, arguments.phase, arguments.timeout) < 1:
         parser.error("--slow-rate, --ramp, --phase and --timeout must be at least 1")
-    if arguments.slice < 1 or arguments.pairs < 1 or not 0 < arguments.scale <= 10:
-        parser.error("--slice and --pairs must be at least 1, and --scale above 0 and at most 10")
+    if min(arguments.slice, arguments.pairs, arguments.distance_pairs) < 1 or not 0 < arguments.scale <= 10:
+        parser.error("--slice and the pairs must be at least 1, and --scale above 0 and at most 10")
     return arguments
 
 
@@ -99,6 +100,7 @@ def plan(arguments: argparse.Namespace) -> tuple[list[Row], list[System], dict[s
         "weed": ROOT / ".cache/seaweedfs/bin/weed",
         "minio": ROOT / ".cache/minio/bin/minio",
         "rclone": ROOT / ".cache/rclone/bin/rclone",
+        "rsync": Path("/usr/bin/rsync"),
         "nginx": Path("/usr/sbin/nginx"),
     }
     if arguments.baseline:
@@ -178,7 +180,7 @@ def measure(arguments: argparse.Namespace) -> Results:
     os.umask(0o022)
     with tempfile.TemporaryDirectory(prefix="hay-bench-", dir=arguments.dir.resolve()) as directory:
         os.chmod(directory, 0o755)
-        runner = Runner(Path(directory), programs, arguments.pairs, arguments.slice)
+        runner = Runner(Path(directory), programs, arguments.pairs, arguments.slice, arguments.distance_pairs)
         try:
             for index, row in enumerate(rows):
                 try:

@@ -52,7 +52,7 @@ class CodedStore(Store):
             # Requests for neighbouring files can share a read.
             if from_shards < 0.8 * summary.requests or reconstructed < summary.requests * self.lost_share / 2:
                 raise BenchError(
-                    f"{summary.requests} requests caused only {from_shards} shard reads and {reconstructed} reconstructions"
+                    f"{summary.requests:.0f} requests caused only {from_shards} shard reads and {reconstructed} reconstructions"
                 )
         return summary, numbers
 

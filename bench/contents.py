@@ -1,11 +1,33 @@
 """The name and content of each numbered file. lua/common.lua and lua/put.lua compute the same."""
 
+import random
+from itertools import accumulate
+from string import ascii_lowercase
+
 from .rows import KIB, MIB
 
 # Contents are windows into a pool of random bytes, so that neighbouring files do not compress together.
 POOL_BYTES = 80 * MIB
 # The file's number recurs at this interval, so that no chunk of any file equals another.
 STAMP_INTERVAL_BYTES = 4 * KIB
+# Text has this many different words, and enough different lines that few recur within a compressor's window.
+TEXT_WORDS = 2_000
+TEXT_LINES = 100_000
+WORDS_PER_LINE = 12
+
+
+def text_pool(size_bytes: int) -> bytes:
+    """Lines of random words, whose frequencies follow Zipf's law as those of a language do."""
+    source = random.Random(0)
+    words = ["".join(source.choices(ascii_lowercase, k=source.randint(2, 10))) for _ in range(TEXT_WORDS)]
+    weights = list(accumulate(1 / rank for rank in range(1, TEXT_WORDS + 1)))
+    lines = [
+        " ".join(source.choices(words, cum_weights=weights, k=WORDS_PER_LINE)) for _ in range(TEXT_LINES)
+    ]
+    pool = bytearray()
+    while len(pool) < size_bytes:
+        pool += f"{source.choice(lines)}\n".encode()
+    return bytes(pool[:size_bytes])
 
 
 def path(number: int) -> str:

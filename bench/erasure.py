@@ -186,4 +186,4 @@ class Minio(Coder):
 
 
 # By program.
-CODERS: dict[str, type[Coder]] = {"hay": Haystore, "weed": SeaweedFs, "minio": Minio}
+CODERS: dict[str, type[Coder]] = {"hay": Haystore, "baseline": Haystore, "weed": SeaweedFs, "minio": Minio}

@@ -19,6 +19,7 @@ VERSIONS = {
     "weed": ("SeaweedFS", "version", r"version \S+ (\S+)"),
     "minio": ("MinIO", "--version", r"RELEASE\.([\d-]+)"),
     "rclone": ("rclone", "version", r"rclone v([\d.]+)"),
+    "rsync": ("rsync", "--version", r"version (\S+)"),
     "nginx": ("nginx", "-v", r"nginx/(\S+)"),
     "postgres": ("PostgreSQL", "--version", r"\(PostgreSQL\) (\S+)"),
     "wrk": ("wrk", "--version", r"wrk \D*([\d.]+)"),

@@ -6,7 +6,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from . import contents, fuse, wrk
+from . import commands, contents, fuse, wrk
 from .errors import BenchError
 from .rows import MIB, Row
 from .store import Store
@@ -82,24 +82,18 @@ class MountStore(Store):
 
     def _mount(self) -> None:
         self.cache.mkdir()
-        url, prefix, environment = f"http://{self.endpoint.address}", self.endpoint.prefix, {}
+        prefix = self.endpoint.prefix
         if self.endpoint.s3_key:
             arguments = [f":s3:{prefix}", str(self.point), f"--cache-dir={self.cache}"]
-            arguments += ["--s3-provider=Other", f"--s3-endpoint={url}", "--use-server-modtime"]
-            environment = {
-                "RCLONE_S3_ACCESS_KEY_ID": self.endpoint.s3_key[0],
-                "RCLONE_S3_SECRET_ACCESS_KEY": self.endpoint.s3_key[1],
-                "AWS_EC2_METADATA_DISABLED": "true",
-            }
+            arguments += ["--s3-provider=Other", "--use-server-modtime"]
         elif self.kind == "weed":
             arguments = [f"-filer={self.group.addresses['filer']}", f"-filer.path={prefix}"]
             arguments += [f"-dir={self.point}", f"-cacheDir={self.cache}", "-cacheCapacityMB=4096"]
             arguments += ["-allowOthers=false", "-localSocket=mount.sock"]
         else:
             arguments = ["/", str(self.point), f"--cache-dir={self.cache}"]
-            environment = {"HAY_SERVER": url, "HAY_TOKEN": self.endpoint.authorization.split()[-1]}
         command = [self.program, "mount", *arguments, *self.flags]
-        self.group.start(self.directory.name, command, environment=environment)
+        self.group.start(self.directory.name, command, environment=commands.environment(self.endpoint))
         self.is_started = True
         self.group.wait_for(lambda: fuse.require_mounted(self.point))
         self.group.wait_for((self.point / "ready").stat)

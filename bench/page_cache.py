@@ -18,11 +18,11 @@ _MAP_FAILED = ctypes.c_void_p(-1).value
 
 
 @contextmanager
-def pinned(directory: Path) -> Iterator[None]:
-    """Reads every file under `directory`, and locks it in memory if the limit on locked memory allows that."""
+def pinned(root: Path) -> Iterator[None]:
+    """Reads every file at or under `root`, and locks it in memory if the limit on locked memory allows that."""
     buffer, unlocked = bytearray(MIB), 0
     with ExitStack() as mappings:
-        for path in [path for path in directory.rglob("*") if path.is_file()]:
+        for path in [path for path in [root, *root.rglob("*")] if path.is_file()]:
             # Compaction may delete a file meanwhile.
             with suppress(FileNotFoundError), path.open("rb", buffering=0) as file:
                 while file.readinto(buffer):

@@ -10,7 +10,7 @@ import socket
 import subprocess
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -65,6 +65,8 @@ class Group:
         self.outside_files: list[Path] = []
         # The administrative addresses of running processes, by name.
         self.addresses: dict[str, str] = {}
+        # These run once the processes have been removed.
+        self.cleanups = ExitStack()
 
     def start(
         self,
@@ -168,6 +170,7 @@ class Group:
             except subprocess.TimeoutExpired:
                 os.killpg(process.child.pid, signal.SIGKILL)
                 process.child.wait()
+        self.cleanups.close()
         if self.control_group:
             self.control_group.rmdir()
         for file in self.outside_files:

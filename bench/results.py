@@ -11,7 +11,7 @@ from .rows import ROWS, Metric
 
 @dataclass(frozen=True)
 class Slice:
-    requests: int
+    requests: float
     seconds: float
     p99_us: int
     # CPU times run until the system has settled. The first covers the metered processes, the second all of them.
@@ -21,6 +21,8 @@ class Slice:
     steal_seconds: float = 0
     settle_seconds: float = 0
     is_settled: bool = True
+    # The TCP payload of both directions, where a relay counts it.
+    wire_bytes: int = 0
 
     @property
     def rate(self) -> float:
@@ -40,6 +42,14 @@ class SideResult:
     @property
     def rate(self) -> float:
         return median(each.rate for each in self.slices)
+
+    @property
+    def seconds(self) -> float:
+        return median(each.seconds for each in self.slices)
+
+    @property
+    def wire_bytes(self) -> float:
+        return median(each.wire_bytes for each in self.slices)
 
     @property
     def p99_us(self) -> float:
@@ -65,12 +75,14 @@ class RowResult:
             return median(own.cpu_us / other.cpu_us for own, other in pairs)
         if self.metric == "p99":
             return median(own.p99_us / other.p99_us for own, other in pairs)
+        if self.metric == "time":
+            return median(other.rate / own.rate for own, other in pairs)
         return median(own.rate / other.rate for own, other in pairs)
 
     def is_behind(self, peer: SideResult) -> bool:
         """Uses the ratio as it is printed, so that 1.00 is a tie."""
         ratio = round(self.ratio(peer), 2)
-        return ratio > 1 if self.metric in ("cpu", "p99") else ratio < 1
+        return ratio > 1 if self.metric in ("cpu", "p99", "time") else ratio < 1
 
     def without(self, label: str) -> "RowResult":
         return replace(self, sides=[side for side in self.sides if side.label != label])

@@ -7,12 +7,25 @@ KIB = 1024
 MIB = 1024 * KIB
 GIB = 1024 * MIB
 
-Metric = Literal["throughput", "cpu", "p99", "coding"]
+Metric = Literal["throughput", "cpu", "p99", "coding", "time"]
+# What a row of the distance table transfers: an edit of one large file, or a new tree by one of two commands.
+Change = Literal["overwrite", "insert", "append", "unrelated", "tree", "sync"]
 # The state of the store during a row. The first three lock the files in the page cache.
 # In a "cached" row, a mount has also read them before.
 Condition = Literal["warm", "cached", "busy", "restarted", "limited"]
 # The parts of docs/benchmarks.md. Each is rewritten when all of its rows have been measured.
-SECTIONS = ("server", "cluster", "disk", "erasure", "python", "mount", "other")
+SECTIONS = (
+    "server",
+    "cluster",
+    "contents",
+    "disk",
+    "erasure",
+    "python",
+    "mount",
+    "other",
+    "copy",
+    "distance",
+)
 # A further part, whose table is measured as a whole and has no `Row`.
 INTERNET = "internet"
 
@@ -25,6 +38,15 @@ MEMORY_LIMIT_BYTES = 512 * MIB
 # SeaweedFS codes only with 10+4. On seven servers, that has the space and the tolerance of the others' 5+2.
 CODED_SERVERS = 7
 LOST_SERVERS = 2
+# The round trip that is added between a client and its server, and between the servers of a delayed cluster.
+DISTANCE_MS = 40
+SERVER_DISTANCE_MS = 2
+# The length of the distance table's short append.
+APPENDED_BYTES = 4 * KIB
+# With its default of 4, rclone would mostly wait for the network.
+RCLONE_TRANSFERS = 64
+# Rows with files of at least this size also measure a cluster without internal TLS, which the peers lack.
+PLAINTEXT_BYTES_MIN = MIB
 
 
 @dataclass(frozen=True)
@@ -58,7 +80,12 @@ MINIO_S3 = System("MinIO", "minio-s3", "minio")
 CODED = System("Haystore", "haystore-coded", "hay")
 SEAWEEDFS_CODED = System("SeaweedFS", "seaweedfs-coded", "weed")
 MINIO_CODED = System("MinIO", "minio-coded", "minio")
-INTERNET_SYSTEMS = HAYSTORE_S3, SEAWEEDFS_S3, MINIO_S3, System("Baseline", "haystore-s3", "baseline")
+BASELINE_S3 = System("Baseline", "haystore-s3", "baseline")
+BASELINE_CODED = System("Baseline", "haystore-coded", "baseline")
+PLAINTEXT_CLUSTER = System("Haystore without internal TLS", "haystore-plaintext-cluster", "hay")
+PLAINTEXT_CODED = replace(PLAINTEXT_CLUSTER, launcher="haystore-plaintext-coded")
+RSYNC = System("rsync", "rsync", "rsync")
+INTERNET_SYSTEMS = HAYSTORE_S3, SEAWEEDFS_S3, MINIO_S3, BASELINE_S3
 
 
 @dataclass(frozen=True)
@@ -73,13 +100,15 @@ class Side:
     library: Literal["haystore", "boto3"] | None = None
     # The program and further flags of a mount that is used instead of wrk.
     mount: tuple[str, ...] = ()
+    # The client program in the distance table, if it is not the server's program.
+    client: str = ""
 
 
 @dataclass(frozen=True)
 class Row:
     name: str
     title: str
-    method: Literal["GET", "PUT", "LIST", "CODE"]
+    method: Literal["GET", "PUT", "LIST", "CODE", "COPY"]
     size_bytes: int
     # Rows with the same store share each system's server and its files. Within a store, reads have one
     # size, and come before writes in ascending order of `files`, so that the stated count is the store's.
@@ -91,6 +120,8 @@ class Row:
     is_large: bool = False
     condition: Condition = "warm"
     section: str = "server"
+    is_text: bool = False
+    change: Change | None = None
 
     @property
     def slice_seconds_min(self) -> int:
@@ -98,11 +129,15 @@ class Row:
         return 6 if self.method == "PUT" and self.connections * self.size_bytes >= 256 * MIB else 1
 
 
-_S3_SIDES = Side(HAYSTORE_S3), Side(SEAWEEDFS_S3), Side(MINIO_S3)
+_S3_SIDES = Side(HAYSTORE_S3), Side(SEAWEEDFS_S3), Side(MINIO_S3), Side(BASELINE_S3)
 
 
 def size_name(size_bytes: int) -> str:
     return f"{size_bytes // MIB} MiB" if size_bytes >= MIB else f"{size_bytes // KIB} KiB"
+
+
+def _if_large(size_bytes: int, plaintext: System) -> list[Side]:
+    return [Side(plaintext)] if size_bytes >= PLAINTEXT_BYTES_MIN else []
 
 
 def _cluster_rows(size_bytes: int) -> tuple[Row, Row]:
@@ -111,12 +146,53 @@ def _cluster_rows(size_bytes: int) -> tuple[Row, Row]:
     suffix = size.replace(" ", "").lower().removesuffix("ib")
 
     def row(method: Literal["GET", "PUT"], files: int) -> Row:
-        sides = Side(CLUSTER), Side(SEAWEEDFS_CLUSTER), Side(MINIO_CLUSTER), Side(BASELINE_CLUSTER)
+        plaintext = _if_large(size_bytes, PLAINTEXT_CLUSTER)
+        sides = (
+            Side(CLUSTER),
+            Side(SEAWEEDFS_CLUSTER),
+            Side(MINIO_CLUSTER),
+            *plaintext,
+            Side(BASELINE_CLUSTER),
+        )
         name = f"cluster-{method.lower()}-{suffix}"
         title = f"{size} {method}" + (f", {connections} clients" if connections != 16 else "")
         return Row(name, title, method, size_bytes, suffix, sides, files, connections, section="cluster")
 
     return row("GET", min(2_000, 256 * MIB // size_bytes)), row("PUT", 0)
+
+
+def _contents_rows(kind: Literal["text", "encrypted"], launcher: str) -> list[Row]:
+    """The reads have one client, because further clients would use the time in which a download waits."""
+
+    def sides(launcher: str) -> tuple[Side, ...]:
+        return tuple(Side(replace(system, launcher=launcher)) for system in (HAYSTORE, BASELINE))
+
+    near = sides(launcher)
+    delayed = sides(f"{launcher}-delayed")
+    get_title = f"{kind.capitalize()}: 64 MiB GET, 1 client"
+    put_title = f"{kind.capitalize()}: 4 MiB PUT, 4 clients"
+    delayed_title = f"{get_title}, {SERVER_DISTANCE_MS} ms between servers"
+    rows = [
+        Row(f"{kind}-get", get_title, "GET", 64 * MIB, kind, near, files=2, connections=1),
+        Row(f"{kind}-get-delayed", delayed_title, "GET", 64 * MIB, kind, delayed, files=2, connections=1),
+        Row(f"{kind}-put", put_title, "PUT", 4 * MIB, kind, near, connections=4),
+    ]
+    return [replace(row, section="contents", is_text=kind == "text") for row in rows]
+
+
+def _distance_rows(change: Change, title: str, files: int = 0) -> list[Row]:
+    """The upload and the download of small files, or else of one large file."""
+    rclone = Side(
+        replace(MINIO_S3, label=f"rclone with MinIO, {RCLONE_TRANSFERS} transfers"), client="rclone"
+    )
+    sides = Side(HAYSTORE), Side(RSYNC), rclone, Side(BASELINE)
+    size_bytes = 4 * KIB if files else GIB
+    store = "distance-small" if files else "distance-large"
+    rows = [
+        Row(f"{change}-up", f"Upload: {title}", "PUT", size_bytes, store, sides, files),
+        Row(f"{change}-down", f"Download: {title}", "GET", size_bytes, store, sides, files),
+    ]
+    return [replace(row, section="distance", metric="time", change=change) for row in rows]
 
 
 def _coded_rows(suffix: str, size_bytes: int, files: int) -> tuple[Row, Row]:
@@ -139,7 +215,8 @@ def _coded_rows(suffix: str, size_bytes: int, files: int) -> tuple[Row, Row]:
             section="erasure",
         )
 
-    healthy = Side(CODED), Side(SEAWEEDFS_CODED), Side(MINIO_CODED)
+    plaintext = _if_large(size_bytes, PLAINTEXT_CODED)
+    healthy = Side(CODED), Side(SEAWEEDFS_CODED), Side(MINIO_CODED), *plaintext, Side(BASELINE_CODED)
     degraded = [Side(side.system, is_degraded=True) for side in healthy]
     reference = Side(replace(CODED, label="Haystore, healthy"), store=f"{suffix}-healthy")
     return row("coded", "Healthy", *healthy), row("degraded", "Degraded", *degraded, reference)
@@ -202,7 +279,7 @@ _OTHER_ROWS = (
         "PUT",
         4 * MIB,
         "4m",
-        (Side(HAYSTORE), Side(MINIO)),
+        (Side(HAYSTORE), Side(MINIO), Side(BASELINE)),
         connections=4,
     ),
     Row("s3-get-4k", "S3: 4 KiB GET", "GET", 4 * KIB, "s3-4k", _S3_SIDES, files=2_000),
@@ -283,6 +360,8 @@ ROWS = (
         condition="busy",
         section="cluster",
     ),
+    *_contents_rows("text", "haystore-cluster"),
+    *_contents_rows("encrypted", "haystore-encrypted-cluster"),
     Row(
         "restarted-get",
         "16 KiB GET after a restart",
@@ -311,7 +390,7 @@ ROWS = (
         "CODE",
         4 * MIB,
         "coding",
-        (Side(CODED), Side(SEAWEEDFS_CODED), Side(MINIO_CODED)),
+        (Side(CODED), Side(SEAWEEDFS_CODED), Side(MINIO_CODED), Side(PLAINTEXT_CODED), Side(BASELINE_CODED)),
         files=128,
         metric="coding",
         section="erasure",
@@ -334,6 +413,23 @@ ROWS = (
     ),
     *_mount_rows(),
     *(replace(row, section="other") for row in _OTHER_ROWS),
+    Row(
+        "copy-tree",
+        "`hay cp -r`, 4 KiB",
+        "COPY",
+        4 * KIB,
+        "copy",
+        (Side(HAYSTORE), Side(BASELINE)),
+        files=5_000,
+        metric="time",
+        section="copy",
+    ),
+    *_distance_rows("overwrite", "1 GiB, one byte overwritten"),
+    *_distance_rows("insert", "1 GiB, one byte inserted"),
+    *_distance_rows("append", f"1 GiB, {size_name(APPENDED_BYTES)} appended"),
+    *_distance_rows("unrelated", "1 GiB, unrelated contents"),
+    *_distance_rows("tree", "`-r`, 4 KiB", files=10_000),
+    *_distance_rows("sync", "`sync`, 4 KiB", files=10_000),
 )
 
 
@@ -348,12 +444,17 @@ def resolve(row: Row, programs: set[str], scale: float) -> Row:
         for side in row.sides
         if programs.issuperset([side.system.program, *side.mount[:1]])
     )
-    return replace(row, sides=sides, files=scaled(row.files))
+    # A row with a single large file scales its size instead.
+    size_bytes = scaled(row.size_bytes) if row.change and not row.files else row.size_bytes
+    return replace(row, sides=sides, files=scaled(row.files), size_bytes=size_bytes)
 
 
 def disk_bytes_needed(row: Row, seconds_per_side: int) -> int:
     """A generous estimate for a resolved row, including logs, compaction and the servers' free-space reserves."""
-    if row.method in ("GET", "LIST"):
+    if row.change:
+        # Each side has a local copy, and up to three versions on its server.
+        data = 4 * len(row.sides) * max(1, row.files) * row.size_bytes
+    elif row.method in ("GET", "LIST", "COPY"):
         data = sum(2 * side.files * (row.size_bytes + KIB) for side in row.sides)
     elif row.section == "mount":
         # A slice writes a fixed amount, and there are no more slices than seconds.

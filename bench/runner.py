@@ -7,10 +7,12 @@ import signal
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
+from functools import cached_property
 from pathlib import Path
 
-from . import contents, internet, machine, page_cache
+from . import contents, distance, internet, machine, page_cache
 from .coded_store import CodedStore
+from .copy_store import CopyStore
 from .erasure import CODERS
 from .errors import BenchError
 from .internet_results import Load, SystemResult
@@ -19,7 +21,7 @@ from .mount_store import MountStore
 from .processes import Group
 from .python_store import PythonStore
 from .results import RowResult, SideResult, Slice
-from .rows import INTERNET, MEMORY_LIMIT_BYTES, Row, Side, System
+from .rows import INTERNET, MEMORY_LIMIT_BYTES, RSYNC, Row, Side, System
 from .servers import LAUNCHERS, second_tenant
 from .store import Store
 
@@ -33,12 +35,27 @@ def store_name(side: Side) -> str:
     return f"{side.store}-{side.system.launcher}-{side.system.program}"
 
 
+def _title(row: Row) -> str:
+    count = f", {row.files:,} " + ("at a time" if row.method == "CODE" else "files")
+    return row.title + (count if row.files else "")
+
+
 class Runner:
-    def __init__(self, directory: Path, programs: dict[str, Path], pairs: int, slice_seconds: int) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        programs: dict[str, Path],
+        pairs: int,
+        slice_seconds: int,
+        distance_pairs: int = 1,
+    ) -> None:
         self.directory = directory
         self.programs = programs
         self.pairs = pairs
         self.slice_seconds = slice_seconds
+        self.distance_pairs = distance_pairs
+        # By change and method. An upload's row and its download's row are measured together.
+        self.transfers: dict[str, dict[str, list[SideResult]]] = {}
         self.groups: dict[str, Group] = {}
         self.stores: dict[str, Store] = {}
         self.pool = os.urandom(contents.POOL_BYTES)
@@ -46,16 +63,39 @@ class Runner:
         self.pool_file.write_bytes(self.pool)
 
     def measure(self, row: Row) -> RowResult:
-        with ExitStack() as pins:
-            return self._measure(row, pins)
-
-    def _measure(self, row: Row, pins: ExitStack) -> RowResult:
-        count = f", {row.files:,} " + ("at a time" if row.method == "CODE" else "files")
-        title = row.title + (count if row.files else "")
-        progress(f"{row.name}: {title}")
+        progress(f"{row.name}: {_title(row)}")
         for side in row.sides:
             with _blaming(side.system.label):
                 self._store(row, side)
+        if row.change:
+            if row.change not in self.transfers:
+                self.transfers[row.change] = self._measure_distance(row)
+            sides = self.transfers[row.change][row.method]
+        else:
+            with ExitStack() as pins:
+                sides = self._measure(row, pins)
+        return RowResult(row.name, _title(row), row.size_bytes, row.metric, sides)
+
+    def _measure_distance(self, row: Row) -> dict[str, list[SideResult]]:
+        clients = []
+        results: dict[str, list[SideResult]] = {"PUT": [], "GET": []}
+        for side in row.sides:
+            kind = side.client or side.system.program
+            clients.append(distance.Client(self._store(row, side), kind, self.programs[kind]))
+            programs = dict.fromkeys([kind, side.system.program])
+            version = ", ".join(machine.version(program, self.programs[program]) for program in programs)
+            for sides in results.values():
+                sides.append(SideResult(side.system.label, version, []))
+        for pair in range(self.distance_pairs):
+            with _blaming("preparing the files"):
+                source = distance.next_source(row, clients, pair)
+            for client in reversed(clients) if pair % 2 else clients:
+                with _blaming(client.store.label):
+                    for method, measured in client.upload_and_download(row, source).items():
+                        results[method][clients.index(client)].slices.append(measured)
+        return results
+
+    def _measure(self, row: Row, pins: ExitStack) -> list[SideResult]:
         sides = []
         for side in row.sides:
             label = side.system.label + (f", {side.files:,} files" if side.files != row.files else "")
@@ -91,7 +131,7 @@ class Runner:
                     f"  {pair + 1}/{self.pairs} {result.label}: {measured.rate:,.0f}/s, {measured.cpu_us:,.0f} µs CPU"
                     + (f", p99 {measured.p99_us / 1000:,.1f} ms" if measured.p99_us else "")
                 )
-        return RowResult(row.name, title, row.size_bytes, row.metric, [result for _, result in sides])
+        return [result for _, result in sides]
 
     def measure_internet(self, system: System, load: Load) -> SystemResult:
         """Starts a new server, which runs until the next `keep_only`."""
@@ -124,13 +164,24 @@ class Runner:
             limit_bytes = MEMORY_LIMIT_BYTES if row.condition == "limited" else 0
             group = self.groups[name] = Group(self.directory / name, limit_bytes)
             endpoint = LAUNCHERS[side.system.launcher](group, self.programs[side.system.program])
-            group.wait_for(lambda: endpoint.send("PUT", "/ready", b"ready"))
+            if side.system != RSYNC:
+                group.wait_for(lambda: endpoint.send("PUT", "/ready", b"ready"))
             if row.section == "erasure":
                 coder = CODERS[side.system.program](group, endpoint, self.programs[side.system.program])
                 self.stores[name] = CodedStore(side.system.label, coder, self.pool_file, self.pool)
             else:
-                self.stores[name] = Store(side.system.label, group, endpoint, self.pool_file, self.pool)
+                pool_file, pool = self._text_pool if row.is_text else (self.pool_file, self.pool)
+                self.stores[name] = Store(side.system.label, group, endpoint, pool_file, pool)
+            if row.method == "COPY":
+                self.stores[name] = CopyStore(self.stores[name], self.programs[side.system.program])
         return self.stores[name]
+
+    @cached_property
+    def _text_pool(self) -> tuple[Path, bytes]:
+        file = self.directory / "text-pool"
+        pool = contents.text_pool(contents.POOL_BYTES)
+        file.write_bytes(pool)
+        return file, pool
 
     def _slice(self, store: Store, row: Row, seed: int) -> Slice:
         def counters() -> list[float]:

@@ -18,8 +18,9 @@ from urllib.parse import urlsplit
 from .client import TIMEOUT_SECONDS, exchange, send
 from .errors import BenchError
 from .processes import Group
+from .relay import Relay
 from .servers import start_postgres
-from .shared_database import Cluster, Relay, cockroach_sql, start_cockroach
+from .shared_database import Cluster, cockroach_sql, start_cockroach
 
 TENANTS = 32
 FILE_BYTES = 4096

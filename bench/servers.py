@@ -4,15 +4,17 @@ import json
 import re
 import secrets
 import signal
+import socket
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from . import commands, relay
 from .client import Endpoint, send
 from .errors import BenchError
 from .network import MINIO_HOST
 from .processes import Group, free_address, free_port
-from .rows import CODED_SERVERS, LOST_SERVERS
+from .rows import CODED_SERVERS, LOST_SERVERS, SERVER_DISTANCE_MS
 
 # The number of unreplicated volumes that SeaweedFS creates at a time.
 SEAWEEDFS_FIRST_VOLUMES = 7
@@ -122,7 +124,14 @@ def _s3_endpoint(group: Group, address: str, key: tuple[str, str], bucket: str =
 
 
 def haystore_cluster(
-    group: Group, hay: Path, filer_count: int = 1, has_read_cache: bool = False, is_coded: bool = False
+    group: Group,
+    hay: Path,
+    filer_count: int = 1,
+    has_read_cache: bool = False,
+    is_coded: bool = False,
+    has_tls: bool = True,
+    is_encrypted: bool = False,
+    is_delayed: bool = False,
 ) -> Endpoint:
     """A master, the volume servers, the filers and a gateway. If there are several filers, only they are metered."""
     group.run("new-key", [hay, "cluster", "new-key", "cluster.key"])
@@ -131,18 +140,25 @@ def haystore_cluster(
 
     def start(role: str, name: str, flags: str) -> None:
         command = [hay, role, *flags.split(), "--cluster-key", "cluster.key"]
+        command += [] if has_tls else ["--internal-tls", "off"]
         # A baseline may not know the flag.
         environment = {"HAY_READ_CACHE_MB": "0"} if role == "gateway" and not has_read_cache else {}
         group.start(name, command, environment=environment, is_metered=role == "filer" or filer_count == 1)
+
+    def advertised(address: str) -> str:
+        return relay.delay(group, address, SERVER_DISTANCE_MS).address if is_delayed else address
 
     erasure = f"--erasure {CODED_SERVERS - LOST_SERVERS}+{LOST_SERVERS}"
     # Coding is not throttled, and nothing takes reads away from the shards or replaces the lost ones.
     coding = f"{erasure} --move-rate 64GiB --promote-reads 0 --heal-after off --balance off"
     start("master", "master", f"--dir master --listen {master} --replicas 2 {coding if is_coded else ''}")
-    peers = ",".join(filers)
+    filer_addresses = {filer: advertised(filer) for filer in filers}
+    peers = ",".join(filer_addresses.values())
     for n in range(CODED_SERVERS if is_coded else 3):
         name = f"volume-server-{n}"
-        flags = f"--dir {name} --listen {free_address()} --masters {master} --rack rack-{n}"
+        address = free_address()
+        flags = f"--dir {name} --listen {address} --advertise {advertised(address)}"
+        flags += f" --masters {master} --rack rack-{n}"
         if is_coded:
             group.addresses[name] = free_address()
             flags += f" {erasure} --host host-{n} --operations {group.addresses[name]}"
@@ -151,8 +167,14 @@ def haystore_cluster(
         flags = (
             f"--dir filer-{n} --listen {filer} --operations {operations} --masters {master} --peers {peers}"
         )
-        start("filer", f"filer-{n}", f"{flags} --gateway http://{gateway}")
-    start("gateway", "gateway", f"--http {gateway} --masters {master} --filers {peers} --spill-dir gateway")
+        start(
+            "filer", f"filer-{n}", f"{flags} --advertise {filer_addresses[filer]} --gateway http://{gateway}"
+        )
+    flags = f"--http {gateway} --masters {master} --filers {peers} --spill-dir gateway"
+    if is_encrypted:
+        group.run("new-master-key", [hay, "encryption", "new-master-key", "master.key"])
+        flags += " --master-key-file master.key"
+    start("gateway", "gateway", flags)
 
     def require_staging() -> None:
         metrics = b"\n".join(send(operations, "GET", "/metrics") for operations in filers.values())
@@ -162,7 +184,10 @@ def haystore_cluster(
     # A single filer tolerates fewer failures than two replicas, and so stages nothing.
     if filer_count > 1:
         group.wait_for(require_staging)
-    return haystore_endpoint(group, gateway)
+    endpoint = haystore_endpoint(group, gateway)
+    if is_encrypted:
+        commands.run([hay, "encryption", "set", "/", "content"], endpoint, group.directory)
+    return endpoint
 
 
 def _standalone(group: Group, hay: Path, flags: list[str], environment: dict[str, str]) -> Endpoint:
@@ -297,15 +322,32 @@ def nginx(group: Group, program: Path) -> Endpoint:
     return Endpoint(address, "/bench")
 
 
+def rsync(group: Group, program: Path) -> Endpoint:
+    """A daemon with one module. The endpoint does not speak HTTP."""
+    port = free_port()
+    files = group.unprivileged_directory("files")
+    settings = f"use chroot = no\nreverse lookup = no\n[bench]\npath = {files}\nread only = no\n"
+    (group.directory / "rsyncd.conf").write_text(settings)
+    flags = f"--daemon --no-detach --address=127.0.0.1 --port={port} --config=rsyncd.conf"
+    group.start("rsync", [program, *flags.split()], unprivileged=True)
+    group.wait_for(lambda: socket.create_connection(("127.0.0.1", port)).close())
+    return Endpoint(f"127.0.0.1:{port}", "/bench")
+
+
 LAUNCHERS: dict[str, Callable[[Group, Path], Endpoint]] = {
     "haystore": haystore,
     "haystore-postgres": haystore_postgres,
     "haystore-cluster": haystore_cluster,
+    "haystore-plaintext-cluster": partial(haystore_cluster, has_tls=False),
+    "haystore-encrypted-cluster": partial(haystore_cluster, is_encrypted=True),
+    "haystore-cluster-delayed": partial(haystore_cluster, is_delayed=True),
+    "haystore-encrypted-cluster-delayed": partial(haystore_cluster, is_encrypted=True, is_delayed=True),
     "haystore-cached-cluster": partial(haystore_cluster, has_read_cache=True),
     "haystore-three-filers": partial(haystore_cluster, filer_count=3),
     "seaweedfs-cluster": seaweedfs_cluster,
     "minio-cluster": partial(minio, nodes=4),
     "haystore-coded": partial(haystore_cluster, is_coded=True),
+    "haystore-plaintext-coded": partial(haystore_cluster, is_coded=True, has_tls=False),
     "seaweedfs-coded": partial(seaweedfs_cluster, is_coded=True),
     "minio-coded": partial(minio, nodes=CODED_SERVERS),
     "seaweedfs": seaweedfs,
@@ -314,4 +356,5 @@ LAUNCHERS: dict[str, Callable[[Group, Path], Endpoint]] = {
     "seaweedfs-s3": seaweedfs_s3,
     "minio-s3": minio_s3,
     "nginx": nginx,
+    "rsync": rsync,
 }

@@ -1,10 +1,7 @@
-"""A cluster whose filers share a database, and a relay that delays and counts the database's traffic."""
+"""A cluster whose filers share a database."""
 
-import asyncio
 import re
-import threading
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
 
 from .client import Endpoint, send
@@ -83,32 +80,3 @@ def start_cockroach(group: Group, program: Path, nodes: int) -> list[int]:
 def cockroach_sql(group: Group, port: int, statement: str) -> None:
     url = f"postgres://root@127.0.0.1:{port}/postgres?gssencmode=disable&connect_timeout=5"
     group.run("psql", [postgres_programs() / "psql", "-Xq", "-c", statement, url])
-
-
-class Relay:
-    """Passes connections to the loopback ports `targets` in turn. Requests are delayed by `delay_seconds`."""
-
-    def __init__(self, targets: Sequence[int]) -> None:
-        self.port, self.delay_seconds, self.bytes = free_port(), 0.0, 0
-        self._targets, self._connections = targets, 0
-        self._loop = asyncio.new_event_loop()
-        self._loop.run_until_complete(asyncio.start_server(self._serve, "127.0.0.1", self.port))
-        threading.Thread(target=self._loop.run_forever, daemon=True).start()
-
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._connections += 1
-        port = self._targets[self._connections % len(self._targets)]
-        replies, requests = await asyncio.open_connection("127.0.0.1", port)
-        await asyncio.gather(self._copy(reader, requests, True), self._copy(replies, writer, False))
-
-    async def _copy(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, is_delayed: bool
-    ) -> None:
-        due = 0.0
-        with suppress(OSError):
-            while data := await reader.read(1 << 20):
-                self.bytes += len(data)
-                # Pipelined requests wait concurrently, and stay in order when the delay falls.
-                due = max(due + 1e-6, self._loop.time() + self.delay_seconds * is_delayed)
-                self._loop.call_at(due, writer.write, data)
-        self._loop.call_at(due + 1e-6, writer.close)

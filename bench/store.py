@@ -73,15 +73,17 @@ class Store:
         if row.method == "LIST":
             listing.list_all(self.endpoint, self.files)
         elif row.method == "GET":
-            settings: wrk.Settings = {"files": self.files, "size": row.size_bytes}
-            wrk.run_counted(
-                self.endpoint, "get.lua", row.connections, min(self.files, WARM_UP_READS_MAX), settings
-            )
+            self.read_evenly(row.size_bytes, row.connections)
         else:
             count = min(row.connections * WARM_UP_WRITES_PER_CONNECTION, WARM_UP_BYTES_MAX // row.size_bytes)
             settings = self._put_settings(self.next_write, row.size_bytes, self.endpoint.sync_query)
             wrk.run_counted(self.endpoint, "put.lua", row.connections, count, settings)
             self.next_write += count
+
+    def read_evenly(self, size_bytes: int, connections: int) -> None:
+        """Reads up to `WARM_UP_READS_MAX` of the files once, and checks their sizes."""
+        settings = {"files": self.files, "size": size_bytes}
+        wrk.run_counted(self.endpoint, "get.lua", connections, min(self.files, WARM_UP_READS_MAX), settings)
 
     def run_slice(self, row: Row, seconds: int, seed: int) -> tuple[wrk.Summary, range]:
         """Returns wrk's figures, and the numbers of files that can be verified afterwards."""
@@ -93,8 +95,8 @@ class Store:
         settings = self._put_settings(first, row.size_bytes, self.endpoint.sync_query)
         summary = wrk.run_timed(self.endpoint, "put.lua", row.connections, seconds, settings, 0)
         # wrk abandons one request on each connection at the end, and does not say which.
-        self.next_write += summary.requests + row.connections
-        return summary, range(first, first + summary.requests // 2)
+        self.next_write += int(summary.requests) + row.connections
+        return summary, range(first, first + int(summary.requests) // 2)
 
     def verify_sample(self, numbers: range, size_bytes: int) -> None:
         count = min(len(numbers), SAMPLE_FILES, max(1, SAMPLE_BYTES // size_bytes))

@@ -6,7 +6,7 @@ from . import internet_table
 from .errors import BenchError
 from .internet_results import InternetResult
 from .results import Results, RowResult, Setup, SideResult
-from .rows import GIB, MIB, ROWS, SECTIONS
+from .rows import GIB, KIB, MIB, ROWS, SECTIONS
 
 
 def throughput(row: RowResult, side: SideResult) -> str:
@@ -17,6 +17,17 @@ def throughput(row: RowResult, side: SideResult) -> str:
 
 def cpu(side: SideResult) -> str:
     return f"{side.cpu_us:,.0f} µs" if side.cpu_us < 10_000 else f"{side.cpu_us / 1000:,.1f} ms"
+
+
+def _time(side: SideResult) -> str:
+    """A command's time, and the bytes that it moved or else the server's CPU time."""
+    if side.wire_bytes >= MIB:
+        cost = f"{side.wire_bytes / MIB:,.1f} MiB"
+    elif side.wire_bytes:
+        cost = f"{side.wire_bytes / KIB:,.0f} KiB"
+    else:
+        cost = f"CPU {side.cpu_us / 1e6:.2f} s"
+    return f"{side.seconds:.2f} s, {cost}"
 
 
 def _p99(side: SideResult) -> str:
@@ -32,7 +43,8 @@ def _own_cpu(row: RowResult) -> str:
 
 def _comparison(row: RowResult, peer: SideResult) -> str:
     """The peer's figure and the ratio, in bold if the peer is ahead. A lead in p99 alone is added."""
-    figure = {"cpu": f"CPU {cpu(peer)}", "p99": f"p99 {_p99(peer)}"}.get(row.metric, throughput(row, peer))
+    figures = {"cpu": f"CPU {cpu(peer)}", "p99": f"p99 {_p99(peer)}", "time": _time(peer)}
+    figure = figures.get(row.metric, throughput(row, peer))
     cell = f"{figure} ({row.ratio(peer):.2f})"
     if row.is_behind(peer):
         return f"**{cell}**"
@@ -43,7 +55,10 @@ def _comparison(row: RowResult, peer: SideResult) -> str:
 
 def _cells(row: RowResult) -> dict[str, str]:
     own, *peers = row.sides
-    cells = {"Work": row.title, own.label: throughput(row, own), "p99": _p99(own), "CPU": _own_cpu(row)}
+    if row.metric == "time":
+        cells = {"Work": row.title, own.label: _time(own)}
+    else:
+        cells = {"Work": row.title, own.label: throughput(row, own), "p99": _p99(own), "CPU": _own_cpu(row)}
     return cells | {peer.label: _comparison(row, peer) for peer in peers}
 
 
@@ -56,7 +71,8 @@ def render(results: Results) -> str:
     lines += [f"| {' | '.join(row.get(name, '') for name in columns)} |" for row in rows]
     setup = results.setup
     is_timed = any(side.p99_us for row in results.rows for side in row.sides)
-    slices = f"{setup.pairs} of {setup.slice_seconds} s" if is_timed else str(setup.pairs)
+    pairs = len(results.rows[0].sides[0].slices)
+    slices = f"{pairs} of {setup.slice_seconds} s" if is_timed else str(pairs)
     # The commit, in parentheses, stays in results.json.
     systems = [side.version.partition(" (")[0] for row in results.rows for side in row.sides]
     is_used = {"wrk": is_timed, "PostgreSQL": any("postgres" in row.name for row in results.rows)}

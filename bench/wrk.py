@@ -10,18 +10,23 @@ from typing import Any
 
 from .client import Endpoint
 from .errors import BenchError
+from .rows import MIB
 
 SCRIPTS = Path(__file__).parent / "lua"
 REQUEST_TIMEOUT_SECONDS = 30
 # Time allowed for a fixed number of requests.
 COUNTED_SECONDS_MAX = 300
+# From this size on, headers are negligible, and the received part of an unfinished response counts.
+LARGE_BODY_BYTES = MIB
+# From this size on, each connection has a thread. A single thread neglects some connections, which raises the p99.
+THREADED_BODY_BYTES = 16 * MIB
 
 Settings = Mapping[str, object]
 
 
 @dataclass(frozen=True)
 class Summary:
-    requests: int
+    requests: float
     seconds: float
     p99_us: int
 
@@ -29,7 +34,8 @@ class Summary:
 def run_timed(
     endpoint: Endpoint, script: str, connections: int, seconds: int, settings: Settings, body_bytes: int
 ) -> Summary:
-    return parse_timed(_run(endpoint, script, connections, seconds, settings), body_bytes)
+    threads = connections if body_bytes >= THREADED_BODY_BYTES else 1
+    return parse_timed(_run(endpoint, script, connections, seconds, settings, threads), body_bytes)
 
 
 def run_counted(endpoint: Endpoint, script: str, connections: int, count: int, settings: Settings) -> None:
@@ -49,7 +55,8 @@ def parse_timed(output: str, body_bytes: int) -> Summary:
     # wrk does not count a redirect as an error.
     if report["bytes"] < report["requests"] * body_bytes:
         raise BenchError(f"some responses lacked their body of {body_bytes} bytes")
-    return Summary(report["requests"], report["duration_us"] / 1e6, report["p99_us"])
+    requests = report["bytes"] / body_bytes if body_bytes >= LARGE_BODY_BYTES else report["requests"]
+    return Summary(requests, report["duration_us"] / 1e6, report["p99_us"])
 
 
 def parse_counted(output: str, count: int) -> None:
@@ -65,8 +72,16 @@ def _report(output: str) -> Any:
     raise BenchError(f"wrk's script printed no result: {output.strip()}")
 
 
-def _run(endpoint: Endpoint, script: str, connections: int, seconds: int, settings: Settings) -> str:
-    command = ["wrk", "-t1", f"-c{connections}", f"-d{seconds}s", f"--timeout={REQUEST_TIMEOUT_SECONDS}s"]
+def _run(
+    endpoint: Endpoint, script: str, connections: int, seconds: int, settings: Settings, threads: int = 1
+) -> str:
+    command = [
+        "wrk",
+        f"-t{threads}",
+        f"-c{connections}",
+        f"-d{seconds}s",
+        f"--timeout={REQUEST_TIMEOUT_SECONDS}s",
+    ]
     command += ["-s", script, f"http://{endpoint.address}", "--"]
     settings = {**settings, "prefix": endpoint.prefix, "connections": connections}
     command += [f"{name}={value}" for name, value in settings.items()]

@@ -18,6 +18,7 @@ need() {
 }
 if [ "$mode" = bench ]; then
     need wrk command -v wrk
+    need rsync test -x /usr/bin/rsync
     need python3 command -v python3
     need iproute2 command -v ip
     need fuse3 command -v fusermount3

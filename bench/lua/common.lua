@@ -1,4 +1,5 @@
--- Shared by get.lua and put.lua. wrk.py passes the settings as NAME=VALUE arguments, and uses one thread.
+-- Shared by get.lua and put.lua. wrk.py passes the settings as NAME=VALUE arguments. Only timed GETs may
+-- have several threads.
 local common = {}
 
 function common.settings(args)

@@ -35,6 +35,10 @@ class Parsing(unittest.TestCase):
             with self.subTest(text):
                 self.assertRaises(BenchError, wrk.parse_timed, text, KIB)
 
+    def test_an_unfinished_large_response_counts_towards_the_rate(self) -> None:
+        summary = wrk.parse_timed(output(requests=2, size_bytes=5 * MIB), 2 * MIB)
+        self.assertEqual(summary.requests / summary.seconds, 1.25)
+
     def test_a_fill_needs_every_response(self) -> None:
         wrk.parse_counted('{"answered": 100}\n', 100)
         self.assertRaises(BenchError, wrk.parse_counted, output(), 100)
@@ -50,13 +54,17 @@ class Load(unittest.TestCase):
         self.assertEqual(({len(file) for file in files}, len(set(files))), ({KIB}, 3000))
         self.assertGreater(len(zlib.compress(b"".join(files[:100]))), 99 * KIB)
 
+    def test_text_compresses_to_about_a_third(self) -> None:
+        text = contents.content(contents.text_pool(2 * MIB), 1, MIB)
+        self.assertAlmostEqual(len(zlib.compress(text)) / MIB, 1 / 3, delta=0.07)
+
     def test_a_read_row_finds_exactly_its_files_in_a_shared_store(self) -> None:
         programs = {side.system.program for row in ROWS for side in row.sides}
         held: dict[str, tuple[float, int]] = {}
         for row in ROWS:
             for side in resolve(row, programs, 1).sides:
                 files, size_bytes = held.get(store_name(side), (0, row.size_bytes))
-                if row.method == "GET":
+                if row.method == "GET" and not row.change:
                     self.assertLessEqual(files, side.files, row.name)
                     self.assertEqual(size_bytes, row.size_bytes, row.name)
                 held[store_name(side)] = (side.files or float("inf"), row.size_bytes)

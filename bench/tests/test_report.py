@@ -77,6 +77,13 @@ class Output(unittest.TestCase):
         row = RowResult("coding", "Coding", 4 * MIB, "coding", [replace(OWN, slices=[Slice(100, 2, 0, 4)])])
         self.assertIn("| 200 MiB/s | 100 MiB per CPU second |", table.render(Results(SETUP, [row])))
 
+    def test_a_command_shows_its_time_with_its_bytes_or_the_servers_cpu_time(self) -> None:
+        slices = Slice(1, 2, 0, 1, wire_bytes=8 * MIB), Slice(1, 1, 0, 1, wire_bytes=KIB), Slice(1, 8, 0, 3)
+        sides = [SideResult(str(number), "", [each]) for number, each in enumerate(slices)]
+        text = table.render(Results(SETUP, [replace(ROW, metric="time", sides=sides)]))
+        self.assertIn("| 2.00 s, 8.0 MiB | **1.00 s, 1 KiB (2.00)** | 8.00 s, CPU 3.00 s (0.25) |", text)
+        self.assertIn("Slices: 1.", text)
+
     def test_insert_replaces_only_the_marked_text(self) -> None:
         begin, end = "<!-- make bench disk: begin -->", "<!-- make bench disk: end -->"
         page = f"top\n{begin}\nold\n{end}\nbottom\n"
