@@ -13,7 +13,7 @@ use hay_common::address::parse_listen_address;
 use hay_common::limits::COMPACT_GARBAGE_PERCENT;
 use hay_common::tiers::{Erasure, Tier};
 use hay_common::units::{parse_duration, parse_positive_mebibytes, parse_rate};
-use hay_proto::rpc::{Credentials, Peer, Role, serve_volume, transport};
+use hay_proto::rpc::{Credentials, Peer, Role, direct_volume, serve_volume, transport};
 use hay_volume_server::store::StoreConfig;
 
 use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
@@ -194,8 +194,9 @@ async fn serve(args: VolumeServerArgs, tiers: Tiers, env: Environment) -> anyhow
         };
         ports.push(args.additional_port(listen, 0, flag, &env).await?);
     }
+    let slots: Vec<_> = ports.iter().map(|port| ServerSlot::new(port.address.clone())).collect();
     let all_connections =
-        ports.iter().map(|port| connections(port, &args, &env)).collect::<anyhow::Result<_>>()?;
+        slots.iter().map(|slot| connections(slot, &slots, &args, &env)).collect::<anyhow::Result<_>>()?;
     let volumes = VolumeServers::start(layout, &shared, all_connections).await?;
     directory.mark_started(env.disk.as_ref())?;
     let (for_reads, for_writes) = (volumes.clone(), volumes.clone());
@@ -252,7 +253,12 @@ fn shared_config(args: &VolumeServerArgs, env: &Environment) -> anyhow::Result<S
     })
 }
 
-fn connections(port: &Port, args: &VolumeServerArgs, env: &Environment) -> anyhow::Result<ServerConnections> {
+fn connections(
+    slot: &Arc<ServerSlot>,
+    all_slots: &[Arc<ServerSlot>],
+    args: &VolumeServerArgs,
+    env: &Environment,
+) -> anyhow::Result<ServerConnections> {
     let members = Members::from_addresses(&args.masters).context("--masters")?;
     let (key, clock, tls) = (env.key.clone(), env.clock.clone(), env.tls.clone());
     // The node id for signing calls is known only after the directory is opened.
@@ -262,11 +268,21 @@ fn connections(port: &Port, args: &VolumeServerArgs, env: &Environment) -> anyho
     };
     let (as_client, as_peer) = (sign.clone(), sign);
     let (clock, random) = (env.clock.clone(), env.random.clone());
+    let all_slots = all_slots.to_vec();
+    let guard = env.guard.clone();
     Ok(ServerConnections {
-        slot: ServerSlot::new(port.address.clone()),
+        slot: slot.clone(),
         master: Arc::new(move |node| {
             masters(members.clone(), &as_client(node), clock.clone(), random.clone())
         }),
-        peers: Arc::new(move |node| Peers::new(Some(as_peer(node)))),
+        peers: Arc::new(move |node| {
+            let peers = Peers::new(Some(as_peer(node)));
+            // Moves and coding between this process's directories need no socket and no TLS.
+            let caller = Peer { role: Role::VolumeServer, node };
+            for slot in &all_slots {
+                peers.register(&slot.address, direct_volume(slot.clone(), guard.clone(), caller));
+            }
+            peers
+        }),
     })
 }
