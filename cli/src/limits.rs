@@ -104,3 +104,45 @@ pub const SSO_RESPONSE_BYTES_MAX: u64 = 256 << 10;
 pub const SSO_CONNECTIONS_MAX: usize = 16;
 /// How long `hay logout` tries to revoke a sign-in.
 pub const LOGOUT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Local files that are opened, hashed or synced at once. Each takes a thread and a few file descriptors.
+pub const DISK_TASKS_MAX: usize = 32;
+
+/// Largest file that is transferred in a batch.
+pub const BATCH_FILE_BYTES_MAX: u64 = 256 << 10;
+
+/// Files in one batch.
+pub const BATCH_FILES_MAX: usize = 128;
+
+/// A batch is full once it has this much data.
+pub const BATCH_BYTES: u64 = 2 << 20;
+
+/// Full batches that one command holds in memory, whatever `--jobs` is.
+pub const BATCHES_IN_FLIGHT_MAX: usize = 16;
+
+/// How long a batch waits for its next file.
+pub const BATCH_DELAY: Duration = Duration::from_millis(3);
+
+/// After a batch has failed, this many files are transferred singly. The server may be older, or limit the rate.
+pub const BATCH_PAUSE_FILES: usize = 2_048;
+
+/// Size of an *anchor*: a sample of a stored chunk, which is searched for in a local file.
+pub const ANCHOR_BYTES: u64 = 1 << 10;
+
+/// Anchors that are fetched at once.
+pub const ANCHORS_PER_FETCH: usize = 8;
+
+/// Occurrences of one anchor at which the chunk is hashed. Repetitive data has many.
+pub const ANCHOR_CANDIDATES_MAX: usize = 2;
+
+/// An anchor is searched for at least this far on each side of its expected position.
+pub const ANCHOR_SEARCH_BYTES_MIN: u64 = 8 << 20;
+
+/// The search for matching chunks before a found one ends after this many consecutive differences.
+pub const MATCH_MISSES_MAX: usize = 3;
+
+/// A file is sent whole unless its base saves this percentage, because its chunks then follow the directory's policy.
+pub const DELTA_REUSE_PERCENT_MIN: u64 = 10;
+
+/// After this many consecutive batches have failed, `hay cp -r` copies the remaining files singly.
+pub const COPY_BATCH_FAILURES_MAX: usize = 3;

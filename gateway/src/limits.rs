@@ -31,7 +31,7 @@ pub const DOWNLOAD_PREFETCH_BYTES: usize = 2 * MIB;
 /// Parts of compressed or encrypted chunks that a download reads and decodes besides the one that it needs next.
 pub(crate) const DOWNLOAD_EARLY_PARTS_MAX: usize = 4;
 /// The flow-control window of a stream from a volume server. The next plain chunk is opened this long before the
-/// current one ends, and is charged this much until its turn.
+/// current one ends, and is charged this much and one part until its turn.
 pub(crate) const DOWNLOAD_EARLY_STREAM_BYTES: usize = 4 * MIB;
 /// Memory for reading the next chunk's frame table early: an encrypted frame and its plaintext.
 pub(crate) const DOWNLOAD_EARLY_TABLE_BYTES: usize = 2 * DOWNLOAD_PIECE_BYTES;

@@ -378,6 +378,7 @@ impl From<model::EntryInfo> for v1::Entry {
             link: entry.link.map(|link| (*link).into()),
             md5: encode_optional_array(entry.md5),
             is_ciphertext: entry.is_ciphertext,
+            is_irrevocable: entry.is_irrevocable,
         }
     }
 }
@@ -400,6 +401,7 @@ impl TryFrom<v1::Entry> for model::EntryInfo {
             link: entry.link.map(|link| link.try_into().map(Box::new)).transpose()?,
             md5: optional_array("entry.md5", &entry.md5)?,
             is_ciphertext: entry.is_ciphertext,
+            is_irrevocable: entry.is_irrevocable,
         })
     }
 }

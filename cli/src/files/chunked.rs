@@ -8,8 +8,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::error::ErrorCode;
+use hay_common::hashing::Sha256;
 use hay_common::ids::ContentHash;
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::manifest;
@@ -18,9 +20,8 @@ use hay_common::text::escape_controls;
 use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Attributes, Client};
-use md5::Md5;
+use md5::{Digest, Md5};
 use serde_json::json;
-use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -36,6 +37,25 @@ const CHUNK_BYTES: u64 = CHUNK_BYTES_MAX as u64;
 const CONCURRENCY: usize = 4;
 /// Limits the chunks in flight across all files, since each holds 8 MiB of memory.
 pub static PERMITS: Semaphore = Semaphore::const_new(2 * CONCURRENCY);
+
+/// The data of an upload.
+pub trait UploadData: Send + Sync + 'static {
+    fn size(&self) -> u64;
+
+    /// Reads one chunk of the upload. Blocks.
+    fn read_chunk(&self, offset: u64, length: usize) -> Result<Bytes, SourceError>;
+}
+
+impl UploadData for OpenFile {
+    fn size(&self) -> u64 {
+        self.len()
+    }
+
+    fn read_chunk(&self, offset: u64, length: usize) -> Result<Bytes, SourceError> {
+        let bytes = self.read_at(offset, length)?;
+        if self.has_changed()? { Err(SourceError::Changed) } else { Ok(bytes) }
+    }
+}
 
 /// Uploads a large file and returns its size. Resumes the upload `id` if given; otherwise resumes a matching
 /// upload to the same path, or starts a new one.
@@ -53,7 +73,10 @@ pub async fn upload(
     let keeps_attributes = id.is_some();
     let (id, received) = match id {
         Some(id) => (id.to_owned(), client.received_chunks(id).await?),
-        None => resume_or_start(client, &open_file, to).await?,
+        None => {
+            let begin = || client.begin_upload(to.path, (open_file.len(), CHUNK_BYTES), Some(to.attributes));
+            resume_or_start(client, &open_file, to.path, begin).await?
+        }
     };
     let is_new = received.is_empty();
     let sent = send_all(client, &open_file, &id, received, progress).await;
@@ -106,16 +129,16 @@ fn is_resumable(error: &UploadError) -> bool {
 }
 
 /// Returns the id and the received chunks of an interrupted upload of this file, or else of a new upload.
-async fn resume_or_start(
+pub async fn resume_or_start<F: Future<Output = Result<String, ApiError>>>(
     client: &Client,
-    open_file: &Arc<OpenFile>,
-    to: &Destination<'_>,
+    data: &Arc<impl UploadData>,
+    path: &RemotePath,
+    begin: impl Fn() -> F,
 ) -> Result<(String, BTreeMap<usize, String>), UploadError> {
     let mut superseded = Vec::new();
-    if let Some(interrupted) = find_interrupted(client, to.path, open_file, &mut superseded).await? {
+    if let Some(interrupted) = find_interrupted(client, path, data, &mut superseded).await? {
         return Ok(interrupted);
     }
-    let begin = || client.begin_upload(to.path, (open_file.len(), CHUNK_BYTES), Some(to.attributes));
     let id = match begin().await {
         // Another command may still be sending the superseded uploads, so they are aborted only when the
         // quota leaves no space for this one.
@@ -139,25 +162,38 @@ async fn send_all(
     progress: &Progress,
 ) -> Result<u64, UploadError> {
     let size = open_file.len();
+    let md5 = md5_of(open_file, client.wants_md5(id).await?);
+    let (chunks, md5) = tokio::try_join!(send_chunks(client, open_file, id, received, progress), md5)?;
+    if open_file.has_changed().map_err(SourceError::Io)? {
+        return Err(SourceError::Changed.into());
+    }
+    let hash = manifest::content_hash(&chunks);
+    compare(hash, &client.complete_upload_with_md5(id, hash, size, md5).await?)?;
+    Ok(size)
+}
+
+/// Sends the chunks that the upload is missing, and returns all of its chunks.
+pub async fn send_chunks(
+    client: &Client,
+    data: &Arc<impl UploadData>,
+    id: &str,
+    received: BTreeMap<usize, String>,
+    progress: &Progress,
+) -> Result<Vec<Chunk>, UploadError> {
     let received = Arc::new(received);
-    let count = usize::try_from(size.div_ceil(CHUNK_BYTES)).unwrap_or(usize::MAX);
+    let count = usize::try_from(data.size().div_ceil(CHUNK_BYTES)).unwrap_or(usize::MAX);
     let mut chunks: Vec<Option<Chunk>> = vec![None; count];
     let mut in_flight = JoinSet::new();
-    // A set, so that the task ends with this function.
-    let mut hashing = JoinSet::new();
-    if client.wants_md5(id).await? {
-        hashing.spawn(md5_of(open_file.clone(), count));
-    }
     let mut numbers = 0..count;
     loop {
         while in_flight.len() < CONCURRENCY
             && let Some(number) = numbers.next()
         {
-            let (client, open_file, received, id) =
-                (client.clone(), open_file.clone(), received.clone(), id.to_owned());
+            let (client, data, received, id) =
+                (client.clone(), data.clone(), received.clone(), id.to_owned());
             let progress = progress.clone();
             in_flight.spawn(async move {
-                let chunk = send(&client, &id, &open_file, number, &received, &progress).await?;
+                let chunk = send(&client, &id, &data, number, &received, &progress).await?;
                 Ok::<_, UploadError>((number, chunk))
             });
         }
@@ -167,28 +203,21 @@ async fn send_all(
             *slot = Some(chunk);
         }
     }
-    let md5 = match hashing.join_next().await {
-        Some(md5) => Some(md5.map_err(|error| SourceError::Io(std::io::Error::other(error)))??),
-        None => None,
-    };
-    if open_file.has_changed().map_err(SourceError::Io)? {
-        return Err(SourceError::Changed.into());
-    }
-    let chunks: Vec<Chunk> = chunks.into_iter().flatten().collect();
-    let hash = manifest::content_hash(&chunks);
-    compare(hash, &client.complete_upload_with_md5(id, hash, size, md5).await?)?;
-    Ok(size)
+    Ok(chunks.into_iter().flatten().collect())
 }
 
-/// Reads the file's `count` chunks again, because MD5 needs them in order.
-async fn md5_of(open_file: Arc<OpenFile>, count: usize) -> Result<[u8; 16], UploadError> {
+/// Reads the file again, because MD5 needs its bytes in order.
+pub async fn md5_of(open_file: &Arc<OpenFile>, is_wanted: bool) -> Result<Option<[u8; 16]>, UploadError> {
+    if !is_wanted {
+        return Ok(None);
+    }
     let mut md5 = Md5::new();
-    for number in 0..count {
+    for number in 0..open_file.len().div_ceil(CHUNK_BYTES) as usize {
         let (open_file, (offset, length)) = (open_file.clone(), chunk_extent(open_file.len(), number));
         let add = move || Ok::<_, SourceError>(md5.chain_update(open_file.read_at(offset, length)?));
         md5 = blocking(add).await??;
     }
-    Ok(md5.finalize().into())
+    Ok(Some(md5.finalize().into()))
 }
 
 /// The offset and length of chunk `number` in a file of `size` bytes.
@@ -201,14 +230,14 @@ fn chunk_extent(size: u64, number: usize) -> (u64, usize) {
 async fn send(
     client: &Client,
     id: &str,
-    open_file: &Arc<OpenFile>,
+    data: &Arc<impl UploadData>,
     number: usize,
     received: &BTreeMap<usize, String>,
     progress: &Progress,
 ) -> Result<Chunk, UploadError> {
     // The semaphore is never closed, so this cannot fail.
     let _permit = PERMITS.acquire().await;
-    let (bytes, hash) = read(open_file, number).await?;
+    let (bytes, hash) = read(data, number).await?;
     let chunk = Chunk { hash, size: bytes.len() as u32 };
     if received.get(&number) == Some(&hash.to_string()) {
         progress.skip(u64::from(chunk.size));
@@ -219,15 +248,12 @@ async fn send(
     Ok(chunk)
 }
 
-async fn read(open_file: &Arc<OpenFile>, number: usize) -> Result<(bytes::Bytes, ContentHash), UploadError> {
-    let open_file = open_file.clone();
+async fn read(data: &Arc<impl UploadData>, number: usize) -> Result<(Bytes, ContentHash), UploadError> {
+    let data = Arc::clone(data);
     let read = move || {
-        let (offset, length) = chunk_extent(open_file.len(), number);
-        let bytes = open_file.read_at(offset, length)?;
-        if open_file.has_changed()? {
-            return Err(SourceError::Changed);
-        }
-        let hash = ContentHash(Sha256::digest(&bytes).into());
+        let (offset, length) = chunk_extent(data.size(), number);
+        let bytes = data.read_chunk(offset, length)?;
+        let hash = ContentHash(Sha256::digest(&bytes));
         Ok::<_, SourceError>((bytes, hash))
     };
     Ok(blocking(read).await??)
@@ -238,7 +264,7 @@ async fn read(open_file: &Arc<OpenFile>, number: usize) -> Result<(bytes::Bytes,
 async fn find_interrupted(
     client: &Client,
     path: &RemotePath,
-    open_file: &Arc<OpenFile>,
+    data: &Arc<impl UploadData>,
     superseded: &mut Vec<String>,
 ) -> Result<Option<(String, BTreeMap<usize, String>)>, UploadError> {
     let mut after = String::new();
@@ -252,7 +278,7 @@ async fn find_interrupted(
                 continue;
             }
             superseded.push(upload.upload_id.clone());
-            if upload.total_size != Some(open_file.len()) {
+            if upload.total_size != Some(data.size()) {
                 continue;
             }
             let received = match client.received_chunks(&upload.upload_id).await {
@@ -262,7 +288,7 @@ async fn find_interrupted(
                 Err(error) => return Err(error.into()),
             };
             if let Some((number, hash)) = received.first_key_value()
-                && read(open_file, *number).await?.1.to_string() == *hash
+                && read(data, *number).await?.1.to_string() == *hash
             {
                 return Ok(Some((upload.upload_id, received)));
             }
@@ -287,7 +313,7 @@ pub async fn resume(id: &str, file: &Path, context: Context) -> Result<Exit, Com
         Ok(_) => {
             let size = upload.total_size.map_or_else(|| "unknown".to_owned(), format_bytes);
             return Err(CommandError::usage(format!(
-                "{name} does not match the upload, whose size is {size}; pass the original file"
+                "{name} does not match the upload, whose size is {size}; pass the original file, or repeat `hay put`"
             )));
         }
         Err(error) => return Err(CommandError::local(format!("{name}: {error}"))),

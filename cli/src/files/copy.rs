@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use hay_api::Entry;
+use hay_api::{BatchCopyFile, BatchCopyRequest, Entry};
 use hay_command::{CommandError, Context, Exit, Progress};
+use hay_common::limits::{BATCH_COPY_FILES_MAX, CHUNK_BYTES_MAX};
 use hay_common::model::EntryKind;
 use hay_common::text::escape_controls;
 use hay_common::units::format_bytes;
@@ -15,7 +16,7 @@ use super::get::{name_clash_error, name_clashes, relative_to};
 use super::rename::resolve_destination;
 use super::totals::{Summary, Totals};
 use crate::flags::{ConcatArgs, CpArgs};
-use crate::limits::JOBS_MAX;
+use crate::limits::{COPY_BATCH_FAILURES_MAX, JOBS_MAX};
 use crate::support::display::shell_word;
 use crate::support::lookup::stat_file_or_directory;
 
@@ -121,6 +122,8 @@ struct DirectoryCopy<'a> {
     from: &'a RemotePath,
     to: &'a RemotePath,
     no_clobber: bool,
+    /// Consecutive batches that have failed.
+    failed_batches: usize,
     totals: Totals,
     running: JoinSet<CopyResult>,
     fatal_error: Option<CommandError>,
@@ -138,8 +141,16 @@ async fn copy_directory(
     }
     let started = context.clock.monotonic();
     let (totals, running) = (Totals::default(), JoinSet::new());
-    let mut copy =
-        DirectoryCopy { context, from, to, no_clobber: args.no_clobber, totals, running, fatal_error: None };
+    let mut copy = DirectoryCopy {
+        context,
+        from,
+        to,
+        no_clobber: args.no_clobber,
+        failed_batches: 0,
+        totals,
+        running,
+        fatal_error: None,
+    };
     let list_result = copy.run(args.jobs.get().min(JOBS_MAX)).await;
     let DirectoryCopy { totals, fatal_error, .. } = copy;
     let fatal_error = fatal_error.or(list_result.err());
@@ -162,6 +173,7 @@ impl DirectoryCopy<'_> {
             for file in clashes.remove_from(&mut page.entries, page.next.is_some()) {
                 self.fail(&file.path, &name_clash_error());
             }
+            let mut files = Vec::new();
             for (index, entry) in page.entries.iter().enumerate() {
                 if self.fatal_error.is_some() {
                     break;
@@ -175,9 +187,17 @@ impl DirectoryCopy<'_> {
                     self.totals.directories += 1;
                     continue;
                 }
-                self.start(entry);
-                while self.running.len() >= jobs {
-                    self.join_one().await;
+                if entry.kind == EntryKind::File {
+                    files.push(entry);
+                } else {
+                    self.copy_singly(&[entry], jobs).await;
+                }
+            }
+            // Large files are the likeliest to need single copies, so they share their batches.
+            files.sort_by_key(|file| file.size > CHUNK_BYTES_MAX as u64);
+            for batch in files.chunks(BATCH_COPY_FILES_MAX) {
+                if !self.copy_batch(batch).await {
+                    self.copy_singly(batch, jobs).await;
                 }
             }
             after = page.next.filter(|_| self.fatal_error.is_none());
@@ -191,10 +211,52 @@ impl DirectoryCopy<'_> {
         list_result
     }
 
+    /// Copies files in one commit. Returns `false` if they must be copied singly, which reports each file's error.
+    async fn copy_batch(&mut self, files: &[&Entry]) -> bool {
+        if self.failed_batches >= COPY_BATCH_FAILURES_MAX || self.fatal_error.is_some() {
+            return false;
+        }
+        let mut request = BatchCopyRequest::default();
+        request.keep_existing = self.no_clobber;
+        for file in files {
+            let Some((from, to)) = self.paths(file) else { return false };
+            request.files.push(BatchCopyFile { from: from.absolute(), to: to.absolute() });
+        }
+        match self.context.client.copy_batch(&request).await {
+            Ok(copied) => {
+                self.failed_batches = 0;
+                self.totals.files += copied.files;
+                self.totals.bytes += copied.bytes;
+                self.totals.skipped.existing += copied.skipped;
+                true
+            }
+            Err(_) => {
+                self.failed_batches += 1;
+                false
+            }
+        }
+    }
+
+    async fn copy_singly(&mut self, entries: &[&Entry], jobs: usize) {
+        for entry in entries {
+            if self.fatal_error.is_some() {
+                break;
+            }
+            self.start(entry);
+            while self.running.len() >= jobs {
+                self.join_one().await;
+            }
+        }
+    }
+
+    /// The source and target of an entry.
+    fn paths(&self, entry: &Entry) -> Option<(RemotePath, RemotePath)> {
+        let relative = relative_to(self.from, entry)?;
+        Some((self.from.join(relative).ok()?, self.to.join(relative).ok()?))
+    }
+
     fn start(&mut self, entry: &Entry) {
-        let paths = relative_to(self.from, entry)
-            .and_then(|relative| Some((self.from.join(relative).ok()?, self.to.join(relative).ok()?)));
-        let Some((from, to)) = paths else {
+        let Some((from, to)) = self.paths(entry) else {
             return self.fail(&entry.path, &CommandError::local("the name is not a valid path"));
         };
         let (client, bytes, no_clobber) = (self.context.client.clone(), entry.size, self.no_clobber);
@@ -247,12 +309,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn directory_is_copied_file_by_file() {
+    async fn directory_is_copied_file_by_file_without_the_batch_route() {
         let page = br#"{"entries":[{"name":"b","path":"a/b","type":"file","size":3,"modified":""},
             {"name":"l","path":"a/l","type":"symlink","size":0,"modified":""}],"next":null}"#;
         let script = [
             response("200 OK", "x-haystore-type: directory\r\n", b""),
             response("200 OK", "", page),
+            response("404 Not Found", "", br#"{"error":{"code":"not_found","message":"m"}}"#),
             response("201 Created", "", b"{}"),
         ];
         let (client, log) = start_mock(script.into_iter().map(Step::Respond).collect()).await;
@@ -265,7 +328,8 @@ mod tests {
             jobs: NonZeroUsize::MIN,
         };
         assert_eq!(copy(args("/copy"), context).await, Ok(Exit::Ok));
-        let sent = log.lock()[2].clone();
+        assert!(log.lock()[2].head.starts_with("POST /api/nfs/batch/copy "), "{log:?}");
+        let sent = log.lock()[3].clone();
         assert!(sent.head.starts_with("PUT /api/nfs/files/copy/b "), "{}", sent.head);
         assert_eq!(sent.header("x-haystore-copy-source"), Some("/a/b"));
 

@@ -10,8 +10,10 @@ use hay_common::ids::ContentHash;
 use hay_common::limits::IDEMPOTENCY_KEY_TTL;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Attributes, Client, PutBody, Stored};
+use tokio::sync::Semaphore;
 
 use super::source::SourceError;
+use crate::limits::DISK_TASKS_MAX;
 
 /// Why an upload failed.
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +66,7 @@ pub struct Destination<'a> {
 
 /// The idempotency state of one write across its retries.
 pub struct Idempotency {
-    key: String,
+    pub key: String,
     /// Monotonic time of the first attempt.
     first_attempt: Duration,
     /// An append may have taken effect without being acknowledged.
@@ -117,11 +119,18 @@ impl Destination<'_> {
     }
 }
 
-/// Runs `work` on a blocking thread.
+/// Runs `work` on a blocking thread, with a limit on those threads. The work must not wait for other such work.
+pub async fn disk_task<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    static PERMITS: Semaphore = Semaphore::const_new(DISK_TASKS_MAX);
+    let _permit = PERMITS.acquire().await;
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
+}
+
+/// Like [`disk_task`], for an upload.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, UploadError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| SourceError::Io(io::Error::other(error)).into())
+    Ok(disk_task(work).await.map_err(SourceError::Io)?)
 }
 
 /// Checks that the server stored the bytes that were sent.

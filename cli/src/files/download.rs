@@ -89,7 +89,7 @@ impl DownloadStream {
     }
 }
 
-fn check_hash(fetched: Fetched, actual: ContentHash) -> Result<Fetched, DownloadError> {
+pub fn check_hash(fetched: Fetched, actual: ContentHash) -> Result<Fetched, DownloadError> {
     if actual == fetched.etag {
         Ok(fetched)
     } else {

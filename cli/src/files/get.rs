@@ -1,37 +1,31 @@
 //! `hay get`.
 
-use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hay_api::Entry;
 use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::error::ErrorCode;
-use hay_common::hashing::content_hash;
-use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::model::EntryKind;
 use hay_common::name_clashes::{NAME_CLASH, NameClashes};
 use hay_common::text::escape_controls;
 use hay_common::units::format_bytes;
 use hay_http_client::remote::{RemotePath, RemotePathError, STORED_PREFIX};
-use hay_http_client::{ApiError, Client, Fetched};
+use hay_http_client::{ApiError, Fetched};
 use hay_mount::attributes::FileAttributes;
-use tokio::task::JoinSet;
 
+use super::batch::Transfers;
 use super::cat::copy_to_stdout;
-use super::download::{DownloadError, DownloadStream, download};
-use super::local::{LocalRoot, PartFile, local_segments};
+use super::download::DownloadError;
+use super::downloader::{Downloader, download_one};
+use super::local::{LocalRoot, local_segments};
 use super::local_error::LocalError;
 use super::overwrite;
 use super::put::jobs;
-use super::ranged;
 use super::symlink;
-use super::totals::{Summary, Totals};
+use super::totals::{Summary, Totals, Traffic};
 use crate::flags::GetArgs;
-
-const OWNER_WRITE: u32 = 0o200;
 
 /// Downloads a file or a directory.
 pub async fn get(args: GetArgs, context: Context) -> Result<Exit, CommandError> {
@@ -46,6 +40,9 @@ pub async fn get(args: GetArgs, context: Context) -> Result<Exit, CommandError> 
     }
     if is_stdout && args.preserve {
         return Err(CommandError::usage("stdout has no mode or modification time; omit --preserve"));
+    }
+    if is_stdout && args.base.is_some() {
+        return Err(CommandError::usage("stdout cannot be assembled from --base; name a file as the target"));
     }
     if args.recursive {
         return get_directory(&args, &source.as_directory(), &context).await;
@@ -71,18 +68,31 @@ pub async fn get(args: GetArgs, context: Context) -> Result<Exit, CommandError> 
     let expected = stat.as_ref().and_then(|stat| expected_content(stat.etag.as_deref(), stat.size));
     let attributes = stat.as_ref().filter(|_| args.preserve).map(FileAttributes::of_stat).unwrap_or_default();
     progress.expect(expected.map_or(0, |expected| expected.size));
-    let fetched = download_one(&context.client, &source, &root, &name, expected, attributes, &progress).await;
+    let downloader =
+        Downloader { base: args.base.clone(), ..Downloader::new(&context.client, 1, args.bandwidth) };
+    let fetched = download_one(&downloader, &source, &root, &name, expected, attributes, &progress).await;
     progress.finish();
     let fetched = fetched.map_err(|error| with_hint(error, &source))?;
     sync_directories(&root, &directory).await?;
     let target = directory.join(&name);
+    let traffic = Traffic::of(fetched.size, &progress);
+    if args.base.is_some() {
+        traffic.note_unused_base(context.out);
+    }
     if context.out.json() {
         context.out.value(&serde_json::json!({
             "path": format!("/{}", source.as_str()), "target": target, "bytes": fetched.size,
+            "sent_bytes": traffic.sent_bytes,
+            "reused_bytes": traffic.reused_bytes,
             "etag": fetched.etag.to_string(), "seconds": (context.clock.monotonic() - started).as_secs_f64(),
         }))?;
     } else {
-        context.out.line(format_args!("{}  {}, verified", target.display(), format_bytes(fetched.size)))?;
+        context.out.line(format_args!(
+            "{}  {}, verified{}",
+            target.display(),
+            format_bytes(fetched.size),
+            traffic.suffix()
+        ))?;
     }
     Ok(Exit::Ok)
 }
@@ -158,113 +168,6 @@ pub fn expected_content(etag: Option<&str>, size: Option<u64>) -> Option<Fetched
     Some(Fetched { etag: etag?.parse().ok()?, size: size? })
 }
 
-/// Like [`fetch_into`], and then applies `attributes`, also to a file that was already identical.
-pub async fn download_one(
-    client: &Client,
-    path: &RemotePath,
-    root: &LocalRoot,
-    relative: &str,
-    expected: Option<Fetched>,
-    attributes: FileAttributes,
-    progress: &Progress,
-) -> Result<Fetched, CommandError> {
-    let fetch =
-        || fetch_into(client, path, root.clone(), relative.to_owned(), expected, attributes, progress);
-    let fetched = match fetch().await {
-        // An earlier download may have restored a read-only mode, which must not block updates.
-        Err(error @ DownloadError::Local(LocalError::ReadOnly)) if attributes.mode.is_some() => {
-            let file = root.open_existing(relative);
-            let Some(mode) = file.and_then(|file| FileAttributes::of_local(&file.metadata().ok()?).mode)
-            else {
-                return Err(error.into());
-            };
-            let set_mode = |mode| apply(root, relative, FileAttributes { mode: Some(mode), modified: None });
-            set_mode(mode | OWNER_WRITE).await.map_err(|_| error)?;
-            let fetched = fetch().await;
-            if fetched.is_err() {
-                // The download's error is the one to report.
-                let _ = set_mode(mode).await;
-            }
-            fetched?
-        }
-        fetched => fetched?,
-    };
-    if attributes != FileAttributes::default() {
-        apply(root, relative, attributes).await?;
-    }
-    Ok(fetched)
-}
-
-/// Applies attributes to a downloaded file. A FIFO or device keeps its own.
-async fn apply(root: &LocalRoot, relative: &str, attributes: FileAttributes) -> Result<(), CommandError> {
-    let (root, relative) = (root.clone(), relative.to_owned());
-    let applied = tokio::task::spawn_blocking(move || match root.open_existing(&relative) {
-        Some(file) => attributes.apply(&file),
-        None if root.is_special(&relative) => Ok(()),
-        None => Err(io::Error::other("the local file cannot be opened")),
-    });
-    applied.await.unwrap_or_else(|panicked| Err(io::Error::other(panicked))).map_err(|error| {
-        CommandError::local(format!(
-            "cannot set the mode and modification time: {error}; check the file's owner"
-        ))
-    })
-}
-
-/// Downloads a file to `relative` below `root`, and verifies it before giving it its name. An identical local
-/// file is skipped, so rerunning an interrupted command resumes it.
-async fn fetch_into(
-    client: &Client,
-    path: &RemotePath,
-    root: LocalRoot,
-    relative: String,
-    expected: Option<Fetched>,
-    attributes: FileAttributes,
-    progress: &Progress,
-) -> Result<Fetched, DownloadError> {
-    if let Some(expected) = expected {
-        if expected.size > CHUNK_BYTES_MAX as u64 && !root.is_special(&relative) {
-            return ranged::fetch(client, path, root, relative, attributes, progress).await;
-        }
-        let (root, relative) = (root.clone(), relative.clone());
-        let check = tokio::task::spawn_blocking(move || {
-            let is_identical = has_content(&root, &relative, expected);
-            if is_identical {
-                root.mark_unsynced(&relative);
-            }
-            is_identical
-        });
-        if check.await.unwrap_or(false) {
-            progress.skip(expected.size);
-            return Ok(expected);
-        }
-    }
-    let random = Arc::clone(client.random());
-    download(client, path, progress, move |stream| {
-        let part = root.create(&relative, random.as_ref())?;
-        part.protect(attributes)?;
-        write_and_publish(part, stream)
-    })
-    .await
-}
-
-/// Whether a small local file already has the expected content. Blocks.
-fn has_content(root: &LocalRoot, relative: &str, expected: Fetched) -> bool {
-    let file = root.open_existing(relative);
-    let file = file.filter(|file| file.metadata().is_ok_and(|metadata| metadata.len() == expected.size));
-    let mut bytes = Vec::new();
-    let read = file.map(|file| file.take(expected.size + 1).read_to_end(&mut bytes));
-    matches!(read, Some(Ok(_))) && content_hash(&bytes) == expected.etag
-}
-
-fn write_and_publish(mut part: PartFile, mut stream: DownloadStream) -> Result<Fetched, DownloadError> {
-    while let Some(piece) = stream.next() {
-        part.write_all(&piece)?;
-    }
-    let fetched = stream.verify()?;
-    part.publish()?;
-    Ok(fetched)
-}
-
 type DownloadResult = (String, Result<Fetched, CommandError>);
 
 struct DirectoryGet<'a> {
@@ -272,13 +175,14 @@ struct DirectoryGet<'a> {
     source: &'a RemotePath,
     root: LocalRoot,
     jobs: usize,
+    downloader: Downloader,
     preserve: bool,
     restores_symlinks: bool,
     /// Restored after all files, because two stored names can be one local name where case is ignored.
     symlinks: Vec<(RemotePath, String)>,
     progress: Progress,
     totals: Totals,
-    running: JoinSet<DownloadResult>,
+    running: Transfers<DownloadResult>,
     fatal_error: Option<CommandError>,
 }
 
@@ -292,17 +196,19 @@ async fn get_directory(args: &GetArgs, source: &RemotePath, context: &Context) -
         .map_err(|e| CommandError::from(e).about(&source.display()))?;
     std::fs::create_dir_all(&args.target)
         .map_err(|error| CommandError::local(format!("{}: {error}", args.target.display())))?;
+    let jobs = jobs(args.jobs, args.bandwidth);
     let mut get = DirectoryGet {
         context,
         source,
         root: open_root(&args.target)?,
-        jobs: jobs(args.jobs, args.bandwidth),
+        jobs,
+        downloader: Downloader::new(&context.client, jobs, args.bandwidth),
         preserve: args.preserve,
         restores_symlinks: args.symlinks,
         symlinks: Vec::new(),
         progress: Progress::new("downloading"),
         totals: Totals::default(),
-        running: JoinSet::new(),
+        running: Transfers::new(jobs),
         fatal_error: None,
     };
     let list_result = get.run(first).await;
@@ -310,6 +216,7 @@ async fn get_directory(args: &GetArgs, source: &RemotePath, context: &Context) -
         get.restore_symlinks().await;
     }
     get.progress.finish();
+    get.totals.traffic = Some(Traffic::of(get.totals.bytes, &get.progress));
     let DirectoryGet { totals, fatal_error, root, .. } = get;
     let synced = sync_directories(&root, &args.target).await;
     let fatal_error = fatal_error.or(list_result.err()).or(synced.err());
@@ -354,7 +261,7 @@ impl DirectoryGet<'_> {
                     break;
                 }
                 self.start(entry);
-                while self.running.len() >= self.jobs {
+                while self.running.is_full() {
                     self.join_one().await;
                 }
             }
@@ -454,15 +361,15 @@ impl DirectoryGet<'_> {
             }
             root = root.replacing();
         }
-        let client = self.context.client.clone();
+        let downloader = self.downloader.clone();
         let progress = self.progress.child();
-        self.running.spawn(async move {
+        self.running.spawn(attributes.and(Some(entry.size)), async move {
             let fetched = async {
                 let attributes = match attributes {
                     Some(attributes) => attributes,
-                    None => FileAttributes::of_stat(&client.stat(&path).await?),
+                    None => FileAttributes::of_stat(&downloader.client.stat(&path).await?),
                 };
-                download_one(&client, &path, &root, &relative, expected, attributes, &progress).await
+                download_one(&downloader, &path, &root, &relative, expected, attributes, &progress).await
             };
             (path.display(), fetched.await)
         });
@@ -480,6 +387,7 @@ impl DirectoryGet<'_> {
     fn fail_transfer(&mut self, path: &str, error: CommandError) {
         self.fail(path, &error);
         if error.is_fatal() {
+            self.downloader.batcher.stop();
             self.fatal_error.get_or_insert(error);
         }
     }

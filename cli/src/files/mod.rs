@@ -1,12 +1,16 @@
 //! The commands that transfer, list and remove files.
 
 mod archive;
+mod batch;
 mod cat;
+mod chunk_list;
 mod chunked;
 mod copy;
+mod delta;
 mod destination;
 mod diff;
 mod download;
+mod downloader;
 mod du;
 mod find;
 mod get;
@@ -15,6 +19,7 @@ mod listed;
 mod local;
 mod local_error;
 pub(crate) mod lost;
+mod matcher;
 mod mkdir;
 mod overwrite;
 mod presign;

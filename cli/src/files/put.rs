@@ -1,5 +1,6 @@
 //! `hay put`.
 
+use super::batch::{Batcher, SmallFile, Transfers};
 use crate::limits::JOBS_MAX;
 use crate::support::lost;
 
@@ -12,6 +13,7 @@ use std::io;
 use std::num::NonZeroUsize;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::text::escape_controls;
@@ -19,14 +21,13 @@ use hay_common::units::format_bytes;
 use hay_http_client::Client;
 use hay_http_client::remote::RemotePath;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 
 use self::sources::PlannedSource;
 use super::destination::Destination;
 use super::listed::ListingCursor;
 use super::rename::resolve_destination;
 use super::stream::upload_stream;
-use super::totals::{Summary, Totals};
+use super::totals::{Summary, Totals, Traffic};
 use super::unchanged::{Existing, note_encryption};
 use super::upload::{UploadOptions, upload_file, upload_if_changed};
 use super::walk::{WalkEntry, walk};
@@ -59,6 +60,9 @@ pub async fn put(args: PutArgs, context: Context) -> Result<Exit, CommandError> 
             put_many(&args, vec![source], &target, &context).await
         }
         [source] => put_one(&args, source, &target, &context).await,
+        _ if args.base.is_some() => {
+            Err(CommandError::usage("--base applies to one file; upload each with its own command"))
+        }
         _ => {
             let sources = sources::plan(&args, sources, &target)?;
             sources::check_target(&context.client, &target).await?;
@@ -69,7 +73,12 @@ pub async fn put(args: PutArgs, context: Context) -> Result<Exit, CommandError> 
 
 /// The options for a file that is named on the command line, where a symlink is always followed.
 fn named_file_options(args: &PutArgs) -> UploadOptions {
-    UploadOptions { follow: true, preserve: args.preserve, content_type: args.content_type.clone() }
+    UploadOptions {
+        follow: true,
+        preserve: args.preserve,
+        content_type: args.content_type.clone(),
+        ..UploadOptions::default()
+    }
 }
 
 /// Uploads one file or stream.
@@ -96,6 +105,9 @@ async fn put_one(
     if is_stream && args.preserve {
         return Err(CommandError::usage("a stream has no mode or modification time; omit --preserve"));
     }
+    if is_stream && args.base.is_some() {
+        return Err(CommandError::usage("a stream cannot be compared with --base; save it to a file first"));
+    }
     let stream = match is_stream {
         _ if stdin => Some(io::stdin().as_fd().try_clone_to_owned().map(File::from)),
         true => Some(File::open(source)),
@@ -103,7 +115,9 @@ async fn put_one(
     };
     let stream =
         stream.transpose().map_err(|error| CommandError::local(format!("{}: {error}", source.display())))?;
-    let (client, clock, options) = (&context.client, &context.clock, named_file_options(args));
+    let Context { client, clock, .. } = context;
+    let base = args.base.as_deref().map(RemotePath::parse_argument).transpose()?;
+    let options = UploadOptions { base, ..named_file_options(args) };
     let to = Destination {
         path: &path,
         attributes: &options.attributes(source, None, &path),
@@ -120,9 +134,10 @@ async fn put_one(
         Some(stream) => {
             upload_stream(client, stream, &to, &progress).await.map(Some).map_err(CommandError::from)
         }
-        None if args.append => {
-            upload_file(client, source, true, &to, &progress).await.map(Some).map_err(CommandError::from)
-        }
+        None if args.append => upload_file(client, source, true, &to, None, &progress)
+            .await
+            .map(Some)
+            .map_err(CommandError::from),
         None => {
             let existing = if args.force { Existing::Nothing } else { Existing::Unknown };
             upload_if_changed(client, clock, source, &path, existing, &options, &progress).await
@@ -134,13 +149,18 @@ async fn put_one(
         note_encryption(context, &path).await;
     }
     let bytes = sent.unwrap_or(size);
+    let traffic = Traffic::of(sent.unwrap_or_default(), &progress);
+    if args.base.is_some() {
+        traffic.note_unused_base(context.out);
+    }
     if context.out.json() {
         let seconds = (clock.monotonic() - started).as_secs_f64();
         context.out.value(&serde_json::json!({
             "path": path.absolute(), "bytes": bytes, "seconds": seconds, "unchanged": sent.is_none(),
+            "sent_bytes": traffic.sent_bytes, "reused_bytes": bytes - traffic.sent_bytes,
         }))?;
     } else {
-        let suffix = if sent.is_none() { ", unchanged, skipped" } else { "" };
+        let suffix = if sent.is_none() { ", unchanged, skipped".to_owned() } else { traffic.suffix() };
         context.out.line(format_args!("{}  {}{suffix}", path.display(), format_bytes(bytes)))?;
     }
     Ok(Exit::Ok)
@@ -182,10 +202,10 @@ type UploadResult = (String, Result<Created, CommandError>);
 struct DirectoryPut<'a> {
     context: &'a Context,
     args: &'a PutArgs,
-    jobs: usize,
+    batcher: Arc<Batcher<SmallFile>>,
     progress: Progress,
     totals: Totals,
-    running: JoinSet<UploadResult>,
+    running: Transfers<UploadResult>,
     // A fatal error, such as an unreachable server, after which no more transfers are started.
     fatal_error: Option<CommandError>,
 }
@@ -198,17 +218,19 @@ async fn put_many(
     context: &Context,
 ) -> Result<Exit, CommandError> {
     let started = context.clock.monotonic();
+    let jobs = jobs(args.jobs, args.bandwidth);
     let mut put = DirectoryPut {
         context,
         args,
-        jobs: jobs(args.jobs, args.bandwidth),
+        batcher: Batcher::start(&context.client, jobs, args.bandwidth),
         progress: Progress::new("uploading"),
         totals: Totals::default(),
-        running: JoinSet::new(),
+        running: Transfers::new(jobs),
         fatal_error: None,
     };
     put.run(sources).await;
     put.progress.finish();
+    put.totals.traffic = Some(Traffic::of(put.totals.bytes, &put.progress));
     let seconds = (context.clock.monotonic() - started).as_secs_f64();
     let DirectoryPut { totals, fatal_error, .. } = put;
     if totals.skipped.unchanged > 0 && fatal_error.is_none() {
@@ -253,7 +275,7 @@ impl DirectoryPut<'_> {
                 continue;
             }
             let existing = if self.args.force { Existing::Nothing } else { Existing::Unknown };
-            self.send(local, path, existing, named_file_options(self.args));
+            self.send(local, path, existing, named_file_options(self.args), None);
             self.wait_for_slot().await;
         }
         while !self.running.is_empty() {
@@ -272,7 +294,7 @@ impl DirectoryPut<'_> {
     }
 
     async fn wait_for_slot(&mut self) {
-        while self.running.len() >= self.jobs {
+        while self.running.is_full() {
             self.join_one().await;
         }
     }
@@ -286,7 +308,7 @@ impl DirectoryPut<'_> {
         lost: &mut Option<BTreeSet<String>>,
     ) {
         match entry {
-            WalkEntry::File { local, relative, .. } => match target.join(&relative) {
+            WalkEntry::File { local, relative, size } => match target.join(&relative) {
                 Ok(path) => {
                     let mut existing = match self.args.force {
                         true => Existing::Nothing,
@@ -301,8 +323,15 @@ impl DirectoryPut<'_> {
                     if lost.as_ref().is_some_and(|lost| lost.contains(&relative)) {
                         existing = Existing::Nothing;
                     }
-                    let options = UploadOptions { follow: self.args.follow, ..named_file_options(self.args) };
-                    self.send(local, path, existing, options);
+                    let options = UploadOptions {
+                        follow: self.args.follow,
+                        batcher: Some(Arc::clone(&self.batcher)),
+                        ..named_file_options(self.args)
+                    };
+                    // Without listed metadata, the comparison takes a request of its own.
+                    let needs_request =
+                        matches!(&existing, Existing::Listed(entry) if entry.metadata.is_none());
+                    self.send(local, path, existing, options, Some(size).filter(|_| !needs_request));
                 }
                 Err(error) => self.fail(&local.display().to_string(), &error.into()),
             },
@@ -320,10 +349,17 @@ impl DirectoryPut<'_> {
         }
     }
 
-    fn send(&mut self, local: PathBuf, path: RemotePath, existing: Existing, options: UploadOptions) {
+    fn send(
+        &mut self,
+        local: PathBuf,
+        path: RemotePath,
+        existing: Existing,
+        options: UploadOptions,
+        batched_size: Option<u64>,
+    ) {
         let (client, clock, progress) =
             (self.context.client.clone(), self.context.clock.clone(), self.progress.clone());
-        self.running.spawn(async move {
+        self.running.spawn(batched_size, async move {
             let sent = upload_if_changed(&client, &clock, &local, &path, existing, &options, &progress).await;
             let created = sent.map(|sent| sent.map_or(Created::Nothing, |bytes| Created::File { bytes }));
             (local.display().to_string(), created)
@@ -332,7 +368,7 @@ impl DirectoryPut<'_> {
 
     fn make_directory(&mut self, path: RemotePath) {
         let client: Client = self.context.client.clone();
-        self.running.spawn(async move {
+        self.running.spawn(None, async move {
             let created = client.make_directory(&path).await;
             (path.display(), created.map(|()| Created::Directory).map_err(CommandError::from))
         });
@@ -346,6 +382,7 @@ impl DirectoryPut<'_> {
             Some(Ok((path, Err(error)))) => {
                 self.fail(&path, &error);
                 if error.is_fatal() {
+                    self.batcher.stop();
                     self.fatal_error.get_or_insert(error);
                 }
             }
@@ -388,6 +425,7 @@ mod tests {
             let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
             let args = PutArgs {
                 paths: vec![source.clone(), "/docs".into()],
+                base: None,
                 force: true,
                 preserve: false,
                 recursive: false,

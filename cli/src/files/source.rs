@@ -64,19 +64,21 @@ pub struct OpenFile {
     fingerprint: Fingerprint,
 }
 
-/// Opens a file, and reads it if it is small. Blocks.
-pub fn open(path: &Path, follow: bool) -> Result<Source, SourceError> {
+/// Opens a regular file for reading. Blocks.
+pub fn open_regular(path: &Path, follow: bool) -> Result<File, SourceError> {
     // O_NONBLOCK prevents hanging if the file was replaced by a pipe.
     let mut flags = OFlags::NONBLOCK;
     if !follow {
         flags |= OFlags::NOFOLLOW;
     }
     let file = OpenOptions::new().read(true).custom_flags(flags.bits().cast_signed()).open(path)?;
-    let metadata = file.metadata()?;
-    if !metadata.is_file() {
-        return Err(SourceError::NotAFile);
-    }
-    let mut open_file = OpenFile { fingerprint: Fingerprint::of(&metadata), file };
+    if file.metadata()?.is_file() { Ok(file) } else { Err(SourceError::NotAFile) }
+}
+
+/// Opens a file, and reads it if it is small. Blocks.
+pub fn open(path: &Path, follow: bool) -> Result<Source, SourceError> {
+    let file = open_regular(path, follow)?;
+    let mut open_file = OpenFile { fingerprint: Fingerprint::of(&file.metadata()?), file };
     if open_file.fingerprint.len > IN_MEMORY_BYTES_MAX {
         return Ok(Source::Stream(open_file));
     }

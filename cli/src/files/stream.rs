@@ -143,7 +143,7 @@ async fn append(
     let file = blocking(spool).await??;
     // Each attempt opens the file again, to have its own offset.
     let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
-    upload_file(client, &path, true, to, progress).await
+    upload_file(client, &path, true, to, None, progress).await
 }
 
 async fn next_chunk(input: &Arc<File>) -> Result<HashedChunk, UploadError> {

@@ -26,8 +26,11 @@ use self::renamed::OldPaths;
 use self::report::Report;
 use self::scan::Unreadable;
 use self::verified::Verified;
+use super::batch::{Batcher, Slots};
+use super::downloader::Downloader;
 use super::get::{open_root, sync_directories};
 use super::put::jobs;
+use super::totals::Traffic;
 use crate::flags::SyncArgs;
 use crate::support::filter::parents;
 use crate::support::lost;
@@ -86,6 +89,8 @@ pub async fn sync(args: SyncArgs, context: Context) -> Result<Exit, CommandError
         source: &source,
         target: &target,
         writer,
+        downloader: Downloader::new(&context.client, jobs, args.bandwidth),
+        uploads: Batcher::start(&context.client, jobs, args.bandwidth),
         verified: Verified::load(&identity, started_ms),
         progress: Progress::new("synchronising"),
     };
@@ -107,6 +112,8 @@ pub async fn sync(args: SyncArgs, context: Context) -> Result<Exit, CommandError
         let _ = applier.verified.save();
     }
     applier.progress.finish();
+    run.report.totals.traffic =
+        (!args.dry_run).then(|| Traffic::of(run.report.totals.bytes, &applier.progress));
     run.report.seconds = (context.clock.monotonic() - started).as_secs_f64();
     run.report.print(context.out)
 }
@@ -282,16 +289,22 @@ impl<'a> Run<'a> {
     async fn run_concurrently(&mut self, steps: &[Step<'a>]) {
         let applier = self.applier;
         let (mut waiting, mut running) = (steps.iter().copied(), FuturesUnordered::new());
+        let mut slots = Slots::new(self.jobs);
         loop {
-            let free = if self.report.fatal_error.is_some() { 0 } else { self.jobs - running.len() };
-            running.extend(
-                waiting
-                    .by_ref()
-                    .take(free)
-                    .map(|(path, action)| async move { (path, applier.apply(path, action).await) }),
-            );
-            let Some((path, result)) = running.next().await else { break };
+            while !slots.are_full()
+                && self.report.fatal_error.is_none()
+                && let Some((path, action)) = waiting.next()
+            {
+                let units = slots.take(applier.batched_size(path, action));
+                running.push(async move { (path, units, applier.apply(path, action).await) });
+            }
+            let Some((path, units, result)) = running.next().await else { break };
+            slots.release(units);
             self.record(path, result);
+            if self.report.fatal_error.is_some() {
+                applier.uploads.stop();
+                applier.downloader.batcher.stop();
+            }
         }
         self.report.complete &= self.report.fatal_error.is_none();
     }

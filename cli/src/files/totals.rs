@@ -1,7 +1,9 @@
 //! Counts and reports the results of a recursive command.
 
 use hay_command::{CommandError, Exit, Output, Progress};
+use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::units::{format_bytes, pluralize};
+use hay_http_client::ApiError;
 use serde::Serialize;
 
 use crate::limits::FAILURES_LISTED_MAX;
@@ -32,6 +34,37 @@ pub struct Skipped {
     pub existing: u64,
 }
 
+/// How much of the transferred files had to cross the network.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Traffic {
+    pub sent_bytes: u64,
+    /// Bytes that the receiving side already had.
+    pub reused_bytes: u64,
+}
+
+impl Traffic {
+    /// For files with `bytes` in total.
+    pub fn of(bytes: u64, progress: &Progress) -> Self {
+        let reused_bytes = progress.reused().min(bytes);
+        Self { sent_bytes: bytes - reused_bytes, reused_bytes }
+    }
+
+    /// The suffix of a summary line. It is empty if everything was sent.
+    pub fn suffix(self) -> String {
+        match self.reused_bytes {
+            0 => String::new(),
+            reused => format!(", {} sent, {} reused", format_bytes(self.sent_bytes), format_bytes(reused)),
+        }
+    }
+
+    /// Points out a `--base` that had no effect.
+    pub fn note_unused_base(self, out: Output) {
+        if self.reused_bytes == 0 && self.sent_bytes > CHUNK_BYTES_MAX as u64 {
+            out.note("hay: the whole file was sent, because --base is missing, unusable or too different, or the server is older");
+        }
+    }
+}
+
 /// The totals of a recursive command.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Totals {
@@ -39,6 +72,9 @@ pub struct Totals {
     pub files: u64,
     /// Total size of those files.
     pub bytes: u64,
+    /// Set at the end of a command that transfers data.
+    #[serde(flatten)]
+    pub traffic: Option<Traffic>,
     /// Number of directories created explicitly.
     pub directories: u64,
     pub skipped: Skipped,
@@ -95,6 +131,10 @@ impl Totals {
 
     /// Prints a failure immediately and counts it.
     pub fn fail(&mut self, path: &str, error: &CommandError, out: Output, progress: &Progress) {
+        // After a fatal error, the files that were waiting for a batch count as not attempted.
+        if self.failed > 0 && error.code == CommandError::from(ApiError::Cancelled).code {
+            return;
+        }
         let path = hay_common::text::escape_controls(path);
         progress.suspend(|| out.note(format_args!("hay: {path}: {}", error.message)));
         self.add_failure(path, error);
@@ -118,7 +158,7 @@ impl Totals {
 
     /// The suffix of a summary line, listing skipped and failed entries.
     pub fn summary_suffix(&self) -> String {
-        let mut text = String::new();
+        let mut text = self.traffic.map(Traffic::suffix).unwrap_or_default();
         for (count, one, many) in [
             (self.skipped.unchanged, "unchanged file skipped", "unchanged files skipped"),
             (self.skipped.existing, "existing file skipped", "existing files skipped"),

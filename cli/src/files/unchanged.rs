@@ -12,9 +12,10 @@ use hay_http_client::remote::RemotePath;
 use hay_http_client::{Attributes, Client, Fetched};
 use hay_mount::attributes::FileAttributes;
 
+use super::chunk_list::ChunkList;
+use super::delta::Delta;
 use super::destination::{UploadError, blocking};
 use super::get::expected_content;
-use super::ranged;
 use super::source::{self, Source, SourceError};
 use crate::support::lost;
 
@@ -27,11 +28,22 @@ pub enum Existing {
     Nothing,
     /// The file as a listing shows it.
     Listed(Box<Entry>),
+    /// A file with other content.
+    Changed,
     /// The server has not been asked.
     Unknown,
 }
 
-/// Whether uploading `size` bytes from `local` with `attributes` would store what is already at `path` and
+/// The file to upload.
+pub struct LocalFile<'a> {
+    pub path: &'a Path,
+    pub size: u64,
+    pub follow: bool,
+    /// Its comparison with the stored file, if that has been made.
+    pub delta: Option<&'a Delta>,
+}
+
+/// Whether uploading `local` with `attributes` would store what is already at `path` and
 /// readable.
 ///
 /// # Errors
@@ -41,15 +53,14 @@ pub async fn is_unchanged(
     client: &Client,
     path: &RemotePath,
     existing: Existing,
-    local: &Path,
-    size: u64,
-    follow: bool,
+    local: LocalFile<'_>,
     attributes: &Attributes,
 ) -> Result<bool, CommandError> {
+    let size = local.size;
     // The caller has checked a listed file for lost data, together with the rest of its directory.
     let is_checked = matches!(&existing, Existing::Listed(entry) if entry.kind == EntryKind::File);
     let (content, stored) = match existing {
-        Existing::Nothing => return Ok(false),
+        Existing::Nothing | Existing::Changed => return Ok(false),
         Existing::Listed(entry) if entry.kind == EntryKind::File && entry.size != size => return Ok(false),
         Existing::Listed(entry) if entry.kind == EntryKind::File && entry.metadata.is_some() => (
             expected_content(entry.etag.as_deref(), Some(entry.size)),
@@ -69,8 +80,11 @@ pub async fn is_unchanged(
     else {
         return Ok(false);
     };
-    Ok(has_content(client, path, local, follow, content).await.unwrap_or(false)
-        && (is_checked || lost::relative_paths(client, path).await?.is_empty()))
+    let is_equal = match local.delta {
+        Some(delta) => delta.equals(content),
+        None => has_content(client, path, local.path, local.follow, content).await.unwrap_or(false),
+    };
+    Ok(is_equal && (is_checked || lost::relative_paths(client, path).await?.is_empty()))
 }
 
 /// Warns that files skipped at or below `path` may be plaintext, unless no policy there requires encryption.
@@ -130,7 +144,11 @@ pub async fn has_content(
     let (is_equal, open_file) = blocking(open).await?.map_err(UploadError::from)?;
     drop(permit);
     let Some(open_file) = open_file else { return Ok(is_equal) };
-    let is_equal = is_equal || ranged::matches(client, path, stored, open_file.handle()?).await?;
+    let is_equal = is_equal || {
+        let list = ChunkList::fetch(client, path).await?;
+        // A single chunk has been compared above.
+        list.content == stored && list.chunks.len() > 1 && list.equals(open_file.handle()?).await?
+    };
     Ok(is_equal && !open_file.has_changed()?)
 }
 

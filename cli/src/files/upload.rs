@@ -8,26 +8,30 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use hay_api::BatchWriteRecord;
 use hay_command::{CommandError, Progress};
 use hay_common::clock::SharedClock;
 use hay_common::ids::ContentHash;
+use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Attributes, Client, PieceBody, PutBody, Stored, UPLOAD_QUEUE_PIECES};
 use hay_mount::attributes::{FileAttributes, guess_content_type};
 use tokio::sync::mpsc;
 
+use super::batch::{Batched, Batcher, SmallFile};
 use super::chunked;
+use super::delta::Delta;
 use super::destination::{Destination, Idempotency, UploadError, blocking};
 use super::source::{self, OpenFile, Source, SourceError};
-use super::unchanged::{Existing, is_unchanged};
+use super::unchanged::{Existing, LocalFile, is_unchanged};
 
 /// Files of at least this size use a resumable, chunked upload.
 const RESUMABLE_BYTES_MIN: u64 = 64 << 20;
 /// How long to wait for the local reader after the connection has failed.
 const READER_GRACE: Duration = Duration::from_secs(2);
 
-/// How local files are read, and which attributes are stored with them.
-#[derive(Debug, Clone, Default)]
+/// How local files are read and sent, and which attributes are stored with them.
+#[derive(Clone, Default)]
 pub struct UploadOptions {
     /// Follow a symlink.
     pub follow: bool,
@@ -35,6 +39,10 @@ pub struct UploadOptions {
     pub preserve: bool,
     /// Guessed from the extension if `None`.
     pub content_type: Option<String>,
+    /// The stored file whose chunks are reused, instead of the one that is replaced.
+    pub base: Option<RemotePath>,
+    /// Set if the command has many files.
+    pub batcher: Option<Arc<Batcher<SmallFile>>>,
 }
 
 impl UploadOptions {
@@ -49,20 +57,8 @@ impl UploadOptions {
     }
 }
 
-/// Uploads a local file with its attributes, whatever is stored at `path`, and returns its size.
-pub async fn upload_one(
-    client: &Client,
-    clock: &SharedClock,
-    local: &Path,
-    path: &RemotePath,
-    options: &UploadOptions,
-    progress: &Progress,
-) -> Result<u64, CommandError> {
-    let sent = upload_if_changed(client, clock, local, path, Existing::Nothing, options, progress).await?;
-    Ok(sent.unwrap_or_default())
-}
-
-/// Like [`upload_one`], but returns `None` if the stored file already has that content and those attributes.
+/// Uploads a local file and returns its size, or `None` if the stored file already has that content and those
+/// attributes.
 pub async fn upload_if_changed(
     client: &Client,
     clock: &SharedClock,
@@ -77,12 +73,27 @@ pub async fn upload_if_changed(
     let metadata = blocking(move || std::fs::metadata(owned)).await?;
     let metadata = metadata.map_err(|error| UploadError::Source(error.into()))?;
     let attributes = options.attributes(local, Some(&metadata), path);
-    if is_unchanged(client, path, existing, local, metadata.len(), options.follow, &attributes).await? {
-        progress.skip(metadata.len());
+    let size = metadata.len();
+    let is_large = size > CHUNK_BYTES_MAX as u64;
+    let mut delta = None;
+    if is_large && options.base.is_none() && !matches!(existing, Existing::Nothing) {
+        delta = Box::pin(Delta::find(client, path, local, options.follow, progress)).await?;
+    }
+    let file = LocalFile { path: local, size, follow: options.follow, delta: delta.as_deref() };
+    if is_unchanged(client, path, existing, file, &attributes).await? {
+        progress.skip(size);
         return Ok(None);
     }
+    if let Some(base) = options.base.as_ref().filter(|_| is_large) {
+        delta = Box::pin(Delta::find(client, base, local, options.follow, progress)).await?;
+    }
     let to = Destination { path, attributes: &attributes, appends: false, clock };
-    Ok(Some(upload_file(client, local, options.follow, &to, progress).await?))
+    if let Some(delta) = delta
+        && let Some(size) = Box::pin(delta.upload(client, &to, progress)).await?
+    {
+        return Ok(Some(size));
+    }
+    Ok(Some(upload_file(client, local, options.follow, &to, options.batcher.as_deref(), progress).await?))
 }
 
 /// Uploads a local file and returns its size.
@@ -94,6 +105,7 @@ pub async fn upload_file(
     local: &Path,
     follow: bool,
     to: &Destination<'_>,
+    batcher: Option<&Batcher<SmallFile>>,
     progress: &Progress,
 ) -> Result<u64, UploadError> {
     let idempotency = to.idempotency(client);
@@ -104,14 +116,25 @@ pub async fn upload_file(
         let result = match source {
             Source::InMemory { bytes, hash } => {
                 let sent = bytes.len() as u64;
-                send_bytes(client, to, &idempotency, bytes, hash).await?;
+                let batched = match batcher {
+                    Some(batcher) => Some(
+                        batcher.offer((batch_record(to, &idempotency, hash), bytes.clone()), sent).await?,
+                    ),
+                    None => None,
+                };
+                match &batched {
+                    Some(Batched::Done(stored)) => to.compare(hash, stored)?,
+                    Some(Batched::Declined { .. }) | None => {
+                        send_bytes(client, to, &idempotency, bytes, hash).await?
+                    }
+                }
                 progress.advance(sent);
                 return Ok(sent);
             }
             Source::Stream(open_file) if open_file.len() >= RESUMABLE_BYTES_MIN && !to.appends => {
                 let attempt_progress = progress.child();
                 let sent = chunked::upload(client, open_file, to, None, &attempt_progress).await;
-                sent.inspect_err(|_| attempt_progress.rewind())
+                sent.inspect(|_| attempt_progress.confirm()).inspect_err(|_| attempt_progress.rewind())
             }
             Source::Stream(open_file) => send_stream(client, to, &idempotency, open_file, progress).await,
         };
@@ -124,6 +147,16 @@ pub async fn upload_file(
             return Err(idempotency.final_error(error).into());
         }
     }
+}
+
+fn batch_record(to: &Destination<'_>, idempotency: &Idempotency, hash: ContentHash) -> BatchWriteRecord {
+    let mut record = BatchWriteRecord::default();
+    record.path = to.path.absolute();
+    record.content_type.clone_from(&to.attributes.content_type);
+    record.metadata.clone_from(&to.attributes.metadata);
+    record.sha256 = Some(hash.to_string());
+    record.idempotency_key = Some(idempotency.key.clone());
+    record
 }
 
 async fn send_bytes(
@@ -232,7 +265,7 @@ mod tests {
         let path = RemotePath::parse("/x").unwrap();
         let attributes = Attributes { content_type: Some("text/plain".into()), ..Attributes::default() };
         let to = Destination { path: &path, attributes: &attributes, appends, clock: &clock };
-        let sent = upload_file(&client, &file, false, &to, &Progress::hidden()).await;
+        let sent = upload_file(&client, &file, false, &to, None, &Progress::hidden()).await;
         let log = log.lock().clone();
         (sent, log)
     }

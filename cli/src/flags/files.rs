@@ -34,7 +34,8 @@ Examples:
   date | hay put --append - /log.txt     append to a file
 
 A file is skipped if the stored one has the same content, content type and metadata. Use --force to send
-it anyway, for example to encrypt a file that was stored before encryption was enabled.
+it anyway, for example to encrypt a file that was stored before encryption was enabled. Of a file
+larger than 8 MiB, only the changed chunks are sent.
 
 Files of 64 MiB or more are uploaded in parallel chunks. To resume an interrupted upload, run the same
 command again; `hay upload list` shows unfinished uploads. --bandwidth applies to all files together.
@@ -59,13 +60,16 @@ pub struct PutArgs {
     /// Append to the stored file, creating it if it does not exist
     #[arg(short, long, conflicts_with_all = ["recursive", "content_type"])]
     pub append: bool,
-    /// Also upload files that are already stored unchanged
+    /// Send only the chunks that this stored file lacks [default: the file that is replaced]
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["recursive", "append", "force"])]
+    pub base: Option<String>,
+    /// Send all data, even of files that are already stored unchanged
     #[arg(long)]
     pub force: bool,
     /// Store each file's mode and modification time
     #[arg(long, conflicts_with = "append")]
     pub preserve: bool,
-    /// Number of files to upload concurrently
+    /// Number of files, or batches of small files, to upload concurrently
     #[arg(short, long, default_value = JOBS, value_name = "N")]
     pub jobs: NonZeroUsize,
     /// Maximum bytes per second, e.g. 10MiB
@@ -108,7 +112,7 @@ and a symlink in place of a directory are errors. So is a relative symlink in pl
 
 To resume an interrupted download, run the same command again. Identical local files are skipped. Files
 larger than 8 MiB are downloaded in parallel ranges into .NAME.hay-part next to the destination, and
-ranges that are still valid are reused. --bandwidth applies to all files together.")]
+only chunks that are not on disk yet are fetched. --bandwidth applies to all files together.")]
 pub struct GetArgs {
     /// Stored file, or with -r a stored directory
     pub source: String,
@@ -121,10 +125,13 @@ pub struct GetArgs {
     /// Restore each file's mode and modification time, even if that replaces a read-only file
     #[arg(long)]
     pub preserve: bool,
+    /// Fetch only the chunks that this local file lacks [default: the file that is replaced]
+    #[arg(long, value_name = "FILE", conflicts_with = "recursive")]
+    pub base: Option<PathBuf>,
     /// Restore the symlinks that a mount has stored, if they stay inside TARGET
     #[arg(long, requires = "recursive")]
     pub symlinks: bool,
-    /// Number of files to download concurrently
+    /// Number of files, or batches of small files, to download concurrently
     #[arg(short, long, default_value = JOBS, value_name = "N")]
     pub jobs: NonZeroUsize,
     /// Maximum bytes per second, e.g. 10MiB

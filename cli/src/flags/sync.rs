@@ -55,7 +55,7 @@ pub struct SyncArgs {
     /// Do not copy modes and modification times
     #[arg(long)]
     pub no_preserve: bool,
-    /// Number of files to transfer concurrently
+    /// Number of files, or batches of small files, to transfer concurrently
     #[arg(short, long, default_value = JOBS, value_name = "N")]
     pub jobs: NonZeroUsize,
     /// Maximum bytes per second, e.g. 10MiB

@@ -11,8 +11,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use hay_command::CommandError;
+use hay_common::hashing::Sha256;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 /// Name of the file with the rows.
 pub const ROWS: &str = "rows";
@@ -51,7 +51,7 @@ pub fn sha256_file(path: &Path) -> Result<[u8; 32], CommandError> {
     loop {
         let piece = file.fill_buf().map_err(io_error)?;
         if piece.is_empty() {
-            return Ok(hasher.finalize().into());
+            return Ok(hasher.finalize());
         }
         hasher.update(piece);
         let read = piece.len();

@@ -10,6 +10,7 @@
 //! ```
 
 mod applications;
+mod copies;
 mod entries;
 mod limits;
 mod open_files;
@@ -42,7 +43,7 @@ use crate::{admin, offline};
 const CREATED_MS: u64 = 1_700_000_000_000;
 const DAY_MS: u64 = 24 * 3_600_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
-const NEWEST: &str = "stores-16";
+const NEWEST: &str = "stores-17";
 const ENGINES: [&str; 3] = ["rocksdb", "leveldb", "memory"];
 /// The master key that wraps the stores' secrets.
 const MASTER_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
@@ -389,6 +390,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     undo::fill(store, "2026").await;
     applications::fill(store, "2026").await;
     entries::fill(store, "2026").await;
+    copies::fill(store, "2026").await;
     open_files::fill(store, "2026").await;
     ownership::fill(store, "2026").await;
     public_links::fill(store, "2026").await;
@@ -408,6 +410,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     undo::fill(store, "2027").await;
     applications::fill(store, "2027").await;
     entries::fill(store, "2027").await;
+    copies::fill(store, "2027").await;
     open_files::fill(store, "2027").await;
     ownership::fill(store, "2027").await;
     public_links::fill(store, "2027").await;

@@ -72,6 +72,7 @@ pub async fn run(command: VersionsCommand, context: Context) -> Result<Exit, Com
         List { .. } => print(context.out, &json!({ "versions": versions }), |_| table(&versions)),
         Get { target, id, .. } => {
             let args = GetArgs {
+                base: None,
                 source: select(path, &versions, id)?.absolute(),
                 target,
                 snapshot: SnapshotFlag::default(),

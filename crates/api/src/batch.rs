@@ -1,4 +1,4 @@
-//! Reading many small files in one request.
+//! Reading, writing and copying many files in one request.
 
 use std::collections::BTreeMap;
 
@@ -56,4 +56,75 @@ pub struct BatchEntry {
     /// User metadata.
     #[serde(default)]
     pub metadata: BTreeMap<String, String>,
+}
+
+/// One file of a batch write: a line of JSON, which is followed by `length` bytes of data. The optional fields mean the
+/// same as the headers of a PUT.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct BatchWriteRecord {
+    pub path: String,
+    pub length: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub metadata: BTreeMap<String, String>,
+    /// Hexadecimal SHA-256 of the data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sha256: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub if_match: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub if_none_match: Option<String>,
+    /// The file can be sent again with this key, in a batch or with PUT, and is stored once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub idempotency_key: Option<String>,
+}
+
+/// The results of a batch write, in the order of its files.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct BatchWriteResults {
+    pub results: Vec<BatchWriteResult>,
+}
+
+/// The response that a PUT of one file would have had.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct BatchWriteResult {
+    pub status: u16,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub entry: Option<crate::IdentifiedEntry>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<ErrorFields>,
+}
+
+/// Copies files within the caller's own tree, in one commit.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct BatchCopyRequest {
+    pub files: Vec<BatchCopyFile>,
+    /// Skips a file whose target exists, instead of replacing the target.
+    #[serde(default)]
+    pub keep_existing: bool,
+}
+
+/// The source and target paths of one copy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BatchCopyFile {
+    pub from: String,
+    pub to: String,
+}
+
+/// What a batch has copied.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct BatchCopyResult {
+    pub files: u64,
+    pub bytes: u64,
+    /// The number of files whose target was kept.
+    pub skipped: u64,
 }

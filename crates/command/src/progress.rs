@@ -15,6 +15,10 @@ const TEMPLATE_UNKNOWN_SIZE: &str = "{spinner} {msg} {bytes}, {binary_bytes_per_
 pub struct Progress {
     bar: ProgressBar,
     transferred: Arc<AtomicU64>,
+    /// The part of `transferred` that was skipped.
+    skipped: Arc<AtomicU64>,
+    /// Shared by all handles of a bar.
+    reused: Arc<AtomicU64>,
 }
 
 impl Progress {
@@ -36,12 +40,16 @@ impl Progress {
         }
         bar.set_message(label);
         bar.enable_steady_tick(Duration::from_millis(200));
-        Self { bar, transferred: Arc::default() }
+        Self::of(bar)
     }
 
     /// Creates a bar that is never drawn.
     pub fn hidden() -> Self {
-        Self { bar: ProgressBar::hidden(), transferred: Arc::default() }
+        Self::of(ProgressBar::hidden())
+    }
+
+    fn of(bar: ProgressBar) -> Self {
+        Self { bar, transferred: Arc::default(), skipped: Arc::default(), reused: Arc::default() }
     }
 
     /// Adds `bytes` to the total.
@@ -59,18 +67,30 @@ impl Progress {
     pub fn skip(&self, bytes: u64) {
         if bytes > 0 {
             self.advance(bytes);
+            self.skipped.fetch_add(bytes, Ordering::Relaxed);
             self.bar.reset_eta();
         }
     }
 
     /// Returns a handle to the same bar with its own byte count, for one attempt at one file.
     pub fn child(&self) -> Self {
-        Self { bar: self.bar.clone(), transferred: Arc::default() }
+        Self { reused: Arc::clone(&self.reused), ..Self::of(self.bar.clone()) }
     }
 
     /// Subtracts this handle's bytes from the bar, because they must be transferred again.
     pub fn rewind(&self) {
+        self.skipped.store(0, Ordering::Relaxed);
         self.bar.dec(self.transferred.swap(0, Ordering::Relaxed));
+    }
+
+    /// Ends a successful attempt, whose skipped bytes now count as reused.
+    pub fn confirm(&self) {
+        self.reused.fetch_add(self.skipped.swap(0, Ordering::Relaxed), Ordering::Relaxed);
+    }
+
+    /// The bytes that all successful attempts found at their destinations.
+    pub fn reused(&self) -> u64 {
+        self.reused.load(Ordering::Relaxed)
     }
 
     /// Hides the bar while `line` prints.

@@ -1,12 +1,44 @@
 //! Computes a file's content hash from a stream of bytes, as the server does: the chunk's hash for a single
 //! chunk, otherwise the manifest root. Chunks are 8 MiB unless other sizes are given.
 
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 
 use crate::ids::ContentHash;
 use crate::limits::CHUNK_BYTES_MAX;
 use crate::manifest::RootBuilder;
 use crate::model::Chunk;
+
+/// SHA-256 for file data. On a CPU without SHA extensions, `ring` has assembly where `sha2` has only portable code.
+#[derive(Clone)]
+pub struct Sha256(Box<Context>);
+
+impl Default for Sha256 {
+    fn default() -> Self {
+        Self(Box::new(Context::new(&SHA256)))
+    }
+}
+
+impl Sha256 {
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    pub fn digest(data: impl AsRef<[u8]>) -> [u8; 32] {
+        let mut hasher = Self::new();
+        hasher.update(data);
+        hasher.finalize()
+    }
+
+    pub fn update(&mut self, data: impl AsRef<[u8]>) {
+        self.0.update(data.as_ref());
+    }
+
+    pub fn finalize(self) -> [u8; 32] {
+        let mut hash = [0; 32];
+        hash.copy_from_slice(self.0.finish().as_ref());
+        hash
+    }
+}
 
 /// Hashes a file incrementally.
 #[derive(Default)]
@@ -50,7 +82,7 @@ impl ContentHasher {
     }
 
     fn finish_chunk(&mut self) {
-        let hash = ContentHash(std::mem::take(&mut self.chunk).finalize().into());
+        let hash = ContentHash(std::mem::take(&mut self.chunk).finalize());
         // Fits: it is at most an element of `sizes`, or CHUNK_BYTES_MAX.
         let chunk = Chunk { hash, size: self.chunk_bytes as u32 };
         self.chunk_bytes = 0;
@@ -86,7 +118,10 @@ mod tests {
     fn reference(bytes: &[u8], size: usize) -> ContentHash {
         let chunks: Vec<Chunk> = bytes
             .chunks(size)
-            .map(|c| Chunk { hash: ContentHash(Sha256::digest(c).into()), size: c.len() as u32 })
+            .map(|c| Chunk {
+                hash: ContentHash(<sha2::Sha256 as sha2::Digest>::digest(c).into()),
+                size: c.len() as u32,
+            })
             .collect();
         manifest::content_hash(&chunks)
     }

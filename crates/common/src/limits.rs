@@ -312,6 +312,12 @@ pub const CDC_CHUNK_BYTES_MIN: usize = MIB;
 /// Maximum source files of one concatenation, since a single command lists them all.
 pub const COMPOSED_PARTS_MAX: usize = 256;
 
+/// Maximum parts of a file that is built from a base and its changed chunks.
+pub const DELTA_PARTS_MAX: usize = 2_048;
+
+/// Maximum files in a batch copy. They are copied by one command, which delays the others.
+pub const BATCH_COPY_FILES_MAX: usize = 250;
+
 // ---- tiers ----
 
 /// Maximum tiering weight of a tenant. With weight n, each of its reads counts as n reads towards moving data

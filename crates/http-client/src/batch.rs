@@ -1,4 +1,4 @@
-//! Reads many small files in one request.
+//! Reads, writes and copies many files in one request.
 
 use bytes::Bytes;
 use hay_api as api;
@@ -9,12 +9,12 @@ use hay_common::model::EntryKind;
 use http::Method;
 use http::header::CONTENT_TYPE;
 
-use super::client::{Client, RESPONSE_TIMEOUT, json_body};
+use super::client::{Client, json_body, parse_json};
 use super::error::ApiError;
-use super::files::Attributes;
+use super::files::{Attributes, Stored};
 use super::nodes::{FileVersion, Node, parse_etag, parse_time};
 use super::routes;
-use crate::limits::BATCH_RECORD_BYTES_MAX;
+use crate::limits::{BATCH_RECORD_BYTES_MAX, JSON_BYTES_MAX};
 use crate::remote::RemotePath;
 
 /// A file of a batch read.
@@ -34,18 +34,28 @@ impl Client {
         paths: &[RemotePath],
         cached: &[ContentHash],
     ) -> Result<Vec<Result<BatchItem, ApiError>>, ApiError> {
+        self.with_retries(|| self.read_batch_once(paths, cached)).await
+    }
+
+    /// Makes one attempt at [`Client::read_batch`].
+    pub async fn read_batch_once(
+        &self,
+        paths: &[RemotePath],
+        cached: &[ContentHash],
+    ) -> Result<Vec<Result<BatchItem, ApiError>>, ApiError> {
         let json = json_body(&api::BatchReadRequest {
             paths: paths.iter().map(RemotePath::absolute).collect(),
             cached: cached.iter().map(ContentHash::to_string).collect(),
         });
-        let body = self
-            .with_retries(|| async {
-                let request = self.request(Method::POST, routes::BATCH_READ).timeout(RESPONSE_TIMEOUT);
-                let request = request.header(CONTENT_TYPE, "application/json").body(json.clone());
-                self.body(self.send(request).await?, paths.len() * BATCH_RECORD_BYTES_MAX).await
-            })
-            .await?;
-        self.throttle_download(body.len()).await;
+        let request = self.request(Method::POST, routes::BATCH_READ).header(CONTENT_TYPE, "application/json");
+        let mut response = self.send_buffered(request, json).await?;
+        let mut body = Vec::new();
+        while body.len() <= paths.len() * BATCH_RECORD_BYTES_MAX
+            && let Some(piece) = self.next_piece(&mut response).await?
+        {
+            self.throttle_download(piece.len()).await;
+            body.extend_from_slice(&piece);
+        }
         let (mut rest, mut items) = (body.as_slice(), Vec::new());
         for path in paths {
             items.push(next_item(&mut rest, path).ok_or_else(|| ApiError::InvalidResponse {
@@ -55,6 +65,57 @@ impl Client {
         }
         Ok(items)
     }
+
+    /// Makes one attempt to write up to 512 files of up to 1 MiB, with 4 MiB in all. Returns a result for each file, in
+    /// order. The `length` of each record is set from its data.
+    pub async fn write_batch_once(
+        &self,
+        files: Vec<(api::BatchWriteRecord, Bytes)>,
+    ) -> Result<Vec<Result<Stored, ApiError>>, ApiError> {
+        let count = files.len();
+        let mut body = Vec::new();
+        for (mut record, data) in files {
+            record.length = data.len() as u64;
+            body.extend_from_slice(&json_body(&record));
+            body.push(b'\n');
+            body.extend_from_slice(&data);
+        }
+        let request = self
+            .request(Method::POST, routes::BATCH_WRITE)
+            .header(CONTENT_TYPE, "application/x-haystore-batch");
+        let mut response = self.send_buffered(request, body.into()).await?;
+        let mut json = Vec::new();
+        while json.len() <= JSON_BYTES_MAX
+            && let Some(piece) = self.next_piece(&mut response).await?
+        {
+            json.extend_from_slice(&piece);
+        }
+        let api::BatchWriteResults { results, .. } = parse_json(routes::BATCH_WRITE, &json)?;
+        if results.len() != count {
+            let cause = format!("{} results for {count} files", results.len());
+            return Err(ApiError::InvalidResponse { request: routes::BATCH_WRITE.to_owned(), cause });
+        }
+        let stored = |result: api::BatchWriteResult| match result.error {
+            Some(error) => Err(file_error(result.status, error)),
+            None => Ok(Stored { etag: result.entry.and_then(|found| parse_etag(&found.entry.etag?)) }),
+        };
+        Ok(results.into_iter().map(stored).collect())
+    }
+
+    /// Copies up to 250 files within the caller's tree, all or none.
+    ///
+    /// # Errors
+    /// After `precondition_failed`, [`Client::copy`] may still be able to copy each.
+    pub async fn copy_batch(
+        &self,
+        request: &api::BatchCopyRequest,
+    ) -> Result<api::BatchCopyResult, ApiError> {
+        self.mutate_with(Method::POST, routes::BATCH_COPY, request).await
+    }
+}
+
+fn file_error(status: u16, error: api::ErrorFields) -> ApiError {
+    ApiError::Server { status, code: ErrorCode::parse(&error.code), message: error.message }
 }
 
 /// Takes one record from `rest`. Returns `None` if it is malformed or its data does not match its hashes.
@@ -63,8 +124,8 @@ fn next_item(rest: &mut &[u8], path: &RemotePath) -> Option<Result<BatchItem, Ap
     let api::BatchRecord::<api::BatchEntry> { status, length, file, error } =
         serde_json::from_slice(rest.split_off(..line_end + 1)?).ok()?;
     let mut bytes = rest.split_off(..usize::try_from(length).ok()?)?;
-    if let Some(api::ErrorFields { code, message }) = error {
-        return Some(Err(ApiError::Server { status, code: ErrorCode::parse(&code), message }));
+    if let Some(error) = error {
+        return Some(Err(file_error(status, error)));
     }
     let api::BatchEntry { file, id, content_type, metadata } = file?;
     let mut data = Vec::new();

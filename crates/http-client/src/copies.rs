@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use hay_api as api;
 use hay_common::error::ErrorCode;
+use hay_common::hashing::Sha256;
 use hay_common::ids::ContentHash;
 use http::Method;
 use http::header::{CONTENT_LENGTH, IF_NONE_MATCH};
-use sha2::{Digest, Sha256};
 
 use super::client::{Client, json_body};
 use super::error::ApiError;
@@ -84,7 +84,7 @@ impl Client {
         let route = format!("{}?append=true", routes::file(path));
         let mut request = self.request(Method::PATCH, &route).header("idempotency-key", key);
         if let PutBody::Buffered(bytes) = &body {
-            let digest = ContentHash(Sha256::digest(bytes).into());
+            let digest = ContentHash(Sha256::digest(bytes));
             request = request.header("x-haystore-sha256", digest.to_string());
         }
         self.send_body(request, body).await

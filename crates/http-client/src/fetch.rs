@@ -126,12 +126,18 @@ impl Client {
         etag: &str,
         after: Option<u64>,
     ) -> Result<FileChunkPage, ApiError> {
-        let route = self.read_route(routes::chunks(path, after));
-        let page: FileChunkPage = self.json(Method::GET, &route).await?;
+        let page = self.base_chunks_page(path, after).await?.page;
         if page.etag.as_deref().map(|quoted| quoted.trim_matches('"')) != Some(etag) {
             return Err(ApiError::Changed { path: path.display() });
         }
         Ok(page)
+    }
+
+    /// Reads the next piece of a body that has no overall timeout.
+    pub(super) async fn next_piece(&self, response: &mut Response) -> Result<Option<Bytes>, ApiError> {
+        let next = tokio::time::timeout(STALL_MAX, response.chunk()).await;
+        let next = next.map_err(|_| self.connection_error(response.url(), "the stream stalled".into()))?;
+        next.map_err(|error| self.transport_error(response.url(), &error))
     }
 
     async fn fetch_all(
@@ -189,10 +195,7 @@ impl Client {
         progress.etag = Some(etag);
         progress.end = Some(end);
         while progress.offset < end {
-            let next = tokio::time::timeout(STALL_MAX, response.chunk())
-                .await
-                .map_err(|_| self.connection_error(&url, "the stream stalled".into()))?;
-            let piece = next.map_err(|error| self.transport_error(&url, &error))?.ok_or_else(|| {
+            let piece = self.next_piece(&mut response).await?.ok_or_else(|| {
                 self.connection_error(
                     &url,
                     format!("{} ended after {} of {end} bytes", path.display(), progress.offset),

@@ -48,6 +48,7 @@ mod client;
 mod cluster;
 pub mod config;
 mod copies;
+mod delta;
 mod error;
 mod fetch;
 mod files;

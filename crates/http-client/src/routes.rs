@@ -17,6 +17,12 @@ pub fn entry(path: &RemotePath) -> String {
 
 /// Reads many small files.
 pub const BATCH_READ: &str = "/api/nfs/batch/read";
+/// Writes many small files.
+pub const BATCH_WRITE: &str = "/api/nfs/batch/write";
+/// Copies many files.
+pub const BATCH_COPY: &str = "/api/nfs/batch/copy";
+/// Stores a file from a base and its changed chunks.
+pub const DELTA: &str = "/api/nfs/delta";
 
 /// Deletes a file or directory.
 pub fn removal(path: &RemotePath, recursive: bool) -> String {

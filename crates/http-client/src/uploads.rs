@@ -56,7 +56,7 @@ impl Client {
         self.begin(&request).await
     }
 
-    async fn begin(&self, request: &api::StartUploadRequest) -> Result<String, ApiError> {
+    pub(super) async fn begin(&self, request: &api::StartUploadRequest) -> Result<String, ApiError> {
         let started: api::StartedUpload =
             self.mutate_with(Method::POST, routes::BEGIN_UPLOAD, request).await?;
         Ok(started.upload_id)

@@ -113,7 +113,9 @@ impl Action {
             Self::Lease(op) => !op.is_release(),
             // Downloads must work even on a full disk.
             Self::Presigned(event) => !event.is_use,
-            Self::Undo(step) => matches!(step.op, UndoOp::CreateSnapshot { .. } | UndoOp::Restore(_)),
+            Self::Undo(step) => {
+                matches!(step.op, UndoOp::CreateSnapshot { .. } | UndoOp::Restore(_) | UndoOp::Copy(_))
+            }
         }
     }
 

@@ -49,6 +49,23 @@ pub enum NewContent {
     },
 }
 
+impl NewContent {
+    /// Returns a file's content, or `None` if the entry is not a file.
+    pub fn of_file(entry: &EntryInfo) -> Option<Self> {
+        let root_hash = entry.content_hash?;
+        Some(match entry.manifest {
+            Some(id) => {
+                Self::Manifest { id, root: root_hash, chunk_count: entry.chunk_count, size: entry.size }
+            }
+            None if entry.size == 0 => Self::Empty,
+            None => {
+                let chunk = Chunk { hash: root_hash, size: u32::try_from(entry.size).ok()? };
+                Self::Chunk(ChunkRef { chunk, new_copy: None })
+            }
+        })
+    }
+}
+
 /// Creates or replaces a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutFile {

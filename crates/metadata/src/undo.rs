@@ -146,6 +146,19 @@ pub enum UndoOp {
     DeleteSnapshot { name: String },
     /// Puts entries back into the tree.
     Restore(Restore),
+    /// Copies files within the tree in one step. Its ids, totals and scheduling are those of a restore.
+    Copy(CopyFiles),
+}
+
+/// Copies all of these files, or none.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyFiles {
+    /// Each source path or address, with its target.
+    pub files: Vec<(String, String)>,
+    /// Skips a file whose target exists.
+    pub keeps_existing: bool,
+    /// A source of up to this size must have an MD5, because a single copy would compute it.
+    pub md5_bytes_max: Option<u64>,
 }
 
 /// Restores a file or a directory. Entries leave the trash as they are restored.

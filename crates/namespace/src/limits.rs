@@ -14,6 +14,9 @@ use hay_common::limits::{GC_GRACE, KIB, MIB, PATH_DEPTH_MAX};
 
 /// Entries removed by one recursive delete command.
 pub const DELETE_BATCH_MAX: usize = 500;
+
+/// The work of one command that copies files: the files, their new parents, policy checks and checks for lost chunks.
+pub const COPY_WORK_MAX: usize = 2 * DELETE_BATCH_MAX;
 /// Maximum number of entries that one command copies to a snapshot or releases, and of sets in one listing.
 pub const SAVED_BATCH_MAX: usize = 1_000;
 /// One scan of saved sets or their entries stops after this many bytes.

@@ -8,7 +8,7 @@ use hay_common::error::Failure;
 use hay_metadata::s3::ChecksumAlgorithm::{Crc32, Crc32c, Crc64Nvme, Sha1, Sha256};
 use hay_metadata::s3::{Checksum, ChecksumAlgorithm, ETag, S3Code};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use sha2::Digest;
+use md5::Digest;
 
 use crate::headers::text_of;
 
@@ -183,7 +183,7 @@ enum State {
     /// With the length of the digest in bytes.
     Crc(Box<crc_fast::Digest>, usize),
     Sha1(Box<ring::digest::Context>),
-    Sha256(sha2::Sha256),
+    Sha256(hay_common::hashing::Sha256),
 }
 
 impl Hasher {
@@ -193,7 +193,7 @@ impl Hasher {
             None if algorithm == Sha1 => {
                 State::Sha1(Box::new(ring::digest::Context::new(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY)))
             }
-            None => State::Sha256(sha2::Sha256::new()),
+            None => State::Sha256(hay_common::hashing::Sha256::new()),
         })
     }
 

@@ -7,6 +7,7 @@ use hay_client::master::{VolumeInfo, VolumeMember};
 use hay_client::volume::NeedleRange;
 use hay_common::codec::Decoder;
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::hashing::Sha256;
 use hay_common::ids::ContentHash;
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
 use hay_common::tiers::Tier;
@@ -15,7 +16,6 @@ use hay_namespace::command::{Merge, Op};
 use hay_namespace::merge::{Duplicates, duplicates};
 use hay_namespace::rows::Rows;
 use hay_namespace::schema::keys;
-use sha2::{Digest, Sha256};
 
 use super::core::{Core, StepResult};
 use super::volumes::clients::ReadReplicas;
@@ -227,7 +227,7 @@ async fn read(
 }
 
 pub(crate) async fn hash(content: Bytes) -> Option<[u8; 32]> {
-    tokio::task::spawn_blocking(move || Sha256::digest(&content).into()).await.ok()
+    tokio::task::spawn_blocking(move || Sha256::digest(&content)).await.ok()
 }
 
 /// Updates the job's status and metrics.

@@ -5,6 +5,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use hay_common::disk::SharedDisk;
+use hay_common::hashing::Sha256;
 use hay_common::ids::{BackupId, ClusterId};
 use hay_consensus::{GroupConfig, StateError, create_from_state};
 use hay_namespace::rows::{Order, Rows, Walk};
@@ -12,7 +13,6 @@ use hay_namespace::schema::keys::{self, Family, Key};
 use hay_namespace::schema::values::{
     BackupRow, Counters, DecodeRowError, FORMAT_VERSION, FormatRow, RestoredRow, Row,
 };
-use sha2::{Digest, Sha256};
 
 use super::engine::{
     BlockCache, Changes, Database, EngineError, PathIndexMode, ROWS_FILE, RowSink, RowsWriter, all_keys,
@@ -111,7 +111,7 @@ fn create_writer<'r>(to: &Path, check_space: &'r SpaceCheck<'r>) -> Result<Expor
 fn finish_writer(writer: ExportWriter<'_>) -> Result<Exported, EngineError> {
     let HashingWriter { to, hasher, bytes, .. } = writer.finish()?;
     to.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()?;
-    Ok(Exported { bytes, digest: hasher.finalize().into() })
+    Ok(Exported { bytes, digest: hasher.finalize() })
 }
 
 /// The parameters of a restore.

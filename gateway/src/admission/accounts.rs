@@ -124,6 +124,18 @@ impl Account {
         }
     }
 
+    /// Counts requests that are not to wait.
+    pub(super) fn admit_at_once(&self, count: u64) -> Result<(), Failure> {
+        let mut schedules = self.schedules.lock();
+        let Some(requests) = schedules.requests.as_mut().filter(|_| count > 0) else { return Ok(()) };
+        let mut scheduled = *requests;
+        if !scheduled.schedule(count, self.clock.monotonic()).is_zero() {
+            return Err(refusal("tenant_requests", format_args!("{} requests", requests.per_s)));
+        }
+        *requests = scheduled;
+        Ok(())
+    }
+
     /// Schedules the next slice of `bytes`. Returns its size, and how long it must wait.
     pub(super) fn schedule_slice(&self, direction: Direction, bytes: usize) -> (usize, Duration) {
         if !self.has_limits() {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_common::clock::{ManualClock, SharedClock};
+use hay_common::error::Failure;
 use hay_fair::{Owner, Permit};
 use hay_proto::rpc::{RequestContext, Stopwatch};
 use parking_lot::Mutex;
@@ -163,6 +164,12 @@ impl Admission {
     /// Whether a limit of the tenant refused the request.
     pub(crate) fn is_rate_limited(&self) -> bool {
         self.state.lock().is_rate_limited
+    }
+
+    /// Counts the further files of a batch against the tenant's request rate. They do not wait, because the batch
+    /// holds memory.
+    pub(crate) fn count_requests(&self, count: usize) -> Result<(), Failure> {
+        self.state.lock().account.as_ref().map_or(Ok(()), |account| account.admit_at_once(count as u64))
     }
 
     /// Whether the tenant has any rate limit.

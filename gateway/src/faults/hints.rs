@@ -57,6 +57,7 @@ fn file(text: &str, cookie: u32) -> Resolved {
         link: None,
         md5: None,
         is_ciphertext: false,
+        is_irrevocable: true,
     };
     let located = LocatedChunk { number: 0, offset: 0, chunk, copy, staged: None, key_material: None };
     Resolved { entry, chunks: vec![located] }

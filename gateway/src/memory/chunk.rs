@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hay_common::encryption::RequiredEncryption;
+use hay_common::ids::ContentHash;
 use hay_common::model::Codec;
 
 use super::gauge::GaugeGuard;
@@ -14,6 +15,8 @@ use crate::encryption::format::ContentKey;
 pub(crate) struct BufferedChunk {
     /// The chunk's bytes, as received until they are encoded for storage.
     pub(crate) data: Bytes,
+    /// The SHA-256 of the received bytes, if checking the client's digest has computed it.
+    pub(crate) known_hash: Option<ContentHash>,
     /// The current encoding of `data`.
     pub(crate) codec: Codec,
     /// The encryption that the filer requires before the data leaves the gateway. Set by the code that
@@ -35,6 +38,7 @@ impl BufferedChunk {
     pub(crate) fn new(data: Bytes, allocation: Option<Allocation>, charge: Option<GaugeGuard>) -> Self {
         Self {
             data,
+            known_hash: None,
             codec: Codec::PLAIN,
             required_encryption: None,
             key: None,

@@ -6,7 +6,7 @@ use hay_client::filer::{ConcatPart, JoinUploads, Put, Upload, UploadResult, Uplo
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_common::manifest::{RootBuilder, content_hash};
-use hay_common::model::{Chunk, Md5};
+use hay_common::model::Chunk;
 use tokio_util::sync::CancellationToken;
 
 use super::resumable::data::{Target, add_to_upload, buffer_failure, last_chunk, verify_upload_digest};
@@ -18,17 +18,8 @@ use crate::app::rereads::client_disconnected;
 use crate::identity::auth::token;
 use crate::limits::{UPLOAD_COMPLETION_ATTEMPTS_MAX, UPLOAD_MD5_BYTES_MAX};
 use crate::memory::chunk::BufferedChunk;
-use crate::operations::compose::{ByteSource, read_md5};
+use crate::operations::compose::{ByteSource, StatedDigests, read_md5};
 use crate::transfer::ingest::store::{Destination, chunk_of, hash_of, reuse_or_append};
-
-/// What a client states about an upload's data when it completes it.
-#[derive(Clone, Copy)]
-pub(crate) struct StatedDigests {
-    /// The required content hash of the chunks as sent.
-    pub(crate) hash: ContentHash,
-    /// It is not verified, because its purpose is to spare the reread.
-    pub(crate) md5: Option<Md5>,
-}
 
 /// The file that an upload became.
 pub(crate) struct Completed {
@@ -235,7 +226,7 @@ async fn merge_last_chunk(app: &App, handle: &UploadHandle, upload: &Upload) -> 
     let (data, allocation) = buffer.finish().await.map_err(buffer_failure)?;
     let mut buffered = BufferedChunk::new(data.into(), Some(allocation), None);
     let session = app.deps.filer.session().await?;
-    let chunk = chunk_of(hash_of(&buffered.data).await?, &buffered.data)?;
+    let chunk = chunk_of(hash_of(&buffered).await?, &buffered.data)?;
     // The chunk replaces bytes that already count against the quota.
     let destination = Destination::adding(path_of(upload), 0);
     let reference = reuse_or_append(&app.writes, &handle.caller, chunk, destination, &mut buffered).await?;

@@ -77,6 +77,12 @@ pub(crate) struct CopySource {
 impl CopySource {
     /// Looks up the source and checks its content hash and range.
     async fn resolve(&self, app: &App) -> Result<(EntryInfo, Segment, SourceFile), Failure> {
+        let (entry, source, version) = self.open(app).await?;
+        let segment = select(&source, self.range)?;
+        Ok((entry, segment, version))
+    }
+
+    pub(super) async fn open(&self, app: &App) -> Result<(EntryInfo, Arc<ByteSource>, SourceFile), Failure> {
         // Requesting a chunk counts as a read, so cross-tenant access is audited.
         let found = look_up(app, self.file.clone(), ChunkPage::at(0).limit(1)).await?;
         let Some(FoundEntry { entry, path, caller, .. }) =
@@ -90,12 +96,12 @@ impl CopySource {
             return Err(Failure::new(ErrorCode::PreconditionFailed, message));
         }
         let (source, version) = ByteSource::file(caller, path, &entry)?;
-        let segment = select(&source, entry.size, self.range)?;
-        Ok((entry, segment, version))
+        Ok((entry, source, version))
     }
 }
 
-fn select(source: &Arc<ByteSource>, size: u64, range: Option<ByteRange>) -> Result<Segment, Failure> {
+pub(super) fn select(source: &Arc<ByteSource>, range: Option<ByteRange>) -> Result<Segment, Failure> {
+    let size = source.size;
     let (start, end) = range.map_or(Ok((0, size)), |range| range.within(size))?;
     Ok(source.slice(start, end))
 }
@@ -107,11 +113,7 @@ pub(crate) enum Part {
     Zeros(u64),
 }
 
-async fn resolve_upload(
-    app: &App,
-    handle: &UploadHandle,
-    range: Option<ByteRange>,
-) -> Result<Segment, Failure> {
+pub(super) async fn open_upload(app: &App, handle: &UploadHandle) -> Result<Arc<ByteSource>, Failure> {
     let upload = handle.open(app).await?;
     // Without a gap, every chunk's number is below the number of chunks.
     let beyond =
@@ -121,7 +123,7 @@ async fn resolve_upload(
             format!("upload {} has a gap or is receiving data; send its chunks first", handle.name());
         return Err(Failure::new(ErrorCode::UploadConflict, message));
     }
-    select(&ByteSource::upload(handle, &upload), upload.progress.bytes, range)
+    Ok(ByteSource::upload(handle, &upload))
 }
 
 /// Copies a file or a range of it, even if the client disconnects. The content type and user metadata are
@@ -170,7 +172,7 @@ pub(crate) async fn concatenate_files(
                         versions.push(version);
                         segment
                     }
-                    Part::Upload(handle, range) => resolve_upload(app, handle, *range).await?,
+                    Part::Upload(handle, range) => select(&open_upload(app, handle).await?, *range)?,
                     Part::Zeros(length) => Segment::Zeros(*length),
                 });
             }

@@ -10,6 +10,7 @@ pub(crate) mod backup;
 pub(crate) mod complete;
 pub(crate) mod compose;
 pub(crate) mod copy;
+pub(crate) mod delta;
 pub(crate) mod entries;
 pub(crate) mod fingerprint;
 pub(crate) mod patch;

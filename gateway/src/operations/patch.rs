@@ -69,7 +69,7 @@ impl PatchBody {
                     Failure::new(ErrorCode::Internal, "the body is longer than its declared length").into()
                 );
             };
-            check_digest(digest, hash_of(&buffered.data).await?.0)?;
+            check_digest(digest, hash_of(&buffered).await?.0)?;
             app.meters.received_bytes.increment(buffered.data.len() as u64);
             return Ok(Self::Small(buffered));
         }
@@ -121,7 +121,7 @@ impl PatchBody {
     /// Returns the body's fingerprint, which identifies an idempotent retry.
     async fn content_hash(&self, app: &App) -> Result<ContentHash, Failure> {
         match self {
-            Self::Small(buffered) => hash_of(&buffered.data).await,
+            Self::Small(buffered) => hash_of(buffered).await,
             Self::Uploaded(handle, upload) => {
                 let mut hash_builder = ContentHashBuilder::default();
                 hash_builder.add(app, handle, upload, &CancellationToken::new()).await?;

@@ -23,8 +23,9 @@ use hay_common::ids::ContentHash;
 use hay_common::limits::REFS_PER_ROW_MAX;
 use hay_common::model::EntryKind;
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use hyper::body::Body;
+use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
 use super::chunks::file_chunk_json;
@@ -39,11 +40,13 @@ use crate::limits::{
     HTTP_JSON_BYTES_MAX, MULTI_FILE_TRANSFER_PERMITS,
 };
 use crate::memory::downloads::Reservation;
+use crate::memory::responses::ResponseReservation;
 use crate::message::json;
 use crate::message::reply::entry::{is_specified, sandbox};
 use crate::message::reply::{HttpError, Reply, ReplyBody};
 use crate::message::request::conditions::entity_tag;
 use crate::message::request::path::TreePath;
+use crate::message::unread::RequestBody;
 use crate::meters::RouteLabel;
 use crate::operations::read::{
     ChunkPage, FileData, FoundEntry, UNCOUNTED_BYTES_MAX, look_up, read_range, refuse_ciphertext,
@@ -51,7 +54,7 @@ use crate::operations::read::{
 use crate::transfer::download::plan::end_of;
 use crate::transfer::download::producer::{StreamItem, forward, send, spawn_producer};
 
-const MEDIA_TYPE: &str = "application/x-haystore-batch";
+pub(super) const MEDIA_TYPE: &str = "application/x-haystore-batch";
 
 /// Files up to this size are read ahead, if the client is not slow and memory is free.
 const READ_AHEAD_BYTES_MAX: u64 = 4 * DOWNLOAD_PIECE_BYTES as u64;
@@ -78,12 +81,7 @@ async fn read_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest)
     app.whoami(&caller).await?;
     app.admission.begin_transfer(&Admission::current(), MULTI_FILE_TRANSFER_PERMITS)?;
     // The paths stay in memory until the last record has been sent.
-    let body_bytes =
-        request.body.size_hint().upper().unwrap_or(u64::MAX).min(BATCH_JSON_BYTES_MAX as u64) as usize;
-    let paths_memory =
-        (body_bytes > HTTP_JSON_BYTES_MAX).then(|| app.response_memory.reserve(body_bytes)).transpose()?;
-    let api::BatchReadRequest { paths, cached } =
-        json::read_up_to(request.body, BATCH_JSON_BYTES_MAX).await?;
+    let (api::BatchReadRequest { paths, cached }, paths_memory) = read_paths(app, request.body).await?;
     if paths.is_empty() {
         return Err(HttpError::new(ErrorCode::InvalidArgument, "`paths` is empty; name at least one file"));
     }
@@ -106,6 +104,46 @@ async fn read_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest)
     reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
     sandbox(reply.headers_mut());
     Ok(reply)
+}
+
+/// Reads a JSON body with many paths, and reserves their memory.
+pub(super) async fn read_paths<T: DeserializeOwned>(
+    app: &App,
+    body: RequestBody,
+) -> Result<(T, Option<ResponseReservation>), HttpError> {
+    let bytes = body.size_hint().upper().unwrap_or(u64::MAX).min(BATCH_JSON_BYTES_MAX as u64) as usize;
+    let memory = (bytes > HTTP_JSON_BYTES_MAX).then(|| app.response_memory.reserve(bytes)).transpose()?;
+    Ok((json::read_up_to(body, BATCH_JSON_BYTES_MAX).await?, memory))
+}
+
+/// Refuses the headers that describe a single write, because ignoring a condition could overwrite a file.
+pub(super) fn refuse_file_headers(headers: &HeaderMap, further: &[&str]) -> Result<(), Failure> {
+    let names = [
+        "if-match",
+        "if-none-match",
+        "x-haystore-write",
+        "x-haystore-sha256",
+        "content-digest",
+        "repr-digest",
+    ];
+    match names.iter().chain(further).find(|name| headers.contains_key(**name)) {
+        Some(name) => Err(Failure::new(
+            ErrorCode::InvalidArgument,
+            format!("the header {name} does not apply to a batch; use the fields of its body"),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Returns the status and error of one file.
+pub(super) fn describe_failure(caller: &Authenticated, failure: Failure) -> (u16, api::ErrorFields) {
+    let Failure { code, message, .. } = HttpError::from(caller.explain_failure(failure)).into_failure();
+    let status = code.http_status();
+    // The request as a whole is logged as a success. Refusals under load have their own metric.
+    if status >= StatusCode::INTERNAL_SERVER_ERROR.as_u16() && code != ErrorCode::Overloaded {
+        tracing::warn!(%code, reason = %message, "file in a batch failed");
+    }
+    (status, api::ErrorFields { code: code.as_str().to_owned(), message })
 }
 
 struct Batch {
@@ -246,14 +284,7 @@ impl Batch {
     }
 
     fn error_record(&self, failure: Failure) -> Record {
-        let Failure { code, message, .. } =
-            HttpError::from(self.caller.explain_failure(failure)).into_failure();
-        let status = code.http_status();
-        // The request as a whole is logged as a success.
-        if status >= StatusCode::INTERNAL_SERVER_ERROR.as_u16() {
-            tracing::warn!(%code, reason = %message, "read in a batch failed");
-        }
-        let error = api::ErrorFields { code: code.as_str().to_owned(), message };
+        let (status, error) = describe_failure(&self.caller, failure);
         Record { header: api::BatchRecord { status, length: 0, file: None, error: Some(error) }, data: None }
     }
 }

@@ -18,6 +18,7 @@ use crate::message::reply::{HttpError, Reply};
 use crate::message::request::conditions::entity_tag;
 use crate::message::request::query::Query;
 use crate::meters::RouteLabel;
+use crate::operations::delta::can_be_base;
 use crate::operations::read::list_chunks;
 use crate::transfer::download::plan::end_of;
 
@@ -25,7 +26,7 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/chunks/{*path}", "listFileChunks", AccessLevel::Viewer)
             .handler(handler!(call => chunks(call.app, call.caller, call.params.0, call.query())))
-            .json_response::<api::FileChunkPage>(200)
+            .json_response::<api::BaseChunkPage>(200)
             .summary("Lists a file's chunks in order. The ETag of a multi-chunk file is computed from them.")
             .query([AFTER, LIMIT, CIPHERTEXT])
             .errors([
@@ -59,5 +60,8 @@ async fn chunks(
     let next = Some(chunks.last().map_or(offset, end_of)).filter(|end| *end < entry.size);
     let chunks = chunks.iter().map(file_chunk_json).collect();
     let etag = entry.content_hash.map(entity_tag);
-    Ok(reply::json(StatusCode::OK, &api::FileChunkPage { etag, size: entry.size, chunks, next }))
+    let mut page = api::BaseChunkPage::from(api::FileChunkPage { etag, size: entry.size, chunks, next });
+    page.reusable = can_be_base(&entry);
+    page.wants_md5 = app.config.computes_md5;
+    Ok(reply::json(StatusCode::OK, &page))
 }

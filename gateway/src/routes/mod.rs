@@ -8,6 +8,8 @@ mod audit;
 mod audited_directories;
 mod backups;
 mod batch;
+mod batch_copy;
+mod batch_write;
 mod buckets;
 pub(crate) mod changes;
 mod chunking;
@@ -15,6 +17,7 @@ mod chunks;
 mod compose;
 mod consistency;
 pub(crate) mod console;
+mod delta;
 mod encryption;
 mod endpoints;
 mod entries;
@@ -103,6 +106,9 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Files", chunking::operations()),
         ("Files", archive::operations()),
         ("Files", batch::operations()),
+        ("Files", batch_write::operations()),
+        ("Files", batch_copy::operations()),
+        ("Files", delta::operations()),
         ("Files", changes::operations()),
         ("Files", history::operations()),
         ("Open files", open_files::operations()),

@@ -4,7 +4,7 @@ mod constraints;
 
 use std::sync::LazyLock;
 
-use hay_api::{BatchEntry, BatchRecord, ErrorBody};
+use hay_api::{BatchEntry, BatchRecord, BatchWriteRecord, ErrorBody};
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 use schemars::SchemaGenerator;
@@ -51,7 +51,8 @@ fn document() -> Value {
     let error = responses.subschema_for::<ErrorBody>().to_value();
     // It is part of a binary response, so no operation refers to it.
     responses.subschema_for::<BatchRecord<BatchEntry>>();
-    let requests = settings.for_deserialize().into_generator();
+    let mut requests = settings.for_deserialize().into_generator();
+    requests.subschema_for::<BatchWriteRecord>();
     let mut schemas = Schemas { requests, responses };
     let mut paths = Map::new();
     for operation in TABLE.routes.iter().flat_map(|route| &route.operations) {

@@ -12,14 +12,20 @@ use crate::operations::store::StoreError;
 pub(super) const UPLOAD_OFFSET: HeaderName = HeaderName::from_static("upload-offset");
 pub(super) const UPLOAD_LENGTH: HeaderName = HeaderName::from_static("upload-length");
 
-/// Builds the success response. The entry has the requested path, even if a link was followed.
-pub(super) fn written_entry(mut put: Put, path: &TreePath) -> Reply {
+/// Returns the status and entry of a write. The entry has the requested path, even if a link was followed.
+pub(super) fn describe_write(mut put: Put, path: &TreePath) -> (StatusCode, hay_api::IdentifiedEntry) {
     if put.entry.path != path.as_str() {
         path.as_str().clone_into(&mut put.entry.path);
     }
     let status = if put.created { StatusCode::CREATED } else { StatusCode::OK };
+    (status, entry_json(put.entry, &path.tree_prefix()))
+}
+
+/// Builds the success response.
+pub(super) fn written_entry(put: Put, path: &TreePath) -> Reply {
     let (hash, modified_ms) = (put.entry.content_hash, put.entry.modified_ms);
-    let mut reply = reply::json(status, &entry_json(put.entry, &path.tree_prefix()));
+    let (status, entry) = describe_write(put, path);
+    let mut reply = reply::json(status, &entry);
     validators(hash, modified_ms, reply.headers_mut());
     reply
 }

@@ -14,6 +14,8 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use hay_client::filer::s3::{ChecksumAlgorithm, Digests, S3Code};
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::ContentHash;
+use hay_common::model::Chunk;
 use hay_s3::checksum::{self, Declared};
 use hay_s3::chunked::ChunkedDecoder;
 use hay_s3::signature::BodySigning;
@@ -160,6 +162,14 @@ impl Payload {
     /// The length of the decoded data, if it is known.
     pub(crate) fn declared_length(&self) -> Option<u64> {
         self.0.declared_length
+    }
+
+    /// The size and SHA-256 that the data is checked against before its last byte is passed on.
+    pub(crate) fn signed_content(&self) -> Option<Chunk> {
+        Some(Chunk {
+            hash: ContentHash(self.0.digests.signed_sha256?),
+            size: self.0.declared_length?.try_into().ok()?,
+        })
     }
 
     /// Whether the client waits for `100 Continue`, which the first read sends.

@@ -69,7 +69,7 @@ proptest! {
             chunk_count: chunks,
             link: (kind == 2).then_some(Box::new(link)),
             md5: (kind == 0).then_some([8; 16]),
-            is_ciphertext: chunks % 2 == 1,
+            is_ciphertext: chunks % 2 == 1, is_irrevocable: chunks % 3 == 1,
         };
         prop_assert_eq!(EntryInfo::try_from(v1::Entry::from(entry.clone())).unwrap(), entry);
     }

@@ -19,6 +19,8 @@ enum Outcome {
     Forbidden,
     /// The object is hidden, as if it did not exist: 404.
     Hidden,
+    /// The caller is authorized, but must use another operation: 412.
+    Declined,
     /// The caller is authorized, though the operation may fail for other reasons.
     Allowed,
 }
@@ -65,6 +67,9 @@ const RULES: [(&str, [Outcome; 14]); 10] = [
     ("administrator", [E401, E401, E403, E403, E403, E403, E403, E403, E403, E403, E403, E403, E403, Yes]),
 ];
 
+/// The ETag of `common/file`.
+const FILE_ETAG: &str = "2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881";
+
 /// Sample values for parameters and fields, keyed by `operation.name` or else by name. `CALLER` is replaced
 /// by the caller's name. Outside `/common`, they name nonexistent objects so that the calls do no harm.
 const SAMPLES: &[(&str, &str)] = &[
@@ -78,6 +83,13 @@ const SAMPLES: &[(&str, &str)] = &[
     ("disableAuditing.path", "nothing/here"),
     ("archiveDirectory.path", "tenant:matrix-a/common"),
     ("readBatch.paths", "tenant:matrix-a/common/file"),
+    ("writeBatch.path", "tenant:matrix-a/common/batch-CALLER"),
+    ("copyBatch.from", "tenant:matrix-a/common/file"),
+    ("copyBatch.to", "tenant:matrix-a/common/copy-CALLER"),
+    ("writeDelta.path", "tenant:matrix-a/common/delta-CALLER"),
+    ("writeDelta.base", "tenant:matrix-a/common/file"),
+    ("writeDelta.base_etag", FILE_ETAG),
+    ("writeDelta.etag", FILE_ETAG),
     ("changeFile.path", "tenant:matrix-a/common/log-CALLER"),
     ("changeFile.append", "true"),
     ("joinFiles.path", "tenant:matrix-a/common/file"),
@@ -196,6 +208,7 @@ impl Document {
         match schema["type"].as_str().or_else(|| schema["type"].get(0)?.as_str()) {
             Some("string") => sample(operation, name, caller).into(),
             Some("boolean") => false.into(),
+            Some("integer") if name == "offset" => 0.into(),
             Some("integer") => 1.into(),
             Some("array") => {
                 let min_items = schema["minItems"].as_u64().unwrap_or_default();
@@ -307,6 +320,9 @@ async fn send(document: &Document, call: &Call<'_>, caller: &str, api: &Api, tra
     let content = &call.operation["requestBody"]["content"];
     let body = match content.get("application/json") {
         Some(json) => document.minimal_value(&json["schema"], "", call.id, caller).to_string(),
+        None if call.id == "writeBatch" => {
+            format!("{}\nx", json!({ "path": sample(call.id, "path", caller), "length": 1 }))
+        }
         None if content.is_object() => "bytes".to_owned(),
         None => String::new(),
     };
@@ -326,6 +342,10 @@ fn expected_outcome(call: &Call<'_>, caller: usize) -> Outcome {
         (true, "user") => return E403,
         _ => {}
     }
+    // A batch copies only within the caller's own tree.
+    if (call.id, CALLERS[caller]) == ("copyBatch", "admin") {
+        return Outcome::Declined;
+    }
     // A tenant's read-only key can list permissions but not grant them.
     let is_listing = call.access == "owner" && call.method == Method::GET && CALLERS[caller] == "reader";
     if is_listing { Yes } else { row[caller] }
@@ -342,12 +362,26 @@ fn matches_outcome(response: &Response, expected_outcome: Outcome, call: &Call<'
         _ if is_upload => [403, 404].contains(&response.status),
         E403 => response.status == 403,
         E404 => response.status == 404,
+        Outcome::Declined => response.status == 412,
         Yes if is_in_tree => response.is_success(),
         Yes if EXPECTED_FAILURES.iter().any(|(id, status)| (*id, *status) == (call.id, response.status)) => {
             true
         }
         Yes => response.is_success() || [404, 409, 410, 412].contains(&response.status),
     }
+}
+
+/// Any caller may send a batch, but its file follows the rule of a PUT.
+fn batch_file_violation(response: &Response, call: &Call<'_>, caller: usize) -> Option<String> {
+    let put = Call { method: Method::PUT, access: "editor", ..*call };
+    let status = match expected_outcome(&put, caller) {
+        Yes => 201,
+        E403 => 403,
+        _ => 404,
+    };
+    let body = response.json();
+    (body["results"][0]["status"] != status)
+        .then(|| format!("{}: expected {status}, got {body}", CALLERS[caller]))
 }
 
 async fn post(api: &Api, path: &str, body: Value) -> Value {
@@ -435,6 +469,9 @@ async fn matrix_every_operation_follows_its_access_rule() {
                     "{caller}: expected {expected_outcome:?}, got {} {excerpt}",
                     response.status
                 ));
+            }
+            if call.id == "writeBatch" && response.is_success() {
+                violations.extend(batch_file_violation(&response, call, caller_index));
             }
             let responses = &call.operation["responses"][response.status.to_string()]["content"];
             let schema = &responses["application/json"]["schema"];

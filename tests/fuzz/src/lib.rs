@@ -5,6 +5,7 @@
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic reports a finding")]
 
+pub mod batch;
 pub mod chunked;
 pub mod form;
 pub mod needle;
@@ -18,9 +19,25 @@ pub mod xml;
 // A dependency on hay-server would instrument every service.
 #[expect(dead_code, reason = "the parser of settings needs only one limit")]
 #[path = "../../../server/src/limits.rs"]
-mod limits;
+mod server_limits;
 #[path = "../../../server/src/roles/settings/tree.rs"]
 mod tree;
+
+// So would a dependency on hay-gateway.
+#[path = "../../../gateway/src/message/request/batch.rs"]
+mod batch_parser;
+#[expect(dead_code, reason = "the parser of batches needs only three limits")]
+#[path = "../../../gateway/src/limits.rs"]
+mod gateway_limits;
+
+// What the included files import from their own crates.
+mod attributes {
+    pub(crate) const USER_METADATA_PREFIX: &str = "x-haystore-meta-";
+}
+mod limits {
+    pub(crate) use crate::gateway_limits::{BATCH_FILE_BYTES_MAX, BATCH_PATHS_MAX, HTTP_JSON_BYTES_MAX};
+    pub(crate) use crate::server_limits::*;
+}
 
 use std::path::Path;
 
@@ -49,6 +66,7 @@ mod tests {
 
     #[test]
     fn every_target_accepts_its_seeds() {
+        accepts(batch::check, &batch::seeds());
         accepts(chunked::check, &chunked::seeds());
         accepts(form::check, &form::seeds());
         accepts(needle::check, &needle::seeds());

@@ -13,12 +13,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use hay_common::clock::Clock;
 use hay_common::disk::{DiskFile, read_exact_at};
+use hay_common::hashing::Sha256;
 use hay_common::random::SharedRandom;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
 
 use super::pattern::{Pattern, PatternBody};
@@ -130,7 +130,7 @@ async fn store_body(mut body: Incoming, scratch: &ScratchFiles) -> io::Result<[u
         end += data.len() as u64;
     }
     file.sync_data()?;
-    Ok(hasher.finalize().into())
+    Ok(hasher.finalize())
 }
 
 /// Runs SHA-256 on one core for `time`. Returns the bytes hashed and the bytes per second.

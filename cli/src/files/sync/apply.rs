@@ -3,6 +3,7 @@
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use hay_command::{CommandError, Context, Progress};
 use hay_common::error::ErrorCode;
@@ -13,11 +14,13 @@ use hay_mount::attributes::FileAttributes;
 use super::plan::{Action, Direction, FileState, Node, Options, SkippedKind, Tree};
 use super::scan::is_as_listed;
 use super::verified::Verified;
+use crate::files::batch::{Batcher, SmallFile};
+use crate::files::destination::disk_task;
 use crate::files::download::DownloadError;
-use crate::files::get::download_one;
+use crate::files::downloader::{Downloader, download_one};
 use crate::files::local::{LocalRoot, local_segments};
-use crate::files::unchanged::has_content;
-use crate::files::upload::{UploadOptions, upload_one};
+use crate::files::unchanged::{Existing, has_content};
+use crate::files::upload::{UploadOptions, upload_if_changed};
 
 /// What a step did, or would do in a dry run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +54,8 @@ pub struct Applier<'a> {
     pub source: &'a Tree,
     pub target: &'a Tree,
     pub writer: Writer,
+    pub downloader: Downloader,
+    pub uploads: Arc<Batcher<SmallFile>>,
     pub verified: Verified,
     pub progress: Progress,
 }
@@ -81,6 +86,12 @@ impl Applier<'_> {
                 self.copy(relative, &path, source).await
             }
         }
+    }
+
+    /// The size of a step's file, if the step may transfer it in a batch.
+    pub fn batched_size(&self, relative: &str, action: Action) -> Option<u64> {
+        let is_transfer = matches!(action, Action::Copy | Action::Verify | Action::VerifyAndSetAttributes);
+        file(self.source, relative).filter(|_| is_transfer).map(|file| file.size)
     }
 
     fn stored_path(&self, relative: &str) -> Result<RemotePath, CommandError> {
@@ -186,8 +197,16 @@ impl Applier<'_> {
         let bytes = match &self.writer {
             Writer::DryRun => source.size,
             Writer::Stored => {
-                let options = UploadOptions { follow: false, preserve, content_type: None };
-                upload_one(client, clock, &self.local.join(relative), path, &options, &progress).await?
+                let options = UploadOptions {
+                    preserve,
+                    batcher: Some(Arc::clone(&self.uploads)),
+                    ..UploadOptions::default()
+                };
+                let existing = file(self.target, relative).map_or(Existing::Nothing, |_| Existing::Changed);
+                let local = self.local.join(relative);
+                upload_if_changed(client, clock, &local, path, existing, &options, &progress)
+                    .await?
+                    .unwrap_or_default()
             }
             Writer::Local(root) => {
                 if !self.target.contains_key(relative) {
@@ -196,7 +215,9 @@ impl Applier<'_> {
                 let mut attributes = if preserve { source.attributes } else { FileAttributes::default() };
                 // A private file must not become readable by being replaced.
                 attributes.mode = attributes.mode.or_else(|| file(self.target, relative)?.attributes.mode);
-                download_one(client, path, root, relative, content(source), attributes, &progress).await?.size
+                download_one(&self.downloader, path, root, relative, content(source), attributes, &progress)
+                    .await?
+                    .size
             }
         };
         Ok(Outcome::Copied { bytes })
@@ -212,6 +233,7 @@ impl Applier<'_> {
         let root = match &self.writer {
             Writer::DryRun => return Ok(Outcome::AttributesSet),
             Writer::Stored => {
+                let _permit = self.uploads.single_request().await?;
                 self.set_stored_attributes(path, listed, source.attributes).await?;
                 self.progress.skip(source.size);
                 return Ok(Outcome::AttributesSet);
@@ -317,6 +339,8 @@ async fn on_disk<T: Send + 'static>(
     work: impl FnOnce(&LocalRoot, &str) -> io::Result<T> + Send + 'static,
 ) -> Result<T, CommandError> {
     let (root, relative) = (root.clone(), relative.to_owned());
-    let result = tokio::task::spawn_blocking(move || work(&root, &relative)).await;
-    result.map_err(io::Error::other).flatten().map_err(|error| CommandError::local(error.to_string()))
+    disk_task(move || work(&root, &relative))
+        .await
+        .flatten()
+        .map_err(|error| CommandError::local(error.to_string()))
 }

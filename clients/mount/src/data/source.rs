@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use hay_common::error::ErrorCode;
+use hay_common::hashing::Sha256;
 use hay_common::ids::ContentHash;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, DOWNLOAD_QUEUE_PIECES, DownloadEvent};
-use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
 
 use super::Data;
@@ -95,7 +95,7 @@ impl ChunkSource {
         };
         let (downloaded, ()) = tokio::join!(Box::pin(download), split);
         downloaded.map_err(|error| as_changed(error, &self.path))?;
-        if hasher.is_some_and(|hasher| ContentHash(hasher.finalize().into()) != self.hash) {
+        if hasher.is_some_and(|hasher| ContentHash(hasher.finalize()) != self.hash) {
             return Err(invalid_response(&self.path, "the data does not match its hash"));
         }
         Ok(blocks)

@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fuser::Errno;
+use hay_common::hashing::Sha256;
 use hay_common::ids::ContentHash;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::{JoinHandle, block_in_place};
 
@@ -134,7 +134,7 @@ impl Draft {
         let (server, id, bytes) = (upload.server.clone(), upload.id.clone(), Bytes::from(bytes));
         let request = tokio::spawn(async move {
             let _permit = permit;
-            let hash = block_in_place(|| ContentHash(Sha256::digest(&bytes).into()));
+            let hash = block_in_place(|| ContentHash(Sha256::digest(&bytes)));
             server.call(|| server.client.send_chunk(&id, number, (bytes.clone(), hash))).await
         });
         let extents = self.extents.mark_sent(ranges, number as u64 * CHUNK_BYTES);

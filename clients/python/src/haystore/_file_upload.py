@@ -71,7 +71,8 @@ class FileUpload:
         return None
 
     def _is_lost(self, path: str) -> bool:
-        with suppress(errors.NotFound, errors.Forbidden, errors.PreconditionFailed):
+        # The address of a snapshot cannot be asked about, and the server refuses its lost chunks.
+        with suppress(errors.NotFound, errors.Forbidden, errors.PreconditionFailed, errors.InvalidPath):
             files = self._to.http.items(f"lost/{encode_path(path)}", "files", doubtful=True)
             return any(file.get("version") is None for file in files)
         return False

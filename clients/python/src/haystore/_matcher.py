@@ -1,7 +1,7 @@
 """Finds the chunks of a stored file in a local file, as cli/src/files/matcher.rs does. All I/O is passed in.
 
 A *shift* is a chunk's local offset minus its stored one. Chunks are hashed at the last shift that matched.
-After a difference, the first bytes of later chunks, their *anchors*, are searched for at growing intervals.
+After a difference, samples of later chunks, their *anchors*, are searched for at growing intervals.
 """
 
 from collections.abc import Callable, Iterator
@@ -51,6 +51,8 @@ class Matcher:
         self._shift = 0
         # The shift after the last edit, however much was inserted or removed.
         self._end_shift = local_size - self._offsets[-1]
+        # How much more may be searched outside the windows. It is one pass over the larger file.
+        self._far_search_bytes = max(local_size, self._offsets[-1])
         self.matches: dict[int, Match] = {}
         # The chunk numbers and shifts that have been hashed in vain.
         self._misses: set[tuple[int, int]] = set()
@@ -104,14 +106,20 @@ class Matcher:
                 return number
         return last
 
+    def _anchor_offset(self, number: int) -> int:
+        """The hash chooses it, because all chunks may start with padding or a header."""
+        chunk = self._chunks[number]
+        positions = chunk.size - ANCHOR_BYTES + 1
+        return self._offsets[number] + int.from_bytes(chunk.digest[:4], "big") % positions
+
     def _fetch_anchors(self, numbers: list[int]) -> None:
         missing = [n for n in numbers if n not in self._anchors and self._chunks[n].size >= ANCHOR_BYTES]
-        fetched = self._read_anchors([self._offsets[number] for number in missing])
+        fetched = self._read_anchors([self._anchor_offset(number) for number in missing])
         self._anchors.update(zip(missing, fetched, strict=True))
 
     def _locate(self, number: int, anchor: bytes, radius: int) -> bool:
         """Looks for a chunk at the likely shifts, and then outwards from the current one."""
-        stored = self._offsets[number]
+        stored = self._anchor_offset(number)
         for shift in (self._shift, self._end_shift):
             is_likely = self._fits(number, shift) and self._read_local(stored + shift, ANCHOR_BYTES) == anchor
             if is_likely and self._try_shift(number, shift):
@@ -124,8 +132,16 @@ class Matcher:
 
     def _occurrences(self, anchor: bytes, expected: int, radius: int) -> Iterator[int]:
         middle = max(expected, 0) // BLOCK_BYTES * BLOCK_BYTES
-        for distance in range(0, radius + 1, BLOCK_BYTES):
-            for start in (middle + distance, middle - distance - BLOCK_BYTES):
+        # An edit may account for all growth that is still unexplained, so one side goes that much further.
+        growth = self._end_shift - self._shift
+        for distance in range(0, radius + abs(growth) + 1, BLOCK_BYTES):
+            starts = [middle + distance, middle - distance - BLOCK_BYTES]
+            if distance > radius:
+                if self._far_search_bytes < BLOCK_BYTES:
+                    return
+                self._far_search_bytes -= BLOCK_BYTES
+                starts = starts[:1] if growth > 0 else starts[1:]
+            for start in starts:
                 if not 0 <= start < self._local_size:
                     continue
                 block = self._read_local(start, BLOCK_BYTES + ANCHOR_BYTES - 1)

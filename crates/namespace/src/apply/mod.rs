@@ -344,7 +344,7 @@ fn apply_action(
         Action::Discard(request) => refused::discard(context, &command.token, auth, request),
         Action::Administer(request) => tenants::administer(context, &command.token, auth, request),
         Action::Lease(op) => leases::apply(context, requester, op).map(Answer::Lease),
-        Action::Undo(step) => undo::apply(context, requester, step).map(Answer::Undo),
+        Action::Undo(step) => undo::apply(context, command.token, requester, step).map(Answer::Undo),
         Action::UpdateMetadata(request) => user_metadata::update(context, requester, request),
         Action::RecordSession(session) => credentials::record_session(context, auth, session),
         Action::Presigned(event) => presigned::record(context, auth, event),

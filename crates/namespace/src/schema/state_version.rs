@@ -65,6 +65,8 @@
 ///
 /// Version 18 adds groups per token, disabled users and session policies ([`super::credentials::SINCE`]), owners of
 /// event rules ([`super::events::OWNERS_SINCE`]), and saved sets that follow renames ([`super::moves::SINCE`]).
-pub const STATE_VERSION: u8 = 18;
+///
+/// Version 19 copies many files in one command ([`crate::undo::COPY_SINCE`]).
+pub const STATE_VERSION: u8 = 19;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;

@@ -434,6 +434,7 @@ impl EntryRow {
     /// Converts the row to the form that callers receive.
     pub fn into_info(self, path: String) -> EntryInfo {
         let (md5, is_ciphertext) = (self.md5(), self.is_ciphertext());
+        let is_irrevocable = self.source_share().is_none();
         let (mut content_type, mut user_metadata) = (None, Vec::new());
         for attribute in self.attributes {
             match attribute {
@@ -475,6 +476,7 @@ impl EntryRow {
             link: None,
             md5,
             is_ciphertext,
+            is_irrevocable,
         }
     }
 }

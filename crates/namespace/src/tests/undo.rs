@@ -1,5 +1,7 @@
 //! Tests of the trash and snapshots through native commands. All of them are in tree 1, and set ids count from 1.
 
+mod copies;
+
 use hay_common::audit::{Action as AuditAction, Chain, Stream};
 use hay_common::encryption::Encryption;
 use hay_metadata::s3::{BucketRequest, Policy, PolicyDocument, S3Write, Setting};

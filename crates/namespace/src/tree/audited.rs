@@ -107,6 +107,19 @@ pub(crate) fn covers(tree: &TreeView<'_>, tenant: TenantId, text: &str) -> Resul
     Ok(present.surviving.is_none() || nearest(&directories, &present.path).is_some())
 }
 
+/// A cheaper [`covers`] for many paths, which assumes that every address is covered.
+pub(crate) fn may_cover<'p>(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    mut paths: impl Iterator<Item = &'p str>,
+) -> Result<bool, RowsError> {
+    if !is_used(rows, tenant)? {
+        return Ok(false);
+    }
+    let directories = load(rows, tenant)?;
+    Ok(paths.any(|path| Address::has_prefix(path) || nearest(&directories, path).is_some()))
+}
+
 /// Records the removals, overwrites and renames among the changes of one command.
 pub(super) struct Auditor {
     chain: Chain,

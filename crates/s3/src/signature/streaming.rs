@@ -1,10 +1,10 @@
 //! How a signature covers the body, and the chain of signatures in an `aws-chunked` body.
 
 use hay_common::error::Failure;
+use hay_common::hashing::Sha256;
 use hay_metadata::s3::S3Code;
 use http::HeaderMap;
 use ring::hmac;
-use sha2::{Digest, Sha256};
 
 use crate::headers::text_of;
 
@@ -76,7 +76,8 @@ impl ChunkSigner {
     }
 
     fn verify(&mut self, kind: &str, before_hash: &str, signature: &str) -> Result<(), Failure> {
-        let (previous, hash) = (hex::encode(&self.previous), hex::encode(self.chunk.finalize_reset()));
+        let (previous, hash) =
+            (hex::encode(&self.previous), hex::encode(std::mem::take(&mut self.chunk).finalize()));
         let text =
             format!("AWS4-HMAC-SHA256-{kind}\n{}\n{previous}\n{before_hash}{hash}", self.time_and_scope);
         self.previous = hex::decode(signature).unwrap_or_default();

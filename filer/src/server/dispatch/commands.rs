@@ -63,6 +63,7 @@ fn required_version(action: &Action) -> Option<u8> {
         Action::Upload(_) => Some(UPLOADS_SINCE),
         Action::Compose(_) => Some(COMPOSE_SINCE),
         Action::Discard(_) => Some(REFUSED_SINCE),
+        Action::Undo(step) if matches!(step.op, UndoOp::Copy(_)) => Some(hay_namespace::undo::COPY_SINCE),
         Action::Undo(_) => Some(UNDO_SINCE),
         Action::Lease(_) => Some(leases::SINCE),
         Action::RecordSession(_) => Some(hay_namespace::principals::credentials::SINCE),

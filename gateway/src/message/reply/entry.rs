@@ -160,6 +160,7 @@ mod tests {
                 link: None,
                 md5: None,
                 is_ciphertext: false,
+                is_irrevocable: true,
             };
             let json = serde_json::to_value(entry_json(entry, "")).unwrap();
             assert_eq!(json["name"], name);

@@ -1,6 +1,7 @@
 //! Request parsing and validation. The parsers are pure functions with table-driven tests.
 
 pub(crate) mod attributes;
+pub(crate) mod batch;
 pub(crate) mod conditions;
 pub(crate) mod digest;
 pub(crate) mod expiry;

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use hay_client::filer::{AddReferences, ChunkRef, Discard, NewContent, Put, PutFile, Session, SourceFile};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId};
-use hay_common::limits::{CHUNK_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
+use hay_common::limits::{CHUNK_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX, UPLOAD_PIECE_BYTES_MIN};
 use hay_common::manifest::RootBuilder;
 use hay_common::model::{Chunk, LocatedChunk, Md5};
 use tokio::task::JoinHandle;
@@ -63,6 +63,8 @@ struct FileWriter {
     /// Bytes newly stored for this file.
     stored_bytes: AtomicU64,
     md5: Option<Md5>,
+    /// The content hash that the client has predicted. Chunks are then never merged, so that it can.
+    expected_hash: Option<ContentHash>,
 }
 
 pub(super) struct ManifestBuilder {
@@ -88,10 +90,12 @@ impl ManifestBuilder {
         size: u64,
         is_encrypted: bool,
         md5: Option<Md5>,
+        expected_hash: Option<ContentHash>,
     ) -> Self {
         let manifest = ManifestId::from_random(app.deps.random.u128());
         let (app, target, stored_bytes) = (Arc::clone(app), target.clone(), AtomicU64::new(0));
-        let writer = FileWriter { app, target, session, manifest, is_encrypted, stored_bytes, md5 };
+        let writer =
+            FileWriter { app, target, session, manifest, is_encrypted, stored_bytes, md5, expected_hash };
         Self {
             writer: Arc::new(writer),
             size,
@@ -145,6 +149,9 @@ impl ManifestBuilder {
                 Segment::Bytes(bytes) => self.add_bytes(bytes.clone()).await?,
                 Segment::Zeros(length) => self.add_zeros(*length).await?,
             }
+            if self.writer.expected_hash.is_some() {
+                self.end_chunk().await?;
+            }
         }
         Ok(())
     }
@@ -160,21 +167,35 @@ impl ManifestBuilder {
             let chunk_slice = source_range.within(located);
             let size = chunk_slice.located.chunk.size;
             let is_at_seam = self.buffer.is_some() || (is_last_chunk && !is_last);
-            if may_reuse && is_reusable(size, chunk_slice.end - chunk_slice.start == size, is_at_seam) {
+            let is_whole = chunk_slice.end - chunk_slice.start == size;
+            let is_kept = match writer.expected_hash {
+                Some(_) => is_whole && self.buffer.is_none(),
+                None => may_reuse && is_reusable(size, is_whole, is_at_seam),
+            };
+            if is_kept && may_reuse {
                 self.reuse(&source_range.source, chunk_slice.located).await?;
             } else {
                 self.flush_references(&source_range.source).await?;
                 self.copy(&source_range.source, chunk_slice).await?;
+                if is_kept {
+                    self.end_chunk().await?;
+                }
             }
         }
         self.flush_references(&source_range.source).await
     }
 
+    /// Stores the buffered bytes, if there are any.
+    async fn end_chunk(&mut self) -> Result<(), Failure> {
+        match self.buffer.take() {
+            Some(buffer) => self.store(buffer).await,
+            None => Ok(()),
+        }
+    }
+
     /// Appends an existing chunk to the manifest.
     async fn reuse(&mut self, source: &ByteSource, located: LocatedChunk) -> Result<(), Failure> {
-        if let Some(buffer) = self.buffer.take() {
-            self.store(buffer).await?;
-        }
+        self.end_chunk().await?;
         let position = self.assign_position(located.chunk)?;
         let (first_position, pending) = &mut self.pending;
         if pending.is_empty() {
@@ -288,10 +309,15 @@ impl ManifestBuilder {
     /// Assigns a chunk the next position in the file.
     fn assign_position(&mut self, chunk: Chunk) -> Result<Position, Failure> {
         let number = u32::try_from(self.root.chunk_count()).unwrap_or(u32::MAX);
-        if number >= FILE_CHUNKS_MAX {
+        // Chunks that are never merged could otherwise take far more metadata than the quota accounts for.
+        let count_max = match self.writer.expected_hash {
+            Some(_) => self.size.div_ceil(UPLOAD_PIECE_BYTES_MIN as u64).min(FILE_CHUNKS_MAX.into()),
+            None => FILE_CHUNKS_MAX.into(),
+        };
+        if u64::from(number) >= count_max {
             return Err(Failure::new(
                 ErrorCode::TooLarge,
-                format!("the file exceeds the limit of {FILE_CHUNKS_MAX} chunks"),
+                format!("the file exceeds the limit of {count_max} chunks"),
             ));
         }
         let position = Position { number, offset: self.root.size() };
@@ -323,6 +349,13 @@ impl ManifestBuilder {
             },
             (_, None) => return Err(Failure::new(ErrorCode::Internal, "the manifest has no root hash")),
         };
+        let hash = if let NewContent::Manifest { root, .. } = content { root } else { first.hash };
+        if let Some(expected) = self.writer.expected_hash.filter(|expected| *expected != hash) {
+            let message = format!(
+                "the parts have content hash {hash}, but {expected} was expected; no file was created"
+            );
+            return Err(Failure::new(ErrorCode::DigestMismatch, message));
+        }
         self.writer.commit_file(content, versions).await
     }
 }
@@ -331,7 +364,7 @@ impl ManifestBuilder {
 async fn into_chunk(buffer: ChunkBuffer) -> Result<(Chunk, BufferedChunk), Failure> {
     let (data, allocation) = buffer.finish().await.map_err(buffer_failure)?;
     let buffered = BufferedChunk::new(data.into(), Some(allocation), None);
-    Ok((chunk_of(hash_of(&buffered.data).await?, &buffered.data)?, buffered))
+    Ok((chunk_of(hash_of(&buffered).await?, &buffered.data)?, buffered))
 }
 
 impl FileWriter {
@@ -350,8 +383,11 @@ impl FileWriter {
         position: Position,
     ) -> Result<(), Failure> {
         let reference_to = |located: &LocatedChunk| ChunkRef { chunk: located.chunk, new_copy: None };
-        let mut usable =
-            if self.is_encrypted { self.usable_copies(batch).await? } else { vec![true; batch.len()] };
+        let mut usable = if self.is_encrypted || self.expected_hash.is_some() {
+            self.usable_copies(batch).await?
+        } else {
+            vec![true; batch.len()]
+        };
         if usable.iter().all(|is_usable| *is_usable) {
             match self.add_at(position, batch.iter().map(reference_to).collect()).await {
                 Err(missing_copy) if missing_copy.code == ErrorCode::CopyGone => {
@@ -382,7 +418,14 @@ impl FileWriter {
     async fn usable_copies(&self, batch: &[LocatedChunk]) -> Result<Vec<bool>, Failure> {
         let hashes: Vec<ContentHash> = batch.iter().map(|located| located.chunk.hash).collect();
         let Target { caller, put } = &self.target;
-        Ok(self.app.deps.filer.find_owned(token(caller), &hashes, Some(&put.path), None).await?.owned)
+        let found = self.app.deps.filer.find_owned(token(caller), &hashes, Some(&put.path), None).await?;
+        if self.expected_hash.is_some() {
+            // As after any upload, the client may delete its own copy, so the stored one must be decryptable.
+            for secret in &found.required_secrets {
+                self.app.writes.secrets.unwrap_cached(secret).await?;
+            }
+        }
+        Ok(found.owned)
     }
 
     async fn store(

@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use hay_client::filer::{BeginResult, Put, PutFile, SourceFile};
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::ContentHash;
 use hay_common::limits::FILE_BYTES_MAX;
+use hay_common::model::Md5;
 use hay_common::retry::RetryPolicy;
 
 pub(crate) use self::manifest::Target;
@@ -23,6 +25,15 @@ use crate::app::App;
 use crate::identity::auth::token;
 use crate::limits::COMPOSED_CHUNK_BYTES_MIN;
 use crate::transfer::ingest::links::follow_link;
+
+/// What a client states about the data that it has sent.
+#[derive(Clone, Copy)]
+pub(crate) struct StatedDigests {
+    /// The required content hash of the chunks as sent.
+    pub(crate) hash: ContentHash,
+    /// It is not verified, because its purpose is to spare the reread.
+    pub(crate) md5: Option<Md5>,
+}
 
 /// Retry policy for a source that changed during the operation. Other gateways may be appending to it too.
 const CONFLICT_RETRIES: RetryPolicy = RetryPolicy {
@@ -88,11 +99,22 @@ pub(crate) async fn build_file(
     segments: &[Segment],
     versions: &[SourceFile],
 ) -> Result<Put, Failure> {
-    match build_at(app, target, segments, versions).await {
+    build_stated(app, target, segments, versions, None).await
+}
+
+/// Like [`build_file`]. With `stated` digests, no segment may be empty, and each ends a chunk.
+pub(crate) async fn build_stated(
+    app: &Arc<App>,
+    target: &Target,
+    segments: &[Segment],
+    versions: &[SourceFile],
+    stated: Option<StatedDigests>,
+) -> Result<Put, Failure> {
+    match build_at(app, target, segments, versions, stated).await {
         Err(error) if error.code == ErrorCode::IsLink => {
             let (path, caller) = follow_link(&app.writes, &target.caller, &target.put.path, error).await?;
             let target = Target { caller, put: PutFile { path, ..target.put.clone() } };
-            build_at(app, &target, segments, versions).await
+            build_at(app, &target, segments, versions, stated).await
         }
         result => result,
     }
@@ -103,6 +125,7 @@ async fn build_at(
     target: &Target,
     segments: &[Segment],
     versions: &[SourceFile],
+    stated: Option<StatedDigests>,
 ) -> Result<Put, Failure> {
     let size = segments.iter().fold(0, |total: u64, segment| total.saturating_add(segment.size()));
     if size > FILE_BYTES_MAX {
@@ -114,6 +137,7 @@ async fn build_at(
     let (filer, caller) = (&app.deps.filer, token(&target.caller));
     let session = filer.session().await?;
     if let [Segment::SourceRange(source_range)] = segments
+        && stated.is_none()
         && let Some(content) = source_range.content()
         && source_range.source.is_in_tree_of(app, &target.caller).await?
     {
@@ -134,8 +158,19 @@ async fn build_at(
             BeginResult::Proceed { required_encryption: required, .. } => is_encrypted = required.is_some(),
         }
     }
-    let md5 = md5::composed_md5(app, segments, versions).await?;
-    manifest::ManifestBuilder::new(app, target, session, size, is_encrypted, md5)
-        .build(segments, versions)
-        .await
+    let md5 = match stated.and_then(|stated| stated.md5) {
+        Some(md5) => Some(md5),
+        None => md5::composed_md5(app, segments, versions).await?,
+    };
+    manifest::ManifestBuilder::new(
+        app,
+        target,
+        session,
+        size,
+        is_encrypted,
+        md5,
+        stated.map(|stated| stated.hash),
+    )
+    .build(segments, versions)
+    .await
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use hay_client::filer::{ChunkRef, NewContent, SourceFile, Upload};
+use hay_client::filer::{NewContent, SourceFile, Upload};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{CHUNK_BYTES_MAX, REFS_PER_ROW_MAX};
-use hay_common::model::{Chunk, EntryInfo, LocatedChunk, Md5};
+use hay_common::model::{EntryInfo, LocatedChunk, Md5};
 
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -28,7 +28,7 @@ pub(crate) struct ByteSource {
     file: FileRef,
     /// The caller that reads the source, switched to the source's tree.
     caller: Authenticated,
-    size: u64,
+    pub(crate) size: u64,
     /// The whole content, in a form that another file in the same tree can share.
     content: Option<NewContent>,
     md5: Option<Md5>,
@@ -60,21 +60,6 @@ pub(super) fn zeros(length: u64) -> impl Iterator<Item = Bytes> {
     (0..length).step_by(ZEROS.len()).map(move |start| whole.slice(..(length - start).min(size) as usize))
 }
 
-/// Returns a file's content, or `None` if the entry is not a file.
-fn content_of(entry: &EntryInfo) -> Option<NewContent> {
-    let root_hash = entry.content_hash?;
-    Some(match entry.manifest {
-        Some(id) => {
-            NewContent::Manifest { id, root: root_hash, chunk_count: entry.chunk_count, size: entry.size }
-        }
-        None if entry.size == 0 => NewContent::Empty,
-        None => {
-            let chunk = Chunk { hash: root_hash, size: u32::try_from(entry.size).ok()? };
-            NewContent::Chunk(ChunkRef { chunk, new_copy: None })
-        }
-    })
-}
-
 impl ByteSource {
     /// Uses a file as a source. Also returns the version that the filer checks when it commits the new file.
     ///
@@ -97,7 +82,7 @@ impl ByteSource {
                 file,
                 caller,
                 size: entry.size,
-                content: content_of(entry),
+                content: NewContent::of_file(entry),
                 md5: entry.md5,
                 piece_bytes: None,
             }),

@@ -108,7 +108,7 @@ impl AppendState<'_> {
             return Ok(());
         }
         self.app.meters.received_bytes.increment(end - self.end);
-        let chunk = chunk_of(hash_of(&buffered.data).await?, &buffered.data)?;
+        let chunk = chunk_of(hash_of(&buffered).await?, &buffered.data)?;
         let destination = Destination::adding(path_of(self.upload), end - self.end);
         let reference =
             reuse_or_append(&self.app.writes, &self.handle.caller, chunk, destination, &mut buffered).await?;

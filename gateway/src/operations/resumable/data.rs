@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hay_client::filer::{AddChunks, ChunkRef, ChunkSource, Session, Upload};
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::hashing::Sha256;
 use hay_common::ids::{ManifestId, UploadId};
 use hay_common::limits::{REFS_PER_ROW_MAX, RPC_STREAM_DEPTH};
 use hay_common::model::{Chunk, LocatedChunk};
-use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 
 use super::{FULL_CHUNK_BYTES, UploadHandle, manifest_of};
@@ -178,7 +178,7 @@ pub(crate) async fn verify_upload_digest(
         while let Some(part) = receiver.blocking_recv() {
             hasher.update(&part);
         }
-        hasher.finalize().into()
+        hasher.finalize()
     });
     read_all(app, &handle.caller, UploadData::of(upload), &parts, false).await?;
     drop(parts);

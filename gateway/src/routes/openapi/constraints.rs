@@ -4,9 +4,10 @@
 //! where JSON Schema counts characters. Patterns avoid lookahead, which some generators cannot compile.
 
 use hay_common::limits::{
-    COMPOSED_PARTS_MAX, CONTENT_TYPE_BYTES_MAX, FILE_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX,
-    IDENTITY_BYTES_MAX, PATH_BYTES_MAX, SEGMENT_BYTES_MAX, SHARE_PASSWORD_BYTES_MAX, UPLOAD_PIECE_BYTES_MAX,
-    UPLOAD_PIECE_BYTES_MIN, UPLOAD_TTL_MAX, USER_METADATA_PAIRS_MAX,
+    BATCH_COPY_FILES_MAX, COMPOSED_PARTS_MAX, CONTENT_TYPE_BYTES_MAX, DELTA_PARTS_MAX, FILE_BYTES_MAX,
+    IDEMPOTENCY_KEY_BYTES_MAX, IDENTITY_BYTES_MAX, PATH_BYTES_MAX, SEGMENT_BYTES_MAX,
+    SHARE_PASSWORD_BYTES_MAX, UPLOAD_PIECE_BYTES_MAX, UPLOAD_PIECE_BYTES_MIN, UPLOAD_TTL_MAX,
+    USER_METADATA_PAIRS_MAX,
 };
 use serde_json::{Value, json};
 
@@ -88,6 +89,8 @@ fn fields() -> Vec<(&'static str, Value)> {
         ("PresignRequest.expires_in", json!({ "minimum": 1, "maximum": PRESIGNED_TTL_MAX.as_secs() })),
         ("PublicLinkRequest.expires_in", json!({ "minimum": 1, "maximum": PUBLIC_LINK_TTL_MAX.as_secs() })),
         ("NewUpload.sha256", pattern(SHA256)),
+        ("BatchCopyRequest.files", json!({ "minItems": 1, "maxItems": BATCH_COPY_FILES_MAX })),
+        ("DeltaRequest.parts", json!({ "minItems": 1, "maxItems": DELTA_PARTS_MAX })),
         ("BatchReadRequest.paths", json!({ "minItems": 1, "maxItems": BATCH_PATHS_MAX })),
         (
             "BatchReadRequest.cached",

@@ -84,8 +84,10 @@ async fn store(
         ..StoreOptions::default()
     };
     let cipher = customer.as_ref().map(CustomerWrite::cipher).transpose()?;
+    let signed = payload.signed_content().filter(|_| cipher.is_none());
     let (reader, verdict) = payload.into_reader_with(|payload| StoredBody::new(payload, cipher));
-    let body = Chunker::new(reader, request.app.writes.uploads.clone(), CHUNK_BYTES_MAX);
+    let body =
+        Chunker::new(reader, request.app.writes.uploads.clone(), CHUNK_BYTES_MAX).with_verified_body(signed);
     let write = Write { request: Arc::clone(request), goal, check, verdict: verdict.clone(), customer };
     let stored = store_file(&request.app, write, body, options).await;
     let (written, digests) = stored.map_err(|error| verdict.explain(error.failure))?;

@@ -14,7 +14,7 @@ use crate::transfer::ingest::hashing::{HashWorkers, QueuedHasher};
 pub(super) struct BodyDigests {
     pub(super) declared: Declared,
     /// The SHA-256 that the request's signature covers.
-    signed_sha256: Option<[u8; 32]>,
+    pub(super) signed_sha256: Option<[u8; 32]>,
     md5: Option<QueuedHasher>,
     /// Serves both the signature and a SHA-256 checksum.
     sha256: Option<QueuedHasher>,

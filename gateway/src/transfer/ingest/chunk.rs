@@ -2,6 +2,7 @@
 //! upload budget.
 
 use bytes::Bytes;
+use hay_common::model::Chunk;
 use http_body::Body;
 
 use super::body::{BodyError, BodyReader};
@@ -16,6 +17,7 @@ use crate::memory::uploads::UploadMemory;
 const SCAN_BYTES_PER_YIELD: usize = 64 << 10;
 
 /// The result of reading the start of a body, which shows whether it is small.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(crate) enum Start {
     /// The whole body.
     Small(BufferedChunk),
@@ -35,6 +37,8 @@ pub(crate) struct Chunker<B> {
     chunk_bytes: usize,
     /// Finds content-defined boundaries. With `None`, chunks have a fixed size.
     finder: Option<BoundaryFinder>,
+    /// See [`Chunker::with_verified_body`].
+    verified_body: Option<Chunk>,
     /// Whether the current chunk is complete.
     at_boundary: bool,
 }
@@ -47,7 +51,28 @@ where
     pub(crate) fn new(reader: BodyReader<B>, memory: UploadMemory, chunk_bytes: usize) -> Self {
         let pending_charge = memory.track(0);
         let (pending, current, finder) = (Bytes::new(), None, None);
-        Self { reader, memory, pending, pending_charge, current, chunk_bytes, finder, at_boundary: false }
+        Self {
+            reader,
+            memory,
+            pending,
+            pending_charge,
+            current,
+            chunk_bytes,
+            finder,
+            verified_body: None,
+            at_boundary: false,
+        }
+    }
+
+    /// Spares hashing a body of one chunk again. The reader must withhold the last byte until it has verified that
+    /// the body has this size and hash.
+    pub(crate) fn with_verified_body(self, verified_body: Option<Chunk>) -> Self {
+        Self { verified_body, ..self }
+    }
+
+    fn add_known_hash(&self, chunk: BufferedChunk) -> BufferedChunk {
+        let whole_body = self.verified_body.filter(|body| body.size as usize == chunk.data.len());
+        BufferedChunk { known_hash: whole_body.map(|body| body.hash), ..chunk }
     }
 
     /// Switches to content-defined chunking. Must be called before more than a small body has been read.
@@ -66,7 +91,7 @@ where
         };
         if first.len() <= limit && self.reader.is_finished() {
             let charge = Some(self.memory.track(first.len()));
-            return Ok(Start::Small(BufferedChunk::new(first, None, charge)));
+            return Ok(Start::Small(self.add_known_hash(BufferedChunk::new(first, None, charge))));
         }
         self.set_pending(first);
         loop {
@@ -172,7 +197,11 @@ where
     async fn finish(&mut self) -> Result<BufferedChunk, BodyError> {
         let current = self.current.take().unwrap_or_else(|| ChunkBuffer::new(&self.memory));
         let (data, allocation) = current.finish().await.map_err(|cause| self.reader.buffer_error(cause))?;
-        Ok(BufferedChunk::new(allocation.to_recyclable_bytes(data), Some(allocation), None))
+        Ok(self.add_known_hash(BufferedChunk::new(
+            allocation.to_recyclable_bytes(data),
+            Some(allocation),
+            None,
+        )))
     }
 
     /// Releases the current chunk when it is no longer needed, since nothing would poll it for spill

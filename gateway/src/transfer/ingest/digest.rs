@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::hashing::ContentHasher;
+use hay_common::hashing::Sha256;
 use hay_common::ids::ContentHash;
-use sha2::{Digest as _, Sha256};
 use tokio::task::JoinHandle;
 
 /// A digest to verify or to compute.
@@ -20,7 +20,7 @@ pub(crate) enum Digest {
 /// A digest being computed.
 enum Hasher {
     Sha256(Sha256),
-    Sha1(ring::digest::Context),
+    Sha1(Box<ring::digest::Context>),
     Content(Box<ContentHasher>),
 }
 
@@ -29,7 +29,7 @@ impl Hasher {
         match declared {
             Digest::Sha256(_) => Self::Sha256(Sha256::new()),
             Digest::Sha1(_) => {
-                Self::Sha1(ring::digest::Context::new(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY))
+                Self::Sha1(Box::new(ring::digest::Context::new(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY)))
             }
             Digest::FixedChunkHash => Self::Content(Box::default()),
         }
@@ -48,12 +48,14 @@ impl Hasher {
 pub(crate) struct StreamingDigest {
     declared: Digest,
     job: Option<JoinHandle<Hasher>>,
+    /// The hasher, after `job` has been awaited.
+    idle: Option<Hasher>,
 }
 
 impl StreamingDigest {
     /// Starts a digest with the algorithm of `declared`.
     pub(crate) fn new(declared: Digest) -> Self {
-        Self { declared, job: None }
+        Self { declared, job: None, idle: None }
     }
 
     /// Adds the next bytes.
@@ -69,9 +71,18 @@ impl StreamingDigest {
         Ok(())
     }
 
+    /// Returns the SHA-256 of the bytes so far, if that is the algorithm.
+    pub(crate) async fn sha256_so_far(&mut self) -> Result<Option<ContentHash>, Failure> {
+        let hasher = self.join_job().await?;
+        Ok(match self.idle.insert(hasher) {
+            Hasher::Sha256(hasher) => Some(ContentHash(hasher.clone().finalize())),
+            Hasher::Sha1(_) | Hasher::Content(_) => None,
+        })
+    }
+
     async fn join_job(&mut self) -> Result<Hasher, Failure> {
         match self.job.take() {
-            None => Ok(Hasher::new(self.declared)),
+            None => Ok(self.idle.take().unwrap_or_else(|| Hasher::new(self.declared))),
             Some(job) => job
                 .await
                 .map_err(|_| Failure::new(ErrorCode::Internal, "the task that hashes the body failed")),
@@ -85,7 +96,7 @@ impl StreamingDigest {
     pub(crate) async fn check(mut self) -> Result<Option<ContentHash>, Failure> {
         let matches = match (self.declared, self.join_job().await?) {
             (Digest::Sha256(declared), Hasher::Sha256(hasher)) => {
-                return check_digest(Some(declared), hasher.finalize().into()).map(|()| None);
+                return check_digest(Some(declared), hasher.finalize()).map(|()| None);
             }
             (Digest::FixedChunkHash, Hasher::Content(hasher)) => return Ok(Some(hasher.finish())),
             (Digest::Sha1(declared), Hasher::Sha1(hasher)) => hasher.finish().as_ref() == declared,
@@ -128,7 +139,7 @@ mod tests {
             hex::decode_to_slice(text, &mut digest).unwrap();
             Digest::Sha1(digest)
         };
-        let sha256: [u8; 32] = Sha256::digest(b"abc").into();
+        let sha256: [u8; 32] = Sha256::digest(b"abc");
         for (declared, parts, matches) in [
             (sha1("a9993e364706816aba3e25717850c26c9cd0d89d"), ["a", "bc"], true),
             (sha1("a9993e364706816aba3e25717850c26c9cd0d89d"), ["bc", "a"], false),

@@ -11,11 +11,11 @@ use hay_client::filer::s3::ObjectData;
 use hay_client::filer::{AddReferences, ChunkRef, Discard, NewContent, Session};
 use hay_client::writer::APPEND_RETRY;
 use hay_common::error::{ErrorCode, Failure, Remedy};
+use hay_common::hashing::Sha256;
 use hay_common::ids::{ContentHash, ManifestId};
 use hay_common::limits::{FILE_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
 use hay_common::manifest::RootBuilder;
 use hay_common::model::{Chunk, Md5};
-use sha2::{Digest as _, Sha256};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -78,7 +78,7 @@ impl IngestedBody {
             return Ok((only_chunk.chunk.hash, NewContent::Chunk(only_chunk)));
         }
         if self.referenced_chunks == 0 {
-            return Ok((ContentHash(Sha256::digest([]).into()), NewContent::Empty));
+            return Ok((ContentHash(Sha256::digest([])), NewContent::Empty));
         }
         let root = std::mem::take(&mut self.root);
         let (count, size) = (root.chunk_count(), root.size());
@@ -232,7 +232,7 @@ impl<C: Uploader> BodyIngest<C> {
                 () = failed.cancelled() => return Ok(None),
                 next = chunker.next() => next?,
             };
-            let Some(chunk) = next else { break };
+            let Some(mut chunk) = next else { break };
             received += chunk.data.len() as u64;
             if received > self.size_max {
                 let message = format!(
@@ -246,7 +246,11 @@ impl<C: Uploader> BodyIngest<C> {
             self.writes.meters.received_bytes.increment(from_client.len() as u64);
             md5.update(&chunk.data).await?;
             if let Some(digest) = &mut digest {
+                let starts_body = received == from_client.len() as u64;
                 digest.update(from_client).await?;
+                if starts_body {
+                    chunk.known_hash = digest.sha256_so_far().await?;
+                }
             }
             let permit = tokio::select! {
                 () = failed.cancelled() => return Ok(None),
@@ -344,7 +348,7 @@ impl<C: Uploader> BodyIngest<C> {
         is_first: bool,
     ) -> Result<StoredChunk, Failure> {
         let data = &received_chunk.chunk.data;
-        let chunk = chunk_of(hash_of(data).await?, data)?;
+        let chunk = chunk_of(hash_of(&received_chunk.chunk).await?, data)?;
         let path = self.path.as_deref();
         let destination = match is_first && self.is_only_chunk(received_chunk.chunk.at_boundary, &chunk) {
             false => Destination::adding(path, chunk.size.into()),

@@ -32,7 +32,7 @@ pub(crate) async fn hash_body(
 ) -> Result<HashedBody, Failure> {
     let (mut root, mut first, mut digest) = (RootBuilder::new(), None, digest.map(StreamingDigest::new));
     while let Some(buffered) = chunker.next().await? {
-        let chunk = chunk_of(hash_of(&buffered.data).await?, &buffered.data)?;
+        let chunk = chunk_of(hash_of(&buffered).await?, &buffered.data)?;
         if let Some(digest) = &mut digest {
             digest.update(buffered.data.clone()).await?;
         }

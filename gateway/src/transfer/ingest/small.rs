@@ -37,7 +37,7 @@ pub(crate) async fn store_small<W: FileWrite>(
 ) -> Result<Outcome<W>, Failure> {
     let mut md5 = FileMd5::for_write::<W>(writes);
     md5.update(&buffered.data).await?;
-    let chunk = chunk_of(hash_of(&buffered.data).await?, &buffered.data)?;
+    let chunk = chunk_of(hash_of(&buffered).await?, &buffered.data)?;
     let digests = write.digests(ComputedDigests { md5: md5.finish().await?, fixed_chunk_hash: None })?;
     check_digest(sha256, chunk.hash.0)?;
     let mut small =

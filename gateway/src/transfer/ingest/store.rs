@@ -4,10 +4,10 @@ use bytes::Bytes;
 use hay_client::filer::{ChunkRef, IncomingBytes};
 use hay_client::writer::APPEND_RETRY;
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::hashing::Sha256;
 use hay_common::ids::{ContentHash, CopyId};
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::model::{Chunk, Copy, CopyState, Location};
-use sha2::{Digest, Sha256};
 
 use super::path::WritePath;
 use crate::memory::chunk::BufferedChunk;
@@ -17,12 +17,16 @@ use crate::transfer::ingest::uploader::Uploader;
 const HASH_INLINE_BYTES_MAX: usize = 64 << 10;
 
 /// SHA-256 of a chunk.
-pub(crate) async fn hash_of(data: &Bytes) -> Result<ContentHash, Failure> {
+pub(crate) async fn hash_of(buffered: &BufferedChunk) -> Result<ContentHash, Failure> {
+    if let Some(hash) = buffered.known_hash {
+        return Ok(hash);
+    }
+    let data = &buffered.data;
     if data.len() <= HASH_INLINE_BYTES_MAX {
-        return Ok(ContentHash(Sha256::digest(data).into()));
+        return Ok(ContentHash(Sha256::digest(data)));
     }
     let data = data.clone();
-    let hashed = tokio::task::spawn_blocking(move || ContentHash(Sha256::digest(&data).into())).await;
+    let hashed = tokio::task::spawn_blocking(move || ContentHash(Sha256::digest(&data))).await;
     hashed.map_err(|_| Failure::new(ErrorCode::Internal, "the task that hashes a chunk failed"))
 }
 

@@ -48,12 +48,21 @@ fn body_cases() -> Vec<(&'static str, Value, &'static str, Value)> {
         vec![text(255); 9].join("/"),
     ]);
     let file = json!({ "path": "file" });
+    let copies = |count: usize| {
+        (0..count).map(|n| json!({ "from": "file", "to": format!("copy-{n}") })).collect::<Value>()
+    };
+    // The base has another ETag, so that a request within the limits ends without storing its parts.
+    let delta =
+        json!({ "path": "delta", "base": "file", "base_etag": sha256_hex(b"y"), "etag": sha256_hex(b"y") });
+    let part = json!({ "source": "base", "offset": 0, "length": 1 });
     vec![
         ("users", json!({}), "name", names.clone()),
         ("tenants", json!({}), "name", names.clone()),
         ("groups", json!({}), "name", names.clone()),
         ("keys", json!({ "access": "read" }), "name", names),
         ("archive", json!({}), "path", paths),
+        ("batch/copy", json!({}), "files", json!([[], copies(250), copies(251)])),
+        ("delta", delta, "parts", json!([[], vec![&part; 2_048], vec![&part; 2_049]])),
         ("batch/read", json!({}), "paths", json!([[], vec!["file"; 512], vec!["file"; 513]])),
         ("batch/read", json!({ "paths": ["file"] }), "cached", json!([["aB".repeat(32)], [text(64)]])),
         (

@@ -60,6 +60,7 @@ fn matches_outcome(response: &Result<Bytes, Status>, expected_outcome: Outcome) 
         (Outcome::Unauthenticated, code) => code == Some("unauthenticated"),
         (Outcome::Forbidden, code) => code == Some("forbidden"),
         (Outcome::Hidden, code) => code == Some("not_found"),
+        (Outcome::Declined, code) => code == Some("precondition_failed"),
         (Outcome::Allowed, None) => true,
         // The HTTP pass has already made the change, or the target does not exist.
         (Outcome::Allowed, Some(code)) => {

@@ -2,9 +2,11 @@
 //!
 //! An operation takes as many bounded steps as it needs. Each step is authorised.
 
+mod copy;
 pub mod query;
 mod restore;
 
+use crate::command::TokenHash;
 use hay_common::audit::{Action, Chain, Event, Stream};
 use hay_common::error::ErrorCode;
 use hay_metadata::undo::{SavedList, Source, Totals, Undo, UndoOp, UndoProgress, is_snapshot_name};
@@ -30,12 +32,16 @@ use crate::tree::saved::{capture, discard, scan};
 pub use crate::schema::saved::SINCE;
 pub use crate::tree::saved::sweep::due_tasks;
 
+/// First state-machine version that copies many files in one command.
+pub const COPY_SINCE: u8 = 19;
+
 /// Marks a cursor of `EmptyTrash` that has not reached the trash items yet.
 const AMONG_HANDLES: u64 = 1 << 63;
 
 /// Applies one step.
 pub(crate) fn apply(
     context: &mut Context<'_, '_>,
+    token: TokenHash,
     requester: &Requester,
     step: &Undo,
 ) -> OpResult<UndoProgress> {
@@ -51,6 +57,7 @@ pub(crate) fn apply(
         (UndoOp::CreateSnapshot { name, path }, None) => begin_snapshot(context, requester, name, path),
         (UndoOp::CreateSnapshot { name, .. }, Some(id)) => continue_snapshot(context, requester, name, id),
         (UndoOp::DeleteSnapshot { name }, _) => delete_snapshot(context, requester, name),
+        (UndoOp::Copy(request), _) => copy::copy_files(context, token, requester, request, step.seed),
         (UndoOp::Restore(request), _) => restore::restore(context, requester, request, step),
     }
 }

@@ -1,7 +1,7 @@
 //! Golden bytes of the trash and snapshots.
 
 use hay_metadata::s3::VersionId;
-use hay_metadata::undo::{Existing, SavedKind, SavedList, Source, Totals, UndoOp, UndoProgress};
+use hay_metadata::undo::{CopyFiles, Existing, SavedKind, SavedList, Source, Totals, UndoOp, UndoProgress};
 
 use super::s3_buckets::check_spaced;
 use super::*;
@@ -73,6 +73,7 @@ fn golden_saved_rows() {
 
 #[test]
 fn golden_undo_commands() {
+    let files = vec![("a".to_owned(), "b".to_owned())];
     for (op, expected) in [
         (UndoOp::SetTrash { keep_ms: Some(9) }, "000109"),
         (UndoOp::EmptyTrash { item: Some(4), prefix: "a".into() }, "0101040161"),
@@ -81,6 +82,10 @@ fn golden_undo_commands() {
         (restore(Source::Snapshot("n".into()), Some("a"), Existing::Refuse), "0400016e0001016100"),
         (restore(Source::Trash(4), None, Existing::Keep), "040104000001"),
         (restore(Source::Version(VersionId::Null), None, Existing::Replace), "040200000002"),
+        (
+            UndoOp::Copy(CopyFiles { files, keeps_existing: true, md5_bytes_max: Some(9) }),
+            "050101610162010109",
+        ),
     ] {
         let bytes = postcard::to_extend(&step(op, Some(7), 8), Vec::new()).unwrap();
         assert_eq!(hex(&bytes), format!("11{expected}01070800"));

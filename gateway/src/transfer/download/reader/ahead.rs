@@ -94,7 +94,9 @@ impl<C: Downloader> Reader<'_, C> {
             successor.poll_opening();
             successor.start_parts(context, successor.range.start, free_slots);
         } else if is_stream_ending {
-            let unread_bytes = DOWNLOAD_EARLY_STREAM_BYTES.min(successor.remaining() as usize);
+            // The first part is taken out of the window when the stream opens.
+            let unread_bytes =
+                (DOWNLOAD_EARLY_STREAM_BYTES + RPC_BULK_PART_BYTES).min(successor.remaining() as usize);
             successor.start_opening(context, unread_bytes);
         }
     }
@@ -215,7 +217,10 @@ impl<C: Downloader> Reader<'_, C> {
     /// Closes the streams and discards the early reads, of this chunk and the next.
     pub(super) fn close_reads(&mut self) {
         self.poll_opening();
-        self.early.opening = None;
+        if self.early.opening.take().is_some() {
+            // Its task may have asked the cache, which would take a second question for a repeated read.
+            self.cached = Some(Weak::new());
+        }
         self.early.parts.clear();
         if self.stream.take().is_some() {
             // The volume server has already counted the whole range for tiering.

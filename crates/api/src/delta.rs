@@ -1,0 +1,75 @@
+//! Storing a file of which only the changed chunks were sent. The other chunks come from a stored file, the *base*.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::FileChunkPage;
+
+/// A page of a file's chunks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+#[schemars(rename = "FileChunksPage")]
+pub struct BaseChunkPage {
+    #[serde(flatten)]
+    pub page: FileChunkPage,
+    /// Whether the file can be the base of a delta.
+    #[serde(default)]
+    pub reusable: bool,
+    /// Whether a delta should state its MD5.
+    #[serde(default)]
+    pub wants_md5: bool,
+}
+
+impl From<FileChunkPage> for BaseChunkPage {
+    fn from(page: FileChunkPage) -> Self {
+        Self { page, reusable: false, wants_md5: false }
+    }
+}
+
+/// Builds a file from ranges of a base and of an upload.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct DeltaRequest {
+    /// Path of the new file.
+    pub path: String,
+    /// Path of the base.
+    pub base: String,
+    /// The ETag that the base must have.
+    pub base_etag: String,
+    /// The ID of the caller's unfinished upload with the changed bytes. It stays open.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upload: Option<String>,
+    /// The parts of the new file, in order. A part that starts with whole chunks of its source keeps them. The rest of
+    /// the part becomes one chunk, if it has at most 8 MiB.
+    pub parts: Vec<DeltaPart>,
+    /// The ETag that those chunks must give. On a mismatch, the file is not published.
+    pub etag: String,
+    /// The file's hexadecimal MD5, which becomes its ETag in S3. It is not verified.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub md5: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    #[serde(default)]
+    pub metadata: BTreeMap<String, String>,
+}
+
+/// A range of bytes that becomes part of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DeltaPart {
+    pub source: DeltaSource,
+    pub offset: u64,
+    pub length: u64,
+}
+
+/// Where the bytes of a part are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+#[serde(rename_all = "snake_case")]
+pub enum DeltaSource {
+    Base,
+    Upload,
+}

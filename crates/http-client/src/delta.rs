@@ -1,0 +1,45 @@
+//! Stores a file of which only the changed chunks are sent. The others come from a stored file, the *base*.
+
+use std::time::Duration;
+
+use hay_api as api;
+use hay_common::ids::ContentHash;
+use hay_common::limits::CHUNK_BYTES_MAX;
+use http::Method;
+
+use super::client::{Client, json_body};
+use super::copies::READ_BYTES_PER_SECOND_MIN;
+use super::error::ApiError;
+use super::remote::RemotePath;
+use super::routes;
+
+impl Client {
+    /// Returns one page of the chunks of a file's current version, and whether it can be a base.
+    pub async fn base_chunks_page(
+        &self,
+        path: &RemotePath,
+        after: Option<u64>,
+    ) -> Result<api::BaseChunkPage, ApiError> {
+        self.json(Method::GET, &self.read_route(routes::chunks(path, after))).await
+    }
+
+    /// Starts an upload of a file's changed bytes in 8 MiB chunks, and returns its id.
+    pub async fn begin_delta_upload(&self, path: &RemotePath, bytes: u64) -> Result<String, ApiError> {
+        let request = api::StartUploadRequest {
+            path: path.as_str().to_owned(),
+            total_size: Some(bytes),
+            chunk_size: Some(CHUNK_BYTES_MAX as u64),
+            // No data has this hash, so the fragments cannot replace the file by a completion of the upload.
+            sha256: Some(ContentHash([0; 32]).to_string()),
+            ..Default::default()
+        };
+        self.begin(&request).await
+    }
+
+    /// Publishes a file that consists of ranges of a base and of an upload.
+    pub async fn write_delta(&self, request: &api::DeltaRequest) -> Result<api::Entry, ApiError> {
+        let bytes = request.parts.iter().map(|part| part.length).fold(0, u64::saturating_add);
+        let read_time = Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
+        self.send_mutation(Method::POST, routes::DELTA, json_body(request), read_time).await
+    }
+}

@@ -1,0 +1,114 @@
+//! Copies many files in one commit.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use hay_api as api;
+use hay_client::filer::undo::{CopyFiles, UndoOp};
+use hay_client::filer::{Idempotency, Intent};
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::limits::BATCH_COPY_FILES_MAX;
+use http::StatusCode;
+
+use super::batch::{read_paths, refuse_file_headers};
+use super::table::{AccessLevel, HttpRequest, Operation, handler};
+use super::tree;
+use crate::admission::Admission;
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::limits::COMPOSED_MD5_BYTES_MAX;
+use crate::message::reply::{self, HttpError, Reply};
+use crate::message::request::idempotency;
+use crate::message::request::path::TreePath;
+use crate::meters::RouteLabel;
+use crate::operations::fingerprint::Fingerprint;
+
+pub(super) fn operations() -> Vec<Operation> {
+    vec![
+        Operation::post("/api/nfs/batch/copy", "copyBatch", AccessLevel::Editor)
+            .handler(handler!(call => copy_batch(call.app, call.caller, call.request)))
+            .json_body::<api::BatchCopyRequest>()
+            .json_response::<api::BatchCopyResult>(200)
+            .summary("Copies all of these files or none. After 412, they can be copied one by one.")
+            .idempotent()
+            .errors([
+                ErrorCode::NotFound,
+                ErrorCode::IsDirectory,
+                ErrorCode::NotDirectory,
+                ErrorCode::PreconditionFailed,
+                ErrorCode::ShareWithdrawn,
+                ErrorCode::TooLarge,
+                ErrorCode::QuotaExceeded,
+                ErrorCode::StorageFull,
+            ])
+            .label(RouteLabel::Put),
+    ]
+}
+
+async fn copy_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
+    app.whoami(&caller).await?;
+    refuse_file_headers(&request.head.headers, &[])?;
+    let (body, _memory) = read_paths::<api::BatchCopyRequest>(app, request.body).await?;
+    if !(1..=BATCH_COPY_FILES_MAX).contains(&body.files.len()) {
+        return Err(HttpError::new(
+            ErrorCode::InvalidArgument,
+            format!("`files` must list 1 to {BATCH_COPY_FILES_MAX} files"),
+        ));
+    }
+    let mut fingerprint = Fingerprint::new("copy batch").with(&[u8::from(body.keep_existing)]);
+    let mut files = Vec::new();
+    for api::BatchCopyFile { from, to } in &body.files {
+        fingerprint = fingerprint.with(from.as_bytes()).with(to.as_bytes());
+        files.push((
+            own_path(app, caller, from, Intent::Read).await?,
+            own_path(app, caller, to, Intent::Write).await?,
+        ));
+    }
+    check_independent(&files)?;
+    let idempotency = idempotency::key(&request.head.headers)?
+        .map(|key| Idempotency { key, fingerprint: fingerprint.finish() });
+    Admission::current()
+        .count_requests(files.len() - 1)
+        .map_err(|_| needs_single_copies("the batch exceeds the tenant's request rate"))?;
+    let _permit = app.admission.request_permit().await?;
+    let md5_bytes_max = app.config.computes_md5.then_some(COMPOSED_MD5_BYTES_MAX);
+    let op = UndoOp::Copy(CopyFiles { files, keeps_existing: body.keep_existing, md5_bytes_max });
+    let copied = app.deps.filer.undo(token(&caller), op, app.deps.random.u128(), idempotency).await;
+    let copied = copied.map_err(|failure| match failure.code {
+        // `Overloaded` is also the answer while an older filer is running.
+        ErrorCode::Overloaded | ErrorCode::CopyGone | ErrorCode::IsLink | ErrorCode::SourceChanged => {
+            needs_single_copies(&failure.message)
+        }
+        _ => failure,
+    })?;
+    let mut result = api::BatchCopyResult::default();
+    result.files = copied.totals.files;
+    result.bytes = copied.totals.bytes;
+    result.skipped = copied.skipped;
+    Ok(reply::json(StatusCode::OK, &result))
+}
+
+/// Refuses a batch whose result would depend on the order of its copies.
+fn check_independent(files: &[(String, String)]) -> Result<(), Failure> {
+    let mut used: HashSet<_> = files.iter().map(|(from, _)| from).collect();
+    match files.iter().find(|(_, to)| !used.insert(to)) {
+        Some((_, to)) => Err(Failure::new(
+            ErrorCode::InvalidArgument,
+            format!("the target {to:?} occurs again in the batch; copy it separately"),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Parses a path, which must be in the caller's own tree.
+async fn own_path(app: &App, caller: Authenticated, text: &str, intent: Intent) -> Result<String, Failure> {
+    let (path, caller) = tree::open_for(app, caller, TreePath::parse_unencoded(text)?, intent).await?;
+    match caller.tree() {
+        None => Ok(path.into_string()),
+        Some(_) => Err(needs_single_copies(&format!("{text:?} is not in the caller's own tree"))),
+    }
+}
+
+fn needs_single_copies(cause: &str) -> Failure {
+    Failure::new(ErrorCode::PreconditionFailed, format!("{cause}; copy the files one by one"))
+}

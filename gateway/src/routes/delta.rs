@@ -1,0 +1,83 @@
+//! Stores a file from a base and its changed chunks.
+
+use std::sync::Arc;
+
+use hay_api as api;
+use hay_client::filer::{Attributes, Intent};
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::limits::DELTA_PARTS_MAX;
+
+use super::compose::{parse_destination, parse_etag, with_write_responses};
+use super::table::{AccessLevel, HttpRequest, Operation, handler};
+use super::tree;
+use super::write_reply::written_entry;
+use crate::app::App;
+use crate::identity::auth::Authenticated;
+use crate::limits::CONCAT_JSON_BYTES_MAX;
+use crate::message::json;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::attributes::metadata_pairs;
+use crate::message::request::invalid_argument;
+use crate::message::request::path::TreePath;
+use crate::operations::compose::StatedDigests;
+use crate::operations::copy::{ByteRange, CopySource};
+use crate::operations::delta::Delta;
+use crate::operations::resumable::UploadHandle;
+
+pub(super) fn operations() -> Vec<Operation> {
+    let operation = Operation::post("/api/nfs/delta", "writeDelta", AccessLevel::Editor)
+        .handler(handler!(call => write_delta(call.app, call.caller, call.request)))
+        .json_body::<api::DeltaRequest>();
+    vec![
+        with_write_responses(operation)
+            .errors([
+                ErrorCode::UploadConflict,
+                ErrorCode::DigestMismatch,
+                ErrorCode::Corrupt,
+                ErrorCode::DataLost,
+            ])
+            .summary("Stores a file from the chunks of a readable base and an upload of the changed bytes."),
+    ]
+}
+
+async fn write_delta(
+    app: &Arc<App>,
+    caller: Authenticated,
+    request: HttpRequest,
+) -> Result<Reply, HttpError> {
+    app.whoami(&caller).await?;
+    let body: api::DeltaRequest = json::read_up_to(request.body, CONCAT_JSON_BYTES_MAX).await?;
+    let (path, writer) =
+        tree::open_for(app, caller, TreePath::parse_unencoded(&body.path)?, Intent::Write).await?;
+    let destination = parse_destination(app, writer, &path, &request.head.headers).await?;
+    let delta = parse_delta(app, caller, &body).await?;
+    let attributes =
+        Attributes { content_type: body.content_type, user_metadata: metadata_pairs(&body.metadata)? };
+    let fingerprint =
+        destination.fingerprint("DELTA").with(&delta.stated.hash.0).with_attributes(&attributes);
+    let target = destination.target(app, attributes, fingerprint);
+    Ok(written_entry(Box::pin(delta.store(app, target)).await?, &path))
+}
+
+async fn parse_delta(app: &App, caller: Authenticated, body: &api::DeltaRequest) -> Result<Delta, Failure> {
+    if !(1..=DELTA_PARTS_MAX).contains(&body.parts.len()) {
+        return Err(invalid_argument(format!("`parts` must list 1 to {DELTA_PARTS_MAX} ranges")));
+    }
+    let mut parts = Vec::new();
+    for part in &body.parts {
+        let rest = part.length.checked_sub(1).ok_or_else(|| invalid_argument("a part must not be empty"))?;
+        parts.push((
+            part.source,
+            ByteRange { first: part.offset, last: Some(part.offset.saturating_add(rest)) },
+        ));
+    }
+    let md5 = body.md5.as_ref().map(<[u8; 16] as hex::FromHex>::from_hex).transpose();
+    let md5 = md5.map_err(|_| invalid_argument("`md5` must be 32 hexadecimal digits"))?;
+    let file = tree::lookup(app, caller, TreePath::parse_unencoded(&body.base)?).await?;
+    Ok(Delta {
+        base: CopySource { file, range: None, if_match: Some(parse_etag(&body.base_etag)?) },
+        upload: body.upload.as_ref().map(|name| UploadHandle::parse(caller, name)).transpose()?,
+        parts,
+        stated: StatedDigests { hash: parse_etag(&body.etag)?, md5 },
+    })
+}
