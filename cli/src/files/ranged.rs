@@ -3,7 +3,7 @@
 //!
 //! Local data is checked against each chunk's hash. Rerunning a command therefore resumes it, and unchanged
 //! chunks are reused even if the file was replaced. The file gets its final name once every chunk is
-//! verified. Chunks that another local file, the *base*, has at any offset are copied from there.
+//! verified. Chunks that a local base file has at any offset are copied from there.
 
 use std::fs::File;
 use std::io;

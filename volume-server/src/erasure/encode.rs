@@ -88,7 +88,8 @@ impl Encoding {
     }
 
     /// Checks a row, and queues it.
-    pub async fn write_row(&mut self, (offset, parts): Row) -> Result<(), Failure> {
+    pub async fn write_row(&mut self, row: Row) -> Result<(), Failure> {
+        let (offset, parts) = row;
         for CodedEntry { key, cookie, stub } in self.checker.verify(&self.index.client, &parts)? {
             self.matching += u64::from(self.index.stub(self.layout.volume, key, cookie).await == Some(stub));
         }

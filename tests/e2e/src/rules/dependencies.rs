@@ -43,7 +43,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("bucket-mock", "common"),
     ("real-postgres", ""),
     ("features", ""),
-    ("fuzz", "common metadata needle offsite s3"),
+    ("fuzz", "api common metadata needle offsite s3"),
 ];
 const UNRESTRICTED: &[&str] = &["hay-cli", "hay-bench", "hay-simulation", "hay-e2e"];
 /// Any crate may use these, but only as dev-dependencies.
