@@ -7,7 +7,7 @@ import pytest
 from harness import MIB, Tenant
 from test_access import grant, link, put_policy, statement
 from test_audited_directories import read_paths, setting
-from test_batch_write import contents, store
+from test_batch_write import contents, record, store
 from test_delta_faults import import_from, quota, refusal
 from test_feed import page, seen
 from test_lifecycle import wait_for
@@ -184,6 +184,22 @@ def test_quota_counts_the_whole_batch(tenant, wire):
     assert summary["files"] == len(contents(tenant, ["e/a", "e/b", "e/c"])) == 2
 
 
+def test_batches_refuse_the_headers_of_a_single_write(tenant):
+    tenant.file("PUT", "f", data=b"data")
+    digest = f"sha-256=:{'A' * 43}=:"
+    common = {"if-match": "*", "if-none-match": "*", "x-haystore-write": "edit"}
+    common |= {"x-haystore-sha256": "0" * 64, "content-digest": digest, "repr-digest": digest}
+    for route, body, headers in [
+        ("batch/copy", {"json": batch(("f", "a"), ("f", "b"))}, common),
+        ("batch/write", {"data": record("c")}, common | {"idempotency-key": "once"}),
+    ]:
+        start = page(tenant)["next"]
+        for name, value in headers.items():
+            assert name in tenant.native("POST", route, expect=400, headers={name: value}, **body).text
+        assert seen(tenant, start) == []
+        tenant.native("POST", route, expect=200, **body)
+
+
 def test_batch_is_atomic_and_idempotent(tenant):
     store(tenant, below("d"))
     start, first = page(tenant)["next"], ("d/a", "e/a")
@@ -192,6 +208,10 @@ def test_batch_is_atomic_and_idempotent(tenant):
         (412, [("d/sub", "x")]),
         (409, [("d/b", "d/sub")]),
         (409, [("d/b", "e/a/below")]),
+        (400, [("d/b", "/e/a")]),
+        (400, [("e/a", "x")]),
+        (400, [("d/b", "d/a")]),
+        (400, [("d/b", "d/b")]),
         (400, [("d/b", "x//y")]),
         (400, [("d/b", str(n)) for n in range(250)]),
     ]:

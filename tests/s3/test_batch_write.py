@@ -168,7 +168,6 @@ def test_malformed_or_excessive_batch_stores_nothing(tenant):
     ]:
         refusal(tenant, status, "batch/write", data=first + rest)
     refusal(tenant, 400, "batch/write", data=b"")
-    refusal(tenant, 400, "batch/write", data=first, headers={"If-None-Match": "*"})
     # A generator's body has no declared length.
     refusal(tenant, 413, "batch/write", data=(record(str(n), bytes(MIB)) for n in range(4)))
     with begin(tenant, 4 * MIB + 1, first) as connection:

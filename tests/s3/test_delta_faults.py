@@ -132,6 +132,21 @@ def test_killed_upload_leaves_the_old_file_and_resumes(tenant, wire, tmp_path):
     assert uploads(wire) == []
 
 
+def test_outage_keeps_the_sent_changes(tenant, wire, tmp_path):
+    def refuse_after_first_chunk():
+        eventually(lambda: wire.statuses("PUT upload/.*/chunk/0"))
+        return 503
+
+    tenant.file("PUT", "f", data=OLD)
+    (tmp_path / "local").write_bytes(DATA)
+    wire.before["PUT upload/.*/chunk/1"] = refuse_after_first_chunk
+    wire.run("put", "local", "/f", code=1)
+    assert wire.statuses("PUT files|DELETE") == []
+    wire.before.clear()
+    assert_sent(wire, wire.hay("put", "local", "/f"), MIB)
+    assert holds(tenant, "f", DATA)
+
+
 def test_upload_of_changes_cannot_be_completed(tenant, wire, tmp_path):
     tenant.file("PUT", "f", data=OLD)
     (tmp_path / "local").write_bytes(NEW)
@@ -206,6 +221,17 @@ def test_upload_heals_a_lost_file(new_server, tmp_path, data):
         assert [lost["path"] for lost in tenant.native("GET", "lost/").json()["files"]] == ["f"]
         assert_sent(wire, put(wire, data, "/f"), len(data))
         assert holds(tenant, "f", data)
+
+
+def test_snapshot_with_lost_data_is_no_base(new_server, tmp_path):
+    with new_server() as server, Wire(Tenant(server), tmp_path) as wire:
+        tenant = wire.key
+        put(wire, OLD, "/d/f")
+        tenant.native("POST", "snapshots", json={"path": "/d", "name": "before"})
+        assert damage(server, OLD) == 1
+        tenant.admin("GET", "contents")
+        assert_sent(wire, put(wire, NEW, "/f", "--base", "/tenant:/@before/d/f"), len(NEW))
+        assert holds(tenant, "f", NEW)
 
 
 def test_encrypted_file_does_not_depend_on_its_plain_base(new_server, tmp_path):

@@ -32,6 +32,8 @@ class Proxy(ThreadingHTTPServer):
         self.fault, self.pattern, self.times, self.requests = fault, pattern, times, []
         # The sizes of the bodies, in both directions.
         self.sizes = []
+        # The body of the last POST to each path.
+        self.posted = {}
 
     def count(self, pattern):
         return sum(bool(re.search(pattern, request)) for request in self.requests)
@@ -45,6 +47,8 @@ class Handler(BaseHTTPRequestHandler):
         if proxy.times and re.search(proxy.pattern, request):
             fault, proxy.times = proxy.fault, proxy.times - 1
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if self.command == "POST":
+            proxy.posted[self.path] = body
         if callable(fault):
             fault()
         if fault == "refuse":

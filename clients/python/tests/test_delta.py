@@ -1,6 +1,8 @@
 """Uploads and downloads that transfer only the changed chunks."""
 
+import json
 import os
+from hashlib import md5
 from random import Random
 
 import pytest
@@ -111,6 +113,19 @@ def test_base_force_and_identical_files(client, proxy, edited, tmp_path):
     client.write("empty", b"")
     client.download("empty", edited)
     assert edited.read_bytes() == b""
+
+
+def test_snapshot_as_base(client, proxy, edited, old):
+    client.write("d/f", old)
+    address = client.create_snapshot("before", "d")["address"]
+    client.write("d/f", b"later")
+    assert measure(proxy, proxy.client.upload, edited, "g", base=address + "f").sent_bytes == 5004
+    assert client.read("g") == edited.read_bytes()
+
+
+def test_delta_states_the_md5_of_the_whole_file(proxy, edited):
+    assert measure(proxy, proxy.client.upload, edited, "f").sent_bytes == 5004
+    assert json.loads(proxy.posted["/api/nfs/delta"])["md5"] == md5(edited.read_bytes()).hexdigest()
 
 
 def test_import_is_no_base(client, new_tenant, edited):
