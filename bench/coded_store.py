@@ -36,7 +36,10 @@ class CodedStore(Store):
 
     def before_slice(self, row: Row) -> None:
         if row.method == "CODE" and not self.coder.codes_on_write:
+            shard_bytes = self.coder.shard_bytes()
             self._add_files(row)
+            if self.coder.shard_bytes() > shard_bytes:
+                raise BenchError(f"{self.label} began coding before the slice; free some disk space")
 
     def run_slice(self, row: Row, seconds: int, seed: int) -> tuple[wrk.Summary, range]:
         if row.method == "CODE":

@@ -151,6 +151,8 @@ def haystore_cluster(
     erasure = f"--erasure {CODED_SERVERS - LOST_SERVERS}+{LOST_SERVERS}"
     # Coding is not throttled, and nothing takes reads away from the shards or replaces the lost ones.
     coding = f"{erasure} --move-rate 64GiB --promote-reads 0 --heal-after off --balance off"
+    # On a nearly full disk, the policy would code the volumes before their slice.
+    coding += " --pressure-percent 99 --relief-percent 98"
     start("master", "master", f"--dir master --listen {master} --replicas 2 {coding if is_coded else ''}")
     filer_addresses = {filer: advertised(filer) for filer in filers}
     peers = ",".join(filer_addresses.values())
