@@ -6,7 +6,8 @@ import signal
 import pytest
 
 from harness import MIB, Tenant
-from observed import eventually
+from observed import eventually, metric
+from servers import hay_binary
 from test_access import put_policy, statement
 from test_delta import CHUNK, DATA, NEW, OLD, assert_sent, has_copy, holds, overwrite, put, uploads
 from test_open_files import make_encrypted, user_with
@@ -242,3 +243,21 @@ def test_encrypted_file_does_not_depend_on_its_plain_base(new_server, tmp_path):
         assert_sent(wire, put(wire, OLD + secret, "/d/f", "--base", "/plain"), 3 + len(secret))
         assert (damage(server, OLD), damage(server, secret)) == (1, 0)
         assert holds(tenant, "d/f", OLD + secret)
+
+
+def test_delta_stores_only_its_changes_and_needs_the_key(new_server, tmp_path):
+    with new_server() as server:
+        tenant = Tenant(server)
+        make_encrypted(tenant, "d")
+        tenant.file("PUT", "d/f", data=OLD)
+        with Wire(user_with(tenant, "editor"), tmp_path) as wire:
+            assert_sent(wire, put(wire, NEW, "/d/f"), 5)
+        assert metric(server, "hay_gateway_appended_bytes_total", kind="content") == len(OLD) + 5
+
+        # With its MD5, the request reads no data.
+        request = first_chunk_of(tenant, "d/f") | {"md5": "0" * 32}
+        server.kill()
+        (server.directory / "master.key").unlink()
+        server.group.run("other-key", [hay_binary(), "encryption", "new-master-key", "master.key"])
+        server.restart()
+        assert refusal(tenant, 503, "delta", json=request) == "key_unavailable"

@@ -132,7 +132,8 @@ impl ReplyContext {
                 UndoOp::Restore(Restore { path, to, .. }) => {
                     other(Attempt::WRITE, to.as_ref().or(path.as_ref()).map_or("", String::as_str))
                 }
-                UndoOp::Copy(copy) => other(Attempt::WRITE, copy.files.first().map_or("", |(_, to)| to)),
+                // The refusal does not say which of the paths was denied.
+                UndoOp::Copy(_) => other(Attempt::WRITE, ""),
                 UndoOp::CreateSnapshot { path, .. } => other(Attempt::ADMINISTER, path),
                 _ => other(Attempt::ADMINISTER, ""),
             },

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use futures::future::join_all;
 use hay_client::filer::{AddReferences, ChunkRef, Discard, NewContent, Put, PutFile, Session, SourceFile};
+use hay_common::encryption::Encryption;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId};
 use hay_common::limits::{CHUNK_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX, UPLOAD_PIECE_BYTES_MIN};
@@ -58,8 +59,8 @@ struct FileWriter {
     target: Target,
     session: Arc<Session>,
     manifest: ManifestId,
-    /// Whether the destination requires encryption, in which case not every existing copy can be reused.
-    is_encrypted: bool,
+    /// What the destination requires. A copy with weaker encryption cannot be reused.
+    encryption: Encryption,
     /// Bytes newly stored for this file.
     stored_bytes: AtomicU64,
     md5: Option<Md5>,
@@ -88,14 +89,14 @@ impl ManifestBuilder {
         target: &Target,
         session: Arc<Session>,
         size: u64,
-        is_encrypted: bool,
+        encryption: Encryption,
         md5: Option<Md5>,
         expected_hash: Option<ContentHash>,
     ) -> Self {
         let manifest = ManifestId::from_random(app.deps.random.u128());
         let (app, target, stored_bytes) = (Arc::clone(app), target.clone(), AtomicU64::new(0));
         let writer =
-            FileWriter { app, target, session, manifest, is_encrypted, stored_bytes, md5, expected_hash };
+            FileWriter { app, target, session, manifest, encryption, stored_bytes, md5, expected_hash };
         Self {
             writer: Arc::new(writer),
             size,
@@ -383,10 +384,10 @@ impl FileWriter {
         position: Position,
     ) -> Result<(), Failure> {
         let reference_to = |located: &LocatedChunk| ChunkRef { chunk: located.chunk, new_copy: None };
-        let mut usable = if self.is_encrypted || self.expected_hash.is_some() {
-            self.usable_copies(batch).await?
-        } else {
-            vec![true; batch.len()]
+        let mut usable = match self.encryption {
+            _ if self.expected_hash.is_some() => self.usable_in_delta(source, batch).await?,
+            Encryption::None => vec![true; batch.len()],
+            _ => self.usable_copies(batch).await?,
         };
         if usable.iter().all(|is_usable| *is_usable) {
             match self.add_at(position, batch.iter().map(reference_to).collect()).await {
@@ -418,14 +419,25 @@ impl FileWriter {
     async fn usable_copies(&self, batch: &[LocatedChunk]) -> Result<Vec<bool>, Failure> {
         let hashes: Vec<ContentHash> = batch.iter().map(|located| located.chunk.hash).collect();
         let Target { caller, put } = &self.target;
-        let found = self.app.deps.filer.find_owned(token(caller), &hashes, Some(&put.path), None).await?;
-        if self.expected_hash.is_some() {
-            // As after any upload, the client may delete its own copy, so the stored one must be decryptable.
-            for secret in &found.required_secrets {
-                self.app.writes.secrets.unwrap_cached(secret).await?;
-            }
+        Ok(self.app.deps.filer.find_owned(token(caller), &hashes, Some(&put.path), None).await?.owned)
+    }
+
+    /// Like [`FileWriter::usable_copies`], whose query reports no copies to a grantee. Every chunk of its base would then be
+    /// stored again.
+    async fn usable_in_delta(
+        &self,
+        source: &ByteSource,
+        batch: &[LocatedChunk],
+    ) -> Result<Vec<bool>, Failure> {
+        // As after any upload, the client may delete its own copy, so the stored one must be decryptable.
+        for material in batch.iter().filter_map(|located| located.key_material.as_ref()) {
+            self.app.writes.secrets.unwrap_cached(&material.key).await?;
         }
-        Ok(found.owned)
+        // A client can ask whether the data of a path is in doubt, but not of an address.
+        if source.is_address() {
+            return self.usable_copies(batch).await;
+        }
+        Ok(batch.iter().map(|located| located.copy.codec.encryption() >= self.encryption).collect())
     }
 
     async fn store(

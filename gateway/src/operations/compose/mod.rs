@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_client::filer::{BeginResult, Put, PutFile, SourceFile};
+use hay_common::encryption::Encryption;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_common::limits::FILE_BYTES_MAX;
@@ -150,12 +151,14 @@ async fn build_at(
             result => return result,
         }
     }
-    let mut is_encrypted = false;
+    let mut encryption = Encryption::None;
     if size > COMPOSED_CHUNK_BYTES_MIN as u64 {
         // Check the write before any data is copied.
         match filer.begin(caller, &session.ticket(), &target.put, None, Some(size)).await? {
             BeginResult::Finished(put) => return Ok(put),
-            BeginResult::Proceed { required_encryption: required, .. } => is_encrypted = required.is_some(),
+            BeginResult::Proceed { required_encryption: required, .. } => {
+                encryption = required.map_or(Encryption::None, |required| required.encryption)
+            }
         }
     }
     let md5 = match stated.and_then(|stated| stated.md5) {
@@ -167,7 +170,7 @@ async fn build_at(
         target,
         session,
         size,
-        is_encrypted,
+        encryption,
         md5,
         stated.map(|stated| stated.hash),
     )

@@ -108,6 +108,11 @@ impl ByteSource {
         self.slice(0, self.size)
     }
 
+    /// Whether the source is in a snapshot or the trash, or is a version.
+    pub(super) fn is_address(&self) -> bool {
+        self.file.path.starts_with(hay_api::ADDRESS_PREFIX)
+    }
+
     /// Whether the source is in the tree that `caller` operates on, so that its chunks can be shared.
     pub(super) async fn is_in_tree_of(&self, app: &App, caller: &Authenticated) -> Result<bool, Failure> {
         match (self.caller.tree(), caller.tree()) {
