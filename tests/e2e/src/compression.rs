@@ -79,8 +79,9 @@ async fn compression_stays_within_memory_budget() {
     let seed = seed();
     let uploads = (0..24).map(|n| {
         let api = server.api();
+        // Generating this in the future would leave the earlier uploads' connections silent until the server closes them.
+        let content = compressible_bytes(seed + n, 2 * CHUNK + 5);
         async move {
-            let content = compressible_bytes(seed + n, 2 * CHUNK + 5);
             api.put(&format!("many/{n}"), content.clone()).await.ok();
             assert!(api.get(&format!("many/{n}")).await.ok().body == content, "{n}");
         }
