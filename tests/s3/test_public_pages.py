@@ -106,6 +106,17 @@ def test_omitted_entries_neither_fill_a_page_nor_become_its_cursor(server, tenan
     assert names(page) == ["plan.txt", "sub"]
 
 
+def test_archive_counts_omitted_files_without_naming_them(server, tenant):
+    put(tenant, "docs/hidden-denied")
+    tenant.s3.put_object(Bucket="docs", Key="hidden-encrypted", Body=b"data", **KEY)
+    put_policy(tenant.s3, "docs", statement("Deny", "*", "s3:GetObject", "docs/hidden-denied"))
+    archive = zipfile.ZipFile(io.BytesIO(use(server, create(tenant, "/"), params="entry=docs/").content))
+    *entries, report = archive.namelist()
+    assert entries == ["plan.txt", "sub/", "sub/a"]
+    assert archive.read(report).startswith(b"2 files ")
+    assert b"hidden" not in archive.read(report)
+
+
 @pytest.mark.parametrize("content_type", ["text/html", "image/svg+xml"])
 def test_names_stay_text_and_stored_documents_never_run(server, tenant, content_type):
     name = '"><b>\u202etxt.exe'

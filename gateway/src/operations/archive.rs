@@ -232,7 +232,10 @@ impl ArchiveWriter {
         // Clients look for this report in the last entry.
         let Report { count, text } = &self.omitted;
         if *count > 0 {
-            let text = format!("{count} files could not be read and are not in this archive:\n{text}");
+            // A public link's pages hide unreadable files, so its visitor gets neither names nor reasons.
+            let is_public = self.source.caller.public_link().is_some();
+            let details = if is_public { "ask the link's sender for them\n" } else { text.as_str() };
+            let text = format!("{count} files could not be read and are not in this archive:\n{details}");
             self.send_report("left-out", text, &sender).await?;
         }
         report_omitted(self.omitted.count);
