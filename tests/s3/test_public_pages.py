@@ -152,6 +152,15 @@ def test_entry_cannot_leave_the_link(server, tenant):
     assert_hidden(server, snapshot, f"{linked}/", f"tenant:{other.name}/theirs/")
 
 
+def test_denial_before_the_first_visit_hides_only_its_file(server, tenant):
+    link = create(tenant, "docs")
+    put_policy(tenant.s3, "docs", statement("Deny", "*", "s3:GetObject", FILE))
+    assert names(visit(server, link)) == ["sub"]
+    assert b"plan.txt" not in use(server, link).content
+    assert_hidden(server, link, "plan.txt")
+    assert [path for path, _ in records(tenant, "read")] == ["docs/"]
+
+
 def test_denials_and_audit_apply_to_entries(server, tenant):
     user = tenant.new_user()
     grant(tenant, f"user:{user.user}")

@@ -306,7 +306,15 @@ fn apply_client_command(
     if command.action.changes_tree() {
         require_write(&auth)?;
     }
-    Denials::new(context.batch, &requester).check_action(&command.action)?;
+    match &command.action {
+        // Each file is checked when it is read, and a denied one is omitted.
+        Action::Presigned(event)
+            if event.is_use && event.path.ends_with('/') && context.version >= presigned::OMISSIONS_SINCE =>
+        {
+            Denials::new(context.batch, &requester).check_listing(&event.path, true)?;
+        }
+        action => Denials::new(context.batch, &requester).check_action(action)?,
+    }
     if let Some(path) = destination(&command.action) {
         check_not_reserved(context.batch, &requester, path)?;
     }

@@ -73,7 +73,9 @@
 /// It also replaces the secrets of imported keys.
 /// An administrator can change the settings of any tenant's buckets ([`ADMINISTERED_BUCKETS_SINCE`]).
 /// It also adds the passwords and policies of public links ([`super::public_links::TERMS_SINCE`]).
-pub const STATE_VERSION: u8 = 20;
+///
+/// Version 21 keeps a directory's URL usable if a file in it is denied ([`crate::presigned::OMISSIONS_SINCE`]).
+pub const STATE_VERSION: u8 = 21;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
 /// First state-machine version in which a quota can count distinct bytes.
