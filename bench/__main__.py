@@ -55,8 +55,8 @@ def parse_arguments() -> argparse.Namespace:
     option("--baseline", type=Path, help="an older hay binary to compare with")
     option("--no-peers", action="store_true", help="measure only the hay binaries; implies --no-docs")
     option("--slice", type=int, default=3, metavar="SECONDS", help="length of a slice (default: 3)")
-    option("--pairs", type=int, default=5, help="slices for each system and row (default: 5)")
-    option("--distance-pairs", type=int, default=1, help="the same for the distance table (default: 1)")
+    option("--pairs", type=int, default=5, help="minimum slices for each system and row (default: 5)")
+    option("--distance-pairs", type=int, default=1, help="slices for the distance table (default: 1)")
     option(
         "--scale",
         type=float,
@@ -167,7 +167,7 @@ def plan(
     return rows, internet_systems, mirrors, programs, Results(setup, [])
 
 
-def measure(arguments: argparse.Namespace) -> Results:
+def measure(arguments: argparse.Namespace) -> None:
     rows, internet_systems, mirrors, programs, results = plan(arguments)
     output = ROOT / "target/bench" / time.strftime("%Y%m%d-%H%M%S")
     output.mkdir(parents=True)
@@ -217,11 +217,18 @@ def measure(arguments: argparse.Namespace) -> Results:
         finally:
             for number in STOP_SIGNALS:
                 signal.signal(number, signal.SIG_IGN)
-            runner.keep_only([])
-            print(table.render_sections(results), end="")
+            try:
+                runner.keep_only([])
+            finally:
+                report(results, arguments)
     if failures:
         raise BenchError("\n".join([f"these rows failed; the servers' logs are in {output}", *failures]))
-    return results
+
+
+def report(results: Results, arguments: argparse.Namespace) -> None:
+    print(table.render_sections(results), end="")
+    if not arguments.no_docs and not arguments.no_peers and results.setup.scale == 1:
+        write_docs(results)
 
 
 def write_docs(results: Results) -> None:
@@ -239,12 +246,12 @@ def write_docs(results: Results) -> None:
             PAGE.with_name(name).write_text(draw(part), encoding="utf-8")
             text = f"![{description}]({name})\n\n{text}"
         write_section(section, text)
-    if results.internet and not results.internet.load.is_shortened:
-        write_section(
-            INTERNET, table.render_internet(results.setup, results.internet.without(BASELINE.label))
-        )
+    shown = results.internet.without(BASELINE.label) if results.internet else None
+    expected = [system for system in INTERNET_SYSTEMS if system.label != BASELINE.label]
+    if shown and len(shown.systems) == len(expected) and not shown.load.is_shortened:
+        write_section(INTERNET, table.render_internet(results.setup, shown))
     else:
-        progress(f"The {INTERNET} section is unchanged, because it was not measured at full length")
+        progress(f"The {INTERNET} section is unchanged, because not every system was measured at full length")
     if len(results.mirrors) == len(MIRRORS):
         write_section(MIRROR, table.render_mirrors(results.setup, results.mirrors))
     else:
@@ -263,11 +270,9 @@ def main() -> int:
     try:
         if arguments.report:
             results = merge([Results.from_json(file.read_text()) for file in arguments.report])
-            print(table.render_sections(results), end="")
+            report(results, arguments)
         else:
-            results = measure(arguments)
-        if not arguments.no_docs and not arguments.no_peers and results.setup.scale == 1:
-            write_docs(results)
+            measure(arguments)
     except (BenchError, OSError) as error:
         print(f"error: {error}", file=sys.stderr)
         return 1

@@ -1,6 +1,7 @@
 """Raw results, their JSON form, and the statistics over them."""
 
 import json
+import math
 from dataclasses import asdict, dataclass, field, replace
 from statistics import median
 
@@ -8,6 +9,9 @@ from .errors import BenchError
 from .internet_results import InternetResult
 from .mirror_results import MirrorResult, Sizes
 from .rows import ROWS, Metric
+
+# The share by which a ratio may differ from the quotient of the two medians that are shown with it.
+RATIO_TOLERANCE = 0.05
 
 
 @dataclass(frozen=True)
@@ -71,14 +75,33 @@ class RowResult:
 
     def ratio(self, peer: SideResult) -> float:
         """The median over the pairs of the first side's figure divided by the peer's."""
-        pairs = zip(self.sides[0].slices, peer.slices, strict=True)
+        pairs = zip(self._figures(self.sides[0]), self._figures(peer), strict=True)
+        return median(own / other for own, other in pairs)
+
+    def agrees(self, peer: SideResult) -> bool:
+        """Whether the ratio is close to the quotient of the medians, and does not name the opposite leader."""
+        ratio = self.ratio(peer)
+        quotient = median(self._figures(self.sides[0])) / median(self._figures(peer))
+        lower, higher = sorted([round(ratio, 2), round(quotient, 2)])
+        return math.isclose(ratio, quotient, rel_tol=RATIO_TOLERANCE) and not lower < 1 < higher
+
+    @property
+    def is_consistent(self) -> bool:
+        return all(self.agrees(peer) for peer in self.sides[1:])
+
+    @property
+    def pairs(self) -> int:
+        return len(self.sides[0].slices)
+
+    def _figures(self, side: SideResult) -> list[float]:
+        """The compared figure of each slice."""
         if self.metric == "cpu":
-            return median(own.cpu_us / other.cpu_us for own, other in pairs)
+            return [each.cpu_us for each in side.slices]
         if self.metric == "p99":
-            return median(own.p99_us / other.p99_us for own, other in pairs)
+            return [each.p99_us for each in side.slices]
         if self.metric == "time":
-            return median(other.rate / own.rate for own, other in pairs)
-        return median(own.rate / other.rate for own, other in pairs)
+            return [1 / each.rate for each in side.slices]
+        return [each.rate for each in side.slices]
 
     def is_behind(self, peer: SideResult) -> bool:
         """Uses the ratio as it is printed, so that 1.00 is a tie."""

@@ -23,12 +23,16 @@ from .mount_store import MountStore
 from .processes import Group
 from .python_store import PythonStore
 from .results import RowResult, SideResult, Slice
-from .rows import INTERNET, MEMORY_LIMIT_BYTES, MIRROR, RSYNC, Row, Side, System
+from .rows import INTERNET, MEMORY_LIMIT_BYTES, MIRROR, RSYNC, Row, Side, System, disk_bytes_needed
 from .servers import LAUNCHERS, second_tenant
 from .store import Store
 
 SETTLE_AFTER_FILL_SECONDS_MAX = 30
 SETTLE_AFTER_SLICE_SECONDS_MAX = 5
+# A row whose ratios disagree with its medians gets this many further pairs at a time, one in each order.
+FURTHER_PAIRS = 2
+# Such a row ends at this multiple of the requested pairs.
+PAIRS_FACTOR_MAX = 3
 # The servers must be stopped after each of these, because they run in their own sessions.
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -123,7 +127,9 @@ class Runner:
                 store = pins.enter_context(closing(MountStore(store, self.programs[program], side.mount)))
             version = machine.version(program, self.programs[program])
             sides.append((store, SideResult(label, version, [])))
-        for pair in range(self.pairs):
+        results = [result for _, result in sides]
+        so_far = RowResult(row.name, row.title, row.size_bytes, row.metric, results)
+        for pair in self.pair_numbers(row, so_far):
             # Reversing every other pair cancels a drift in the machine's speed.
             for store, result in reversed(sides) if pair % 2 else sides:
                 with _blaming(result.label):
@@ -133,7 +139,19 @@ class Runner:
                     f"  {pair + 1}/{self.pairs} {result.label}: {measured.rate:,.0f}/s, {measured.cpu_us:,.0f} µs CPU"
                     + (f", p99 {measured.p99_us / 1000:,.1f} ms" if measured.p99_us else "")
                 )
-        return [result for _, result in sides]
+        return results
+
+    def pair_numbers(self, row: Row, so_far: RowResult) -> Iterator[int]:
+        """Yields the pairs to measure. The caller adds each pair's slices to `so_far` before it takes the next."""
+        yield from range(self.pairs)
+        further_seconds = FURTHER_PAIRS * max(self.slice_seconds, row.slice_seconds_min)
+        while not so_far.is_consistent and so_far.pairs + FURTHER_PAIRS <= PAIRS_FACTOR_MAX * self.pairs:
+            # The check before the run covers only the requested pairs.
+            if shutil.disk_usage(self.directory).free < disk_bytes_needed(row, further_seconds):
+                progress("  A ratio disagrees with its medians, but the disk is too full for further slices")
+                return
+            progress("  A ratio disagrees with its medians; taking further slices")
+            yield from range(so_far.pairs, so_far.pairs + FURTHER_PAIRS)
 
     def measure_internet(self, system: System, load: Load) -> SystemResult:
         """Starts a new server, which runs until the next `keep_only`."""

@@ -46,7 +46,8 @@ def _comparison(row: RowResult, peer: SideResult) -> str:
     """The peer's figure and the ratio, in bold if the peer is ahead. A lead in p99 alone is added."""
     figures = {"cpu": f"CPU {cpu(peer)}", "p99": f"p99 {_p99(peer)}", "time": _time(peer)}
     figure = figures.get(row.metric, throughput(row, peer))
-    cell = f"{figure} ({row.ratio(peer):.2f})"
+    mark = "" if row.agrees(peer) else "≈"
+    cell = f"{figure} ({mark}{row.ratio(peer):.2f})"
     if row.is_behind(peer):
         return f"**{cell}**"
     if row.metric == "throughput" and 0 < peer.p99_us < row.sides[0].p99_us:
@@ -72,8 +73,9 @@ def render(results: Results) -> str:
     lines += [f"| {' | '.join(row.get(name, '') for name in columns)} |" for row in rows]
     setup = results.setup
     is_timed = any(side.p99_us for row in results.rows for side in row.sides)
-    pairs = len(results.rows[0].sides[0].slices)
-    slices = f"{pairs} of {setup.slice_seconds} s" if is_timed else str(pairs)
+    counts = {row.pairs for row in results.rows}
+    pairs = f"{min(counts)} to {max(counts)}" if len(counts) > 1 else str(min(counts))
+    slices = f"{pairs} of {setup.slice_seconds} s" if is_timed else pairs
     # The commit, in parentheses, stays in results.json.
     systems = [side.version.partition(" (")[0] for row in results.rows for side in row.sides]
     is_used = {"wrk": is_timed, "PostgreSQL": any("postgres" in row.name for row in results.rows)}

@@ -36,6 +36,14 @@ class Statistics(unittest.TestCase):
                 [row.is_behind(peer) for peer in (PEER, OWN, better)], [False, False, True], metric
             )
 
+    def test_a_ratio_disagrees_if_it_is_far_from_the_medians_or_names_the_other_leader(self) -> None:
+        own = side("Own", 980, 1000, 2000)
+        close = side("Close", 480, 510, 980)
+        far = side("Far", 400, 500, 800)
+        opposite = side("Opposite", 970, 1010, 1980)
+        row = replace(ROW, sides=[own, close, far, opposite])
+        self.assertEqual([row.agrees(peer) for peer in row.sides], [True, True, False, False])
+
     def test_a_side_can_be_left_out(self) -> None:
         self.assertEqual(ROW.without(PEER.label).sides, [OWN])
 
@@ -65,7 +73,7 @@ class Output(unittest.TestCase):
         lines = table.render(Results(SETUP, [ROW, large])).splitlines()
         self.assertEqual(lines[0], "| Work | Own | p99 | CPU | A & B | C |")
         self.assertEqual(
-            lines[2], "| 4 KiB GET, 2,000 files | 2,000/s | 2.5 ms | 500 µs | 3,000/s (2.00) |  |"
+            lines[2], "| 4 KiB GET, 2,000 files | 2,000/s | 2.5 ms | 500 µs | 3,000/s (≈2.00) |  |"
         )
         self.assertEqual(lines[3], "| Large | 8,000 MiB/s | 2.5 ms | 500 µs |  | **16,000 MiB/s (0.50)** |")
         self.assertIn("Own 1.0, A & B 1.0, C 1.0, wrk 4.1.0.", " ".join(lines))
@@ -73,6 +81,10 @@ class Output(unittest.TestCase):
     def test_a_slower_peer_with_a_lower_p99_is_marked(self) -> None:
         row = replace(ROW, sides=[OWN, replace(PEER, slices=[Slice(1000, 1, 1500, 1)] * 3)])
         self.assertIn("| 1,000/s (2.00), **p99 1.5 ms** |", table.render(Results(SETUP, [row])))
+
+    def test_the_caption_gives_the_range_of_the_rows_slices(self) -> None:
+        longer = replace(ROW, sides=[side("Own", 1, 1, 1, 1, 1)])
+        self.assertIn("Slices: 3 to 5 of 1 s.", table.render(Results(SETUP, [longer, ROW])))
 
     def test_each_section_has_its_own_table(self) -> None:
         rows = [replace(ROW, name=name) for name in ("get-4k", "put-4k", "put-4m")]
