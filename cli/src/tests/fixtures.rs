@@ -41,7 +41,7 @@ use self::store::{Response, Store};
 /// The simulated creation time of the stores, fixed so that nothing in them expires with real time.
 const CREATED_MS: u64 = 1_700_000_000_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
-const NEWEST: &str = "stores-18";
+const NEWEST: &str = "stores-19";
 const ENGINES: [&str; 3] = ["rocksdb", "leveldb", "memory"];
 const MIB: usize = 1 << 20;
 
