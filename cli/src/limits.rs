@@ -72,9 +72,6 @@ pub const MIRROR_RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 pub const MIRROR_RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// How long one request of an idle mirror waits for a change.
 pub const MIRROR_POLL_WAIT: Duration = Duration::from_secs(25);
-/// How long a mirror relies on the change feed before it compares both directories again. The feed omits what a
-/// bucket policy denies to the mirror, and does not show that it has omitted anything.
-pub const MIRROR_COMPARISON_INTERVAL_MS: u64 = 60 * 60 * 1_000;
 /// With `--follow`, `--max-delete` counts the deletions of this period.
 pub const MIRROR_DELETE_WINDOW_MINUTES: u64 = 60;
 /// Maximum size of a mirror's state file.

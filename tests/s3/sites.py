@@ -41,7 +41,6 @@ class Sites(ExitStack):
         self.source = Tenant(source_server)
         self.target = Tenant(target_server)
         self.directory = directory
-        self.env = {"HOME": str(directory), "HAY_PROFILE": "source"}
         self.save_profile("source", self.source)
         self.save_profile("target", self.target)
         self.source.s3.create_bucket(Bucket="data")
@@ -61,7 +60,8 @@ class Sites(ExitStack):
 
     def spawn(self, *words, **streams):
         """Starts `hay`, for which `hay:` is the source too."""
-        options = {"cwd": self.directory, "env": self.env, "stdin": subprocess.DEVNULL, "text": True}
+        env = {"HOME": str(self.directory), "HAY_PROFILE": "source"}
+        options = {"cwd": self.directory, "env": env, "stdin": subprocess.DEVNULL, "text": True}
         child = self.enter_context(subprocess.Popen([hay_binary(), *words], **options, **streams))
         self.callback(child.kill)
         return child

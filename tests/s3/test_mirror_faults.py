@@ -4,7 +4,6 @@ import json
 import os
 import shutil
 import threading
-from pathlib import Path
 
 import pytest
 import requests
@@ -252,26 +251,6 @@ def test_a_denied_file_keeps_its_copy_and_is_retried(sites):
     sites.source.s3.delete_bucket_policy(Bucket="data")
     mirror.wait_for_status()
     sites.assert_equal()
-
-
-def test_the_hourly_comparison_finds_a_put_that_the_feed_hides(sites, tmp_path):
-    offset = tmp_path / "clock-offset"
-    offset.write_text("+0")
-    sites.env |= {
-        "LD_PRELOAD": str(next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))),
-        "FAKETIME_TIMESTAMP_FILE": str(offset),
-        "FAKETIME_NO_CACHE": "1",
-        "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-        "FAKETIME_DISABLE_SHM": "1",
-    }
-    reader = arn(sites.source, use_grantee(sites))
-    mirror = sites.mirror()
-    put_policy(sites.source.s3, "data", statement("Deny", reader, "s3:GetObject", "data/denied"))
-    put(sites.source, "data/denied")
-    with mirror.paused():
-        offset.write_text("+1h")
-    mirror.settle(failing=["denied"])
-    assert "s3:GetObject" in mirror.output()
 
 
 def test_a_corrupt_file_is_reported_and_blocks_nothing(new_server, server, tmp_path):

@@ -22,9 +22,7 @@ use crate::files::sync::apply::Outcome;
 use crate::files::sync::guard::{self, TOO_MANY_DELETIONS};
 use crate::files::sync::plan::{self, FileState, Node, Plan, name};
 use crate::flags::SyncArgs;
-use crate::limits::{
-    MIRROR_COMPARISON_INTERVAL_MS, MIRROR_POLL_WAIT, MIRROR_RETRY_DELAY_MAX, MIRROR_RETRY_DELAY_MIN,
-};
+use crate::limits::{MIRROR_POLL_WAIT, MIRROR_RETRY_DELAY_MAX, MIRROR_RETRY_DELAY_MIN};
 use crate::support::environment::server_exit;
 
 const SOURCE_RESTORED: &str = "source_restored";
@@ -52,7 +50,6 @@ pub async fn run(mut mirror: Mirror, args: SyncArgs, state: &Path) -> Result<Exi
         status,
         backlog,
         target_files: 0,
-        compared_ms: mirror.clock.wall_ms(),
         retry_delay: MIRROR_RETRY_DELAY_MIN,
         retry_at: None,
         wasted: Duration::ZERO,
@@ -103,8 +100,6 @@ struct Follower<'m> {
     backlog: Backlog,
     /// Counted by each comparison of everything, and estimated in between. A percentage of deletions refers to it.
     target_files: usize,
-    /// When the last comparison of everything ended, by the wall clock, which also counts a suspension.
-    compared_ms: u64,
     retry_delay: Duration,
     /// By the monotonic clock.
     retry_at: Option<Duration>,
@@ -123,9 +118,6 @@ impl Follower<'_> {
         if is_retry {
             self.backlog.retry();
         }
-        if clock.wall_ms().abs_diff(self.compared_ms) >= MIRROR_COMPARISON_INTERVAL_MS {
-            self.backlog.compare_everything(clock.wall_ms());
-        }
         self.status.export(&self.backlog);
         self.repeat_renames().await?;
 
@@ -141,9 +133,6 @@ impl Follower<'_> {
                 self.wasted = clock.monotonic() - started;
                 return Err(error);
             }
-        }
-        if hints.contains_key("") {
-            self.compared_ms = clock.wall_ms();
         }
         self.schedule_retry(is_retry, failing);
         if self.status.recover() || !hints.is_empty() {
