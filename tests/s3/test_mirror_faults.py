@@ -10,7 +10,7 @@ import requests
 
 from harness import Tenant
 from observed import eventually
-from sites import SIDES, Sites, remove
+from sites import SIDES, Sites, remove, tree
 from test_access import arn, grant, put_policy, statement
 from test_ciphertext import KEY
 from test_delta_faults import quota
@@ -379,3 +379,26 @@ def test_a_directory_is_kept_while_a_link_blocks_its_new_name(sites):
     mirror.settle(failing=["new", "old", "old/a"])
     assert "old/a" in sites.copied()
     assert other.keys("elsewhere") == ["kept"]
+
+
+def test_no_write_follows_a_link_that_is_made_while_the_mirror_runs(sites):
+    other = Tenant(sites.target.server)
+    put(other, "elsewhere/kept")
+    before = tree(other, "elsewhere")
+    access = {"path": "/elsewhere", "to": f"tenant:{sites.target.name}", "permission": "editor"}
+    other.native("POST", "permissions", json=access)
+    sites.source.file("PUT", "data/d/")
+    mirror = sites.mirror()
+    remove(sites.target, "copy/d/")
+    for name, destination in [("d", "elsewhere"), ("f", "elsewhere/kept")]:
+        link = {"source": f"/tenant:{other.name}/{destination}", "target": f"/copy/{name}"}
+        sites.target.native("POST", "symlinks", json=link)
+    put(sites.source, "data/d/small", "data/f")
+    sites.source.file("PUT", "data/d/large", data=os.urandom(2 << 20))
+    sites.source.file("PUT", "data/d/empty/")
+    mirror.settle(failing=["d/empty", "d/large", "d/small", "f"])
+    assert tree(other, "elsewhere") == before
+
+    remove(sites.target, "copy/d", "copy/f")
+    mirror.wait_for_status()
+    sites.assert_equal()

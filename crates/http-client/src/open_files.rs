@@ -21,6 +21,8 @@ pub struct WriteOptions {
     pub placeholder: bool,
     /// A rename fails if its target requires more encryption.
     pub encrypted: bool,
+    /// A write fails instead of following a link. Sent as [`api::NO_FOLLOW_HEADER`].
+    pub no_follow: bool,
     /// The id that the entry or its directory must have.
     pub anchor: Option<String>,
     /// The id of a file, and the holder that must still have its locks.
@@ -31,6 +33,7 @@ pub struct WriteOptions {
 
 impl WriteOptions {
     pub(super) fn add_to(&self, request: RequestBuilder) -> RequestBuilder {
+        let request = if self.no_follow { request.header(api::NO_FOLLOW_HEADER, "true") } else { request };
         let flags = [(self.edit, "edit"), (self.placeholder, "placeholder"), (self.encrypted, "encrypted")];
         let mut options: Vec<String> =
             flags.iter().filter(|(is_set, _)| *is_set).map(|(_, name)| (*name).to_owned()).collect();

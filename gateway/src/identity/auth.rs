@@ -34,6 +34,8 @@ pub(crate) struct Authenticated {
     is_external: bool,
     is_presigned: bool,
     has_session_policy: bool,
+    /// Whether the request has `X-Haystore-No-Follow`.
+    no_follow: bool,
     /// The id of the public link that the caller holds.
     public_link: Option<u64>,
     connection: Option<Connection>,
@@ -75,6 +77,7 @@ impl Authenticated {
             is_external: false,
             is_presigned: false,
             has_session_policy: false,
+            no_follow: false,
             public_link: None,
             connection: None,
             options: None,
@@ -120,6 +123,14 @@ impl Authenticated {
 
     pub(crate) fn with_options(self, options: Option<WriteOptions>) -> Self {
         Self { options, ..self }
+    }
+
+    pub(crate) fn with_no_follow(self, no_follow: bool) -> Self {
+        Self { no_follow, ..self }
+    }
+
+    pub(crate) fn writes_through_links(&self) -> bool {
+        !self.is_presigned && !self.no_follow
     }
 
     /// The options of the request, if they include `edit`.

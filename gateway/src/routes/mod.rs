@@ -246,7 +246,9 @@ pub(crate) async fn dispatch_authenticated(
             let outcome = match options.map(|options| (operation.handler, options)) {
                 Err(error) => Err(error),
                 Ok((Some(Handler::Authenticated(handler)), options)) => {
-                    handler(Call { app, caller: caller.with_options(options), params, request }).await
+                    let no_follow = request.head.headers.contains_key(hay_api::NO_FOLLOW_HEADER);
+                    let caller = caller.with_options(options).with_no_follow(no_follow);
+                    handler(Call { app, caller, params, request }).await
                 }
                 Ok((Some(Handler::Public(handler)), _)) => {
                     Box::pin(app.administrator(&caller)).await?;

@@ -14,6 +14,7 @@ mod status;
 
 use hay_command::{CommandError, Exit, Output, Progress};
 use hay_common::clock::SharedClock;
+use hay_http_client::WriteOptions;
 
 use self::listings::Listings;
 use self::round::Round;
@@ -54,13 +55,17 @@ pub async fn run(
     // Each byte crosses both connections, so each has the whole limit.
     let from = source.context(global)?.with_bandwidth(args.bandwidth);
     let to = target.context(global)?.with_bandwidth(args.bandwidth);
+    // A link can appear in the target after any listing, so only the store can rule one out.
+    let mut write_options = WriteOptions::default();
+    write_options.no_follow = true;
+    let writer = to.client.with_write_options(write_options);
     let jobs = jobs(args.jobs, args.bandwidth);
     let prefixes = patterns::prefixes(&args.source, source.path.as_directory().as_str(), false);
     let filter = patterns::filter(&args.include, &args.exclude, &prefixes)?;
     let mirror = Mirror {
-        copier: Copier::new(&from.client, &to.client, jobs, args.bandwidth),
+        copier: Copier::new(&from.client, &writer, jobs, args.bandwidth),
         source: Site::new(from.client, &source.path, &args.source),
-        target: Site::new(to.client, &target.path, &args.target),
+        target: Site::new(writer, &target.path, &args.target),
         options: Options {
             direction: Direction::Mirror,
             filter,

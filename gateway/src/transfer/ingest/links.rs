@@ -17,7 +17,7 @@ pub(crate) async fn follow_link(
     path: &str,
     error: Failure,
 ) -> Result<(String, Authenticated), Failure> {
-    if error.code != ErrorCode::IsLink || caller.is_presigned() {
+    if error.code != ErrorCode::IsLink || !caller.writes_through_links() {
         return Err(error);
     }
     match writes.deps.filer.follow_link(token(caller), path).await {
