@@ -2,6 +2,7 @@
 
 import os
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from threading import Event
 
 import pytest
@@ -126,6 +127,37 @@ def test_an_open_has_the_new_size_after_the_kernel_discarded_it(server, tenant, 
             mount.shell("stat --cached=never f")
         assert names.result() == ["f"]
         assert (mount / "f").read_text() == "new and longer"
+
+
+def test_a_read_has_the_new_size_when_the_feed_overtakes_it(server, tenant, new_mount):
+    tenant.file("PUT", "f", data="old")
+    with Proxy(server) as proxy, ExitStack() as held_poll:
+
+        def advance_feed():
+            with held_poll.pop_all():
+                poll = held_poll.enter_context(proxy.holding(rb"GET /api/nfs/changes\S*&wait=[1-9]"))
+            return poll
+
+        first_poll = advance_feed()
+        mount = new_mount(tenant, proxy=proxy)
+        wait_for(first_poll.is_set, True)
+        assert (mount / "f").stat().st_size == 3
+        tenant.file("PUT", "f", data="new and longer")
+        # `open` would call `fstat`, which tells the kernel the size.
+        descriptor = os.open(mount / "f", os.O_RDONLY)
+        try:
+            wait_for(advance_feed().is_set, True)
+            with (
+                ThreadPoolExecutor() as threads,
+                proxy.holding(rb"(GET|HEAD) (?!/api/nfs/changes)") as status,
+            ):
+                data = threads.submit(os.read, descriptor, 100)
+                wait_for(status.is_set, True)
+                tenant.file("PUT", "f", data="third")
+                wait_for(advance_feed().is_set, True)
+            assert data.result() == b"new and longer"
+        finally:
+            os.close(descriptor)
 
 
 def test_attributes_and_renames_are_followed_in_a_shared_namespace(server, tenant, new_mount):

@@ -80,7 +80,7 @@ pub struct FileSystem {
     pub(crate) options: Options,
     pub(crate) server: Arc<Server>,
     pub(crate) data: Data,
-    pub(crate) inodes: Mutex<Inodes>,
+    pub(crate) inodes: Arc<Mutex<Inodes>>,
     /// Shared by every operation that sends a path, and exclusive while a directory is renamed.
     pub(crate) paths: RwLock<()>,
     pub(crate) finisher: Finisher,
@@ -137,7 +137,7 @@ impl FileSystem {
             finisher,
             options,
             data,
-            inodes: Mutex::new(inodes),
+            inodes: Arc::new(Mutex::new(inodes)),
             paths: RwLock::default(),
             feeds: Mutex::default(),
             spare_quota: Mutex::default(),
@@ -242,7 +242,7 @@ impl FileSystem {
     }
 
     pub(crate) fn entry(&self, number: u64, inode: &Inode) -> Entry {
-        let ttl = inode.expires.saturating_sub(self.now());
+        let ttl = inode.ttl(self.now());
         Entry { number, status: inode.status, changed: inode.changed, is_removed: inode.is_removed, ttl }
     }
 
@@ -254,8 +254,12 @@ impl FileSystem {
     }
 
     pub(crate) fn expire_status(&self, number: u64) {
+        self.expire_status_in(&self.inodes.lock(), number);
+    }
+
+    pub(crate) fn expire_status_in(&self, inodes: &Inodes, number: u64) {
         if let Some(kernel) = self.kernel.get() {
-            kernel.expire_status(number);
+            kernel.expire_status(inodes, number);
         }
     }
 

@@ -59,7 +59,8 @@ impl Fuse {
             fs,
             has_owners,
             listings: Mutex::default(),
-            next_handle: AtomicU64::new(0),
+            // 0 is for the mount's own opens.
+            next_handle: AtomicU64::new(2),
         }
     }
 
@@ -92,6 +93,10 @@ impl Fuse {
         // The page cache splits writes, and another client's append could land between the pieces.
         flags.set(FopenFlags::FOPEN_DIRECT_IO, mode.only_appends());
         OpenResponse::new(FileHandle(mode.descriptor), flags)
+    }
+
+    fn note_use(&self, number: INodeNo, handle: FileHandle) {
+        let _ = self.fs.with_inode(number.0, |inode| inode.pages.note_use(handle.0));
     }
 
     fn attributes(&self, entry: Entry) -> FileAttr {
@@ -349,12 +354,13 @@ impl AsyncFilesystem for Fuse {
         &self,
         context: &RequestContext,
         inode: INodeNo,
-        _: FileHandle,
+        handle: FileHandle,
         offset: u64,
         size: u32,
         _: OpenFlags,
         _: Option<LockOwner>,
     ) -> Result<ReadResponse> {
+        self.note_use(inode, handle);
         let read = || {
             self.callers.killable(
                 context,
@@ -372,13 +378,14 @@ impl AsyncFilesystem for Fuse {
         &self,
         _: &RequestContext,
         inode: INodeNo,
-        _: FileHandle,
+        handle: FileHandle,
         offset: u64,
         data: WriteData,
         origin: WriteFlags,
         flags: OpenFlags,
         _: Option<LockOwner>,
     ) -> Result<u32> {
+        self.note_use(inode, handle);
         let appends = open_mode(flags).appends && !origin.contains(WriteFlags::FUSE_WRITE_CACHE);
         self.fs.write(inode.0, offset, &data, appends).await?;
         Ok(data.len() as u32)
@@ -460,6 +467,7 @@ impl AsyncFilesystem for Fuse {
         _: Option<LockOwner>,
         _: bool,
     ) -> Result<()> {
+        self.note_use(inode, handle);
         if is_writer(handle) {
             // A failure stays with the draft.
             let _ = self.fs.commit_truncation(inode.0, handle.0).await;

@@ -15,6 +15,7 @@ use hay_http_client::remote::RemotePath;
 use tokio::sync::RwLock;
 
 use crate::cache::open_file::OpenFile;
+use crate::cache::pages::Pages;
 use crate::limits::{APPEND_DELAY, METADATA_TTL};
 use crate::server::{LeaseId, Result};
 use crate::status::Status;
@@ -49,9 +50,13 @@ pub struct Inode {
     pub is_detached: bool,
     /// Whether the entry is known to be removed.
     pub is_removed: bool,
-    /// Whether a new size was observed since the last open. The kernel may still have the old one, because it
-    /// discards a reply that another has overtaken.
+    /// Whether another client has ever changed the size. The kernel may still have an old one, because it silently
+    /// discards a reply that another reply or an invalidation has overtaken.
     pub is_resized: bool,
+    /// Set from the open of a resized file to its last close. The kernel then needs no invalidation, which could
+    /// make a read end at the old size.
+    pub is_status_uncached: bool,
+    pub pages: Pages,
     pub lookups: u64,
     pub handles: u32,
     pub children: HashMap<String, u64>,
@@ -88,6 +93,8 @@ impl Inode {
             is_detached: false,
             is_removed: false,
             is_resized: false,
+            is_status_uncached: false,
+            pages: Pages::Current,
             lookups: 0,
             handles: 0,
             children: HashMap::new(),
@@ -114,6 +121,11 @@ impl Inode {
         }
     }
 
+    /// How long the kernel may cache the status.
+    pub fn ttl(&self, now: Duration) -> Duration {
+        if self.is_status_uncached { Duration::ZERO } else { self.expires.saturating_sub(now) }
+    }
+
     /// Takes over the server's entry. Returns whether its data or status has changed.
     pub fn update(&mut self, node: &Node, validity: Validity) -> bool {
         self.renew(validity);
@@ -130,6 +142,7 @@ impl Inode {
             self.expires = Duration::ZERO;
         }
         if !is_same {
+            self.is_resized |= self.status.size != status.size;
             (self.status, self.changed, self.symlink_target) = (status, node.modified, None);
             self.updated_at = validity.asked;
         }
@@ -210,6 +223,7 @@ impl Inodes {
         let inode = self.get_mut(number)?;
         inode.handles = inode.handles.saturating_sub(1);
         if inode.handles == 0 {
+            inode.is_status_uncached = false;
             self.open.remove(&number);
         }
         self.forget(number, 0);
@@ -312,16 +326,22 @@ impl Inodes {
             inode.expires = Duration::ZERO;
             return Ok(Observed::Diverged);
         }
-        inode.is_resized |= old.size != node.size;
         Ok(if inode.update(node, validity) { Observed::Updated } else { Observed::Same })
     }
 
     /// Returns the inode for an entry that the server has in `parent`.
     pub fn observe_child(&mut self, parent: u64, name: &str, node: &Node, validity: Validity) -> Result<u64> {
-        if let Some(known) = self.child(parent, name)
-            && self.observe(known, node, validity)? != Observed::Replaced
-        {
-            return Ok(known);
+        if let Some(known) = self.child(parent, name) {
+            let inode = self.get_mut(known)?;
+            // An open holds this lock while it chooses its version, and counts its handle only afterwards.
+            let may_be_opening = inode.handles == 0 && inode.file.try_read().is_err();
+            if may_be_opening && inode.stored.as_ref() != Some(node) {
+                inode.expires = Duration::ZERO;
+                return Ok(known);
+            }
+            if self.observe(known, node, validity)? != Observed::Replaced {
+                return Ok(known);
+            }
         }
         let mut inode = Inode::new(parent, name, Status::of(node), Some(node.clone()));
         inode.invalidated_at = self.get(parent)?.children_changed_at;
@@ -361,6 +381,38 @@ mod tests {
         inodes.get_mut(file).unwrap().handles = 1;
         assert_eq!(inodes.observe(file, &node(EntryKind::File, 3), asked_at(2)), Ok(Observed::Diverged));
         assert_eq!(inodes.get(file).unwrap().status.size, 2);
+    }
+
+    #[test]
+    fn file_keeps_its_version_while_it_is_being_opened() {
+        let (mut inodes, directory, file) = table();
+        let _opening = inodes.get(file).unwrap().file.clone().try_write_owned().unwrap();
+        assert_eq!(inodes.observe_child(directory, "f", &node(EntryKind::File, 2), asked_at(1)), Ok(file));
+        assert_eq!(inodes.get(file).unwrap().status.size, 1);
+        assert_eq!(inodes.get(file).unwrap().expires, Duration::ZERO);
+    }
+
+    #[test]
+    fn only_a_new_size_marks_a_file_as_resized() {
+        let (mut inodes, _, file) = table();
+        let inode = inodes.get_mut(file).unwrap();
+        for (size, expected) in [(1, false), (2, true), (2, true)] {
+            inode.update(&node(EntryKind::File, size), asked_at(1));
+            assert_eq!(inode.is_resized, expected);
+        }
+    }
+
+    #[test]
+    fn status_stays_uncached_until_the_last_close() {
+        let (mut inodes, _, file) = table();
+        let inode = inodes.get_mut(file).unwrap();
+        inode.lookups = 1;
+        inode.handles = 2;
+        inode.is_status_uncached = true;
+        for expected in [Duration::ZERO, Duration::MAX] {
+            inodes.drop_handle(file).unwrap();
+            assert_eq!(inodes.get(file).unwrap().ttl(Duration::ZERO), expected);
+        }
     }
 
     fn path(text: &str) -> RemotePath {

@@ -6,14 +6,18 @@ use std::path::Path;
 use fuser::{INodeNo, Notifier};
 use rustix::fs::{AtFlags, CWD, Dev, StatxFlags};
 
+use crate::cache::inodes::Inodes;
+
 /// Errors are ignored: they mean that the kernel has nothing cached, or that the mount is gone.
 #[derive(Clone)]
 pub(crate) struct KernelCache(pub Notifier);
 
 impl KernelCache {
-    /// Never blocks, so an operation may call it.
-    pub fn expire_status(&self, number: u64) {
-        let _ = self.0.inval_inode(INodeNo(number), -1, 0);
+    /// Never blocks, so an operation may call it. The lock on `inodes` keeps an open from overtaking it.
+    pub fn expire_status(&self, inodes: &Inodes, number: u64) {
+        if inodes.get(number).is_ok_and(|inode| !inode.is_status_uncached) {
+            let _ = self.0.inval_inode(INodeNo(number), -1, 0);
+        }
     }
 
     /// Blocks until the file's reads and writes have ended.

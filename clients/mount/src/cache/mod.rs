@@ -5,3 +5,4 @@ pub(crate) mod kernel;
 pub(crate) mod leases;
 pub(crate) mod locations;
 pub(crate) mod open_file;
+pub(crate) mod pages;

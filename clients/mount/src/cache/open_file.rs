@@ -30,7 +30,7 @@ pub struct OpenFile {
     pub is_placeholder: bool,
     /// Whether this mount has removed the file, whose draft is then never committed.
     pub is_orphan: bool,
-    /// The ETag and size of the version in the kernel's page cache.
+    /// The ETag and size of the version in the kernel's page cache, once any stale pages are dropped.
     pub paged: Option<(ContentHash, u64)>,
 }
 

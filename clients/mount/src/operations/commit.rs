@@ -103,6 +103,7 @@ impl FileSystem {
                 self.with_inode(number, |inode| {
                     (inode.status, inode.updated_at) = (Status::of(&node), self.now());
                     inode.stored = Some(node);
+                    inode.is_resized |= is_interleaved;
                     inode.renew(validity);
                 })?;
                 if was_append {

@@ -150,7 +150,7 @@ impl FileSystem {
                 {
                     directory.changed = time;
                     directory.status.modified = time;
-                    self.expire_status(number);
+                    self.expire_status_in(&inodes, number);
                 }
             }
             let Some(child) = inodes.child(number, name) else { return };
@@ -183,9 +183,10 @@ impl FileSystem {
             }));
         }
         (!entries.is_empty()).then(|| {
+            let inodes = self.inodes.clone();
             self.notify(move |kernel| {
                 for (number, parent, name, is_directory) in entries {
-                    kernel.expire_status(number);
+                    kernel.expire_status(&inodes.lock(), number);
                     if number != ROOT {
                         kernel.expire_name(parent, &name, is_directory);
                     }

@@ -20,6 +20,7 @@ pub struct OpenMode {
     pub truncates: bool,
     pub is_exclusive: bool,
     pub pid: u32,
+    /// 0 if the mount opens the file for itself.
     pub descriptor: u64,
     /// The kernel has looked the name up again after `ESTALE`, and would pass a second one to the program.
     pub is_retry: bool,
@@ -37,7 +38,6 @@ impl FileSystem {
         let _paths = self.paths.read().await;
         let mut file = self.file(number)?.write_owned().await;
         let (parent, is_open) = self.with_inode(number, |inode| (inode.parent, inode.handles > 0))?;
-        let mut keeps_pages = true;
         if file.is_orphan && !is_open && mode.is_retry {
             // The inode stands in for whatever has its name now.
             file.is_orphan = false;
@@ -49,7 +49,7 @@ impl FileSystem {
                 self.check_not_read_only()?;
                 Box::pin(self.check_writable(parent, &self.path(number)?)).await?;
             }
-            keeps_pages = self.open_version(number, &mut file, mode).await?;
+            self.open_version(number, &mut file, mode).await?;
         } else if !is_open {
             // The file was removed or replaced after its lookup, and its data is gone. The kernel starts again.
             return Err(Errno::ESTALE);
@@ -58,11 +58,13 @@ impl FileSystem {
             self.resize(number, &mut file, 0)?;
         }
         self.count_open(number, &mut file, mode)?;
-        if self.with_inode(number, |inode| std::mem::take(&mut inode.is_resized))? {
+        let mut inodes = self.inodes.lock();
+        if inodes.get(number)?.is_resized {
             // The kernel ends reads at the size that it has cached.
-            self.expire_status(number);
+            self.expire_status_in(&inodes, number);
+            inodes.get_mut(number)?.is_status_uncached = true;
         }
-        Ok(keeps_pages)
+        Ok(inodes.get_mut(number)?.pages.open(mode.descriptor))
     }
 
     pub(crate) fn count_open(&self, number: u64, file: &mut OpenFile, mode: OpenMode) -> Result<()> {
@@ -78,7 +80,7 @@ impl FileSystem {
     }
 
     /// Has the server authorise the open, and moves to the current version.
-    async fn open_version(&self, number: u64, file: &mut OpenFile, mode: OpenMode) -> Result<bool> {
+    async fn open_version(&self, number: u64, file: &mut OpenFile, mode: OpenMode) -> Result<()> {
         let has_left = || {
             self.with_inode(number, |inode| (inode.is_detached || inode.moved.is_some()) && !mode.is_retry)
         };
@@ -86,7 +88,7 @@ impl FileSystem {
             return Err(Errno::ESTALE);
         }
         let Some(known) = self.with_inode(number, |inode| inode.stored.clone())? else {
-            return if file.draft.is_some() { Ok(true) } else { Err(Errno::ESTALE) };
+            return if file.draft.is_some() { Ok(()) } else { Err(Errno::ESTALE) };
         };
         let path = self.path(number)?;
         if file.journal.is_none() {
@@ -106,17 +108,15 @@ impl FileSystem {
         let validity = self.validity();
         let version = self.fetch_version(number, &path, file, &known, needs_data || file.needs_data).await;
         let version = version.map_err(|errno| self.detach_if_gone(number, errno))?;
-        let mut keeps_pages = true;
         if !self.is_dirty(number)? {
-            keeps_pages = self.adopt(number, file, version, validity).await?;
+            self.adopt(number, file, version, validity).await?;
         } else if version.node().id != known.id || (file.stays_empty() && version.node().size > 0) {
             self.detach(number)?;
         }
         if has_left()? || file.version.is_none() {
-            file.paged = None;
             return Err(Errno::ESTALE);
         }
-        Ok(keeps_pages)
+        Ok(())
     }
 
     /// Fails at `open` if the caller may not write, because shells ignore the errors of `close`.

@@ -131,10 +131,7 @@ impl FileSystem {
             .fetch_version(number, &self.path(number)?, &file, &node, may_have_grown)
             .await
             .map_err(|errno| self.detach_if_gone(number, errno))?;
-        if !self.adopt(number, &mut file, version, validity).await? {
-            file.paged = None;
-        }
-        Ok(())
+        self.adopt(number, &mut file, version, validity).await
     }
 
     /// Returns the version at an inode's path. With `needs_data`, it stays readable if it is replaced.
@@ -193,14 +190,14 @@ impl FileSystem {
     }
 
     /// Moves a clean inode to `version`, or detaches it if its readers must keep theirs: the kernel has one page
-    /// cache for each inode. Returns whether the cached pages stay valid.
+    /// cache for each inode.
     pub(crate) async fn adopt(
         &self,
         number: u64,
         file: &mut OpenFile,
         version: Arc<Version>,
         validity: Validity,
-    ) -> Result<bool> {
+    ) -> Result<()> {
         let node = version.node();
         let (has_id, has_kind) = self.with_inode(number, |inode| {
             let stored = inode.stored.as_ref();
@@ -220,7 +217,7 @@ impl FileSystem {
         };
         if !can_follow || !has_kind {
             self.detach(number)?;
-            return Ok(true);
+            return Ok(());
         }
         self.show(number, file, version, validity)
     }
@@ -232,7 +229,7 @@ impl FileSystem {
         file: &mut OpenFile,
         version: Arc<Version>,
         validity: Validity,
-    ) -> Result<bool> {
+    ) -> Result<()> {
         if self.with_inode(number, |inode| inode.update(version.node(), validity))? {
             self.expire_status(number);
         }
@@ -241,7 +238,10 @@ impl FileSystem {
         file.is_placeholder &= version.node().size == 0;
         let same =
             file.version.clone().filter(|old| old.has_data_of(version.node()) && version.address().is_none());
-        Ok(file.set_version(same.unwrap_or(version)))
+        if !file.set_version(same.unwrap_or(version)) {
+            self.with_inode(number, |inode| inode.pages.mark_stale())?;
+        }
+        Ok(())
     }
 
     async fn has_grown(&self, number: u64, old: &Version, new: &Version) -> Result<bool> {

@@ -128,13 +128,10 @@ impl FileSystem {
 
     /// Resizes a file that the caller has not opened, and commits it.
     pub(crate) async fn truncate_by_name(&self, number: u64, size: u64) -> Result<()> {
-        let keeps_pages = self.open(number, OpenMode { writes: true, ..OpenMode::default() }).await?;
+        self.open(number, OpenMode { writes: true, ..OpenMode::default() }).await?;
         let mut result = self.truncate(number, size, None).await;
         if result.is_ok() {
             result = self.sync(number).await;
-        }
-        if !keeps_pages {
-            self.file(number)?.write_owned().await.paged = None;
         }
         result.and(self.release(number, true).await)
     }
