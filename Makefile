@@ -47,7 +47,7 @@ package: ## Write a tarball, a .deb and the debug symbols to target/package [PGO
 package-arm64: setup-tests setup-interop $(if $(HAY_BINARY),,build-quick) ## Cross-build the ARM64 packages, and try them under qemu-user
 	@sh scripts/build-arm64.sh
 	@bash scripts/check-emulated.sh "$${CARGO_TARGET_DIR:-target}"/arm64/*/package/*.deb \
-		"$(or $(HAY_BINARY),$${CARGO_TARGET_DIR:-target}/hay)" qemu-aarch64 -L /usr/aarch64-linux-gnu
+		"$(or $(HAY_BINARY),$${CARGO_TARGET_DIR:-target}/hay)" qemu-aarch64 -cpu cortex-a72 -L /usr/aarch64-linux-gnu
 
 image: ## Build the container image from source, with podman, buildah or docker
 	@sh scripts/image.sh --tag '$(IMAGE)'
