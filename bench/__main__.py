@@ -228,15 +228,16 @@ def measure(arguments: argparse.Namespace) -> None:
 def report(results: Results, arguments: argparse.Namespace) -> None:
     print(table.render_sections(results), end="")
     if not arguments.no_docs and not arguments.no_peers and results.setup.scale == 1:
-        write_docs(results)
+        write_docs(results, needs_large=arguments.large)
 
 
-def write_docs(results: Results) -> None:
+def write_docs(results: Results, *, needs_large: bool) -> None:
     """Rewrites each section of the page whose rows have all been measured. It omits the older binary."""
     measured = {row.name: row.without(BASELINE.label) for row in results.rows}
     for section in SECTIONS:
         rows = [row for row in ROWS if row.section == section]
-        if missing := [row.name for row in rows if row.name not in measured and not row.is_large]:
+        needed = [row.name for row in rows if needs_large or not row.is_large]
+        if missing := [name for name in needed if name not in measured]:
             progress(f"The {section} section is unchanged, because {missing[0]} was not measured")
             continue
         part = Results(results.setup, [measured[row.name] for row in rows if row.name in measured])
