@@ -384,6 +384,8 @@ def test_a_directory_is_kept_while_a_link_blocks_its_new_name(sites):
 def test_no_write_follows_a_link_that_is_made_while_the_mirror_runs(sites):
     other = Tenant(sites.target.server)
     put(other, "elsewhere/kept")
+    equal = os.urandom(2 << 20)
+    other.file("PUT", "elsewhere/equal", data=equal)
     before = tree(other, "elsewhere")
     access = {"path": "/elsewhere", "to": f"tenant:{sites.target.name}", "permission": "editor"}
     other.native("POST", "permissions", json=access)
@@ -396,7 +398,8 @@ def test_no_write_follows_a_link_that_is_made_while_the_mirror_runs(sites):
     put(sites.source, "data/d/small", "data/f")
     sites.source.file("PUT", "data/d/large", data=os.urandom(2 << 20))
     sites.source.file("PUT", "data/d/empty/")
-    mirror.settle(failing=["d/empty", "d/large", "d/small", "f"])
+    sites.source.file("PUT", "data/d/equal", data=equal)
+    mirror.settle(failing=["d/empty", "d/equal", "d/large", "d/small", "f"])
     assert tree(other, "elsewhere") == before
 
     remove(sites.target, "copy/d", "copy/f")

@@ -11,7 +11,7 @@ use hay_common::limits::BATCH_COPY_FILES_MAX;
 use http::StatusCode;
 
 use super::batch::{read_paths, refuse_file_headers};
-use super::table::{AccessLevel, HttpRequest, Operation, handler};
+use super::table::{AccessLevel, HttpRequest, NO_FOLLOW, Operation, handler};
 use super::tree;
 use crate::admission::Admission;
 use crate::app::App;
@@ -26,6 +26,7 @@ use crate::operations::fingerprint::Fingerprint;
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::post("/api/nfs/batch/copy", "copyBatch", AccessLevel::Editor)
+            .headers([NO_FOLLOW])
             .handler(handler!(call => copy_batch(call.app, call.caller, call.request)))
             .json_body::<api::BatchCopyRequest>()
             .json_response::<api::BatchCopyResult>(200)

@@ -15,7 +15,7 @@ use http::StatusCode;
 
 use super::batch::{MEDIA_TYPE, describe_failure, refuse_file_headers};
 use super::compose::parse_destination;
-use super::table::{AccessLevel, HttpRequest, Operation, handler};
+use super::table::{AccessLevel, HttpRequest, NO_FOLLOW, Operation, handler};
 use super::tree;
 use super::write_reply::describe_write;
 use crate::admission::Admission;
@@ -33,14 +33,24 @@ use crate::operations::store::StoreError;
 use crate::transfer::ingest::small::store_small;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![Operation::post("/api/nfs/batch/write", "writeBatch", AccessLevel::Authenticated)
-.handler(handler!(call => write_batch(call.app, call.caller, call.request)))
-.binary_body(MEDIA_TYPE)
-.json_response::<api::BatchWriteResults>(200)
-.summary("Writes up to 512 files of up to 1 MiB, and checks access to each. For each file, the body of up \
-                 to 4 MiB has a `BatchWriteRecord` as one line of JSON, followed by the file's data.")
-.errors([ErrorCode::TooLarge, ErrorCode::TooSlow, ErrorCode::IncompleteBody, ErrorCode::Overloaded])
-.label(RouteLabel::Put)]
+    vec![
+        Operation::post("/api/nfs/batch/write", "writeBatch", AccessLevel::Authenticated)
+            .headers([NO_FOLLOW])
+            .handler(handler!(call => write_batch(call.app, call.caller, call.request)))
+            .binary_body(MEDIA_TYPE)
+            .json_response::<api::BatchWriteResults>(200)
+            .summary(
+                "Writes up to 512 files of up to 1 MiB, and checks access to each. For each file, the body \
+                 of up to 4 MiB has a `BatchWriteRecord` as one line of JSON, followed by the file's data.",
+            )
+            .errors([
+                ErrorCode::TooLarge,
+                ErrorCode::TooSlow,
+                ErrorCode::IncompleteBody,
+                ErrorCode::Overloaded,
+            ])
+            .label(RouteLabel::Put),
+    ]
 }
 
 async fn write_batch(

@@ -10,7 +10,7 @@ use hay_common::limits::COMPOSED_PARTS_MAX;
 use http::{HeaderMap, HeaderName};
 use hyper::body::Body;
 
-use super::table::{AccessLevel, HttpRequest, Operation, Parameter, WRITE_OPTIONS, handler};
+use super::table::{AccessLevel, HttpRequest, NO_FOLLOW, Operation, Parameter, WRITE_OPTIONS, handler};
 use super::tree::{self, parse_lookup};
 use super::write_reply::written_entry;
 use crate::app::App;
@@ -55,7 +55,7 @@ pub(super) fn with_write_responses(operation: Operation) -> Operation {
             Parameter::text("If-Match", "A list of ETags, or `*`. The existing file must match."),
             Parameter::text("If-None-Match", "`*` prevents overwriting an existing file."),
         ])
-        .headers([WRITE_OPTIONS])
+        .headers([WRITE_OPTIONS, NO_FOLLOW])
         .idempotent()
         .errors([
             ErrorCode::NotFound,

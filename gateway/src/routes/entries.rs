@@ -9,7 +9,7 @@ use hay_common::model::EntryKind;
 use http::StatusCode;
 
 use super::chunks::file_chunk_json;
-use super::table::{AccessLevel, HttpRequest, Operation, Parameter, WRITE_OPTIONS, handler};
+use super::table::{AccessLevel, HttpRequest, NO_FOLLOW, Operation, Parameter, WRITE_OPTIONS, handler};
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -53,7 +53,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .json_response::<api::EntryDetails>(200)
             .summary("Sets and removes user metadata of a file or directory.")
             .headers([Parameter::text("If-Match", "A list of ETags, or `*`. The file must match.")])
-            .headers([WRITE_OPTIONS])
+            .headers([WRITE_OPTIONS, NO_FOLLOW])
             .idempotent()
             .errors(errors)
             .errors([ErrorCode::PreconditionFailed, ErrorCode::QuotaExceeded, ErrorCode::StorageFull])

@@ -10,7 +10,7 @@ use http::request::Parts;
 use http::{HeaderMap, StatusCode, Version};
 use hyper::body::Body;
 
-use super::table::{AccessLevel, HttpRequest, Operation, Parameter, WRITE_OPTIONS, handler};
+use super::table::{AccessLevel, HttpRequest, NO_FOLLOW, Operation, Parameter, WRITE_OPTIONS, handler};
 use super::tree::open_for_write;
 use super::write_reply::written_entry;
 use super::{compose, ietf_start};
@@ -64,7 +64,7 @@ pub(super) fn operations() -> Vec<Operation> {
             )
             .headers(HEADERS)
             .headers(compose::COPY_HEADERS)
-            .headers([WRITE_OPTIONS])
+            .headers([WRITE_OPTIONS, NO_FOLLOW])
             .idempotent()
             .errors([
                 ErrorCode::IsDirectory,

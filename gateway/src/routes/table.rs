@@ -122,6 +122,10 @@ pub(crate) const WRITE_OPTIONS: Parameter = Parameter::text(
     "X-Haystore-Write",
     "Options for open files: `edit`, `placeholder`, `encrypted`, `anchor=ID` and `lease=ID.HOLDER`.",
 );
+pub(crate) const NO_FOLLOW: Parameter = Parameter::text(
+    "X-Haystore-No-Follow",
+    "With any value, the write fails with `is_link` instead of following a link.",
+);
 
 /// The type of a request or response body.
 #[derive(Clone, Copy)]

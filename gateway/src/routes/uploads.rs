@@ -17,7 +17,7 @@ use hay_common::limits::{
 use hay_common::model::Chunk;
 use http::{HeaderValue, StatusCode};
 
-use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, handler};
+use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, NO_FOLLOW, Operation, Parameter, handler};
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -58,7 +58,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .json_body::<api::StartUploadRequest>()
             .json_response::<api::StartedUpload>(201)
             .summary("Starts an upload in numbered chunks, which may be sent in any order and in parallel.")
-            .headers(CONDITIONS)
+            .headers(CONDITIONS).headers([NO_FOLLOW])
             .idempotent()
             .errors([
                 ErrorCode::NotFound,

@@ -64,12 +64,15 @@ impl Copier {
         source: &ChunkList,
         base: Option<&ChunkList>,
     ) -> Result<bool, CopyError> {
-        if let Some(base) = base.filter(|base| base.path == *to) {
-            return Ok(base.content == source.content);
+        if base.is_some_and(|base| base.path == *to && base.content != source.content) {
+            return Ok(false);
         }
-        match self.target.node(to).await {
+        // A file behind a link is not a copy.
+        match self.target.resolve_node(to).await {
             Err(error) if error.is_transient() => Err(CopyError::of_target(error)),
-            found => Ok(found.is_ok_and(|node| node.etag == Some(source.content.etag))),
+            found => Ok(found.is_ok_and(|(node, behind_link)| {
+                behind_link.is_none() && node.etag == Some(source.content.etag)
+            })),
         }
     }
 
