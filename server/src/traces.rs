@@ -39,8 +39,14 @@ impl TraceFlags {
         let Some(endpoint) = self.otlp_endpoint.as_deref().filter(|text| !text.is_empty()) else {
             return Ok(None);
         };
-        let mut url = Url::parse(endpoint).ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.username().is_empty() && url.password().is_none())
-.context("--otlp-endpoint must be an http:// or https:// URL; credentials belong in OTEL_EXPORTER_OTLP_HEADERS")?;
+        let mut url = Url::parse(endpoint)
+            .ok()
+            .filter(|url| matches!(url.scheme(), "http" | "https"))
+            .filter(|url| url.username().is_empty() && url.password().is_none())
+            .context(
+                "--otlp-endpoint must be an http:// or https:// URL; credentials belong in \
+                 OTEL_EXPORTER_OTLP_HEADERS",
+            )?;
         url.set_path(&format!(
             "{}{TRACES_PATH}",
             url.path().trim_end_matches('/').trim_end_matches(TRACES_PATH)

@@ -62,7 +62,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .query([SIGNATURE, ENTRY, AFTER, DOWNLOAD, PREVIEW, UNLOCK])
             .headers(super::read::CONDITIONS)
             .binary_response("application/octet-stream", [200, 206])
-.empty_response(204)
+            .empty_response(204)
             .summary(
                 "Downloads the file of a presigned URL, or its directory as a zip archive. For an upload \
                  URL, returns a page with a file chooser. A browser that opens a public link also gets a page.",
