@@ -348,6 +348,10 @@ async fn interop_offsite_guide_rebuilds_a_lost_cluster() {
         "--head",
         audit["chains"][0]["head"].as_str().unwrap(),
     ]);
+    admin.until("the store has released its hold", || {
+        let plan = site.run(&["prune", "--keep=0s", "--dry-run"]).ok().json();
+        if plan["held_until"].is_null() { Ok(()) } else { Err(plan.to_string()) }
+    });
     site.run(&["prune", "--keep=0s", "--yes"]).assert_fails_with(&["403"]);
     assert!(!old_objects.is_empty() && old_objects.is_subset(&objects(&minio)), "old objects have changed");
 
