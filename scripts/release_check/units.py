@@ -116,7 +116,8 @@ def client_soak() -> Iterator[Unit]:
     setup = "sh scripts/setup.sh soak && sh scripts/setup-interop.sh soak"
     all_features = "tests/s3/test_all_features.py"
     command = f"{setup} && {PYTEST} tests/s3 --ignore {all_features} -m 'soak or interop'"
-    yield Unit("s3-clients", command, 15, (BUILD,))
+    yield Unit("s3-mounts", f"{command} -k test_mount", 15, (BUILD,))
+    yield Unit("s3-clients", f"{command} -k 'not test_mount'", 20, (BUILD,))
     command = f"HAY_SECONDS={ALL_FEATURES_SECONDS} {PYTEST} --capture=no {all_features}"
     yield Unit("s3-all-features", command, 13, (BUILD,))
     for backend in ["postgres", "distributed"]:
