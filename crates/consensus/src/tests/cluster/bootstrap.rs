@@ -8,7 +8,7 @@ use hay_common::disk::RealDisk;
 use hay_common::ids::ClusterId;
 use hay_common::random::SeededRandom;
 
-use super::{Cluster, eventually, fast_heartbeat};
+use super::{Cluster, eventually, fast_heartbeat, promote};
 use crate::memory_network::NetworkFaults;
 use crate::storage::group_id::{BootstrapRecord, GroupId, RECORD_FILE};
 use crate::transport::{CallKind, Envelope};
@@ -169,7 +169,7 @@ async fn wiped_member_rejoins_as_learner_with_new_id() {
         members.into_iter().find(|m| m.id == new).and_then(|m| m.lag).filter(|lag| *lag == 0)
     })
     .await;
-    group.promote(new).await.unwrap();
+    promote(&group, new).await;
     group.remove_member(old).await.unwrap();
     let members = group.status().members;
     assert_eq!(members.len(), 3);

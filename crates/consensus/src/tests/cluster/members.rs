@@ -2,7 +2,7 @@
 
 use hay_common::ids::MemberId;
 
-use super::{Cluster, eventually};
+use super::{Cluster, eventually, promote};
 use crate::MembersError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -19,11 +19,7 @@ async fn members_are_added_promoted_and_removed_online() {
         })
         .await;
         let leader = cluster.group(0);
-        // Its lag is unknown until it has answered.
-        while let Err(error) = leader.promote(id).await {
-            assert!(matches!(error, MembersError::Lagging { .. }), "{error}");
-            tokio::task::yield_now().await;
-        }
+        promote(&leader, id).await;
         assert_eq!(leader.promote(id).await, Err(MembersError::Voter(id)));
         cluster.write_among(&[0], &format!("with {n}")).await;
     }

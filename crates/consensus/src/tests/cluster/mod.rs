@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hay_common::disk::{Disk, RealDisk};
-use hay_common::ids::ClusterId;
+use hay_common::ids::{ClusterId, MemberId};
 use hay_common::random::{SeededRandom, SharedRandom};
 use openraft::storage::RaftLogStorage;
 use tempfile::TempDir;
@@ -33,7 +33,7 @@ use super::disk::{DiskFaults, FailingDisk};
 use super::{CLUSTER, Journal};
 use crate::memory_network::MemoryNetwork;
 use crate::storage::log::{self, LogConfig, LogStore};
-use crate::{Group, GroupConfig, GroupDeps, StartError};
+use crate::{Group, GroupConfig, GroupDeps, MembersError, StartError};
 
 /// A slot for one member, which may or may not be running.
 pub(super) struct Slot {
@@ -285,6 +285,17 @@ pub(super) fn clear_contacts(group: &Group) {
 
 /// Timeout for test waits, generous enough for any working machine.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Promotes a learner once it has caught up and its addition is committed, which can happen in either order.
+async fn promote(leader: &Group, learner: MemberId) {
+    let wait = async {
+        while let Err(error) = leader.promote(learner).await {
+            assert!(matches!(error, MembersError::Lagging { .. } | MembersError::InProgress), "{error}");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, wait).await.expect("timed out waiting for a promotion");
+}
 
 /// Polls `poll` until it returns a value. Panics after `TIMEOUT`.
 pub(super) async fn eventually<T>(what: &str, poll: impl Fn() -> Option<T>) -> T {

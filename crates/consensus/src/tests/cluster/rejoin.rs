@@ -9,7 +9,7 @@ use hay_common::disk::RealDisk;
 use hay_common::ids::MemberId;
 use tokio::task::JoinHandle;
 
-use super::{Cluster, TIMEOUT, eventually};
+use super::{Cluster, TIMEOUT, eventually, promote};
 use crate::{DamagedMember, GroupDeps, StartError, finish_quarantine};
 
 /// A damaged member that waits for a quorum.
@@ -180,7 +180,7 @@ async fn older_leader_confirms_quorum_and_leaves_promotion_to_operator() {
     cluster.wait_converged(&[0, 1, 2]).await;
     let leader = cluster.group(cluster.leader().await);
     eventually("the learner catches up", || leader.check_promote(member).ok()).await;
-    leader.promote(member).await.unwrap();
+    promote(&leader, member).await;
     leader.remove_member(former).await.unwrap();
     cluster.wait_rejoined(0).await;
     cluster.stop().await;
