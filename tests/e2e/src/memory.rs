@@ -17,8 +17,6 @@ use clients::{StalledClients, Workers};
 const MIB: u64 = 1 << 20;
 /// The most by which a server's memory may grow under these loads.
 const MEMORY_BOUND_BYTES: u64 = 256 * MIB;
-/// The size of a single server's metadata cache.
-const METADATA_CACHE_MIB: u64 = 64;
 /// Timeout that detects deadlocked uploads. It is long because 800 MiB take minutes on a slow disk.
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(500);
 /// Timeout for releasing the buffers and spill files of disconnected clients.
@@ -83,11 +81,9 @@ async fn compare_while_streaming(api: &Api, large: Pattern, etag: &str) {
 async fn memory_stays_bounded_with_a_large_file_workers_and_stalled_clients() {
     let _permit = measurement_permit().await;
     // The default cache, and with it the memtables, would grow with the machine's memory.
-    let args = vec!["--cache-size-mb".to_owned(), METADATA_CACHE_MIB.to_string()];
+    let args = vec!["--cache-size-mb".to_owned(), "64".to_owned()];
     let server = Server::start_with(StartOptions { args, ..StartOptions::default() });
-    // Only a long run fills the filer's memtables and caches.
-    let metadata_bytes = if is_soak_run() { METADATA_CACHE_MIB * MIB } else { 0 };
-    assert_memory_bounded(&server.endpoint(), MEMORY_BOUND_BYTES + metadata_bytes).await;
+    assert_memory_bounded(&server.endpoint()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,13 +91,13 @@ async fn memory_of_a_gateway_stays_bounded_in_a_cluster() {
     let _permit = measurement_permit().await;
     let mut cluster = Cluster::start(Topology::DEFAULT).await;
     let gateway = cluster.endpoint(0);
-    assert_memory_bounded(&gateway, MEMORY_BOUND_BYTES).await;
+    assert_memory_bounded(&gateway).await;
 }
 
-async fn assert_memory_bounded(server: &Endpoint, bound_bytes: u64) {
+async fn assert_memory_bounded(server: &Endpoint) {
     let seed = seed();
     // The file must exceed the bound, or buffering all of it would pass.
-    let bytes = test_size("HAY_BIG_BYTES", bound_bytes + 16 * MIB, 4096 * MIB);
+    let bytes = test_size("HAY_BIG_BYTES", MEMORY_BOUND_BYTES + 16 * MIB, 4096 * MIB);
     let idle = server.memory_bytes("VmRSS");
 
     let baseline = run(server, Pattern::new(seed, bytes), seed + 1).await;
@@ -147,7 +143,12 @@ async fn assert_memory_bounded(server: &Endpoint, bound_bytes: u64) {
         );
     }
     // Measure growth over the idle process, whose size depends on the system and its libraries.
-    assert!(peak.saturating_sub(idle) < bound_bytes, "memory grew from {} to {} MiB", idle / MIB, peak / MIB);
+    assert!(
+        peak.saturating_sub(idle) < MEMORY_BOUND_BYTES,
+        "memory grew from {} to {} MiB",
+        idle / MIB,
+        peak / MIB
+    );
     assert!((1..MEMORY_BOUND_BYTES).contains(&buffered), "buffers peaked at {} MiB", buffered / MIB);
 
     // Memory pressure must not disconnect stalled clients. Only the minimum rate of 4 KiB/s over 30 s may.
