@@ -8,7 +8,7 @@ import threading
 import pytest
 import requests
 
-from harness import Tenant
+from harness import Tenant, unique
 from observed import eventually
 from sites import SIDES, Sites, remove, tree
 from test_access import arn, grant, put_policy, statement
@@ -405,3 +405,25 @@ def test_no_write_follows_a_link_that_is_made_while_the_mirror_runs(sites):
     remove(sites.target, "copy/d", "copy/f")
     mirror.wait_for_status()
     sites.assert_equal()
+
+
+def test_no_write_enters_a_namespace_that_is_mounted_while_the_mirror_runs(sites):
+    name = unique("lab")
+    shared = f"shared/{name}"
+    other = Tenant(sites.target.server)
+    put(sites.source, f"data/{shared}/replaced", f"data/{shared}/removed")
+    mirror = sites.mirror("--delete", sides=["source:/data", "target:/"])
+    remove(sites.target, f"{shared}/")
+    members = [{"tenant": sites.target.name, "permission": "editor"}]
+    other.native("POST", "namespaces", json={"path": f"/{shared}", "members": members})
+    sites.target.native("POST", f"namespaces/{name}/join")
+    put(other, f"{shared}/replaced", f"{shared}/removed")
+    before = tree(other, shared)
+
+    put(sites.source, f"data/{shared}/replaced", "data/copy/a")
+    sites.source.file("PUT", f"data/{shared}/large", data=os.urandom(2 << 20))
+    sites.source.file("PUT", f"data/{shared}/empty/")
+    remove(sites.source, f"data/{shared}/removed")
+    mirror.settle(failing=[f"{shared}/{path}" for path in ["empty", "large", "removed", "replaced"]])
+    assert tree(other, shared) == before
+    assert set(sites.copied()) == {"a"}

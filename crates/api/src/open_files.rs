@@ -8,6 +8,8 @@ pub const WRITE_OPTIONS_HEADER: &str = "x-haystore-write";
 /// With this request header, a write fails with `is_link` instead of following a link. It is not an option of
 /// [`WRITE_OPTIONS_HEADER`], because batches refuse that header, and older gateways refuse unknown options.
 pub const NO_FOLLOW_HEADER: &str = "x-haystore-no-follow";
+/// The value of [`NO_FOLLOW_HEADER`] with which a change also fails instead of entering a shared namespace.
+pub const NO_FOLLOW_MOUNTS: &str = "mounts";
 
 /// A lock on an inclusive range of bytes. It may lie beyond the end of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -23,6 +23,8 @@ pub struct WriteOptions {
     pub encrypted: bool,
     /// A write fails instead of following a link. Sent as [`api::NO_FOLLOW_HEADER`].
     pub no_follow: bool,
+    /// A write, rename or deletion fails instead of entering a shared namespace. Implies `no_follow`.
+    pub no_follow_mounts: bool,
     /// The id that the entry or its directory must have.
     pub anchor: Option<String>,
     /// The id of a file, and the holder that must still have its locks.
@@ -33,7 +35,11 @@ pub struct WriteOptions {
 
 impl WriteOptions {
     pub(super) fn add_to(&self, request: RequestBuilder) -> RequestBuilder {
-        let request = if self.no_follow { request.header(api::NO_FOLLOW_HEADER, "true") } else { request };
+        let request = match (self.no_follow_mounts, self.no_follow) {
+            (true, _) => request.header(api::NO_FOLLOW_HEADER, api::NO_FOLLOW_MOUNTS),
+            (false, true) => request.header(api::NO_FOLLOW_HEADER, "true"),
+            (false, false) => request,
+        };
         let flags = [(self.edit, "edit"), (self.placeholder, "placeholder"), (self.encrypted, "encrypted")];
         let mut options: Vec<String> =
             flags.iter().filter(|(is_set, _)| *is_set).map(|(_, name)| (*name).to_owned()).collect();

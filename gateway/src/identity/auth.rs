@@ -36,6 +36,8 @@ pub(crate) struct Authenticated {
     has_session_policy: bool,
     /// Whether the request has `X-Haystore-No-Follow`.
     no_follow: bool,
+    /// Whether that header has the value `mounts`.
+    no_follow_mounts: bool,
     /// The id of the public link that the caller holds.
     public_link: Option<u64>,
     connection: Option<Connection>,
@@ -78,6 +80,7 @@ impl Authenticated {
             is_presigned: false,
             has_session_policy: false,
             no_follow: false,
+            no_follow_mounts: false,
             public_link: None,
             connection: None,
             options: None,
@@ -125,8 +128,14 @@ impl Authenticated {
         Self { options, ..self }
     }
 
-    pub(crate) fn with_no_follow(self, no_follow: bool) -> Self {
-        Self { no_follow, ..self }
+    pub(crate) fn with_no_follow(self, headers: &HeaderMap) -> Self {
+        let value = headers.get(hay_api::NO_FOLLOW_HEADER);
+        let no_follow_mounts = value.is_some_and(|value| value == hay_api::NO_FOLLOW_MOUNTS);
+        Self { no_follow: value.is_some(), no_follow_mounts, ..self }
+    }
+
+    pub(crate) fn writes_through_mounts(&self) -> bool {
+        !self.no_follow_mounts
     }
 
     pub(crate) fn writes_through_links(&self) -> bool {

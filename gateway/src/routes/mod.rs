@@ -246,8 +246,7 @@ pub(crate) async fn dispatch_authenticated(
             let outcome = match options.map(|options| (operation.handler, options)) {
                 Err(error) => Err(error),
                 Ok((Some(Handler::Authenticated(handler)), options)) => {
-                    let no_follow = request.head.headers.contains_key(hay_api::NO_FOLLOW_HEADER);
-                    let caller = caller.with_options(options).with_no_follow(no_follow);
+                    let caller = caller.with_options(options).with_no_follow(&request.head.headers);
                     handler(Call { app, caller, params, request }).await
                 }
                 Ok((Some(Handler::Public(handler)), _)) => {

@@ -8,7 +8,7 @@ use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 use http::request::Parts;
 
-use super::table::{AccessLevel, Operation, Parameter, WRITE_OPTIONS, handler};
+use super::table::{AccessLevel, NO_FOLLOW, Operation, Parameter, WRITE_OPTIONS, handler};
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::Authenticated;
@@ -30,7 +30,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .summary("Deletes a file or an empty directory, or with `recursive` a directory tree.")
             .query([Parameter::flag("recursive", "Also deletes everything below the directory.")])
             .headers([Parameter::text("If-Match", "A list of ETags, or `*`. The file must match.")])
-            .headers([WRITE_OPTIONS])
+            .headers([WRITE_OPTIONS, NO_FOLLOW])
             .idempotent()
             .errors([
                 ErrorCode::IsDirectory,

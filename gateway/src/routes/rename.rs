@@ -7,7 +7,7 @@ use hay_client::filer::Intent;
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 
-use super::table::{AccessLevel, HttpRequest, Operation, Parameter, WRITE_OPTIONS, handler};
+use super::table::{AccessLevel, HttpRequest, NO_FOLLOW, Operation, Parameter, WRITE_OPTIONS, handler};
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::Authenticated;
@@ -26,7 +26,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .json_response::<api::RenameResult>(200)
             .summary("Renames a file or directory atomically.")
             .headers([Parameter::text("If-Match", "A list of ETags, or `*`. The file at `from` must match.")])
-            .headers([WRITE_OPTIONS])
+            .headers([WRITE_OPTIONS, NO_FOLLOW])
             .idempotent()
             .errors([
                 ErrorCode::AlreadyExists,

@@ -124,7 +124,7 @@ pub(crate) const WRITE_OPTIONS: Parameter = Parameter::text(
 );
 pub(crate) const NO_FOLLOW: Parameter = Parameter::text(
     "X-Haystore-No-Follow",
-    "With any value, the write fails with `is_link` instead of following a link.",
+    "Fails with `is_link` instead of following a link or, if the value is `mounts`, a link or a mount.",
 );
 
 /// The type of a request or response body.

@@ -13,7 +13,7 @@ use crate::operations::read::Lookup;
 ///
 /// # Errors
 /// Returns `invalid_path`, or `not_found` for an inaccessible tree. Only administrators learn whether the
-/// tenant exists.
+/// tenant exists. Returns `is_link` for a change in a shared namespace with `X-Haystore-No-Follow: mounts`.
 pub(super) async fn open_for_write(
     app: &App,
     caller: Authenticated,
@@ -65,7 +65,8 @@ pub(super) async fn open_for(
     path: TreePath,
     intent: Intent,
 ) -> Result<(TreePath, Authenticated), Failure> {
-    if path.is_address() && matches!(intent, Intent::Write | Intent::Delete) {
+    let is_change = matches!(intent, Intent::Write | Intent::Delete);
+    if path.is_address() && is_change {
         let message =
             "snapshots, versions and the trash are read-only; restore or copy the file to change it";
         return Err(Failure::new(ErrorCode::InvalidPath, message));
@@ -78,6 +79,11 @@ pub(super) async fn open_for(
     }
     // Later calls name the tree by ID, and each checks access again.
     match app.deps.filer.mounted(token(&caller), path.as_str(), intent).await? {
+        Some(_) if is_change && !caller.writes_through_mounts() => {
+            let message = "the path is in a shared namespace, which this request must not change \
+                           (X-Haystore-No-Follow: mounts); exclude the path or choose another";
+            Err(Failure::new(ErrorCode::IsLink, message))
+        }
         Some((tree, below)) => Ok((path.rebase_on_mount(below).in_source(source), caller.in_tree(tree))),
         None => Ok((path.in_source(source), caller)),
     }

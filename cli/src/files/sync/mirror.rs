@@ -14,7 +14,6 @@ mod status;
 
 use hay_command::{CommandError, Exit, Output, Progress};
 use hay_common::clock::SharedClock;
-use hay_http_client::WriteOptions;
 
 use self::listings::Listings;
 use self::round::Round;
@@ -55,10 +54,7 @@ pub async fn run(
     // Each byte crosses both connections, so each has the whole limit.
     let from = source.context(global)?.with_bandwidth(args.bandwidth);
     let to = target.context(global)?.with_bandwidth(args.bandwidth);
-    // A link can appear in the target after any listing, so only the store can rule one out.
-    let mut write_options = WriteOptions::default();
-    write_options.no_follow = true;
-    let writer = to.client.with_write_options(write_options);
+    let writer = to.client.with_write_options(site::write_options(&target.path.as_directory()));
     let jobs = jobs(args.jobs, args.bandwidth);
     let prefixes = patterns::prefixes(&args.source, source.path.as_directory().as_str(), false);
     let filter = patterns::filter(&args.include, &args.exclude, &prefixes)?;

@@ -3,10 +3,9 @@
 use futures::future::try_join_all;
 use hay_command::CommandError;
 use hay_common::ids::ContentHash;
-use hay_http_client::WriteOptions;
 
 use super::listings::stat;
-use super::site::Site;
+use super::site::{Site, write_options};
 use crate::files::sync::plan::{Node, name};
 use crate::support::filter::{Filter, parents};
 
@@ -58,7 +57,7 @@ impl Rename {
             _ => false,
         };
         if may_rename {
-            let mut options = WriteOptions::default();
+            let mut options = write_options(&target.root);
             options.encrypted = true;
             let client = target.client.with_write_options(options);
             let renamed =

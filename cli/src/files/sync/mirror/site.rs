@@ -7,7 +7,7 @@ use hay_common::error::ErrorCode;
 
 use hay_common::text::escape_controls;
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{ApiError, Client};
+use hay_http_client::{ApiError, Client, WriteOptions};
 
 use crate::files::sync::scan::not_a_directory;
 use crate::support::filter::parents;
@@ -107,7 +107,7 @@ impl Site {
     /// Whether one directory contains the other. Addresses and tenant ids do not identify a tree, since a store
     /// has many addresses and a restored copy has the same ids. But only one tree accepts a cursor.
     pub async fn overlaps(&self, other: &Self) -> Result<bool, CommandError> {
-        let [one, another] = [self, other].map(Self::path_in_tree);
+        let [one, another] = [&self.root, &other.root].map(path_in_tree);
         if self.is_saved() || !(one.starts_with(another) || another.starts_with(one)) {
             return Ok(false);
         }
@@ -120,9 +120,19 @@ impl Site {
             accepted => Ok(accepted.is_ok()),
         }
     }
+}
 
-    fn path_in_tree(&self) -> &str {
-        let path = self.root.as_str();
-        path.split_once('/').filter(|_| self.root.tenant().is_some()).map_or(path, |(_, rest)| rest)
-    }
+/// The options for every change below the target directory `root`. A link or a mount can appear there after
+/// any listing, so only the store can rule one out.
+pub fn write_options(root: &RemotePath) -> WriteOptions {
+    let mut options = WriteOptions::default();
+    options.no_follow = true;
+    // No other directory can contain a mount, and a deeper one may be in a shared namespace on purpose.
+    options.no_follow_mounts = matches!(path_in_tree(root), "" | "shared/");
+    options
+}
+
+fn path_in_tree(root: &RemotePath) -> &str {
+    let path = root.as_str();
+    path.split_once('/').filter(|_| root.tenant().is_some()).map_or(path, |(_, rest)| rest)
 }
