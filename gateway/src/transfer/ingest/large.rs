@@ -162,6 +162,7 @@ impl<C: Uploader> BodyIngest<C> {
         chunker: &mut Chunker<impl ByteStream>,
         mut md5: FileMd5,
     ) -> Result<IngestedBody, Failure> {
+        // A channel allocates 32 slots at once, even for a stalled upload, so its messages are boxed.
         let (sender, receiver) = mpsc::channel(1);
         let failed = CancellationToken::new();
         let receive = async {
@@ -219,7 +220,7 @@ impl<C: Uploader> BodyIngest<C> {
     async fn receive(
         &self,
         chunker: &mut Chunker<impl ByteStream>,
-        sender: mpsc::Sender<ReceivedChunk>,
+        sender: mpsc::Sender<Box<ReceivedChunk>>,
         failed: &CancellationToken,
         md5: &mut FileMd5,
     ) -> Result<Option<ContentHash>, Failure> {
@@ -257,7 +258,7 @@ impl<C: Uploader> BodyIngest<C> {
                 permit = Arc::clone(&permits).acquire_owned() => permit,
             };
             let permit = permit.map_err(|_| internal("the upload has already ended"))?;
-            if sender.send(ReceivedChunk { chunk, _permit: permit }).await.is_err() {
+            if sender.send(Box::new(ReceivedChunk { chunk, _permit: permit })).await.is_err() {
                 // The storing side has failed and reports the error.
                 return Ok(None);
             }
@@ -273,7 +274,7 @@ impl<C: Uploader> BodyIngest<C> {
     async fn store<'s>(
         &'s self,
         manifest: ManifestId,
-        mut receiver: mpsc::Receiver<ReceivedChunk>,
+        mut receiver: mpsc::Receiver<Box<ReceivedChunk>>,
         in_flight: &mut InFlight<'s>,
     ) -> Result<IngestedBody, Failure> {
         let InFlight { pending_stores, awaiting_reference, pending_references, referenced_bytes } = in_flight;
@@ -310,7 +311,7 @@ impl<C: Uploader> BodyIngest<C> {
                 }
                 received_chunk = receiver.recv(), if is_receiving => match received_chunk {
                     Some(received_chunk) => {
-                        pending_stores.push_back(Box::pin(self.store_one(received_chunk, is_first)));
+                        pending_stores.push_back(Box::pin(self.store_one(*received_chunk, is_first)));
                         is_first = false;
                     }
                     None => is_receiving = false,
