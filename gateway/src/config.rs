@@ -20,7 +20,6 @@ use hay_common::random::SharedRandom;
 use hay_common::resources::MemoryLimit;
 use hay_proto::rpc::credential::ClusterKey;
 use hay_tls::ReloadingCertificate;
-use metrics_exporter_prometheus::PrometheusHandle;
 
 use crate::admission::Capacities;
 use crate::encryption::MasterKeys;
@@ -225,6 +224,9 @@ impl GatewayConfig {
 /// Readiness check of one role. The error is the reason why it is not ready.
 pub type ReadyCheck = Arc<dyn Fn() -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>> + Send + Sync>;
 
+/// Renders the installed recorder's metrics in the Prometheus text format.
+pub type RenderMetrics = Arc<dyn Fn() -> String + Send + Sync>;
+
 /// A gateway's dependencies.
 #[derive(Clone)]
 pub struct GatewayDeps {
@@ -243,7 +245,7 @@ pub struct GatewayDeps {
     /// The cluster key, used to issue tokens and encrypt API key secrets.
     pub key: Arc<ClusterKey>,
     /// Renders `/metrics`. Its recorder must be installed before the gateway starts.
-    pub metrics: PrometheusHandle,
+    pub metrics: RenderMetrics,
     /// Further (role, check) pairs for `/readyz`, besides the filer and the master.
     pub ready: Vec<(String, ReadyCheck)>,
 }

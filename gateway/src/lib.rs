@@ -44,7 +44,7 @@ mod transfer;
 pub use config::RecordConfig;
 pub use config::backups::{BackupSchedule, BackupScheduleError};
 pub use config::cors::{CorsOrigin, ParseCorsOriginError};
-pub use config::{GatewayConfig, GatewayDeps, ReadyCheck, S3Config};
+pub use config::{GatewayConfig, GatewayDeps, ReadyCheck, RenderMetrics, S3Config};
 pub use encryption::{
     BackupDecryptor, LocalKeys, LocalKeysError, MasterKeys, VaultConfig, VaultError, VaultKeys,
 };

@@ -13,6 +13,7 @@ mod limited_disk;
 mod limits;
 pub mod open_files;
 mod process;
+mod recorder;
 mod restart;
 pub mod roles;
 mod rotation;

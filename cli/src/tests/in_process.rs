@@ -14,7 +14,6 @@ use hay_http_client::config::{Sources, Token, resolve};
 use hay_proto::rpc::credential::ClusterKey;
 use hay_server::directory::{Credentials, DataDirectory};
 use hay_server::standalone::{Args, Environment, Roles};
-use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::net::TcpListener;
 
 /// Parses a command's flags from words.
@@ -44,7 +43,7 @@ impl InProcess {
         let credentials =
             Credentials::for_directory(disk.as_ref(), &directory, &server, None, false, random.as_ref());
         let (credentials, is_new) = credentials.unwrap();
-        let metrics = PrometheusBuilder::new().build_recorder().handle();
+        let metrics = Arc::new(String::new);
         let env =
             Environment { disk: disk.clone(), clock: clock.clone(), random: random.clone(), key, metrics };
         let token = hay_filer::TokenHash(credentials.token_hash());

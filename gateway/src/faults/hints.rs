@@ -199,7 +199,7 @@ async fn file_of_several_parts_keeps_its_grace_period() {
 
 #[tokio::test]
 async fn restarted_read_counts_its_bytes_once() {
-    let recorder = PrometheusBuilder::new().build_recorder();
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
     let _installed = metrics::set_default_local_recorder(&recorder);
     let server = serve("newer", [Ok(file("old", DELETED)), Ok(file("newer", CURRENT))]).await;
     assert_eq!(get(&server, "").await.2, "newer");

@@ -35,7 +35,6 @@ use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::v1::put_file::Content;
 use http::HeaderMap;
 use http_body_util::StreamBody;
-use metrics_exporter_prometheus::PrometheusBuilder;
 use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
 
@@ -94,7 +93,7 @@ fn app_with(services: &FakeServices, config: GatewayConfig) -> Arc<App> {
         clock,
         random,
         key: Arc::new(key()),
-        metrics: PrometheusBuilder::new().build_recorder().handle(),
+        metrics: Arc::new(String::new),
         ready: Vec::new(),
     };
     App::new(config, deps, None, CancellationToken::new())

@@ -138,10 +138,10 @@ pub(crate) fn sample_metrics(app: &App) {
 /// Renders the metrics in the Prometheus text format.
 pub(super) async fn metrics(app: &Arc<App>) -> Result<Reply, HttpError> {
     sample_metrics(app);
-    let handle = app.deps.metrics.clone();
+    let render = app.deps.metrics.clone();
     let text = tokio::task::spawn_blocking(move || {
         hay_common::process::observe();
-        hay_common::metric_catalog::exposition(&handle.render())
+        hay_common::metric_catalog::exposition(&render())
     })
     .await
     .map_err(|_| HttpError::new(ErrorCode::Internal, "cannot render the metrics"))?;

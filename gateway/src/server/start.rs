@@ -16,8 +16,8 @@ use crate::jobs::backup_schedule::ScheduledBackups;
 use crate::memory::spill::SpillDir;
 use crate::{app, jobs, routes, server};
 
-/// Interval of histogram upkeep, which keeps the histograms small when metrics are not scraped.
-pub(crate) const METRICS_UPKEEP: Duration = Duration::from_secs(5);
+/// Interval at which gauges are sampled and expired cache entries are freed.
+pub(crate) const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why a gateway failed to start.
 #[derive(Debug, thiserror::Error)]
@@ -163,8 +163,7 @@ pub(crate) async fn run_background_jobs(app: Arc<app::App>, shutdown: Cancellati
             }
             // For the operations port, which renders the metrics without calling the gateway.
             routes::health::sample_metrics(&app);
-            tokio::time::sleep(METRICS_UPKEEP).await;
-            app.deps.metrics.run_upkeep();
+            tokio::time::sleep(UPKEEP_INTERVAL).await;
         }
     };
     let certificate_reload = async {

@@ -8,31 +8,29 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use hay_common::limits::HTTP_HEADER_TIMEOUT;
+use hay_gateway::RenderMetrics;
 use http::{Method, Request, Response, StatusCode, Uri};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
 use super::flags::ProcessFlags;
 use crate::limits::OPERATIONS_CONNECTIONS_MAX;
 
-/// How often histogram samples are aggregated, so they do not accumulate when metrics are not scraped.
-const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 /// Delay after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A readiness check. The error gives the reason that the role is not ready.
 pub type Ready = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 
-/// Starts metrics upkeep and, if `--operations` is set, the HTTP server. Both run until the process exits.
+/// Starts the HTTP server, if `--operations` is set. It runs until the process exits.
 pub async fn serve(
     flags: &ProcessFlags,
     role: &'static str,
-    metrics: PrometheusHandle,
+    metrics: RenderMetrics,
     ready: Ready,
 ) -> anyhow::Result<()> {
     serve_with_read_check(flags, role, metrics, ready.clone(), ready).await
@@ -42,32 +40,24 @@ pub async fn serve(
 pub async fn serve_with_read_check(
     flags: &ProcessFlags,
     role: &'static str,
-    metrics: PrometheusHandle,
+    metrics: RenderMetrics,
     ready: Ready,
     ready_to_read: Ready,
 ) -> anyhow::Result<()> {
     crate::gauges::publish_role(role);
-    let upkeep = metrics.clone();
-    tokio::spawn(async move {
-        loop {
-            tokio::time::sleep(METRICS_UPKEEP).await;
-            upkeep.run_upkeep();
-        }
-    });
     let Some(address) = flags.operations else { return Ok(()) };
     tokio::spawn(accept(bind(address).await?, Handler { role, metrics, ready, ready_to_read }));
     Ok(())
 }
 
 /// Serves HTTP on `listener` until the process exits.
-pub fn serve_on(listener: TcpListener, role: &'static str, metrics: PrometheusHandle, ready: Ready) {
+pub fn serve_on(listener: TcpListener, role: &'static str, metrics: RenderMetrics, ready: Ready) {
     tokio::spawn(accept(listener, Handler { role, metrics, ready_to_read: ready.clone(), ready }));
 }
 
 /// Serves the metrics of a long-running command on its `--metrics` address. It is always ready.
 pub async fn serve_metrics(address: SocketAddr, role: &'static str) -> anyhow::Result<()> {
-    let metrics =
-        PrometheusBuilder::new().install_recorder().context("cannot install the metrics recorder")?;
+    let metrics = crate::recorder::install()?;
     let listener = TcpListener::bind(address)
         .await
         .with_context(|| format!("cannot listen on {address}; choose another address with --metrics"))?;
@@ -88,7 +78,7 @@ pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
 #[derive(Clone)]
 struct Handler {
     role: &'static str,
-    metrics: PrometheusHandle,
+    metrics: RenderMetrics,
     ready: Ready,
     ready_to_read: Ready,
 }
@@ -155,10 +145,10 @@ impl Handler {
     }
 
     async fn render_metrics(&self) -> Response<Full<Bytes>> {
-        let metrics = self.metrics.clone();
+        let render = self.metrics.clone();
         let rendering = tokio::task::spawn_blocking(move || {
             hay_common::process::observe();
-            hay_common::metric_catalog::exposition(&metrics.render())
+            hay_common::metric_catalog::exposition(&render())
         });
         match rendering.await {
             Ok(body) => reply(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", body),
@@ -187,7 +177,7 @@ mod tests {
     async fn full_server_is_ready_only_for_reads() {
         let handler = Handler {
             role: "volume server",
-            metrics: PrometheusBuilder::new().build_recorder().handle(),
+            metrics: Arc::new(String::new),
             ready: Arc::new(|| Err("the disk is full".to_owned())),
             ready_to_read: Arc::new(|| Ok(())),
         };

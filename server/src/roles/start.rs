@@ -11,10 +11,10 @@ use hay_common::disk::{RealDisk, SharedDisk};
 use hay_common::ids::NodeId;
 use hay_common::random::{SharedRandom, SystemRandom};
 use hay_consensus::Group;
+use hay_gateway::RenderMetrics;
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::tls::InternalTls;
 use hay_proto::rpc::{Credentials, Guard, Peer, Role};
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
 use super::flags::ProcessFlags;
 use crate::process;
@@ -32,7 +32,7 @@ pub struct Environment {
     /// Authenticates and authorises incoming calls.
     pub guard: Arc<Guard>,
     pub tls: Arc<InternalTls>,
-    pub metrics: PrometheusHandle,
+    pub metrics: RenderMetrics,
     pub stop: ShutdownSignals,
 }
 
@@ -80,8 +80,7 @@ where
         let random = SystemRandom::shared().context("cannot read random bytes from the system")?;
         let key = Arc::new(load_key(&disk, &flags.cluster_key).await?);
         let guard = Arc::new(Guard::new(&key, clock.clone()));
-        let metrics =
-            PrometheusBuilder::new().install_recorder().context("cannot install the metrics recorder")?;
+        let metrics = crate::recorder::install()?;
         crate::rotation::report_step(&key);
         let tls = InternalTls::new(flags.tls.settings(flags.insecure_no_tls)?, &key, role, clock.clone())?;
         tokio::spawn(tls.clone().watch());

@@ -16,7 +16,6 @@ use hay_common::clock::{SharedClock, SystemClock};
 use hay_common::disk::{RealDisk, SharedDisk};
 use hay_common::random::SystemRandom;
 use hay_proto::rpc::credential::ClusterKey;
-use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::net::TcpListener;
 
 use crate::directory::{Credentials, DataDirectory};
@@ -105,8 +104,7 @@ async fn serve_until(
     )?;
     let credentials = credentials.follow_key(disk.as_ref(), &directory.join("credentials.toml"), &key)?;
 
-    let metrics =
-        PrometheusBuilder::new().install_recorder().context("cannot install the metrics recorder")?;
+    let metrics = crate::recorder::install()?;
     crate::rotation::report_step(&key);
     let env = Environment { disk: disk.clone(), clock, random, key: Arc::new(key), metrics: metrics.clone() };
     let token = hay_filer::TokenHash(credentials.stored_hash(&env.key));

@@ -14,7 +14,6 @@ use hay_common::random::SharedRandom;
 use hay_master::MasterCore;
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::{Guard, Peer, Role, direct_master};
-use metrics_exporter_prometheus::PrometheusBuilder;
 
 use super::args::Args;
 use super::read_ports::ReadPorts;
@@ -56,7 +55,7 @@ impl OfflineStore {
             Arc::new(key.with_context(|| {
                 format!("{} has no cluster.key; restore it from a backup", dir.display())
             })?);
-        let metrics = PrometheusBuilder::new().build_recorder().handle();
+        let metrics = Arc::new(String::new);
         let env = Environment { disk, clock: SystemClock::shared(), random, key, metrics };
         let guard = Arc::new(Guard::new(&env.key, env.clock.clone()));
         let args = default_args()?;

@@ -15,7 +15,6 @@ use hay_master::plan::Policy;
 use hay_master::{Master, MasterConfig, MasterCore, MasterDeps};
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::{Guard, Peer, ReadOnly, Role, direct_filer, direct_master};
-use metrics_exporter_prometheus::PrometheusHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::args::Args;
@@ -39,7 +38,7 @@ pub struct Environment {
     /// Identifies the cluster and signs leases and credentials.
     pub key: Arc<ClusterKey>,
     /// Renders the metrics of all roles.
-    pub metrics: PrometheusHandle,
+    pub metrics: hay_gateway::RenderMetrics,
 }
 
 /// The running roles.

@@ -7,7 +7,6 @@ use hay_common::clock::SystemClock;
 use hay_common::disk::RealDisk;
 use hay_common::random::SystemRandom;
 use hay_proto::rpc::credential::ClusterKey;
-use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::net::TcpListener;
 
 use super::parsed;
@@ -24,7 +23,7 @@ async fn run(base: &Path, name: &str, flags: &str) -> Result<(), String> {
     let (disk, random) = (RealDisk::shared(), SystemRandom::shared().unwrap());
     let mut directory = DataDirectory::open(&RealDisk, &base.join(name)).unwrap();
     let key = ClusterKey::load_or_create(&RealDisk, &directory.join("cluster.key"), random.as_ref()).unwrap();
-    let metrics = PrometheusBuilder::new().build_recorder().handle();
+    let metrics = Arc::new(String::new);
     let env = Environment { disk, clock: SystemClock::shared(), random, key: Arc::new(key), metrics };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let token = hay_filer::TokenHash([1; 32]);
