@@ -41,6 +41,7 @@ async fn work(api: Api, worker: u64, seed: u64, should_stop: Arc<AtomicBool>) ->
     // buffers.
     const SIZES: [u64; 5] = [100, 4_096, 60_000, 200_000, 1_000_000];
     // Overwritten contents stay for the grace period. Without a limit, a soak run would fill the disk.
+    // Each content has its own path, because only referenced contents are deduplicated.
     const CONTENTS: u64 = 100;
     let mut completed_operations = 0;
     while !should_stop.load(Ordering::SeqCst) {
@@ -48,7 +49,7 @@ async fn work(api: Api, worker: u64, seed: u64, should_stop: Arc<AtomicBool>) ->
             seed.wrapping_add((worker << 32) + completed_operations % CONTENTS),
             SIZES[(worker + completed_operations) as usize % SIZES.len()],
         );
-        let path = format!("memory/w{worker}/f{}", completed_operations % 10);
+        let path = format!("memory/w{worker}/f{}", completed_operations % CONTENTS);
         let put = api.put(&path, pattern.bytes()).await;
         assert!(put.is_success(), "PUT {path}: {} {}", put.status, put.text());
         let get_response = api.get(&path).await;
