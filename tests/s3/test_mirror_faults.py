@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import threading
+from types import SimpleNamespace
 
 import pytest
 import requests
@@ -407,12 +408,19 @@ def test_no_write_follows_a_link_that_is_made_while_the_mirror_runs(sites):
     sites.assert_equal()
 
 
-def test_no_write_enters_a_namespace_that_is_mounted_while_the_mirror_runs(sites):
+@pytest.mark.parametrize("target", ["/", "link"])
+def test_no_write_enters_a_namespace_that_is_mounted_while_the_mirror_runs(sites, target):
+    if target == "link":
+        target = f"/{unique('link')}"
+        link = {"source": f"/tenant:{sites.target.name}/", "target": target}
+        sites.target.admin("POST", "symlinks", json=link)
+        server = sites.target.server
+        sites.save_profile("target", SimpleNamespace(server=server, token=server.admin_token))
     name = unique("lab")
     shared = f"shared/{name}"
     other = Tenant(sites.target.server)
     put(sites.source, f"data/{shared}/replaced", f"data/{shared}/removed")
-    mirror = sites.mirror("--delete", sides=["source:/data", "target:/"])
+    mirror = sites.mirror("--delete", sides=["source:/data", f"target:{target}"])
     remove(sites.target, f"{shared}/")
     members = [{"tenant": sites.target.name, "permission": "editor"}]
     other.native("POST", "namespaces", json={"path": f"/{shared}", "members": members})

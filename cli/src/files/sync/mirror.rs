@@ -35,6 +35,7 @@ struct Mirror {
     options: Options,
     copier: Copier,
     jobs: usize,
+    bandwidth: Option<u64>,
     is_dry_run: bool,
     out: Output,
     clock: SharedClock,
@@ -54,14 +55,13 @@ pub async fn run(
     // Each byte crosses both connections, so each has the whole limit.
     let from = source.context(global)?.with_bandwidth(args.bandwidth);
     let to = target.context(global)?.with_bandwidth(args.bandwidth);
-    let writer = to.client.with_write_options(site::write_options(&target.path.as_directory()));
     let jobs = jobs(args.jobs, args.bandwidth);
     let prefixes = patterns::prefixes(&args.source, source.path.as_directory().as_str(), false);
     let filter = patterns::filter(&args.include, &args.exclude, &prefixes)?;
     let mirror = Mirror {
-        copier: Copier::new(&from.client, &writer, jobs, args.bandwidth),
+        copier: Copier::new(&from.client, &to.client, jobs, args.bandwidth),
         source: Site::new(from.client, &source.path, &args.source),
-        target: Site::new(writer, &target.path, &args.target),
+        target: Site::new(to.client, &target.path, &args.target),
         options: Options {
             direction: Direction::Mirror,
             filter,
@@ -70,6 +70,7 @@ pub async fn run(
             preserve: true,
         },
         jobs,
+        bandwidth: args.bandwidth,
         is_dry_run: args.dry_run,
         out: from.out,
         clock: from.clock,
@@ -89,6 +90,9 @@ impl Mirror {
     /// Finds the real paths of both directories, and checks that the mirror would not change its own source.
     async fn connect(&mut self) -> Result<(), CommandError> {
         tokio::try_join!(self.source.resolve(), self.target.resolve())?;
+        // The options depend on the real path, and the copier keeps its own clients.
+        self.target.client = self.target.client.with_write_options(site::write_options(&self.target.root));
+        self.copier = Copier::new(&self.source.client, &self.target.client, self.jobs, self.bandwidth);
         self.source.check_root().await?;
         if self.source.overlaps(&self.target).await? {
             return Err(CommandError::usage(format!(
