@@ -80,6 +80,7 @@ END_TO_END: list[Group] = [
 CRATES: list[Group] = [
     ("postgres", "postgres::", 8),
     ("stores", "store::", 12),
+    ("snapshots", "snapshots_are_consistent_in_random_histories snapshot_of_many_files", 25),
     ("other", "", 15),
 ]
 # These are too slow in the build of `make test`, and need an idle machine.
