@@ -1,7 +1,7 @@
 //! Starts a filer and its background jobs.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -176,12 +176,13 @@ impl Filer {
                     .await?;
             postgres.set_supported_version(config.state_version);
             let version = postgres.query(query_version(config.state_version)).await;
-            version.map_err(StartError::Metadata)?;
+            let version = version.map_err(StartError::Metadata)?;
             // The metadata does not grow on the local disk, so no reserve is needed.
             let config = FilerConfig { free_space_reserve_bytes: 0, ..config };
             let backend = Backend::Postgres(postgres.clone());
             let filer =
                 Self::with_backend(config, deps, backend, Storage::Postgres(postgres.clone())).await?;
+            filer.core.active_version_cache.fetch_max(version, Ordering::Relaxed);
             if !postgres.is_distributed() {
                 filer.start_job(SharedContentJob::new(postgres.clone()));
             }

@@ -100,8 +100,9 @@ impl Postgres {
             {
                 Ok((term, lease_status)) => {
                     held_since = requested_at;
-                    self.set_term(term);
+                    // A new term wakes the jobs, which read the status.
                     *self.lease_status.lock() = lease_status;
+                    self.set_term(term);
                 }
                 Err(error) => {
                     let problem = error.into_failure().message;

@@ -16,8 +16,16 @@ impl Filer {
     pub fn ready(&self) -> Result<(), String> {
         let status = self.group_status();
         if let Backend::Postgres(postgres) = &self.core.backend {
-            return match postgres.lease_status().problem {
+            let lease_status = postgres.lease_status();
+            // The first tick activates the version. If it is active already, a takeover does not affect readiness.
+            let is_activating = status.leader == Some(status.member)
+                && !self.core.ticked.load(Ordering::Acquire)
+                && !self.core.is_version_cached(lease_status.state_version);
+            return match lease_status.problem {
                 Some(problem) => Err(problem),
+                None if is_activating => {
+                    Err("the filer has not activated this release's features yet".to_owned())
+                }
                 None if status.leader.is_none() => {
                     Err("no filer holds the background-job lease yet".to_owned())
                 }

@@ -104,6 +104,30 @@ async fn metadata_updates_and_public_links_are_unavailable_below_their_version()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ready_filer_on_a_new_database_has_all_features() {
+    for is_distributed in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let database =
+            Address::parse(&Server::shared().database(), None).unwrap().distributed(is_distributed);
+        let deps = FilerDeps {
+            disk: RealDisk::shared(),
+            clock: SystemClock::shared(),
+            random: SeededRandom::shared(1),
+        };
+        let filer = Filer::on_postgres(config(dir.path()), deps, database).await.unwrap();
+        // A sleep would hide a filer that is ready too early.
+        let ready = async {
+            while filer.ready().is_err() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(120), ready).await.unwrap();
+        assert_eq!(filer.core.is_version_active(STATE_VERSION).await, Ok(true));
+        filer.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn version_on_postgres_waits_for_the_oldest_filer() {
     let (dirs, database) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), Server::shared().database());
     let database = Address::parse(&database, None).unwrap();

@@ -222,6 +222,12 @@ impl Cluster {
             cluster.token_of("filer-1")
         });
         cluster.wait_ready().await;
+        if url.is_some() {
+            // A gateway can be ready through one filer while another still activates the state-machine version.
+            for (name, _) in &filers {
+                cluster.wait_process_ready(name).await;
+            }
+        }
         cluster
     }
 
