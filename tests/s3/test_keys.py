@@ -182,3 +182,12 @@ def test_long_paths_can_be_read_moved_and_deleted_natively(tenant, s3, bucket, t
     tenant.file("DELETE", f"moved/{LONG[1]}")
     assert tenant.keys("moved") == sorted([*LONG[2:], "z"])
     assert hay(tenant, "rm", "-r", "--yes", "/moved")[0] == 0
+
+
+@pytest.mark.parametrize("sibling", ["a/b.", "a/b0", "a/b0/k"])
+def test_removal_of_empty_parents_stops_at_an_adjacent_key(tenant, s3, bucket, sibling):
+    for key in [sibling, "a/b/c/k"]:
+        s3.put_object(Bucket=bucket, Key=key, Body=b"x")
+    s3.delete_object(Bucket=bucket, Key="a/b/c/k")
+    assert tenant.keys(bucket) == [sibling]
+    assert len(tenant.native("GET", f"list/{bucket}/a/").json()["entries"]) == 1

@@ -3,6 +3,8 @@
 //! A directory that the native API created has no marker. Like an implicit one, it is an object only while it
 //! is empty.
 
+use std::ops::Range;
+
 use hay_common::ids::TenantId;
 use hay_metadata::s3::{NewObject, S3Code};
 
@@ -74,7 +76,7 @@ pub(super) fn is_object(
     Ok(entry.content != Content::Directory
         || has_marker(entry)
         || (!entry.is_implicit() && active_version(rows, u8::MAX)? < AGREEMENT_SINCE)
-        || is_empty(rows, tenant, path, path)?)
+        || is_empty(rows, tenant, path, gap_after(tenant, path))?)
 }
 
 /// Whether a bucket holds nothing but directories without markers, grants, shares or policies, and one
@@ -104,12 +106,18 @@ pub(crate) fn has_only_folders(context: &Context<'_, '_>, bucket: &Bucket) -> Re
     Ok(true)
 }
 
-/// Whether a directory is empty. The search starts after the path `removed`: clients delete keys in order,
-/// and a scan from the directory's start would step over the engine's tombstones of all previous ones.
-fn is_empty(rows: &dyn Rows, tenant: TenantId, directory: &str, removed: &str) -> Result<bool, RowsError> {
-    let after = |path: &str| -> Key { keys::entry(tenant, &[path.as_bytes(), &[0]].concat()) };
+/// The empty range that follows the key of `path`.
+fn gap_after(tenant: TenantId, path: &str) -> Range<Key> {
+    let next = keys::entry(tenant, &[path.as_bytes(), &[0]].concat());
+    next.clone()..next
+}
+
+/// Whether a directory is empty, given that `gap` has no entries. The search starts after the gap: clients delete
+/// keys in order, and a scan from the directory's start would step over the engine's tombstones of all previous ones.
+fn is_empty(rows: &dyn Rows, tenant: TenantId, directory: &str, gap: Range<Key>) -> Result<bool, RowsError> {
+    let start = gap_after(tenant, directory).end;
     let end = keys::under(keys::entry(tenant, directory.as_bytes())).end;
-    for range in [after(removed)..end, after(directory)..after(removed)] {
+    for range in [gap.end..end, start..gap.start] {
         if !range.is_empty() && first(rows, &range, Order::Forward)?.is_some() {
             return Ok(false);
         }
@@ -162,7 +170,7 @@ pub(super) fn delete_marker(
     path: &str,
     mut entry: EntryRow,
 ) -> Result<(), RowsError> {
-    if is_empty(context.batch, tenant, path, path)? {
+    if is_empty(context.batch, tenant, path, gap_after(tenant, path))? {
         return remove_entry(context, tenant, path, entry, Some(ObjectEvent::deleted(None)));
     }
     if has_marker(&entry) {
@@ -197,6 +205,7 @@ pub(super) fn remove_empty_parents(
     let includes_native = context.version >= AGREEMENT_SINCE;
     let is_removable = |entry: &EntryRow| entry.is_implicit() || (includes_native && !has_marker(entry));
     let mut shared = None;
+    let mut gap = gap_after(tenant, path);
     for parent in EntryPath::stored(path)?.parents().take_while(|parent| parent.len() > top.len()) {
         let entry = entry_at(context.batch, tenant, parent)?;
         let Some(entry) = entry.filter(|entry| is_removable(entry) && !entry.has_grants()) else { break };
@@ -206,7 +215,7 @@ pub(super) fn remove_empty_parents(
         {
             break;
         }
-        if !is_empty(context.batch, tenant, parent, path)? || has_policy(context.batch, tenant, parent)? {
+        if !is_empty(context.batch, tenant, parent, gap)? || has_policy(context.batch, tenant, parent)? {
             break;
         }
         // Sharing a directory makes it a native one.
@@ -223,6 +232,8 @@ pub(super) fn remove_empty_parents(
             }
         }
         remove_entry(context, tenant, parent, entry, None)?;
+        // The removed rows are still stored, and reading them again for each parent would take quadratic time.
+        gap = keys::under(keys::entry(tenant, parent.as_bytes()));
     }
     Ok(())
 }

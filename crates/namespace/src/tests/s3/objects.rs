@@ -152,6 +152,22 @@ fn cost_of_deleting_a_version_is_independent_of_the_history() {
 }
 
 #[test]
+fn cost_of_removing_empty_parents_is_linear_in_their_number() {
+    let rows_read = |depth: usize| {
+        let (mut s3, key) = (S3World::new(), "d/".repeat(depth) + "k");
+        s3.put(&key, with_copy(1, 1)).unwrap();
+        let op = Op::Client(s3.command(TOKEN, BUCKET, delete_op(&s3, &key, None)));
+        let rows = CountingRows(&s3.world.rows, Cell::new(0));
+        let reply = crate::apply::apply(&mut Batch::over(&rows), &Proposal { wall_ms: START_MS, op });
+        assert!(matches!(reply, Ok(Reply::Client(Ok(_)))), "{reply:?}");
+        rows.1.get()
+    };
+    let [shallow, medium, deep] = [40, 80, 120].map(rows_read);
+    assert!(shallow < medium);
+    assert_eq!(deep - medium, medium - shallow);
+}
+
+#[test]
 fn retention_ends_in_log_time() {
     let mut s3 = S3World::new();
     s3.set(Setting::Versioning(Versioning::Enabled)).unwrap();
