@@ -257,7 +257,8 @@ def test_a_member_does_not_prune_the_grant_that_it_needs(applied):
 
 
 def test_a_policy_that_denies_the_run_is_named_and_can_be_removed(applied):
-    deny = statement("Deny", "*", "s3:*", "logs", Condition={"Bool": {"aws:SecureTransport": "false"}})
+    transport = {"aws:SecureTransport": "true" if applied.wire.key.server.ca_file else "false"}
+    deny = statement("Deny", "*", "s3:*", "logs", Condition={"Bool": transport})
     applied.logs["policy"] = json.dumps({"Statement": [deny]})
     applied.apply()
     applied.refuses("the bucket's policy may deny this", code=4)

@@ -222,11 +222,11 @@ def test_space_in_use_follows_a_large_file_among_small_ones(new_server):
         tenant, large = Tenant(server), os.urandom(12 * MIB)
         for number in range(32):
             tenant.file("PUT", f"small/{number}", data=os.urandom(MIB // 32))
-        # The second upload references the chunks that are queued for deletion.
-        for _ in range(2):
+        # The tenant no longer references the chunks, so the second upload stores them again.
+        for earlier_mib in (0, 12):
             tenant.file("PUT", "large", data=large)
-            wait_for(space_mib, [13, 0])
+            wait_for(space_mib, [13, earlier_mib])
             delete(tenant, "large")
-            wait_for(space_mib, [1, 12])
+            wait_for(space_mib, [1, earlier_mib + 12])
         tenant.token = server.admin_token
         assert b"deleted files are collected in" in hay(tenant, "cluster", "status").stdout

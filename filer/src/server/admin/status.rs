@@ -17,7 +17,7 @@ impl Filer {
         let status = self.group_status();
         if let Backend::Postgres(postgres) = &self.core.backend {
             let lease_status = postgres.lease_status();
-            // The first tick activates the version. If it is active already, a takeover does not affect readiness.
+            // The first tick activates the version. If it is known to be active, the filer need not wait.
             let is_activating = status.leader == Some(status.member)
                 && !self.core.ticked.load(Ordering::Acquire)
                 && !self.core.is_version_cached(lease_status.state_version);

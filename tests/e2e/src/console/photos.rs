@@ -18,6 +18,7 @@ const READS: &str =
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn console_shows_photos_as_a_grid_and_goes_back_to_it() {
     let _permit = cluster_permit().await;
+    let server = shared_server();
     let api = tenant("console-photos");
     for name in ["a", "b", "c", "z"] {
         api.put(&format!("trip/{name}.png"), STANDARD.decode(PNG).unwrap()).await.ok();
@@ -28,7 +29,7 @@ async fn console_shows_photos_as_a_grid_and_goes_back_to_it() {
         api.put(&format!("trip/empty-{n}.png"), "").await.ok();
     }
     let browser = Browser::start().await;
-    browser.open(&shared_server().url()).await;
+    browser.open(&server.url()).await;
     sign_in(&browser, &api).await;
     browser.set_width(390).await;
     browser.run("performance.clearResourceTimings()").await;

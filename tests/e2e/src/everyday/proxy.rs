@@ -62,7 +62,8 @@ impl Proxy {
 
 #[tokio::test]
 async fn proxy_passes_metadata_and_paths_unchanged() {
-    let (proxy, direct) = (Proxy::start(&shared_server(), ""), tenant("proxy-names"));
+    let server = shared_server();
+    let (proxy, direct) = (Proxy::start(&server, ""), tenant("proxy-names"));
     let api = Api::new(&proxy.url(), direct.token());
 
     let pair = |name: &str, bytes: usize| (format!("x-haystore-meta-{name}"), "v".repeat(bytes - name.len()));
@@ -103,7 +104,8 @@ async fn proxy_passes_metadata_and_paths_unchanged() {
 
 #[tokio::test]
 async fn proxy_prefix_is_in_the_urls_that_the_gateway_returns() {
-    let (proxy, direct) = (Proxy::start(&shared_server(), ""), tenant("proxy-urls"));
+    let server = shared_server();
+    let (proxy, direct) = (Proxy::start(&server, ""), tenant("proxy-urls"));
     let (api, host) = (Api::new(&proxy.url(), direct.token()), Api::new(&proxy.origin(), direct.token()));
     let location = |response: Response| response.ok().header("location").unwrap().to_owned();
 
