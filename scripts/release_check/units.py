@@ -123,7 +123,7 @@ def client_soak() -> Iterator[Unit]:
     yield Unit("s3-all-features", command, 13, (BUILD,))
     for backend in ["postgres", "distributed"]:
         command = f"{PYTEST} tests/s3 --backend {backend} -m 'not interop and not soak'"
-        yield Unit(f"s3-{backend}", command, 4, (BUILD,))
+        yield Unit(f"s3-{backend}", command, 12, (BUILD,))
     yield Unit("python", f"{PYTEST} clients/python --backend postgres", 2, (BUILD,))
 
 

@@ -76,8 +76,9 @@ async fn kill_nine_during_compaction_keeps_acknowledged_files() {
     let mut random = StdRng::seed_from_u64(seed);
     let mut server = Server::start();
     let (mut history, mut interrupted_compactions, mut round) = (History::new(seed), 0, 0);
+    let mut planned_rounds = budgeted_rounds(rounds);
     // Add rounds if every compaction finished before the kill.
-    while round < rounds || (interrupted_compactions == 0 && round < 10 * rounds) {
+    while planned_rounds.next().is_some() || (interrupted_compactions == 0 && round < 10 * rounds) {
         let load = Load::start(server.api(), history, random.random());
         tokio::time::sleep(Duration::from_millis(700)).await;
         for id in volumes(&server, "writable").iter().take(2) {
