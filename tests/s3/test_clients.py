@@ -225,7 +225,10 @@ def test_rclone_mounts_a_bucket(bucket, run, folder, tmp_path):
     try:
         shutil.copytree(folder, mount / "first", copy_function=shutil.copyfile)
         (mount / "first").rename(mount / "second")
-        shutil.rmtree(mount / "second/design")
+        # rclone changes inode numbers after a rename, which shutil.rmtree can mistake for a symbolic link.
+        for file in (mount / "second/design").iterdir():
+            file.unlink()
+        (mount / "second/design").rmdir()
         shutil.rmtree(folder / "design")
         assert_same(folder, mount / "second")
     finally:
