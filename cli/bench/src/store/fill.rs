@@ -45,6 +45,9 @@ pub fn fill(
     let stored = FillProgress { needles: AtomicU64::new(0), progress: progress.clone(), stop };
     let volumes: Vec<u32> = (0..needles.volumes).collect();
     let mut peak = None;
+    // The first samples of a long run would show the fixed costs instead of the index. The second half doubles the
+    // index, so it includes the cost of growing.
+    let sampled_from = PEAK_NEEDLES_MIN.max(needles.count / 2);
     // Write to as many volumes at once as a real server does.
     let filled: Result<(), LoadError> = volumes.chunks(ACTIVE_VOLUMES_PER_CLASS).try_for_each(|active| {
         std::thread::scope(|scope| {
@@ -62,7 +65,10 @@ pub fn fill(
                 .collect();
             drop(alive_sender);
             while all_done.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                peak = update_peak(peak, before, stored.needles.load(Ordering::Relaxed));
+                let count = stored.needles.load(Ordering::Relaxed);
+                if count >= sampled_from {
+                    peak = update_peak(peak, before, count);
+                }
                 // In a server, a background task does this.
                 store.refresh_space();
             }
@@ -77,9 +83,6 @@ pub fn fill(
 }
 
 fn update_peak(peak: Option<f64>, before: u64, stored: u64) -> Option<f64> {
-    if stored < PEAK_NEEDLES_MIN {
-        return peak;
-    }
     let grown = process::anonymous_bytes()?.saturating_sub(before);
     let per_needle = grown as f64 / stored as f64;
     Some(peak.map_or(per_needle, |peak| peak.max(per_needle)))

@@ -16,7 +16,7 @@ pub struct Memory {
     pub writable: f64,
     /// With sealed volumes.
     pub sealed: f64,
-    /// The peak while filling. Omitted if there were too few needles to measure it.
+    /// The peak while storing the second half of the needles. Omitted if there were too few to measure it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peak: Option<f64>,
 }
