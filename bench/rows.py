@@ -126,8 +126,8 @@ class Row:
 
     @property
     def slice_seconds_min(self) -> int:
-        """In a shorter slice, a slower system might finish none of its concurrent uploads."""
-        return 6 if self.method == "PUT" and self.connections * self.size_bytes >= 256 * MIB else 1
+        """In a shorter slice, a slower system might finish one upload per connection, or none."""
+        return 6 if self.method == "PUT" and self.size_bytes >= 64 * MIB else 1
 
 
 _S3_SIDES = Side(HAYSTORE_S3), Side(SEAWEEDFS_S3), Side(MINIO_S3), Side(BASELINE_S3)
