@@ -1,5 +1,6 @@
 //! Tasks that finish even if their request is cancelled. Shutdown waits for them.
 
+use futures::FutureExt;
 use hay_common::error::{ErrorCode, Failure};
 use hay_proto::rpc::RequestContext;
 use tokio::task::JoinHandle;
@@ -24,10 +25,11 @@ pub(crate) fn spawn_detached<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {
     let work = work.instrument(tracing::Span::current());
-    match RequestContext::current() {
-        Some(context) => tasks.spawn(context.scope(work)),
-        None => tasks.spawn(work),
-    }
+    // Boxed, so that tokio's task code is not compiled again for each caller.
+    tasks.spawn(match RequestContext::current() {
+        Some(context) => context.scope(work).boxed(),
+        None => work.boxed(),
+    })
 }
 
 /// The error for a task that panicked or was cancelled.

@@ -4,6 +4,8 @@
 //!
 //! [`Disk::simulated_latency`] selects the mode.
 
+mod erased;
+
 use std::collections::VecDeque;
 use std::io;
 use std::ops::ControlFlow;
@@ -14,13 +16,23 @@ use hay_common::disk::{Disk, SharedDisk};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
+use self::erased::ErasedWork;
+pub use self::erased::{Erased, Task};
+
 /// Runs `work` where it may block. It runs to completion even if the handle is dropped. Requires a tokio
 /// runtime.
-pub fn blocking<T: Send + 'static>(
-    disk: &dyn Disk,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> JoinHandle<T> {
-    match disk.simulated_latency() {
+pub fn blocking<T: Send + 'static>(disk: &dyn Disk, work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+    Task::start(work, |work| spawn(disk.simulated_latency(), work))
+}
+
+/// Like [`blocking`], for work that is never simulated. Generic functions call this instead of tokio's
+/// `spawn_blocking`, which would be compiled again for each of their callers.
+pub fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+    Task::start(work, |work| spawn(None, work))
+}
+
+fn spawn(simulated_latency: Option<Duration>, work: ErasedWork) -> JoinHandle<Erased> {
+    match simulated_latency {
         None => tokio::task::spawn_blocking(work),
         Some(latency) => tokio::spawn(async move {
             simulate_latency(latency).await;

@@ -1,5 +1,6 @@
 //! Runs work that holds a shared resource in its own task.
 
+use futures::FutureExt;
 use hay_common::error::{ErrorCode, Failure};
 use hay_proto::rpc::RequestContext;
 use tokio::task::JoinSet;
@@ -16,10 +17,11 @@ pub async fn run_in_task<T: Send + 'static>(
     work: impl Future<Output = Result<T, Failure>> + Send + 'static,
 ) -> Result<T, Failure> {
     let mut task = JoinSet::new();
-    match RequestContext::current() {
-        Some(context) => task.spawn(context.scope(work)),
-        None => task.spawn(work),
-    };
+    // Boxed, so that tokio's task code is not compiled again for each caller.
+    task.spawn(match RequestContext::current() {
+        Some(context) => context.scope(work).boxed(),
+        None => work.boxed(),
+    });
     match task.join_next().await {
         Some(Ok(done)) => done,
         Some(Err(_)) | None => {

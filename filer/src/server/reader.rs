@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+use hay_blocking::Erased;
 use hay_common::clock::SharedClock;
 use hay_common::error::Failure;
 use hay_common::ids::TenantId;
@@ -65,6 +67,25 @@ fn clocked<T>(clock_ms: u64, query: impl Fn(&dyn Rows) -> OpResult<T>) -> impl F
     move |rows: &dyn Rows| query(&ClockedRows { rows, clock_ms })
 }
 
+/// A query that needs a thread or the database. All such queries have this one type, so that the code that runs them is
+/// compiled once.
+type ErasedQuery = Box<dyn Fn(&dyn Rows) -> OpResult<Erased> + Send>;
+
+/// Boxed because it would enlarge the future of every request, which is copied when moved.
+type PendingQuery<'r> = BoxFuture<'r, Result<Erased, Failure>>;
+
+fn erase<T: Send + 'static>(query: impl Fn(&dyn Rows) -> OpResult<T> + Send + 'static) -> ErasedQuery {
+    Box::new(move |rows| query(rows).map(Erased::new))
+}
+
+fn look_up<'r>(
+    postgres: &'r Arc<Postgres>,
+    predict: &'r (dyn Fn(&mut Prediction<'_>) + Sync),
+    query: ErasedQuery,
+) -> PendingQuery<'r> {
+    Box::pin(postgres.lookup(predict, query))
+}
+
 impl Reader {
     pub fn new(rows: Storage, backend: &Backend, clock: SharedClock) -> Self {
         let client_reads = match &rows {
@@ -122,10 +143,12 @@ impl Reader {
         Q: Fn(&dyn Rows) -> Result<T, Refusal> + Send + 'static,
     {
         let query = clocked(self.clock.wall_ms(), query);
-        match &self.rows {
-            Storage::Store(reader) => reader.query(effort, query).await,
-            Storage::Postgres(postgres) => postgres.query(query).await,
+        if effort != Effort::Large
+            && let Some(result) = self.query_inline(effort, &query)
+        {
+            return result;
         }
+        self.query_on_thread(effort, erase(query)).await.map(Erased::restore)
     }
 
     /// Like [`Reader::query`], for a client. On an embedded engine even a large query is first tried inline, so
@@ -147,8 +170,7 @@ impl Reader {
         if let Some(result) = self.query_inline(effort, &query) {
             return result;
         }
-        // Boxed because it would enlarge the future of every request, which is copied when moved.
-        Box::pin(async move { self.query_queued(self.owner(requester).await?, effort, query).await }).await
+        self.query_queued_for(requester, effort, erase(query)).await.map(Erased::restore)
     }
 
     /// Like [`Reader::query_for`], with a known owner.
@@ -161,7 +183,7 @@ impl Reader {
         if let Some(result) = self.query_inline(effort, &query) {
             return result;
         }
-        Box::pin(self.query_queued(owner, effort, query)).await
+        self.query_queued(owner, effort, erase(query)).await.map(Erased::restore)
     }
 
     /// Like [`Reader::query_for`], for a small query. `predict` names the rows that it will probably read, so
@@ -169,7 +191,7 @@ impl Reader {
     pub async fn lookup<T, Q>(
         &self,
         requester: Requester<'_>,
-        predict: impl Fn(&mut Prediction<'_>),
+        predict: impl Fn(&mut Prediction<'_>) + Sync,
         query: Q,
     ) -> Result<T, Failure>
     where
@@ -179,7 +201,8 @@ impl Reader {
         match &self.rows {
             Storage::Store(_) => self.query_for(requester, Effort::Small, query).await,
             Storage::Postgres(postgres) => {
-                Box::pin(postgres.lookup(predict, clocked(self.clock.wall_ms(), query))).await
+                let query = erase(clocked(self.clock.wall_ms(), query));
+                look_up(postgres, &predict, query).await.map(Erased::restore)
             }
         }
     }
@@ -194,7 +217,9 @@ impl Reader {
         let query = clocked(self.clock.wall_ms(), move |rows: &dyn Rows| query(rows, &token));
         match &self.rows {
             Storage::Store(reader) => reader.query(Effort::Small, query).await,
-            Storage::Postgres(postgres) => Box::pin(postgres.lookup(|rows| rows.whoami(token), query)).await,
+            Storage::Postgres(postgres) => {
+                look_up(postgres, &|rows| rows.whoami(token), erase(query)).await.map(Erased::restore)
+            }
         }
     }
 
@@ -234,7 +259,7 @@ impl Reader {
     fn query_inline<T>(
         &self,
         effort: Effort,
-        query: &impl Fn(&dyn Rows) -> OpResult<T>,
+        query: &dyn Fn(&dyn Rows) -> OpResult<T>,
     ) -> Option<Result<T, Failure>> {
         match &self.rows {
             Storage::Store(reader) => reader.query_inline(effort, query),
@@ -242,15 +267,26 @@ impl Reader {
         }
     }
 
-    async fn query_queued<T, Q>(&self, owner: Owner, effort: Effort, query: Q) -> Result<T, Failure>
-    where
-        T: Send + 'static,
-        Q: Fn(&dyn Rows) -> Result<T, Refusal> + Send + 'static,
-    {
-        let query = self.client_reads.admit(owner, query).await?;
+    fn query_queued_for<'r>(
+        &'r self,
+        requester: Requester<'r>,
+        effort: Effort,
+        query: ErasedQuery,
+    ) -> PendingQuery<'r> {
+        Box::pin(async move { self.query_queued(self.owner(requester).await?, effort, query).await })
+    }
+
+    fn query_queued(&self, owner: Owner, effort: Effort, query: ErasedQuery) -> PendingQuery<'_> {
+        Box::pin(async move {
+            let query = self.client_reads.admit(owner, query).await?;
+            self.query_on_thread(effort, Box::new(query)).await
+        })
+    }
+
+    fn query_on_thread(&self, effort: Effort, query: ErasedQuery) -> PendingQuery<'_> {
         match &self.rows {
-            Storage::Store(reader) => reader.query_on_thread(effort, query).await,
-            Storage::Postgres(postgres) => postgres.query(query).await,
+            Storage::Store(reader) => Box::pin(reader.query_on_thread(effort, query)),
+            Storage::Postgres(postgres) => Box::pin(postgres.query(query)),
         }
     }
 }

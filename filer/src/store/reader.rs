@@ -102,7 +102,7 @@ impl Reader {
     pub(crate) fn query_inline<T>(
         &self,
         effort: Effort,
-        query: &impl Fn(&dyn Rows) -> Result<T, Refusal>,
+        query: &dyn Fn(&dyn Rows) -> Result<T, Refusal>,
     ) -> Option<Result<T, Failure>> {
         let view = self.shared.view();
         let rows = if effort == Effort::Advisory {
@@ -139,7 +139,7 @@ impl Reader {
         let shared = self.shared.clone();
         // Large queries often read cold rows that the small ones do not need.
         let inline_reads = self.inline_reads.clone().filter(|_| effort != Effort::Large);
-        let work = tokio::task::spawn_blocking(move || {
+        let work = hay_blocking::on_thread(move || {
             let _permit = permit;
             let view = shared.view();
             let rows = SnapshotRows::new(&view, ReadMode::Disk)

@@ -61,7 +61,6 @@ use hay_common::model::SizeClass;
 use hay_common::random::SharedRandom;
 use hay_needle::{RowKeys, State, Superblock};
 use parking_lot::{Mutex, RwLock};
-use tokio::task::JoinHandle;
 
 pub use compact::{CompactionStep, MissingNeedles, Next};
 pub use config::{IndexMode, StoreConfig};
@@ -198,7 +197,7 @@ impl Store {
     pub(crate) fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> JoinHandle<T> {
+    ) -> hay_blocking::Task<T> {
         hay_blocking::blocking(self.shared.disk.as_ref(), work)
     }
 

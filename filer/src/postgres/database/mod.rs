@@ -423,7 +423,7 @@ impl Postgres {
         let shutting_down = |_| Failure::new(ErrorCode::Unavailable, "the filer is shutting down");
         let permit = self.reads.clone().acquire_owned().await.map_err(shutting_down)?;
         let postgres = self.clone();
-        let task = tokio::task::spawn_blocking(move || {
+        let task = hay_blocking::on_thread(move || {
             let _permit = permit;
             postgres.query_blocking(&query)
         });

@@ -63,7 +63,7 @@ impl Distributed {
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Result<T, TransactionError> {
         let this = self.clone();
-        Ok(tokio::task::spawn_blocking(move || work(&this)).await?)
+        Ok(hay_blocking::on_thread(move || work(&this)).await?)
     }
 
     fn replica(&self) -> u8 {

@@ -81,7 +81,7 @@ impl SharedContent {
         // A query uses randomness only to space its retries.
         let table =
             OfflineTable::open(database, cluster, SystemClock::shared(), SeededRandom::shared(0)).await?;
-        let task = tokio::task::spawn_blocking(move || match table.inspect()? {
+        let task = hay_blocking::on_thread(move || match table.inspect()? {
             DatabaseState::Inactive(_) => Err(OpenError::Inactive),
             _ => table.query(&|rows| scan::contents_of(rows, tenant, &after, limit as usize)),
         });
@@ -189,7 +189,7 @@ impl SharedContent {
         work: impl FnOnce(&ClientWrapper, &Handle) -> Result<T, TransactionError> + Send + 'static,
     ) -> Result<T, StepError> {
         let (connection, runtime) = (self.connection.clone(), Handle::current());
-        let result = tokio::task::spawn_blocking(move || work(&connection, &runtime)).await;
+        let result = hay_blocking::on_thread(move || work(&connection, &runtime)).await;
         Ok(result.map_err(|error| OpenError::Database(error.to_string()))??)
     }
 }
