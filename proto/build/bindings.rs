@@ -277,6 +277,7 @@ fn write_dispatcher(out: &mut String, service: &Service) -> std::fmt::Result {
     writeln!(out, "            _ => return None,\n        }})\n    }})\n}}")
 }
 
+/// The constructors take trait objects. Generic ones would compile the layers again for each implementation.
 fn write_constructors(out: &mut String, service: &Service) -> std::fmt::Result {
     let Service { name, module, .. } = service;
     let service_trait = service.object_safe_trait();
@@ -285,7 +286,7 @@ fn write_constructors(out: &mut String, service: &Service) -> std::fmt::Result {
         out,
         "/// Returns an in-process `{name}` client that calls as `peer`. Calls pass through the client
         /// layer and `guard` to `core` without serialization.
-        pub fn direct_{module}<S: {service_trait} + ?Sized>(core: Arc<S>, guard: Arc<Guard>, peer: Peer) -> Dyn{name} {{
+        pub fn direct_{module}(core: Dyn{name}, guard: Arc<Guard>, peer: Peer) -> Dyn{name} {{
             Arc::new(Layered {{ inner: core, layer: Stack(ClientLayer::in_process(peer), guard) }})
         }}
         /// Returns a network client for the `{name}` service that authenticates with `credentials`.
@@ -294,9 +295,9 @@ fn write_constructors(out: &mut String, service: &Service) -> std::fmt::Result {
             Arc::new(Layered {{ inner: remote, layer: ClientLayer::remote(credentials) }})
         }}
         /// Wraps the `{name}` service in `guard`, ready to be added to a tonic server.
-        pub fn serve_{module}<S: {service_trait} + ?Sized>(
-            core: Arc<S>, guard: Arc<Guard>,
-        ) -> Gate<v1::{module}_server::{name}Server<Layered<S, Arc<Guard>>>> {{
+        pub fn serve_{module}(
+            core: Dyn{name}, guard: Arc<Guard>,
+        ) -> Gate<v1::{module}_server::{name}Server<Layered<dyn {service_trait}, Arc<Guard>>>> {{
             let layered = Arc::new(Layered {{ inner: core, layer: guard.clone() }});
             let service = v1::{module}_server::{name}Server::from_arc(layered.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX)

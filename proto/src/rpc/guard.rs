@@ -1,7 +1,7 @@
 //! The server-side layer, which every call passes through before its handler.
 
 use std::future::Future;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use opentelemetry::trace::SpanKind;
 use tokio::task::coop::unconstrained;
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
-use tonic::{Request, Response, Status};
+use tonic::{Extensions, Request, Response, Status};
 use tracing::Instrument;
 
 use super::call_metrics::ServerMetrics;
@@ -68,6 +68,36 @@ struct Caller {
     request_id: Option<RequestId>,
 }
 
+/// What the guard reads of a request. Functions that take this are compiled once, and not for each method.
+struct RequestHead<'r> {
+    metadata: &'r MetadataMap,
+    extensions: &'r Extensions,
+    size_bytes: usize,
+}
+
+impl<'r> RequestHead<'r> {
+    fn of<Q: Payload>(request: &'r Request<Q>) -> Self {
+        Self {
+            metadata: request.metadata(),
+            extensions: request.extensions(),
+            size_bytes: request.get_ref().size(),
+        }
+    }
+}
+
+/// A call that has passed all checks that precede its handler.
+struct AdmittedCall {
+    rpc: Rpc,
+    caller: Caller,
+    permit: CallPermit,
+    started: Duration,
+    limit: Duration,
+    traced: Option<Span>,
+}
+
+/// Runs a method, keeps its reply, and returns the reply's size in bytes.
+type Handler<'h> = Pin<&'h mut (dyn Future<Output = Result<usize, Status>> + Send)>;
+
 impl Guard {
     /// Creates a guard that accepts credentials signed by `key` and allows [`RPC_CALLS_MAX`] concurrent calls
     /// per service, or [`RPC_FILER_CALLS_MAX`] for a filer.
@@ -87,12 +117,12 @@ impl Guard {
         Self { calls_max, filer_calls_max: calls_max, ..self }
     }
 
-    fn identify<Q>(&self, request: &mut Request<Q>) -> Result<Caller, Status> {
-        if let Some(peer) = request.extensions().get::<Peer>() {
+    fn identify(&self, request: &RequestHead<'_>) -> Result<Caller, Status> {
+        if let Some(peer) = request.extensions.get::<Peer>() {
             return Ok(Caller { peer: *peer, request_id: None });
         }
-        let metadata = request.metadata();
-        let peer = match request.extensions().get::<Verified>() {
+        let metadata = request.metadata;
+        let peer = match request.extensions.get::<Verified>() {
             Some(Verified(peer)) => *peer,
             None => {
                 let credential = self.verify_signature(metadata)?;
@@ -101,7 +131,6 @@ impl Guard {
         };
         let id =
             metadata.get(REQUEST_ID_KEY).and_then(|v| v.to_str().ok()).and_then(|text| text.parse().ok());
-        request.extensions_mut().insert(peer);
         Ok(Caller { peer, request_id: id })
     }
 
@@ -139,32 +168,71 @@ impl Guard {
     }
 
     /// Performs all checks that precede the handler, and takes a permit.
-    fn admit<Q: Payload>(&self, rpc: Rpc, request: &mut Request<Q>) -> Result<(Caller, CallPermit), Status> {
+    fn admit(&self, rpc: Rpc, request: &RequestHead<'_>) -> Result<(Caller, CallPermit), Status> {
         let caller = self.identify(request)?;
         authorize(rpc, caller.peer)?;
-        check_message_size(rpc, request.get_ref().size())?;
+        check_message_size(rpc, request.size_bytes)?;
         let calls_max = if rpc.service() == "filer" { self.filer_calls_max } else { self.calls_max };
         let permit =
             CallPermit::take(self.calls.of(rpc), calls_max).ok_or_else(|| overloaded(rpc, calls_max))?;
         Ok((caller, permit))
     }
+
+    /// Admits a call, or logs and counts its rejection.
+    fn begin(&self, rpc: Rpc, request: &RequestHead<'_>) -> Result<AdmittedCall, Status> {
+        let started = self.clock.monotonic();
+        let (caller, permit) = self.admit(rpc, request).inspect_err(|status| {
+            log_failure(rpc, None, status);
+            self.record(rpc, started, Some(status));
+        })?;
+        let limit = timeout(request.metadata, lifetime(rpc).limit());
+        Ok(AdmittedCall { rpc, caller, permit, started, limit, traced: begin_span(rpc, request.metadata) })
+    }
+
+    /// Runs a call's handler in the caller's context, and returns the scope for its reply.
+    async fn serve(&self, call: AdmittedCall, handler: Handler<'_>) -> Result<CallScope, Status> {
+        let AdmittedCall { rpc, caller: Caller { peer, request_id }, permit, started, limit, traced } = call;
+        // The span is disabled at the default level. It would cost more than many calls do, and each
+        // log line already includes the request id.
+        let span = tracing::debug_span!("rpc", service = rpc.service(), method = rpc.name(), role = %peer.role, node = %peer.node);
+        let context = handler_context(request_id, traced.as_ref());
+        // Pinned, so that the wrappers move a pointer instead of the whole future.
+        let running = pin!(async {
+            run(rpc, limit, handler).await.inspect_err(|status| log_failure(rpc, Some(peer), status))
+        });
+        let outcome = match context {
+            Some(context) => context.scope(running.instrument(span)).await,
+            None => running.instrument(span).await,
+        };
+        end_call(traced, &outcome);
+        let elapsed = self.record(rpc, started, outcome.as_ref().err());
+        let time_left = match lifetime(rpc) {
+            Lifetime::LongLived => None,
+            Lifetime::Call | Lifetime::Bulk => Some(limit.saturating_sub(elapsed)),
+        };
+        outcome.map(|()| CallScope { rpc, permit, time_left })
+    }
+
+    /// Updates the metrics for a finished call, and returns its duration.
+    fn record(&self, rpc: Rpc, started: Duration, failure: Option<&Status>) -> Duration {
+        let elapsed = self.clock.monotonic().saturating_sub(started);
+        self.call_metrics.record_reply(rpc, elapsed);
+        if let Some(status) = failure {
+            self.call_metrics.record_failure(rpc, status);
+        }
+        elapsed
+    }
 }
 
 /// Runs a handler for at most `limit`, and checks the size of its reply.
-async fn run<R: Payload>(
-    rpc: Rpc,
-    limit: Duration,
-    handler: impl Future<Output = Result<Response<R>, Status>>,
-) -> Result<Response<R>, Status> {
+async fn run(rpc: Rpc, limit: Duration, handler: Handler<'_>) -> Result<(), Status> {
     // The timer is created only if the handler has to wait, which a cached read does not. It is unconstrained,
     // so that it fires even if the handler uses up the task's budget on every poll.
     let expired = unconstrained(async { tokio::time::sleep(limit).await });
-    let reply = match select(pin!(handler), pin!(expired)).await {
-        Either::Left((reply, _)) => reply?,
-        Either::Right(_) => return Err(deadline_exceeded(rpc)),
-    };
-    check_message_size(rpc, reply.get_ref().size())?;
-    Ok(reply)
+    match select(handler, pin!(expired)).await {
+        Either::Left((reply_bytes, _)) => check_message_size(rpc, reply_bytes?),
+        Either::Right(_) => Err(deadline_exceeded(rpc)),
+    }
 }
 
 fn begin_span(rpc: Rpc, metadata: &MetadataMap) -> Option<Span> {
@@ -197,40 +265,18 @@ impl Layer for Guard {
         F: FnOnce(Request<Q>) -> Fut + Send,
         Fut: Future<Output = Result<Response<R>, Status>> + Send,
     {
-        let started = self.clock.monotonic();
-        let limit = timeout(request.metadata(), lifetime(rpc).limit());
-        let reply = match self.admit(rpc, &mut request) {
-            Ok((Caller { peer, request_id }, permit)) => {
-                // The span is disabled at the default level. It would cost more than many calls do, and each
-                // log line already includes the request id.
-                let span = tracing::debug_span!("rpc", service = rpc.service(), method = rpc.name(), role = %peer.role, node = %peer.node);
-                let traced = begin_span(rpc, request.metadata());
-                let context = handler_context(request_id, traced.as_ref());
-                // Pinned, so that the wrappers move a pointer instead of the whole future.
-                let call = pin!(async {
-                    let reply = run(rpc, limit, next(request)).await;
-                    reply.inspect_err(|status| log_failure(rpc, Some(peer), status))
-                });
-                let reply = match context {
-                    Some(context) => context.scope(call.instrument(span)).await,
-                    None => call.instrument(span).await,
-                };
-                end_call(traced, &reply);
-                reply.map(|reply| (reply, permit))
-            }
-            Err(status) => {
-                log_failure(rpc, None, &status);
-                Err(status)
-            }
+        let call = self.begin(rpc, &RequestHead::of(&request))?;
+        request.extensions_mut().get_or_insert(call.caller.peer);
+        let mut reply = None;
+        let scope = {
+            let handler = pin!(async {
+                let response = next(request).await?;
+                Ok(reply.insert(response).get_ref().size())
+            });
+            self.serve(call, handler).await?
         };
-        let elapsed = self.clock.monotonic().saturating_sub(started);
-        self.call_metrics.record_reply(rpc, elapsed);
-        let (reply, permit) = reply.inspect_err(|status| self.call_metrics.record_failure(rpc, status))?;
-        let time_left = match lifetime(rpc) {
-            Lifetime::LongLived => None,
-            Lifetime::Call | Lifetime::Bulk => Some(limit.saturating_sub(elapsed)),
-        };
-        Ok(reply.map(|payload| payload.attach_scope(CallScope { rpc, permit, time_left })))
+        let Some(reply) = reply else { unreachable!("a handler that succeeds has stored its reply") };
+        Ok(reply.map(|payload| payload.attach_scope(scope)))
     }
 }
 
@@ -333,7 +379,7 @@ mod tests {
             if let Some(bytes) = credential {
                 request.metadata_mut().insert_bin(CREDENTIAL_KEY, MetadataValue::from_bytes(bytes));
             }
-            guard.admit(rpc, &mut request).map(drop).map_err(|status| to_failure(&status).code)
+            guard.admit(rpc, &RequestHead::of(&request)).map(drop).map_err(|status| to_failure(&status).code)
         };
         for role in ROLES {
             let peer = Peer { role, node: NodeId::from_random(1) };
@@ -365,16 +411,16 @@ mod tests {
         let key = ClusterKey::from_seed(ClusterId::from_random(1), &[1; 32]).unwrap();
         let guard = Guard::new(&key, ManualClock::at(1)).with_calls_max(1);
         let read = || request_from(Role::Gateway, v1::ReadBatchRequest::default());
-        let volume = guard.admit(Rpc::VolumeReadBatch, &mut read()).unwrap();
-        assert!(guard.admit(Rpc::VolumeReadBatch, &mut read()).is_err());
+        let volume = guard.admit(Rpc::VolumeReadBatch, &RequestHead::of(&read())).unwrap();
+        assert!(guard.admit(Rpc::VolumeReadBatch, &RequestHead::of(&read())).is_err());
         let poll = || request_from(Role::Gateway, v1::ChangesRequest::default());
-        let _long_poll = guard.admit(Rpc::FilerChanges, &mut poll()).unwrap();
-        assert!(guard.admit(Rpc::FilerChanges, &mut poll()).is_err());
-        let mut whoami = request_from(Role::Gateway, v1::WhoamiRequest::default());
-        let filer = guard.admit(Rpc::FilerWhoami, &mut whoami).unwrap();
-        let mut lease = request_from(Role::Gateway, v1::LeaseWriteRequest::default());
-        let master = guard.admit(Rpc::MasterLeaseWrite, &mut lease).unwrap();
+        let _long_poll = guard.admit(Rpc::FilerChanges, &RequestHead::of(&poll())).unwrap();
+        assert!(guard.admit(Rpc::FilerChanges, &RequestHead::of(&poll())).is_err());
+        let whoami = request_from(Role::Gateway, v1::WhoamiRequest::default());
+        let filer = guard.admit(Rpc::FilerWhoami, &RequestHead::of(&whoami)).unwrap();
+        let lease = request_from(Role::Gateway, v1::LeaseWriteRequest::default());
+        let master = guard.admit(Rpc::MasterLeaseWrite, &RequestHead::of(&lease)).unwrap();
         drop((volume, filer, master));
-        assert!(guard.admit(Rpc::VolumeReadBatch, &mut read()).is_ok());
+        assert!(guard.admit(Rpc::VolumeReadBatch, &RequestHead::of(&read())).is_ok());
     }
 }
