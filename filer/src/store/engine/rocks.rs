@@ -107,6 +107,8 @@ pub(in crate::store) fn options(cache: &Cache) -> Options {
     options.set_level_zero_file_num_compaction_trigger(LEVEL_ZERO_FILES);
     options.set_max_bytes_for_level_base(128 << 20);
     options.set_level_compaction_dynamic_level_bytes(true);
+    // The setting per level takes precedence. This default would otherwise depend on the library's codecs.
+    options.set_compression_type(DBCompressionType::Lz4);
     options.set_compression_per_level(&[
         DBCompressionType::None,
         DBCompressionType::None,
