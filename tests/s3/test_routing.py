@@ -1,12 +1,14 @@
 """Gateways send each tenant's requests to one of the filers that share a database."""
 
 import hashlib
+import re
 import tempfile
 import uuid
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+import requests
 from bench.errors import BenchError
 from bench.processes import Group
 from bench.servers import start_postgres
@@ -67,6 +69,19 @@ def serving(cluster, gateways, key, bucket, methods="commit_batch|begin|resolve_
     return [n for n in among if cluster.counters(n, series) != before[n]]
 
 
+def calls_of_listing(gateway, key, bucket):
+    """The internal calls that one request makes. Unlike a filer's counters, this omits periodic calls."""
+
+    def total():
+        headers = {"Authorization": f"Bearer {gateway.admin_token}"}
+        text = requests.get(f"{gateway.native_url}/metrics", headers=headers, timeout=60).text
+        return int(re.search(r'^hay_http_inner_calls_total{route="list"} (\d+)$', text, re.MULTILINE)[1])
+
+    before = total()
+    native(gateway, key.token, "GET", f"list/{bucket}/")
+    return total() - before
+
+
 @pytest.mark.parametrize("filer", FILERS)
 def test_all_keys_of_a_tenant_reach_its_filer(cluster, gateways, filer):
     tenant = tenant_on(cluster, gateways, filer)
@@ -75,12 +90,9 @@ def test_all_keys_of_a_tenant_reach_its_filer(cluster, gateways, filer):
         assert serving(cluster, gateways, key, bucket) == [filer]
     # The gateways now know the key's secret and its routes.
     assert serving(cluster, gateways, key, bucket, "query_s3") == [filer]
-    # They only read the limits of their tenants now and then. Without routes, each request would need a query.
-    queries = [r'hay_rpc_calls_total\S*"query"']
-    before = sum(cluster.counters(n, queries)[0] for n in FILERS)
-    for _ in range(40):
-        native(gateways[0], key.token, "GET", f"list/{bucket}/")
-    assert sum(cluster.counters(n, queries)[0] for n in FILERS) - before < 40
+    # A request is then one call. Only the expiry of the cached route, tenant or name adds a query.
+    calls = [calls_of_listing(gateways[0], key, bucket) for _ in range(40)]
+    assert calls.count(1) >= 36, calls
 
 
 def test_writes_to_a_shared_directory_reach_the_owners_filer(cluster, gateways):
