@@ -29,6 +29,7 @@ mod replaced_secrets;
 mod s3;
 mod undo;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -60,25 +61,51 @@ fn compressible(bytes: usize) -> Vec<u8> {
     text
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn released_stores_open_and_accept_writes() {
-    futures::future::join_all(ENGINES.map(|engine| async move {
-        let mut found = 0;
-        for entry in fs::read_dir(fixtures()).unwrap() {
-            let path = entry.unwrap().path();
-            if path.to_str().unwrap().ends_with(&format!("-{engine}.tar.zst")) {
-                Box::pin(open(&path, engine)).await;
-                found += 1;
-            }
+fn file_name(set: &str, engine: &str) -> String {
+    format!("{}-{engine}.tar.zst", set.replace('_', "-"))
+}
+
+#[tokio::main(worker_threads = 2)]
+async fn open_on_all_engines(set: &str) {
+    for engine in ENGINES {
+        Box::pin(open(&fixtures().join(file_name(set, engine)), engine)).await;
+    }
+}
+
+/// Defines a test for each set of fixtures, so that they run side by side.
+macro_rules! test_sets {
+    ($($set:ident),*) => {
+        const SETS: &[&str] = &[$(stringify!($set)),*];
+
+        mod released_stores_open_and_accept_writes {
+            $(
+                #[test]
+                fn $set() {
+                    super::open_on_all_engines(stringify!($set));
+                }
+            )*
         }
-        assert!(found > 0, "no fixture for {engine}");
-    }))
-    .await;
+    };
+}
+
+test_sets!(
+    stores_1, stores_2, stores_3, stores_4, stores_5, stores_6, stores_7, stores_8, stores_9, stores_10,
+    stores_11, stores_12, stores_13, stores_14, stores_15, stores_16, stores_17, stores_18, stores_19
+);
+
+#[test]
+fn every_released_store_has_a_test() {
+    let names =
+        fs::read_dir(fixtures()).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let found: BTreeSet<String> = names.filter(|name| name.ends_with(".tar.zst")).collect();
+    let tested: BTreeSet<String> =
+        SETS.iter().flat_map(|set| ENGINES.map(|engine| file_name(set, engine))).collect();
+    assert_eq!(found, tested, "add the new set to `test_sets!`");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn current_store_round_trips_as_fixture() {
-    let name = |engine: &str| format!("{NEWEST}-{engine}.tar.zst");
+    let name = |engine: &str| file_name(NEWEST, engine);
     if let Some(output) = std::env::var_os("HAY_FIXTURE").map(PathBuf::from) {
         for engine in ENGINES {
             let dir = tempfile::tempdir().unwrap();
