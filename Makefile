@@ -13,25 +13,29 @@ UPGRADE_FROM ?= 367bc0f5
 FUZZ_SECONDS ?= 600
 FUZZ_JOBS ?= 2
 CARGO = cargo --locked
+TARGET_DIR = $(or $(CARGO_TARGET_DIR),target)
 INTEROP = HAY_COCKROACH='$(CURDIR)/.cache/cockroach/bin/cockroach' HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
 
 .NOTPARALLEL:
-.PHONY: help run cluster build build-quick install package package-arm64 image check test test-interop test-kubernetes test-upgrade release-check soak soak-e2e soak-crates soak-volumes soak-clients fuzz bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
+.PHONY: help run cluster build build-quick build-static install package package-arm64 image check test test-all test-rest test-interop test-kubernetes test-upgrade release-check soak soak-e2e soak-crates soak-volumes soak-clients fuzz bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
 
 help: ## List the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## /  make \1\t/p' Makefile | expand -t 22
 
-run: build-quick ## Start a server on ./data, store and read back a folder, and keep serving
+run: ## Start a server on ./data, store and read back a folder, and keep serving
 	@HTTP='$(HTTP)' S3='$(S3)' DIR='$(DIR)' ONCE='$(ONCE)' sh scripts/run.sh
 
-cluster: build-quick ## Start a cluster on loopback, store and read back a folder, and keep serving
+cluster: ## Start a cluster on loopback, store and read back a folder, and keep serving
 	@DIR='$(CLUSTER_DIR)' ONCE='$(ONCE)' sh scripts/cluster.sh
 
 build: ## Build target/release/hay, fully optimised [PGO=1 adds profile-guided optimisation]
 	@bash $(if $(filter-out 0,$(PGO)),scripts/build-pgo.sh,scripts/build.sh release)
 
 build-quick:
-	@bash scripts/build.sh ci
+	@bash scripts/build.sh quick
+
+build-static:
+	@bash scripts/build.sh static
 
 # A finished build is not repeated as root: under sudo, root has neither the toolchain nor the caches.
 install: $(if $(SUDO_USER),,build) ## Install hay, man pages, completions and systemd units under PREFIX
@@ -46,23 +50,28 @@ package: ## Write a tarball, a .deb and the debug symbols to target/package [PGO
 
 package-arm64: setup-tests setup-interop $(if $(HAY_BINARY),,build-quick) ## Cross-build the ARM64 packages, and try them under qemu-user
 	@sh scripts/build-arm64.sh
-	@bash scripts/check-emulated.sh "$${CARGO_TARGET_DIR:-target}"/arm64/*/package/*.deb \
-		"$(or $(HAY_BINARY),$${CARGO_TARGET_DIR:-target}/hay)" qemu-aarch64 -cpu cortex-a72 -L /usr/aarch64-linux-gnu
+	@bash scripts/check-emulated.sh "$(TARGET_DIR)"/arm64/*/package/*.deb \
+		"$(or $(HAY_BINARY),$(TARGET_DIR)/hay)" qemu-aarch64 -cpu cortex-a72 -L /usr/aarch64-linux-gnu
 
 image: ## Build the container image from source, with podman, buildah or docker
 	@sh scripts/image.sh --tag '$(IMAGE)'
 
-check: setup-tests ## Test and lint one crate with few seeds: make check P=filer [T=FILTER]
+check: ## Test and lint one crate with few seeds: make check P=filer [T=FILTER]
 	@sh scripts/check.sh '$(P)' '$(T)'
 
-test: lint-scripts ## Run the lints and tests that need only Debian, crates.io and PyPI
+test: ## Run the core's unit tests and the main end-to-end tests, on the build of make run
+	@bash scripts/test.sh short
+
+test-all: setup-tests setup-interop test test-rest test-interop ## Run all lints and tests, as CI does
+
+test-rest: lint-scripts ## Run the part of make test-all that is in neither make test nor make test-interop
 	python3 -B -m unittest discover --quiet --start-directory bench/tests --top-level-directory .
 	python3 -B -m unittest discover --quiet --start-directory scripts/released_api/tests --top-level-directory .
 	python3 -B -m unittest discover --quiet --start-directory scripts/release_check/tests --top-level-directory .
 	python3 -B -m unittest discover --quiet --start-directory scripts/notices/tests --top-level-directory .
-	@bash scripts/test.sh
+	@bash scripts/test.sh rest
 
-test-interop: setup-tests setup-interop ## Test against MinIO, Vault, CockroachDB, oidc-provider, S3 clients and Helm, and lint the console, as CI does after make test
+test-interop: setup-tests setup-interop ## Test against MinIO, Vault, CockroachDB, oidc-provider, S3 clients and Helm, and lint the console
 	@$(INTEROP) bash scripts/test.sh interop
 
 test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root: test the image and the chart on real nodes [T=SCENARIO]
@@ -73,9 +82,10 @@ test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root
 		$(if $(filter-out %/release/hay,$(HAY_BINARY)),--size-max 1000) --tag haystore:test --archive target/kubernetes/image.tar
 	python3 -B tests/kubernetes/run.py target/kubernetes/cluster --image target/kubernetes/image.tar --scenarios $(T)
 
-test-upgrade: setup-tests setup-interop $(if $(HAY_BINARY),,build-quick) ## Upgrade a cluster under load [UPGRADE_FROM=COMMIT T=rocksdb|postgres]
+test-upgrade: setup-tests setup-interop $(if $(HAY_BINARY),,build-static) ## Upgrade a cluster under load [UPGRADE_FROM=COMMIT T=rocksdb|postgres]
 	@$(if $(HAY_OLD_BINARY),,sh scripts/build-commit.sh '$(UPGRADE_FROM)')
-	.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/s3/upgrade.py -k '$(T)'
+	HAY_BINARY='$(or $(HAY_BINARY),$(TARGET_DIR)/quick/static/hay)' \
+		.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/s3/upgrade.py -k '$(T)'
 
 release-check: $(if $(filter 0,$(MINUTES)),,setup-tests setup-interop) ## Build the packages and continue their checks [MINUTES=60 T='UNIT…']
 	@$(INTEROP) exec python3 -B -m scripts.release_check $(if $(MINUTES),--minutes '$(MINUTES)') --only '$(T)' \
@@ -113,12 +123,13 @@ setup-bench:
 	@sh scripts/setup-interop.sh bench
 
 lint: lint-scripts ## Run rustfmt, clippy, shellcheck, ruff and mypy
-	@sh scripts/dependency-cache.sh restore ci
 	cargo fmt --all --check
-	$(CARGO) clippy --profile ci --workspace --features hay-bucket/interop,hay-filer/interop,hay-e2e/interop --all-targets -- -D warnings
+	$(CARGO) clippy --workspace --features hay-e2e/interop --all-targets -- -D warnings
 
 lint-scripts: setup-tests
 	shellcheck .ci/run scripts/*.sh tests/kubernetes/cluster/*.sh deploy/debian/post* deploy/debian/prerm
+	rustfmt --check scripts/*.rs
+	clippy-driver --edition 2024 -Dwarnings --emit=metadata --out-dir '$(TARGET_DIR)' scripts/can_listen.rs
 	.cache/python/bin/ruff check --no-cache --quiet tests bench scripts clients
 	.cache/python/bin/ruff format --no-cache --quiet --diff bench tests/s3 scripts clients
 	.cache/python/bin/mypy --strict --no-error-summary --cache-dir target/mypy --exclude release_check/tests bench scripts

@@ -106,7 +106,7 @@ def plan(
         "mc": ROOT / ".cache/mc/bin/mc",
         "rclone": ROOT / ".cache/rclone/bin/rclone",
         "rsync": Path("/usr/bin/rsync"),
-        "nginx": Path("/usr/sbin/nginx"),
+        "nginx": Path(shutil.which("nginx") or "/usr/sbin/nginx"),
     }
     if arguments.baseline:
         programs["baseline"] = arguments.baseline.resolve()

@@ -3,6 +3,7 @@
 import json
 import re
 import secrets
+import shutil
 import signal
 import socket
 from collections.abc import Callable
@@ -47,8 +48,10 @@ http {{
 
 
 def postgres_programs() -> Path:
-    """The directory of the newest PostgreSQL that Debian's packages installed."""
+    """The directory of the newest PostgreSQL in Debian's layout, or else of the one on the PATH."""
     found = [initdb.parent for initdb in Path("/usr/lib/postgresql").glob("*/bin/initdb")]
+    if not found and (on_path := shutil.which("initdb")):
+        return Path(on_path).parent
     if not found:
         raise BenchError("PostgreSQL is not installed; run `make bench`, which installs it")
     return max(found, key=lambda programs: float(programs.parent.name))

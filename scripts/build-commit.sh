@@ -2,12 +2,12 @@
 # Builds `hay` of an earlier commit once into the build cache, and links .cache/old-hay to it: build-commit.sh COMMIT
 set -eu
 cd "$(dirname "$0")/.."
-root=$PWD
+. scripts/common.sh
 commit=$(git rev-parse --quiet --verify --short=12 "$1^{commit}") || {
     echo "Commit $1 is not in this checkout: run 'git fetch --unshallow', or set HAY_OLD_BINARY" >&2
     exit 1
 }
-binary=${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}/hay-$commit
+binary=$cache/hay-$commit
 sh scripts/setup.sh
 exec 9>"$binary.lock"
 flock 9
@@ -37,9 +37,10 @@ if [ ! -x "$binary" ]; then
     else
         sh "$work/scripts/setup.sh"
     fi
-    export CARGO_TARGET_DIR="$work/target" HAY_COMMIT="$commit" RUSTC_WORKSPACE_WRAPPER="$root/scripts/rustc-ci.sh"
-    sh scripts/dependency-cache.sh restore ci
-    (cd "$work" && cargo build --locked --profile ci -p hay-cli -p hay-features)
-    mv "$work/target/ci/hay" "$binary"
+    cp scripts/cargo-quick.sh scripts/rustc-quick.sh scripts/quick.cmake scripts/rocksdb.sh scripts/common.sh "$work/scripts/"
+    export CARGO_TARGET_DIR="$work/target" HAY_COMMIT="$commit" HAY_ROCKSDB=source
+    sh scripts/dependency-cache.sh restore quick
+    sh "$work/scripts/cargo-quick.sh" build -p hay-cli --bin hay
+    mv "$work/target/quick/hay" "$binary"
 fi
 ln -sfn "$binary" .cache/old-hay

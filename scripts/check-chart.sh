@@ -3,7 +3,7 @@
 # The argument is the directory of the `hay` that must accept the chart's command lines.
 set -eu
 cd "$(dirname "$0")/.."
-binaries=$(cd "${1:-${CARGO_TARGET_DIR:-target}/ci}" && pwd)
+binaries=$(cd "${1:-${CARGO_TARGET_DIR:-target}/quick/static}" && pwd)
 PATH=$binaries:$PWD/.cache/helm/bin:$PATH
 chart=deploy/helm/haystore
 
@@ -19,6 +19,6 @@ diff -u deploy/kubernetes.yaml "$manifest" || {
     exit 1
 }
 
-# Debian's Python, which has python3-yaml.
+# The system's Python, which has PyYAML.
 /usr/bin/python3 -B -m unittest discover --start-directory tests/chart
 sh scripts/check-alerts.sh

@@ -1,7 +1,8 @@
 #!/bin/sh
-# Tests and lints one crate in the dev profile. Called by `make check P=CRATE [T=FILTER]`.
+# Tests and lints one crate on the quick build. Called by `make check P=CRATE [T=FILTER]`.
 set -eu
 cd "$(dirname "$0")/.."
+. scripts/common.sh
 name=${1#hay-}
 filter=$2
 
@@ -11,13 +12,21 @@ if [ -z "$name" ] || ! echo "$crates" | grep -qxF -- "$name"; then
     exit 2
 fi
 
-sh scripts/dependency-cache.sh restore debug
+case $name in
+    # Their tests start PostgreSQL and other programs.
+    e2e | filer | gateway | real-postgres) sh scripts/setup.sh tests ;;
+    *) sh scripts/setup.sh lints ;;
+esac
+sh scripts/dependency-cache.sh restore quick
+export HAY_INCREMENTAL=1
+set -- -p "hay-$name" --tests
 if [ "$name" = e2e ]; then
-    # The end-to-end tests start target/debug/hay.
-    cargo --locked build -p hay-cli -p hay-features
+    bash scripts/build.sh static
+    export HAY_BINARY="${HAY_BINARY:-$target/quick/static/hay}"
+    set -- "$@" --features hay-e2e/interop
 fi
 # The tests come first, so that they start as soon after an edit as possible.
-HAY_QUICK=1 cargo --locked test -p "hay-$name" --tests -- --skip _in_soak ${filter:+"$filter"}
+HAY_QUICK=1 sh scripts/cargo-quick.sh test "$@" -- --skip interop --skip _in_soak ${filter:+"$filter"}
 cargo fmt -p "hay-$name" --check
-cargo --locked clippy -p "hay-$name" --all-targets --no-deps -- -D warnings
-sh scripts/dependency-cache.sh save debug
+sh scripts/check-warnings.sh "$@" --bins --examples
+sh scripts/dependency-cache.sh save quick

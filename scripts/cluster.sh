@@ -3,7 +3,7 @@
 # MASTERS, VOLUME_SERVERS, FILERS and GATEWAYS set the process counts, and REPLICAS the replicas per volume.
 set -eu
 cd "$(dirname "$0")/.."
-hay=$PWD/target/hay
+. scripts/trial.sh
 dir=$DIR
 masters=${MASTERS:-3}
 volume_servers=${VOLUME_SERVERS:-3}
@@ -53,7 +53,6 @@ ended() {
 mkdir -p "$dir"
 exec 9>"$dir/lock"
 flock -n 9 || { echo "A cluster runs in $dir already: stop it first, or name another directory with CLUSTER_DIR" >&2; exit 1; }
-[ -e "$dir/cluster.key" ] || "$hay" cluster new-key "$dir/cluster.key"
 each() {
     n=1
     while [ "$n" -le "$1" ]; do
@@ -63,6 +62,12 @@ each() {
 }
 at_masters=$(each "$masters" "$port")
 at_filers=$(each "$filers" "$((port + 30))")
+at_others="$(each "$volume_servers" $((port + 10))),$(each "$gateways" $((port + 40)))"
+at_operations="$(each "$masters" $((port + 50))),$(each "$volume_servers" $((port + 60))),$(each "$filers" $((port + 80)))"
+# shellcheck disable=SC2046
+prepare "Stop the program that uses it, or choose other ports: make cluster PORT=$((port + 100))" \
+    $(echo "$at_masters,$at_filers,$at_others,$at_operations" | tr , ' ') 9>&-
+[ -e "$dir/cluster.key" ] || "$hay" cluster new-key "$dir/cluster.key"
 
 echo "Starting:"
 n=1
@@ -114,12 +119,13 @@ until "$hay" wait --timeout 2s 2>"$work/wait.err"; do
 done
 
 echo
-echo "Storing the project's tracked files by one gateway, reading them back by the other, and comparing:"
-git checkout-index --all --prefix="$work/tracked/"
-"$hay" put --server "http://127.0.0.1:$((port + 41))" -r "$work/tracked" /haystore
+echo "Storing the project's files by one gateway, reading them back by the other, and comparing:"
+copy_sources "$work/sources"
+"$hay" put --server "http://127.0.0.1:$((port + 41))" -r "$work/sources" /haystore
 "$hay" get --server "http://127.0.0.1:$((port + 40 + gateways))" -r /haystore "$work/back"
-diff -r "$work/tracked" "$work/back"
-echo "$(find "$work/tracked" -type f | wc -l) files went in and came out byte for byte."
+diff -r "$work/sources" "$work/back"
+echo "$(find "$work/sources" -type f | wc -l) files went in and came out byte for byte."
+describe_build
 if [ -n "$ONCE" ]; then
     exit 0
 fi
@@ -129,8 +135,8 @@ echo "Gateways are at      http://127.0.0.1:$((port + 41)) and the ports after i
 echo "The credentials are  $HAY_CREDENTIALS"
 echo "Try, in another terminal:"
 echo "    export HAY_CREDENTIALS=$HAY_CREDENTIALS HAY_SERVER=$HAY_SERVER"
-echo "    target/hay cluster status"
-echo "    target/hay cluster members"
+echo "    $hay_as_typed cluster status"
+echo "    $hay_as_typed cluster members"
 echo "    kill -9 the process of a volume server, and keep reading and writing"
 echo "Ctrl-C stops it; what is stored stays in $dir."
 told=""

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Shares compiled third-party crates between checkouts: dependency-cache.sh restore|save debug|ci|release
+# Shares compiled third-party crates between checkouts: dependency-cache.sh restore|save quick|release
 #
 # `restore` fills a missing target/PROFILE from an archive outside the tree, and `save` updates that archive.
 # Cargo checks the fingerprint of every restored file, so an outdated archive costs only time.
@@ -7,14 +7,17 @@
 # checkout run another's code. For the same reason, checkouts do not share one target directory.
 set -eu
 cd "$(dirname "$0")/.."
+. scripts/common.sh
 action=$1
 profile=$2
 
 # Outdated crates accumulate. A larger target directory is not saved, and its archive is dropped.
 archive_mib_max=6144
-cache=${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}
-archive=$cache/dependencies-$profile-$(rustc -vV | sha256sum | cut -c1-12).tar
-dir=${CARGO_TARGET_DIR:-target}/$profile
+settings=$(rustc -vV)
+# Cargo's fingerprints do not cover these files.
+[ "$profile" != quick ] || settings=$settings$(cat scripts/cargo-quick.sh scripts/rustc-quick.sh scripts/quick.cmake)
+archive=$cache/dependencies-$profile-$(printf '%s\n' "$settings" | sha256sum | cut -c1-12).tar
+dir=$target/$profile
 
 # The number of third-party build units in the target directory. It only grows after a restore.
 units() {

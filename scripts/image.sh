@@ -30,6 +30,7 @@ while [ $# -gt 0 ]; do
 done
 case $size_mb_max in '' | *[!0-9]*) usage ;; esac
 [ -z "$binary" ] || [ -x "$binary" ] || fail "--binary $binary is not an executable file; 'make build' writes target/release/hay"
+[ -z "$binary" ] || sh "$source/scripts/check-portable.sh" "$binary"
 [ -z "$archive" ] || [ -d "$(dirname "$archive")" ] || fail "the directory of --archive $archive does not exist"
 
 work=$(mktemp -d)

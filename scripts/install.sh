@@ -14,6 +14,7 @@ case $1 in
     *) echo "PREFIX must be an absolute path, as in PREFIX=\$HOME/.local (got '$1')" >&2; exit 2 ;;
 esac
 [ -x "$hay" ] || { echo "$hay is missing: run 'make build' first, without sudo" >&2; exit 1; }
+sh "$source/scripts/check-portable.sh" "$hay"
 if ! mkdir -p "$root/bin" 2>/dev/null || [ ! -w "$root/bin" ]; then
     echo "$root/bin is not writable: run 'sudo make install', or 'make install PREFIX=\$HOME/.local'" >&2
     exit 1

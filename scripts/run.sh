@@ -2,7 +2,14 @@
 # Starts a server, shows that it works on a real folder, and keeps it running. Called by `make run`.
 set -eu
 cd "$(dirname "$0")/.."
-hay=$PWD/target/hay
+. scripts/trial.sh
+
+# By default the S3 port follows the HTTP port, 8333 for 8080, so that several servers can run at once.
+port=${HTTP##*:}
+case $port in '' | *[!0-9]*) fail "HTTP is '$HTTP': name a host and a port, as in HTTP=127.0.0.1:8080" ;; esac
+S3=${S3:-${HTTP%:*}:$((port > 0 && port < 65000 ? port + 253 : 8333))}
+prepare "Stop the program that uses it, or choose other ports: make run HTTP=127.0.0.1:9000 S3=127.0.0.1:9001" "$HTTP" "$S3"
+
 work=$(mktemp -d)
 server=""
 finish() {
@@ -22,9 +29,6 @@ trap finish EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
 
-# By default the S3 port follows the HTTP port, 8333 for 8080, so that several servers can run at once.
-port=${HTTP##*:}
-S3=${S3:-${HTTP%:*}:$((port > 0 && port < 65000 ? port + 253 : 8333))}
 "$hay" server --dir "$DIR" --http "$HTTP" --s3 "$S3" --started-by "make run" &
 server=$!
 export HAY_CREDENTIALS="$DIR/credentials.toml"
@@ -35,12 +39,13 @@ if ! "$hay" wait --timeout 60s --pid "$server"; then
 fi
 
 echo
-echo "Storing the project's tracked files, reading them back and comparing:"
-git checkout-index --all --prefix="$work/tracked/"
-"$hay" put -r "$work/tracked" /haystore
+echo "Storing the project's files, reading them back and comparing:"
+copy_sources "$work/sources"
+"$hay" put -r "$work/sources" /haystore
 "$hay" get -r /haystore "$work/back"
-diff -r "$work/tracked" "$work/back"
-echo "$(find "$work/tracked" -type f | wc -l) files went in and came out byte for byte."
+diff -r "$work/sources" "$work/back"
+echo "$(find "$work/sources" -type f | wc -l) files went in and came out byte for byte."
+describe_build
 if [ -n "$ONCE" ]; then
     exit 0
 fi
@@ -67,9 +72,9 @@ echo "Haystore is at       http://$HTTP"
 echo "Its credentials are  $DIR/credentials.toml"
 echo "Open that address in a browser for the console, and sign in with the token in that file."
 echo "Three commands to try, in another terminal:"
-echo "    target/hay ls /haystore"
-echo "    target/hay put README.md /hello.md && target/hay cat /hello.md"
-echo "    target/hay cluster status"
+echo "    $hay_as_typed ls /haystore"
+echo "    $hay_as_typed put README.md /hello.md && $hay_as_typed cat /hello.md"
+echo "    $hay_as_typed cluster status"
 echo "The same files through the S3 API, with the AWS CLI:"
 echo "    . $s3_env && aws --endpoint-url http://$S3 s3 ls s3://haystore/"
 echo "Ctrl-C stops it; what is stored stays in $DIR."

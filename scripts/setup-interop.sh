@@ -6,7 +6,7 @@
 # This does nothing if they are present.
 set -eu
 cd "$(dirname "$0")/.."
-cache=${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}
+. scripts/common.sh
 mkdir -p "$cache" .cache
 
 # provide NAME PACKAGE VERSION [PACKAGE=VERSION...]: installs the packages, and links their prefix as .cache/NAME.
@@ -120,6 +120,8 @@ if [ "${1:-}" = bench ]; then
     provide_with python-bench "$*" install_python_packages "$@"
     exit
 fi
+# Some tests need conda's RocksDB, so the next build must try again to install it.
+rm -f "$cache"/rocksdb-*-conda.failed
 provide cockroach go-cockroach 19.2.7
 provide vault vault 1.21.4
 provide helm kubernetes-helm 4.2.0

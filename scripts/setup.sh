@@ -1,132 +1,182 @@
 #!/bin/sh
-# Installs what a build needs on a fresh Debian 12: system packages, and RocksDB's static library in a cache
-# outside the tree. `setup.sh tests` adds the linters and the programs that tests start.
-# `setup.sh packages` leaves out RocksDB, so that the caller can compile it beside the Rust code.
-# `setup.sh bench` installs only the system packages that `make bench` runs. `setup.sh bench N` adds LLVM N's tools.
-# `setup.sh soak` adds Java and Maven, for the S3 clients that only `make release-check` runs.
-# `setup.sh arm64` is `packages` with the cross-compiler and the emulator.
+# Checks the tools of a build. As root it installs the missing system packages; otherwise it prints the command.
 # It does nothing if everything is present.
+#
+#   setup.sh packages    Rust and the C++ tools
+#   setup.sh             also RocksDB's static library
+#   setup.sh lints       `packages`, clippy and rustfmt
+#   setup.sh tests       `lints`, the other linters, and the programs that `make test-all` starts
+#   setup.sh soak        `packages`, and Java and Maven for the S3 clients that only `make release-check` runs
+#   setup.sh arm64       `packages`, the cross-compiler and the emulator
+#   setup.sh bench [N]   only the programs that `make bench` runs, and LLVM N's tools
 set -eu
 cd "$(dirname "$0")/.."
+[ "$(uname -s)" = Linux ] || { echo "Haystore builds only on Linux: use a virtual machine or a container" >&2; exit 1; }
+. scripts/common.sh
 mode=${1:-build}
+# An ordinary user's PATH may lack the servers.
+PATH=$PATH:/usr/sbin:/sbin
 
-packages=""
-# need PACKAGE COMMAND...: installs PACKAGE unless COMMAND succeeds.
-need() {
-    package=$1
-    shift
-    "$@" >/dev/null 2>&1 || packages="$packages $package"
+# is_at_least WANTED FOUND: compares two lines that differ first in a version.
+is_at_least() { printf '%s\n' "$1" "$2" | sort --version-sort --check=quiet; }
+
+check_rust() {
+    wanted=$(sed -n 's/^rust-version = "\(.*\)".*/\1/p' Cargo.toml)
+    if ! cargo --version >/dev/null 2>&1 || ! found=$(rustc --version); then
+        fail "Rust is missing: install version $wanted or later (https://rustup.rs)"
+    fi
+    is_at_least "rustc $wanted.0" "$found" ||
+        fail "Haystore needs Rust $wanted or later, but this is $found: run 'rustup update', or see https://rustup.rs"
+    # This setting moves the binary, and no variable or flag cancels it.
+    if setting=$(RUSTC_BOOTSTRAP=1 cargo -Zunstable-options config get build.target --show-origin 2>/dev/null); then
+        fail "make builds only for this machine: use plain cargo, or remove this setting: $setting"
+    fi
 }
+
+any_exists() {
+    for path; do
+        [ ! -e "$path" ] || return 0
+    done
+    return 1
+}
+
+# bindgen loads libclang from one of these directories, and needs the C headers that come with it.
+has_libclang() {
+    if [ -n "${LIBCLANG_PATH:-}" ]; then
+        any_exists "$LIBCLANG_PATH"/libclang.so* "$LIBCLANG_PATH"/libclang-[0-9]*.so* || [ -f "$LIBCLANG_PATH" ]
+        return
+    fi
+    for directory in "$(llvm-config --libdir)" /usr/lib* /usr/lib*/llvm*/lib* /usr/lib*/llvm/*/lib* /usr/local/lib*; do
+        any_exists "$directory"/libclang.so* "$directory"/libclang-[0-9]*.so* || continue
+        any_exists "$directory"/clang/*/include/stddef.h /usr/lib/clang/*/include/stddef.h && return
+    done
+    return 1
+}
+
+# Debian keeps PostgreSQL's server programs off the PATH.
+has_postgres() { command -v initdb || any_exists /usr/lib/postgresql/*/bin/initdb; }
+
+# compiles SOURCE
+compiles() { echo "$1" | g++ -std=c++20 -fsyntax-only -x c++ -; }
+
+debian=""
+fedora=""
+# need DEBIAN_PACKAGE FEDORA_PACKAGE COMMAND...: the package is missing unless the command succeeds.
+need() {
+    if ! (shift 2 && "$@") >/dev/null 2>&1; then
+        debian="$debian $1"
+        fedora="$fedora $2"
+    fi
+}
+
+install_packages() {
+    with_dnf="dnf install -y$fedora"
+    with_apt="apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends$debian"
+    case $debian in
+        *postgresql*)
+            # The package would create and start a database. The tests need only its programs.
+            common=/etc/postgresql-common
+            with_apt="mkdir -p $common && { [ -e $common/createcluster.conf ] || echo create_main_cluster = false >$common/createcluster.conf; } && $with_apt -o Dpkg::Options::=--force-confold"
+            ;;
+    esac
+    case $debian in
+        # The package starts a web server. The tests need only its program.
+        *nginx*) with_apt="$with_apt && update-rc.d nginx disable && invoke-rc.d nginx stop" ;;
+    esac
+    if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+        echo "Installing system packages:$debian"
+        output=$(sh -c "$with_apt" 2>&1) || fail "$output"
+    elif [ "$(id -u)" = 0 ] && command -v dnf >/dev/null; then
+        echo "Installing system packages:$fedora"
+        output=$(sh -c "$with_dnf" 2>&1) || fail "$output"
+    else
+        echo "Some system packages are missing. Install them, and run this command again." >&2
+        echo "  Debian, Ubuntu:  sudo sh -c '$with_apt'" >&2
+        fail "  Fedora:          sudo $with_dnf"
+    fi
+}
+
 if [ "$mode" = bench ]; then
-    need wrk command -v wrk
-    need rsync test -x /usr/bin/rsync
-    need python3 command -v python3
-    need iproute2 command -v ip
-    need fuse3 command -v fusermount3
-    [ -z "${2:-}" ] || need "llvm-$2" command -v "llvm-profdata-$2"
+    need wrk wrk command -v wrk
+    need rsync rsync test -x /usr/bin/rsync
+    need python3 python3 command -v python3
+    need iproute2 iproute command -v ip
+    need fuse3 fuse3 command -v fusermount3
+    [ -z "${2:-}" ] || need "llvm-$2" "llvm$2" command -v "llvm-profdata-$2"
 else
-    need g++ command -v g++
+    check_rust
+    [ -z "${LIBCLANG_PATH:-}" ] || has_libclang || fail "LIBCLANG_PATH=$LIBCLANG_PATH has no libclang: correct or unset it"
+    need g++ gcc-c++ command -v g++
     # LevelDB is built with cmake.
-    need cmake command -v cmake
-    # bindgen needs libclang and its headers.
-    need libclang-dev ls -d /usr/lib/llvm-*/lib/libclang*.so* /usr/lib/llvm-*/lib/clang/*/include
+    need cmake cmake cmake --version
+    need libclang-dev clang-devel has_libclang
+    # Small container images lack these.
+    need util-linux util-linux command -v flock
+    need diffutils diffutils command -v diff
+    need findutils findutils command -v find
+    need mawk gawk command -v awk
+    need tar tar command -v tar
 fi
 if [ "$mode" = arm64 ]; then
-    need g++-aarch64-linux-gnu command -v aarch64-linux-gnu-g++
-    need qemu-user command -v qemu-aarch64
-    need dpkg-dev command -v dpkg-shlibdeps
-    mode=packages
+    need g++-aarch64-linux-gnu gcc-c++-aarch64-linux-gnu command -v aarch64-linux-gnu-g++
+    need qemu-user qemu-user command -v qemu-aarch64
+    need dpkg-dev dpkg-dev command -v dpkg-shlibdeps
 fi
-if [ "$mode" != build ] && [ "$mode" != packages ]; then
-    need nginx test -x /usr/sbin/nginx
-    need postgresql ls /usr/lib/postgresql/*/bin/initdb
+if [ "$mode" = tests ] || [ "$mode" = soak ] || [ "$mode" = bench ]; then
+    need nginx nginx command -v nginx
+    need postgresql postgresql-server has_postgres
 fi
 if [ "$mode" = tests ]; then
-    need curl command -v curl
-    need shellcheck command -v shellcheck
-    need pgbouncer test -x /usr/sbin/pgbouncer
+    need curl curl command -v curl
+    need shellcheck ShellCheck command -v shellcheck
+    need pgbouncer pgbouncer command -v pgbouncer
     # Tests of a full disk create a small file system.
-    need e2fsprogs test -x /sbin/mkfs.ext4
-    need mount command -v mount
-    need python3-venv python3 -c 'import venv, ensurepip'
+    need e2fsprogs e2fsprogs command -v mkfs.ext4
+    need mount util-linux command -v mount
+    need python3-venv python3 python3 -c 'import venv, ensurepip'
     # The Helm chart's tests parse its output.
-    need python3-yaml /usr/bin/python3 -c 'import yaml'
+    need python3-yaml python3-pyyaml /usr/bin/python3 -c 'import yaml'
     # Tests extract archives with these readers.
-    need unzip command -v unzip
-    need libarchive-tools command -v bsdtar
+    need unzip unzip command -v unzip
+    need libarchive-tools bsdtar command -v bsdtar
     # The S3 tests make a certificate, and mount a bucket.
-    need openssl command -v openssl
-    need fuse3 command -v fusermount3
+    need openssl openssl command -v openssl
+    need fuse3 fuse3 command -v fusermount3
     # Tests run these on a mount.
-    need git command -v git
-    need rsync command -v rsync
+    need git git command -v git
+    need rsync rsync command -v rsync
     # The migration guide uses it.
-    need jq command -v jq
-    need chromium command -v chromium
-    need chromium-driver command -v chromedriver
+    need jq jq command -v jq
+    need chromium chromium sh -c 'command -v chromium || command -v chromium-browser'
+    need chromium-driver chromedriver command -v chromedriver
     # Tests of old data run servers with a shifted clock.
-    need libfaketime ls /usr/lib/*/faketime/libfaketimeMT.so.1
+    need faketime libfaketime faketime -m -f +0 true
 fi
 if [ "$mode" = soak ]; then
-    need default-jdk-headless command -v javac
-    need maven command -v mvn
+    need default-jdk-headless java-devel command -v javac
+    need maven maven command -v mvn
     # pjdfstest links with it.
-    need libacl1-dev test -f /usr/include/sys/acl.h
+    need libacl1-dev libacl-devel compiles '#include <sys/acl.h>'
 fi
-if [ -n "$packages" ]; then
-    install="apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends$packages"
-    case "$packages" in
-    *postgresql*)
-        # The package would create and start a database. The tests need only its programs.
-        common=/etc/postgresql-common
-        install="mkdir -p $common && { [ -e $common/createcluster.conf ] || echo create_main_cluster = false >$common/createcluster.conf; } && $install -o Dpkg::Options::=--force-confold"
-        ;;
-    esac
-    case "$packages" in
-    # The package starts a web server. The tests need only its program.
-    *nginx*) install="$install && update-rc.d nginx disable && invoke-rc.d nginx stop" ;;
-    esac
-    if [ "$(id -u)" != 0 ]; then
-        echo "Missing packages:$packages. Install them with:" >&2
-        echo "    sudo sh -c '$install'" >&2
-        exit 1
-    fi
-    echo "Installing system packages:$packages"
-    log=$(mktemp)
-    sh -c "$install" >"$log" 2>&1 || { cat "$log" >&2; rm -f "$log"; exit 1; }
-    rm -f "$log"
-fi
+[ -z "$debian" ] || install_packages
 [ "$mode" != bench ] || exit 0
-command -v cargo >/dev/null 2>&1 || { echo "cargo is missing: install Rust 1.95 or later (https://rustup.rs)" >&2; exit 1; }
 
-# RocksDB is compiled once for each version, compiler and build script.
-version=$(sed -n '/^name = "librocksdb-sys"$/{n;s/^version = "\(.*\)"$/\1/p;}' Cargo.lock)
-[ -n "$version" ] || { echo "Cargo.lock names no librocksdb-sys: the checkout is damaged" >&2; exit 1; }
-recipe=g++$(g++ -dumpfullversion)-$(uname -m)-$(sha256sum <scripts/build-rocksdb.sh | cut -c1-8)
-cache="${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}/rocksdb-$version-$recipe"
-mkdir -p "$cache" .cache
-[ "$(readlink .cache/rocksdb)" = "$cache" ] || ln -sfn "$cache" .cache/rocksdb
-[ "$mode" != packages ] || exit 0
-if [ ! -f "$cache/librocksdb.a" ]; then
-    # One process builds the library while the others wait.
-    exec 9>"$cache.lock"
-    flock 9
-    if [ ! -f "$cache/librocksdb.a" ]; then
-        echo "Compiling RocksDB $version once into $cache"
-        sh scripts/build-rocksdb.sh "$cache" 9>&-
-    fi
-    exec 9>&-
-fi
-
-[ "$mode" = tests ] || exit 0
+compiles 'enum class E { a }; using enum E;' 2>/dev/null ||
+    fail "RocksDB needs C++20, which g++ $(g++ -dumpfullversion) lacks: install g++ 11 or later"
+found=$(cmake --version | head -n 1)
+is_at_least "cmake version 3.22.0" "$found" || fail "LevelDB cannot be built with $found: install CMake 3.22 or later"
+sh scripts/rocksdb.sh link
+[ "$mode" != build ] || sh scripts/rocksdb.sh static
+[ "$mode" = lints ] || [ "$mode" = tests ] || exit 0
 
 # rust_component COMPONENT SUBCOMMAND
 rust_component() {
-    cargo "$2" --version >/dev/null 2>&1 || rustup component add "$1" \
-        || { echo "cargo $2 is missing: install $1 for this Rust toolchain" >&2; exit 1; }
+    cargo "$2" --version >/dev/null 2>&1 || rustup component add "$1" ||
+        fail "cargo $2 is missing: install $1 for this Rust toolchain"
 }
 rust_component clippy clippy
 rust_component rustfmt fmt
+[ "$mode" = tests ] || exit 0
 
 # ruff and mypy check the Python files. pytest runs the S3 tests. Django is their OpenID Connect provider.
 # Rotel is an OpenTelemetry collector. The rest are clients that tests use.
@@ -135,7 +185,7 @@ set -- ruff==0.17.8 mypy==2.5.0 pytest==9.2.0 pytest-timeout==2.4.0 tuspy==1.1.0
     pyiceberg==0.12.0 sqlalchemy==2.1.10 obstore==0.12.1 \
     urllib3==2.8.1 fsspec==2026.9.0 pandas==3.1.2 flit_core==4.2.0 filelock==4.7.0 \
     django==5.2.20 django-oauth-toolkit==3.4.2 oauthlib==3.3.1 rotel==0.0.1a15
-python=$(dirname "$cache")/python-$(echo "$@" | sha256sum | cut -c1-12)
+python=$cache/python-$(echo "$@" | sha256sum | cut -c1-12)
 exec 9>"$python.lock"
 flock 9
 if [ ! -f "$python/complete" ]; then

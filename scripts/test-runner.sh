@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs one Rust test program of `make test`.
+# Runs one Rust test program of scripts/test.sh.
 case ${CARGO_PKG_NAME#hay-} in
     # These call fsync often. Their tests of power loss use a simulated disk or edit the files.
     cli | consensus | filer | master) export TMPDIR="${HAY_FAST_TMPDIR:?}" ;;

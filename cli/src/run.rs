@@ -12,7 +12,7 @@ use hay_common::clock::SystemClock;
 use hay_common::units::resolve_expiry;
 use hay_http_client::config;
 use hay_server::roles::SettingsError;
-use hay_server::{roles, standalone};
+use hay_server::{build_profile, roles, standalone};
 
 use crate::admin::keys::{KeyCommand, NewKeyFlags};
 use crate::admin::permissions::PermissionCommand;
@@ -188,6 +188,9 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
 
 fn bench(args: BenchArgs, global: &Global) -> Result<Exit, CommandError> {
     let (out, clock) = (global.output(), SystemClock::shared());
+    if let Some(warning) = build_profile::warning() {
+        out.note(format_args!("hay: {warning}"));
+    }
     match &args.part {
         Some(BenchPart::Store(args)) => hay_bench::run_store(args, out, &clock, &random()?),
         Some(BenchPart::Paths(args)) => hay_bench::run_paths(args, out, &clock, &random()?),

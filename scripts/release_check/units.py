@@ -106,9 +106,8 @@ def rust_soak() -> Iterator[Unit]:
     yield from partition("e2e", command, END_TO_END, (BUILD, TEST_BUILD))
     elsewhere = [simulation.test for simulation in SIMULATIONS] + [filters for _, filters, _ in OPTIMISED]
     yield from partition("crates", f"{RUST} --lib --{skipping(' '.join(elsewhere))}", CRATES, (TEST_BUILD,))
-    cargo = "cargo test --locked --profile ci --config profile.ci.package.hay-master.opt-level=3"
-    cargo += " -p hay-simulation -p hay-volume-server --lib"
-    yield Unit("optimised-build", f"{cargo} --no-run", 7, (TEST_BUILD,))
+    cargo = "cargo test --locked --profile soak -p hay-simulation -p hay-volume-server --lib"
+    yield Unit("optimised-build", f"{cargo} --no-run", 12, (TEST_BUILD,))
     command = f"HAY_SOAK=1 HAY_SEEDS=100000 HAY_STEPS=3 HAY_NEEDLES=10000000 {cargo} -- --test-threads=1"
     yield from partition("optimised", command, OPTIMISED, ("optimised-build",))
 

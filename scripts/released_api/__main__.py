@@ -17,7 +17,7 @@ PYTHON_PACKAGE = "haystore"
 PUBLIC_CRATES = ["hay_api", "hay_http_client"]
 # Of these, only what the public crates expose is.
 EXPOSED_CRATES = ["hay_common", "hay_tls"]
-DEFAULT_CARGO_ARGUMENTS = ["--locked", "-p", "hay-http-client", "-p", "hay-features"]
+DEFAULT_CARGO_ARGUMENTS = ["-p", "hay-http-client", "--lib"]
 
 RUST_ADVICE = """\
 Restore these items, and add new ones beside them. New JSON fields go into a new #[non_exhaustive] type that

@@ -20,7 +20,8 @@ class Library:
 
 class Build:
     def __init__(self, root: Path, arguments: list[str]) -> None:
-        command = ["cargo", "build", "--quiet", "--message-format=json-render-diagnostics", *arguments]
+        command = ["sh", "scripts/cargo-quick.sh", "build", "--quiet", *arguments]
+        command.append("--message-format=json-render-diagnostics")
         result = subprocess.run(command, cwd=root, stdout=subprocess.PIPE, text=True, check=False)
         if result.returncode != 0:
             raise ToolError("cargo build failed; correct the errors above")

@@ -1,20 +1,11 @@
 //! The memory allocators (docs/design/gateway-and-rpc.md).
 //!
-//! Rust code uses jemalloc, which reuses large buffers instead of returning each to the kernel. RocksDB and the other
-//! C libraries keep the system's allocator.
+//! The binary chooses the allocator of the Rust code. RocksDB and the other C libraries keep the system's allocator.
 
-use std::ptr::null_mut;
+use std::sync::OnceLock;
 
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-/// A background thread returns memory that has been free for a second. Each arena keeps its own free memory, so there
-/// are few. The variable `_RJEM_MALLOC_CONF` overrides these settings.
-#[expect(unsafe_code, reason = "jemalloc reads its settings from this symbol")]
-#[unsafe(export_name = "_rjem_malloc_conf")]
-#[used]
-static SETTINGS: &[u8; 78] =
-    b"narenas:2,dirty_decay_ms:1000,background_thread:true,max_background_threads:1\0";
+/// Unset if the Rust code uses the system's allocator too.
+static PURGE: OnceLock<fn()> = OnceLock::new();
 
 /// `M_MMAP_THRESHOLD` and `M_ARENA_MAX` from glibc's malloc.h.
 const M_MMAP_THRESHOLD: i32 = -3;
@@ -44,14 +35,18 @@ pub fn tune() {
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 pub fn tune() {}
 
+/// Registers the function that returns the free pages of the binary's own allocator. [`trim`] calls it.
+pub fn register_purge(purge: fn()) {
+    PURGE.get_or_init(|| purge);
+}
+
 /// Returns free pages to the kernel now. Call this only after freeing a lot of memory, because it may block other
 /// allocations.
-#[expect(unsafe_code, reason = "these functions have no safe wrappers")]
+#[expect(unsafe_code, reason = "malloc_trim has no safe wrapper")]
 pub fn trim() {
-    // Arena 4096 stands for all arenas.
-    let command = c"arena.4096.purge";
-    // SAFETY: the name ends in a zero byte, and this command neither reads nor writes a value.
-    let _ = unsafe { tikv_jemalloc_sys::mallctl(command.as_ptr(), null_mut(), null_mut(), null_mut(), 0) };
+    if let Some(purge) = PURGE.get() {
+        purge();
+    }
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {
         unsafe extern "C" {
@@ -60,19 +55,5 @@ pub fn trim() {
         }
         // SAFETY: the signature matches malloc.h (one integer by value), and the function is thread-safe.
         let _ = unsafe { malloc_trim(0) };
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::HashSet;
-
-    /// jemalloc's option `cache_oblivious` provides this. Without it, copying a buffer behind a short header in
-    /// another buffer is slow on some processors (docs/design/gateway-and-rpc.md).
-    #[test]
-    fn large_buffers_start_at_different_offsets_in_their_pages() {
-        let buffers: Vec<Vec<u8>> = (0..32).map(|_| Vec::with_capacity(256 << 10)).collect();
-        let offsets: HashSet<usize> = buffers.iter().map(|buffer| buffer.as_ptr().addr() % 4096).collect();
-        assert!(offsets.len() > 1, "{offsets:?}");
     }
 }

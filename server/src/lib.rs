@@ -5,6 +5,7 @@
 
 pub mod allocator;
 mod ballast;
+pub mod build_profile;
 pub mod directory;
 mod empty_metadata;
 pub mod flags;

@@ -13,8 +13,8 @@ use hay_proto::rpc::RequestContext;
 use hay_volume_server::INDEX_CACHE_BYTES;
 
 use crate::flags::LogFormatFlag;
-use crate::open_files;
 use crate::traces::TraceFlags;
+use crate::{build_profile, open_files};
 
 /// Threads for blocking calls: RocksDB reads that miss the cache, disk reads that miss the page cache,
 /// hashing. A process has this many for each disk, so that a hung disk cannot occupy all.
@@ -66,6 +66,9 @@ pub fn run(
         LogFormatFlag::Json => LogFormat::Json,
     };
     telemetry::start(format, || RequestContext::current().map(|request| request.id().to_string()));
+    if let Some(warning) = build_profile::warning() {
+        tracing::warn!("{warning}");
+    }
     let open_files = open_files::raise(OPEN_FILES_TARGET);
     tracing::debug!(open_files, "open-file limit set");
     let memory = memory_limit();

@@ -16,7 +16,7 @@ DOMAIN = "s3.test"
 
 
 def hay_binary():
-    return Path(os.environ.get("HAY_BINARY", ROOT / "target/ci/hay")).resolve()
+    return Path(os.environ.get("HAY_BINARY", ROOT / "target/quick/static/hay")).resolve()
 
 
 class Server:

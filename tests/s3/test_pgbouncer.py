@@ -1,6 +1,7 @@
 """Runs a server whose database is behind PgBouncer."""
 
 import itertools
+import shutil
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -30,7 +31,9 @@ def behind_pgbouncer(new_server):
             f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n"
             f"pool_mode = {pool_mode}\ndefault_pool_size = 40\nserver_round_robin = {round_robin:d}\n"
         )
-        group.start(name, ["/usr/sbin/pgbouncer", f"{name}.ini"], unprivileged=True)
+        group.start(
+            name, [shutil.which("pgbouncer") or "/usr/sbin/pgbouncer", f"{name}.ini"], unprivileged=True
+        )
         url = f"postgres://postgres@127.0.0.1:{port}/{name}?sslmode=disable"
         group.wait_for(lambda: group.run("psql", [*psql, url, "-c", "SELECT"]))
         if round_robin:

@@ -123,7 +123,7 @@ impl Destination<'_> {
 pub async fn disk_task<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     static PERMITS: Semaphore = Semaphore::const_new(DISK_TASKS_MAX);
     let _permit = PERMITS.acquire().await;
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
+    hay_blocking::on_thread(work).await.map_err(io::Error::other)
 }
 
 /// Like [`disk_task`], for an upload.

@@ -253,7 +253,7 @@ fn task_error(task: Option<Result<Result<(), DownloadError>, JoinError>>) -> Opt
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, DownloadError> + Send + 'static,
 ) -> Result<T, DownloadError> {
-    let result = tokio::task::spawn_blocking(work).await;
+    let result = hay_blocking::on_thread(work).await;
     result.unwrap_or_else(|panicked| Err(io::Error::other(panicked).into()))
 }
 

@@ -1,5 +1,6 @@
 """Records a small crate that has one module for each case, and checks its changed version."""
 
+import os
 import subprocess
 import tempfile
 import unittest
@@ -89,7 +90,9 @@ class RustTest(unittest.TestCase):
                 for crate in ["public", "shared"]
             }
         except rustdoc.UnknownFormat as error:
-            # A newer toolchain must not fail `make test`, whose check does not use rustdoc.
+            # The check of the released API does not use rustdoc, so a newer toolchain fails only CI.
+            if os.environ.get("CI"):
+                raise
             self.skipTest(str(error))
         program = rust_probes.program(rustdoc.Api(documents), ["public"])
         self.assertEqual(rust_check.breaks(program, flags), [])

@@ -70,5 +70,5 @@ pub(crate) struct SharedConfig {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
 ) -> anyhow::Result<T> {
-    tokio::task::spawn_blocking(work).await?
+    hay_blocking::on_thread(work).await?
 }

@@ -147,7 +147,7 @@ async fn files_large_file_round_trips() {
     let server = Server::start();
     let credentials = server.credentials();
     let env = [("HAY_CREDENTIALS", credentials.to_str().unwrap())];
-    // A soak run uses over 2 GiB. The `make test` size still has more chunks than one manifest page.
+    // A soak run uses over 2 GiB. The `make test-all` size still has more chunks than one manifest page.
     let bytes = test_size("HAY_LARGE_BYTES", (700 << 20) + 12_345, (2 << 30) + (100 << 20) + 12_345);
     let (source, download_path) = (temp_dir.path().join("large"), temp_dir.path().join("back"));
     make_large(&source, bytes, seed());

@@ -6,7 +6,7 @@ mod start;
 
 use std::time::Duration;
 
-use crate::harness::{Api, Pattern, Response, Server, StartOptions, disk_permit, eventually_async, seed};
+use crate::harness::{Api, Pattern, Response, Server, StartOptions, eventually_async, load_permit, seed};
 use small_disk::SmallDisk;
 
 const MIB: u64 = 1 << 20;
@@ -83,8 +83,8 @@ async fn wait_until_readable(server: &Server, stored: &[StoredFile]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_refuses_writes_until_space_is_freed() {
-    let _permit = disk_permit().await;
-    let disk = SmallDisk::new(3 << 30, RESERVE);
+    let _permit = load_permit().await;
+    let Some(disk) = SmallDisk::mount_or_skip(3 << 30, RESERVE) else { return };
     let args = vec!["--free-space-reserve".to_owned(), disk.reserve().to_string()];
     let start = StartOptions { dir: Some(disk.path().join("data")), args, wait_for_port_only: true };
     let mut server = Server::start_with(start);
@@ -180,8 +180,8 @@ async fn full_disk_refuses_writes_until_space_is_freed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_keeps_reserve_under_concurrent_writers() {
-    let _permit = disk_permit().await;
-    let disk = SmallDisk::new(3 << 30, RESERVE);
+    let _permit = load_permit().await;
+    let Some(disk) = SmallDisk::mount_or_skip(3 << 30, RESERVE) else { return };
     let args = vec!["--free-space-reserve".to_owned(), disk.reserve().to_string()];
     let start = StartOptions { dir: Some(disk.path().join("data")), args, wait_for_port_only: true };
     let mut server = Server::start_with(start);

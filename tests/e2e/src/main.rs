@@ -18,6 +18,8 @@ mod backup;
 #[cfg(test)]
 mod bench;
 #[cfg(test)]
+mod builds;
+#[cfg(test)]
 mod charging;
 #[cfg(test)]
 mod chunking;
@@ -115,6 +117,8 @@ mod rename;
 mod requirements;
 #[cfg(test)]
 mod revocation;
+#[cfg(test)]
+mod s3_client;
 #[cfg(test)]
 mod savings;
 #[cfg(test)]

@@ -230,7 +230,7 @@ fn ops_non_loopback_address_logs_warning() {
         ..StartOptions::default()
     });
     let log = server.log().to_lowercase();
-    assert!(log.contains("tls") && log.contains("warn"), "no warning: {log}");
+    assert!(log.lines().any(|line| line.contains("tls") && line.contains("warn")), "no warning: {log}");
     assert!(server.stop().success());
 }
 

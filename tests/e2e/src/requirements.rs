@@ -1,10 +1,9 @@
-//! The example calls from the requirements, verbatim. Checks that the HTTP API accepts their fields and
-//! returns the expected responses.
+//! The examples from the requirements, verbatim: the calls of the HTTP API, and the settings of the indexes.
 
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Api, Server, hay};
+use crate::harness::{Api, Pattern, Server, StartOptions, hay, seed};
 
 /// Creates a tenant and returns an API client with its key.
 fn tenant(server: &Server, name: &str) -> Api {
@@ -97,4 +96,35 @@ async fn requirements_sharing_examples_work_verbatim() {
     });
     assert_eq!(post(&a, "imports", &import(&share_ref)).await, imported);
     assert_eq!(a.get("imports/data.csv").await.ok().body, "1,2");
+}
+
+#[tokio::test]
+async fn requirements_every_index_mode_keeps_files_across_a_kill() {
+    for (mode, layout) in
+        [("memory", "shared"), ("leveldb", "shared"), ("rocksdb", "shared"), ("rocksdb", "per-tenant")]
+    {
+        let config = tempfile::Builder::new().suffix(".yaml").tempfile().unwrap();
+        std::fs::write(
+            &config,
+            format!("storage:\n  path_index:\n    mode: {mode}\n    cache_size_mb: 64\n"),
+        )
+        .unwrap();
+        let args = vec![
+            format!("--config={}", config.path().display()),
+            format!("--path-index-layout={layout}"),
+            format!("--needle-index={mode}"),
+        ];
+        let mut server = Server::start_with(StartOptions { args, ..StartOptions::default() });
+        let files = [("A", 100_000), ("B", 200_000)].map(|(name, len)| (name, Pattern::new(seed(), len)));
+        for (name, content) in &files {
+            tenant(&server, name).put("same/path", content.bytes()).await.ok();
+        }
+        server.restart();
+        let engine = if layout == "shared" { mode } else { "rocksdb-per-tenant" };
+        assert_eq!(server.api().status().await["filer"]["path_index_mode"], engine);
+        for (name, content) in &files {
+            let response = server.api().get(&format!("tenant:{name}/same/path")).await.ok();
+            assert!(content.matches(&response.body), "{name} on {mode}, {layout}");
+        }
+    }
 }

@@ -68,7 +68,7 @@ fn or_panic<T, E: std::fmt::Display>(result: Result<T, E>, action: &str) -> T {
     result.unwrap_or_else(|error| panic!("cannot {action}: {error}"))
 }
 
-/// Returns the `bin` directory of the newest installed PostgreSQL.
+/// Returns the `bin` directory of PostgreSQL: the newest in Debian's layout, or else the one on the `PATH`.
 fn bin_dir() -> PathBuf {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut found: Vec<(u32, PathBuf)> = versions
@@ -76,8 +76,10 @@ fn bin_dir() -> PathBuf {
         .filter(|(_, bin)| bin.join("initdb").exists())
         .collect();
     found.sort();
-    match found.pop() {
-        Some((_, bin)) => bin,
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let on_path = std::env::split_paths(&path).find(|bin| bin.join("initdb").exists());
+    match found.pop().map(|(_, bin)| bin).or(on_path) {
+        Some(bin) => bin,
         None => panic!("PostgreSQL is not installed; run `sh scripts/setup.sh tests`"),
     }
 }

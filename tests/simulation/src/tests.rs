@@ -21,7 +21,7 @@ use crate::cluster::faults::Counts;
 use crate::cluster::run::run;
 use crate::cluster::sabotage::Sabotage;
 
-/// Seeds in `make test`: enough for every kind of fault to occur.
+/// Seeds in `make test-all`: enough for every kind of fault to occur.
 const SEEDS: u64 = 24;
 const SOAK_SEEDS: u64 = 10_000;
 /// Number of seeds within which a planted bug must be detected.

@@ -9,7 +9,8 @@ const DAY_S: u64 = 24 * 3600;
 async fn backup_schedule_and_lifetimes_are_right_after_ten_days_of_downtime() {
     let variables =
         skewed_clock_env(-10 * DAY_S as i64).map(|(name, value)| (name.to_owned(), value)).to_vec();
-    let mut server = Server::start_in(StartOptions::default(), Environment { working_dir: None, variables });
+    let mut server =
+        Server::start_in(StartOptions::default(), Environment { variables, ..Environment::default() });
     run(&server, &["tenant", "create", "acme"]).ok();
     let old_token = run(&server, &["key", "create", "acme", "app"]).ok().text();
     assert!(server.stop().success());

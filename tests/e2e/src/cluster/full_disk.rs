@@ -2,16 +2,16 @@
 
 use super::faults::assert_progress;
 use crate::full_disk::small_disk::SmallDisk;
-use crate::harness::{Cluster, Pattern, START_TIMEOUT, Topology, disk_permit, eventually_async, seed};
+use crate::harness::{Cluster, Pattern, START_TIMEOUT, Topology, eventually_async, load_permit, seed};
 use crate::kill::history::History;
 use crate::kill::load::{Errors, Load};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_tolerates_full_volume_server() {
-    let _permit = disk_permit().await;
+    let _permit = load_permit().await;
     // With one replica, only the client can route around the full server.
     for replicas in [1, 2] {
-        let disk = SmallDisk::new(4 << 30, 64 << 20);
+        let Some(disk) = SmallDisk::mount_or_skip(4 << 30, 64 << 20) else { return };
         let topology = Topology { replicas, ..Topology::DEFAULT };
         let mut cluster = Cluster::start_on(topology, Some((disk.path(), disk.reserve()))).await;
         cluster.wait_healthy().await;
@@ -30,8 +30,8 @@ async fn cluster_tolerates_full_volume_server() {
 /// The full server is the primary of some volumes and the second replica of others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_507_names_the_full_replica() {
-    let _permit = disk_permit().await;
-    let disk = SmallDisk::new(4 << 30, 64 << 20);
+    let _permit = load_permit().await;
+    let Some(disk) = SmallDisk::mount_or_skip(4 << 30, 64 << 20) else { return };
     let topology = Topology { masters: 1, volume_servers: 2, gateways: 1, ..Topology::DEFAULT };
     let cluster = Cluster::start_on(topology, Some((disk.path(), disk.reserve()))).await;
     let status = cluster.status();
@@ -61,8 +61,8 @@ async fn cluster_507_names_the_full_replica() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_status_is_critical_while_writes_are_refused() {
-    let _permit = disk_permit().await;
-    let disk = SmallDisk::new(4 << 30, 64 << 20);
+    let _permit = load_permit().await;
+    let Some(disk) = SmallDisk::mount_or_skip(4 << 30, 64 << 20) else { return };
     let topology = Topology { filers: 1, gateways: 1, ..Topology::FILERS };
     let mut cluster = Cluster::start_on(topology, Some((disk.path(), disk.reserve()))).await;
     disk.consume_reserve(50);

@@ -9,7 +9,7 @@ use super::setup::start_server;
 use super::shards::{Shard, wait_settled};
 use crate::full_disk::small_disk::SmallDisk;
 use crate::harness::{
-    LogWatch, disk_permit, free_address, hay, pattern_bytes, regular_files, s3_send_with, seed,
+    LogWatch, free_address, hay, load_permit, pattern_bytes, regular_files, s3_send_with, seed,
 };
 use crate::tiers::admin::{Admin, TIMEOUT, location};
 use crate::tiers::files::{File, LARGE_BYTES, SMALL_BYTES};
@@ -124,8 +124,9 @@ async fn erasure_reclaims_files_deleted_during_and_after_coding() {
 
 #[tokio::test]
 async fn erasure_keeps_the_replica_when_a_disk_fills_during_coding_in_soak() {
-    let _permit = disk_permit().await;
-    let (disk, dirs) = (SmallDisk::new(4 << 30, 64 << 20), TierDirs::new());
+    let _permit = load_permit().await;
+    let Some(disk) = SmallDisk::mount_or_skip(4 << 30, 64 << 20) else { return };
+    let dirs = TierDirs::new();
     std::os::unix::fs::symlink(disk.path(), dirs.path("disk-3")).unwrap();
     let reserve = format!("--free-space-reserve={}", disk.reserve());
     let store = start_server(dirs, 3, "2+1", &["--move-rate=2MiB", &reserve]);
@@ -134,11 +135,8 @@ async fn erasure_keeps_the_replica_when_a_disk_fills_during_coding_in_soak() {
 
     start_coding(&store, volume);
     kill_process(store.server.pid(), Signal::STOP).unwrap();
-    let is_full = disk.fill();
+    disk.fill();
     kill_process(store.server.pid(), Signal::CONT).unwrap();
-    if !is_full {
-        return;
-    }
     admin.until("the attempt has failed, and its shards are deleted", || {
         let mut left = [disk.path(), &store.tier_dirs.path("")].map(regular_files).concat();
         left.retain(|file| file.relative.to_string_lossy().contains(".shard"));

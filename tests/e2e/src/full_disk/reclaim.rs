@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::small_disk::SmallDisk;
 use super::{MIB, StoredFile, assert_files_intact, write_until_full};
-use crate::harness::{Pattern, Server, StartOptions, disk_permit, eventually, eventually_async, hay, seed};
+use crate::harness::{Pattern, Server, StartOptions, eventually, eventually_async, hay, load_permit, seed};
 
 /// Covers garbage collection, sealing, compaction and volume creation.
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(180);
@@ -35,8 +35,8 @@ fn wait_for(server: &Server, field: &str, is_reached: impl Fn(u64) -> bool) {
 /// `--compact-garbage` threshold.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_accepts_writes_after_deletes() {
-    let _permit = disk_permit().await;
-    let disk = SmallDisk::new(1 << 30, 256 * MIB);
+    let _permit = load_permit().await;
+    let Some(disk) = SmallDisk::mount_or_skip(1 << 30, 256 * MIB) else { return };
     disk.leave_free(200 * MIB);
     let mut args = FLAGS.map(str::to_owned).to_vec();
     args.push(format!("--free-space-reserve={}", disk.reserve()));

@@ -1,5 +1,4 @@
-//! A small file system that tests can fill: ext4 on a loop device. Without permission to mount, it is
-//! emulated by a reserve close to the free space of the ordinary file system.
+//! A small file system that tests can fill: ext4 on a loop device, or else tmpfs.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -7,28 +6,29 @@ use std::process::{Command, Stdio};
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
+use crate::harness::{report_skipped, system_command};
+
 /// Unmounted and deleted on drop. Drop the server first.
 pub struct SmallDisk {
-    temp_dir: tempfile::TempDir,
-    mounted: Option<PathBuf>,
+    _temp_dir: tempfile::TempDir,
+    mounted: PathBuf,
     reserve: u64,
 }
 
 impl SmallDisk {
-    /// Creates a disk of `bytes` bytes, on which the server should keep `reserve` free.
-    pub fn new(bytes: u64, reserve: u64) -> Self {
+    /// Creates a disk of `bytes` bytes, on which the server should keep `reserve` free. Without the right to mount,
+    /// this reports the test as skipped.
+    pub fn mount_or_skip(bytes: u64, reserve: u64) -> Option<Self> {
         let temp_dir = tempfile::Builder::new().prefix("hay-test-disk-").tempdir().unwrap();
-        let mounted = mount(temp_dir.path(), bytes);
-        let mut disk = Self { temp_dir, mounted, reserve };
-        if disk.mounted.is_none() {
-            println!("cannot mount; using the ordinary file system with a large reserve");
-            disk.reserve = disk.free().saturating_sub(bytes).max(reserve);
-        }
-        disk
+        let Some(mounted) = mount(temp_dir.path(), bytes) else {
+            report_skipped("this user cannot mount a file system");
+            return None;
+        };
+        Some(Self { _temp_dir: temp_dir, mounted, reserve })
     }
 
     pub fn path(&self) -> &Path {
-        self.mounted.as_deref().unwrap_or(self.temp_dir.path())
+        &self.mounted
     }
 
     pub fn free(&self) -> u64 {
@@ -51,17 +51,15 @@ impl SmallDisk {
         self.allocate_file("pressure", self.reserve / 100 * percent);
     }
 
-    /// Uses up every free byte. Returns false if the disk is only emulated.
-    pub fn fill(&self) -> bool {
-        let Some(mounted) = &self.mounted else { return false };
-        let file = File::options().create(true).append(true).open(mounted.join("pressure")).unwrap();
+    /// Uses up every free byte.
+    pub fn fill(&self) {
+        let file = File::options().create(true).append(true).open(self.mounted.join("pressure")).unwrap();
         for shift in (12..30).rev() {
             while fallocate(&file, FallocateFlags::empty(), file.metadata().unwrap().len(), 1 << shift)
                 .is_ok()
             {}
         }
         assert_eq!(self.free(), 0);
-        true
     }
 
     fn allocate_file(&self, name: &str, free_bytes: u64) {
@@ -83,10 +81,9 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        let Some(mounted) = &self.mounted else { return };
         // A server that was just killed may still have files open, so fall back to a lazy unmount.
-        if !run(Command::new("umount").arg(mounted)) {
-            run(Command::new("umount").arg("-l").arg(mounted));
+        if !run(Command::new("umount").arg(&self.mounted)) {
+            run(Command::new("umount").arg("-l").arg(&self.mounted));
         }
     }
 }
@@ -95,9 +92,7 @@ fn mount(temp_dir: &Path, bytes: u64) -> Option<PathBuf> {
     let (image, mount_point) = (temp_dir.join("image"), temp_dir.join("disk"));
     File::create(&image).unwrap().set_len(bytes).unwrap();
     std::fs::create_dir(&mount_point).unwrap();
-    let mkfs = ["mkfs.ext4", "/sbin/mkfs.ext4", "/usr/sbin/mkfs.ext4"]
-        .iter()
-        .any(|mkfs| run(Command::new(mkfs).args(["-q", "-F", "-m", "0"]).arg(&image)));
+    let mkfs = run(system_command("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(&image));
     let ext4 = mkfs && run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&mount_point));
     let size = format!("size={bytes}");
     let is_mounted =

@@ -13,6 +13,11 @@ pub fn hay_binary() -> PathBuf {
         // Some tests run it in another working directory.
         return std::path::absolute(path).unwrap();
     }
+    profile_binary()
+}
+
+/// The `hay` that was built with the tests' profile. Under `make`, it is the binary of `make run`.
+pub fn profile_binary() -> PathBuf {
     let test_binary = std::env::current_exe().unwrap();
     let profile =
         test_binary.parent().and_then(|deps| deps.parent()).expect("the tests are in target/PROFILE/deps");
@@ -23,6 +28,13 @@ pub fn hay_binary() -> PathBuf {
         binary.display()
     );
     binary
+}
+
+/// A command for a program that may be missing from an ordinary user's `PATH`.
+pub fn system_command(program: &str) -> Command {
+    let mut command = Command::new(program);
+    command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap()));
+    command
 }
 
 /// An environment with an unreachable proxy and no CA certificates. Connections to this machine must still

@@ -16,6 +16,7 @@ mod raw;
 mod runbook;
 mod s3;
 mod server;
+mod skip;
 mod trees;
 mod wait;
 
@@ -30,19 +31,21 @@ pub use cluster::{
     Cluster, Condition, DATABASE_PASSWORD, Link, Process, START_TIMEOUT, Topology, skewed_clock_env,
 };
 pub use command::{
-    ChildGuard, CommandOutput, NO_PROFILE_ENV, OFFLINE_ENV, hay, hay_binary, hay_with_input, hay_with_timeout,
+    ChildGuard, CommandOutput, NO_PROFILE_ENV, OFFLINE_ENV, hay, hay_binary, hay_with_input,
+    hay_with_timeout, profile_binary, system_command,
 };
 pub use content::{Pattern, etag_of, pattern_bytes, pattern_stream, seed, sha256_hex};
 pub use endpoint::Endpoint;
 pub use log_watch::LogWatch;
 pub use metrics::Metrics;
 pub use nginx::start_nginx;
-pub use permits::{cluster_permit, disk_permit, load_permit, measurement_permit};
+pub use permits::{cluster_permit, load_permit, measurement_permit};
 pub use ports::free_address;
 pub use raw::{RawConnection, RawResponse};
 pub use runbook::Runbook;
 pub use s3::{s3_send, s3_send_with, s3_try_send};
 pub use server::{Environment, Server, StartOptions, shared_server};
+pub use skip::report_skipped;
 pub use trees::{compare_trees, files_containing, regular_files, same_bytes};
 pub use wait::{Stopwatch, eventually, eventually_async, wait_for_progress};
 

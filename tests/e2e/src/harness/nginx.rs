@@ -2,10 +2,10 @@
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
-use super::{ChildGuard, eventually};
+use super::{ChildGuard, eventually, system_command};
 
 /// Starts nginx with its files in `dir` and the directives `http` in its `http` block. Waits until it listens
 /// on `address`.
@@ -18,7 +18,7 @@ pub fn start_nginx(dir: &Path, address: SocketAddr, http: &str) -> ChildGuard {
         "daemon off; master_process off; pid nginx.pid; events {{}} http {{ access_log off; {paths}\n{http}\n}}"
     );
     std::fs::write(dir.join("nginx.conf"), configuration).unwrap();
-    let mut command = Command::new("/usr/sbin/nginx");
+    let mut command = system_command("nginx");
     command.arg("-p").arg(dir).args(["-c", "nginx.conf", "-e", "error.log"]).stdin(Stdio::null());
     let mut running = ChildGuard(command.spawn().expect("nginx is installed: run `scripts/setup.sh tests`"));
     eventually("nginx listens", Duration::from_secs(60), || {

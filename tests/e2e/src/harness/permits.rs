@@ -20,11 +20,6 @@ pub async fn load_permit() -> SemaphorePermit<'static> {
     acquire(CAPACITY / 2).await
 }
 
-/// For a test that fills a disk. Only root can mount one. An emulated disk shares its free space with other tests.
-pub async fn disk_permit() -> SemaphorePermit<'static> {
-    acquire(if rustix::process::geteuid().is_root() { CAPACITY / 2 } else { CAPACITY }).await
-}
-
 /// For a busy test that, at full size, measures times or needs most of the memory or the disk.
 pub async fn measurement_permit() -> SemaphorePermit<'static> {
     acquire(if is_soak_run() { CAPACITY } else { CAPACITY / 2 }).await
@@ -34,7 +29,7 @@ async fn acquire(count: u32) -> SemaphorePermit<'static> {
     let watch = Stopwatch::start();
     let permit = PERMITS.acquire_many(count).await.unwrap();
     if watch.seconds() >= 1.0 {
-        // `scripts/test.sh` subtracts this from the test's time. The test runner would capture `eprintln`.
+        // `scripts/test-steps.sh` subtracts this from the test's time. The test runner would capture `eprintln`.
         let name = std::thread::current().name().unwrap_or_default().to_owned();
         let line = format!("test {name} waited {:.0} s for a permit\n", watch.seconds());
         std::io::stderr().write_all(line.as_bytes()).unwrap();

@@ -41,9 +41,11 @@ impl StartOptions {
     }
 }
 
-/// The working directory and environment variables of a server's process.
+/// The binary, working directory and environment variables of a server's process.
 #[derive(Debug, Clone, Default)]
 pub struct Environment {
+    /// If `None`, it is [`hay_binary`].
+    pub binary: Option<PathBuf>,
     /// If `None`, the test's working directory is inherited.
     pub working_dir: Option<PathBuf>,
     /// Additional environment variables.
@@ -303,7 +305,7 @@ pub fn shared_server() -> Arc<Server> {
 fn spawn(dir: &Path, args: &[String], environment: &Environment, log: &Path) -> Child {
     let stderr = File::options().create(true).append(true).open(log).unwrap();
     let http = if args.iter().any(|a| a == "--http") { &[][..] } else { &["--http", "127.0.0.1:0"][..] };
-    let mut command = Command::new(hay_binary());
+    let mut command = Command::new(environment.binary.clone().unwrap_or_else(hay_binary));
     if let Some(working_dir) = &environment.working_dir {
         command.current_dir(working_dir);
     }

@@ -40,7 +40,7 @@ impl Site {
         let args = args.iter().map(|arg| (*arg).to_owned()).collect();
         Server::start_in(
             StartOptions { dir: Some(self.dirs.path(dir)), args, ..StartOptions::default() },
-            Environment { working_dir: None, variables: self.variables.clone() },
+            Environment { variables: self.variables.clone(), ..Environment::default() },
         )
     }
 

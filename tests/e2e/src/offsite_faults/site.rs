@@ -185,8 +185,10 @@ impl Site {
     pub fn serve(&self, dir: &str, args: &[&str]) -> Server {
         let args = ["--gc-grace=0s"].iter().chain(args).map(|arg| (*arg).to_owned()).collect();
         let start = StartOptions { dir: Some(self.path(dir)), args, ..StartOptions::default() };
-        let server =
-            Server::start_in(start, Environment { working_dir: None, variables: self.variables.clone() });
+        let server = Server::start_in(
+            start,
+            Environment { variables: self.variables.clone(), ..Environment::default() },
+        );
         if !self.path("cluster.key").exists() {
             self.use_key(server.dir());
         }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use super::{HOT, Machine, WARM, run_when_accepted, wait_readable, wait_warning};
-use crate::harness::{Server, StartOptions, hay, seed};
+use crate::harness::{Server, StartOptions, hay, report_skipped, seed};
 use crate::tiers::admin::{Admin, list};
 use crate::tiers::files::{File, SMALL_BYTES};
 use crate::tiers::store::TierDirs;
@@ -33,21 +33,23 @@ fn drain_by_address(admin: &Admin, disk: &str) {
     run_when_accepted(admin, &["cluster", "drain", server.unwrap()["address"].as_str().unwrap()]);
 }
 
-/// Without the right to mount, this tests only the drain.
 #[tokio::test]
 async fn recovery_reads_and_drains_read_only_disks() {
     let mut machine = Machine::start(TierDirs::new(), &["--needle-index=rocksdb"]).await;
     let admin = machine.admin();
     // The first disk also has the promoted copies.
-    let mount = ReadOnlyMount::new(machine.dirs.path(HOT[0]));
-    wait_warning(&admin, "is read-only", mount.is_some());
+    let Some(mount) = ReadOnlyMount::new(machine.dirs.path(HOT[0])) else {
+        return report_skipped("this user cannot mount a file system");
+    };
+    wait_warning(&admin, "is read-only", true);
     machine.files.push(File::random(&admin.api(), seed(), "later", SMALL_BYTES).await);
     drain_by_address(&admin, HOT[0]);
     machine.assert_recovered().await;
 
     // Every replica, and two of three shards, are now on disks that are read-only at the start.
     machine.server.kill();
-    let others = [HOT[1], HOT[2], WARM[0], WARM[1]].map(|disk| ReadOnlyMount::new(machine.dirs.path(disk)));
+    let others =
+        [HOT[1], HOT[2], WARM[0], WARM[1]].map(|disk| ReadOnlyMount::new(machine.dirs.path(disk)).unwrap());
     machine.server = Server::start_with(StartOptions {
         wait_for_port_only: true,
         ..Machine::options(&machine.dirs, &["--needle-index=rocksdb"])

@@ -14,6 +14,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("blocking", "common"),
     ("bucket", "common"),
     ("fair", "common"),
+    ("jemalloc", ""),
     ("jobs", "common"),
     ("kv", ""),
     ("tls", "common"),
@@ -38,16 +39,18 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("command", "common http-client"),
     ("mount", "common http-client"),
     ("csi", "common http-client"),
-    ("server", "common bucket offsite tls proto client consensus master volume-server filer gateway"),
+    (
+        "server",
+        "common blocking bucket offsite tls proto client consensus master volume-server filer gateway",
+    ),
     ("simulated-disk", "common"),
     ("bucket-mock", "common"),
     ("real-postgres", ""),
-    ("features", ""),
     ("fuzz", "api common metadata needle offsite s3"),
 ];
-const UNRESTRICTED: &[&str] = &["hay-cli", "hay-bench", "hay-simulation", "hay-e2e"];
+const UNRESTRICTED: &[&str] = &["hay-cli", "hay-bench", "hay-simulation", "hay-e2e", "hay-features"];
 /// Any crate may use these, but only as dev-dependencies.
-const TEST_TOOLS: &[&str] = &["hay-simulated-disk", "hay-real-postgres", "hay-bucket-mock", "hay-features"];
+const TEST_TOOLS: &[&str] = &["hay-simulated-disk", "hay-real-postgres", "hay-bucket-mock"];
 const SERVICES: &[&str] = &["hay-master", "hay-volume-server", "hay-filer", "hay-gateway"];
 
 fn cargo(arguments: &[&str]) -> String {
@@ -126,16 +129,20 @@ fn rules_namespace_crate_has_no_io_dependencies() {
     assert_none(found.map(str::to_owned).collect(), "dependencies of hay-namespace");
 }
 
+/// Otherwise the tests would compile a crate of `make run` again, with other features.
 #[test]
 fn rules_features_crate_lists_every_third_party_dependency() {
-    let all = all_dependencies();
-    let listed_crates: BTreeSet<&String> = all["hay-features"].iter().map(|(name, _)| name).collect();
-    let used_crates: BTreeSet<&String> = all.values().flatten().map(|(name, _)| name).collect();
-    // No test build includes libFuzzer.
-    let missing = used_crates
-        .difference(&listed_crates)
-        .filter(|name| !name.starts_with("hay-") && name.as_str() != "libfuzzer-sys");
-    assert_none(missing.map(ToString::to_string).collect(), "crates to add to tests/features/Cargo.toml");
+    let crates_with_features = |selection: &[&str]| -> BTreeSet<String> {
+        let tree = cargo(
+            &[&["tree", "--no-default-features", "--prefix=none", "--format={p} {f}"], selection].concat(),
+        );
+        tree.lines().map(|line| line.trim_end_matches("(*)").trim().to_owned()).collect()
+    };
+    let listed = crates_with_features(&["-p", "hay-features", "--edges=normal,build"]);
+    let used = crates_with_features(&["--workspace", "--edges=normal,build,dev"]);
+    let is_test_crate = |line: &str| line.contains(root().join("tests").to_str().unwrap());
+    let missing = used.difference(&listed).filter(|line| !line.is_empty() && !is_test_crate(line));
+    assert_none(missing.cloned().collect(), "crates or features to add to tests/features/Cargo.toml");
 }
 
 #[test]
@@ -178,8 +185,5 @@ fn rules_test_tools_are_only_dev_dependencies() {
 fn rules_e2e_tests_do_not_link_the_services() {
     // The tests drive the real binary, so linking RocksDB a second time would gain nothing.
     let linked: Vec<String> = dependencies()["hay-e2e"].keys().cloned().collect();
-    assert_eq!(
-        linked,
-        ["hay-bucket-mock", "hay-client", "hay-common", "hay-features", "hay-proto", "hay-real-postgres"]
-    );
+    assert_eq!(linked, ["hay-bucket-mock", "hay-client", "hay-common", "hay-proto", "hay-real-postgres"]);
 }

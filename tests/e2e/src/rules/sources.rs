@@ -54,6 +54,7 @@ fn rules_unsafe_code_is_only_in_allowed_files() {
     // A file that needs it must have `#[expect(unsafe_code, reason = …)]` and be listed here.
     const ALLOWED: &[&str] = &[
         "server/src/allocator.rs",
+        "crates/jemalloc/src/lib.rs",
         "crates/common/src/checksum/folded.rs",
         "crates/kv/src/leveldb/ffi.rs",
         "tests/simulation/src/entropy.rs",
@@ -95,7 +96,7 @@ fn rules_simulated_code_starts_no_threads() {
         }
         for (number, line) in source.code().lines().enumerate() {
             let code = line.split("//").next().unwrap_or("");
-            if ["spawn_blocking", "thread::Builder", "thread::spawn", "thread::scope"]
+            if ["spawn_blocking", "on_thread(", "thread::Builder", "thread::spawn", "thread::scope"]
                 .iter()
                 .any(|w| code.contains(w))
             {

@@ -103,7 +103,10 @@ impl Store {
     pub fn start(tier_dirs: TierDirs, args: &[&str], variables: Vec<(String, String)>) -> Self {
         let args = args.iter().map(|arg| (*arg).to_owned()).collect();
         let start = StartOptions { dir: Some(tier_dirs.path("data")), args, ..StartOptions::default() };
-        Self { server: Server::start_in(start, Environment { working_dir: None, variables }), tier_dirs }
+        Self {
+            server: Server::start_in(start, Environment { variables, ..Environment::default() }),
+            tier_dirs,
+        }
     }
 
     /// Starts a server with the [`MANUAL_TIERING`] settings and a `file://` bucket.

@@ -60,7 +60,7 @@ fn store_tests_pass_with_leveldb_index() {
 
 fn run_store_tests(mode: IndexMode) {
     let mut modules = vec!["basic", "compactions", "rebuilds", "scrubs", "fills", "crashes", "known_bugs"];
-    // Both engines are behind one trait, so `make test` runs the random histories on one of them.
+    // Both engines are behind one trait, so `make test-all` runs the random histories on one of them.
     if is_soak_run() || mode == IndexMode::RocksDb {
         modules.extend(["model", "killed"]);
     }

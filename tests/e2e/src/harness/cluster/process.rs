@@ -133,13 +133,12 @@ impl Process {
 
 /// The environment that makes libfaketime skew a program's wall clock. The monotonic clock is unaffected.
 pub fn skewed_clock_env(skew_s: i64) -> [(&'static str, String); 4] {
-    let lib_dirs = std::fs::read_dir("/usr/lib").unwrap().map(|entry| entry.unwrap().path());
-    let library = lib_dirs.map(|dir| dir.join("faketime/libfaketimeMT.so.1")).find(|path| path.is_file());
+    // The wrapper knows where its library is. It cannot start the server, because signals would reach only the wrapper.
+    let output = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
+    let output = output.expect("faketime is missing: `make test-all` installs it");
+    assert!(output.status.success(), "{output:?}");
     [
-        (
-            "LD_PRELOAD",
-            library.expect("libfaketime is missing: `make test` installs it").display().to_string(),
-        ),
+        ("LD_PRELOAD", String::from_utf8(output.stdout).unwrap().trim().to_owned()),
         ("FAKETIME", format!("{skew_s:+}")),
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
         ("FAKETIME_DISABLE_SHM", "1".to_owned()),

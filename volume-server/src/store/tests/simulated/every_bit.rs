@@ -1,5 +1,5 @@
 //! Flips every bit of every file, one at a time. The offline check must report it, and a server must lose
-//! only what the flip hits. `make test` flips one bit of each byte, and `make release-check` all eight.
+//! only what the flip hits. `make test-all` flips one bit of each byte, and `make release-check` all eight.
 
 use std::ffi::OsStr;
 
