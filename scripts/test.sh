@@ -6,7 +6,7 @@
 #   test.sh rest                the remainder of `make test-all`, and the Rust lints
 #   test.sh rust ARGUMENT...    `cargo test` on the whole workspace, for `make release-check`
 #
-# The end-to-end tests spend much of their time waiting for processes. They therefore start first, and the unit
+# The end-to-end tests spend much of their time waiting for processes. They therefore start first, and most unit
 # tests are compiled in the idle CPU time at a low priority.
 set -u
 cd "$(dirname "$0")/.." || exit
@@ -60,10 +60,7 @@ check_short_list() {
     done
 }
 short_end_to_end() { step "end-to-end tests" rust_tests "${e2e[@]}" -- --skip interop --skip _in_soak "${short_tests[@]}"; }
-core_units() {
-    step "build of the unit tests" compile_when_idle "${core[@]}" &&
-        step "unit tests" rust_tests "${core[@]}" -- --skip interop
-}
+core_units() { step "unit tests" rust_tests "${core[@]}" -- --skip interop; }
 short() {
     step "list of tests" check_short_list || return
     echo "Running the end-to-end tests. The unit tests write to $logs/core_units.out, which is printed afterwards."
@@ -121,7 +118,8 @@ case $mode in
 esac
 export HAY_BINARY
 step build bash scripts/build.sh $build || exit
-step "build of the end-to-end tests" compile "${e2e[@]}" || exit
+# The end-to-end tests alone would keep only one core busy.
+step "build of the tests" compile "${e2e[@]}" "${core[@]}" || exit
 "$mode"
 status=$?
 sh scripts/dependency-cache.sh save quick

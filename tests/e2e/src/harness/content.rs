@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use futures::Stream;
+use hay_common::hashing::Sha256;
 use hay_common::ids::ContentHash;
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::manifest::content_hash;
 use hay_common::model::Chunk;
 use hay_common::random::SystemRandom;
-use sha2::{Digest, Sha256};
+pub use hay_pattern::pattern_bytes;
 
 /// Returns `HAY_SEED` or a random seed. Prints it, so that it appears in a failed test's output.
 pub fn seed() -> u64 {
@@ -47,29 +48,6 @@ impl Pattern {
     }
 }
 
-/// SplitMix64, which can compute any word without its predecessors.
-fn word(seed: u64, index: u64) -> [u8; 8] {
-    let mut z = seed.wrapping_add(index.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    (z ^ (z >> 31)).to_le_bytes()
-}
-
-/// Generates `len` bytes of the pattern, starting at `offset`.
-pub fn pattern_bytes(seed: u64, offset: u64, len: usize) -> Vec<u8> {
-    // Mix the seed first, so that nearby seeds do not give shifted copies of each other.
-    let seed = u64::from_le_bytes(word(seed, u64::MAX / 3));
-    let skip = (offset % 8) as usize;
-    let mut words = vec![[0; 8]; (skip + len).div_ceil(8)];
-    for (n, slot) in words.iter_mut().enumerate() {
-        *slot = word(seed, offset / 8 + n as u64);
-    }
-    let mut out = words.into_flattened();
-    out.drain(..skip);
-    out.truncate(len);
-    out
-}
-
 /// Streams the pattern in parts of 256 KiB.
 pub fn pattern_stream(pattern: Pattern) -> impl Stream<Item = std::io::Result<Bytes>> + Send + 'static {
     const PART: u64 = 256 << 10;
@@ -89,7 +67,7 @@ pub fn sha256_hex(bytes: &[u8]) -> String {
 pub fn etag_of(bytes: &[u8]) -> String {
     let chunks: Vec<Chunk> = bytes
         .chunks(CHUNK_BYTES_MAX)
-        .map(|c| Chunk { hash: ContentHash(Sha256::digest(c).into()), size: c.len() as u32 })
+        .map(|c| Chunk { hash: ContentHash(Sha256::digest(c)), size: c.len() as u32 })
         .collect();
     format!("\"{}\"", hex::encode(content_hash(&chunks).0))
 }

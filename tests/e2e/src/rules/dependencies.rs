@@ -45,12 +45,13 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ),
     ("simulated-disk", "common"),
     ("bucket-mock", "common"),
+    ("pattern", ""),
     ("real-postgres", ""),
     ("fuzz", "api common metadata needle offsite s3"),
 ];
 const UNRESTRICTED: &[&str] = &["hay-cli", "hay-bench", "hay-simulation", "hay-e2e", "hay-features"];
 /// Any crate may use these, but only as dev-dependencies.
-const TEST_TOOLS: &[&str] = &["hay-simulated-disk", "hay-real-postgres", "hay-bucket-mock"];
+const TEST_TOOLS: &[&str] = &["hay-simulated-disk", "hay-real-postgres", "hay-bucket-mock", "hay-pattern"];
 const SERVICES: &[&str] = &["hay-master", "hay-volume-server", "hay-filer", "hay-gateway"];
 
 fn cargo(arguments: &[&str]) -> String {
@@ -185,5 +186,8 @@ fn rules_test_tools_are_only_dev_dependencies() {
 fn rules_e2e_tests_do_not_link_the_services() {
     // The tests drive the real binary, so linking RocksDB a second time would gain nothing.
     let linked: Vec<String> = dependencies()["hay-e2e"].keys().cloned().collect();
-    assert_eq!(linked, ["hay-bucket-mock", "hay-client", "hay-common", "hay-proto", "hay-real-postgres"]);
+    assert_eq!(
+        linked,
+        ["hay-bucket-mock", "hay-client", "hay-common", "hay-pattern", "hay-proto", "hay-real-postgres"]
+    );
 }

@@ -9,11 +9,11 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use hay_client::FilerClient;
 use hay_client::filer::{AddChunks, Caller, ChunkRef, ChunkSource, TokenHash};
+use hay_common::hashing::Sha256;
 use hay_common::ids::{ContentHash, UploadId};
 use hay_common::limits::{CHUNK_BYTES_MAX, FILE_CHUNKS_MAX, MANIFEST_FANOUT};
 use hay_common::manifest::RootBuilder;
 use hay_common::model::Chunk;
-use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 
 use super::{begin, complete, send};
@@ -115,8 +115,8 @@ async fn uploads_of_many_chunks_complete_quickly() {
     let upload_id = begin(&api, "large", count as usize * CHUNK_BYTES_MAX, CHUNK_BYTES_MAX).await;
     send(&api, &upload_id, 0, &bytes).await.ok();
     let upload = UploadId::from_slice(&hex::decode(&upload_id).unwrap()).unwrap();
-    let chunk = Chunk { hash: ContentHash(Sha256::digest(&bytes).into()), size: CHUNK_BYTES_MAX as u32 };
-    let caller = Caller::new(TokenHash(Sha256::digest(api.token().unwrap()).into()), None);
+    let chunk = Chunk { hash: ContentHash(Sha256::digest(&bytes)), size: CHUNK_BYTES_MAX as u32 };
+    let caller = Caller::new(TokenHash(Sha256::digest(api.token().unwrap())), None);
     let watch = Stopwatch::start();
     add_chunk_records(&cluster.filer_client(), caller, upload, chunk, 1..count).await;
     let creation_time = watch.elapsed();
