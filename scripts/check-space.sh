@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 # The sizes in MiB include the tests that use the build.
 case $1 in
     quick) output=$target/quick output_mib=2100 cache_mib=1200 ;;
-    static) output=$target/quick output_mib=7000 cache_mib=1800 ;;
+    static) output=$target/quick output_mib=3200 cache_mib=1800 ;;
     release) output=$target/release output_mib=2500 cache_mib=1200 ;;
 esac
 # Even a finished build needs this much to link again.

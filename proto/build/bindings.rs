@@ -294,10 +294,11 @@ fn write_constructors(out: &mut String, service: &Service) -> std::fmt::Result {
             let remote = Arc::new(Remote{name}::new(channels.small, channels.bulk));
             Arc::new(Layered {{ inner: remote, layer: ClientLayer::remote(credentials) }})
         }}
+        type Guarded{name} = Layered<dyn {service_trait}, Arc<Guard>>;
         /// Wraps the `{name}` service in `guard`, ready to be added to a tonic server.
         pub fn serve_{module}(
             core: Dyn{name}, guard: Arc<Guard>,
-        ) -> Gate<v1::{module}_server::{name}Server<Layered<dyn {service_trait}, Arc<Guard>>>> {{
+        ) -> Gate<v1::{module}_server::{name}Server<Guarded{name}>> {{
             let layered = Arc::new(Layered {{ inner: core, layer: guard.clone() }});
             let service = v1::{module}_server::{name}Server::from_arc(layered.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX)
