@@ -79,10 +79,16 @@ end_to_end() {
     return $status
 }
 
-# Cargo runs one crate's tests at a time, and many of them wait for timers. Two runs keep the cores busy.
+# Cargo runs one crate's tests at a time, and many of them wait for timers. Three runs keep the cores busy.
 stores=(store:: postgres::)
 store_tests() { step "unit tests of the stores" rust_tests "${others[@]}" -- --skip interop "${stores[@]}"; }
-other_tests() { step "other unit tests" rust_tests "${others[@]}" -- --skip interop "${stores[@]/#/--skip=}"; }
+released=released_stores_open_and_accept_writes
+# Each of these keeps a core busy, so more threads would only starve the other tests.
+released_tests() { step "released stores" rust_tests "${others[@]}" -- --test-threads "$(nproc)" $released; }
+remaining_tests() {
+    step "other unit tests" rust_tests "${others[@]}" -- --skip interop --skip $released "${stores[@]/#/--skip=}"
+}
+other_tests() { run_beside released_tests remaining_tests; }
 # Only the HTTP client has an example in its documentation.
 doctests() { sh scripts/cargo-quick.sh test -p hay-http-client --doc; }
 crates() {
