@@ -323,7 +323,7 @@ async fn failed_confirmation_is_not_retried_immediately() {
     assert_eq!(first_address(&client, 3).await, "elsewhere:1");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stale_map_does_not_replace_newer_entry() {
     let master = FakeMaster::new([3]);
     let (client, _) = start(&master);
