@@ -75,7 +75,13 @@
 /// It also adds the passwords and policies of public links ([`super::public_links::TERMS_SINCE`]).
 ///
 /// Version 21 keeps a directory's URL usable if a file in it is denied ([`crate::presigned::OMISSIONS_SINCE`]).
-pub const STATE_VERSION: u8 = 21;
+///
+/// Version 22 adds the rules of [`SAFEGUARDS_SINCE`].
+pub const STATE_VERSION: u8 = 22;
+
+/// First state-machine version with public links that are bound to a directory, links that await acceptance, a trash
+/// for deletes through links, limits on a principal's leases, disabled keys, and the time of a key's last use.
+pub const SAFEGUARDS_SINCE: u8 = 22;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
 /// First state-machine version in which a quota can count distinct bytes.
