@@ -15,9 +15,11 @@ import pytest
 
 from harness import Key, fails, native, unique
 from test_access import statement
+from test_access_lifetime import server_with_issuer
 from wire import Wire
 
 WRITE = "(?!GET|HEAD|POST imported-keys/check)"
+DISABLE = "--disable-unlisted"
 LIFECYCLE = (
     "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix/></Filter>"
     "<Expiration><Days>7</Days></Expiration></Rule></LifecycleConfiguration>"
@@ -83,6 +85,9 @@ class Setup:
         assert self.secret not in output + self.wire.stderr
         self.summary = json.loads(output or "{}")
         return [f"{change['action']} {change['object']}" for change in self.summary.get("changes", [])]
+
+    def kept(self):
+        return {item["object"] for item in self.summary["kept"] if item["tenant"] == self.name}
 
     def refuses(self, cause, code=1, **options):
         self.apply(code=code, **options)
@@ -222,6 +227,114 @@ def test_prune_removes_only_what_named_objects_have_beyond_the_file(applied):
     assert applied.wire.stderr.count("user:ann also has viewer on the root") == 1
     extra.native("GET", "whoami", expect=401)
     assert unmanaged.keys("logs") == []
+
+
+def test_prune_names_what_it_leaves_in_place(applied):
+    applied.wire.run("permission", "grant", f"/tenant:{applied.name}/", "--to", "user:ann")
+    applied.document["tenants"][applied.name] = {"users": {"ann": {}}, "keys": {}}
+    assert applied.apply("--prune") == applied.summary["warnings"] == []
+    assert applied.kept() == {
+        "user app",
+        "key app-1",
+        "group staff",
+        "member user:ann of group staff",
+        "bucket logs",
+        "grant of viewer to user:ann on the root",
+        "grant of editor to user:app on bucket logs",
+        "grant of viewer to group:staff on bucket logs",
+    }
+    text = applied.wire.run("apply", applied.save(), "--prune", "--dry-run")
+    assert "unlisted key app-1" in text and "unlisted tenant default" in text
+    assert text.endswith("unlisted items left in place\n")
+
+
+def test_a_rollback_enables_what_was_disabled_but_a_plain_run_does_not(applied):
+    key = Key(
+        applied.wire.key.server, {"name": "app", "access_key_id": applied.name, "token": applied.secret}
+    )
+    applied.document["tenants"][applied.name] = {"users": {"ann": {}}, "keys": {}}
+    planned = applied.apply(DISABLE, "--dry-run", code=7)
+    assert planned == ["set user app to disabled", "set key app-1 to disabled"]
+    assert (applied.apply(DISABLE, "--prune"), applied.apply(DISABLE)) == (planned, [])
+    applied.document["tenants"][applied.name] = applied.tenant
+    assert applied.apply() == [] and applied.wire.stderr.count("stays disabled") == 2
+    with pytest.raises(key.s3.exceptions.ClientError):
+        key.keys("logs")
+    assert applied.apply(DISABLE) == ["set user app to enabled", "set key app-1 to enabled"]
+    assert key.keys("logs") == []
+    applied.rotate()
+    assert applied.apply(DISABLE, "--prune", "--dry-run", code=7) == ["create key app-2", "remove key app-1"]
+    assert applied.apply(DISABLE) == ["create key app-2", "set key app-1 to disabled"]
+    applied.tenant["keys"] = {"app-1": applied.key}
+    assert applied.apply(DISABLE) == ["set key app-1 to enabled", "set key app-2 to disabled"]
+
+
+def test_disabling_spares_the_caller_rule_users_and_the_tenants_own_keys(new_server, tmp_path):
+    with server_with_issuer(new_server, tmp_path) as server, admin_wire(server, tmp_path) as wire:
+        setup = Setup(wire)
+        setup.tenant["users"] |= {"ann": {"role": "manager"}, "pods:a": {}, "plain:a": {}}
+        setup.apply()
+        identity = {"issuer": server.issuer.url, "subject": "a"}
+        wire.key.native("POST", f"users/pods:a/identities?tenant={setup.name}", json=identity)
+        manager = setup.new_key("laptop", "ann")
+        setup.new_key("own", None)
+        tenant = setup.document["tenants"][setup.name] = {}
+        assert setup.apply(DISABLE) == []
+        tenant |= {"users": {"app": {}}, "keys": {}}
+        assert setup.apply(DISABLE, key=manager) == ["set user plain:a to disabled"]
+        setup.apply(DISABLE)
+        assert {"user pods:a", "key own"} <= setup.kept()
+
+
+def test_the_plan_shows_old_and_new_values_but_no_secret(applied):
+    (applied.directory / "rules.xml").write_text(LIFECYCLE.replace("7", "36"))
+    applied.logs |= {"cors": "none", "policy": json.dumps(POLICY).replace("Deny", "Allow")}
+    applied.tenant["trash"] = "off"
+    applied.document["webhook_targets"] = {
+        "new": {"url": "https://localhost/hidden?hidden", "tenants": "all"}
+    }
+    applied.rotate()
+    text = applied.wire.run("apply", applied.save(), "--dry-run", code=7)
+    assert {
+        "30 d -> off",
+        "Rules[rule-1].Expiration.Days: 7 -> 36",
+        'CORSRules[0].AllowedMethods: ["GET"] -> (unset)',
+        'Statement[0].Effect: "Deny" -> "Allow"',
+    } <= set(map(str.strip, text.splitlines()))
+    applied.apply("--dry-run", code=7)
+    assert all(change["old"] != change["new"] for change in applied.summary["changes"])
+    assert not re.search(f"hidden|{applied.secret}", text + json.dumps(applied.summary))
+
+
+def test_lifecycle_and_cors_take_the_json_of_mc_and_the_aws_cli(applied):
+    conditions = {"Prefix": "a&b/", "Tags": [{"Key": "a", "Value": "b"}], "ObjectSizeGreaterThan": 1000}
+    from_mc = [
+        {"Expiration": {"Days": 3}, "Filter": {"And": conditions}},
+        {"Expiration": {"Date": "2099-01-01T00:00:00Z"}, "Filter": {"Tag": {"Key": "a"}}},
+        {"Expiration": {"ExpiredObjectDeleteMarker": True}},
+        {"NoncurrentVersionExpiration": {"NoncurrentDays": 4, "NewerNoncurrentVersions": 2}},
+    ]
+    cors = [{"AllowedOrigins": ["*"], "AllowedMethods": ["GET", "PUT"], "MaxAgeSeconds": 60}]
+    save = partial((applied.directory / "rules.json").write_text, encoding="utf-8-sig", newline="\r\n")
+    save(json.dumps({"Rules": [rule | {"Status": "Enabled"} for rule in from_mc]}, indent=4))
+    applied.logs |= {"lifecycle_file": "rules.json", "cors": json.dumps({"CORSRules": cors})}
+    assert (len(applied.apply()), applied.apply()) == (2, [])
+    s3 = applied.new_key("own", None).s3
+    assert s3.get_bucket_cors(Bucket="logs")["CORSRules"] == cors
+    from_aws = s3.get_bucket_lifecycle_configuration(Bucket="logs")
+    del from_aws["ResponseMetadata"]
+    assert from_aws["Rules"][0]["Filter"] == {"And": conditions}
+    save(json.dumps(from_aws, indent=4, default=lambda date: date.isoformat()))
+    assert applied.apply() == []
+    for rule, cause in (
+        ('{"Filter": {"prefix": "a/"}}', "Rules[0].Filter.prefix: unknown field"),
+        ('{"Filter": null}', "Filter must be an object"),
+        ('{"Prefix": "a/", "Prefix": ""}', "same name twice"),
+        ('{"Transitions": [{"Days": 1}]}', "not supported"),
+        ("{}", "JSON document is invalid: a rule's Status"),
+    ):
+        save(f'{{"Rules": [{rule}]}}')
+        applied.refuses(cause, code=2)
 
 
 def test_an_old_key_is_revoked_last_unless_it_could_gain_access(applied):

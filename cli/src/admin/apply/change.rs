@@ -9,7 +9,6 @@ use hay_common::text::escape_controls;
 use hay_common::units::format_duration;
 use hay_http_client::remote::{RemotePath, RemotePathError};
 use serde::Serialize;
-use serde_json::json;
 
 use super::document::{BucketSetting, Links};
 use crate::admin::quota::format_like_limit;
@@ -26,7 +25,7 @@ pub enum Phase {
     Allow,
     /// Late, so that a key which works also finds its bucket.
     Keys,
-    /// Revocations that can safely wait for the new keys.
+    /// Revoking and disabling, where they can safely wait for the new keys.
     OldKeys,
 }
 
@@ -50,11 +49,15 @@ pub enum Change {
     SetChunking(Option<Chunking>),
     CreateUser { name: String, role: api::Role },
     SetRole { user: String, role: api::Role },
+    DisableUser { name: String },
+    EnableUser { name: String },
     CreateGroup { name: String },
     AddMember { group: String, member: String },
     RemoveMember { group: String, member: String },
     ImportKey(api::ImportKeyRequest),
     RevokeKey { name: String, user: String },
+    DisableKey { name: String, user: String },
+    EnableKey { name: String },
     CreateBucket,
     SetBucket(BucketSetting),
     SetRule(api::SetWebhookRuleRequest),
@@ -64,7 +67,7 @@ pub enum Change {
 
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Action {
+pub enum Action {
     Create,
     Set,
     Remove,
@@ -76,11 +79,6 @@ pub fn directory(tenant: &str, bucket: Option<&str>) -> Result<RemotePath, Remot
 }
 
 impl Step {
-    pub fn to_json(&self) -> serde_json::Value {
-        let (action, object) = self.describe();
-        json!({ "action": action, "tenant": self.tenant, "object": object })
-    }
-
     /// The step as a line of the plan.
     pub fn line(&self) -> String {
         match self.describe().0 {
@@ -90,12 +88,9 @@ impl Step {
         }
     }
 
-    fn describe(&self) -> (Action, String) {
+    pub fn describe(&self) -> (Action, String) {
         use Action::{Create, Remove, Set};
-        let place = match &self.bucket {
-            Some(bucket) => format!("bucket {bucket}"),
-            None => "the root".to_owned(),
-        };
+        let place = describe_place(self.bucket.as_deref());
         match &self.change {
             Change::CreateTenant => {
                 (Create, format!("tenant {}", self.tenant.as_deref().unwrap_or_default()))
@@ -117,21 +112,22 @@ impl Step {
             }
             Change::CreateUser { name, role } => (Create, format!("user {name} ({})", variant_name(role))),
             Change::SetRole { user, role } => (Set, format!("role of user {user} to {}", variant_name(role))),
+            Change::DisableUser { name } => (Set, format!("user {name} to disabled")),
+            Change::EnableUser { name } => (Set, format!("user {name} to enabled")),
             Change::CreateGroup { name } => (Create, format!("group {name}")),
             Change::AddMember { group, member } => (Create, format!("member {member} of group {group}")),
             Change::RemoveMember { group, member } => (Remove, format!("member {member} of group {group}")),
             Change::ImportKey(key) => (Create, format!("key {}", key.name)),
             Change::RevokeKey { name, .. } => (Remove, format!("key {name}")),
+            Change::DisableKey { name, .. } => (Set, format!("key {name} to disabled")),
+            Change::EnableKey { name } => (Set, format!("key {name} to enabled")),
             Change::CreateBucket => (Create, place),
             Change::SetBucket(BucketSetting { name, document, .. }) => {
                 (if document.is_some() { Set } else { Remove }, format!("{name} of {place}"))
             }
             Change::SetRule(rule) => (Set, format!("webhook {} of {place}", rule.name)),
             Change::Grant { to, permission } => (Create, format!("grant of {permission} to {to} on {place}")),
-            Change::Revoke(api::Grant { to, permission, principal, .. }) => {
-                let only = principal.map(|id| format!(" ({id})")).unwrap_or_default();
-                (Remove, format!("grant of {permission} to {to}{only} on {place}"))
-            }
+            Change::Revoke(grant) => (Remove, describe_grant(grant, &place)),
         }
     }
 }
@@ -147,6 +143,15 @@ impl fmt::Display for Step {
             (_, None) => Ok(()),
         }
     }
+}
+
+pub fn describe_place(bucket: Option<&str>) -> String {
+    bucket.map_or_else(|| "the root".to_owned(), |bucket| format!("bucket {bucket}"))
+}
+
+pub fn describe_grant(grant: &api::Grant, place: &str) -> String {
+    let only = grant.principal.map(|id| format!(" ({id})")).unwrap_or_default();
+    format!("grant of {} to {}{only} on {place}", grant.permission, grant.to)
 }
 
 fn describe_quota(quota: &api::SetQuotaRequest) -> String {

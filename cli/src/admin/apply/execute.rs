@@ -29,6 +29,10 @@ pub async fn execute(client: &Client, step: &Step) -> Result<(), CommandError> {
             accept(AlreadyExists, client.create_user(tenant, name, *role).await)
         }
         Change::SetRole { user, role } => client.set_role(tenant, user, *role).await,
+        Change::DisableUser { name } | Change::EnableUser { name } => {
+            let is_disabled = matches!(step.change, Change::DisableUser { .. });
+            client.set_user_disabled(tenant, name, is_disabled).await
+        }
         Change::CreateGroup { name } => accept(AlreadyExists, client.create_group(tenant, name).await),
         Change::AddMember { group, member } => {
             accept(AlreadyExists, client.add_group_member(tenant, group, member).await)
@@ -38,6 +42,10 @@ pub async fn execute(client: &Client, step: &Step) -> Result<(), CommandError> {
         }
         Change::ImportKey(key) => import(client, key).await,
         Change::RevokeKey { name, .. } => accept(NotFound, client.revoke_key(tenant, name).await),
+        Change::DisableKey { name, .. } | Change::EnableKey { name } => {
+            let is_disabled = matches!(step.change, Change::DisableKey { .. });
+            client.set_key_disabled(tenant, name, is_disabled).await
+        }
         Change::CreateBucket => client.make_directory(path).await,
         Change::SetBucket(setting) => {
             let document = setting.document.as_deref();

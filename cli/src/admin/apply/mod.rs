@@ -1,10 +1,13 @@
 //! `hay apply` (docs/apply.md). It parses a document, reads the current state, plans, and executes the plan.
 
 mod change;
+mod difference;
 mod document;
 mod execute;
+mod kept;
 mod plan;
 mod state;
+mod values;
 
 use std::path::{Path, PathBuf};
 
@@ -20,7 +23,8 @@ use serde_json::json;
 
 use self::change::Step;
 use self::document::{Document, Inputs};
-use self::plan::Plan;
+use self::plan::{Options, Plan};
+use self::state::State;
 use crate::limits::APPLY_FILE_BYTES_MAX;
 use crate::support::display::print;
 use crate::support::environment::Global;
@@ -49,17 +53,26 @@ pub struct ApplyArgs {
     /// Only list the changes, and exit with 7 if there are any
     #[arg(long)]
     dry_run: bool,
-    /// Remove what the file's `grants`, `members` and `keys` do not list; an omitted field removes nothing
+    /// Remove what the file's `grants`, `members` and `keys` do not list, and name what else is unlisted; an
+    /// omitted field removes nothing
     #[arg(long)]
     prune: bool,
+    /// Disable the users and keys that the file's `users` and `keys` do not list, and enable those that they
+    /// list, even if they were disabled by hand
+    #[arg(long)]
+    disable_unlisted: bool,
 }
 
 /// Makes the store match a document.
 pub async fn run(args: ApplyArgs, global: &Global) -> Result<Exit, CommandError> {
     let document = load(&args.file)?;
     let context = global.context()?;
-    let state = state::read(&context.client, &document).await?;
-    let plan = plan::plan(&document, &state, args.prune);
+    let options = Options { prune: args.prune, disable_unlisted: args.disable_unlisted };
+    let mut state = state::read(&context.client, &document).await?;
+    if options.disable_unlisted {
+        state::read_rule_users(&context.client, &document, &mut state).await?;
+    }
+    let mut plan = plan::plan(&document, &state, options);
     if !plan.refusals.is_empty() {
         let causes: Vec<_> = plan.refusals.iter().map(|cause| escape_controls(cause)).collect();
         return Err(CommandError {
@@ -68,6 +81,11 @@ pub async fn run(args: ApplyArgs, global: &Global) -> Result<Exit, CommandError>
             message: format!("{}\nnothing was changed", causes.join("\n")),
         });
     }
+    if options.reports_kept() {
+        let inventory = Box::pin(kept::read(&context.client, &document, &state)).await?;
+        plan.kept.extend(inventory.kept);
+        plan.warnings.extend(inventory.warnings);
+    }
     for (done, step) in plan.steps.iter().enumerate() {
         if !args.dry_run {
             execute::execute(&context.client, step).await.map_err(|error| {
@@ -75,30 +93,40 @@ pub async fn run(args: ApplyArgs, global: &Global) -> Result<Exit, CommandError>
             })?;
         }
         if !context.out.json() {
-            context.out.line(step.line())?;
+            context.out.line(values::to_text(step, &state))?;
         }
     }
-    report(&plan, args.dry_run, context.out)
+    report(&plan, &state, args.dry_run, context.out)
 }
 
-fn report(plan: &Plan, dry_run: bool, out: Output) -> Result<Exit, CommandError> {
+fn report(plan: &Plan, state: &State, dry_run: bool, out: Output) -> Result<Exit, CommandError> {
+    if !out.json() {
+        for kept in &plan.kept {
+            out.line(kept.to_string())?;
+        }
+    }
     for step in &plan.unlisted {
         out.note(format_args!("not in the file: --prune would {step}"));
     }
     for warning in &plan.warnings {
         out.note(format_args!("warning: {}", escape_controls(warning)));
     }
-    let to_json = |steps: &[Step]| steps.iter().map(Step::to_json).collect::<Vec<_>>();
+    let to_json = |steps: &[Step]| steps.iter().map(|step| values::to_json(step, state)).collect::<Vec<_>>();
     let summary = json!({
         "dry_run": dry_run,
         "changes": to_json(&plan.steps),
         "unlisted": to_json(&plan.unlisted),
+        "kept": plan.kept,
         "warnings": plan.warnings,
     });
-    print(out, &summary, |_| match plan.steps.len() as u64 {
+    let changes = match plan.steps.len() as u64 {
         0 => "no changes".to_owned(),
         count if dry_run => format!("would apply {}", pluralize(count, "change", "changes")),
         count => format!("applied {}", pluralize(count, "change", "changes")),
+    };
+    print(out, &summary, |_| match plan.kept.len() as u64 {
+        0 => changes,
+        count => format!("{changes}; {} left in place", pluralize(count, "unlisted item", "unlisted items")),
     })?;
     if dry_run && !plan.steps.is_empty() {
         return Ok(Exit::ChangesPending);

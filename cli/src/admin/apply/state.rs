@@ -9,10 +9,10 @@ use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Client};
-use hay_metadata::s3::{Setting, SettingKind};
+use hay_metadata::s3::SettingKind;
 
 use super::change::directory;
-use super::document::{Bucket, ByName, Document, Links, Policies, Tenant, parse_comparable};
+use super::document::{Bucket, BucketSetting, ByName, Document, Links, Policies, Tenant, parse_comparable};
 use crate::support::paging::all_pages;
 
 #[derive(Default)]
@@ -40,11 +40,21 @@ pub struct TenantState {
     /// Whether the caller may not list `users` and `groups`.
     pub hides_principals: bool,
     pub users: ByName<api::Role>,
+    pub disabled_users: BTreeSet<String>,
+    /// See [`read_rule_users`].
+    pub rule_users: BTreeSet<String>,
     /// All groups, with the members of those in the document.
     pub groups: ByName<BTreeSet<String>>,
     pub keys: Vec<api::Key>,
+    pub disabled_keys: BTreeSet<String>,
     /// Only those that exist.
     pub buckets: ByName<BucketState>,
+}
+
+impl TenantState {
+    pub fn quota_count(&self) -> api::QuotaCount {
+        if self.counts_distinct { api::QuotaCount::Distinct } else { api::QuotaCount::Logical }
+    }
 }
 
 /// The policies that are set on a directory itself.
@@ -60,7 +70,7 @@ pub struct BucketState {
     pub grants: Vec<api::Grant>,
     /// The grants that the bucket inherits.
     pub root_grants: Vec<api::Grant>,
-    pub settings: Vec<(SettingKind, Setting)>,
+    pub settings: Vec<BucketSetting>,
     pub webhooks: Vec<api::WebhookRule>,
 }
 
@@ -88,6 +98,35 @@ pub async fn read(client: &Client, document: &Document) -> Result<State, Command
         }
     }
     Ok(state)
+}
+
+/// Finds the unlisted users that an OIDC rule created. Each has an identity and the name `ROLE:SUBJECT`.
+pub async fn read_rule_users(
+    client: &Client,
+    document: &Document,
+    state: &mut State,
+) -> Result<(), CommandError> {
+    for (tenant, wanted) in &document.tenants {
+        let Some(current) = state.tenants.get_mut(tenant) else { continue };
+        for name in current.users.keys() {
+            if !name.contains(':') || wanted.lists_user(name) {
+                continue;
+            }
+            let found = client.identities(tenant, name).await;
+            let found = found.map_err(|error| about(error, &format!("tenant {tenant}: user {name}")))?;
+            if !found.identities.is_empty() {
+                current.rule_users.insert(name.clone());
+            }
+        }
+    }
+    Ok(())
+}
+
+pub async fn group_members(client: &Client, tenant: &str, group: &str) -> Result<Vec<String>, ApiError> {
+    let found = all_pages(async |after| {
+        client.group_members(tenant, group, after).await.map(|page| (page.members, page.next))
+    });
+    Ok(found.await?.into_iter().map(|member| member.member).collect())
 }
 
 fn buckets(document: &Document) -> impl Iterator<Item = &Bucket> {
@@ -177,21 +216,25 @@ impl Reader<'_> {
 
     async fn principals(&self, wanted: &Tenant, state: &mut TenantState) -> Result<(), ApiError> {
         let Self { client, tenant } = *self;
-        let users =
-            all_pages(async |after| client.users(tenant, after).await.map(|page| (page.users, page.next)));
-        state.users = users.await?.into_iter().map(|user| (user.name, user.role)).collect();
+        let users = all_pages(async |after| {
+            client.user_states(tenant, after).await.map(|page| (page.users, page.next))
+        });
+        for api::UserState { user, disabled } in users.await? {
+            if disabled {
+                state.disabled_users.insert(user.name.clone());
+            }
+            state.users.insert(user.name, user.role);
+        }
         let keys =
             all_pages(async |after| client.keys(tenant, after).await.map(|page| (page.keys, page.next)));
         state.keys = keys.await?;
+        state.disabled_keys.extend(client.disabled_keys(tenant).await?);
         let groups =
             all_pages(async |after| client.groups(tenant, after).await.map(|page| (page.groups, page.next)));
         for api::Group { name, .. } in groups.await? {
             let mut members = BTreeSet::new();
             if wanted.groups.get(&name).is_some_and(Option::is_some) {
-                let found = all_pages(async |after| {
-                    client.group_members(tenant, &name, after).await.map(|page| (page.members, page.next))
-                });
-                members.extend(found.await?.into_iter().map(|member| member.member));
+                members.extend(group_members(client, tenant, &name).await?);
             }
             state.groups.insert(name, members);
         }
@@ -236,11 +279,7 @@ impl Reader<'_> {
         Ok(Some(BucketState { policies, grants, root_grants, settings, webhooks }))
     }
 
-    async fn settings(
-        &self,
-        bucket: &str,
-        wanted: &Bucket,
-    ) -> Result<Vec<(SettingKind, Setting)>, CommandError> {
+    async fn settings(&self, bucket: &str, wanted: &Bucket) -> Result<Vec<BucketSetting>, CommandError> {
         let mut kinds: ByName<_> =
             wanted.settings.iter().map(|setting| (setting.name.clone(), setting.kind)).collect();
         // Each of these two limits the changes of the other.
@@ -255,7 +294,7 @@ impl Reader<'_> {
             let value = parse_comparable(kind, bucket, document.as_deref()).map_err(|cause| {
                 CommandError::local(format!("cannot parse the stored {name}: {cause}; upgrade this client"))
             })?;
-            settings.push((kind, value));
+            settings.push(BucketSetting { name, kind, document, value });
         }
         Ok(settings)
     }

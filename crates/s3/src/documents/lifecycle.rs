@@ -24,8 +24,8 @@ const DELETE_MARKER: &str = "ExpiredObjectDeleteMarker";
 const GREATER: &str = "ObjectSizeGreaterThan";
 const LESS: &str = "ObjectSizeLessThan";
 const SHORTEST: FilterSpelling = FilterSpelling { has_needless_and: false, has_empty_prefix: false };
-const ALL_CLASSES: &str = "all_storage_classes_128K";
-const VARIES_BY_CLASS: &str = "varies_by_storage_class";
+pub(super) const ALL_CLASSES: &str = "all_storage_classes_128K";
+pub(super) const VARIES_BY_CLASS: &str = "varies_by_storage_class";
 
 /// The header that says which objects are too small for a transition. It is only stored and returned.
 pub const MINIMUM_SIZE_HEADER: &str = "x-amz-transition-default-minimum-object-size";

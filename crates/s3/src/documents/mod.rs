@@ -5,6 +5,7 @@
 pub mod acl;
 pub mod bucket;
 pub mod cors;
+pub mod json;
 pub mod lifecycle;
 pub mod lock;
 mod notification;

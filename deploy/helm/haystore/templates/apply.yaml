@@ -12,6 +12,7 @@
 {{- include "haystore.asAdministrator" (list . ($settings.tokenSecret | default .Values.backup.tokenSecret) $c) }}
 {{- include "haystore.add" (list $c "command" "sh" "-c" `hay wait --timeout=10m && exec "$@"` "sh" "hay" "apply" "/apply/store.json") }}
 {{- if $settings.prune }}{{ include "haystore.add" (list $c "command" "--prune") }}{{ end }}
+{{- if $settings.disableUnlisted }}{{ include "haystore.add" (list $c "command" "--disable-unlisted") }}{{ end }}
 {{- include "haystore.add" (list $c "mounts" (dict "name" "apply" "mountPath" "/apply" "readOnly" true)) }}
 {{- include "haystore.add" (list $c "volumes" (dict "name" "apply" "configMap" (dict "name" $configMap))) }}
 {{- range $variable, $entry := $settings.secretEnv }}
@@ -32,6 +33,7 @@ data: {{ $data }}
 {{- /*
 This is no hook: with --wait, a hook starts once all pods are ready, and an application may wait for its bucket.
 A Job's template cannot change, so the name has its hash. That covers the document, through the ConfigMap's name.
+An upgrade deletes the old Job, so a rollback creates and runs it again.
 */}}
 apiVersion: batch/v1
 kind: Job

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use hay_api as api;
 use hay_metadata::s3::{PolicyDocument, S3Code, Setting, SettingKind, Versioning, is_bucket_name};
-use hay_s3::documents::{parse_setting, unset, write_setting};
+use hay_s3::documents::{json, parse_setting, unset, write_setting};
 use http::HeaderMap;
 
 use super::fields::{Fields, Parsed, has_prefix, list, problem, text, value, variant};
@@ -67,9 +67,7 @@ pub(super) fn parse(entry: &Entry, inputs: &dyn Inputs) -> Parsed<Bucket> {
             (None, Some(file)) => (file, Some(value(file, |path| inputs.file(path))?)),
             (Some(_), Some(file)) => return Err(problem(file, format!("`{field}` is set too; remove one"))),
         };
-        let value = parse_comparable(kind, &entry.key, document.as_deref())
-            .map_err(|cause| problem(source, cause))?;
-        settings.push(BucketSetting { name: field.replace('_', "-"), kind, document, value });
+        settings.push(setting(field, kind, &entry.key, document).map_err(|cause| problem(source, cause))?);
     }
     Ok(Bucket {
         policies: fields.policies()?,
@@ -77,6 +75,20 @@ pub(super) fn parse(entry: &Entry, inputs: &dyn Inputs) -> Parsed<Bucket> {
         settings,
         webhooks: fields.by_name("webhooks", rule)?,
     })
+}
+
+fn setting(
+    field: &str,
+    kind: SettingKind,
+    bucket: &str,
+    written: Option<String>,
+) -> Result<BucketSetting, String> {
+    let converted = json::to_xml(kind, written.as_deref().unwrap_or_default())?;
+    let is_converted = converted.is_some();
+    let document = converted.or(written);
+    let value = parse_comparable(kind, bucket, document.as_deref())
+        .map_err(|cause| if is_converted { cause.replace("XML document", "JSON document") } else { cause })?;
+    Ok(BucketSetting { name: field.replace('_', "-"), kind, document, value })
 }
 
 /// Parses a setting and drops its spelling, so that two ways to write it compare equal.

@@ -45,10 +45,19 @@ pub struct Tenant {
     pub links: Option<Links>,
     pub policies: Policies,
     pub users: ByName<Option<api::Role>>,
+    /// Distinguishes an empty `users` from an omitted one.
+    pub has_users_field: bool,
     /// The members of each group, as `user:NAME` or `group:NAME`.
     pub groups: ByName<Option<BTreeSet<String>>>,
     pub keys: Option<ByName<Key>>,
     pub buckets: ByName<Bucket>,
+}
+
+impl Tenant {
+    /// Whether the user is under `users`, or owns a key under `keys`.
+    pub fn lists_user(&self, name: &str) -> bool {
+        self.users.contains_key(name) || self.keys.iter().flatten().any(|(_, key)| key.user == name)
+    }
 }
 
 /// `Some(None)` removes a limit.
@@ -66,6 +75,16 @@ pub struct Quota {
 pub struct Links {
     pub creators: Option<api::LinkCreators>,
     pub lifetime_s_max: Option<u64>,
+}
+
+impl Links {
+    /// Takes the omitted fields from `current`.
+    pub fn or(self, current: Self) -> Self {
+        Self {
+            creators: self.creators.or(current.creators),
+            lifetime_s_max: self.lifetime_s_max.or(current.lifetime_s_max),
+        }
+    }
 }
 
 /// The policies of a directory. `Some(None)` inherits the parent's.

@@ -41,6 +41,7 @@ fn tenant(entry: &Entry, inputs: &dyn Inputs, id_lines: &mut ByName<usize>) -> P
         links: fields.optional("links", links)?,
         policies: fields.policies()?,
         users: fields.by_name("users", |entry| Fields::of(entry, "role")?.optional("role", variant))?,
+        has_users_field: fields.get("users").is_some(),
         groups: fields.by_name("groups", group)?,
         keys: fields.optional_by_name("keys", |entry| key(entry, inputs, id_lines))?,
         buckets: fields.by_name("buckets", |entry| bucket::parse(entry, inputs))?,

@@ -7,7 +7,7 @@ use hay_metadata::s3::{Setting, SettingKind, Versioning};
 use hay_s3::documents::unset;
 
 use super::{Planner, changed};
-use crate::admin::apply::change::{Change, Phase};
+use crate::admin::apply::change::{Change, Phase, describe_grant, describe_place};
 use crate::admin::apply::document::{Bucket, ByName, PERMISSIONS, Rule};
 use crate::admin::apply::state::BucketState;
 
@@ -40,14 +40,17 @@ impl Planner<'_> {
             let may_be_needed = self.current.hides_principals && grant.permission == "owner";
             if !may_be_needed {
                 self.unlisted(Change::Revoke(grant.clone()));
-            } else if self.prune {
+                continue;
+            }
+            self.keep(describe_grant(grant, &describe_place(Some(name))), "this command may depend on it");
+            if self.options.prune {
                 self.warn(format!(
                     "grant of owner to {} on bucket {name} is kept, because this command may depend on it",
                     grant.to
                 ));
             }
         }
-        if self.prune {
+        if self.options.prune {
             for api::Grant { to, permission, .. } in &bucket.root_grants {
                 self.warn(format!("{to} also has {permission} on the root, which covers every bucket"));
             }
@@ -55,8 +58,8 @@ impl Planner<'_> {
     }
 
     fn settings(&mut self, wanted: &Bucket, current: &BucketState) {
-        let before = |kind| match current.settings.iter().find(|setting| setting.0 == kind) {
-            Some((_, value)) => value.clone(),
+        let before = |kind| match current.settings.iter().find(|setting| setting.kind == kind) {
+            Some(setting) => setting.value.clone(),
             None => unset(kind),
         };
         let after = |kind| match wanted.settings.iter().find(|setting| setting.kind == kind) {

@@ -3,6 +3,7 @@
 mod buckets;
 mod principals;
 mod revocations;
+mod unlisted;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -12,13 +13,29 @@ use reqwest::Url;
 
 use super::change::{Change, Phase, Step};
 use super::document::{Document, Links, Quota, Target, Tenant};
+use super::kept::Kept;
 use super::state::{State, TenantState};
+
+/// How to treat what the document does not list.
+#[derive(Clone, Copy)]
+pub struct Options {
+    pub prune: bool,
+    pub disable_unlisted: bool,
+}
+
+impl Options {
+    pub fn reports_kept(self) -> bool {
+        self.prune || self.disable_unlisted
+    }
+}
 
 #[derive(Default)]
 pub struct Plan {
     pub steps: Vec<Step>,
     /// The steps that `--prune` would add.
     pub unlisted: Vec<Step>,
+    /// Empty unless [`Options::reports_kept`].
+    pub kept: Vec<Kept>,
     /// Why no step may be taken.
     pub refusals: Vec<String>,
     pub warnings: Vec<String>,
@@ -26,7 +43,7 @@ pub struct Plan {
     pub is_partial: bool,
 }
 
-pub fn plan(document: &Document, state: &State, prune: bool) -> Plan {
+pub fn plan(document: &Document, state: &State, options: Options) -> Plan {
     let mut plan = Plan::default();
     for (name, wanted) in &document.webhook_targets {
         plan_target(&mut plan, name, wanted, state);
@@ -34,7 +51,7 @@ pub fn plan(document: &Document, state: &State, prune: bool) -> Plan {
     let new = TenantState::default();
     for (tenant, wanted) in &document.tenants {
         let current = state.tenants.get(tenant).unwrap_or(&new);
-        Planner { plan: &mut plan, document, state, prune, tenant, wanted, current, bucket: None }.tenant();
+        Planner { plan: &mut plan, document, state, options, tenant, wanted, current, bucket: None }.tenant();
     }
     revocations::postpone(&mut plan.steps);
     // The sort is stable, so the steps of a phase keep the order in which they were added.
@@ -90,7 +107,7 @@ struct Planner<'a> {
     plan: &'a mut Plan,
     document: &'a Document,
     state: &'a State,
-    prune: bool,
+    options: Options,
     tenant: &'a str,
     wanted: &'a Tenant,
     current: &'a TenantState,
@@ -121,6 +138,8 @@ impl Planner<'_> {
         self.users();
         self.groups();
         self.keys();
+        self.unlisted_users();
+        self.unlisted_keys();
         for (name, bucket) in &wanted.buckets {
             self.bucket = Some(name);
             self.bucket(name, bucket);
@@ -130,9 +149,7 @@ impl Planner<'_> {
     }
 
     fn quota(&mut self, wanted: &Quota) {
-        let count =
-            if self.current.counts_distinct { api::QuotaCount::Distinct } else { api::QuotaCount::Logical };
-        self.configure(changed(wanted.count, count).map(Change::SetQuotaCount));
+        self.configure(changed(wanted.count, self.current.quota_count()).map(Change::SetQuotaCount));
         let api::Quota { hard_bytes, soft_bytes, hard_objects, soft_objects } = self.current.quota;
         let request = api::SetQuotaRequest {
             hard_bytes: wanted.bytes.unwrap_or(hard_bytes),
@@ -147,11 +164,7 @@ impl Planner<'_> {
 
     fn links(&mut self, wanted: Links) {
         let current = self.current.links;
-        let result = Links {
-            creators: wanted.creators.or(current.creators),
-            lifetime_s_max: wanted.lifetime_s_max.or(current.lifetime_s_max),
-        };
-        if result != current {
+        if wanted.or(current) != current {
             self.add(Phase::Configure, Change::SetLinks(wanted));
         }
     }
@@ -174,8 +187,14 @@ impl Planner<'_> {
     /// Removes or reports something that the document does not list.
     fn unlisted(&mut self, removal: Change) {
         let step = self.step(Phase::Restrict, removal);
-        let list = if self.prune { &mut self.plan.steps } else { &mut self.plan.unlisted };
+        let list = if self.options.prune { &mut self.plan.steps } else { &mut self.plan.unlisted };
         list.push(step);
+    }
+
+    fn keep(&mut self, object: String, reason: &'static str) {
+        if self.options.reports_kept() {
+            self.plan.kept.push(Kept { tenant: Some(self.tenant.to_owned()), object, reason });
+        }
     }
 
     fn refuse(&mut self, cause: impl Display) {

@@ -6,7 +6,7 @@ use hay_api::{ImportState, Role};
 
 use super::{Planner, changed};
 use crate::admin::apply::change::{Change, Phase};
-use crate::admin::apply::document::{ByName, Key};
+use crate::admin::apply::document::Key;
 
 const ROTATE: &str = "add a key with a new name and id, and prune this one later";
 
@@ -25,6 +25,9 @@ impl Planner<'_> {
             }
             let phase = if role == Role::Member { Phase::Restrict } else { Phase::Allow };
             self.add(phase, Change::SetRole { user: name.clone(), role });
+        }
+        for name in current.disabled_users.iter().filter(|name| wanted.lists_user(name)) {
+            self.enable("user", name, Change::EnableUser { name: name.clone() });
         }
     }
 
@@ -52,32 +55,15 @@ impl Planner<'_> {
         for (name, key) in keys {
             self.key(name, key);
         }
-        // Only an administrator's document can list the keys to keep.
-        if self.state.is_administrator {
-            self.unlisted_keys(keys);
-        }
     }
 
-    fn unlisted_keys(&mut self, listed: &ByName<Key>) {
-        let Self { state, wanted, current, .. } = *self;
-        let is_revoked = |key: &Key| state.imports.get(&key.id) == Some(&ImportState::Revoked);
-        for key in current.keys.iter().filter(|key| !listed.contains_key(&key.name)) {
-            let Some(user) = key.user.as_ref().filter(|user| wanted.users.contains_key(*user)) else {
-                continue;
-            };
-            let reason = if key.user == current.caller {
-                // A token identifies its user, but not which of the user's keys it belongs to.
-                "its user runs this command"
-            } else if listed.values().any(|other| other.user == *user && is_revoked(other)) {
-                // After a rollback of the document, this may be the user's only working key.
-                "the file's key for its user was revoked"
-            } else {
-                self.unlisted(Change::RevokeKey { name: key.name.clone(), user: user.clone() });
-                continue;
-            };
-            if self.prune {
-                self.warn(format!("key {} is kept, because {reason}", key.name));
-            }
+    /// The store does not record why a user or key is disabled. A run without `--disable-unlisted` therefore
+    /// enables nothing, so that it cannot undo an operator's response to an incident.
+    fn enable(&mut self, kind: &str, name: &str, change: Change) {
+        if self.options.disable_unlisted {
+            self.add(Phase::Keys, change);
+        } else {
+            self.warn(format!("{kind} {name} stays disabled; use `hay {kind} enable` or --disable-unlisted"));
         }
     }
 
@@ -94,6 +80,9 @@ impl Planner<'_> {
             }
             ImportState::SameSecret if existing.is_some_and(|key| changed(wanted.access, key.access).is_some()) => {
                 self.refuse(format!("the access of key {name} cannot change; {ROTATE}"));
+            }
+            ImportState::SameSecret if current.disabled_keys.contains(name) => {
+                self.enable("key", name, Change::EnableKey { name: name.to_owned() });
             }
             ImportState::SameSecret => {}
             ImportState::DifferentSecret => self.refuse(format!(

@@ -1,11 +1,11 @@
-//! Decides when keys are revoked. A revocation is permanent, so a run that fails before its imports should
-//! leave the old keys working.
+//! Decides when keys are revoked, and when keys and users are disabled. A run that fails before its imports
+//! should leave the old keys working.
 
 use hay_metadata::s3::SettingKind;
 
 use crate::admin::apply::change::{Change, Phase, Step};
 
-/// Moves each revocation after the imports, unless its key could gain access in the meantime.
+/// Moves each such step after the imports, unless its user could gain access in the meantime.
 pub(super) fn postpone(steps: &mut [Step]) {
     if !steps.iter().any(|step| step.phase == Phase::Keys) {
         return;
@@ -18,7 +18,12 @@ pub(super) fn postpone(steps: &mut [Step]) {
 }
 
 fn can_wait(step: &Step, steps: &[Step]) -> bool {
-    let (Change::RevokeKey { user, .. }, Some(tenant)) = (&step.change, &step.tenant) else { return false };
+    let Some(tenant) = &step.tenant else { return false };
+    let user = match &step.change {
+        Change::RevokeKey { user, .. } | Change::DisableKey { user, .. } => user,
+        Change::DisableUser { name } => name,
+        _ => return false,
+    };
     !steps.iter().any(|other| may_widen(other, tenant, user))
 }
 
@@ -36,7 +41,7 @@ fn may_widen(step: &Step, tenant: &str, user: &str) -> bool {
         _ if step.phase == Phase::Restrict => false,
         Change::Grant { to, .. } => may_include_user(to),
         Change::AddMember { member, .. } => may_include_user(member),
-        Change::SetRole { user: name, .. } => is_same_tenant && name == user,
+        Change::SetRole { user: name, .. } | Change::EnableUser { name } => is_same_tenant && name == user,
         Change::SetLinks(_) => is_same_tenant,
         Change::SetBucket(setting) => setting.kind == SettingKind::Policy,
         _ => false,

@@ -50,7 +50,7 @@ fn each_statement<T>(
 ) -> Result<Vec<T>, Failure> {
     let json: Value =
         serde_json::from_str(text).map_err(|error| malformed(format!("the policy is not JSON: {error}")))?;
-    if members_in(&json) != members_written(text) {
+    if has_repeated_name(&json, text) {
         return Err(malformed("a JSON object in the policy has the same name twice; merge the two values"));
     }
     let root = object(&json, "the policy", &["Version", "Id", "Statement"])?;
@@ -203,6 +203,11 @@ fn each_text<T>(
         _ => Err(malformed(format!("{what} must be a string or an array of strings"))),
     };
     items(json, what)?.iter().map(parse_item).collect()
+}
+
+/// Whether an object in `text`, which was parsed into `json`, has the same name twice.
+pub(super) fn has_repeated_name(json: &Value, text: &str) -> bool {
+    members_in(json) != members_written(text)
 }
 
 /// Counts the members of all objects. The JSON parser keeps only the last of those with one name.
