@@ -414,3 +414,5 @@ pub const OFFSITE_AUDIT_FAILURES_MAX: u32 = 3;
 pub const ACTIVITY_GATEWAYS_MAX: usize = 256;
 /// How long a gateway's activity is shown after its last report.
 pub const ACTIVITY_REPORT_TTL: Duration = Duration::from_secs(6);
+/// How long the status warns after a gateway that trusts no proxy has reported a forwarded request.
+pub const FORWARDING_REPORT_TTL: Duration = Duration::from_secs(15 * 60);

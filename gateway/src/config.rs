@@ -2,6 +2,7 @@
 
 pub(crate) mod backups;
 pub(crate) mod cors;
+pub(crate) mod proxies;
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -35,6 +36,7 @@ use crate::memory::ledger::{LedgerLimits, SpillLimits};
 use crate::memory::rate::RateLimits;
 use backups::BackupSchedule;
 use cors::CorsOrigin;
+use proxies::TrustedProxy;
 
 /// Operator settings.
 #[derive(Debug, Clone)]
@@ -47,6 +49,8 @@ pub struct GatewayConfig {
     pub allow_insecure_http: bool,
     /// Origins whose pages may call the native API. If it is empty, no CORS headers are sent.
     pub cors_origins: Vec<CorsOrigin>,
+    /// The proxies whose headers give a client's address and scheme.
+    pub trusted_proxies: Vec<TrustedProxy>,
     /// External issuers whose tokens are accepted.
     pub oidc: OidcConfig,
     /// Requests that one tenant may have in progress on an idle gateway, apart from transfers.
@@ -122,6 +126,7 @@ impl Default for GatewayConfig {
             certificate: None,
             allow_insecure_http: false,
             cors_origins: Vec::new(),
+            trusted_proxies: Vec::new(),
             oidc: OidcConfig::default(),
             requests_max: HTTP_REQUESTS_MAX,
             connections_max: HTTP_CONNECTIONS_MAX,

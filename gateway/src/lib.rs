@@ -44,6 +44,7 @@ mod transfer;
 pub use config::RecordConfig;
 pub use config::backups::{BackupSchedule, BackupScheduleError};
 pub use config::cors::{CorsOrigin, ParseCorsOriginError};
+pub use config::proxies::{ParseTrustedProxyError, TrustedProxy};
 pub use config::{GatewayConfig, GatewayDeps, ReadyCheck, RenderMetrics, S3Config};
 pub use encryption::{
     BackupDecryptor, LocalKeys, LocalKeysError, MasterKeys, VaultConfig, VaultError, VaultKeys,

@@ -18,6 +18,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::own_tenant;
+use super::users::state_name;
 use crate::support::display::{optional, print, table_of, text, variant_name};
 use crate::support::paging::all_pages;
 use crate::support::prompt::{Confirmation, confirm, dry_run_help};
@@ -52,7 +53,7 @@ impl NewKeyFlags {
 /// `hay key …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum KeyCommand {
-    /// List a tenant's keys
+    /// List a tenant's keys, with their last use to within about an hour
     #[command(after_help = "Example:\n  hay key list acme")]
     List {
         /// Tenant name; a manager may omit it
@@ -130,6 +131,22 @@ cannot be used to create keys or issue further tokens.")]
         #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
         ttl: Option<Duration>,
     },
+    /// Disable a key until it is enabled again, with its tokens, sessions and links
+    #[command(after_help = "Example:\n  hay key disable acme laptop")]
+    Disable {
+        /// Tenant name; a manager may omit it
+        tenant: String,
+        /// Key name
+        name: String,
+    },
+    /// Enable a disabled key; credentials that have not expired work again
+    #[command(after_help = "Example:\n  hay key enable acme laptop")]
+    Enable {
+        /// Tenant name; a manager may omit it
+        tenant: String,
+        /// Key name
+        name: String,
+    },
     /// Revoke a key, invalidating its token immediately
     #[command(after_help = "\
 Examples:
@@ -161,6 +178,8 @@ pub async fn run(mut command: KeyCommand, context: Context) -> Result<Exit, Comm
         KeyCommand::Create { key: NewKeyFlags { tenant, name, .. }, .. }
         | KeyCommand::Import { key: NewKeyFlags { tenant, name, .. }, .. }
         | KeyCommand::Rotate { tenant, name, .. }
+        | KeyCommand::Disable { tenant, name }
+        | KeyCommand::Enable { tenant, name }
         | KeyCommand::Revoke { tenant, name, .. } => {
             own_tenant::fill_in(tenant, Some(name), &context).await?
         }
@@ -174,6 +193,8 @@ pub async fn run(mut command: KeyCommand, context: Context) -> Result<Exit, Comm
         KeyCommand::Rotate { tenant, name, overlap, save } => {
             rotate(&tenant, &name, overlap, save.as_deref(), context).await
         }
+        KeyCommand::Disable { tenant, name } => set_disabled(&tenant, &name, true, &context).await,
+        KeyCommand::Enable { tenant, name } => set_disabled(&tenant, &name, false, &context).await,
         KeyCommand::Token { ttl } => issue_token(ttl, context).await,
         KeyCommand::Revoke { tenant, name, confirmation } => {
             revoke(&tenant, &name, confirmation, context).await
@@ -181,8 +202,9 @@ pub async fn run(mut command: KeyCommand, context: Context) -> Result<Exit, Comm
     }
 }
 
-async fn all_keys(tenant: &str, context: &Context) -> Result<Vec<api::Key>, ApiError> {
-    all_pages(async |after| context.client.keys(tenant, after).await.map(|page| (page.keys, page.next))).await
+async fn all_keys(tenant: &str, context: &Context) -> Result<Vec<api::KeyState>, ApiError> {
+    all_pages(async |after| context.client.key_states(tenant, after).await.map(|page| (page.keys, page.next)))
+        .await
 }
 
 fn access_level(key: &api::Key) -> String {
@@ -193,7 +215,10 @@ fn access_level(key: &api::Key) -> String {
 async fn list(tenant: &str, context: Context) -> Result<Exit, CommandError> {
     let keys = all_keys(tenant, &context).await?;
     print(context.out, &json!({ "keys": keys }), |_| {
-        table_of(["NAME", "USER", "ACCESS", "CREATED", "EXPIRES", "ID", "S3 ACCESS KEY ID"], &keys, |key| {
+        let titles =
+            ["NAME", "USER", "ACCESS", "CREATED", "EXPIRES", "ID", "S3 ACCESS KEY ID", "STATE", "LAST USED"];
+        table_of(titles, &keys, |state| {
+            let key = &state.key;
             let (user, expires) = (optional(key.user.as_ref()), optional(key.expires_at.as_ref()));
             let access_key_id = optional(key.access_key_id.as_ref());
             [
@@ -204,8 +229,23 @@ async fn list(tenant: &str, context: Context) -> Result<Exit, CommandError> {
                 expires,
                 text(key.id),
                 access_key_id,
+                state_name(state.disabled).to_owned(),
+                optional(state.last_used.as_ref()),
             ]
         })
+    })
+}
+
+async fn set_disabled(
+    tenant: &str,
+    name: &str,
+    is_disabled: bool,
+    context: &Context,
+) -> Result<Exit, CommandError> {
+    context.client.set_key_disabled(tenant, name, is_disabled).await?;
+    let result = json!({ "tenant": tenant, "name": name, "disabled": is_disabled });
+    print(context.out, &result, |_| {
+        format!("{} key {} of tenant {tenant}", state_name(is_disabled), text(name))
     })
 }
 
@@ -375,7 +415,7 @@ async fn revoke(
     context: Context,
 ) -> Result<Exit, CommandError> {
     let keys = all_keys(tenant, &context).await?;
-    let Some(key) = keys.iter().find(|key| key.name == name) else {
+    let Some(key) = keys.iter().map(|state| &state.key).find(|key| key.name == name) else {
         let message = format!("tenant {tenant:?} has no key {name:?}");
         return Err(CommandError { exit: Exit::NotFound, code: "not_found".into(), message });
     };

@@ -292,7 +292,7 @@ pub async fn run_user(mut command: UserCommand, context: Context) -> Result<Exit
     }
 }
 
-fn state_name(is_disabled: bool) -> &'static str {
+pub(super) fn state_name(is_disabled: bool) -> &'static str {
     if is_disabled { "disabled" } else { "enabled" }
 }
 

@@ -240,6 +240,7 @@ fn error_names_file_line_and_key() {
 fn lists_may_have_spaces_after_commas() {
     let file = "cluster_key = 'k'\nmasters = 'a:1, b:2'\nfilers = 'c:3, d:4'\nlost_master_keys = 'a, b'\n\
                 s3_domains = 'a, b'\ncors_origins = 'https://a, https://b'\ntenant_weight = 'a=1, b=2'\n\
+                trusted_proxies = '10.0.0.1, fd00::/8'\n\
                 sso_scopes = 'a, b'\n[oidc]\nissuer = 'https://a, https://b'\naudience = 'a, b'\n\
                 algorithms = 'RS256, EdDSA'\njwks_file = 'a, b'\ntoken_file = 'a, b'";
     let spaced = parse(file, &[]).unwrap();

@@ -184,6 +184,44 @@ pub struct KeyPage {
     pub next: Option<String>,
 }
 
+/// An API key, without its secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Key")]
+#[non_exhaustive]
+pub struct KeyState {
+    #[serde(flatten)]
+    pub key: Key,
+    /// Whether the key itself is disabled. Its user can be disabled separately.
+    #[serde(default)]
+    pub disabled: bool,
+    /// When the key was last used, or null if no use is recorded. The real time can be about an hour later.
+    pub last_used: Option<Timestamp>,
+}
+
+impl From<Key> for KeyState {
+    fn from(key: Key) -> Self {
+        Self { key, disabled: false, last_used: None }
+    }
+}
+
+/// A page of a tenant's keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "KeysPage")]
+#[non_exhaustive]
+pub struct KeyStatePage {
+    pub tenant: TenantId,
+    pub keys: Vec<KeyState>,
+    /// Pass this as `after` to get the next page. Null on the last page.
+    pub next: Option<String>,
+}
+
+impl KeyStatePage {
+    /// `next` is `None` on the last page.
+    pub fn new(tenant: TenantId, keys: Vec<KeyState>, next: Option<String>) -> Self {
+        Self { tenant, keys, next }
+    }
+}
+
 /// A new key. Its token is shown only in this response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "MadeKey")]

@@ -3,11 +3,16 @@
 use hay_api as api;
 use hay_common::ids::TenantId;
 use http::Method;
+use serde::de::IgnoredAny;
 
 use super::client::Client;
 use super::error::ApiError;
 use super::routes;
 use crate::remote::encode_query;
+
+fn key_page(tenant: &str, after: &str) -> String {
+    format!("{}?tenant={}&after={}", routes::KEYS, encode_query(tenant), encode_query(after))
+}
 
 impl Client {
     /// Returns the page of tenants after the name `after`.
@@ -97,8 +102,37 @@ impl Client {
 
     /// Returns the page of a tenant's keys after the name `after`.
     pub async fn keys(&self, tenant: &str, after: &str) -> Result<api::KeyPage, ApiError> {
-        let (tenant, after) = (encode_query(tenant), encode_query(after));
-        self.json(Method::GET, &format!("{}?tenant={tenant}&after={after}", routes::KEYS)).await
+        self.json(Method::GET, &key_page(tenant, after)).await
+    }
+
+    /// Like [`Client::keys`], and reports which keys are disabled and when each was last used.
+    pub async fn key_states(&self, tenant: &str, after: &str) -> Result<api::KeyStatePage, ApiError> {
+        self.json(Method::GET, &key_page(tenant, after)).await
+    }
+
+    /// Returns the names of all disabled keys of a tenant. An older server has none.
+    pub async fn disabled_keys(&self, tenant: &str) -> Result<Vec<String>, ApiError> {
+        let mut names = Vec::new();
+        let mut next = Some(String::new());
+        while let Some(after) = next {
+            let page = self.key_states(tenant, &after).await?;
+            names.extend(page.keys.into_iter().filter(|state| state.disabled).map(|state| state.key.name));
+            next = page.next;
+        }
+        Ok(names)
+    }
+
+    /// Disables a key, or enables it again.
+    pub async fn set_key_disabled(
+        &self,
+        tenant: &str,
+        name: &str,
+        is_disabled: bool,
+    ) -> Result<(), ApiError> {
+        let action = if is_disabled { "disable" } else { "enable" };
+        let route =
+            format!("{}/{}/{action}?tenant={}", routes::KEYS, encode_query(name), encode_query(tenant));
+        self.mutate::<IgnoredAny>(Method::POST, &route).await.map(drop)
     }
 
     /// Creates a key. The response contains its token.

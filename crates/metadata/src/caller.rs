@@ -45,9 +45,10 @@ impl Caller {
     }
 }
 
-/// How a native request reached the gateway. The denials of a bucket policy can test it.
+/// How a request's client has connected, to the gateway or to a trusted proxy. A bucket policy can test it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Connection {
+    /// The unspecified address if a trusted proxy has not named the client.
     pub peer: IpAddr,
     pub is_tls: bool,
 }

@@ -85,3 +85,33 @@ pub struct KeyInfo {
     /// The text of the oldest secret's access key id, if that secret was imported.
     pub imported_id: Option<String>,
 }
+
+/// The stored time of a key's last use advances only by at least this much.
+pub const KEY_USE_PRECISION_MS: u64 = 3_600_000;
+/// The uses in one report, which the filer stores with one command.
+pub const KEY_USES_PER_REPORT_MAX: usize = 256;
+
+/// Whether a use at `used_ms` must replace the stored time.
+pub fn is_key_use_due(last_used_ms: Option<u64>, used_ms: u64) -> bool {
+    last_used_ms.is_none_or(|last_ms| used_ms.saturating_sub(last_ms) >= KEY_USE_PRECISION_MS)
+}
+
+/// The part of a key's listing that older filers do not have.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyState {
+    pub name: String,
+    /// Independent of whether the key's user is disabled.
+    pub is_disabled: bool,
+    /// In ms since the Unix epoch. See [`KEY_USE_PRECISION_MS`].
+    pub last_used_ms: Option<u64>,
+}
+
+/// A request that a key has authenticated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyUse {
+    pub tenant: TenantId,
+    pub name: String,
+    /// Tells the key from a later one of the same name.
+    pub token: TokenHash,
+    pub used_ms: u64,
+}

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::activity::{ActivityRow, ClusterActivity, Sender};
 use crate::events::{TargetInfo, TreeRules};
 use crate::feed::{HistoryPage, HistoryQuery, NamedActor};
+use crate::keys::{KeyState, KeyUse};
 use crate::leases::{WriteCheck, WriteProspect};
 use crate::lookup::{SearchPage, SearchQuery};
 use crate::offsite::{OffsiteReply, OffsiteRequest, OffsiteStatus, PlacedContent};
@@ -117,6 +118,17 @@ pub enum MetadataQuery {
     },
     /// What the link policy allows the caller at this path.
     LinkAllowance(String),
+    /// Like `NamedCaller` without a bucket, and with the caller's key if it has one.
+    KeyedCaller,
+    /// The states of all keys of a tenant. Needs its manager or an administrator.
+    KeyStates(TenantId),
+    /// Stores when keys were last used. The gateway vouches for the uses, and the caller is ignored.
+    ReportKeyUses(Vec<KeyUse>),
+    /// A gateway that trusts no proxy has received forwarded requests. The caller is ignored.
+    ReportForwarding,
+    /// After a recent `ReportForwarding`, a bucket whose policy tests the client's address or scheme, as
+    /// `TENANT:BUCKET`. Needs an administrator.
+    BucketBehindProxy,
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -155,6 +167,11 @@ pub enum MetadataReply {
     LinkTerms(LinkTerms),
     LinksWithTerms(PublicLinkPage, Vec<LinkTerms>),
     LinkAllowance(LinkAllowance),
+    KeyedCaller(Option<(CallerTenant, Sender)>, Option<KeyState>),
+    KeyStates(Vec<KeyState>),
+    ReportKeyUses,
+    ReportForwarding,
+    BucketBehindProxy(Option<String>),
 }
 
 /// How a gateway chooses the filer for a request.

@@ -98,6 +98,8 @@ pub enum Change {
     ReplaceSecret { tenant: TenantId, name: String, user: Option<String>, secret: NewSecret },
     /// Changes the link policy of a tenant or a shared namespace. `None` keeps a setting.
     SetLinkPolicy { tenant: TenantId, creators: Option<LinkCreators>, lifetime_s_max: Option<u64> },
+    /// Disables a key with all its secrets, or enables it again.
+    SetKeyDisabled { tenant: TenantId, name: String, is_disabled: bool },
 }
 
 impl Change {
@@ -119,6 +121,7 @@ impl Change {
             | Self::ResumeTenant { .. }
             | Self::RenameTenant { .. }
             | Self::RevokeKey { .. }
+            | Self::SetKeyDisabled { .. }
             | Self::SetCharging { .. }
             | Self::Encryption(_)
             | Self::Chunking(_)

@@ -11,7 +11,7 @@ import { formatTime, visible } from '../lib/format.js';
 import { html } from '../lib/preact.js';
 import { usePages } from '../lib/query.js';
 import { me } from '../lib/session.js';
-import { RevokeKeyDialog, RotateKeyDialog, isOwn } from './account/change-key.js';
+import { DisableKeyDialog, EnableKeyDialog, RevokeKeyDialog, RotateKeyDialog, isOwn } from './account/change-key.js';
 import { CreateKeyDialog } from './account/create-key.js';
 import { useTenant } from './account/tenant-picker.js';
 
@@ -28,8 +28,15 @@ const nameCell = (key) => html`
   <div class="line">
     <strong class="line"><${Name} text=${key.name} /></strong>${isInUse(key) &&
     html`<${Badge} tone="info">This session<//>`}
+    ${key.disabled && html`<${Badge} tone="warn">Disabled<//>`}
   </div>
   ${key.access_key_id && html`<div class="mono muted key-id" title="S3 access key ID">${key.access_key_id}</div>`}
+`;
+
+/** @type {(key: Api.Key) => View} */
+const lastUseCell = (key) => html`
+  <div title="Updated about once an hour">${key.last_used ? formatTime(key.last_used) : 'No use recorded'}</div>
+  <small>Created ${formatTime(key.created)}</small>
 `;
 
 /** @type {(key: Api.Key) => View} */
@@ -55,6 +62,8 @@ function actionsCell(tenant, key) {
   const open = (dialog) => () => openDialog(html`<${dialog} tenant=${tenant} item=${key} />`);
   const items = [
     canRotate && { text: 'Rotate', icon: 'refresh-cw', run: open(RotateKeyDialog) },
+    canRevoke && !key.disabled && { text: 'Disable', icon: 'ban', run: open(DisableKeyDialog) },
+    Boolean(key.disabled) && { text: 'Enable', icon: 'circle-check', run: open(EnableKeyDialog) },
     canRevoke && { text: 'Revoke', icon: 'ban', run: open(RevokeKeyDialog), danger: true },
   ];
   return html`<${Menu} label="Actions for ${visible(key.name)}" items=${items} />`;
@@ -87,7 +96,7 @@ export const Keys = () => {
             : html`<${Name} text=${user} />`,
       },
       { title: 'Access', width: '8.5rem', cell: (key) => (key.access === 'read' ? 'Read-only' : 'Read and write') },
-      { title: 'Created', width: '11rem', optional: true, cell: (key) => formatTime(key.created) },
+      { title: 'Last used', width: '13rem', optional: true, cell: lastUseCell },
       { title: 'Expires', width: '22%', cell: expiryCell },
       { title: 'Actions', width: '3.75rem', kind: 'actions', cell: (key) => actionsCell(tenant, key) },
     ],

@@ -1,5 +1,6 @@
 //! Counts the requests of each caller, for `hay top` and for the metrics by tenant.
 
+pub(crate) mod reports;
 mod series;
 
 use std::collections::{BTreeMap, VecDeque};

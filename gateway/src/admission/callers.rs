@@ -7,7 +7,9 @@ use std::time::Duration;
 use hay_client::FilerClient;
 use hay_client::filer::activity::{Sender, link_holder};
 use hay_client::filer::s3::ANONYMOUS;
-use hay_client::filer::{Caller, CallerTenant, TENANT_STATES_MAX, TokenHash, is_from_older_filer};
+use hay_client::filer::{
+    Caller, CallerTenant, KeyState, KeyUse, TENANT_STATES_MAX, TokenHash, is_from_older_filer, is_key_use_due,
+};
 use hay_common::clock::SharedClock;
 use hay_common::error::Failure;
 use hay_common::ids::TenantId;
@@ -15,6 +17,7 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::accounts::Account;
+use crate::activity::reports::Reports;
 use crate::activity::{Tallies, Tally};
 use crate::identity::auth::Authenticated;
 use crate::limits::{
@@ -72,10 +75,15 @@ pub(super) struct KnownCaller {
 struct Names {
     own: Arc<Tally>,
     links: Arc<Tally>,
+    key: Option<Arc<str>>,
     expires_at: Duration,
 }
 
 impl KnownCaller {
+    pub(super) fn key_name(&self) -> Option<Arc<str>> {
+        self.names.key.clone()
+    }
+
     pub(super) fn tally(&self, subject: Subject<'_>) -> Arc<Tally> {
         let is_link = matches!(subject, Subject::Caller(caller) if caller.is_presigned());
         Arc::clone(if is_link { &self.names.links } else { &self.names.own })
@@ -84,6 +92,7 @@ impl KnownCaller {
 
 pub(super) struct Callers {
     pub(super) tallies: Tallies,
+    pub(super) reports: Reports,
     filer: FilerClient,
     clock: SharedClock,
     known: Mutex<HashMap<CacheKey, KnownCaller>>,
@@ -97,6 +106,7 @@ impl Callers {
             filer,
             clock,
             tallies: Tallies::default(),
+            reports: Reports::default(),
             known: Mutex::default(),
             accounts: Mutex::default(),
         }
@@ -143,9 +153,15 @@ impl Callers {
             .map(|known| known.names)
             .filter(|names| is_key && self.clock.monotonic() < names.expires_at);
         if names.is_none() {
-            match self.filer.named_caller(caller, bucket.map(str::to_owned)).await {
+            match self.filer.keyed_caller(caller, bucket.map(str::to_owned)).await {
                 Err(failure) if is_from_older_filer(&failure) => {}
-                found => return Ok(found?.map(|(tenant, sender)| (tenant, self.names_of(sender)))),
+                found => {
+                    let Some((tenant, sender, key)) = found? else { return Ok(None) };
+                    if let Some(key) = &key {
+                        self.note_use(tenant.id, token, key);
+                    }
+                    return Ok(Some((tenant, self.names_of(sender, key))));
+                }
             }
         }
         let tenant = match bucket {
@@ -154,17 +170,26 @@ impl Callers {
         };
         let Some(tenant) = tenant else { return Ok(None) };
         let names = names.filter(|names| names.own.sender.tenant == Some(tenant.id));
-        let names =
-            names.unwrap_or_else(|| self.names_of(Sender { tenant: Some(tenant.id), ..Sender::default() }));
+        let names = names
+            .unwrap_or_else(|| self.names_of(Sender { tenant: Some(tenant.id), ..Sender::default() }, None));
         Ok(Some((tenant, names)))
     }
 
-    fn names_of(&self, sender: Sender) -> Arc<Names> {
+    /// The names of an active caller are looked up about once a minute, so other requests need not note their use.
+    fn note_use(&self, tenant: TenantId, token: TokenHash, key: &KeyState) {
+        let used_ms = self.clock.wall_ms();
+        if is_key_use_due(key.last_used_ms, used_ms) {
+            self.reports.note_key_use(KeyUse { tenant, name: key.name.clone(), token, used_ms });
+        }
+    }
+
+    fn names_of(&self, sender: Sender, key: Option<KeyState>) -> Arc<Names> {
         let links =
             self.tallies.of(Sender { caller: sender.caller.as_deref().map(link_holder), ..sender.clone() });
         Arc::new(Names {
             own: self.tallies.of(sender),
             links,
+            key: key.map(|key| Arc::from(key.name)),
             expires_at: self.clock.monotonic() + CALLER_NAME_TTL,
         })
     }

@@ -27,6 +27,7 @@ use hay_fair::{Owner, Permit};
 use hay_proto::rpc::Phase;
 
 use crate::activity::Tallies;
+use crate::activity::reports::Reports;
 use crate::limits::{ADMINISTRATOR_LOOKUP_TIMEOUT, RESERVE_FACTOR, UNCOUNTED_RESPONSE_BYTES_MAX};
 use callers::{Callers, KnownCaller};
 
@@ -102,10 +103,7 @@ impl AdmissionControl {
             // Boxed, so that this rare call does not enlarge the future of every request.
             Some((subject, None)) => Box::pin(self.look_up(admission, subject, kind)).await?,
         };
-        admission
-            .notes
-            .lock()
-            .identify(caller.as_ref().zip(subject).map(|(caller, subject)| caller.tally(subject)));
+        note_sender(admission, caller.as_ref().zip(subject));
         let is_administrator = caller.as_ref().is_some_and(|caller| caller.is_administrator);
         let kind = match kind {
             RequestKind::Administration if !is_administrator => RequestKind::Other,
@@ -145,7 +143,7 @@ impl AdmissionControl {
         kind: RequestKind,
     ) -> Result<Option<KnownCaller>, Failure> {
         let outdated = self.callers.outdated(subject);
-        admission.notes.lock().identify(outdated.as_ref().map(|caller| caller.tally(subject)));
+        note_sender(admission, outdated.as_ref().map(|caller| (caller, subject)));
         let owner = match &outdated {
             Some(caller) => Owner { tenant: Some(caller.account.tenant), key: subject.key() },
             None => admission.owner(),
@@ -224,6 +222,10 @@ impl AdmissionControl {
         &self.callers.tallies
     }
 
+    pub(crate) fn reports(&self) -> &Reports {
+        &self.callers.reports
+    }
+
     pub(crate) fn limits(&self) -> [&Limit; 4] {
         [&self.requests, &self.transfers, &self.watchers, &self.administration]
     }
@@ -232,6 +234,13 @@ impl AdmissionControl {
     pub(crate) async fn refresh_periodically(&self) {
         self.callers.refresh_periodically().await;
     }
+}
+
+/// Names the sender in the request's record.
+fn note_sender(admission: &Admission, sender: Option<(&KnownCaller, Subject<'_>)>) {
+    let mut notes = admission.notes.lock();
+    notes.identify(sender.map(|(caller, subject)| caller.tally(subject)));
+    notes.key_name = sender.and_then(|(caller, _)| caller.key_name());
 }
 
 /// Whether the gateway may have to keep a considerable part of a response until the client reads it.

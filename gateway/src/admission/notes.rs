@@ -11,6 +11,10 @@ use crate::activity::Tally;
 pub(crate) struct Notes {
     /// `None` until the sender is authenticated.
     pub(crate) tally: Option<Arc<Tally>>,
+    /// The access key that the sender's credentials come from.
+    pub(crate) key_name: Option<Arc<str>>,
+    /// The id of a public link or a native presigned URL whose signature is valid.
+    pub(crate) link: Option<u64>,
     pub(crate) operation: Option<OperationName>,
     /// The bucket, if the host name selects it.
     pub(crate) host_bucket: Option<String>,

@@ -28,7 +28,9 @@ pub(super) fn answer(fake_state: &mut FakeState, request: &v1::QueryRequest) -> 
         MetadataQuery::TenantStates(tenants) => {
             MetadataReply::TenantStates(tenants.into_iter().map(state_of).collect())
         }
-        query @ (MetadataQuery::CallerTenant | MetadataQuery::NamedCaller { .. }) => {
+        query @ (MetadataQuery::CallerTenant
+        | MetadataQuery::KeyedCaller
+        | MetadataQuery::NamedCaller { .. }) => {
             let is_administrator = fake_state.administrator;
             let tenant = tenant_of(&request.caller.as_ref()?.token_hash);
             let tenant = tenant.map(|id| CallerTenant { id, is_administrator, state: state_of(id) });
@@ -36,10 +38,14 @@ pub(super) fn answer(fake_state: &mut FakeState, request: &v1::QueryRequest) -> 
             let tenant = tenant.filter(|tenant| !tenant.state.is_suspended);
             match query {
                 MetadataQuery::CallerTenant => MetadataReply::CallerTenant(tenant),
+                MetadataQuery::KeyedCaller => {
+                    MetadataReply::KeyedCaller(tenant.zip(Some(Default::default())), None)
+                }
                 _ => MetadataReply::NamedCaller(tenant.zip(Some(Default::default()))),
             }
         }
         MetadataQuery::ReportActivity { .. } => MetadataReply::ReportActivity,
+        MetadataQuery::BucketBehindProxy => MetadataReply::BucketBehindProxy(None),
         MetadataQuery::QueuedBytes => MetadataReply::QueuedBytes(0),
         _ => return None,
     };

@@ -20,6 +20,12 @@ pub(super) struct Record {
     pub tenant: Option<String>,
     pub tenant_id: Option<TenantId>,
     pub caller: Option<String>,
+    /// The name of the access key.
+    pub key: Option<String>,
+    /// The id of the public link or presigned URL.
+    pub link: Option<String>,
+    pub client: IpAddr,
+    pub scheme: &'static str,
     pub peer: IpAddr,
     pub api: &'static str,
     pub operation: Option<String>,
@@ -101,6 +107,10 @@ impl Record {
             tenant = self.tenant,
             caller = self.caller,
             peer = self.peer.to_string(),
+            client = self.client.to_string(),
+            scheme = self.scheme,
+            key = self.key,
+            link = self.link,
             api = self.api,
             operation = self.operation,
             method = self.method,
@@ -131,6 +141,9 @@ impl Record {
             ("hay.request_id", Some(&self.request_id)),
             ("hay.tenant", self.tenant.as_deref()),
             ("hay.caller", self.caller.as_deref()),
+            ("hay.key", self.key.as_deref()),
+            ("hay.link", self.link.as_deref()),
+            ("url.scheme", Some(self.scheme)),
             ("hay.error", self.error),
             ("hay.slowest", Some(self.times.slowest)),
         ];
@@ -139,6 +152,7 @@ impl Record {
                 span.set(attribute, text.to_owned());
             }
         }
+        span.set("client.address", self.client.to_string());
         span.set("network.peer.address", self.peer.to_string());
         span.set("http.response.status_code", i64::from(self.status));
         span.set("http.request.body.size", self.received_bytes.cast_signed());

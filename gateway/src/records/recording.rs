@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hay_client::filer::Connection;
 use hay_client::filer::activity::Counts;
 use hay_common::date::rfc3339;
 use hay_common::error::Failure;
@@ -25,6 +26,8 @@ pub(crate) struct Arrival {
     pub(crate) id: RequestId,
     pub(crate) at: Duration,
     pub(crate) peer: IpAddr,
+    /// Differs from `peer` behind a trusted proxy.
+    pub(crate) client: Connection,
     pub(crate) api: &'static str,
     pub(crate) method: Method,
     pub(crate) uri: Uri,
@@ -116,6 +119,10 @@ impl Recording {
             tenant: sender.tenant_name,
             tenant_id: sender.tenant,
             caller: sender.caller,
+            key: notes.key_name.as_deref().map(str::to_owned),
+            link: notes.link.map(|id| format!("{id:016x}")),
+            client: self.arrival.client.peer,
+            scheme: if self.arrival.client.is_tls { "https" } else { "http" },
             peer: self.arrival.peer.to_canonical(),
             api: self.arrival.api,
             operation: notes.operation.map(|name| match name {

@@ -1,6 +1,7 @@
 //! Routes for API keys and temporary tokens. Administrators manage all keys; managers manage their users'
 //! keys.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use http::StatusCode;
 use http::request::Parts;
 use sha2::{Digest, Sha256};
 
-use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, TENANT, handler};
+use super::table::{AFTER, AccessLevel, Call, HttpRequest, LIMIT, Operation, Parameter, TENANT, handler};
 use super::tenants::managed_tenant;
 use crate::app::App;
 use crate::identity::access_keys::{generated_id, key_id};
@@ -37,7 +38,7 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/keys", "listKeys", AccessLevel::Manager)
             .handler(handler!(call => list(call.app, &call.caller, call.query())))
-            .json_response::<api::KeyPage>(200)
+            .json_response::<api::KeyStatePage>(200)
             .summary("Lists a tenant's keys, without their secrets.")
             .query([TENANT, AFTER, LIMIT])
             .errors([ErrorCode::NotFound]),
@@ -64,6 +65,20 @@ pub(super) fn operations() -> Vec<Operation> {
                 ErrorCode::PreconditionFailed,
                 ErrorCode::TooLarge,
             ]),
+        Operation::post("/api/nfs/keys/{name}/disable", "disableKey", AccessLevel::Manager)
+            .handler(handler!(call => set_disabled(call, true)))
+            .empty_response(204)
+            .summary("Disables a key, whose secrets, tokens, sessions and links are then refused.")
+            .query([TENANT])
+            .idempotent()
+            .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
+        Operation::post("/api/nfs/keys/{name}/enable", "enableKey", AccessLevel::Manager)
+            .handler(handler!(call => set_disabled(call, false)))
+            .empty_response(204)
+            .summary("Enables a disabled key. Credentials that have not expired work again.")
+            .query([TENANT])
+            .idempotent()
+            .errors([ErrorCode::NotFound]),
         Operation::delete("/api/nfs/keys/{name}", "revokeKey", AccessLevel::Manager)
             .handler(handler!(call => revoke(call.app, &call.caller, call.params.0, &call.request.head)))
             .empty_response(204)
@@ -95,8 +110,18 @@ pub(super) async fn list(
     let after = query.text("after").unwrap_or_default().to_owned();
     let (keys, more) = app.deps.filer.tenant_keys(token(caller), KeyQuery { tenant, after, limit }).await?;
     let next = keys.last().filter(|_| more).map(|last| last.name.clone());
-    let keys = keys.iter().map(key_json).collect();
-    Ok(reply::json(StatusCode::OK, &api::KeyPage { tenant, keys, next }))
+    let states = app.deps.filer.key_states(token(caller), tenant).await?;
+    let states: HashMap<_, _> = states.iter().map(|state| (state.name.as_str(), state)).collect();
+    let with_state = |key: &KeyInfo| {
+        let mut json = api::KeyState::from(key_json(key));
+        if let Some(state) = states.get(key.name.as_str()) {
+            json.disabled = state.is_disabled;
+            json.last_used = state.last_used_ms.map(api::Timestamp::from_unix_ms);
+        }
+        json
+    };
+    let keys = keys.iter().map(with_state).collect();
+    Ok(reply::json(StatusCode::OK, &api::KeyStatePage::new(tenant, keys, next)))
 }
 
 fn key_json(key: &KeyInfo) -> api::Key {
@@ -255,6 +280,23 @@ pub(super) async fn issue(
     tracing::info!(to = %identity.principal.id, ttl_s, "temporary token issued");
     let issued = api::IssuedToken { token: issued, expires_at: api::Timestamp::from_unix_ms(expires_ms) };
     Ok(reply::json(StatusCode::CREATED, &issued))
+}
+
+/// Disables or enables a key of `tenant=`.
+async fn set_disabled(call: Call<'_>, is_disabled: bool) -> Result<Reply, HttpError> {
+    let Call { app, caller, params, request } = call;
+    let identity = app.manager(&caller).await?;
+    let name = path::decode(params.0)?.into_owned();
+    let query = Query::parse(request.head.uri.query())?;
+    let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
+    tracing::info!(by = %identity.principal.id, %tenant, name, is_disabled, "key state change requested");
+    let fingerprint = Fingerprint::new("set key disabled").with(tenant.as_bytes()).with(name.as_bytes());
+    let fingerprint = fingerprint.with(&[u8::from(is_disabled)]).finish();
+    let idempotency_key =
+        idempotency::key(&request.head.headers)?.map(|key| Idempotency { key, fingerprint });
+    let change = Change::SetKeyDisabled { tenant, name, is_disabled };
+    app.deps.filer.administer(token(&caller), change, idempotency_key).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
 /// Revokes a key of `tenant=`.

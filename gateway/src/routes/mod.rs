@@ -204,7 +204,9 @@ async fn admit(
     request: &mut HttpRequest,
 ) -> Result<Authenticated, Failure> {
     let caller = match found {
-        Some(found) if found.route.is_presigned() => presigned::authenticate(app, found.params.0, request)?,
+        Some(found) if found.route.is_presigned() => {
+            presigned::authenticate(app, admission, found.params.0, request)?
+        }
         _ => app.authenticate(&request.head.headers).await?,
     };
     let operation = found.and_then(|found| found.route.operation(&request.head.method));

@@ -15,7 +15,7 @@ use super::{s3_settings, webhooks};
 use crate::admission::{Limit, Overload};
 use crate::app::App;
 use crate::app::space::Totals;
-use crate::identity::auth::Authenticated;
+use crate::identity::auth::{Authenticated, token};
 use crate::jobs::backup_schedule::{backup_status, restore_warning};
 use crate::jobs::key_health::unusable_keys;
 use crate::limits::STATUS_TIMEOUT;
@@ -85,6 +85,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         offsite,
         s3,
         webhook_warnings,
+        bucket_behind_proxy,
         volumes,
         queued_bytes,
         unusable_master_keys,
@@ -98,6 +99,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         within(time, "filer", app.deps.filer.offsite_status()),
         within(time, "filer", s3_settings::report(app, caller)),
         within(time, "filer", webhooks::warnings(app, caller)),
+        within(time, "filer", app.deps.filer.bucket_behind_proxy(token(caller))),
         within(time, "master", Totals::of_volumes(app)),
         within(time, "filer", app.deps.filer.queued_bytes()),
         tokio::time::timeout(time, unusable_keys(app)),
@@ -124,6 +126,9 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     }
     if s3.is_ok_and(|report| report.needs_decision) {
         warnings.get_or_insert_default().push(s3_settings::UNDECIDED_WARNING.to_owned());
+    }
+    if let Ok(Some(bucket)) = bucket_behind_proxy {
+        warnings.get_or_insert_default().push(untrusted_proxy_warning(&bucket));
     }
     let (cluster, filer) = (cluster.as_ref(), filer.as_ref());
     let of_masters = cluster.into_iter().flat_map(|status| &status.metadata_warnings);
@@ -211,6 +216,13 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     let servers = cluster.into_iter().flat_map(|status| &status.nodes);
     let server_usage = servers.filter_map(|server| Some((server.node.to_string(), server.usage?))).collect();
     Ok(reply::json(StatusCode::OK, &api::ClusterReport { status, server_usage }))
+}
+
+fn untrusted_proxy_warning(bucket: &str) -> String {
+    format!(
+        "the policy of bucket {bucket:?} tests aws:SourceIp or aws:SecureTransport, but a gateway that receives \
+         forwarded requests sees only its proxy's address and scheme; set --trusted-proxies on every gateway"
+    )
 }
 
 /// Whether files on several disks depend on one instance of the metadata. A database has its own backups.

@@ -1,13 +1,12 @@
 //! An authenticated S3 request, and the filer calls made on its behalf.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use hay_client::filer::s3::{
     BucketRequest, ConditionKey, ObjectRef, RequestContext, S3Code, S3Read, S3Reply, S3Write, SessionPolicy,
     VersionId, Written,
 };
-use hay_client::filer::{Ticket, TokenHash};
+use hay_client::filer::{Connection, Ticket, TokenHash};
 use hay_common::error::{ErrorCode, Failure};
 use hay_s3::address::ESCAPED_IN_PATH;
 use hay_s3::limits::CONDITION_BYTES_MAX;
@@ -48,8 +47,7 @@ pub(crate) struct S3Request {
     /// Limits the caller. Every filer call gets it from [`S3Request::in_context`].
     pub(crate) session: Option<Arc<SessionPolicy>>,
     pub(crate) is_anonymous: bool,
-    /// The address of the connection's other end.
-    pub(crate) peer: Option<IpAddr>,
+    pub(crate) connection: Connection,
     pub(crate) method: Method,
     pub(crate) headers: HeaderMap,
     pub(crate) params: Params,
@@ -62,8 +60,10 @@ pub(crate) struct S3Request {
 impl S3Request {
     /// Sets `context` from the connection, the headers and the parameters.
     pub(crate) fn derive_context(&mut self) -> Result<(), Failure> {
-        let mut values = vec![(ConditionKey::SecureTransport, self.is_https().to_string())];
-        values.extend(self.peer.map(|peer| (ConditionKey::SourceIp, peer.to_string())));
+        let mut values = vec![
+            (ConditionKey::SecureTransport, self.is_https().to_string()),
+            (ConditionKey::SourceIp, self.connection.peer.to_string()),
+        ];
         let mut expected_owner = None;
         for name in self.headers.keys().map(|name| name.as_str()) {
             if let Some((_, key)) = CONDITION_HEADERS.iter().find(|(known, _)| *known == name) {
@@ -126,9 +126,9 @@ impl S3Request {
             .extend(tags.iter().cloned().map(|(name, value)| (ConditionKey::RequestObjectTag(name), value)));
     }
 
-    /// Whether the request arrived over TLS.
+    /// Whether the client has sent the request over TLS.
     pub(crate) fn is_https(&self) -> bool {
-        self.app.config.certificate.is_some()
+        self.connection.is_tls
     }
 
     /// The URL of the object, in the style that the request used.

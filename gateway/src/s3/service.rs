@@ -1,8 +1,8 @@
 //! Admits, authenticates and answers an S3 request. The limits are shared with the native API.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
+use hay_client::filer::Connection;
 use hay_client::filer::s3::{RequestContext, S3Code};
 use hay_common::error::Failure;
 use hay_s3::address::Address;
@@ -33,14 +33,14 @@ pub(crate) async fn answer(
     app: &Arc<App>,
     in_flight: &InFlight,
     admission: &Admission,
-    peer: Option<IpAddr>,
+    connection: Connection,
     request: Request<ClientBody>,
 ) -> Reply {
     let checked = check_head(&request).map_err(HttpError::into_failure);
     let (head, body) = request.into_parts();
     let (body, unread_body) = RequestBody::new(body, &head);
     let result = match checked {
-        Ok(()) => admit(app, admission, peer, head, body).await,
+        Ok(()) => admit(app, admission, connection, head, body).await,
         Err(failure) => {
             drop(body);
             S3Code::InvalidRequest.fail(failure.message)
@@ -54,7 +54,7 @@ pub(crate) async fn answer(
 async fn admit(
     app: &Arc<App>,
     admission: &Admission,
-    peer: Option<IpAddr>,
+    connection: Connection,
     mut head: Parts,
     body: RequestBody,
 ) -> Result<Reply, Failure> {
@@ -94,7 +94,7 @@ async fn admit(
         caller: identity.caller,
         session: identity.session,
         is_anonymous: identity.is_anonymous,
-        peer,
+        connection,
         method: head.method,
         headers: head.headers,
         params,

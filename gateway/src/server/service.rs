@@ -21,6 +21,7 @@ use crate::message::backlog::ClientBody;
 use crate::message::cors;
 use crate::message::head::check_head;
 use crate::message::reply::Reply;
+use crate::message::request::forwarded;
 use crate::meters::RouteLabel;
 use crate::records::{Arrival, Recording};
 use crate::routes::TABLE;
@@ -30,7 +31,7 @@ use crate::{grpc, routes, s3};
 /// The request ID under the name that S3 clients report.
 const S3_REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
 
-/// The port on which a request arrived, with the peer's address. Bucket policies can test it.
+/// The port on which a request arrived, with the peer's address.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Port {
     Native { peer: IpAddr },
@@ -59,15 +60,21 @@ pub(crate) async fn serve(
         None => RouteLabel::of_s3(request.method()),
     };
     let (Port::Native { peer } | Port::S3 { peer }) = port;
+    let socket = Connection { peer, is_tls: app.config.certificate.is_some() };
+    let connection = forwarded::resolve(&app.config.trusted_proxies, socket, request.headers());
+    if app.config.trusted_proxies.is_empty() && forwarded::is_forwarded(request.headers()) {
+        app.admission.reports().note_forwarding();
+    }
     let is_http2 = request.version() == Version::HTTP_2;
     let is_last = app.is_stopping() && request.version() == Version::HTTP_11;
-    let admission = Admission::new(Some(peer), is_http2, app.deps.clock.clone());
+    let admission = Admission::new(Some(connection.peer), is_http2, app.deps.clock.clone());
     let operation = found.and_then(|found| found.route.operation(request.method()));
     admission.notes.lock().operation = operation.map(|operation| OperationName::Native(operation.id));
     let arrival = Arrival {
         id,
         at: started,
         peer,
+        client: connection,
         api: if is_native { "native" } else { "s3" },
         method: request.method().clone(),
         uri: uri.clone(),
@@ -79,14 +86,13 @@ pub(crate) async fn serve(
     let span = tracing::debug_span!("http", request_id = %id, method = %request.method(), path = request.uri().path());
     let cors_origin = cors::matching(&app.config.cors_origins, request.headers());
     let mut reply = match port {
-        Port::Native { peer } => {
-            let connection = Connection { peer, is_tls: app.config.certificate.is_some() };
+        Port::Native { .. } => {
             // Pinned, so that the wrappers move a pointer instead of the whole future.
             let reply = pin!(check_and_route(&app, &in_flight, &admission, connection, found, request));
             context.clone().scope(reply).instrument(span.clone()).await
         }
-        Port::S3 { peer } => {
-            let reply = s3::answer(&app, &in_flight, &admission, Some(peer), request).boxed();
+        Port::S3 { .. } => {
+            let reply = s3::answer(&app, &in_flight, &admission, connection, request).boxed();
             context.clone().scope(reply).instrument(span.clone()).await
         }
     };

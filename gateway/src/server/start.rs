@@ -19,6 +19,9 @@ use crate::{app, jobs, routes, server};
 /// Interval at which gauges are sampled and expired cache entries are freed.
 pub(crate) const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How long a stopping gateway tries to report the last uses of keys.
+const LAST_REPORT_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Why a gateway failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -137,6 +140,10 @@ impl Gateway {
         if let Err(error) = self.task.await {
             tracing::error!(%error, "gateway task failed");
         }
+        let report = self.app.admission.reports().send_key_uses(&self.app.deps.filer);
+        if !matches!(tokio::time::timeout(LAST_REPORT_TIMEOUT, report).await, Ok(Ok(()))) {
+            tracing::debug!("cannot report the last uses of keys");
+        }
         self.app.records.flush().await;
     }
 }
@@ -187,6 +194,7 @@ pub(crate) async fn run_background_jobs(app: Arc<app::App>, shutdown: Cancellati
         () = upkeep => {}
         () = app.admission.refresh_periodically() => {}
         () = app.admission.tallies().report_periodically(&app.deps.filer, app.deps.random.u64()) => {}
+        () = app.admission.reports().send_periodically(&app.deps.filer) => {}
         () = app.credentials.issuers.refresh_periodically() => {}
         () = jobs::rewrap::rewrap_periodically(&app) => {}
         () = jobs::key_health::monitor(&app) => {}

@@ -23,6 +23,7 @@ use super::flags::{OidcFlags, ProcessFlags};
 use super::https::HttpsFlags;
 use super::master_key::MasterKeyFlags;
 use super::operations;
+use super::proxies::ProxyFlags;
 use super::records::RecordFlags;
 use super::restored_filer::RestoredFiler;
 use super::s3::S3Flags;
@@ -51,6 +52,9 @@ pub struct GatewayArgs {
     /// Cross-origin access.
     #[command(flatten)]
     pub cors: CorsFlags,
+    /// Reverse proxies.
+    #[command(flatten)]
+    pub proxies: ProxyFlags,
     /// The records of requests.
     #[command(flatten)]
     pub records: RecordFlags,
@@ -166,6 +170,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         certificate,
         allow_insecure_http: args.process.insecure_no_tls,
         cors_origins: args.cors.cors_origins.clone(),
+        trusted_proxies: args.proxies.trusted_proxies.clone(),
         records: args.records.config(),
         connections_max: open_files::connections(),
         oidc,

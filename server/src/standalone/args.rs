@@ -15,7 +15,7 @@ use crate::flags::{
 };
 use crate::roles::{
     BackupFlags, CorsFlags, HttpsFlags, IntegrityFlags, MasterKeyFlags, OffsiteFlags, OidcFlags,
-    PostgresFlags, RecordFlags, S3Flags,
+    PostgresFlags, ProxyFlags, RecordFlags, S3Flags,
 };
 use crate::tiers::{TierFlags, TieringFlags, Tiers, WeightFlags};
 use crate::traces::TraceFlags;
@@ -58,6 +58,9 @@ pub struct Args {
     /// Cross-origin access.
     #[command(flatten)]
     pub cors: CorsFlags,
+    /// Reverse proxies.
+    #[command(flatten)]
+    pub proxies: ProxyFlags,
     /// The records of requests.
     #[command(flatten)]
     pub records: RecordFlags,

@@ -196,6 +196,7 @@ impl Roles {
             certificate: args.https.certificate(&deps.clock)?,
             allow_insecure_http: true,
             cors_origins: args.cors.cors_origins.clone(),
+            trusted_proxies: args.proxies.trusted_proxies.clone(),
             records: args.records.config(),
             connections_max: open_files::connections(),
             oidc: args.oidc.config()?,

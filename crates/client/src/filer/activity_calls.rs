@@ -1,13 +1,14 @@
 //! The filer calls that tell who does what, and who did.
 
 use hay_common::error::Failure;
+use hay_common::ids::TenantId;
 
 use super::activity::{ActivityRow, ClusterActivity, Sender};
 use super::s3::ANONYMOUS;
 use super::undo_calls::wrong_reply;
 use super::{
-    Caller, CallerTenant, DirectoryPolicy, FilerClient, HistoryPage, HistoryQuery, MetadataQuery,
-    MetadataReply,
+    Caller, CallerTenant, DirectoryPolicy, FilerClient, HistoryPage, HistoryQuery, KeyState, KeyUse,
+    MetadataQuery, MetadataReply,
 };
 
 impl FilerClient {
@@ -25,6 +26,51 @@ impl FilerClient {
 
     pub async fn report_activity(&self, gateway: u64, rows: Vec<ActivityRow>) -> Result<(), Failure> {
         self.query(Caller::from(&ANONYMOUS), &MetadataQuery::ReportActivity { gateway, rows }).await.map(drop)
+    }
+
+    /// Like [`Self::named_caller`], with the caller's key if it has one and the filer can tell.
+    pub async fn keyed_caller(
+        &self,
+        caller: Caller,
+        bucket: Option<String>,
+    ) -> Result<Option<(CallerTenant, Sender, Option<KeyState>)>, Failure> {
+        let reply = match bucket {
+            Some(_) => None,
+            None => self.query_if_known(caller, &MetadataQuery::KeyedCaller).await?,
+        };
+        let (named, key) = match reply {
+            Some(MetadataReply::KeyedCaller(named, key)) => (named, key),
+            Some(_) => return Err(wrong_reply()),
+            None => (self.named_caller(caller, bucket).await?, None),
+        };
+        Ok(named.map(|(tenant, sender)| (tenant, sender, key)))
+    }
+
+    /// Returns the states of all keys of a tenant. An older filer has none.
+    pub async fn key_states(&self, caller: Caller, tenant: TenantId) -> Result<Vec<KeyState>, Failure> {
+        match self.query_if_known(caller, &MetadataQuery::KeyStates(tenant)).await? {
+            Some(MetadataReply::KeyStates(states)) => Ok(states),
+            Some(_) => Err(wrong_reply()),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// See [`MetadataQuery::ReportKeyUses`].
+    pub async fn report_key_uses(&self, uses: Vec<KeyUse>) -> Result<(), Failure> {
+        self.query(Caller::from(&ANONYMOUS), &MetadataQuery::ReportKeyUses(uses)).await.map(drop)
+    }
+
+    /// See [`MetadataQuery::ReportForwarding`].
+    pub async fn report_forwarding(&self) -> Result<(), Failure> {
+        self.query(Caller::from(&ANONYMOUS), &MetadataQuery::ReportForwarding).await.map(drop)
+    }
+
+    /// See [`MetadataQuery::BucketBehindProxy`].
+    pub async fn bucket_behind_proxy(&self, caller: Caller) -> Result<Option<String>, Failure> {
+        match self.query(caller, &MetadataQuery::BucketBehindProxy).await? {
+            MetadataReply::BucketBehindProxy(found) => Ok(found),
+            _ => Err(wrong_reply()),
+        }
     }
 
     pub async fn activity(&self, caller: Caller) -> Result<ClusterActivity, Failure> {

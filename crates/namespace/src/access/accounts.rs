@@ -68,6 +68,8 @@ pub(crate) fn identity_key(row: &IdentityRow) -> KeyRow {
         id: None,
         ends_ms: None,
         previous: vec![OldSecret { token: row.sign_in_token(), id: None, ends_ms: u64::MAX }],
+        is_disabled: false,
+        last_used_ms: None,
     }
 }
 

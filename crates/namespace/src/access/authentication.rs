@@ -13,7 +13,7 @@ use crate::schema::values::{Access, TokenRow};
 ///
 /// # Errors
 /// `unauthenticated` if the token is unknown or has expired; `forbidden` if its tenant is suspended or its
-/// user is disabled.
+/// user or key is disabled.
 pub fn authenticate(rows: &dyn Rows, token: &TokenHash) -> OpResult<TokenRow> {
     let Some(auth) = token_row(rows, token)? else {
         return refuse(
@@ -33,6 +33,10 @@ pub fn authenticate(rows: &dyn Rows, token: &TokenHash) -> OpResult<TokenRow> {
     }
     if auth.is_disabled {
         return refuse(ErrorCode::Forbidden, "the user is disabled; a manager can run `hay user enable`");
+    }
+    if auth.is_key_disabled {
+        let text = "the key is disabled; a manager or an administrator can run `hay key enable`";
+        return refuse(ErrorCode::Forbidden, text);
     }
     Ok(auth)
 }

@@ -56,6 +56,7 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
         options: Default::default(),
         suggested_type: None,
         actor: Actor::System,
+        client_address: None,
         is_link: false,
         operation: ObjectOperation::Put,
         counters: None,
@@ -147,6 +148,7 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
         Op::Meter(request) => charging::apply(context, request),
         Op::KeyMaintenance(result) => encryption::apply_key_maintenance(context, result),
         Op::ReencryptSecrets(secrets) => tenants::store_reencrypted(context, secrets),
+        Op::RecordKeyUses(uses) => tenants::key_state::record_uses(context, uses),
         Op::DedupLeaf { tenant, manifest } => leaves::dedup_leaf(context, *tenant, *manifest),
         Op::Lifecycle(request) => {
             context.actor = Actor::Lifecycle;

@@ -1,5 +1,6 @@
 //! The state that an operation works on while a command is applied.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use hay_common::ids::TenantId;
@@ -40,6 +41,8 @@ pub(crate) struct Context<'c, 'b> {
     pub suggested_type: Option<String>,
     /// For the change feed, which shortens a principal of the changed tree to [`Actor::Local`].
     pub actor: Actor,
+    /// For the change feed.
+    pub client_address: Option<IpAddr>,
     /// Whether the command comes from the holder of a link that the caller created.
     pub is_link: bool,
     /// The event of the objects that the command creates.

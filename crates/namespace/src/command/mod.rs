@@ -18,6 +18,7 @@ use hay_common::ids::{
     BackupId, ContentHash, CopyId, EntryId, KeyId, ManifestId, PrincipalId, SessionId, TenantId,
 };
 use hay_common::model::{Copy, Md5};
+use hay_metadata::keys::KeyUse;
 use hay_metadata::leases::WriteOptions;
 use hay_metadata::policies::KeyMaintenance;
 use hay_metadata::principals::{SignIn, TokenSignIn};
@@ -234,6 +235,8 @@ pub enum Op {
     RecordLinkReads { tree: TenantId, reads: Vec<AuditedRead> },
     /// A native command from the holder of a link that the caller created.
     ThroughLink(Box<Op>),
+    /// Stores when keys were last used. See [`crate::features::tenants::key_state::SINCE`].
+    RecordKeyUses(Vec<KeyUse>),
 }
 
 /// What the gateway knows about a native command besides its action.

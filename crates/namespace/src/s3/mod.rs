@@ -33,6 +33,7 @@ mod store;
 mod transfer;
 
 pub use host::QueryHost;
+pub use store::bucket_testing_connections;
 pub use transfer::admit_staged;
 
 pub use crate::schema::s3::{AGREEMENT_SINCE, SINCE};

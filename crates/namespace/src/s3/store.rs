@@ -1,14 +1,17 @@
 //! The S3 settings of the whole store, which only an administrator can read and change.
 
 use hay_common::audit::{Action, CLUSTER, Event};
+use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::{
-    ChangeStoreSettings, Effect, NativeDenials, StoreSettings, StoreSettingsReport, Written,
+    ChangeStoreSettings, ConditionKey, Effect, NativeDenials, Statement, StoreSettings, StoreSettingsReport,
+    Written,
 };
 
+use crate::access::accounts::name_of;
 use crate::access::audit::{self, attribute_to, new_event};
-use crate::access::authentication::require_administrator;
+use crate::access::authentication::{authenticate, require_administrator};
 use crate::access::buckets::settings_in_force;
-use crate::command::Context;
+use crate::command::{Context, TokenHash};
 use crate::limits::BUCKETS_SEARCHED_MAX;
 use crate::rows::{OpResult, Order, Rows, RowsError, collect_keys, read};
 use crate::schema::keys::{self, Family};
@@ -47,18 +50,43 @@ pub(super) fn report(rows: &dyn Rows, caller: &TokenRow) -> OpResult<StoreSettin
 }
 
 fn may_have_denials(rows: &dyn Rows) -> Result<bool, RowsError> {
+    let buckets = searched_buckets(rows)?;
+    let found = find_policy(rows, &buckets, |statement| statement.effect == Effect::Deny)?;
+    Ok(found.is_some() || buckets.len() == BUCKETS_SEARCHED_MAX)
+}
+
+/// Returns a bucket whose policy tests the client's address or scheme, as `TENANT:BUCKET`.
+///
+/// # Errors
+/// `forbidden` unless the caller is an administrator.
+pub fn bucket_testing_connections(rows: &dyn Rows, token: &TokenHash) -> OpResult<Option<String>> {
+    require_administrator(&authenticate(rows, token)?)?;
+    let found = find_policy(rows, &searched_buckets(rows)?, |statement| {
+        let mut tested = statement.conditions.iter().map(|condition| &condition.key);
+        tested.any(|key| matches!(key, ConditionKey::SourceIp | ConditionKey::SecureTransport))
+    })?;
+    let Some((tenant, bucket)) = found else { return Ok(None) };
+    Ok(Some(format!("{}:{bucket}", name_of(rows, tenant)?)))
+}
+
+fn searched_buckets(rows: &dyn Rows) -> Result<Vec<(TenantId, EntryId)>, RowsError> {
     let buckets = collect_keys(rows, &keys::all(Family::Bucket), Order::Forward, BUCKETS_SEARCHED_MAX)?;
-    let policies: Vec<_> = buckets
-        .iter()
-        .filter_map(|key| bucket_in(key))
-        .map(|(tenant, id)| PolicyRow::key(tenant, id))
-        .collect();
-    rows.prefetch(policies.clone())?;
-    for key in policies {
-        let statements = read::<PolicyRow>(rows, &key)?.map(|row| row.policy.statements).unwrap_or_default();
-        if statements.iter().any(|statement| statement.effect == Effect::Deny) {
-            return Ok(true);
+    Ok(buckets.iter().filter_map(|key| bucket_in(key)).collect())
+}
+
+/// Returns the tenant and the name of the first bucket whose policy has a matching statement.
+fn find_policy(
+    rows: &dyn Rows,
+    buckets: &[(TenantId, EntryId)],
+    is_match: fn(&Statement) -> bool,
+) -> Result<Option<(TenantId, String)>, RowsError> {
+    rows.prefetch(buckets.iter().map(|(tenant, id)| PolicyRow::key(*tenant, *id)).collect())?;
+    for (tenant, id) in buckets {
+        if let Some(row) = read::<PolicyRow>(rows, &PolicyRow::key(*tenant, *id))?
+            && row.policy.statements.iter().any(is_match)
+        {
+            return Ok(Some((*tenant, row.policy.bucket)));
         }
     }
-    Ok(buckets.len() == BUCKETS_SEARCHED_MAX)
+    Ok(None)
 }

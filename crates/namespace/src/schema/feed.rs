@@ -1,5 +1,7 @@
 //! Values of the change feed. See [`super::values`].
 
+use std::net::IpAddr;
+
 use hay_common::ids::{ContentHash, EntryId, PrincipalId, TenantId};
 use hay_metadata::feed::ChangeKind;
 use hay_metadata::s3::{ETag, VersionId};
@@ -33,6 +35,9 @@ pub struct ChangeRow {
     /// Whether the change's cursor depends on `ms`. Earlier changes keep the cursors that clients have stored.
     #[serde(skip)]
     pub has_timed_cursor: bool,
+    /// The address of the client that made the change. Only webhooks show it. A row that has it has a timed cursor.
+    #[serde(skip)]
+    pub client_address: Option<IpAddr>,
 }
 
 /// Who made a change.
@@ -235,12 +240,13 @@ impl Row for FeedRow {
 
 impl Row for ChangeRow {
     const NAME: &'static str = "change";
-    const VERSION: u8 = 3;
+    const VERSION: u8 = 4;
 
     fn encode(&self) -> Vec<u8> {
-        match self.actor {
-            None => encode_fields(1, &(self.ms, &self.change), 0),
-            Some(_) => encode_fields(if self.has_timed_cursor { Self::VERSION } else { 2 }, self, 0),
+        match (self.actor, self.client_address) {
+            (None, _) => encode_fields(1, &(self.ms, &self.change), 0),
+            (Some(_), None) => encode_fields(if self.has_timed_cursor { 3 } else { 2 }, self, 0),
+            (Some(_), Some(address)) => encode_fields(4, &(self, address), 0),
         }
     }
 
@@ -248,10 +254,22 @@ impl Row for ChangeRow {
         let row: Self = match bytes {
             [1, rest @ ..] => {
                 let (ms, change) = decode_fields(Self::NAME, rest)?;
-                return Ok(Self { ms, change, actor: None, event: None, has_timed_cursor: false });
+                return Ok(Self {
+                    ms,
+                    change,
+                    actor: None,
+                    event: None,
+                    has_timed_cursor: false,
+                    client_address: None,
+                });
             }
             [2, rest @ ..] => decode_fields(Self::NAME, rest)?,
-            _ => Self { has_timed_cursor: true, ..decode_current(bytes)? },
+            [3, rest @ ..] => Self { has_timed_cursor: true, ..decode_fields(Self::NAME, rest)? },
+            [4, rest @ ..] => {
+                let (row, address) = decode_fields(Self::NAME, rest)?;
+                Self { has_timed_cursor: true, client_address: Some(address), ..row }
+            }
+            _ => decode_current(bytes)?,
         };
         if row.actor.is_some() { Ok(row) } else { Err(DecodeRowError::Damaged { row: Self::NAME }) }
     }

@@ -12,7 +12,10 @@ use sha2::{Digest, Sha256};
 use super::credentials::Credential;
 use super::hot_rows::hot_row;
 use super::keys::{Family, Key, key, under};
-use super::values::{Access, DecodeRowError, Row, decode_extended, encode_extended, encode_fields};
+use super::values::{
+    Access, DecodeRowError, Row, decode_current, decode_extended, decode_fields, encode_extended,
+    encode_fields,
+};
 
 pub use hay_metadata::principals::{PrincipalKind, Role};
 
@@ -125,6 +128,9 @@ pub struct TokenRow {
     /// Set if the token has its own groups.
     #[serde(skip)]
     pub credential: Option<Credential>,
+    /// Whether the key itself is disabled.
+    #[serde(skip)]
+    pub is_key_disabled: bool,
 }
 
 impl TokenRow {
@@ -140,6 +146,7 @@ impl TokenRow {
             is_suspended: false,
             is_disabled: false,
             credential: None,
+            is_key_disabled: false,
         }
     }
 
@@ -157,7 +164,7 @@ impl TokenRow {
 
 impl Row for TokenRow {
     const NAME: &'static str = "token";
-    const VERSION: u8 = 3;
+    const VERSION: u8 = 4;
     hot_row!(Token);
 
     /// A row without the newer fields is still encoded as version 1, so that older filers in the same group
@@ -167,7 +174,13 @@ impl Row for TokenRow {
         if *self == (Self { administrator, ..Self::new(principal, tenant, access) }) {
             return encode_fields(1, &(principal, tenant, administrator, access), 0);
         }
-        encode_extended(self, (is_disabled || credential.is_some()).then_some((is_disabled, credential)))
+        if self.is_key_disabled {
+            encode_fields(4, &(self, is_disabled, credential, self.is_key_disabled), 0)
+        } else if is_disabled || credential.is_some() {
+            encode_fields(3, &(self, is_disabled, credential), 0)
+        } else {
+            encode_fields(2, self, 0)
+        }
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
@@ -178,10 +191,16 @@ impl Row for TokenRow {
                 }
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
-            _ => {
-                let (row, (is_disabled, credential)) = decode_extended(bytes)?;
+            Some((2, rest)) => decode_fields(Self::NAME, rest),
+            Some((3, rest)) => {
+                let (row, is_disabled, credential) = decode_fields(Self::NAME, rest)?;
                 Ok(Self { is_disabled, credential, ..row })
             }
+            Some((4, rest)) => {
+                let (row, is_disabled, credential, is_key_disabled) = decode_fields(Self::NAME, rest)?;
+                Ok(Self { is_disabled, credential, is_key_disabled, ..row })
+            }
+            _ => decode_current(bytes),
         }
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::hot_rows::hot_row;
 use super::keys::{Family, Key, key};
-use super::values::{Access, DecodeRowError, Meter, Row, decode_current, decode_extended, encode_extended};
+use super::values::{Access, DecodeRowError, Meter, Row, decode_extended, encode_extended, encode_fields};
 
 pub use hay_metadata::keys::EncryptedSecret;
 pub use hay_metadata::tenants::{Quota, RateLimits};
@@ -219,6 +219,12 @@ pub struct KeyRow {
     pub ends_ms: Option<u64>,
     /// Previous secrets that may still be valid.
     pub previous: Vec<OldSecret>,
+    /// The token rows of all its secrets have a copy.
+    #[serde(skip)]
+    pub is_disabled: bool,
+    /// See [`hay_metadata::keys::KEY_USE_PRECISION_MS`].
+    #[serde(skip)]
+    pub last_used_ms: Option<u64>,
 }
 
 /// A secret that was replaced by a rotation.
@@ -422,33 +428,42 @@ impl Row for UsageRow {
 
 impl Row for KeyRow {
     const NAME: &'static str = "tenant-key";
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
 
     /// A row without the newer fields is still encoded as version 1, so that older filers in the same group
     /// write identical bytes.
     fn encode(&self) -> Vec<u8> {
-        let Self { token, principal, administrator, access, created_ms, id, ends_ms, previous } = self;
-        let encoded = match (id, ends_ms, previous.as_slice()) {
-            (None, None, []) => {
-                postcard::to_extend(&(token, principal, administrator, access, created_ms), vec![1])
-            }
-            _ => postcard::to_extend(self, vec![Self::VERSION]),
-        };
-        // Growing a `Vec` cannot fail, and postcard supports all of these types.
-        encoded.unwrap_or_default()
+        let Self { token, principal, administrator, access, created_ms, is_disabled, last_used_ms, .. } =
+            *self;
+        let added = (is_disabled || last_used_ms.is_some()).then_some((is_disabled, last_used_ms));
+        if added.is_none() && self.id.is_none() && self.ends_ms.is_none() && self.previous.is_empty() {
+            return encode_fields(1, &(token, principal, administrator, access, created_ms), 0);
+        }
+        encode_extended(self, added)
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
         match bytes.split_first() {
             // Version 1 had a single secret, without an id or an expiry.
             Some((1, rest)) => match postcard::take_from_bytes(rest) {
-                Ok(((token, principal, administrator, access, created_ms), [])) => {
-                    let (id, ends_ms, previous) = (None, None, Vec::new());
-                    Ok(Self { token, principal, administrator, access, created_ms, id, ends_ms, previous })
-                }
+                Ok(((token, principal, administrator, access, created_ms), [])) => Ok(Self {
+                    token,
+                    principal,
+                    administrator,
+                    access,
+                    created_ms,
+                    id: None,
+                    ends_ms: None,
+                    previous: Vec::new(),
+                    is_disabled: false,
+                    last_used_ms: None,
+                }),
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
-            _ => decode_current(bytes),
+            _ => {
+                let (row, (is_disabled, last_used_ms)) = decode_extended(bytes)?;
+                Ok(Self { is_disabled, last_used_ms, ..row })
+            }
         }
     }
 }

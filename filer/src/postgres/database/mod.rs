@@ -184,6 +184,7 @@ impl Postgres {
                 | Op::TokenSignIn { .. }
                 | Op::RecordLegacyDenials { .. }
                 | Op::RecordDenials { .. }
+                | Op::RecordKeyUses(_)
                 | Op::RecordRead(_)
                 | Op::RecordLinkReads { .. }
                 | Op::RecordReads { .. }

@@ -19,8 +19,8 @@ use hay_namespace::rows::Rows;
 use hay_namespace::savings::queued_bytes;
 use hay_namespace::shared_with_me;
 use hay_namespace::tenants::rate_limits::{bucket_owner, caller_tenant, tenant_states};
-use hay_namespace::tenants::senders::{anonymous_caller, named_caller, visible_tenant};
-use hay_namespace::tenants::was_created;
+use hay_namespace::tenants::senders::{anonymous_caller, keyed_caller, named_caller, visible_tenant};
+use hay_namespace::tenants::{key_state, was_created};
 use hay_namespace::undo::query::{attributed_saved, deleted, former_grants, saved, versions};
 
 use crate::server::backend::Backend;
@@ -166,6 +166,17 @@ impl Core {
                 self.activity.store(gateway, rows, self.clock.monotonic());
                 Ok(MetadataReply::ReportActivity)
             }
+            MetadataQuery::KeyedCaller => {
+                self.backend.read_barrier().await?;
+                self.reader.identify(caller.token, keyed_caller).await
+            }
+            MetadataQuery::KeyStates(tenant) => {
+                let list = move |rows: &dyn Rows| key_state::list(rows, &caller.token, tenant);
+                self.admin_read(caller.token, Effort::Large, list).await.map(MetadataReply::KeyStates)
+            }
+            MetadataQuery::ReportKeyUses(uses) => self.record_key_uses(uses).await,
+            MetadataQuery::ReportForwarding => self.note_forwarding().await,
+            MetadataQuery::BucketBehindProxy => self.bucket_behind_proxy(caller).await,
             MetadataQuery::Activity => self.cluster_activity(caller).await,
             MetadataQuery::History(query) => {
                 let retention_ms = self.changes_retention_ms();

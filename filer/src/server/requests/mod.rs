@@ -8,6 +8,7 @@ pub(crate) mod encryption;
 pub(crate) mod feed;
 pub(crate) mod permissions;
 pub(crate) mod queries;
+pub(crate) mod reports;
 pub(crate) mod s3;
 pub(crate) mod staged_puts;
 pub(crate) mod state_version;

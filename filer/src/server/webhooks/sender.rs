@@ -123,6 +123,7 @@ fn record(event: &Notification, epoch_ms: u64) -> Value {
     ];
     let object: Map<_, _> =
         fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
+    let address = event.client_address.map_or_else(|| "0.0.0.0".to_owned(), |address| address.to_string());
     json!({
         "eventVersion": "2.1",
         "eventSource": "aws:s3",
@@ -130,8 +131,8 @@ fn record(event: &Notification, epoch_ms: u64) -> Value {
         "eventTime": rfc3339(event.ms),
         "eventName": event.event,
         "userIdentity": { "principalId": event.actor },
-        // The feed records none of these, but strict parsers require them.
-        "requestParameters": { "sourceIPAddress": "0.0.0.0" },
+        "requestParameters": { "sourceIPAddress": address },
+        // The feed records neither of these, but strict parsers require them.
         "responseElements": { "x-amz-request-id": "", "x-amz-id-2": "" },
         "s3": {
             "s3SchemaVersion": "1.0",

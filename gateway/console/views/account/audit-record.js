@@ -26,6 +26,8 @@ const ACTIONS = {
 const VARIANTS = [
   ['set_role', /^disabled$/, 'Disable user'],
   ['set_role', /^enabled$/, 'Enable user'],
+  ['set_role', /^key disabled/, 'Disable key'],
+  ['set_role', /^key enabled/, 'Enable key'],
   ['create_share', /^presigned /, 'Create presigned URL'],
   ['create_share', /^public /, 'Create public link'],
   ['revoke_share', /^public /, 'Revoke public link'],

@@ -1,4 +1,4 @@
-// The dialogs that rotate and revoke a key.
+// The dialogs that rotate, disable, enable and revoke a key.
 
 import { Field, Name, Notice } from '../../components/basics.js';
 import { Dialog, openDialog } from '../../components/dialog.js';
@@ -74,6 +74,32 @@ export const RevokeKeyDialog = ({ tenant, item }) => {
       <p>Programs and people that use this key lose access immediately. This cannot be undone.</p>
       ${isOwn(item) &&
       html`<${Notice} tone="warn">This is one of your keys. You cannot revoke the one you are signed in with.<//>`}
+    <//>
+  `;
+};
+
+/** @type {(props: { tenant: string, item: Api.Key }) => View} */
+export const DisableKeyDialog = ({ tenant, item }) => {
+  const disable = async () => {
+    await call('POST keys/{name}/disable', { params: { name: item.name }, query: { tenant } });
+    toast(`Disabled ${item.name}.`);
+  };
+  return html`
+    <${Dialog} title=${html`Disable <${Name} text=${item.name} />`} submit="Disable key" danger onSubmit=${disable}>
+      <p>The key and its tokens, sessions and links stop working until you enable it again.</p>
+    <//>
+  `;
+};
+
+/** @type {(props: { tenant: string, item: Api.Key }) => View} */
+export const EnableKeyDialog = ({ tenant, item }) => {
+  const enable = async () => {
+    await call('POST keys/{name}/enable', { params: { name: item.name }, query: { tenant } });
+    toast(`Enabled ${item.name}.`);
+  };
+  return html`
+    <${Dialog} title=${html`Enable <${Name} text=${item.name} />`} submit="Enable key" onSubmit=${enable}>
+      <p>The key works again, unless it has expired or its user is disabled.</p>
     <//>
   `;
 };

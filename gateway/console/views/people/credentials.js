@@ -84,7 +84,8 @@ export const CredentialsTab = ({ who }) => {
   /** @type {(key: Api.Key) => View} */
   const keyRow = (key) => {
     const revoke = () => openDialog(html`<${RevokeKeyDialog} tenant=${tenant} item=${key} />`);
-    const details = [key.access === 'read' ? 'Read-only' : 'Read and write', hasPassed(key.expires_at) && 'Expired'];
+    const access = key.access === 'read' ? 'Read-only' : 'Read and write';
+    const details = [access, hasPassed(key.expires_at) && 'Expired', Boolean(key.disabled) && 'Disabled'];
     return html`<${AccessRow} key=${key.name} icon="key-round" name=${key.name} details=${details}>
       <${Button} small label="Revoke ${visible(key.name)}" onClick=${revoke}>Revoke<//>
     <//>`;

@@ -5,6 +5,7 @@ pub(crate) mod batch;
 pub(crate) mod conditions;
 pub(crate) mod digest;
 pub(crate) mod expiry;
+pub(crate) mod forwarded;
 pub(crate) mod headers;
 pub(crate) mod idempotency;
 pub(crate) mod path;

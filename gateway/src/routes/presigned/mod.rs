@@ -15,6 +15,7 @@ use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
 use super::table::{AccessLevel, Call, HttpRequest, Operation, Parameter, handler};
+use crate::admission::Admission;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::identity::presigned::{Grant, Purpose};
@@ -96,6 +97,7 @@ ErrorCode::NotFound,
 /// Returns `unauthenticated` unless the signature is valid for the path.
 pub(super) fn authenticate(
     app: &App,
+    admission: &Admission,
     raw_path: &str,
     request: &mut HttpRequest,
 ) -> Result<Authenticated, Failure> {
@@ -104,6 +106,7 @@ pub(super) fn authenticate(
     let grant =
         app.credentials.url_signer.verify(&path::decode(raw_path)?, signature, app.deps.clock.wall_ms())?;
     let caller = Authenticated::from_grant(&grant);
+    admission.notes.lock().link = Some(grant.id());
     request.head.extensions.insert(grant);
     Ok(caller)
 }

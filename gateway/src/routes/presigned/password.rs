@@ -1,7 +1,5 @@
 //! Admits the visitors of a public link that may have a password (docs/design/sharing.md).
 
-use std::net::IpAddr;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hay_client::filer::{LinkTerms, SecretHash};
@@ -17,6 +15,7 @@ use crate::identity::auth::{Authenticated, token};
 use crate::identity::presigned::Grant;
 use crate::limits::LINK_UNLOCK_TTL;
 use crate::message::reply::{HttpError, Reply};
+use crate::message::request::forwarded::claimed_address;
 
 /// A URL that is still valid. Its label is available only through [`Link::unlock`].
 pub(super) struct Link(LinkTerms);
@@ -60,11 +59,12 @@ impl Link {
         };
         let password = basic_password(headers).ok_or_else(|| password_required(headers))?;
         let peer = caller.connection().map(|connection| connection.peer);
+        // With trusted proxies, `peer` already tells the clients apart.
+        let claimed = claimed_address(headers).filter(|_| app.config.trusted_proxies.is_empty());
         // Each link takes turns with its tenant's other links and keys.
         let owner = Owner { key: grant.id(), ..current_owner() };
         let hashed = async { hash(app, owner, grant, &password).await.map(|hash| hash.0) };
-        let attempt =
-            app.link_guesses.verify(grant.id(), peer, forwarded_for(headers), stored, &password, hashed);
+        let attempt = app.link_guesses.verify(grant.id(), peer, claimed, stored, &password, hashed);
         if !Box::pin(attempt).await? {
             let text = "the password of this link is wrong; try again, or ask the link's sender";
             return Err(HttpError::new(ErrorCode::Forbidden, text));
@@ -91,12 +91,6 @@ pub(super) async fn hash(
 ) -> Result<SecretHash, Failure> {
     let normalised = password.nfc().collect();
     app.passwords.hash_for(owner, normalised, &grant.password_salt()).await.map(SecretHash)
-}
-
-/// The client's address according to the nearest proxy. Without a proxy, the client chooses it.
-fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
-    let addresses = headers.get_all("x-forwarded-for").iter().next_back()?.to_str().ok()?;
-    addresses.rsplit(',').next()?.trim().parse().ok()
 }
 
 fn cookie_prefix(grant: &Grant) -> String {

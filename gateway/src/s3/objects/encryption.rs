@@ -80,7 +80,7 @@ pub(super) fn verify_key(
 }
 
 fn require_private_connection(request: &S3Request) -> Result<(), Failure> {
-    let is_local = request.peer.is_some_and(|peer| peer.to_canonical().is_loopback());
+    let is_local = request.connection.peer.to_canonical().is_loopback();
     match request.is_https() || is_local || request.app.config.allow_insecure_http {
         true => Ok(()),
         false => S3Code::InvalidRequest.fail("a customer-provided key must be sent over HTTPS"),
@@ -231,6 +231,7 @@ impl Decryptor {
 
 #[cfg(test)]
 mod tests {
+    use hay_client::filer::Connection;
     use hay_client::filer::s3::RequestContext;
     use hay_s3::params::Params;
     use http::{HeaderMap, Method};
@@ -246,7 +247,7 @@ mod tests {
                 app: Arc::clone(&app),
                 caller: Authenticated::from_signature([1; 32]),
                 is_anonymous: false,
-                peer: peer.parse().ok(),
+                connection: Connection { peer: peer.parse().unwrap(), is_tls: false },
                 method: Method::PUT,
                 headers: HeaderMap::new(),
                 params: Params::default(),
@@ -257,7 +258,7 @@ mod tests {
             };
             require_private_connection(&request).is_ok()
         };
-        let peers = ["127.0.0.1", "::ffff:127.0.0.1", "192.0.2.1", "unknown"];
+        let peers = ["127.0.0.1", "::ffff:127.0.0.1", "192.0.2.1", "0.0.0.0"];
         assert_eq!(peers.map(is_accepted), [true, true, false, false]);
     }
 }

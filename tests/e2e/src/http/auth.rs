@@ -31,6 +31,8 @@ const PROTECTED_ROUTES: &[(&str, &str)] = &[
     ("GET", "/api/nfs/keys"),
     ("DELETE", "/api/nfs/keys/any"),
     ("POST", "/api/nfs/keys/any/rotate"),
+    ("POST", "/api/nfs/keys/any/disable"),
+    ("POST", "/api/nfs/keys/any/enable"),
     ("POST", "/api/nfs/tokens"),
     ("GET", "/api/nfs/users"),
     ("PUT", "/api/nfs/users/any"),

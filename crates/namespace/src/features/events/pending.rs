@@ -1,5 +1,6 @@
 //! Turns the records after a cursor into the events that a target must receive.
 
+use std::net::IpAddr;
 use std::ops::Range;
 
 use hay_common::hashing::content_hash;
@@ -35,6 +36,7 @@ pub struct Notification {
     pub event: &'static str,
     pub rule: String,
     pub actor: String,
+    pub client_address: Option<IpAddr>,
     /// The name of the tenant, or `shared/NAME`.
     pub tree: String,
     pub path: String,
@@ -100,6 +102,7 @@ pub fn pending(
             event: LOST_EVENT,
             rule: stored.rule.name,
             actor: "system".to_owned(),
+            client_address: None,
             tree: name.clone(),
             path: stored.directory,
             size: None,
@@ -122,6 +125,7 @@ pub fn pending(
                     event: effect.event,
                     rule: stored.rule.name.clone(),
                     actor: actor.map_or_else(|| "unknown".to_owned(), |actor| actor.to_string()),
+                    client_address: row.client_address,
                     tree: name.clone(),
                     path: path.to_owned(),
                     size: effect

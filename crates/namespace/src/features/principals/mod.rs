@@ -49,7 +49,9 @@ pub(crate) fn authorize_change(rows: &dyn Rows, auth: &TokenRow, change: &Change
         }
         Change::AuditDirectory { tenant, .. } if *tenant == auth.tenant => return require_write(auth),
         Change::MakeKey(key) if key.user.is_some() && auth.manages(key.tenant) => return Ok(()),
-        Change::RevokeKey { tenant, name } | Change::RotateKey { tenant, name, .. }
+        Change::RevokeKey { tenant, name }
+        | Change::RotateKey { tenant, name, .. }
+        | Change::SetKeyDisabled { tenant, name, .. }
             if auth.manages(*tenant) =>
         {
             let row: Option<KeyRow> = read(rows, &keys::tenant_key(*tenant, name))?;

@@ -9,7 +9,7 @@ use hay_metadata::policies::{SetChunking, SetEncryption};
 use hay_metadata::principals::{PrincipalChange, PrincipalKind, PrincipalRef, Role};
 use hay_metadata::tenants::Quota;
 
-use super::{create, delete_tenant, imported, lifecycle, rate_limits, secrets};
+use super::{create, delete_tenant, imported, key_state, lifecycle, rate_limits, secrets};
 use crate::access::accounts::{existing_tenant, is_user_key, tenant_not_found};
 use crate::access::audit::{self, INACTIVE_MOUNTS_SINCE, attribute_to, in_permissions_stream, new_event};
 use crate::command::{Context, TokenHash};
@@ -57,6 +57,7 @@ pub fn required_version(change: &Change) -> u8 {
         Change::SetLinkPolicy { .. } => TERMS_SINCE,
         Change::ImportKey { .. } | Change::CreateInitialBucket { .. } => imported::SINCE,
         Change::ReplaceSecret { .. } => imported::REPLACEMENT_SINCE,
+        Change::SetKeyDisabled { .. } => key_state::SINCE,
     }
 }
 
@@ -145,6 +146,9 @@ fn apply(
         Change::Chunking(request) => chunking::set(context, auth, request),
         Change::Events(change) => events::change(context, token, auth, change),
         Change::RevokeKey { tenant, name } => secrets::revoke(context, token, *tenant, name),
+        Change::SetKeyDisabled { tenant, name, is_disabled } => {
+            key_state::set_disabled(context, token, *tenant, name, *is_disabled)
+        }
     }
 }
 
@@ -173,6 +177,7 @@ pub fn is_valid_answer(change: &Change, answer: &Answer) -> bool {
         | Change::RevokeKey { .. }
         | Change::SetQuota { .. }
         | Change::SetQuotaCount { .. }
+        | Change::SetKeyDisabled { .. }
         | Change::SetRateLimits { .. }
         | Change::AuditDirectory { .. }
         | Change::SetLinkPolicy { .. }
@@ -232,7 +237,9 @@ fn change_event(
             let detail = format!("secret replaced, access key {id} (imported)");
             (tenant, Event { detail, ..new_event(Action::RotateKey, name.clone()) })
         }
-        Change::RevokeKey { tenant, name } | Change::RotateKey { tenant, name, .. } => {
+        Change::RevokeKey { tenant, name }
+        | Change::RotateKey { tenant, name, .. }
+        | Change::SetKeyDisabled { tenant, name, .. } => {
             let row = context.read::<KeyRow>(&keys::tenant_key(*tenant, name))?;
             is_manager_action = match &row {
                 Some(row) => is_user_key(context.batch, *tenant, row)?,
@@ -242,6 +249,11 @@ fn change_event(
             let (action, detail) = match change {
                 Change::RotateKey { secret, .. } => {
                     (Action::RotateKey, format!("{holder}, access key {}", secret.id.0.simple()))
+                }
+                // Older gateways and clients cannot read a log with an action that they do not know.
+                Change::SetKeyDisabled { is_disabled, .. } => {
+                    let state = if *is_disabled { "disabled" } else { "enabled" };
+                    (Action::SetRole, format!("key {state}, {holder}"))
                 }
                 _ => (Action::RevokeKey, holder),
             };

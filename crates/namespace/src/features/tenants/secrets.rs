@@ -103,8 +103,18 @@ pub(super) fn write_key_row(
 ) {
     let TokenRow { principal, tenant, administrator, access, ends_ms, .. } = *row;
     let created_ms = context.wall_ms;
-    let key =
-        KeyRow { token, principal, administrator, access, created_ms, id, ends_ms, previous: Vec::new() };
+    let key = KeyRow {
+        token,
+        principal,
+        administrator,
+        access,
+        created_ms,
+        id,
+        ends_ms,
+        previous: Vec::new(),
+        is_disabled: false,
+        last_used_ms: None,
+    };
     context.batch.put(keys::tenant_key(tenant, name), &key);
 }
 

@@ -2,8 +2,10 @@
 
 use hay_common::ids::TenantId;
 use hay_metadata::activity::Sender;
+use hay_metadata::query::MetadataReply;
 use hay_metadata::tenants::CallerTenant;
 
+use super::key_state;
 use super::rate_limits::{bucket_owner, caller_tenant, state_of};
 use crate::access::accounts::name_of;
 use crate::access::audit::names::KeyNames;
@@ -18,6 +20,15 @@ pub fn named_caller(rows: &dyn Rows, token: &TokenHash) -> OpResult<Option<(Call
     let name = KeyNames::default().principal(rows, tenant.id, id)?;
     let sender = sender(rows, tenant.id, name.unwrap_or_else(|| id.to_string()))?;
     Ok(Some((tenant, sender)))
+}
+
+/// Like [`named_caller`], with the caller's key.
+pub fn keyed_caller(rows: &dyn Rows, token: &TokenHash) -> OpResult<MetadataReply> {
+    let Some(named) = named_caller(rows, token)? else { return Ok(MetadataReply::KeyedCaller(None, None)) };
+    let auth = authenticate(rows, token)?;
+    // A credential comes from an external identity, which has no key.
+    let key = if auth.credential.is_some() { None } else { key_state::find(rows, auth.tenant, token)? };
+    Ok(MetadataReply::KeyedCaller(Some(named), key))
 }
 
 /// Describes the sender of an unsigned request for a bucket.

@@ -193,12 +193,12 @@ fn golden_links() {
     check(entry, &format!("0110{M}00000480d095ffbc31020610{T}02612f10{M}07"));
     let change = TreeChange::Linked { id, path: "a".into() };
     check(
-        ChangeRow { ms: 5, change, actor: None, event: None, has_timed_cursor: false },
+        ChangeRow { ms: 5, change, actor: None, event: None, has_timed_cursor: false, client_address: None },
         &format!("01050410{M}0161"),
     );
     let change = TreeChange::Mounted { id, path: "a".into() };
     check(
-        ChangeRow { ms: 5, change, actor: None, event: None, has_timed_cursor: false },
+        ChangeRow { ms: 5, change, actor: None, event: None, has_timed_cursor: false, client_address: None },
         &format!("01050510{M}0161"),
     );
     check(Answer::Sharing(SharingAnswer::Linked), "010a04");
@@ -222,7 +222,14 @@ fn golden_changes() {
     let (id, h) = (sample_id(EntryId::from_random), "ab".repeat(32));
     let file = FileSummary { hash: ContentHash([0xab; 32]), size: 300 };
     check(FeedRow { last: 300, expired: 7 }, "01ac0207");
-    let row = |change| ChangeRow { ms: 5, change, actor: None, event: None, has_timed_cursor: false };
+    let row = |change| ChangeRow {
+        ms: 5,
+        change,
+        actor: None,
+        event: None,
+        has_timed_cursor: false,
+        client_address: None,
+    };
     let (a, b) = (|| "a".to_owned(), || "b/".to_owned());
     let put = TreeChange::Put { id, path: a(), created: true, file };
     check(row(put), &format!("01050010{M}016101{h}ac02"));
@@ -246,6 +253,8 @@ fn golden_changes() {
         );
     }
     let timed = ChangeRow { actor: Some(Actor::System), has_timed_cursor: true, ..removed.clone() };
+    let addressed = ChangeRow { client_address: Some([10, 0, 0, 7].into()), ..timed.clone() };
+    check(addressed, &format!("04050610{M}0161010000000a000007"));
     check(timed, &format!("03050610{M}0161010000"));
     let mut without_actor = removed.encode();
     without_actor[0] = 2;

@@ -45,6 +45,7 @@ fn golden_values() {
     check(TenantNameRow { tenant: tenant() }, &format!("0110{T}"));
     let row = TokenRow::new(sample_id(PrincipalId::from_random), tenant(), Access::Write);
     check(TokenRow { administrator: true, ..row }, &format!("0110{M}10{T}0101"));
+    check(TokenRow { is_key_disabled: true, ..row }, &format!("0410{M}10{T}0001000000000001"));
     check(TokenRow { is_suspended: true, ..row }, &format!("0210{M}10{T}0001000001"));
     let row = TokenRow { access: Access::Read, user: Some(Role::Manager), ends_ms: Some(300), ..row };
     check(row, &format!("0210{M}10{T}0000010101ac0200"));
@@ -103,8 +104,12 @@ fn golden_values() {
         id: None,
         ends_ms: None,
         previous: Vec::new(),
+        is_disabled: false,
+        last_used_ms: None,
     };
     check(row.clone(), &format!("01{h}10{M}000005"));
+    let used = KeyRow { is_disabled: true, last_used_ms: Some(300), ..row.clone() };
+    check(used, &format!("03{h}10{M}0000050000000101ac02"));
     let id = Some(sample_id(KeyId::from_random));
     let old_secrets = vec![OldSecret { token: TokenHash([0xab; 32]), id, ends_ms: 300 }];
     let row = KeyRow { id, ends_ms: Some(7), previous: old_secrets, ..row };

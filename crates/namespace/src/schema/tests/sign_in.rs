@@ -1,6 +1,7 @@
 //! Golden bytes of sign-ins.
 
 use hay_common::identity::Identity;
+use hay_metadata::keys::KeyUse;
 use hay_metadata::presigned::{PublicLinkQuery, PublicLinkSelector};
 use hay_metadata::principals::{IssuedSession, RuleMatch, SignIn, TokenSignIn};
 use hay_metadata::query::{MetadataQuery, MetadataReply};
@@ -83,4 +84,17 @@ fn golden_session_record_and_policy() {
         conditions: Vec::new(),
     };
     check_bytes(&ConditionKey::Session(SessionPolicy(vec![statement])), "17 01 01 010000 0001 0000 00");
+}
+
+#[test]
+fn golden_key_state_commands() {
+    let change = hay_metadata::tenants::Change::SetKeyDisabled {
+        tenant: tenant(),
+        name: "a".into(),
+        is_disabled: true,
+    };
+    check_bytes(&change, &format!("17 10{T} 0161 01"));
+    let used = KeyUse { tenant: tenant(), name: "a".into(), token: TokenHash([0xab; 32]), used_ms: 3 };
+    let op = Op::RecordKeyUses(vec![used]);
+    check_spaced(Proposal { wall_ms: 5, op }, &format!("01 05 2f 01 10{T} 0161 {} 03", "ab".repeat(32)));
 }

@@ -410,6 +410,7 @@ pub fn check_invariants(engine: &dyn Engine) -> Counters {
             );
             assert_eq!((token.administrator, token.access), (row.administrator, row.access));
             assert_eq!(token.ends_ms, ends_ms);
+            assert_eq!(token.is_key_disabled, row.is_disabled);
             if let Some(id) = id {
                 assert_eq!(AccessKeyRow::decode(&all_rows[&access_key(id)]).unwrap().token, hash);
                 access_key_count += 1;

@@ -1,6 +1,7 @@
 //! Determines who makes a change, and names that actor as far as a reader may know it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_metadata::activity::link_holder;
@@ -12,7 +13,7 @@ use crate::access::membership::{is_owner, is_shared_namespace};
 use crate::command::{Action, ClientCommand, Context};
 use crate::rows::{Rows, RowsError, read};
 use crate::schema::keys;
-use crate::schema::values::{Actor, ObjectOperation, TenantRow, TokenRow};
+use crate::schema::values::{Actor, ObjectOperation, SAFEGUARDS_SINCE, TenantRow, TokenRow};
 use crate::tree::audited;
 
 /// Attributes the records of a command to its caller, which the command itself authenticates.
@@ -25,6 +26,9 @@ pub(crate) fn attribute(context: &mut Context<'_, '_>, command: &ClientCommand) 
     }
     let actor = if context.is_link { Actor::Link } else { Actor::Foreign };
     context.actor = auth.map_or(Actor::Anonymous, |auth| actor(auth.tenant, auth.principal));
+    if context.version >= SAFEGUARDS_SINCE {
+        context.client_address = client_address(context, &command.action);
+    }
     context.operation = match &command.action {
         Action::S3(request) => match request.op {
             S3Write::Multipart(_) => ObjectOperation::CompleteMultipartUpload,
@@ -43,6 +47,14 @@ pub(crate) fn attribute(context: &mut Context<'_, '_>, command: &ClientCommand) 
         _ => ObjectOperation::Put,
     };
     Ok(())
+}
+
+fn client_address(context: &Context<'_, '_>, action: &Action) -> Option<IpAddr> {
+    let Action::S3(request) = action else {
+        return context.details.connection.map(|connection| connection.peer);
+    };
+    let (_, address) = request.context.values.iter().find(|(key, _)| *key == ConditionKey::SourceIp)?;
+    address.parse().ok()
 }
 
 /// The current names of one tree's actors, for one reader. As in the audit log, users and keys are named only to

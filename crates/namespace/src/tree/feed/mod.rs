@@ -62,6 +62,7 @@ pub(crate) fn append_events(
         context.batch.put(keys::change_expiry(ms, tenant), &EmptyValue);
     }
     let has_timed_cursor = context.version >= TIMED_CURSORS_SINCE;
+    let client_address = context.client_address;
     let mut auditor = Auditor::new(tenant, actor);
     for (change, event) in changes {
         auditor.record(context, &change, event)?;
@@ -69,9 +70,8 @@ pub(crate) fn append_events(
         if let Some(id) = actor.and(renamed_directory(&change)) {
             context.batch.put(last_rename(tenant, id), &LastRenameRow { number: feed.last });
         }
-        context
-            .batch
-            .put(keys::change(tenant, feed.last), &ChangeRow { ms, change, actor, event, has_timed_cursor });
+        let row = ChangeRow { ms, change, actor, event, has_timed_cursor, client_address };
+        context.batch.put(keys::change(tenant, feed.last), &row);
     }
     context.batch.put(key, &feed);
     auditor.finish(context)

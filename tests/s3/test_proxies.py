@@ -1,0 +1,186 @@
+"""The client's address and scheme behind a real nginx. Each party has its own loopback address."""
+
+import os
+import shutil
+import socket
+import ssl
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection, HTTPSConnection
+from types import SimpleNamespace
+from urllib.parse import urlsplit
+
+import pytest
+from bench.processes import Group, free_address
+
+from harness import Tenant
+from observed import Cluster, assert_fields, eventually
+from test_access import put_policy, statement
+from test_webhooks import Target
+
+# As on Kubernetes, the proxy is in the internal network.
+INTERNAL = {"aws:SourceIp": "127.0.0.0/24"}
+PROXY, INSIDE, OUTSIDE = "127.0.0.2", "127.0.0.5", "127.9.9.9"
+FORGED = [
+    [],
+    [("X-Forwarded-For", INSIDE)],
+    [("X-Forwarded-For", f"{INSIDE}, {PROXY}")],
+    [("X-Forwarded-For", INSIDE), ("X-Forwarded-For", INSIDE)],
+    [("X-Forwarded-For", "\xff,,")],
+    [("X-Real-IP", INSIDE), ("Forwarded", f"for={INSIDE};proto=https")],
+]
+CONFIGURATION = """
+daemon off; master_process off; pid nginx.pid; events {{}}
+http {{
+    access_log off;
+    client_body_temp_path body; proxy_temp_path proxy;
+    fastcgi_temp_path fastcgi; uwsgi_temp_path uwsgi; scgi_temp_path scgi;
+    upstream native {{ server {native}; keepalive 1; }}
+    upstream s3 {{ server {s3}; keepalive 1; }}
+    server {{
+        listen {plain}; listen {secure} ssl;
+        ssl_certificate tls.crt; ssl_certificate_key tls.key;
+        proxy_bind {proxy};
+        proxy_http_version 1.1;
+        proxy_set_header Connection "";
+        proxy_set_header Host $http_host;
+        proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
+        proxy_set_header X-Forwarded-Proto $scheme;
+        location /api/ {{ proxy_pass http://native; }}
+        location / {{ proxy_pass http://s3; }}
+    }}
+}}
+"""
+
+
+@contextmanager
+def nginx(server, gateway):
+    """Serves both APIs of one gateway. All clients share one upstream connection for each API."""
+    program = shutil.which("nginx", path=os.environ["PATH"] + ":/usr/sbin")
+    if not program:
+        pytest.skip("nginx is not installed; run `scripts/setup.sh tests`")
+    directory = server.directory / "nginx"
+    group = Group(directory)
+    try:
+        command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=proxy"
+        group.run("openssl", f"{command} -keyout tls.key -out tls.crt".split())
+        plain, secure = free_address(), free_address()
+        native, s3 = (urlsplit(urls[gateway]).netloc for urls in (server.native_urls, server.s3_urls))
+        text = CONFIGURATION.format(native=native, s3=s3, plain=plain, secure=secure, proxy=PROXY)
+        (directory / "nginx.conf").write_text(text)
+        group.start("nginx", [program, "-p", directory, "-c", "nginx.conf", "-e", "error.log"])
+        group.wait_for(lambda: socket.create_connection(tuple(secure.split(":"))).close())
+        yield SimpleNamespace(http=f"http://{plain}", https=f"https://{secure}")
+    finally:
+        group.remove()
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("proxies") / "cluster", "--trusted-proxies", PROXY) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def front(server):
+    with nginx(server, 0) as urls:
+        yield urls
+
+
+def send(url, source, target, headers=(), method="GET", body=b""):
+    """Sends a request from the address `source`. `headers` are pairs, so that a name can repeat."""
+    options = {"source_address": (source, 0), "timeout": 60}
+    if url.startswith("https"):
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+        connection = HTTPSConnection(urlsplit(url).netloc, context=context, **options)
+    else:
+        connection = HTTPConnection(urlsplit(url).netloc, **options)
+    with closing(connection):
+        connection.putrequest(method, target, skip_host="Host" in dict(headers))
+        for name, value in [*headers, ("Content-Length", len(body))]:
+            connection.putheader(name, value)
+        connection.endheaders(body)
+        response = connection.getresponse()
+        return SimpleNamespace(status=response.status, headers=response.headers, body=response.read())
+
+
+def signed(key, api, method, path, body=b""):
+    """The target and the headers of a request for a file."""
+    if api == "native":
+        return f"/api/nfs/files/{path}", [("Authorization", f"Bearer {key.token}")]
+    host = urlsplit(key.server.s3_url).netloc
+    return f"/{path}", [("Host", host), *key.sign(method, f"/{path}", body).items()]
+
+
+def restrict(tenant, bucket, effect, **condition):
+    tenant.file("PUT", f"{bucket}/f", data=b"x")
+    put_policy(tenant.s3, bucket, statement(effect, "*", "s3:GetObject", f"{bucket}/*", Condition=condition))
+
+
+def proxy_warnings(tenant):
+    warnings = tenant.admin("GET", "cluster/status").json()["warnings"]
+    return [warning for warning in warnings if "--trusted-proxies" in warning]
+
+
+def test_only_insiders_read_an_internal_bucket(server, front, tenant, bucket):
+    restrict(tenant, bucket, "Allow", IpAddress=INTERNAL)
+    for url in (front.https, server.s3_url):
+        for forged in FORGED:
+            statuses = [send(url, source, f"/{bucket}/f", forged).status for source in (INSIDE, OUTSIDE)]
+            assert statuses == [200, 403], (url, forged)
+    assert not proxy_warnings(tenant)
+
+
+@pytest.mark.parametrize("api", ["native", "s3"])
+def test_an_unnamed_client_does_not_get_the_address_of_the_proxy(server, tenant, bucket, api):
+    restrict(tenant, bucket, "Deny", NotIpAddress=INTERNAL)
+    target, headers = signed(tenant, api, "GET", f"{bucket}/f")
+
+    def status(*lines):
+        forwarded = [("X-Forwarded-For", line) for line in lines]
+        return send(getattr(server, f"{api}_url"), PROXY, target, headers + forwarded).status
+
+    assert status(OUTSIDE, f"[::ffff:{INSIDE}]:4711", PROXY) == 200
+    assert [status(), status(PROXY), status(INSIDE, "unknown"), status(INSIDE, OUTSIDE)] == [403] * 4
+
+
+@pytest.mark.parametrize("api", ["native", "s3"])
+def test_a_denial_of_plain_http_admits_https_clients(server, front, tenant, bucket, api):
+    restrict(tenant, bucket, "Deny", Bool={"aws:SecureTransport": "false"})
+    target, headers = signed(tenant, api, "GET", f"{bucket}/f")
+    assert send(front.https, OUTSIDE, target, headers).status == 200
+    for url in (front.http, getattr(server, f"{api}_url")):
+        assert send(url, OUTSIDE, target, [*headers, ("X-Forwarded-Proto", "https")]).status == 403
+
+
+@pytest.mark.parametrize("api", ["native", "s3"])
+def test_records_and_events_name_the_client(server, front, tenant, bucket, api):
+    with Target(tenant) as receiver:
+        receiver.watch(f"/{bucket}")
+        response = send(front.https, OUTSIDE, *signed(tenant, api, "PUT", f"{bucket}/f", b"x"), "PUT", b"x")
+        (event,) = eventually(receiver.records)
+    assert event["requestParameters"] == {"sourceIPAddress": OUTSIDE}
+    assert_fields(server.record(response), client=OUTSIDE, scheme="https", peer=PROXY)
+
+
+def test_a_returned_url_has_the_scheme_of_the_client(front, tenant, s3, bucket):
+    upload = s3.create_multipart_upload(Bucket=bucket, Key="f")["UploadId"]
+    etag = s3.upload_part(Bucket=bucket, Key="f", UploadId=upload, PartNumber=1, Body=b"x")["ETag"]
+    part = f"<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>"
+    body = f"<CompleteMultipartUpload>{part}</CompleteMultipartUpload>".encode()
+    request = signed(tenant, "s3", "POST", f"{bucket}/f?uploadId={upload}", body)
+    assert b"<Location>https://" in send(front.https, OUTSIDE, *request, "POST", body).body
+
+
+def test_the_status_warns_of_an_untrusted_proxy_at_another_gateway(tmp_path):
+    with Cluster(tmp_path / "cluster") as server, nginx(server, 1) as front:
+        tenant = Tenant(server)
+        bucket = tenant.new_bucket()
+        restrict(tenant, bucket, "Allow", IpAddress=INTERNAL)
+        assert not proxy_warnings(tenant)
+        assert send(front.https, OUTSIDE, f"/{bucket}/f").status == 200
+        (warning,) = eventually(lambda: proxy_warnings(tenant))
+        assert f"{tenant.name}:{bucket}" in warning
+        tenant.s3.delete_bucket_policy(Bucket=bucket)
+        assert not proxy_warnings(tenant)
