@@ -247,6 +247,12 @@ class Rendering(unittest.TestCase):
         with self.assertRaisesRegex(Refused, "both sso.issuer and sso.clientId"):
             render(rule)
 
+    def test_trusted_proxies_reach_the_gateway_in_both_modes(self) -> None:
+        for mode in (HA, SINGLE):
+            self.assertNotIn("--trusted-proxies", template(mode))
+            rendered = template(mode, "gateway.trustedProxies={10.42.0.0/16,fd00::1}")
+            self.assertEqual(rendered.count("--trusted-proxies=10.42.0.0/16,fd00::1"), 1)
+
     def test_cors_origins_reach_the_gateway_in_both_modes(self) -> None:
         for mode in (HA, SINGLE):
             self.assertNotIn("--cors-origins", template(mode))

@@ -108,9 +108,12 @@ filer:
 gateway:
   replicas: 2
   autoscaling: {enabled: false, minReplicas: 2, maxReplicas: 8, targetCpuPercent: 70}
-  # `corsOrigins`, `service` and `tls` also apply in single mode.
+  # `corsOrigins`, `trustedProxies`, `service` and `tls` also apply in single mode.
   # Origins whose web pages may call the HTTP API, such as https://app.example.com, or "*" for all.
   corsOrigins: []
+  # Addresses or CIDR ranges of the ingress controller and other proxies: see docs/operations/proxy.md. Without them,
+  # bucket policies and logs see the proxy's address and scheme.
+  trustedProxies: []
   # trafficDistribution is PreferClose (the same zone; Kubernetes 1.31), PreferSameZone or PreferSameNode (1.34).
   service: {type: ClusterIP, port: 8080, trafficDistribution: "", annotations: {}}
   tls:
@@ -155,6 +158,8 @@ apply:
   files: {}
   # Removes what the document's `grants`, `members` and `keys` fields do not list. So does a rollback.
   prune: false
+  # Disables the keys and users that the document does not list; a later apply that lists them enables them again.
+  disableUnlisted: false
   # Defaults to backup.tokenSecret.
   tokenSecret: ""
   resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 512Mi}}

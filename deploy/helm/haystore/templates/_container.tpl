@@ -77,6 +77,12 @@ CONTAINER is a dict with the role and the lists command, env, envFrom, mounts an
 {{- end }}
 {{- end }}
 
+{{- define "haystore.withProxies" -}}
+{{- with (first .).Values.gateway.trustedProxies }}
+{{- include "haystore.add" (list (last $) "command" (print "--trusted-proxies=" (join "," .))) }}
+{{- end }}
+{{- end }}
+
 {{- define "haystore.withCors" -}}
 {{- with (first .).Values.gateway.corsOrigins }}
 {{- include "haystore.add" (list (last $) "command" (print "--cors-origins=" (join "," .))) }}

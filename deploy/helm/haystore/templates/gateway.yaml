@@ -29,6 +29,7 @@ spec:
 {{- include "haystore.mountScratch" (list $c "spill") }}
 {{- include "haystore.withHttps" (list . $c) }}
 {{- include "haystore.withCors" (list . $c) }}
+{{- include "haystore.withProxies" (list . $c) }}
 {{- include "haystore.withS3" (list . $c) }}
 {{- include "haystore.withOidc" (list . $c) }}
 ---

@@ -33,6 +33,7 @@ mv /data/format.new /data/format
 {{- include "haystore.add" (list $c "ports" (dict "name" "http" "containerPort" 8080) (dict "name" "operations" "containerPort" 7100)) }}
 {{- include "haystore.withHttps" (list . $c) }}
 {{- include "haystore.withCors" (list . $c) }}
+{{- include "haystore.withProxies" (list . $c) }}
 {{- include "haystore.withS3" (list . $c) }}
 {{- include "haystore.withOidc" (list . $c) }}
 {{- include "haystore.withTiers" (list . $c) }}
