@@ -4,7 +4,9 @@ use clap::Args;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_http_client::remote::RemotePath;
+use serde_json::json;
 
+use super::grant_effects;
 use super::permissions::Permission;
 use crate::support::display::{print, text};
 
@@ -15,13 +17,17 @@ Examples:
   hay link /tenant:acme/reports/2026.pdf /from-acme/report.pdf
   hay link /reports /tenant:acme/from-us/reports
   hay link /drafts /tenant:acme/drafts --permission editor
+  hay link --accept /tenant:acme/drafts /inbox/drafts
 
-In the first example, you link to another tenant's file from your own tree. In the others, you place a
+In the first example, you link to another tenant's file from your own tree. In the next two, you place a
 link in acme's tree, which requires write access to that directory.
 
 Access is checked at SOURCE each time the link is used. When you link to your own files, the other tenant
 is also granted --permission unless it already has it. That access outlives the link: `hay rm` removes
-only the link, and `hay permission revoke` ends the access.")]
+only the link, and `hay permission revoke` ends the access.
+
+A link that another tenant or an ordinary user has placed in your tree is
+read-only until you accept it, as in the last example.")]
 pub struct LinkArgs {
     /// Path that the link points to, in your tree or another tenant's
     pub source: String,
@@ -30,12 +36,26 @@ pub struct LinkArgs {
     /// Minimum permission on SOURCE for the tenant that receives the link
     #[arg(long, value_enum, default_value = "viewer")]
     pub permission: Permission,
+    /// Allow writes through the existing link TARGET, which sends them to SOURCE
+    #[arg(long, conflicts_with = "permission")]
+    pub accept: bool,
 }
 
 /// Creates a link from one tenant's directory tree into another's.
 pub async fn link(args: LinkArgs, context: Context) -> Result<Exit, CommandError> {
     let (source, target) =
         (RemotePath::parse_argument(&args.source)?, RemotePath::parse_argument(&args.target)?);
+    if args.accept {
+        let accepted = context.client.accept_link(&source, &target).await;
+        accepted.map_err(|error| CommandError::from(error).about(&target.display()))?;
+        return print(context.out, &json!({ "source": source.as_str(), "target": target.as_str() }), |_| {
+            text(format_args!(
+                "accepted link {}; writes there now go to {}",
+                target.display(),
+                source.display()
+            ))
+        });
+    }
     let request = api::CreateLinkRequest {
         source: source.as_str().to_owned(),
         target: target.as_str().to_owned(),
@@ -52,6 +72,11 @@ pub async fn link(args: LinkArgs, context: Context) -> Result<Exit, CommandError
         ),
         None => format!("hay: your tenant's {permission} access to {path} outlives the link; its owner can revoke it"),
     });
+    if target.tenant().is_some()
+        && let Ok(scope) = context.client.grant_scope(&source).await
+    {
+        grant_effects::note_scope(&scope, &context);
+    }
     print(context.out, &link, |link| {
         format!("created link /{} to /{}", text(&link.target), text(&link.source))
     })

@@ -5,10 +5,12 @@ use std::sync::OnceLock;
 use clap::{Args, Subcommand, ValueEnum};
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
-use hay_http_client::Grantee;
 use hay_http_client::remote::RemotePath;
+use hay_http_client::{ApiError, Grantee};
 use serde_json::json;
 
+use super::grant_effects::{note_scope, remaining_access, stronger_access};
+use super::review::{self, ReviewCommand};
 use super::shared_with_me::suggest_shared;
 use crate::support::display::{optional, print, table_of, text};
 use crate::support::paging::all_pages;
@@ -62,7 +64,10 @@ Examples:
 
 In the first example, acme sees the directory as /tenant:NAME/reports, where NAME is your tenant. A grant
 on a directory covers everything below it, including future files. A grant follows its file or directory
-through renames, and does not pass to another one that takes the path.")]
+through renames, and does not pass to another one that takes the path.
+
+A grant also opens the path's earlier files in snapshots and in the trash, even
+if they were moved or deleted before. --dry-run names those beforehand.")]
     Grant {
         /// File or directory
         path: String,
@@ -76,6 +81,9 @@ through renames, and does not pass to another one that takes the path.")]
         /// 2026-12-31T18:00:00Z
         #[arg(long, value_name = "WHEN")]
         expires: Option<String>,
+        /// Only show which snapshots and trash items the grant would open
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Revoke a grant, effective immediately
     #[command(after_help = "\
@@ -122,24 +130,45 @@ Examples:
   hay permission list --json \\
       | jq -r '.permissions[] | select(.to == \"everybody\") | .path'
 
-Without a path, each grant is listed under the path that its file or directory had when it was granted.")]
+Each grant is listed under the present path of its file or directory.")]
     List {
         /// File or directory
         path: Option<String>,
     },
+    #[command(flatten)]
+    Review(ReviewCommand),
 }
 
 /// Runs a permission subcommand.
 pub async fn run(command: PermissionCommand, context: Context) -> Result<Exit, CommandError> {
     let (client, out) = (&context.client, context.out);
     match command {
-        PermissionCommand::Grant { path, to, permission, expires } => {
+        PermissionCommand::Review(command) => review::run(command, &context).await,
+        PermissionCommand::Grant { path, to, permission, dry_run: true, .. } => {
+            let path = RemotePath::parse_argument(&path)?;
+            let scope = client.grant_scope(&path).await;
+            let scope = scope.map_err(|error| CommandError::from(error).about(&path.display()))?;
+            note_scope(&scope, &context);
+            print(out, &json!({ "dry_run": true, "opens": scope }), |_| {
+                format!("would grant {} on {} to {}", permission.name(), path.display(), to.to)
+            })
+        }
+        PermissionCommand::Grant { path, to, permission, expires, dry_run: false } => {
             let path = RemotePath::parse_argument(&path)?;
             let grant = client.grant(&path, grantee(&to), permission.name(), expires.as_deref()).await;
             let grant = grant.map_err(|error| CommandError::from(error).about(&path.display()))?;
             let until =
                 grant.expires_at.as_ref().map(|expiry| format!(" until {expiry}")).unwrap_or_default();
-            print(out, &grant, |_| {
+            let opens = client.grant_scope(&path).await.ok();
+            match &opens {
+                Some(scope) => note_scope(scope, &context),
+                None => out.note("hay: the grant also opens this path in any snapshots and in the trash"),
+            }
+            let remaining = note_remaining(
+                stronger_access(&path, grantee(&to), permission.name(), &context).await,
+                &context,
+            );
+            print(out, &GrantReport { grant, opens, remaining }, |_| {
                 format!("granted {} on {} to {}{until}", permission.name(), path.display(), to.to)
             })
         }
@@ -148,13 +177,12 @@ pub async fn run(command: PermissionCommand, context: Context) -> Result<Exit, C
                 (RemotePath::parse_argument(&path)?, permission.map(|level| level.name()));
             let revoked = client.revoke(&path, grantee(&to), permission).await;
             revoked.map_err(|error| CommandError::from(error).about(&path.display()))?;
-            print(out, &json!({ "revoked": { "path": path.display(), "to": to.to } }), |_| {
-                format!(
-                    "revoked {} on {} from {}",
-                    permission.unwrap_or("all permissions"),
-                    path.display(),
-                    to.to
-                )
+            let remaining = note_remaining(remaining_access(&path, grantee(&to), &context).await, &context);
+            let all = if remaining.is_empty() { "all permissions" } else { "the direct grants" };
+            let report =
+                json!({ "revoked": { "path": path.display(), "to": to.to }, "remaining": remaining });
+            print(out, &report, |_| {
+                format!("revoked {} on {} from {}", permission.unwrap_or(all), path.display(), to.to)
             })
         }
         PermissionCommand::Check { path, permission, to, key } => {
@@ -169,6 +197,23 @@ pub async fn run(command: PermissionCommand, context: Context) -> Result<Exit, C
             suggest_shared(context, async |context| list(path.as_deref(), &context).await).await
         }
     }
+}
+
+#[derive(serde::Serialize)]
+struct GrantReport {
+    #[serde(flatten)]
+    grant: api::CreatedGrant,
+    /// `None` if the server cannot say.
+    opens: Option<api::GrantScope>,
+    remaining: Vec<String>,
+}
+
+/// The change has been made, so a failed check does not fail the command.
+fn note_remaining(found: Result<Vec<String>, ApiError>, context: &Context) -> Vec<String> {
+    let remaining =
+        found.unwrap_or_else(|error| vec![format!("cannot check which other access remains: {error}")]);
+    remaining.iter().for_each(|line| context.out.note(format!("hay: {}", text(line))));
+    remaining
 }
 
 fn grantee(args: &GranteeArgs) -> Grantee<'_> {

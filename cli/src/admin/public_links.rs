@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use hay_api::{
-    ChangeActor, LinkCreators, LinkPolicyChange, ListedPublicLink, NewPublicLink, PresignMethod, PublicLink,
+    BoundPublicLink, ChangeActor, LinkBinding, LinkCreators, LinkPolicyChange, NewPublicLink, PresignMethod,
+    PublicLink,
 };
 use hay_command::{CommandError, Context, Exit};
 use hay_common::units::{format_duration, parse_duration};
@@ -29,7 +30,10 @@ Examples:
   hay public-link create /photos --ask-password
 
 Anyone who has the URL can use it until it expires, it is revoked, or you lose access to the path.
-A browser gets a page. Other programs get the file, or a directory as a zip archive.")]
+A browser gets a page. Other programs get the file, or a directory as a zip archive.
+
+The link works only while its path has the same folder, or for a file the same
+parent. With --follow-name, it serves whatever has the path.")]
     Create(CreateArgs),
     /// List the links that have not expired, newest first
     #[command(after_help = "\
@@ -38,10 +42,27 @@ Examples:
   hay public-link list /tenant:acme/reports
 
 Ordinary users see only their own links. The state is no_access while the creator lacks access or
-the link policy forbids the link, and missing while nothing is at the path.")]
+the link policy forbids the link, and missing while nothing is at
+the path or the link's folder has left it.")]
     List {
         /// List only the links at, below or above this path
         path: Option<String>,
+    },
+    /// Bind the links from earlier releases to their present folders
+    #[command(after_help = "\
+Examples:
+  hay public-link bind --dry-run
+  hay public-link bind /tenant:acme
+
+An unbound link serves any folder that takes its path. First revoke the links
+whose folder has been replaced already. A download link whose folder is missing
+ends for good. Links that were created with --follow-name stay as they are.")]
+    Bind {
+        /// Bind only the links at, below or above this path
+        path: Option<String>,
+        /// Only show the links that would be bound
+        #[arg(long)]
+        dry_run: bool,
     },
     /// End a link at once
     #[command(after_help = "\
@@ -107,6 +128,9 @@ pub struct CreateArgs {
     /// Let a browser show a media file instead of saving it
     #[arg(long, conflicts_with = "upload")]
     inline: bool,
+    /// Also serve a folder that later takes this path, or that of the file's parent
+    #[arg(long)]
+    follow_name: bool,
 }
 
 /// Runs a subcommand of `hay public-link`.
@@ -116,6 +140,7 @@ pub async fn run(command: PublicLinkCommand, context: Context) -> Result<Exit, C
         PublicLinkCommand::Create(args) => create(args, &context).await,
         PublicLinkCommand::Policy(args) => policy(args, &context).await,
         PublicLinkCommand::List { path } => list(parse(path)?.as_ref(), &context).await,
+        PublicLinkCommand::Bind { path, dry_run } => bind(parse(path)?.as_ref(), dry_run, &context).await,
         PublicLinkCommand::Revoke { id, path, dry_run } => {
             revoke(&id, parse(path)?.as_ref(), dry_run, &context).await
         }
@@ -134,7 +159,10 @@ async fn create(args: CreateArgs, context: &Context) -> Result<Exit, CommandErro
         Some(file) => Some(read_password(&file)?),
         None => args.ask_password.then(ask_for_password).transpose()?,
     };
-    let issued = context.client.issue_public_link(&request).await;
+    let issued = match args.follow_name {
+        true => context.client.issue_public_link_by_name(&request).await,
+        false => context.client.issue_public_link(&request).await,
+    };
     let issued = issued.map_err(|error| CommandError::from(error).about(&path.display()))?;
     // Only the URL goes to stdout, so that a script can capture it.
     let exit = print(context.out, &issued, |issued| issued.created.url.clone())?;
@@ -172,20 +200,25 @@ async fn policy(args: PolicyArgs, context: &Context) -> Result<Exit, CommandErro
     })
 }
 
-async fn links(path: Option<&RemotePath>, context: &Context) -> Result<Vec<ListedPublicLink>, ApiError> {
+async fn links(path: Option<&RemotePath>, context: &Context) -> Result<Vec<BoundPublicLink>, ApiError> {
     all_pages(async |after| {
-        context.client.list_public_links(path, after).await.map(|page| (page.links, page.next))
+        context.client.bound_public_links(path, after).await.map(|page| (page.links, page.next))
     })
     .await
 }
 
 async fn list(path: Option<&RemotePath>, context: &Context) -> Result<Exit, CommandError> {
     let links = links(path, context).await?;
+    if links.iter().any(|link| link.binding == LinkBinding::Unbound) {
+        context
+            .out
+            .note("hay: an unbound link serves any folder that takes its path; see `hay public-link bind`");
+    }
     print(context.out, &json!({ "links": links }), |_| {
         table_of(
-            ["ID", "ALLOWS", "STATE", "EXPIRES", "CREATOR", "PASSWORD", "LABEL", "PATH"],
+            ["ID", "ALLOWS", "STATE", "EXPIRES", "CREATOR", "PASSWORD", "BINDING", "LABEL", "PATH"],
             &links,
-            |listed| {
+            |BoundPublicLink { listed, binding, .. }| {
                 let link = &listed.link;
                 let ChangeActor { name, tenant, .. } = link.creator.clone();
                 [
@@ -195,6 +228,7 @@ async fn list(path: Option<&RemotePath>, context: &Context) -> Result<Exit, Comm
                     text(&link.expires_at),
                     optional(name.or(tenant.map(|tenant| format!("tenant:{tenant}")))),
                     text(if listed.password { "yes" } else { "no" }),
+                    variant_name(binding),
                     text(&link.label),
                     text(format_args!("/{}", link.path)),
                 ]
@@ -203,13 +237,37 @@ async fn list(path: Option<&RemotePath>, context: &Context) -> Result<Exit, Comm
     })
 }
 
+async fn bind(path: Option<&RemotePath>, dry_run: bool, context: &Context) -> Result<Exit, CommandError> {
+    let verb = if dry_run { "would bind" } else { "bound" };
+    let mut bound = Vec::new();
+    let mut exit = Exit::Ok;
+    for found in links(path, context).await?.into_iter().filter(|found| found.binding == LinkBinding::Unbound)
+    {
+        let link = found.listed.link;
+        if !dry_run && let Err(error) = context.client.bind_public_link(&link.id, path).await {
+            let error = CommandError::from(error);
+            context
+                .out
+                .note(text(format_args!("hay: cannot bind public link {}: {}", link.id, error.message)));
+            exit = error.exit;
+            continue;
+        }
+        context.out.note(text(format_args!("{verb} public link {} to /{}", link.id, link.path)));
+        bound.push(link);
+    }
+    print(context.out, &json!({ "dry_run": dry_run, "links": bound }), |_| {
+        format!("{verb} {} of the public links", bound.len())
+    })?;
+    Ok(exit)
+}
+
 async fn revoke(
     id: &str,
     path: Option<&RemotePath>,
     dry_run: bool,
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let Some(listed) = links(path, context).await?.into_iter().find(|listed| listed.link.id == id) else {
+    let Some(found) = links(path, context).await?.into_iter().find(|found| found.listed.link.id == id) else {
         // The argument is not repeated, because it may be the secret URL.
         let message =
             "no public link has this id; see `hay public-link list`, and add the path that you listed";
@@ -218,8 +276,8 @@ async fn revoke(
     if !dry_run {
         context.client.revoke_public_link(id, path).await?;
     }
-    print(context.out, &json!({ "dry_run": dry_run, "link": listed }), |_| {
+    print(context.out, &json!({ "dry_run": dry_run, "link": found }), |_| {
         let verb = if dry_run { "would revoke" } else { "revoked" };
-        text(format_args!("{verb} public link {id} to /{}", listed.link.path))
+        text(format_args!("{verb} public link {id} to /{}", found.listed.link.path))
     })
 }

@@ -32,6 +32,9 @@ pub struct MountArgs {
     /// Refuse all changes
     #[arg(long)]
     pub read_only: bool,
+    /// Refuse to delete files behind a link to another tenant's tree
+    #[arg(long)]
+    pub no_delete_through_links: bool,
     /// Continue in the background once the directory is mounted
     #[arg(long)]
     pub daemon: bool,

@@ -139,6 +139,7 @@ fn options(args: &MountArgs, root: RemotePath, cache: &Path) -> Result<Options, 
         spill_directory: spill_directory(cache)?,
         io_timeout: args.io_timeout,
         absent_ttl: args.open_ttl,
+        deletes_through_links: !args.no_delete_through_links,
     })
 }
 

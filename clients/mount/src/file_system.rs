@@ -35,6 +35,8 @@ pub struct Options {
     /// The stored directory, with a trailing slash.
     pub root: RemotePath,
     pub is_read_only: bool,
+    /// Whether entries behind a link to another tenant's tree can be removed.
+    pub deletes_through_links: bool,
     /// The owner of every entry.
     pub uid: u32,
     pub gid: u32,

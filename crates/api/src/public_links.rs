@@ -91,6 +91,47 @@ impl PublicLinkListing {
     }
 }
 
+/// A public link, without its secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "PublicLink")]
+#[non_exhaustive]
+pub struct BoundPublicLink {
+    #[serde(flatten)]
+    pub listed: ListedPublicLink,
+    #[serde(default)]
+    pub binding: LinkBinding,
+}
+
+impl BoundPublicLink {
+    pub fn new(listed: ListedPublicLink, binding: LinkBinding) -> Self {
+        Self { listed, binding }
+    }
+}
+
+/// What a public link serves after another directory has taken its path, or that of its file's parent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LinkBinding {
+    /// Nothing.
+    Folder,
+    /// The new directory, as the link's creator has asked.
+    Name,
+    /// The new directory, because the link is from a release before 0.4.0.
+    #[default]
+    Unbound,
+}
+
+/// Up to 100 public links.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+#[schemars(rename = "PublicLinkPage")]
+pub struct BoundPublicLinkPage {
+    pub links: Vec<BoundPublicLink>,
+    /// The cursor for the next page, or null on the last.
+    pub next: Option<String>,
+}
+
 /// The least access to a path that the creator of a public link needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]

@@ -69,6 +69,7 @@ mod pools;
 mod presigned;
 pub mod remote;
 mod retries;
+mod review;
 mod routes;
 mod servers;
 mod shared_with_me;

@@ -42,8 +42,23 @@ impl Client {
         &self,
         request: &api::NewPublicLink,
     ) -> Result<api::IssuedPublicLink, ApiError> {
-        let mut issued: api::IssuedPublicLink =
-            self.mutate_with(Method::POST, routes::PUBLIC_LINKS, request).await?;
+        self.issue_at(routes::PUBLIC_LINKS, request).await
+    }
+
+    /// Like [`Client::issue_public_link`], but the link passes to a directory that later takes its path.
+    pub async fn issue_public_link_by_name(
+        &self,
+        request: &api::NewPublicLink,
+    ) -> Result<api::IssuedPublicLink, ApiError> {
+        self.issue_at(&format!("{}?follow_name=true", routes::PUBLIC_LINKS), request).await
+    }
+
+    async fn issue_at(
+        &self,
+        route: &str,
+        request: &api::NewPublicLink,
+    ) -> Result<api::IssuedPublicLink, ApiError> {
+        let mut issued: api::IssuedPublicLink = self.mutate_with(Method::POST, route, request).await?;
         issued.created.url = format!("{}{}", self.server(), issued.created.url);
         Ok(issued)
     }
@@ -55,6 +70,24 @@ impl Client {
         after: &str,
     ) -> Result<api::PublicLinkListing, ApiError> {
         self.json(Method::GET, &page_route(path, after)).await
+    }
+
+    /// Like [`Client::list_public_links`], with the binding of each link.
+    pub async fn bound_public_links(
+        &self,
+        path: Option<&RemotePath>,
+        after: &str,
+    ) -> Result<api::BoundPublicLinkPage, ApiError> {
+        self.json(Method::GET, &page_route(path, after)).await
+    }
+
+    /// Binds a link that [`Client::public_links`] lists for `path` to the directory that it serves now.
+    pub async fn bind_public_link(&self, id: &str, path: Option<&RemotePath>) -> Result<(), ApiError> {
+        self.mutate(
+            Method::POST,
+            &format!("{}/{}/bind?path={}", routes::PUBLIC_LINKS, encode_query(id), encoded(path)),
+        )
+        .await
     }
 
     /// Returns the link policy of the tree that has `path`.

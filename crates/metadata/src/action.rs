@@ -13,6 +13,7 @@ use crate::leases::{LeaseAnswer, LeaseOp};
 use crate::permissions::{PermissionChange, SetPermission};
 use crate::presigned::{PresignedEvent, PresignedMethod};
 use crate::principals::IssuedSession;
+use crate::review::ReviewChange;
 use crate::s3::{S3Command, S3Write, Written};
 use crate::shares::{ImportProgress, SecretHash, Sharing, SharingChange};
 use crate::tenants::Administer;
@@ -87,6 +88,8 @@ pub enum Action {
         password: SecretHash,
         idempotency: Option<Idempotency>,
     },
+    /// Binds a public link, accepts a link, or ends leases.
+    Review(ReviewChange),
 }
 
 impl Action {
@@ -110,6 +113,7 @@ impl Action {
             | Self::ReportDamaged { .. }
             | Self::RevokePublicLink { .. }
             | Self::RecordSession(_)
+            | Self::Review(_)
             | Self::Discard(_) => false,
             Self::Upload(request) => !matches!(request, UploadOp::Abort { .. }),
             Self::SetPermission(set) => matches!(set.change, PermissionChange::Grant { .. }),
@@ -134,6 +138,7 @@ impl Action {
             Self::ReportDamaged { .. }
             | Self::Administer(_)
             | Self::RecordSession(_)
+            | Self::Review(_)
             | Self::RevokePublicLink { .. } => false,
             Self::Lease(op) => op.needs_write_access(),
             Self::S3(command) => !matches!(command.op, S3Write::ReportDamaged(..)),
@@ -199,7 +204,7 @@ impl Action {
             Self::CreatePublicLink { idempotency, .. }
             | Self::CreateProtectedLink { idempotency, .. }
             | Self::RevokePublicLink { idempotency, .. } => idempotency.as_ref(),
-            Self::Upload(_) | Self::Lease(_) | Self::RecordSession(_) => None,
+            Self::Upload(_) | Self::Lease(_) | Self::RecordSession(_) | Self::Review(_) => None,
             Self::AddReferences(_)
             | Self::AbandonManifest { .. }
             | Self::ReportDamaged { .. }

@@ -86,3 +86,22 @@ pub fn decode_audit_cursor(cursor: &[u8]) -> Result<Option<(Chain, u64)>, Failur
     let text = "invalid audit log cursor; pass `next` from the previous page";
     decode().map(Some).ok_or_else(|| Failure::new(ErrorCode::InvalidArgument, text))
 }
+
+/// The bits that turn a tenant's id, which is a UUID of version 4, into one of version 8.
+const VERSION_FLIP: u128 = 0xc << 76;
+
+/// The id under which the records of a tenant's audited directories are chained, so that they evict no others.
+/// Released clients can verify further chains, but not a further stream.
+pub fn directory_log(tenant: TenantId) -> TenantId {
+    TenantId::from_slice(&(tenant.0.as_u128() ^ VERSION_FLIP).to_be_bytes()).unwrap_or(tenant)
+}
+
+/// The tenant to which a chain belongs.
+pub fn chain_owner(chain: Chain) -> TenantId {
+    if chain.tenant.0.get_version_num() == 8 { directory_log(chain.tenant) } else { chain.tenant }
+}
+
+/// The number before a chain's first record. A tenant, a stream and a number together identify one record.
+pub fn number_base(chain: Chain) -> u64 {
+    if chain_owner(chain) == chain.tenant { 0 } else { 1_000_000_000_000 }
+}

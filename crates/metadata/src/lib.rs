@@ -24,6 +24,7 @@ pub mod policies;
 pub mod presigned;
 pub mod principals;
 pub mod query;
+pub mod review;
 pub mod s3;
 pub mod shared_with_me;
 pub mod shares;

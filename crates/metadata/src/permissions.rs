@@ -142,15 +142,14 @@ pub struct CheckResult {
 pub enum GrantSelector {
     /// The grants on a path and its ancestors, from the innermost outwards.
     At(String),
-    /// All grants of the tree after this cursor, in unspecified order. Each shows its path at the time of the
-    /// grant.
+    /// All grants of the tree after this cursor, in unspecified order.
     All(Vec<u8>),
 }
 
 /// A grant as shown in listings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantInfo {
-    /// The entry's current path, or its path when the grant was made. See [`GrantSelector`].
+    /// The entry's current path.
     pub path: String,
     pub relation: Relation,
     /// The grantee, with its tenant given by name.

@@ -1,6 +1,7 @@
 //! Public links, and the audit of presigned URLs. The URLs themselves are signed by the gateways and
 //! stored nowhere.
 
+use hay_common::ids::EntryId;
 use serde::{Deserialize, Serialize};
 
 use crate::feed::NamedActor;
@@ -65,8 +66,20 @@ pub enum PublicLinkState {
     Active,
     /// The creator's secret, identity or grant has ended, or the link policy forbids the link.
     NoAccess,
-    /// Nothing is at the path of a download.
+    /// Nothing is at the path of a download, or the link's directory has left its path.
     Missing,
+}
+
+/// Whether a public link passes to another directory that takes its path.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LinkBinding {
+    /// It does, because it is older than bindings.
+    #[default]
+    Unbound,
+    /// It does, at its creator's request.
+    Name,
+    /// It works only with this directory. `None` if its path had no directory when it was bound.
+    Directory(Option<EntryId>),
 }
 
 /// What a public link shows to its visitors, and requires of them.

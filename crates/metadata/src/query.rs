@@ -15,8 +15,9 @@ use crate::leases::{WriteCheck, WriteProspect};
 use crate::lookup::{SearchPage, SearchQuery};
 use crate::offsite::{OffsiteReply, OffsiteRequest, OffsiteStatus, PlacedContent};
 use crate::policies::DirectoryPolicy;
-use crate::presigned::{LinkAllowance, LinkTerms, PublicLinkPage, PublicLinkQuery};
+use crate::presigned::{LinkAllowance, LinkBinding, LinkTerms, PublicLinkPage, PublicLinkQuery};
 use crate::principals::{SignIn, SignedIn, TokenSignIn};
+use crate::review::{ReviewQuery, ReviewReply};
 use crate::s3::{EntryTraits, TraitsQuery};
 use crate::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
 use crate::tenants::{CallerTenant, InitialItem, TenantState};
@@ -129,6 +130,12 @@ pub enum MetadataQuery {
     /// After a recent `ReportForwarding`, a bucket whose policy tests the client's address or scheme, as
     /// `TENANT:BUCKET`. Needs an administrator.
     BucketBehindProxy,
+    Review(ReviewQuery),
+    /// Like `LinksWithTerms`, with the binding of each link.
+    LinksWithBindings {
+        query: PublicLinkQuery,
+        idle_ms_max: Option<u64>,
+    },
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -172,6 +179,8 @@ pub enum MetadataReply {
     ReportKeyUses,
     ReportForwarding,
     BucketBehindProxy(Option<String>),
+    Review(ReviewReply),
+    LinksWithBindings(PublicLinkPage, Vec<(LinkTerms, LinkBinding)>),
 }
 
 /// How a gateway chooses the filer for a request.

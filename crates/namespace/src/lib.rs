@@ -46,7 +46,7 @@ pub mod model;
 mod tests;
 
 // For other crates, which need not know the layers. This crate's own code names the layer.
-pub use access::{audit, authentication, permission_query, permissions};
+pub use access::{audit, authentication, grant_list, permission_query, permissions};
 pub use apply::prefetch;
 pub use contents::{
     backup, chunking, cross_tenant, encryption, gc, leaves, losses, merge, reconcile, savings, staged,
@@ -54,7 +54,7 @@ pub use contents::{
 };
 pub use features::{
     charging, compose, denials, events, leases, links, offsite, presigned, principals, public_links, query,
-    refused, shared_namespaces, shared_with_me, shares, staging, tenants, undo, uploads,
+    refused, review, shared_namespaces, shared_with_me, shares, staging, tenants, undo, uploads,
 };
 pub use rows::{log_state, refusal};
 pub use tree::{audited, delete, feed, follow, hints, lost_files, pending_renames, user_metadata};

@@ -387,3 +387,20 @@ pub const AUDITED_DIRECTORIES_MAX: usize = 100;
 pub const HISTORY_PATHS_BYTES_MAX: usize = 4_096;
 /// Contents that one command counts when a quota changes to distinct bytes.
 pub const DISTINCT_SCAN_CONTENTS_MAX: usize = 4_096;
+
+/// How long the owner can restore what another tenant has deleted through a link, whatever the trash's period.
+pub const LINKED_DELETE_KEPT: Duration = Duration::from_secs(24 * 3600);
+/// The locked files, and separately the handles, of one restricted principal in one tree. Each holder counts.
+pub const LEASES_PER_PRINCIPAL_MAX: u64 = 65_536;
+/// A viewer's open files that have left their paths can take one in this many parts of a hard quota.
+pub const VIEWER_QUOTA_PARTS: u64 = 4;
+/// The handles that a revocation examines. The others end when their renewal fails.
+pub const REVOKED_HANDLES_SCANNED_MAX: usize = 2_000;
+/// The principals or leases that one page of an access review examines.
+pub const REVIEW_PAGE_MAX: usize = 200;
+/// The trash items, and separately the directory renames, that are scanned for the scope of a grant.
+pub const GRANT_SCOPE_SCANNED_MAX: usize = 4_000;
+/// The saved sets of each kind whose present location is looked up for the scope of a grant.
+pub const GRANT_SCOPE_CHECKED_MAX: usize = 1_000;
+/// The work of one page of all grants while it searches for renamed entries, in small rows.
+pub const GRANTS_PAGE_COST_MAX: usize = 100_000;

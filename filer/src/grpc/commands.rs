@@ -142,9 +142,10 @@ impl ReplyContext {
                 UndoOp::CreateSnapshot { path, .. } => other(Attempt::ADMINISTER, path),
                 _ => other(Attempt::ADMINISTER, ""),
             },
-            Action::Administer(_) | Action::RevokePublicLink { .. } | Action::RecordSession(_) => {
-                other(Attempt::ADMINISTER, "")
-            }
+            Action::Administer(_)
+            | Action::RevokePublicLink { .. }
+            | Action::Review(_)
+            | Action::RecordSession(_) => other(Attempt::ADMINISTER, ""),
             Action::AbandonManifest { .. } | Action::Discard(_) | Action::S3(_) => Self::Unaudited,
             _ => other(Attempt::WRITE, ""),
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures::{FutureExt, Stream, StreamExt};
 use hay_api::ArchiveFormat;
-use hay_client::filer::{Caller, ListQuery, Page, Resolved};
+use hay_client::filer::{ListQuery, Page, Resolved};
 use hay_client::run_in_task;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{ARCHIVE_SKIPPED_REPORT_BYTES_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_INLINE_MAX};
@@ -59,12 +59,11 @@ struct ArchiveSource {
 }
 
 impl ArchiveSource {
-    /// Returns the caller for a filer request. That request checks neither the expiry of a token nor
-    /// the revocation of a public link.
-    async fn checked_caller(&self) -> Result<Caller, Failure> {
+    /// Checks what a filer request does not: the expiry of a token, and the state of a public link. It follows the
+    /// request, because another directory could otherwise take the link's path in between.
+    async fn check_caller(&self) -> Result<(), Failure> {
         self.caller.check_not_expired(self.app.deps.clock.as_ref())?;
-        self.app.writes.check_public_link(&self.caller).await?;
-        Ok(token(&self.caller))
+        self.app.writes.check_public_link(&self.caller).await
     }
 
     async fn list(&self, after: Option<String>, limit: usize) -> Result<Page, Failure> {
@@ -76,7 +75,8 @@ impl ArchiveSource {
             limit,
             after,
         };
-        self.app.deps.filer.list(self.checked_caller().await?, query).await
+        let page = self.app.deps.filer.list(token(&self.caller), query).await;
+        self.check_caller().await.and(page)
     }
 
     fn relative<'p>(&self, path: &'p str) -> &'p str {
@@ -105,8 +105,8 @@ impl ArchiveSource {
     /// Resolves the current version of a file and opens its content.
     async fn open(&self, path: String) -> Result<(EntryInfo, ReplyBody), Failure> {
         let filer = &self.app.deps.filer;
-        let Resolved { entry, chunks } =
-            filer.resolve(self.checked_caller().await?, path.clone(), ChunkPage::at(0).into()).await?;
+        let resolved = filer.resolve(token(&self.caller), path.clone(), ChunkPage::at(0).into()).await;
+        let Resolved { entry, chunks } = self.check_caller().await.and(resolved)?;
         if entry.kind != EntryKind::File || entry.link.is_some() {
             return Err(Failure::new(ErrorCode::IsLink, "the file was replaced by another kind of entry"));
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use hay_api as api;
 use hay_client::filer::activity::link_holder;
+use hay_client::filer::chain_owner;
 use hay_client::filer::{AuditNames, AuditQuery, TimeOrder, decode_audit_cursor, encode_audit_cursor};
 use hay_common::audit::{Action, CLUSTER, Chain, ChainPage, ChainedRecord, Event, Record};
 use hay_common::error::{ErrorCode, Failure};
@@ -223,8 +224,8 @@ fn audit_record_json(
         record: hex::encode(&chained.record),
     });
     api::AuditRecord {
-        tenant: tenant_json(chain.tenant),
-        tenant_name: name_of(chain.tenant),
+        tenant: tenant_json(chain_owner(chain)),
+        tenant_name: name_of(chain_owner(chain)),
         stream: chain.stream,
         event,
         problem,

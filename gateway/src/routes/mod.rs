@@ -46,6 +46,7 @@ mod put;
 mod read;
 mod remove;
 mod rename;
+mod review;
 mod s3_settings;
 mod share_recipients;
 mod shared_with_me;
@@ -129,6 +130,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Sharing", namespaces::operations()),
         ("Sharing", shared_with_me::operations()),
         ("Sharing", s3_settings::operations()),
+        ("Access review", review::operations()),
         ("Usage and charges", usage::operations()),
         ("Encryption", encryption::operations()),
         ("Audit log", audit::operations()),

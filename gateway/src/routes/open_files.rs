@@ -66,7 +66,7 @@ async fn open(
     tree::open_for(app, caller, TreePath::parse_unencoded(path)?, intent).await
 }
 
-fn unexpected_reply() -> Failure {
+pub(super) fn unexpected_reply() -> Failure {
     Failure::new(ErrorCode::Internal, "the filer returned a reply of an unexpected type")
 }
 

@@ -153,7 +153,7 @@ fn fingerprint(action: &str, caller: &Authenticated, path: &TreePath, parts: &[&
     parts.iter().fold(fingerprint, |fingerprint, part| fingerprint.with(part.as_bytes()))
 }
 
-fn required_path(query: &Query) -> Result<TreePath, Failure> {
+pub(super) fn required_path(query: &Query) -> Result<TreePath, Failure> {
     TreePath::parse_unencoded(
         query.required("path", "the parameter `path` is required; use / for the whole tree")?,
     )

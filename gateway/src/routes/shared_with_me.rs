@@ -39,19 +39,39 @@ async fn list(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Res
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let kinds = query.text("kind").unwrap_or_default().split(',').filter(|name| !name.is_empty());
     let kinds = kinds.map(parse_kind).collect::<Result<_, _>>()?;
-    // A cursor holds the position of a scan over other tenants' rows, so callers may neither read nor forge it.
-    let (cipher, owner) = (app.deps.key.cipher(CURSOR_PURPOSE), caller.token_hash());
-    let after = query.text("after").filter(|after| !after.is_empty()).map(|after| {
-        hex::decode(after).ok().and_then(|cursor| cipher.decrypt(&owner, &cursor)).ok_or_else(|| {
-            let text = "`after` must be the `next` of a previous page that was requested with the same key";
-            Failure::new(ErrorCode::InvalidArgument, text)
-        })
-    });
-    let query = SharedWithMeQuery { kinds, after: after.transpose()?, limit };
+    let cursors = Cursors::new(app, &caller, CURSOR_PURPOSE);
+    let query = SharedWithMeQuery { kinds, after: cursors.after(&query)?, limit };
     let page = app.deps.filer.shared_with_me(token(&caller), query).await?;
-    let next = page.next.map(|cursor| hex::encode(cipher.encrypt(&owner, &cursor, app.deps.random.as_ref())));
+    let next = cursors.next(page.next);
     let items = page.items.into_iter().map(item_json).collect();
     Ok(reply::json(StatusCode::OK, &api::SharedWithMePage { items, next }))
+}
+
+/// Encrypts cursors that hold the position of a scan over other tenants' rows. Callers may neither read nor forge them.
+pub(super) struct Cursors<'a> {
+    app: &'a App,
+    caller: &'a Authenticated,
+    purpose: &'static str,
+}
+
+impl<'a> Cursors<'a> {
+    pub(super) fn new(app: &'a App, caller: &'a Authenticated, purpose: &'static str) -> Self {
+        Self { app, caller, purpose }
+    }
+
+    pub(super) fn after(&self, query: &Query) -> Result<Option<Vec<u8>>, Failure> {
+        let Some(after) = query.text(AFTER.name).filter(|after| !after.is_empty()) else { return Ok(None) };
+        let cipher = self.app.deps.key.cipher(self.purpose);
+        let cursor =
+            hex::decode(after).ok().and_then(|cursor| cipher.decrypt(&self.caller.token_hash(), &cursor));
+        let text = "`after` must be the `next` of a previous page that was requested with the same key";
+        cursor.map(Some).ok_or_else(|| Failure::new(ErrorCode::InvalidArgument, text))
+    }
+
+    pub(super) fn next(&self, cursor: Option<Vec<u8>>) -> Option<String> {
+        let cipher = self.app.deps.key.cipher(self.purpose);
+        Some(hex::encode(cipher.encrypt(&self.caller.token_hash(), &cursor?, self.app.deps.random.as_ref())))
+    }
 }
 
 fn kind_name(kind: SharedKind) -> &'static str {

@@ -202,7 +202,7 @@ impl FileSystem {
         Err(Errno::ESTALE)
     }
 
-    /// Removes a file, a symlink or an empty directory.
+    /// Removes a file, a symlink, an empty directory, or a link to another tree.
     pub(crate) async fn remove(&self, parent: u64, name: &str) -> Result<()> {
         self.check_not_read_only()?;
         let _paths = self.paths.read().await;
@@ -214,8 +214,23 @@ impl FileSystem {
             return Err(Errno::ESTALE);
         }
         self.finish_deferred(path).await?;
+        let is_stored = self.with_inode(number, |inode| inode.stored.is_some())?;
+        let is_behind_link = self.real_path(parent)? != self.path(parent)?;
+        if is_behind_link && is_stored && !self.options.deletes_through_links {
+            return Err(Errno::EPERM);
+        }
+        let is_directory_link = !is_behind_link && path.is_directory() && self.real_path(number)? != *path;
+        // Programs prune directories by trying `rmdir` after a delete, which must not remove a link that is in use.
+        if is_directory_link
+            && self.options.deletes_through_links
+            && self.server.call(|| self.client().first_entry(path, "")).await?.is_some()
+        {
+            return Err(Errno::ENOTEMPTY);
+        }
+        // Without its slash, the name of a link means the link itself.
+        let path = &if is_directory_link { self.child_path(parent, name)? } else { path.clone() };
         self.prepare_removal(number, &mut file).await?;
-        if self.with_inode(number, |inode| inode.stored.is_some())? {
+        if is_stored {
             let remove = |client: Client| async move { client.remove_if_match(path, None).await };
             self.change_fenced(parent, remove).await.map_err(|errno| self.detach_if_gone(number, errno))?;
         }

@@ -50,6 +50,7 @@ pub use hay_metadata::policies::*;
 pub use hay_metadata::presigned::*;
 pub use hay_metadata::principals::*;
 pub use hay_metadata::query::*;
+pub use hay_metadata::review;
 pub use hay_metadata::s3;
 pub use hay_metadata::shared_with_me::*;
 pub use hay_metadata::shares::*;

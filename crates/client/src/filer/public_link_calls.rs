@@ -2,6 +2,7 @@
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::caller::Caller;
+use hay_metadata::presigned::LinkBinding;
 use hay_metadata::presigned::{LinkAllowance, LinkPolicy, LinkTerms, PublicLinkPage, PublicLinkQuery};
 use hay_metadata::query::{MetadataQuery, MetadataReply};
 
@@ -35,8 +36,24 @@ impl FilerClient {
         }
     }
 
-    /// Returns a page of links, and the terms of each.
+    /// Returns a page of links, and the terms and binding of each.
     pub async fn public_links(
+        &self,
+        caller: Caller,
+        query: PublicLinkQuery,
+        idle_ms_max: Option<u64>,
+    ) -> Result<(PublicLinkPage, Vec<(LinkTerms, LinkBinding)>), Failure> {
+        let current = MetadataQuery::LinksWithBindings { query: query.clone(), idle_ms_max };
+        if let Some(MetadataReply::LinksWithBindings(page, terms)) =
+            self.query_if_known(caller, &current).await?
+        {
+            return Ok((page, terms));
+        }
+        let (page, terms) = self.links_of_older_filer(caller, query, idle_ms_max).await?;
+        Ok((page, terms.into_iter().map(|terms| (terms, LinkBinding::Unbound)).collect()))
+    }
+
+    async fn links_of_older_filer(
         &self,
         caller: Caller,
         query: PublicLinkQuery,

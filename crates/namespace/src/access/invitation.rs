@@ -55,6 +55,7 @@ pub(crate) fn destination(action: &Action) -> Option<&str> {
         | Action::CreatePublicLink { .. }
         | Action::CreateProtectedLink { .. }
         | Action::RevokePublicLink { .. }
+        | Action::Review(_)
         | Action::RecordSession(_)
         | Action::UpdateMetadata(_)
         | Action::S3(_) => None,

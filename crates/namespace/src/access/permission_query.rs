@@ -1,4 +1,4 @@
-//! Queries that list and check permissions.
+//! Queries that check and describe permissions.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
@@ -10,23 +10,19 @@ use crate::access::accounts::{find_tenant, keys_of_principal, name_of, principal
 use crate::access::authentication::authenticate;
 use crate::access::buckets::Denials;
 use crate::access::membership::is_shared_namespace;
-use crate::access::permissions::path_tuples::{PathTuples, entries_on_path};
+use crate::access::permissions::path_tuples::PathTuples;
 use crate::access::permissions::{
-    self, Requester, RequiredAccess, SubjectSet, authorize_for, identify, object_of, principal_in,
+    self, Requester, RequiredAccess, SubjectSet, authorize_for, identify, principal_in,
 };
 use crate::command::{Caller, TokenHash};
-use crate::limits::GRANTS_LISTED_MAX;
 use crate::rows::log_state::log_time;
-use crate::rows::{OpResult, Order, Refusal, Rows, RowsError, TreeView, Walk, entry_at, refuse};
-use crate::schema::keys::{Family, Key};
+use crate::rows::{OpResult, Refusal, Rows, RowsError, TreeView, entry_at, refuse};
+use crate::schema::keys::Family;
 use crate::schema::path::EntryPath;
-use crate::schema::values::{Access, GrantRow, Role, Row, TokenRow};
+use crate::schema::values::{Access, GrantRow, Role, TokenRow};
 use crate::schema::{grants, principals};
 
 pub use hay_metadata::permissions::{GrantInfo, GrantSelector};
-
-/// A page of grants, and the cursor for the next page.
-pub type GrantsPage = (Vec<GrantInfo>, Option<Vec<u8>>);
 
 /// Resolves a tenant's name, provided that the caller may read `path` in its tree.
 ///
@@ -142,81 +138,6 @@ fn access_of(rows: &dyn Rows, home: TenantId, grantee: &Grantee) -> Result<Acces
     let keys = keys_of_principal(rows, home, *principal)?;
     let can_write = keys.iter().any(|(_, key)| key.access == Access::Write);
     Ok(if can_write { Access::Write } else { Access::Read })
-}
-
-/// Lists grants. An owner from another tenant sees none above the directories that it owns.
-///
-/// # Errors
-/// `not_found` or `forbidden` unless the caller is the tree's tenant, an administrator or an owner.
-pub fn list(rows: &dyn Rows, caller: Caller, selector: &GrantSelector) -> OpResult<GrantsPage> {
-    let path = match selector {
-        GrantSelector::At(path) => path.as_str(),
-        GrantSelector::All(_) => "",
-    };
-    let requester = identify(rows, caller)?;
-    requester.authorize_now(rows, RequiredAccess::Share(path))?;
-    let (tenant, mut found) = (requester.auth.tenant, Vec::new());
-    // Other tenants must not learn the names of this tenant's users and groups.
-    let names_visible_in = (requester.restricted_home.is_none_or(|home| home == tenant)).then_some(tenant);
-    match selector {
-        GrantSelector::At(path) => {
-            let tree = TreeView::new(rows, tenant)?;
-            for (path, row) in entries_on_path(&tree, tenant, EntryPath::stored(path)?, true)? {
-                if row.has_grants() {
-                    match requester.authorize_now(rows, RequiredAccess::Share(&path)) {
-                        Ok(()) => {}
-                        Err(Refusal::Failure(_)) => break,
-                        Err(error) => return Err(error),
-                    }
-                    let range = grants::grants_on(tenant, &object_of(&row));
-                    let remaining = GRANTS_LISTED_MAX - found.len();
-                    if page(rows, range, Some(&path), names_visible_in, remaining, &mut found)?.is_some() {
-                        let text = format!(
-                            "more than {GRANTS_LISTED_MAX} grants apply to this path; list all \
-                             grants of the tree instead"
-                        );
-                        return refuse(ErrorCode::TooLarge, text);
-                    }
-                }
-            }
-            Ok((found, None))
-        }
-        GrantSelector::All(after) => {
-            let (mut range, prefix) = (grants::grants_on_entries(tenant), grants::grants_in(tenant).start);
-            if !after.is_empty() {
-                range.start = [prefix.as_slice(), after.as_slice(), &[0]].concat().max(range.start);
-            }
-            let prefix = prefix.len();
-            let last = page(rows, range, None, names_visible_in, GRANTS_LISTED_MAX, &mut found)?;
-            Ok((found, last.and_then(|key| key.get(prefix..).map(<[u8]>::to_vec))))
-        }
-    }
-}
-
-/// Appends up to `max` grants from a range. Returns the last key if there are more. Only users and groups of
-/// the tenant `names_visible_in` are shown by name.
-fn page(
-    rows: &dyn Rows,
-    range: std::ops::Range<Key>,
-    path: Option<&str>,
-    names_visible_in: Option<TenantId>,
-    max: usize,
-    found: &mut Vec<GrantInfo>,
-) -> Result<Option<Key>, RowsError> {
-    let (mut grant_rows, mut more) = (Vec::new(), false);
-    rows.walk(&range, Order::Forward, &mut |key, value| {
-        more = grant_rows.len() == max;
-        if more {
-            return Ok(Walk::Stop);
-        }
-        grant_rows.push((key.to_vec(), GrantRow::decode(value)?));
-        Ok(Walk::Continue)
-    })?;
-    let last = grant_rows.last().map(|(key, _)| key.clone()).filter(|_| more);
-    for (key, row) in grant_rows {
-        found.push(grant_info(rows, &key, row, path, names_visible_in)?);
-    }
-    Ok(last)
 }
 
 /// Describes the grant with this key, under `path` if that is given.

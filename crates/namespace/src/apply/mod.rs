@@ -18,8 +18,8 @@ use crate::features::principals::sign_in::Request;
 use crate::features::principals::{credentials, sign_in};
 use crate::features::session::{self, Admission};
 use crate::features::{
-    charging, compose, events, leases, offsite, presigned, public_links, refused, shares, staging, tenants,
-    undo, uploads,
+    charging, compose, events, leases, offsite, presigned, public_links, refused, review, shares, staging,
+    tenants, undo, uploads,
 };
 use crate::rows::log_state::{next_log_time, supported_log_row};
 use crate::rows::{Batch, OpResult, Refusal, RenameOverlay, RowsError, refuse};
@@ -347,13 +347,19 @@ fn apply_action(
         }
         Action::ReportDamaged { hash, copy } => references::report_damaged(context, auth, hash, *copy),
         Action::Rename(request) => rename::rename(context, auth, request),
-        Action::SetPermission(request) => permissions::apply_set_permission(context, auth, request),
+        Action::SetPermission(request) => {
+            let answer = permissions::apply_set_permission(context, auth, request)?;
+            if matches!(request.change, permissions::PermissionChange::Revoke { .. }) {
+                leases::holders::end_revoked(context, auth.tenant)?;
+            }
+            Ok(answer)
+        }
         Action::Sharing(request) => shares::change(context, command.token, auth, request),
         Action::Upload(request) => uploads::change(context, auth, request),
         Action::Compose(request) => compose::compose(context, command.token, auth, request),
         Action::Discard(request) => refused::discard(context, &command.token, auth, request),
         Action::Administer(request) => tenants::administer(context, &command.token, auth, request),
-        Action::Lease(op) => leases::apply(context, requester, op).map(Answer::Lease),
+        Action::Lease(op) => leases::apply(context, command.token, requester, op).map(Answer::Lease),
         Action::Undo(step) => undo::apply(context, command.token, requester, step).map(Answer::Undo),
         Action::UpdateMetadata(request) => user_metadata::update(context, requester, request),
         Action::RecordSession(session) => credentials::record_session(context, auth, session),
@@ -368,6 +374,7 @@ fn apply_action(
             public_links::create(context, command.token, requester, event, label, Some(*password))
         }
         Action::RevokePublicLink { id, .. } => public_links::revoke(context, command.token, requester, *id),
+        Action::Review(change) => review::apply(context, command.token, requester, change),
         Action::S3(_) => refuse(ErrorCode::InvalidArgument, "an S3 command names a bucket, not a tree"),
     }
 }

@@ -112,6 +112,7 @@ pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
         | Action::Upload(_)
         | Action::Undo(_)
         | Action::RevokePublicLink { .. }
+        | Action::Review(_)
         | Action::RecordSession(_) => {}
     }
 }

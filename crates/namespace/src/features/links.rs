@@ -20,10 +20,11 @@ use crate::access::permissions::{
 use crate::command::{Action, Caller, Condition, Context, NewContent, PutFile, TokenHash};
 use crate::contents::quota;
 use crate::rows::{OpResult, Refusal, RenameOverlay, refuse};
+use crate::schema::keys;
 use crate::schema::links::StoredTarget;
 use crate::schema::path::EntryPath;
 use crate::schema::shares::SharingAnswer;
-use crate::schema::values::{Attribute, Content, TokenRow};
+use crate::schema::values::{Attribute, Content, SAFEGUARDS_SINCE, TokenRow};
 use crate::tree::directory::check_unused_name;
 use crate::tree::follow::find_link;
 use crate::tree::put;
@@ -79,7 +80,11 @@ pub(crate) fn create(
     let link_path_state = put::check_target(context.batch, tenant, &file)?;
     let detail = format!("leads to {:?} of tenant {target_tree}", link_target.path);
     let mut attributes = vec![Attribute::StoredTarget(link_target)];
-    if context.version >= READ_ONLY_SINCE && authenticate(context.batch, &token)?.is_ordinary_user() {
+    let creator = authenticate(context.batch, &token)?;
+    let is_foreign = creator.tenant != tenant && !creator.administrator;
+    if (context.version >= READ_ONLY_SINCE && creator.is_ordinary_user())
+        || (context.version >= SAFEGUARDS_SINCE && is_foreign)
+    {
         attributes.push(Attribute::ReadOnly);
     }
     put::write_entry(context, tenant, &file, link_path_state, Content::Link, attributes, &usage_before)?;
@@ -87,6 +92,34 @@ pub(crate) fn create(
     let event = Event { entry: Some(request.entry_id), detail, ..event };
     audit::record_share(context, auth, tenant, Some(target_tree), event)?;
     Ok(SharingAnswer::Linked)
+}
+
+/// Allows writes through a read-only link. The caller names the target, because an editor can replace the link.
+pub(crate) fn accept(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    path: &str,
+    target_tree: TenantId,
+    target_path: &str,
+) -> OpResult<()> {
+    let (path, mut link) = lookup_entry(context.batch, auth.tenant, path.trim_end_matches('/'))?;
+    let is_named = |target: &StoredTarget| {
+        target.tenant == target_tree && target.path.trim_end_matches('/') == target_path.trim_end_matches('/')
+    };
+    if !link.link_target().is_some_and(is_named) {
+        let text =
+            format!("{path:?} is not a link to this source; `hay ls -l` on its directory shows what it is");
+        return refuse(ErrorCode::PreconditionFailed, text);
+    }
+    if link.is_writable_link(&path) {
+        return Ok(());
+    }
+    link.attributes.retain(|attribute| !matches!(attribute, Attribute::AcceptedAt(_)));
+    link.attributes.push(Attribute::AcceptedAt(path.clone()));
+    context.batch.put(keys::entry(auth.tenant, path.as_bytes()), &link);
+    let detail = format!("accepted for writes to {target_path:?} of tenant {target_tree}");
+    let event = Event { entry: Some(link.id), detail, ..audit::new_event(AuditAction::CreateLink, path) };
+    Ok(audit::record_share(context, auth, auth.tenant, Some(target_tree), event)?)
 }
 
 /// Resolves the link's target, and grants the receiving tenant the requested access if it lacks it. A caller

@@ -12,6 +12,7 @@ pub mod principals;
 pub mod public_links;
 pub mod query;
 pub mod refused;
+pub mod review;
 pub(crate) mod session;
 pub mod shared_namespaces;
 pub mod shared_with_me;

@@ -57,7 +57,7 @@ pub(crate) fn record(
             Action::Write
         }
     };
-    audit(context, auth, request, if *is_use { used } else { Action::CreateShare }, entry)?;
+    audit(context, auth, request, if *is_use { used } else { Action::CreateShare }, entry, "")?;
     Ok(Answer::Done)
 }
 
@@ -68,6 +68,7 @@ pub(super) fn audit(
     url: &PresignedEvent,
     action: Action,
     entry: Option<EntryId>,
+    detail_suffix: &str,
 ) -> Result<(), RowsError> {
     let PresignedEvent { id, path, method, expires_ms, .. } = url;
     let tenant = auth.tenant;
@@ -80,7 +81,7 @@ pub(super) fn audit(
         true => format!("public {verb} link"),
         false => format!("presigned {verb} URL"),
     };
-    let detail = format!("{kind} {id:016x} until {}", rfc3339(*expires_ms));
+    let detail = format!("{kind} {id:016x} until {}{detail_suffix}", rfc3339(*expires_ms));
     let event = Event { entry, detail, ..new_event(action, path.clone()) };
     let (_, event) = attribute_to(context, Some(auth), tenant, event);
     let event = Event { other: foreign_caller_tenant(context, tenant)?, ..event };

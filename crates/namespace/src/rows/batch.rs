@@ -121,6 +121,11 @@ impl<'b> Batch<'b> {
         self.overlay = overlay;
     }
 
+    /// Like [`Batch::set_overlay`], and returns the previous overlay.
+    pub fn replace_overlay(&mut self, overlay: Option<RenameOverlay>) -> Option<RenameOverlay> {
+        std::mem::replace(&mut self.overlay, overlay)
+    }
+
     /// Takes the key of a write that was discarded because the pending-rename overlay has no location for it.
     pub fn take_misplaced(&mut self) -> Option<Key> {
         self.misplaced.take()

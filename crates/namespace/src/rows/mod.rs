@@ -9,6 +9,7 @@ pub(crate) mod origin;
 mod overlay;
 pub mod refusal;
 pub(crate) mod saved;
+pub(crate) mod scan;
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -26,8 +27,8 @@ pub use self::entries::add_path_keys;
 pub(crate) use self::entries::{entry_at, file_or_parent, has_marker, last_entries};
 pub(crate) use self::overlay::just_after;
 pub use self::overlay::{RenameOverlay, TreeView};
-pub(crate) use self::refusal::refuse;
 pub use self::refusal::{OpResult, Refusal};
+pub(crate) use self::refusal::{refuse, unless_refused};
 
 /// Why rows could not be read.
 #[derive(Debug, thiserror::Error)]

@@ -199,6 +199,6 @@ impl<'r> Origin<'r> {
 }
 
 /// Whether `path` is `outer`, or is below that directory.
-fn contains(outer: &str, path: &str) -> bool {
+pub(crate) fn contains(outer: &str, path: &str) -> bool {
     outer == path || ((outer.is_empty() || outer.ends_with('/')) && path.starts_with(outer))
 }

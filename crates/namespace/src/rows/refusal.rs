@@ -39,3 +39,12 @@ pub type OpResult<T> = Result<T, Refusal>;
 pub(crate) fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> OpResult<T> {
     Err(Refusal::Failure(Failure::new(code, message)))
 }
+
+/// Turns a refusal into `None`, and passes on storage errors.
+pub(crate) fn unless_refused<T>(result: OpResult<T>) -> Result<Option<T>, RowsError> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(Refusal::Failure(_)) => Ok(None),
+        Err(Refusal::Rows(error)) => Err(error),
+    }
+}

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use hay_common::audit::{Chain, ChainedRecord, Head, Stream};
 use hay_common::ids::TenantId;
+use hay_metadata::audit::number_base;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, ID_BYTES, Key, key, under};
@@ -58,7 +59,7 @@ pub struct AuditChainRow {
 impl AuditChainRow {
     /// An empty chain.
     pub fn new(chain: Chain) -> Self {
-        let none = Head::empty_chain(chain);
+        let none = Head { number: number_base(chain), ..Head::empty_chain(chain) };
         Self { head: none, dropped: none, last_ms: 0, oldest_ms: 0 }
     }
 

@@ -266,6 +266,8 @@ pub enum Family {
     Lease = 0xc4,
     /// {removal ms}{key of the lease} → empty.
     LeaseRemoval = 0xc5,
+    /// {tenant}{principal} → the totals of a restricted principal's leases.
+    Holdings = 0xc6,
 
     // ---- sign-ins: see [`super::credentials`] ----
     /// {tenant}{user} → the times of the user's newest token.

@@ -3,11 +3,13 @@
 use std::ops::Range;
 
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
+use hay_metadata::caller::TokenHash;
 use hay_metadata::leases::LockRange;
+use hay_metadata::undo::Totals;
 use serde::{Deserialize, Serialize};
 
-use super::keys::{Family, Key, key, under};
-use super::values::Row;
+use super::keys::{Family, ID_BYTES, Key, key, under};
+use super::values::{DecodeRowError, Row, decode_extended, encode_extended};
 
 /// First state-machine version with leases, write options, and renames in buckets with versioning.
 pub const SINCE: u8 = 17;
@@ -29,10 +31,51 @@ pub struct LeaseRow {
     pub ranges: Vec<LockRange>,
     /// Where the file was last found, or `None` if it had been removed before it was locked.
     pub path: Option<String>,
+    /// Set if the principal is a restricted caller. The lease then counts in its [`HoldingsRow`].
+    #[serde(skip)]
+    pub grantee: Option<LeaseGrantee>,
+}
+
+/// The caller of a lease's last renewal, by which others can check that it still has access.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseGrantee {
+    pub home: TenantId,
+    pub token: TokenHash,
+}
+
+/// What a restricted principal holds in one tree. The row exists only while it holds something.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HoldingsRow {
+    pub locks: u64,
+    pub handles: u64,
+    /// The sum of its sets with [`super::saved::Accounting::Viewer`].
+    pub displaced: Totals,
+}
+
+impl HoldingsRow {
+    pub fn count_mut(&mut self, leased: Leased) -> &mut u64 {
+        match leased {
+            Leased::Locks(_) => &mut self.locks,
+            Leased::Handle(_) => &mut self.handles,
+        }
+    }
+}
+
+impl Row for HoldingsRow {
+    const NAME: &'static str = "holdings";
 }
 
 impl Row for LeaseRow {
     const NAME: &'static str = "lease";
+    const VERSION: u8 = 2;
+
+    fn encode(&self) -> Vec<u8> {
+        encode_extended(self, self.grantee.is_some().then_some(self.grantee))
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        decode_extended(bytes).map(|(row, grantee)| Self { grantee, ..row })
+    }
 }
 
 impl Leased {
@@ -54,6 +97,41 @@ impl Leased {
     pub fn all(self, tenant: TenantId) -> Range<Key> {
         under(self.prefix(tenant))
     }
+}
+
+/// The parts of [`Leased::key`].
+pub struct LeaseKey {
+    pub tenant: TenantId,
+    pub leased: Leased,
+    pub principal: PrincipalId,
+}
+
+impl LeaseKey {
+    pub fn parse(key: &[u8]) -> Option<Self> {
+        let (tenant, rest) = key.get(1..)?.split_at_checked(ID_BYTES)?;
+        let (rest, _holder) = rest.split_last_chunk::<8>()?;
+        let (rest, principal) = rest.split_last_chunk::<ID_BYTES>()?;
+        let leased = match rest {
+            [0, entry @ ..] => Leased::Locks(EntryId::from_slice(entry)?),
+            [1, id @ ..] => Leased::Handle(u64::from_be_bytes(id.try_into().ok()?)),
+            _ => return None,
+        };
+        Some(Self {
+            tenant: TenantId::from_slice(tenant)?,
+            leased,
+            principal: PrincipalId::from_slice(principal)?,
+        })
+    }
+}
+
+/// All leases in a tree.
+pub fn leases(tenant: TenantId) -> Range<Key> {
+    under(key(Family::Lease, &[tenant.as_bytes()]))
+}
+
+/// The key of a [`HoldingsRow`].
+pub fn holdings(tenant: TenantId, principal: PrincipalId) -> Key {
+    key(Family::Holdings, &[tenant.as_bytes(), principal.as_bytes()])
 }
 
 /// The key that queues the row `lease` for removal.

@@ -23,6 +23,14 @@ impl EntryRow {
         matches!(self.content, Content::Link | Content::Mount)
     }
 
+    /// Whether writes may pass through this link, which is at `path`. An acceptance ends with a rename, because an
+    /// editor could otherwise move the link to where the owner writes.
+    pub fn is_writable_link(&self, path: &str) -> bool {
+        let is_accepted =
+            |attribute: &Attribute| matches!(attribute, Attribute::AcceptedAt(at) if at == path);
+        !self.attributes.contains(&Attribute::ReadOnly) || self.attributes.iter().any(is_accepted)
+    }
+
     /// The target, if the entry is a link.
     pub fn link_target(&self) -> Option<&StoredTarget> {
         self.attributes.iter().find_map(|attribute| match attribute {

@@ -4,12 +4,12 @@ use std::ops::Range;
 
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_metadata::caller::TokenHash;
-use hay_metadata::presigned::{LinkPolicy, PresignedEvent};
+use hay_metadata::presigned::{LinkBinding, LinkPolicy, PresignedEvent};
 use hay_metadata::shares::SecretHash;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, Key, key, under};
-use super::values::{DecodeRowError, Row, decode_extended, encode_extended};
+use super::values::{Attribute, DecodeRowError, EntryRow, Row, decode_current, decode_fields, encode_fields};
 
 /// First state-machine version with public links.
 pub const SINCE: u8 = 14;
@@ -34,20 +34,48 @@ pub struct PublicLinkRow {
     pub shows_label: bool,
     #[serde(skip)]
     pub password: Option<SecretHash>,
+    #[serde(skip)]
+    pub binding: LinkBinding,
 }
 
 impl Row for PublicLinkRow {
     const NAME: &'static str = "public link";
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
 
+    /// Uses the oldest version that can hold the row, so that older filers in the same group write identical bytes.
     fn encode(&self) -> Vec<u8> {
-        let is_extended = self.shows_label || self.password.is_some();
-        encode_extended(self, is_extended.then_some((self.shows_label, self.password)))
+        let terms = (self.shows_label, self.password);
+        match (terms, self.binding) {
+            ((false, None), LinkBinding::Unbound) => encode_fields(1, self, 0),
+            (_, LinkBinding::Unbound) => encode_fields(2, &(self, terms), 0),
+            (_, binding) => encode_fields(Self::VERSION, &(self, terms, binding), 0),
+        }
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
-        let (row, (shows_label, password)) = decode_extended(bytes)?;
-        Ok(Self { shows_label, password, ..row })
+        match bytes {
+            [1, rest @ ..] => decode_fields(Self::NAME, rest),
+            [2, rest @ ..] => {
+                let (row, shows_label, password) = decode_fields(Self::NAME, rest)?;
+                Ok(Self { shows_label, password, ..row })
+            }
+            [3, rest @ ..] => {
+                let (row, shows_label, password, binding) = decode_fields(Self::NAME, rest)?;
+                Ok(Self { shows_label, password, binding, ..row })
+            }
+            _ => decode_current(bytes),
+        }
+    }
+}
+
+impl EntryRow {
+    /// The last expiry of the public links that were bound to this directory, in ms, or 0.
+    pub fn bound_until_ms(&self) -> u64 {
+        let expiry = |attribute: &Attribute| match attribute {
+            Attribute::BoundUntil(ms) => Some(*ms),
+            _ => None,
+        };
+        self.attributes.iter().find_map(expiry).unwrap_or_default()
     }
 }
 

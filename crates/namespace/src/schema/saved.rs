@@ -6,14 +6,14 @@ use std::ops::Range;
 
 use hay_common::encryption::Encryption;
 use hay_common::hashing::content_hash;
-use hay_common::ids::{EntryId, TenantId};
+use hay_common::ids::{EntryId, PrincipalId, TenantId};
 use hay_metadata::undo::{HeldFile, SavedKind, SavedList, Source, Totals};
 use serde::{Deserialize, Serialize};
 
 use super::feed::Actor;
 use super::grants::GrantRow;
 use super::keys::{Family, ID_BYTES, Key, key, under};
-use super::values::{DecodeRowError, PendingRename, Row, decode_extended, encode_extended};
+use super::values::{DecodeRowError, PendingRename, Row, decode_current, decode_fields, encode_fields};
 
 /// First state-machine version with the trash and snapshots.
 pub const SINCE: u8 = 12;
@@ -67,6 +67,20 @@ pub struct SetRow {
     /// Who made the set. `None` before the same version.
     #[serde(skip)]
     pub actor: Option<Actor>,
+    #[serde(skip)]
+    pub accounting: Accounting,
+}
+
+/// What the totals of a set count against.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Accounting {
+    /// The tree's quota.
+    #[default]
+    Quota,
+    /// Nothing. Another tenant deleted the entries, and the owner has not chosen to keep them this long.
+    Exempt,
+    /// The quota, and the allowance of a viewer who holds the file open.
+    Viewer(PrincipalId),
 }
 
 impl SetRow {
@@ -152,18 +166,31 @@ impl Row for SavedStateRow {
 
 impl Row for SetRow {
     const NAME: &'static str = "saved-set";
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
 
+    /// Uses the oldest version that can hold the row, so that older filers in the same group write identical bytes.
     fn encode(&self) -> Vec<u8> {
-        encode_extended(
-            self,
-            Some((&self.directories, self.actor)).filter(|(ids, actor)| !ids.is_empty() || actor.is_some()),
-        )
+        let origin = (self.directories.as_slice(), self.actor);
+        match (origin, self.accounting) {
+            (([], None), Accounting::Quota) => encode_fields(1, self, 0),
+            (_, Accounting::Quota) => encode_fields(2, &(self, origin), 0),
+            (_, accounting) => encode_fields(Self::VERSION, &(self, origin, accounting), 0),
+        }
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
-        let (row, (directories, actor)) = decode_extended(bytes)?;
-        Ok(Self { directories, actor, ..row })
+        match bytes {
+            [1, rest @ ..] => decode_fields(Self::NAME, rest),
+            [2, rest @ ..] => {
+                let (row, directories, actor) = decode_fields(Self::NAME, rest)?;
+                Ok(Self { directories, actor, ..row })
+            }
+            [3, rest @ ..] => {
+                let (row, directories, actor, accounting) = decode_fields(Self::NAME, rest)?;
+                Ok(Self { directories, actor, accounting, ..row })
+            }
+            _ => decode_current(bytes),
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, ID_BYTES, Key, key, under};
 use super::values::{Attribute, DecodeRowError, EntryRow, ManifestRow, Row, decode_current};
+use crate::limits::SHARE_WRONG_PASSWORDS_MAX;
 
 pub use hay_metadata::shares::SecretHash;
 
@@ -71,6 +72,14 @@ pub struct ShareRow {
     pub wrong_passwords: u32,
     /// Whether imported files stay readable after the share is revoked.
     pub keep: bool,
+}
+
+impl ShareRow {
+    pub fn accepts_imports(&self, now_ms: u64) -> bool {
+        self.expires_ms.is_none_or(|end| end > now_ms)
+            && self.max_imports.is_none_or(|max| self.imports < max)
+            && self.wrong_passwords < SHARE_WRONG_PASSWORDS_MAX
+    }
 }
 
 /// A recipient of a share.

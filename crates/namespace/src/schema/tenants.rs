@@ -7,7 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::hot_rows::hot_row;
 use super::keys::{Family, Key, key};
-use super::values::{Access, DecodeRowError, Meter, Row, decode_extended, encode_extended, encode_fields};
+use super::values::{
+    Access, DecodeRowError, Meter, Row, decode_current, decode_extended, decode_fields, encode_extended,
+    encode_fields,
+};
 
 pub use hay_metadata::keys::EncryptedSecret;
 pub use hay_metadata::tenants::{Quota, RateLimits};
@@ -356,26 +359,35 @@ pub struct UsageRow {
     /// The sum of the tenant's [`super::uploads::DuplicatesRow`]s, which can outlast `distinct`.
     #[serde(skip)]
     pub duplicate_bytes: u64,
+    /// The size of the files in sets with [`super::saved::Accounting::Exempt`]. It is not part of `logical_bytes`.
+    #[serde(skip)]
+    pub exempt_bytes: u64,
 }
 
 impl UsageRow {
     /// The bytes that count against the quota, including uploads, or `None` while it counts logical bytes.
     pub fn distinct_bytes(&self) -> Option<u64> {
         let distinct = self.distinct.filter(|distinct| distinct.next.is_none())?;
-        Some(distinct.bytes.saturating_add(self.duplicate_bytes))
+        let bytes = distinct.bytes.saturating_add(self.duplicate_bytes);
+        if self.exempt_bytes == 0 {
+            return Some(bytes);
+        }
+        // Exempt files may share their contents with others, so an unlimited credit would lift the quota.
+        let credit = self.exempt_bytes.min(self.quota.hard_bytes.unwrap_or_default());
+        Some(bytes.saturating_sub(credit).min(self.logical_bytes.saturating_add(self.uploading_bytes)))
     }
 }
 
 impl Row for UsageRow {
     const NAME: &'static str = "usage";
-    const VERSION: u8 = 5;
+    const VERSION: u8 = 6;
     hot_row!(Usage);
 
     /// Uses the oldest version that can hold the row, so that older filers in the same group write identical
     /// bytes.
     fn encode(&self) -> Vec<u8> {
         let Self { logical_bytes, files, directories, uploading_bytes, quota, meter, open, .. } = self;
-        let v5_fields = Some((self.distinct, self.duplicate_bytes)).filter(|fields| *fields != (None, 0));
+        let v5_fields = (self.distinct, self.duplicate_bytes);
         let start = |version| {
             let mut bytes = Vec::with_capacity(160);
             bytes.push(version);
@@ -383,7 +395,9 @@ impl Row for UsageRow {
         };
         let v2_fields = (logical_bytes, files, directories, uploading_bytes, quota);
         let encoded = match meter {
-            _ if !open.is_zero() || v5_fields.is_some() => return encode_extended(self, v5_fields),
+            _ if self.exempt_bytes > 0 => return encode_fields(6, &(self, v5_fields, self.exempt_bytes), 0),
+            _ if v5_fields != (None, 0) => return encode_fields(5, &(self, v5_fields), 0),
+            _ if !open.is_zero() => return encode_fields(4, self, 0),
             None => postcard::to_extend(&v2_fields, start(2)),
             Some(_) => postcard::to_extend(&(v2_fields, meter), start(3)),
         };
@@ -418,10 +432,16 @@ impl Row for UsageRow {
                 }),
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
-            _ => {
-                let (row, (distinct, duplicate_bytes)) = decode_extended(bytes)?;
+            Some((4, rest)) => decode_fields(Self::NAME, rest),
+            Some((5, rest)) => {
+                let (row, distinct, duplicate_bytes) = decode_fields(Self::NAME, rest)?;
                 Ok(Self { distinct, duplicate_bytes, ..row })
             }
+            Some((6, rest)) => {
+                let (row, distinct, duplicate_bytes, exempt_bytes) = decode_fields(Self::NAME, rest)?;
+                Ok(Self { distinct, duplicate_bytes, exempt_bytes, ..row })
+            }
+            _ => decode_current(bytes),
         }
     }
 }

@@ -345,7 +345,7 @@ pub enum Attribute {
     Imported(ShareId),
     /// The target of a link or mount.
     StoredTarget(StoredTarget),
-    /// The link cannot be written through, because an ordinary user created it.
+    /// The link cannot be written through, because an ordinary user or another tenant created it.
     ReadOnly,
     /// Where the content of a single-chunk file was last known to be stored.
     LocationHint(LocationHint),
@@ -361,6 +361,10 @@ pub enum Attribute {
     Placeholder,
     /// A request named this directory itself, so it stays when S3 deletes its last object.
     Permanent,
+    /// A public link is bound to the directory until this time, in ms. It stays when S3 deletes its last object.
+    BoundUntil(u64),
+    /// The tree's owner has allowed writes through this read-only link, while the link has this path.
+    AcceptedAt(String),
 }
 
 /// SHA-256 of the empty input.
@@ -454,6 +458,8 @@ impl EntryRow {
                 | Attribute::Implicit
                 | Attribute::Placeholder
                 | Attribute::Permanent
+                | Attribute::BoundUntil(_)
+                | Attribute::AcceptedAt(_)
                 | Attribute::LocationHint(_) => {}
             }
         }

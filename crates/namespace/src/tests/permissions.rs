@@ -15,7 +15,8 @@ use hay_permissions::Relation;
 
 use super::tenants::{change, create, create_key, delete_tenant, tenant_id, token, with_error_code};
 use super::*;
-use crate::access::permission_query::{GrantInfo, GrantSelector, check, list, open as open_tree};
+use crate::access::grant_list::list;
+use crate::access::permission_query::{GrantInfo, GrantSelector, check, open as open_tree};
 use crate::access::permissions::{Grantee, PermissionChange, SetPermission};
 use crate::command::AuditedRead;
 use crate::features::shares::query::list as list_shares;

@@ -206,9 +206,10 @@ impl Auditor {
         if self.events.len() > AUDITED_REMOVALS_LISTED_MAX {
             self.events = Vec::from_iter(self.events.into_iter().reduce(combine));
         }
-        self.events.into_iter().try_for_each(|event| {
-            audit::record_bounded(context, self.chain, event, AUDIT_CROSS_TENANT_KEPT_MAX)
-        })
+        let chain = audit::for_audited_directory(context, self.chain);
+        self.events
+            .into_iter()
+            .try_for_each(|event| audit::record_bounded(context, chain, event, AUDIT_CROSS_TENANT_KEPT_MAX))
     }
 }
 

@@ -15,7 +15,7 @@ use crate::schema::keys;
 use crate::schema::links::StoredTarget;
 use crate::schema::path::EntryPath;
 use crate::schema::shared_namespaces::mount_path;
-use crate::schema::values::{Attribute, EntryRow};
+use crate::schema::values::EntryRow;
 use crate::tree::directory::{is_link_error, not_found};
 
 /// The resolved target of a path that contains a link.
@@ -260,12 +260,13 @@ pub fn resolve_write_target(rows: &dyn Rows, caller: Caller, path: &str) -> OpRe
     let Some(resolved) = follow(rows, caller, &requester, requested)? else {
         return refuse(ErrorCode::NotFound, format!("{path:?} contains no link"));
     };
-    let (link, _) = &resolved.link;
+    let (link, target) = &resolved.link;
     let existing = entry_at(&TreeView::new(rows, requester.auth.tenant)?, requester.auth.tenant, link)?;
-    if existing.is_some_and(|row| row.attributes.contains(&Attribute::ReadOnly)) {
+    if existing.is_some_and(|row| !row.is_writable_link(link)) {
+        let source = format!("/tenant:{}/{}", name_of(rows, target.tenant)?, target.path);
         let text = format!(
-            "{link:?} is a read-only link because an ordinary user created it; write to the \
-             target path directly, or recreate the link with one of the tenant's own keys"
+            "{link:?} is a read-only link to {source:?}, because another tenant or an ordinary user created it; \
+             to send writes there, a manager or a tenant key runs `hay link --accept SOURCE LINK` with these paths"
         );
         return refuse(ErrorCode::IsLink, text);
     }

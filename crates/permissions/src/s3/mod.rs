@@ -3,6 +3,7 @@
 //! These types are stored in rows and log commands, so enum variants may only be appended.
 
 mod acl;
+mod assumption;
 mod condition;
 mod decide;
 mod pattern;
@@ -11,6 +12,7 @@ mod request;
 mod session;
 
 pub use acl::{Acl, AclGrant, AclGrantee, AclPermission, PublicAccessBlock};
+pub use assumption::{Case, Known};
 pub use condition::{Comparison, Condition, Test};
 pub use decide::{Controls, decide};
 pub use pattern::{Pattern, USER_NAME_VARIABLE};

@@ -73,6 +73,7 @@ fn required_version(action: &Action) -> Option<u8> {
             Some(hay_namespace::schema::public_links::SINCE)
         }
         Action::CreateProtectedLink { .. } => Some(hay_namespace::schema::public_links::TERMS_SINCE),
+        Action::Review(_) => Some(hay_namespace::schema::values::SAFEGUARDS_SINCE),
         Action::ContinueDelete(..) => Some(DELETE_REST_SINCE),
         Action::PutFile(_)
         | Action::PutStaged(_)
@@ -169,6 +170,7 @@ impl Core {
                 | Action::RecordSession(_)
                 | Action::Presigned(_)
                 | Action::Undo(_)
+                | Action::Review(_)
                 | Action::CreatePublicLink { .. }
                 | Action::CreateProtectedLink { .. }
                 | Action::RevokePublicLink { .. }

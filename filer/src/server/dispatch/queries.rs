@@ -3,6 +3,7 @@
 use hay_common::error::Failure;
 use hay_common::staged::StagedData;
 use hay_metadata::caller::Caller;
+use hay_metadata::presigned::LinkBinding;
 use hay_metadata::presigned::{LinkTerms, PublicLinkPage, PublicLinkQuery};
 use hay_metadata::query::{MetadataQuery, MetadataReply, Route};
 use hay_namespace::audited;
@@ -33,7 +34,7 @@ impl Core {
         caller: Caller,
         query: PublicLinkQuery,
         idle_ms_max: Option<u64>,
-    ) -> Result<(PublicLinkPage, Vec<LinkTerms>), Failure> {
+    ) -> Result<(PublicLinkPage, Vec<(LinkTerms, LinkBinding)>), Failure> {
         let list = move |rows: &dyn Rows| public_links::list(rows, caller, &query, idle_ms_max);
         self.read_as(caller, Attempt::READ, Effort::Large, list).await
     }
@@ -116,7 +117,17 @@ impl Core {
             }
             MetadataQuery::LinksWithTerms { query, idle_ms_max } => {
                 let (page, terms) = self.public_links(caller, query, idle_ms_max).await?;
-                Ok(MetadataReply::LinksWithTerms(page, terms))
+                Ok(MetadataReply::LinksWithTerms(page, terms.into_iter().map(|(terms, _)| terms).collect()))
+            }
+            MetadataQuery::LinksWithBindings { query, idle_ms_max } => {
+                let (page, terms) = self.public_links(caller, query, idle_ms_max).await?;
+                Ok(MetadataReply::LinksWithBindings(page, terms))
+            }
+            MetadataQuery::Review(query) => {
+                let read = move |rows: &dyn Rows| {
+                    hay_namespace::review::query(rows, caller, &query).map(MetadataReply::Review)
+                };
+                self.read_as(caller, Attempt::ADMINISTER, Effort::Large, read).await
             }
             MetadataQuery::LinkAllowance(path) => {
                 let read = move |rows: &dyn Rows| public_links::allowance(rows, caller, &path);

@@ -3,6 +3,7 @@
 
 use hay_common::audit::Chain;
 use hay_common::error::Failure;
+use hay_metadata::audit::number_base;
 use hay_namespace::audit::query::{AuditPage, AuditQuery, audit, heads};
 use hay_namespace::audit::{CROSS_TENANT_SINCE, SINCE, is_due};
 use hay_namespace::command::{Audited, AuditedRead, CrossTenantRead, Op, TokenHash};
@@ -100,7 +101,7 @@ impl Core {
                 move |rows: &dyn Rows| heads(rows, after, AUDIT_CHAINS_PAGE_MAX).map_err(Refusal::from);
             let page = self.reader.query(Effort::Large, query).await?;
             for (chain, row) in &page {
-                records += row.head.number;
+                records += row.head.number.saturating_sub(number_base(*chain));
                 last_ms = last_ms.max(row.last_ms);
                 // Inclusive, because more records may have the same time as the last one logged.
                 if row.last_ms >= since_ms {

@@ -141,7 +141,11 @@ async fn serve(
             upload::keep_allowed_headers(&mut request.head.headers)?;
             Box::pin(upload::upload(app, caller, &grant, raw_path, request)).await
         }
-        (_, true) => download::download(app, caller, &grant, &visit, &query, &request).await,
+        (_, true) => {
+            let found = download::download(app, caller, &grant, &visit, &query, &request).await;
+            // Another directory may have taken the path between the first check and the lookup.
+            app.writes.check_public_link(&caller).await.map_err(HttpError::from).and(found)
+        }
         (_, false) => return Err(HttpError::new(ErrorCode::Forbidden, "this link allows only downloads")),
     };
     let mut reply = result.map_err(|error| error.map_failure(|failure| redact(failure, grant.purpose)))?;

@@ -1,9 +1,10 @@
 //! Creates, lists and revokes public links. They are served like any presigned URL.
 
 use hay_api as api;
+use hay_client::filer::review::ReviewChange;
 use hay_client::filer::{
-    Action, Idempotency, LinkTerms, PresignedMethod, PublicLinkInfo, PublicLinkQuery, PublicLinkSelector,
-    PublicLinkState,
+    Action, Idempotency, LinkBinding, LinkTerms, PresignedMethod, PublicLinkInfo, PublicLinkQuery,
+    PublicLinkSelector, PublicLinkState,
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_fair::Owner;
@@ -23,7 +24,7 @@ use crate::message::{json, reply};
 use crate::operations::fingerprint::Fingerprint;
 use crate::routes::changes::actor_json;
 use crate::routes::table::{AFTER, AccessLevel, Call, Operation, Parameter, handler};
-use crate::routes::tree;
+use crate::routes::{review, tree};
 
 const FILTER: Parameter = Parameter::text(
     "path",
@@ -35,7 +36,12 @@ const TREE: Parameter = Parameter::text(
     "The link's path or tree, if neither its file nor its creator belongs to the caller's tenant.",
 );
 
-pub(super) fn operations() -> [Operation; 3] {
+const FOLLOW_NAME: Parameter = Parameter::flag(
+    "follow_name",
+    "Lets the link pass to a directory that later takes its path, or that of its file's parent.",
+);
+
+pub(super) fn operations() -> [Operation; 4] {
     [
         Operation::post("/api/nfs/public-links", "createPublicLink", AccessLevel::Viewer)
             .handler(handler!(call => create(call)))
@@ -44,12 +50,13 @@ pub(super) fn operations() -> [Operation; 3] {
             .summary(
                 "Creates a presigned URL that can be listed and revoked. Uploads require `editor` access.",
             )
+            .query([FOLLOW_NAME])
             .idempotent()
             .errors(CREATION_ERRORS)
-            .errors([ErrorCode::TooLarge, ErrorCode::AlreadyExists]),
+            .errors([ErrorCode::TooLarge, ErrorCode::AlreadyExists, ErrorCode::QuotaExceeded]),
         Operation::get("/api/nfs/public-links", "listPublicLinks", AccessLevel::Authenticated)
             .handler(handler!(call => list(call)))
-            .json_response::<api::PublicLinkListing>(200)
+            .json_response::<api::BoundPublicLinkPage>(200)
             .summary("Lists unexpired public links, newest first. Ordinary users see only their own.")
             .query([FILTER, AFTER])
             .errors([ErrorCode::NotFound, ErrorCode::InvalidPath]),
@@ -60,12 +67,20 @@ pub(super) fn operations() -> [Operation; 3] {
             .query([TREE])
             .idempotent()
             .errors([ErrorCode::NotFound, ErrorCode::InvalidPath, ErrorCode::Forbidden]),
+        Operation::post("/api/nfs/public-links/{id}/bind", "bindPublicLink", AccessLevel::Authenticated)
+            .handler(handler!(call => bind(call)))
+            .empty_response(204)
+            .summary("Binds a public link that the caller can revoke to the directory that its path has now.")
+            .query([TREE])
+            .errors([ErrorCode::NotFound, ErrorCode::InvalidPath, ErrorCode::Forbidden])
+            .errors([ErrorCode::NotDirectory, ErrorCode::IsLink, ErrorCode::QuotaExceeded]),
     ]
 }
 
 async fn create(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
     let home = app.whoami(&caller).await?.principal.tenant;
     let key = idempotency::key(&request.head.headers)?;
+    let follows_name = Query::parse(request.head.uri.query())?.flag(FOLLOW_NAME.name)?;
     let (caller, end_ms) = creator(app, caller, &request.head.headers).await?;
     let api::NewPublicLink { path, method, expires_in, inline, label, password, .. } =
         json::read(request.body).await?;
@@ -88,6 +103,7 @@ async fn create(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Ht
         .with(label.as_bytes())
         .with(grant.path.as_bytes())
         .in_tree(grant.tree);
+    let fingerprint = if follows_name { fingerprint.with(FOLLOW_NAME.name.as_bytes()) } else { fingerprint };
     let idempotency = key.map(|key| Idempotency { key, fingerprint: fingerprint.finish() });
     if let Some(idempotency) = &idempotency {
         grant.salt = app.credentials.url_signer.repeatable_salt(idempotency);
@@ -108,13 +124,16 @@ async fn create(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Ht
 
     // A repeated request returns the first one's link, which expires earlier.
     let (mut found, _) = find(app, &caller, PublicLinkSelector::Id(grant.id()), None).await?;
-    let Some((link, terms)) = found.pop().filter(|(link, _)| link.url.path == grant.path) else {
+    let Some((link, (terms, binding))) = found.pop().filter(|(link, _)| link.url.path == grant.path) else {
         let text = "the public link of this request has already ended; use a new Idempotency-Key";
         return Err(HttpError::new(ErrorCode::NotFound, text));
     };
     if terms.password != password {
         let text = "this Idempotency-Key was used for a link with another password; use a new key";
         return Err(HttpError::new(ErrorCode::IdempotencyConflict, text));
+    }
+    if follows_name && matches!(binding, LinkBinding::Directory(_)) {
+        review::commit(app, &caller, ReviewChange::FollowName { id: grant.id() }).await?;
     }
     grant.expires_ms = link.url.expires_ms;
     Ok(reply::json(
@@ -132,18 +151,35 @@ async fn list(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Http
     };
     let (selector, caller) = select(app, caller, &query).await?;
     let (links, next) = find(app, &caller, selector, after).await?;
-    let links = links.into_iter().map(|(link, terms)| link_json(link, &terms)).collect();
-    Ok(reply::json(StatusCode::OK, &api::PublicLinkListing::new(links, next.map(|next| next.to_string()))))
+    let mut page = api::BoundPublicLinkPage::default();
+    page.next = next.map(|next| next.to_string());
+    for (link, (terms, binding)) in links {
+        let binding = match binding {
+            LinkBinding::Directory(_) => api::LinkBinding::Folder,
+            LinkBinding::Name => api::LinkBinding::Name,
+            LinkBinding::Unbound => api::LinkBinding::Unbound,
+        };
+        page.links.push(api::BoundPublicLink::new(link_json(link, &terms), binding));
+    }
+    Ok(reply::json(StatusCode::OK, &page))
+}
+
+fn parse_id(id: &str) -> Result<u64, Failure> {
+    u64::from_str_radix(id, 16).map_err(|_| {
+        Failure::new(ErrorCode::NotFound, "public link not found; its id has 16 hexadecimal digits")
+    })
+}
+
+async fn bind(Call { app, caller, params: (id, _), request }: Call<'_>) -> Result<Reply, HttpError> {
+    app.whoami(&caller).await?;
+    let id = parse_id(id)?;
+    let (_, caller) = select(app, caller, &Query::parse(request.head.uri.query())?).await?;
+    review::commit(app, &caller, ReviewChange::BindPublicLink { id }).await
 }
 
 async fn revoke(Call { app, caller, params: (id, _), request }: Call<'_>) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
-    let Ok(id) = u64::from_str_radix(id, 16) else {
-        return Err(HttpError::new(
-            ErrorCode::NotFound,
-            "public link not found; its id has 16 hexadecimal digits",
-        ));
-    };
+    let id = parse_id(id)?;
     let (_, caller) = select(app, caller, &Query::parse(request.head.uri.query())?).await?;
     let fingerprint = Fingerprint::new("revoke public link").with(&id.to_be_bytes()).finish();
     let idempotency = idempotency::key(&request.head.headers)?.map(|key| Idempotency { key, fingerprint });
@@ -169,7 +205,7 @@ async fn find(
     caller: &Authenticated,
     selector: PublicLinkSelector,
     after: Option<u128>,
-) -> Result<(Vec<(PublicLinkInfo, LinkTerms)>, Option<u128>), Failure> {
+) -> Result<(Vec<(PublicLinkInfo, (LinkTerms, LinkBinding))>, Option<u128>), Failure> {
     let query = PublicLinkQuery { selector, after };
     let (page, terms) =
         app.deps.filer.public_links(token(caller), query, app.credentials.link_idle_ms_max()).await?;

@@ -145,6 +145,7 @@ fn record_cross_tenant(
         let is_separate = event.action == Action::Write && context.version >= CROSS_TENANT_WRITES_SINCE;
         let stream = if is_separate { Stream::CrossTenantChanges } else { Stream::CrossTenantReads };
         let chain = Chain { stream, ..chain };
+        let chain = if event.other.is_none() { super::for_audited_directory(context, chain) } else { chain };
         record_bounded(context, chain, event, AUDIT_CROSS_TENANT_KEPT_MAX)?;
     }
     Ok(is_recorded)
@@ -230,6 +231,7 @@ pub fn record_write(
         | ClientAction::CreateProtectedLink { .. }
         | ClientAction::RevokePublicLink { .. }
         | ClientAction::RecordSession(_)
+        | ClientAction::Review(_)
         | ClientAction::Sharing(_) => return Ok(()),
     };
     let event = Event { detail: describe_write(context, detail), ..new_event(Action::Write, path.clone()) };

@@ -8,11 +8,12 @@
 
 use hay_common::audit::{Chain, ChainedRecord, Event, Stream};
 use hay_common::ids::TenantId;
+use hay_metadata::audit::{chain_owner, directory_log};
 
 use crate::command::{Context, Reply, retention};
 use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::keys::{self, Family};
-use crate::schema::values::{AuditChainRow, AuditRow, EmptyValue, Row, TenantRow};
+use crate::schema::values::{AuditChainRow, AuditRow, EmptyValue, Row, SAFEGUARDS_SINCE, TenantRow};
 
 mod events;
 mod merge;
@@ -79,11 +80,21 @@ pub(crate) fn record_bounded(
     Ok(())
 }
 
+/// The chain that takes the place of `chain` for a record that exists only because a directory is audited.
+pub(crate) fn for_audited_directory(context: &Context<'_, '_>, chain: Chain) -> Chain {
+    if context.version < SAFEGUARDS_SINCE {
+        chain
+    } else {
+        Chain { tenant: directory_log(chain.tenant), ..chain }
+    }
+}
+
 /// Removes the heads of a deleted tenant's empty chains. Each other head is removed with its chain's last
 /// record.
 pub(crate) fn remove_empty_chains(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<(), RowsError> {
-    for stream in Stream::ALL {
-        let key = keys::audit_chain(Chain { tenant, stream });
+    let chains_of = |tenant| Stream::ALL.map(|stream| Chain { tenant, stream });
+    for chain in [tenant, directory_log(tenant)].into_iter().flat_map(chains_of) {
+        let key = keys::audit_chain(chain);
         if context.read::<AuditChainRow>(&key)?.is_some_and(|row| row.retained() == 0) {
             context.batch.remove(key);
         }
@@ -149,7 +160,7 @@ fn drop_oldest(
         }
         // The tenant is deleted, so the chain will not grow again.
         None if chain.tenant != hay_common::audit::CLUSTER
-            && context.read::<TenantRow>(&keys::tenant(chain.tenant))?.is_none() =>
+            && context.read::<TenantRow>(&keys::tenant(chain_owner(chain)))?.is_none() =>
         {
             context.batch.remove(key);
             return Ok(dropped);

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hay_common::audit::{CLUSTER, ChainPage, Record};
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_metadata::audit::AuditNames;
+use hay_metadata::audit::chain_owner;
 
 use crate::limits::{AUDIT_NAMED_KEYS_SCANNED_MAX, AUDIT_NAMES_MAX};
 use crate::rows::{Order, Rows, RowsError, Walk, first, read};
@@ -20,14 +21,14 @@ pub(super) fn names(
     reader: &TokenRow,
     parts: &[ChainPage],
 ) -> Result<AuditNames, RowsError> {
-    let logs: BTreeSet<TenantId> = parts.iter().map(|part| part.chain.tenant).collect();
+    let logs: BTreeSet<TenantId> = parts.iter().map(|part| chain_owner(part.chain)).collect();
     let mut tenants = logs.clone();
     // Each actor, with the tenants other than the reader's to which it may belong.
     let mut actors = BTreeMap::<PrincipalId, [Option<TenantId>; 2]>::new();
     for chained in parts.iter().flat_map(|part| &part.records) {
         let Ok(Record { chain, event, .. }) = Record::decode(&chained.record) else { continue };
         tenants.extend(event.other);
-        let homes = if reader.administrator { [event.other, Some(chain.tenant)] } else { [None; 2] };
+        let homes = if reader.administrator { [event.other, Some(chain_owner(chain))] } else { [None; 2] };
         actors.extend(event.principal.map(|id| (id, homes)));
     }
     tenants.remove(&CLUSTER);

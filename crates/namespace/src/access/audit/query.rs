@@ -2,8 +2,10 @@
 
 use hay_common::audit::{Chain, ChainPage, Record};
 use hay_common::error::ErrorCode;
+use hay_common::ids::TenantId;
 use hay_common::limits::{AUDIT_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_metadata::audit::AuditNames;
+use hay_metadata::audit::directory_log;
 use hay_metadata::undo::Address;
 
 use super::decode_record;
@@ -49,12 +51,12 @@ pub fn audit(rows: &dyn Rows, token: &TokenHash, query: &AuditQuery) -> OpResult
     let auth = authenticate(rows, token)?;
     require_tenant_access(&auth)?;
     let chains = match query.tenant {
-        None if auth.administrator => keys::all(Family::AuditChain),
-        None => keys::audit_chains(auth.tenant),
+        None if auth.administrator => vec![keys::all(Family::AuditChain)],
+        None => logs_of(auth.tenant),
         Some(tenant)
             if auth.administrator || tenant == auth.tenant || is_owner(rows, tenant, auth.tenant)? =>
         {
-            keys::audit_chains(tenant)
+            logs_of(tenant)
         }
         Some(_) => return refuse(ErrorCode::NotFound, "audit log not found, or this token may not read it"),
     };
@@ -72,10 +74,17 @@ pub fn audit(rows: &dyn Rows, token: &TokenHash, query: &AuditQuery) -> OpResult
     Ok(AuditPage { names: names(rows, &auth, &page.parts)?, ..page })
 }
 
+/// The ranges of a tenant's chains, in key order.
+fn logs_of(tenant: TenantId) -> Vec<std::ops::Range<Key>> {
+    let mut ids = [tenant, directory_log(tenant)];
+    ids.sort();
+    ids.map(keys::audit_chains).into()
+}
+
 /// Returns a page that lists one chain after another.
 fn page_by_chain(
     rows: &dyn Rows,
-    mut chains: std::ops::Range<Key>,
+    mut chains: Vec<std::ops::Range<Key>>,
     query: &AuditQuery,
 ) -> Result<AuditPage, RowsError> {
     if let Some((chain, number)) = query.after {
@@ -85,7 +94,9 @@ fn page_by_chain(
             start.push(0);
         }
         // The cursor cannot move the start outside the range that the caller may read.
-        chains.start = chains.start.max(start);
+        for range in chains.iter_mut().filter(|range| range.start < start) {
+            range.start.clone_from(&start);
+        }
     }
     let mut page =
         Page { query, limit: page_limit(query), scanned: 0, bytes: 0, parts: Vec::new(), next: None };
@@ -114,21 +125,24 @@ pub(super) fn page_limit(query: &AuditQuery) -> usize {
 
 type Chains = Vec<(Chain, AuditChainRow)>;
 
-/// Returns up to `max` chains in a range, and whether more exist.
-fn chains_in(rows: &dyn Rows, range: std::ops::Range<Key>, max: usize) -> Result<(Chains, bool), RowsError> {
+/// Returns up to `max` chains in the ranges, and whether more exist.
+fn chains_in(
+    rows: &dyn Rows,
+    ranges: Vec<std::ops::Range<Key>>,
+    max: usize,
+) -> Result<(Chains, bool), RowsError> {
     let (mut chains, mut more) = (Vec::new(), false);
-    if range.start >= range.end {
-        return Ok((chains, more));
+    for range in ranges.into_iter().filter(|range| !range.is_empty()) {
+        rows.walk(&range, Order::Forward, &mut |key, value| {
+            if chains.len() == max {
+                more = true;
+                return Ok(Walk::Stop);
+            }
+            let chain = keys::chain_in(key).ok_or_else(|| RowsError::truncated_key(Family::AuditChain))?;
+            chains.push((chain, AuditChainRow::decode(value)?));
+            Ok(Walk::Continue)
+        })?;
     }
-    rows.walk(&range, Order::Forward, &mut |key, value| {
-        if chains.len() == max {
-            more = true;
-            return Ok(Walk::Stop);
-        }
-        let chain = keys::chain_in(key).ok_or_else(|| RowsError::truncated_key(Family::AuditChain))?;
-        chains.push((chain, AuditChainRow::decode(value)?));
-        Ok(Walk::Continue)
-    })?;
     Ok((chains, more))
 }
 
@@ -139,7 +153,7 @@ pub fn heads(rows: &dyn Rows, after: Option<Chain>, max: usize) -> Result<Chains
         range.start = keys::audit_chain(after);
         range.start.push(0);
     }
-    Ok(chains_in(rows, range, max)?.0)
+    Ok(chains_in(rows, vec![range], max)?.0)
 }
 
 /// A page of the audit log that is being filled.

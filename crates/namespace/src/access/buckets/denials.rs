@@ -12,6 +12,7 @@ use hay_metadata::s3::{ANONYMOUS, ConditionKey, NativeDenials, S3Action};
 use hay_metadata::shares::{Sharing, SharingChange};
 use hay_metadata::undo::{Address, OriginalPath, Source};
 use hay_metadata::uploads::UploadOp;
+use hay_permissions::s3::{Case, Known};
 
 use super::scope::{Bucket, Route};
 use super::{settings_at, settings_in_force};
@@ -35,12 +36,25 @@ pub(crate) struct Denials<'r> {
     last_saved: Option<(String, Option<String>)>,
     /// Steps of pattern matching so far.
     pub steps: usize,
+    /// Set if there is no request whose conditions could be tested.
+    assumption: Option<(Case, Known)>,
 }
 
 impl<'r> Denials<'r> {
     /// `rows` must have the tree's overlay.
     pub fn new(rows: &'r dyn Rows, requester: &Requester) -> Self {
-        Self { rows, requester: *requester, last: None, last_saved: None, steps: 0 }
+        Self { rows, requester: *requester, last: None, last_saved: None, steps: 0, assumption: None }
+    }
+
+    /// See [`hay_permissions::s3::Policy::assuming`].
+    pub fn assuming(self, case: Case, known: Known) -> Self {
+        Self { assumption: Some((case, known)), ..self }
+    }
+
+    /// Whether reading the file at `path`, or any file below that directory, may be denied.
+    pub fn may_deny_read(&mut self, path: &str) -> Result<bool, RowsError> {
+        let bucket = self.locate(Address::parse(path).original)?;
+        Ok(bucket.is_some_and(|(bucket, key)| bucket.may_deny_below(S3Action::GetObject, &key)))
     }
 
     /// Returns the bucket of a path and the key in it, if the bucket has denials that bind the native API.
@@ -67,6 +81,9 @@ impl<'r> Denials<'r> {
             (bucket.tenant, bucket.route) = (auth.tenant, Route::Link { is_writable: true });
         }
         bucket.load_settings(rows, &directory)?;
+        if let Some((case, known)) = self.assumption {
+            bucket.policy = bucket.policy.map(|policy| policy.assuming(case, known));
+        }
         let denials = bucket.policy.take().map(|policy| policy.into_native_denials(connection.is_some()));
         bucket.policy = denials.filter(|policy| !policy.statements.is_empty());
         if let Some(Connection { peer, is_tls }) = connection {

@@ -5,6 +5,7 @@
 mod authorize;
 mod denials;
 mod names;
+mod prospect;
 pub(crate) mod scope;
 mod session;
 mod snapshot;
@@ -24,6 +25,7 @@ use crate::schema::s3::{self, AGREEMENT_SINCE};
 use crate::schema::values::{EntryRow, Row, TenantRow};
 
 pub(crate) use self::denials::Denials;
+pub(crate) use self::prospect::{Prospect, native_prospect, s3_prospect};
 pub(crate) use self::scope::{Bucket, Route};
 
 const UPGRADED: StoreSettings =

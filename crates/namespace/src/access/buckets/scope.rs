@@ -31,7 +31,7 @@ use crate::schema::principals::principal;
 use crate::schema::s3::AGREEMENT_SINCE;
 use crate::schema::s3::buckets::{BucketSettings, Document, LifecycleRow, PolicyRow, bucket};
 use crate::schema::shared_namespaces::mount_path;
-use crate::schema::values::{Access, Attribute, EntryRow, PrincipalRow, Role, TokenRow};
+use crate::schema::values::{Access, EntryRow, PrincipalRow, Role, TokenRow};
 
 /// The start of the bucket name of a shared namespace.
 pub(crate) const SHARED_PREFIX: &str = "shared--";
@@ -284,7 +284,7 @@ impl Bucket {
                 return Err(self.denial().into());
             }
         }
-        let is_writable = !link.attributes.contains(&Attribute::ReadOnly);
+        let is_writable = link.is_writable_link(&self.name);
         self.route = if link.is_mount() { Route::Mount } else { Route::Link { is_writable } };
         self.tenant = target.tenant;
         self.directory.clone_from(&target.path);
@@ -447,7 +447,14 @@ impl Bucket {
 
     /// The failure for a denied request. It does not reveal the reason, or whether the bucket exists.
     pub(crate) fn denial(&self) -> Failure {
-        S3Code::AccessDenied.failure(format!("access to bucket {:?} is denied for this request", self.name))
+        let advice = match self.route {
+            Route::Link { is_writable: false } => {
+                "; it is a link, and read-only until a manager runs `hay link --accept`"
+            }
+            _ => "",
+        };
+        S3Code::AccessDenied
+            .failure(format!("access to bucket {:?} is denied for this request{advice}", self.name))
     }
 }
 

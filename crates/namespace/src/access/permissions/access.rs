@@ -114,7 +114,7 @@ impl<'p> RequiredAccess<'p> {
             Action::S3(_) => [None, None],
             // The operation checks who created the link.
             Action::RevokePublicLink { .. } => [None, None],
-            Action::RecordSession(_) => [None, None],
+            Action::RecordSession(_) | Action::Review(_) => [None, None],
         }
     }
 
@@ -135,18 +135,11 @@ impl<'p> RequiredAccess<'p> {
 pub fn identify(rows: &dyn Rows, caller: impl Into<Caller>) -> OpResult<Requester> {
     let Caller { token, tree, connection, .. } = caller.into();
     let auth = authenticate(rows, &token)?;
-    let Some(tree) = tree.filter(|tree| *tree != auth.tenant) else {
-        return Ok(Requester {
-            auth,
-            restricted_home: auth.is_ordinary_user().then_some(auth.tenant),
-            connection,
-        });
-    };
-    let restricted_home = (!auth.administrator).then_some(auth.tenant);
-    if restricted_home.is_none() && rows.get(&keys::tenant(tree))?.is_none() {
+    let tree = tree.unwrap_or(auth.tenant);
+    if tree != auth.tenant && auth.administrator && rows.get(&keys::tenant(tree))?.is_none() {
         return refuse(ErrorCode::NotFound, format!("tenant {tree} not found"));
     }
-    Ok(Requester { auth: TokenRow { tenant: tree, ..auth }, restricted_home, connection })
+    Ok(Requester { connection, ..Requester::in_tree(auth, tree) })
 }
 
 /// Authenticates a caller for an operation that requires full access. Returns its token row, with `tenant`
@@ -188,6 +181,16 @@ pub fn is_hidden_denial(failure: &Failure) -> bool {
 }
 
 impl Requester {
+    /// The principal of `auth` as it addresses a tree.
+    pub(crate) fn in_tree(auth: TokenRow, tree: TenantId) -> Self {
+        let is_restricted = if tree == auth.tenant { auth.is_ordinary_user() } else { !auth.administrator };
+        Self {
+            auth: TokenRow { tenant: tree, ..auth },
+            restricted_home: is_restricted.then_some(auth.tenant),
+            connection: None,
+        }
+    }
+
     /// Whether the caller belongs to another tenant and is not an administrator.
     pub fn is_foreign(&self) -> bool {
         self.restricted_home.is_some() && !self.is_in_own_tree()
@@ -245,6 +248,7 @@ impl Requester {
                 action,
                 Action::RevokePublicLink { .. }
                     | Action::RecordSession(_)
+                    | Action::Review(_)
                     | Action::Lease(LeaseOp::CloseHandle { .. })
             )
         {
@@ -377,6 +381,24 @@ impl Requester {
             }
         }
         no_access()
+    }
+
+    /// The caller's strongest permission on a path. `rows` must have the pending-rename overlay applied.
+    pub(crate) fn strongest_access(
+        &self,
+        rows: &dyn Rows,
+        path: &str,
+        now_ms: u64,
+    ) -> OpResult<Option<Relation>> {
+        let mut strongest = None;
+        for need in [RequiredAccess::Read(path), RequiredAccess::Write(path), RequiredAccess::Share(path)] {
+            match self.authorize(rows, need, now_ms) {
+                Ok(()) => strongest = Some(need.relation()),
+                Err(Refusal::Failure(_)) => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(strongest)
     }
 
     /// Returns the subjects that can match this caller, whose tenant is `home`. Tuples in a shared namespace

@@ -9,20 +9,22 @@ use hay_metadata::undo::{HeldFile, SavedKind, SavedList, Source, Totals};
 
 use super::rows;
 use crate::access::buckets::Denials;
-use crate::access::permissions::Requester;
+use crate::access::permissions::{Requester, RequiredAccess};
 use crate::command::Context;
 use crate::contents::imports::check_import_readable;
 use crate::contents::quota;
-use crate::limits::{DELETE_BATCH_MAX, HANDLE_DISPLACED_MAX};
-use crate::rows::{OpResult, Order, Rows, RowsError, entry_at, first, read, refuse};
+use crate::limits::{DELETE_BATCH_MAX, HANDLE_DISPLACED_MAX, VIEWER_QUOTA_PARTS};
+use crate::rows::{OpResult, Order, Rows, RowsError, entry_at, first, read, refuse, unless_refused};
 use crate::schema::keys;
-use crate::schema::leases::{LeaseRow, Leased};
+use crate::schema::leases::{LeaseGrantee, LeaseRow, Leased};
 use crate::schema::path::EntryPath;
-use crate::schema::saved::{self, SetNameRow, SetRow};
-use crate::schema::values::{EntryRow, TokenRow};
+use crate::schema::saved::{self, Accounting, SetNameRow, SetRow};
+use crate::schema::values::{Access, EntryRow, TokenRow};
 use crate::tree::directory::not_found;
 use crate::tree::follow::check_no_link;
-use crate::tree::saved::{addressed_entry, count, discard, new_set, save, scan, store, totals_of, unlink};
+use crate::tree::saved::{
+    addressed_entry, count, discard, new_set, save, scan, store, totals_of, unlink, update_holdings,
+};
 use crate::tree::versioning::history::find_version;
 use crate::tree::versioning::native::versioning_at;
 
@@ -87,6 +89,7 @@ fn original(
 pub(super) fn hold(
     context: &mut Context<'_, '_>,
     requester: &Requester,
+    grantee: Option<LeaseGrantee>,
     text: &str,
     holder: u64,
     if_match: Option<ContentHash>,
@@ -122,12 +125,39 @@ pub(super) fn hold(
         count(context, auth.tenant, &mut set, change, totals_of(&entry))?;
         quota::enforce(context, auth.tenant, &usage_before)?;
     }
+    if !is_displaced {
+        set.accounting = Accounting::Quota;
+    } else if grantee.is_some() && set.accounting == Accounting::Quota {
+        charge_viewer(context, requester, &mut set)?;
+    }
     let removal_ms = context.expiry_after(HANDLE_TTL);
     let id = set.id;
     store(context, auth.tenant, &SetRow { kind: SavedKind::Held(file), due_ms: Some(removal_ms), ..set });
     let key = Leased::Handle(id).key(auth.tenant, auth.principal, holder);
-    rows::store(context, key, &LeaseRow { removal_ms, ..LeaseRow::default() })?;
+    rows::store(context, key, &LeaseRow { removal_ms, grantee, ..LeaseRow::default() })?;
     Ok(LeaseAnswer::Handle { id, etag: file.etag })
+}
+
+/// Counts a displaced file against the allowance of a holder who cannot write. An editor could fill the quota anyway.
+fn charge_viewer(context: &mut Context<'_, '_>, requester: &Requester, set: &mut SetRow) -> OpResult<()> {
+    let TokenRow { tenant, principal, access, .. } = requester.auth;
+    let address = set.source().address(&set.path);
+    let as_editor =
+        requester.authorize(context.batch, RequiredAccess::Write(&address), context.timestamp_ms());
+    if unless_refused(as_editor)?.is_some() && access == Access::Write {
+        return Ok(());
+    }
+    set.accounting = Accounting::Viewer(principal);
+    let held =
+        update_holdings(context, tenant, principal, |row| row.displaced = row.displaced.plus(set.totals))?
+            .displaced;
+    let quota = quota::usage(context.batch, tenant)?.quota;
+    let exceeds =
+        |used: u64, limit: Option<u64>| limit.is_some_and(|limit| used > limit / VIEWER_QUOTA_PARTS);
+    if exceeds(held.bytes, quota.hard_bytes) || exceeds(held.files, quota.hard_objects) {
+        return refuse(ErrorCode::QuotaExceeded, "the viewer's open files exceed its part of the quota");
+    }
+    Ok(())
 }
 
 fn open(context: &mut Context<'_, '_>, tenant: TenantId, path: &str) -> OpResult<Handle> {
@@ -166,13 +196,7 @@ pub(super) fn close(
     id: u64,
     holder: u64,
 ) -> OpResult<LeaseAnswer> {
-    let leased = Leased::Handle(id);
-    if rows::remove(context, &leased.key(auth.tenant, auth.principal, holder))?
-        && first(context.batch, &leased.all(auth.tenant), Order::Forward)?.is_none()
-        && let Some(set) = context.read::<SetRow>(&saved::set(auth.tenant, SavedList::Handles, id))?
-    {
-        discard(context, auth.tenant, &set)?;
-    }
+    super::holders::end(context, &Leased::Handle(id).key(auth.tenant, auth.principal, holder))?;
     Ok(LeaseAnswer::Done)
 }
 

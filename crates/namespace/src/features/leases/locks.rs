@@ -4,11 +4,11 @@ use hay_common::error::ErrorCode;
 use hay_common::limits::{LOCK_RANGES_MAX, LOCK_TTL};
 use hay_metadata::leases::{LeaseAnswer, LockRange, SetLocks};
 
-use super::rows;
+use super::{holders, rows};
 use crate::command::Context;
 use crate::limits::{LOCK_HOLDERS_MAX, LOCK_KEPT, REMOVED_LOCK_KEPT};
 use crate::rows::{OpResult, Order, Rows, Walk, entry_at, refuse};
-use crate::schema::leases::{LeaseRow, Leased};
+use crate::schema::leases::{LeaseGrantee, LeaseRow, Leased};
 use crate::schema::path::EntryPath;
 use crate::schema::values::{Row, TokenRow};
 
@@ -18,6 +18,7 @@ pub(super) const LOST: &str =
 pub(super) fn set(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
+    grantee: Option<LeaseGrantee>,
     request: &SetLocks,
 ) -> OpResult<LeaseAnswer> {
     if request.ranges.len() > LOCK_RANGES_MAX || request.ranges.iter().any(|range| range.first > range.last) {
@@ -59,6 +60,7 @@ pub(super) fn set(
         sequence: request.sequence,
         ranges: request.ranges.clone(),
         path,
+        grantee,
     };
     let is_renewal = old.is_some_and(|old| old.ranges == row.ranges && old.path == row.path);
     if !is_renewal && let Some(conflict) = displace_others(context, auth, request, &row)? {
@@ -79,7 +81,7 @@ fn has_moved<T>(request: &SetLocks) -> OpResult<T> {
     refuse(ErrorCode::NotFound, format!("{:?} is not the file with this id; look it up again", request.path))
 }
 
-/// Returns a lock that prevents `wanted`. If there is none, ends the expired leases that are in the way.
+/// Returns a lock that prevents `wanted`. If there is none, ends the expired and revoked leases that are in the way.
 fn displace_others(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
@@ -104,10 +106,17 @@ fn displace_others(
         {
             return has_moved(request);
         }
-        let yields =
-            other.expires_ms <= context.timestamp_ms() || (other.path.is_none() && wanted.path.is_some());
         let conflict =
             other.ranges.iter().find(|held| wanted.ranges.iter().any(|range| range.conflicts_with(held)));
+        let is_revoked = match (conflict, &wanted.path) {
+            (Some(_), Some(path)) => {
+                holders::is_revoked(context.batch, auth.tenant, other, path, context.timestamp_ms())?
+            }
+            _ => false,
+        };
+        let yields = is_revoked
+            || other.expires_ms <= context.timestamp_ms()
+            || (other.path.is_none() && wanted.path.is_some());
         if yields && (conflict.is_some() || is_full) {
             displaced.push(key);
         } else if conflict.is_some() {

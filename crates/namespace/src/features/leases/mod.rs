@@ -2,6 +2,7 @@
 
 mod check;
 pub(crate) mod handles;
+pub(crate) mod holders;
 mod locks;
 mod rows;
 
@@ -12,24 +13,27 @@ use hay_metadata::leases::{LeaseAnswer, LeaseOp, WrittenFile};
 pub use self::check::check_write;
 pub(crate) use self::rows::expire;
 use crate::access::permissions::Requester;
-use crate::command::Context;
+use crate::command::{Context, TokenHash};
 use crate::features::session;
 use crate::rows::{OpResult, entry_at, refuse};
-use crate::schema::leases::Leased;
 pub use crate::schema::leases::SINCE;
+use crate::schema::leases::{LeaseGrantee, Leased};
 use crate::schema::path::EntryPath;
-use crate::schema::values::{Answer, TokenRow};
+use crate::schema::values::{Answer, SAFEGUARDS_SINCE, TokenRow};
 use crate::tree::follow::check_no_link;
 
 pub(crate) fn apply(
     context: &mut Context<'_, '_>,
+    token: TokenHash,
     requester: &Requester,
     op: &LeaseOp,
 ) -> OpResult<LeaseAnswer> {
+    let home = requester.restricted_home.filter(|_| context.version >= SAFEGUARDS_SINCE);
+    let grantee = home.map(|home| LeaseGrantee { home, token });
     match op {
-        LeaseOp::SetLocks(request) => locks::set(context, &requester.auth, request),
+        LeaseOp::SetLocks(request) => locks::set(context, &requester.auth, grantee, request),
         LeaseOp::Hold { path, holder, if_match } => {
-            handles::hold(context, requester, path, *holder, *if_match)
+            handles::hold(context, requester, grantee, path, *holder, *if_match)
         }
         LeaseOp::CloseHandle { id, holder } => handles::close(context, &requester.auth, *id, *holder),
         LeaseOp::Settle { key, .. } => Ok(match session::settle(context, &requester.auth, key)? {

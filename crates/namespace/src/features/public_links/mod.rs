@@ -1,13 +1,14 @@
 //! Creates, revokes and cleans up public links: presigned URLs that work only while their row exists
 //! (docs/design/sharing.md).
 
+pub(crate) mod binding;
 pub mod policy;
 pub mod query;
 
 use hay_common::audit::Action;
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
-use hay_metadata::presigned::PresignedEvent;
+use hay_metadata::presigned::{LinkBinding, PresignedEvent};
 use hay_metadata::shares::SecretHash;
 
 use super::presigned;
@@ -15,12 +16,12 @@ use crate::access::authentication::{authenticate, require_write};
 use crate::access::permissions::{Requester, RequiredAccess};
 use crate::command::{Context, TokenHash};
 use crate::limits::{PUBLIC_LINK_LABEL_CHARS_MAX, PUBLIC_LINKS_PER_CREATOR_MAX, PUBLIC_LINKS_PER_TENANT_MAX};
-use crate::rows::{OpResult, Order, Refusal, Rows, RowsError, Walk, collect_keys, refuse};
+use crate::rows::{OpResult, Order, Rows, RowsError, Walk, collect_keys, refuse, unless_refused};
 use crate::schema::keys::{self, Family};
 use crate::schema::public_links::{
     PublicLinkRow, SINCE, TERMS_SINCE, expiring_link, link, link_policy, links,
 };
-use crate::schema::values::{Answer, EmptyValue, Row, TokenRow};
+use crate::schema::values::{Answer, EmptyValue, Row, SAFEGUARDS_SINCE, TokenRow};
 
 /// Stores a link. The caller is already authorised, as for a presigned URL.
 pub(crate) fn create(
@@ -47,6 +48,7 @@ pub(crate) fn create(
         created_ms: context.timestamp_ms(),
         shows_label: context.version >= TERMS_SINCE,
         password,
+        binding: LinkBinding::Unbound,
     };
     for key in row.keys() {
         if context.exists(&key)? {
@@ -58,12 +60,20 @@ pub(crate) fn create(
     if row.tree != row.home {
         check_limits(context.batch, row.tree, &row)?;
     }
-    for key in row.keys() {
-        context.batch.put(key, &row);
-    }
+    store(context, &row);
     context.batch.put(row.expiry_key(), &EmptyValue);
     presigned::record(context, auth, url)?;
-    policy::check_link(context, requester, url).map(|()| Answer::Done)
+    policy::check_link(context, requester, url)?;
+    if context.version >= SAFEGUARDS_SINCE {
+        binding::bind(context, row)?;
+    }
+    Ok(Answer::Done)
+}
+
+fn store(context: &mut Context<'_, '_>, row: &PublicLinkRow) {
+    for key in row.keys() {
+        context.batch.put(key, row);
+    }
 }
 
 /// Other tenants' links are counted separately, so that they cannot use up the limit of the files' owner.
@@ -106,20 +116,13 @@ impl Authority {
     }
 }
 
-fn unless_refused<T>(result: OpResult<T>) -> Result<Option<T>, RowsError> {
-    match result {
-        Ok(value) => Ok(Some(value)),
-        Err(Refusal::Failure(_)) => Ok(None),
-        Err(Refusal::Rows(error)) => Err(error),
-    }
-}
-
-pub(crate) fn revoke(
-    context: &mut Context<'_, '_>,
+/// Returns a link that the caller may revoke or bind.
+fn find_changeable(
+    context: &Context<'_, '_>,
     token: TokenHash,
     requester: &Requester,
     id: u64,
-) -> OpResult<Answer> {
+) -> OpResult<PublicLinkRow> {
     let authority = Authority::new(context.batch, &token, requester)?;
     let found = context.read::<PublicLinkRow>(&link(requester.auth.tenant, id))?;
     let Some(row) = found.filter(|row| authority.covers(row)) else {
@@ -130,9 +133,19 @@ pub(crate) fn revoke(
     if row.token != token {
         require_write(&requester.auth)?;
     }
+    Ok(row)
+}
+
+pub(crate) fn revoke(
+    context: &mut Context<'_, '_>,
+    token: TokenHash,
+    requester: &Requester,
+    id: u64,
+) -> OpResult<Answer> {
+    let row = find_changeable(context, token, requester, id)?;
     if context.exists(&keys::tenant(row.tree))? {
         let auth = TokenRow { tenant: row.tree, ..requester.auth };
-        presigned::audit(context, &auth, &row.url, Action::RevokeShare, None)?;
+        presigned::audit(context, &auth, &row.url, Action::RevokeShare, None, "")?;
     }
     remove(context, &link(row.tree, id))?;
     Ok(Answer::Done)

@@ -5,12 +5,12 @@ use std::cmp::Reverse;
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_metadata::presigned::{
-    LinkAllowance, LinkPolicy, LinkTerms, PresignedMethod, PublicLinkInfo, PublicLinkPage, PublicLinkQuery,
-    PublicLinkSelector, PublicLinkState,
+    LinkAllowance, LinkBinding, LinkPolicy, LinkTerms, PresignedMethod, PublicLinkInfo, PublicLinkPage,
+    PublicLinkQuery, PublicLinkSelector, PublicLinkState,
 };
 use hay_metadata::undo::Address;
 
-use super::{Authority, policy, unless_refused};
+use super::{Authority, binding, policy, unless_refused};
 use crate::access::permissions::{Requester, RequiredAccess, identify};
 use crate::command::Caller;
 use crate::features::principals::credentials::check_sign_in;
@@ -28,13 +28,17 @@ use crate::tree::saved::addressed_entry;
 ///
 /// # Errors
 /// `unauthenticated`, also if the creator's external identity now belongs to another user, or if a reused
-/// `Idempotency-Key` has given the id to a later link.
+/// `Idempotency-Key` has given the id to a later link; `not_found` if its directory has left its path.
 pub fn check(rows: &dyn Rows, caller: Caller, id: u64, expires_ms: u64) -> OpResult<LinkTerms> {
     let creator = identify(rows, caller)?;
     let auth = creator.auth;
     match read::<PublicLinkRow>(rows, &link(auth.tenant, id))? {
         Some(row) if row.creator == auth.principal && row.url.expires_ms == expires_ms => {
-            check_policy(rows, &creator, &row)
+            let terms = check_policy(rows, &creator, &row)?;
+            if !binding::holds(rows, &row)? {
+                return refuse(ErrorCode::NotFound, "the directory of the public link was moved or deleted");
+            }
+            Ok(terms)
         }
         _ => refuse(ErrorCode::Unauthenticated, "the public link was revoked"),
     }
@@ -87,7 +91,7 @@ pub fn list(
     caller: Caller,
     query: &PublicLinkQuery,
     idle_ms_max: Option<u64>,
-) -> OpResult<(PublicLinkPage, Vec<LinkTerms>)> {
+) -> OpResult<(PublicLinkPage, Vec<(LinkTerms, LinkBinding)>)> {
     let requester = identify(rows, caller)?;
     let (requester, path) = match &query.selector {
         PublicLinkSelector::Path(path) => {
@@ -130,7 +134,7 @@ pub fn list(
     let mut names = ActorNames::for_reader(rows, tenant, &authority.caller)?;
     let mut terms = Vec::new();
     for row in found {
-        terms.push(terms_of(&row, policy::load(rows, row.tree)?));
+        terms.push((terms_of(&row, policy::load(rows, row.tree)?), row.binding));
         page.links.push(PublicLinkInfo {
             tree_prefix: tree_prefix(rows, row.tree, authority.caller.tenant)?,
             creator: names.name(Actor::Foreign(row.home, row.creator))?,
@@ -164,13 +168,25 @@ fn overlaps(one: &str, other: &str) -> bool {
     one.split_terminator('/').zip(other.split_terminator('/')).all(|names| names.0 == names.1)
 }
 
-fn tree_prefix(rows: &dyn Rows, tree: TenantId, home: TenantId) -> OpResult<String> {
+/// How a caller of the tenant `home` addresses a tree.
+pub(crate) fn tree_prefix(rows: &dyn Rows, tree: TenantId, home: TenantId) -> OpResult<String> {
     Ok(match read::<TenantRow>(rows, &keys::tenant(tree))? {
         _ if tree == home => String::new(),
         Some(row) if row.is_shared_namespace() => format!("{}/", row.name),
         Some(row) => format!("tenant:{}/", row.name),
         None => format!("tenant:{tree}/"),
     })
+}
+
+/// The terms of a link that works now.
+pub(crate) fn active_terms(
+    rows: &dyn Rows,
+    row: &PublicLinkRow,
+    idle_ms_max: Option<u64>,
+) -> OpResult<Option<LinkTerms>> {
+    let is_active = row.url.expires_ms > rows.clock_ms()
+        && unless_refused(state(rows, row, idle_ms_max))? == Some(PublicLinkState::Active);
+    Ok(is_active.then_some(terms_of(row, policy::load(rows, row.tree)?)))
 }
 
 /// Fails if the creator has lost access, or the policy forbids the link.
@@ -181,12 +197,16 @@ fn state(rows: &dyn Rows, row: &PublicLinkRow, idle_ms_max: Option<u64>) -> OpRe
         return Ok(PublicLinkState::NoAccess);
     }
     check_policy(rows, &creator, row)?;
-    if row.url.method == PresignedMethod::Upload {
-        return creator.authorize_now(rows, RequiredAccess::Write(path)).map(|()| PublicLinkState::Active);
+    let is_upload = row.url.method == PresignedMethod::Upload;
+    creator.authorize_now(
+        rows,
+        if is_upload { RequiredAccess::Write(path) } else { RequiredAccess::Read(path) },
+    )?;
+    if !binding::holds(rows, row)? {
+        return Ok(PublicLinkState::Missing);
     }
-    creator.authorize_now(rows, RequiredAccess::Read(path))?;
     Ok(match addressed_entry(&TreeView::new(rows, row.tree)?, row.tree, path)? {
-        None if !path.is_empty() => PublicLinkState::Missing,
+        None if !path.is_empty() && !is_upload => PublicLinkState::Missing,
         _ => PublicLinkState::Active,
     })
 }

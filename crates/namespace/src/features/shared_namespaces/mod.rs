@@ -18,6 +18,7 @@ use crate::access::membership::{is_owner, member_of};
 use crate::access::permissions::{revoke_member, set_member_relation};
 use crate::command::Context;
 use crate::contents::{chunking, encryption, quota};
+use crate::features::leases::holders::end_revoked;
 use crate::limits::{INVITATIONS_PER_INVITER_MAX, NAMESPACE_MEMBERS_MAX, NAMESPACES_PER_TENANT_MAX};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, collect_keys, read, refuse};
 use crate::schema::keys::{self, Family};
@@ -370,6 +371,7 @@ fn remove_membership(
     context.batch.remove(membership(tenant, row.has_joined, id));
     if row.has_joined {
         revoke_member(context, id, tenant)?;
+        end_revoked(context, id)?;
         event_rules::on_member_removed(context, id, tenant)?;
         mount::deactivate(context, auth, namespace, tenant)?;
     }

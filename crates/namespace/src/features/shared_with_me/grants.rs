@@ -7,9 +7,9 @@ use hay_common::ids::TenantId;
 use hay_metadata::shared_with_me::{GrantedVia, SharedItem, SharedKind};
 use hay_permissions::{Kind, Relation, Subject, Tuple};
 
-use super::scan::{Scan, successor};
 use super::{Listing, Position, Search, Tree, kind_at};
 use crate::access::permissions::{object_of, principal_in};
+use crate::rows::scan::{Scan, successor};
 use crate::rows::{OpResult, Order, RowsError, TreeView, entry_at, first, read};
 use crate::schema::grants::{self, GrantRow};
 use crate::schema::keys::{self, Family, Key};

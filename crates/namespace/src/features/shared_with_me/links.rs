@@ -3,22 +3,20 @@
 use hay_metadata::shared_with_me::{SharedItem, SharedKind};
 use hay_permissions::Relation;
 
-use super::scan::{Scan, successor};
-use super::{Listing, kind_at, permitted};
-use crate::access::permissions::{RequiredAccess, authorize_for, identify};
-use crate::command::Caller;
-use crate::rows::{OpResult, RowsError, TreeView};
+use super::{Listing, kind_at};
+use crate::access::permissions::{Requester, RequiredAccess};
+use crate::rows::scan::{Scan, successor};
+use crate::rows::{OpResult, RowsError, TreeView, entry_at, unless_refused};
 use crate::schema::keys::{self, Key};
-use crate::schema::path::EntryPath;
-use crate::schema::values::{Attribute, Content, EntryRow, Row};
-use crate::tree::follow::follow;
+use crate::schema::values::{Content, EntryRow, Row};
 
 impl Listing<'_> {
     /// Examines the next link. Returns where to continue, or `None` after the last.
     pub(super) fn next_link(&mut self, from: Key) -> OpResult<Option<Key>> {
         let (home, anywhere) = (self.auth.tenant, RequiredAccess::AnywhereInTree(Relation::VIEWER));
         if !self.wants(SharedKind::Link)
-            || permitted(authorize_for(self.rows, &self.token, anywhere))?.is_none()
+            || unless_refused(Requester::in_tree(self.auth, home).authorize_now(self.rows, anywhere))?
+                .is_none()
         {
             return Ok(None);
         }
@@ -28,7 +26,8 @@ impl Listing<'_> {
         let entries = keys::under(keys::entry(home, b""));
         match self.budget.find(&TreeView::new(self.rows, home)?, entries, from, select)? {
             Scan::Found(key, row) => {
-                let item = permitted(self.link_item(&String::from_utf8_lossy(keys::entry_path(&key)), &row))?;
+                let item =
+                    unless_refused(self.link_item(&String::from_utf8_lossy(keys::entry_path(&key)), &row))?;
                 self.items.extend(item.flatten());
                 Ok(Some(successor(&key)))
             }
@@ -39,18 +38,18 @@ impl Listing<'_> {
 
     /// Follows a link as a read would, and fails if that read would.
     fn link_item(&self, path: &str, row: &EntryRow) -> OpResult<Option<SharedItem>> {
-        let caller = Caller::from(&self.token);
-        let requester = identify(self.rows, caller)?;
-        requester.authorize_now(self.rows, RequiredAccess::Read(path))?;
-        let Some(link) = follow(self.rows, caller, &requester, EntryPath::parse(path)?)? else {
+        Requester::in_tree(self.auth, self.auth.tenant)
+            .authorize_now(self.rows, RequiredAccess::Read(path))?;
+        let Some(link) = row.link_target() else { return Ok(None) };
+        let Some(tree) = self.active_tree(link.tenant)? else { return Ok(None) };
+        Requester::in_tree(self.auth, link.tenant)
+            .authorize_now(self.rows, RequiredAccess::Read(&link.path))?;
+        let target = entry_at(&TreeView::new(self.rows, link.tenant)?, link.tenant, &link.path)?;
+        if target.is_none_or(|target| target.is_link()) {
             return Ok(None);
-        };
-        let Some(tree) = self.active_tree(link.tenant())? else { return Ok(None) };
-        link.entry(&TreeView::new(self.rows, link.tenant())?)?;
-        let relation = match row.attributes.contains(&Attribute::ReadOnly) {
-            true => None,
-            false => self.strongest_access(link.tenant(), &link.path)?,
-        };
+        }
+        let relation =
+            if row.is_writable_link(path) { self.strongest_access(link.tenant, &link.path)? } else { None };
         let slash = if link.path.is_empty() || link.path.ends_with('/') { "/" } else { "" };
         Ok(Some(SharedItem {
             path: Some(format!("/{path}{slash}")),

@@ -6,7 +6,6 @@
 mod grants;
 mod links;
 mod namespaces;
-mod scan;
 mod shares;
 
 use hay_common::error::ErrorCode;
@@ -16,13 +15,13 @@ use hay_metadata::shared_with_me::{SharedItem, SharedKind, SharedWithMePage, Sha
 use hay_permissions::Relation;
 use serde::{Deserialize, Serialize};
 
-use self::scan::Budget;
 use crate::access::authentication::authenticate;
-use crate::access::permissions::{Requester, RequiredAccess, SubjectSet};
+use crate::access::permissions::{Requester, SubjectSet};
 use crate::command::TokenHash;
 use crate::limits::{SHARED_WITH_ME_PAGE_COST_MAX, SHARED_WITH_ME_STEP_COST};
 use crate::rows::log_state::log_time;
-use crate::rows::{OpResult, Refusal, Rows, RowsError, read, refuse};
+use crate::rows::scan::Budget;
+use crate::rows::{OpResult, Rows, RowsError, TreeView, read, refuse};
 use crate::schema::keys::{self, Key};
 use crate::schema::values::{Access, TenantRow, TokenRow};
 
@@ -71,7 +70,6 @@ enum Search {
 /// The state of one page.
 struct Listing<'r> {
     rows: &'r dyn Rows,
-    token: TokenHash,
     auth: TokenRow,
     subjects: SubjectSet,
     kinds: &'r [SharedKind],
@@ -96,7 +94,16 @@ pub(crate) fn list_within(
     query: &SharedWithMeQuery,
     cost_max: usize,
 ) -> OpResult<SharedWithMePage> {
-    let auth = authenticate(rows, token)?;
+    list_for(rows, authenticate(rows, token)?, query, cost_max)
+}
+
+/// Lists what is shared with the principal of `auth`, which need not be the caller.
+pub(crate) fn list_for(
+    rows: &dyn Rows,
+    auth: TokenRow,
+    query: &SharedWithMeQuery,
+    cost_max: usize,
+) -> OpResult<SharedWithMePage> {
     let (mut position, search) = match query.after.as_deref().map(postcard::from_bytes) {
         None => (Position::Namespaces { from: Key::new() }, Search::NotNeeded),
         Some(Ok(cursor)) => cursor,
@@ -104,7 +111,7 @@ pub(crate) fn list_within(
     };
     let mut listing = Listing {
         rows,
-        token: *token,
+
         auth,
         subjects: SubjectSet::for_token(rows, auth.tenant, &auth)?,
         kinds: &query.kinds,
@@ -179,18 +186,7 @@ impl Listing<'_> {
     fn strongest_access(&self, tree: TenantId, path: &str) -> OpResult<Option<Relation>> {
         let auth = TokenRow { tenant: tree, ..self.auth };
         let requester = Requester { auth, restricted_home: Some(self.auth.tenant), connection: None };
-        let mut strongest = None;
-        for (relation, need) in [
-            (Relation::VIEWER, RequiredAccess::Read(path)),
-            (Relation::EDITOR, RequiredAccess::Write(path)),
-            (Relation::OWNER, RequiredAccess::Share(path)),
-        ] {
-            if permitted(requester.authorize_now(self.rows, need))?.is_none() {
-                break;
-            }
-            strongest = Some(relation);
-        }
-        Ok(strongest)
+        requester.strongest_access(&TreeView::new(self.rows, tree)?, path, self.now_ms)
     }
 
     /// An item without details, named after the last segment of `path`. A read-only key is always a viewer.
@@ -217,15 +213,6 @@ struct Tree {
     root: String,
     /// The tenant's name, or `None` for a shared namespace.
     owner: Option<String>,
-}
-
-/// Turns a refusal into `None`, and passes on storage errors.
-fn permitted<T>(result: OpResult<T>) -> OpResult<Option<T>> {
-    match result {
-        Ok(value) => Ok(Some(value)),
-        Err(Refusal::Failure(_)) => Ok(None),
-        Err(error) => Err(error),
-    }
 }
 
 /// The type of a file or directory, which its path determines.

@@ -5,7 +5,7 @@ use hay_common::model::EntryKind;
 use hay_metadata::shared_with_me::{SharedItem, SharedKind};
 
 use super::Listing;
-use super::scan::{Scan, successor};
+use crate::rows::scan::{Scan, successor};
 use crate::rows::{OpResult, read};
 use crate::schema::keys::Key;
 use crate::schema::shared_namespaces::{MemberRow, last_id, member, memberships};

@@ -4,9 +4,8 @@ use hay_common::ids::{ShareId, TenantId};
 use hay_metadata::shared_with_me::{SharedItem, SharedKind};
 use hay_permissions::Relation;
 
-use super::scan::{Scan, successor};
 use super::{Listing, kind_at};
-use crate::limits::SHARE_WRONG_PASSWORDS_MAX;
+use crate::rows::scan::{Scan, successor};
 use crate::rows::{OpResult, RowsError, TreeView};
 use crate::schema::keys::{self, Family, ID_BYTES, Key};
 use crate::schema::shares::{ShareRow, share_in};
@@ -40,9 +39,7 @@ impl Listing<'_> {
     /// Whether a share names the caller's tenant and still accepts imports.
     fn is_offered(&self, row: &ShareRow) -> bool {
         row.allowed.iter().any(|allowed| allowed.tenant == Some(self.auth.tenant))
-            && !self.has_expired(row.expires_ms)
-            && row.max_imports.is_none_or(|max| row.imports < max)
-            && row.wrong_passwords < SHARE_WRONG_PASSWORDS_MAX
+            && row.accepts_imports(self.now_ms)
     }
 
     fn share_item(&self, owner: TenantId, id: ShareId, row: &ShareRow) -> OpResult<Option<SharedItem>> {

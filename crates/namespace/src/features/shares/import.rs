@@ -496,7 +496,9 @@ fn describes_content(attribute: &Attribute) -> bool {
         | Attribute::HasSettings
         | Attribute::FormerGrants(_)
         | Attribute::Placeholder
-        | Attribute::Permanent => false,
+        | Attribute::Permanent
+        | Attribute::BoundUntil(_)
+        | Attribute::AcceptedAt(_) => false,
     }
 }
 

@@ -14,6 +14,7 @@ use crate::access::accounts::{existing_tenant, is_user_key, tenant_not_found};
 use crate::access::audit::{self, INACTIVE_MOUNTS_SINCE, attribute_to, in_permissions_stream, new_event};
 use crate::command::{Context, TokenHash};
 use crate::contents::{chunking, distinct, encryption};
+use crate::features::leases::holders::end_revoked;
 use crate::features::{charging, events, principals, public_links, shared_namespaces};
 use crate::limits::AUDIT_PERMISSIONS_KEPT_MAX;
 use crate::rows::{OpResult, RowsError};
@@ -92,7 +93,13 @@ fn apply(
     change: &Change,
 ) -> OpResult<Answer> {
     match change {
-        Change::Principals { tenant, change } => principals::change(context, auth, *tenant, change),
+        Change::Principals { tenant, change } => {
+            let answer = principals::change(context, auth, *tenant, change)?;
+            if !change.grows() {
+                end_revoked(context, *tenant)?;
+            }
+            Ok(answer)
+        }
         Change::Namespace(request) => shared_namespaces::change(context, auth, request),
         Change::CreateTenant { name, tenant, root } => create(context, name, *tenant, *root),
         Change::DeleteTenant { tenant } => delete_tenant(context, token, *tenant),

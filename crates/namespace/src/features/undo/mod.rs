@@ -88,6 +88,8 @@ fn record(
         Action::Restore => (Stream::CrossTenantChanges, AUDIT_CROSS_TENANT_KEPT_MAX),
         _ => (Stream::Permissions, AUDIT_PERMISSIONS_KEPT_MAX),
     };
+    let is_own_restore = action == Action::Restore && event.other.is_none();
+    let chain = if is_own_restore { audit::for_audited_directory(context, chain) } else { chain };
     Ok(audit::record_bounded(context, Chain { stream, ..chain }, event, kept_max)?)
 }
 

@@ -127,7 +127,9 @@ fn is_empty(rows: &dyn Rows, tenant: TenantId, directory: &str, gap: Range<Key>)
 
 /// Replaces the attributes that a folder marker sets.
 fn set_marker(entry: &mut EntryRow, attributes: impl IntoIterator<Item = Attribute>) {
-    entry.attributes.retain(|attribute| matches!(attribute, Attribute::HasGrants | Attribute::HasSettings));
+    entry.attributes.retain(|attribute| {
+        matches!(attribute, Attribute::HasGrants | Attribute::HasSettings | Attribute::BoundUntil(_))
+    });
     entry.attributes.extend(attributes);
 }
 
@@ -194,8 +196,8 @@ pub(super) fn remove_entry(
 }
 
 /// Removes the parents without markers that are empty after the removal of `path`, up to but excluding `top`.
-/// A directory with grants, user metadata, a share or a policy stays, because those would be lost. So does one
-/// that was made on purpose.
+/// A directory with grants, user metadata, a share, a public link or a policy stays, because those would be lost.
+/// So does one that was made on purpose.
 pub(super) fn remove_empty_parents(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -212,6 +214,7 @@ pub(super) fn remove_empty_parents(
         let has_metadata = entry.attributes.iter().any(|found| matches!(found, Attribute::UserMetadata(_)));
         if (has_metadata && context.version >= user_metadata::SINCE)
             || entry.attributes.contains(&Attribute::Permanent)
+            || entry.bound_until_ms() > context.log_ms
         {
             break;
         }

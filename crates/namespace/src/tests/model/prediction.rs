@@ -328,6 +328,7 @@ impl Model {
             | Action::CreatePublicLink { .. }
             | Action::CreateProtectedLink { .. }
             | Action::RevokePublicLink { .. }
+            | Action::Review(_)
             | Action::RecordSession(_)
             | Action::UpdateMetadata(_)
             | Action::Discard(_) => panic!("histories cover one tenant and complete files only"),

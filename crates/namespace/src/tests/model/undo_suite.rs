@@ -44,7 +44,11 @@ pub(super) fn audit_saved(all: &MemoryRows) -> Vec<(TenantId, EntryRow, bool)> {
         );
         let set = set.filter(|_| cursors.get(&(tenant, id)).is_none_or(|next| path < next.as_slice()));
         let set = set.filter(|set| !matches!(set.kind, hay_metadata::undo::SavedKind::Held(file) if file.displaced_ms.is_none()));
-        entries.push((tenant, entry.clone(), set.is_some()));
+        entries.push((
+            tenant,
+            entry.clone(),
+            set.as_ref().is_some_and(|set| set.accounting != saved::Accounting::Exempt),
+        ));
         if let Some(SetRow { totals, .. }) = set {
             assert!(!entry.delete_marker, "a gap is left behind the cursor");
             totals.bytes -= entry.content.size();

@@ -10,7 +10,7 @@ pub(crate) mod trash;
 
 use std::ops::Range;
 
-use hay_common::ids::TenantId;
+use hay_common::ids::{PrincipalId, TenantId};
 use hay_metadata::s3::Acl;
 use hay_metadata::undo::{SavedKind, Source, Totals};
 
@@ -20,7 +20,10 @@ use crate::limits::SAVED_BATCH_BYTES_MAX;
 use crate::rows::saved::SavedView;
 use crate::rows::{Order, Rows, RowsError, Walk, entry_at};
 use crate::schema::keys::{self, Key};
-use crate::schema::saved::{self, FormerGrants, PURGE, SavedStateRow, SetNameRow, SetRow, Task, TaskRow};
+use crate::schema::leases::{HoldingsRow, holdings};
+use crate::schema::saved::{
+    self, Accounting, FormerGrants, PURGE, SavedStateRow, SetNameRow, SetRow, Task, TaskRow,
+};
 use crate::schema::values::{Attribute, Content, EntryRow, Row, TenantRow, UsageRow};
 use crate::tree::versioning::history::find_version;
 
@@ -113,6 +116,7 @@ pub(crate) fn detached(mut entry: EntryRow) -> EntryRow {
                 | Attribute::HasSettings
                 | Attribute::FormerGrants(_)
                 | Attribute::Placeholder
+                | Attribute::BoundUntil(_)
                 | Attribute::LocationHint(_)
         )
     });
@@ -152,7 +156,42 @@ pub(crate) fn count(
     amount: Totals,
 ) -> Result<(), RowsError> {
     set.totals = op(set.totals, amount);
-    context.update_usage(tenant, |usage| adjust(usage, op, amount))
+    account(context, tenant, set.accounting, op, amount)
+}
+
+fn account(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    accounting: Accounting,
+    op: fn(Totals, Totals) -> Totals,
+    amount: Totals,
+) -> Result<(), RowsError> {
+    let adjusted = |bytes| op(Totals { bytes, ..Totals::default() }, amount).bytes;
+    if let Accounting::Viewer(viewer) = accounting {
+        update_holdings(context, tenant, viewer, |row| row.displaced = op(row.displaced, amount))?;
+    }
+    context.update_usage(tenant, |usage| match accounting {
+        Accounting::Exempt => usage.exempt_bytes = adjusted(usage.exempt_bytes),
+        Accounting::Quota | Accounting::Viewer(_) => adjust(usage, op, amount),
+    })
+}
+
+/// Changes what a principal holds in a tree, and returns the result.
+pub(crate) fn update_holdings(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    principal: PrincipalId,
+    change: impl FnOnce(&mut HoldingsRow),
+) -> Result<HoldingsRow, RowsError> {
+    let key = holdings(tenant, principal);
+    let mut row: HoldingsRow = context.read(&key)?.unwrap_or_default();
+    change(&mut row);
+    if row == HoldingsRow::default() {
+        context.batch.remove(key);
+    } else {
+        context.batch.put(key, &row);
+    }
+    Ok(row)
 }
 
 fn state_of(context: &Context<'_, '_>, tenant: TenantId) -> Result<SavedStateRow, RowsError> {
@@ -194,6 +233,7 @@ pub(crate) fn new_set(
         restores: Vec::new(),
         directories: moves::directory_ids(context, tenant, path)?,
         actor: (context.version >= crate::schema::moves::SINCE).then_some(context.actor),
+        accounting: Accounting::Quota,
     })
 }
 
@@ -229,5 +269,5 @@ pub(crate) fn discard(
         state.captures.retain(|capture| capture.id != set.id);
         store_state(context, tenant, &state)?;
     }
-    context.update_usage(tenant, |usage| adjust(usage, Totals::minus, set.totals))
+    account(context, tenant, set.accounting, Totals::minus, set.totals)
 }

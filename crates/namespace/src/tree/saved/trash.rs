@@ -9,17 +9,30 @@ use super::{count, new_set, prefetch_contents, save, scan, store, totals_of, unl
 use crate::access::permissions::object_of;
 use crate::command::Context;
 use crate::contents::encryption;
-use crate::limits::{ENCRYPTION_POLICIES_MAX, FORMER_GRANTS_MAX};
+use crate::limits::{ENCRYPTION_POLICIES_MAX, FORMER_GRANTS_MAX, LINKED_DELETE_KEPT};
 use crate::rows::{Rows, RowsError};
 use crate::schema::grants::{GrantRow, grants_on};
 use crate::schema::keys::{self, Key};
-use crate::schema::saved::{self, FormerGrants, SetNameRow, SetRow};
-use crate::schema::values::{Content, EntryRow, TenantRow};
+use crate::schema::saved::{self, Accounting, FormerGrants, SetNameRow, SetRow};
+use crate::schema::values::{Actor, Content, EntryRow, SAFEGUARDS_SINCE, TenantRow};
 
-/// When an item that is created now expires, or `None` if the tree has no trash.
-fn expiry(context: &Context<'_, '_>, tenant: TenantId) -> Result<Option<u64>, RowsError> {
-    let keep_ms = context.read::<TenantRow>(&keys::tenant(tenant))?.and_then(|row| row.trash_keep_ms);
-    Ok(keep_ms.map(|ms| context.expiry_after(Duration::from_millis(ms))))
+/// When an item that is created now expires, and what it counts against. `None` if it is not kept.
+fn retention(
+    context: &Context<'_, '_>,
+    tenant: TenantId,
+    kind: &SavedKind,
+) -> Result<Option<(u64, Accounting)>, RowsError> {
+    let Some(tree) = context.read::<TenantRow>(&keys::tenant(tenant))? else { return Ok(None) };
+    let period = tree.trash_keep_ms.map(Duration::from_millis);
+    // Only a delete with the option `edit` follows a link, and the gateway then sends it to the target's tree.
+    let may_follow_link = *kind == SavedKind::Deleted
+        && context.options.is_edit
+        && matches!(context.actor, Actor::Foreign(home, _) if home != tenant)
+        && !tree.is_shared_namespace();
+    if may_follow_link && context.version >= SAFEGUARDS_SINCE && period < Some(LINKED_DELETE_KEPT) {
+        return Ok(Some((context.expiry_after(LINKED_DELETE_KEPT), Accounting::Exempt)));
+    }
+    Ok(period.map(|period| (context.expiry_after(period), Accounting::Quota)))
 }
 
 /// Reads up to `max` grants of an entry that is about to be deleted.
@@ -45,15 +58,14 @@ pub(crate) fn keep_file(
     path: &str,
     entry: &EntryRow,
 ) -> Result<(), RowsError> {
-    let due_ms = expiry(context, tenant)?;
-    if due_ms.is_none()
-        || entry.delete_marker
+    let Some((due_ms, accounting)) = retention(context, tenant, &kind)? else { return Ok(()) };
+    if entry.delete_marker
         || entry.is_placeholder()
         || matches!(entry.content, Content::Directory | Content::Mount)
     {
         return Ok(());
     }
-    let mut set = SetRow { due_ms, ..new_set(context, tenant, kind, path)? };
+    let mut set = SetRow { due_ms: Some(due_ms), accounting, ..new_set(context, tenant, kind, path)? };
     let grants = former_grants(context, tenant, entry, FORMER_GRANTS_MAX)?;
     save(context, tenant, set.id, path.as_bytes(), entry.clone(), grants)?;
     count(context, tenant, &mut set, Totals::plus, totals_of(entry))?;
@@ -71,10 +83,10 @@ pub(crate) fn keep_directory(
     entries: &[(Key, EntryRow)],
     more: bool,
 ) -> Result<(), RowsError> {
-    let Some(due_ms) = expiry(context, tenant)? else { return Ok(()) };
+    let Some((due_ms, accounting)) = retention(context, tenant, &SavedKind::Deleted)? else { return Ok(()) };
     let mut set = match take_unfinished(context, tenant, path, id)? {
         Some(set) => set,
-        None => new_set(context, tenant, SavedKind::Deleted, path)?,
+        None => SetRow { accounting, ..new_set(context, tenant, SavedKind::Deleted, path)? },
     };
     let saved_keys: Vec<Key> =
         entries.iter().map(|(key, _)| saved::entry(tenant, set.id, keys::entry_path(key))).collect();

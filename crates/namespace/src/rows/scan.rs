@@ -9,10 +9,10 @@ use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::keys::Key;
 
 /// The work that a page may still do, in units of one small scanned row.
-pub(super) struct Budget(Cell<usize>);
+pub(crate) struct Budget(Cell<usize>);
 
 /// The result of [`Budget::find`].
-pub(super) enum Scan<T> {
+pub(crate) enum Scan<T> {
     /// The first selected row, with its key.
     Found(Key, T),
     /// The budget is spent. The scan resumes at this key.
@@ -60,6 +60,6 @@ impl Budget {
 }
 
 /// The first key after `key`.
-pub(super) fn successor(key: &[u8]) -> Key {
+pub(crate) fn successor(key: &[u8]) -> Key {
     [key, &[0]].concat()
 }
