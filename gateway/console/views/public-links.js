@@ -10,7 +10,16 @@ import { linkTo } from '../lib/router.js';
 import { managesTenant, me } from '../lib/session.js';
 import { useTenant } from './account/tenant-picker.js';
 import { IconLabel } from './share/parts.js';
-import { RevokeLink, creatorOf, linkState, passwordBadge, useLinks } from './share/public-link.js';
+import {
+  BindLink,
+  RevokeLink,
+  bindingBadge,
+  creatorOf,
+  linkState,
+  passwordBadge,
+  unboundNotice,
+  useLinks,
+} from './share/public-link.js';
 
 /** @type {() => View} */
 export const PublicLinks = () => {
@@ -28,7 +37,9 @@ export const PublicLinks = () => {
       ${link.label && html`<small class="link-label"><${Name} text=${link.label} /></small>`}
     `;
   };
-  const list = pagedTable(useLinks(root), {
+  const pages = useLinks(root);
+  const notice = unboundNotice(pages.data);
+  const list = pagedTable(pages, {
     label: 'Public links',
     key: (link) => link.id,
     columns: [
@@ -46,19 +57,20 @@ export const PublicLinks = () => {
         optional: true,
         cell: (link) => html`<${Name} text=${creatorOf(link)} />`,
       },
-      { title: 'State', width: '10rem', cell: linkState },
+      { title: 'State', width: '10rem', cell: (link) => html`${linkState(link)} ${bindingBadge(link)}` },
       { title: 'Expires', width: '11rem', cell: (link) => formatTime(link.expires_at) },
       {
         title: 'Actions',
-        width: '6.5rem',
+        width: notice ? '10rem' : '6.5rem',
         kind: 'actions',
-        cell: (link) => html`<${RevokeLink} link=${link} listedAt=${root} />`,
+        cell: (link) =>
+          html`<${BindLink} link=${link} listedAt=${root} /> <${RevokeLink} link=${link} listedAt=${root} />`,
       },
     ],
     empty: html`<${Empty} icon="link" title="No public links">Choose Share on a file or folder, then Public link.<//>`,
   });
   const description = `${managesTenant() ? 'The tenant’s' : 'Your'} links that work without an account, newest first.`;
   return html`<${Page} title="Public links" description=${description} actions=${picker}
-    ><${Card} flush>${list}<//><//
+    >${notice}<${Card} flush>${list}<//><//
   >`;
 };

@@ -11,11 +11,11 @@ import { capitalize, visible } from '../lib/format.js';
 import { html } from '../lib/preact.js';
 import { usePages, useQuery } from '../lib/query.js';
 import { linkTo } from '../lib/router.js';
+import { grantKey } from './share/grants.js';
 import { DeleteNamespaceDialog, MemberList, MembersDialog, formatContents } from './share/namespace.js';
 import { IconLabel, canWrite, formatExpiry, hasPassed } from './share/parts.js';
 import { RevokeGrant, granteeOf, s3Row } from './share/permission.js';
 import { RevokeShare, ShareState, formatImports, recipientsOf } from './share/reference.js';
-import { grantKey } from './share/revoke-grant.js';
 
 const SHARES_PER_PAGE = 50;
 /** The members of each namespace take a request of their own. */
@@ -62,19 +62,14 @@ const Permissions = () => {
         title: 'Actions',
         width: '6.5rem',
         kind: 'actions',
-        cell: (grant) => html`<${RevokeGrant} grant=${grant} hasOriginalPath />`,
+        cell: (grant) => html`<${RevokeGrant} grant=${grant} />`,
       },
     ],
     empty: html`<${Empty} icon="users" title="No permissions granted"
       >Choose Share on a file or folder to give others access.<//
     >`,
   });
-  return html`<${Card}
-    flush
-    title="Permissions"
-    description="Access to your originals. Each path is shown as it was when access was granted."
-    >${list}<//
-  >`;
+  return html`<${Card} flush title="Permissions" description="Access to your originals.">${list}<//>`;
 };
 
 /** @type {() => View} */

@@ -132,8 +132,9 @@ export const Trash = () => {
     <${Button} icon="clock" onClick=${setPeriod}>Set period<//>
     <${Button} icon="trash" disabled=${!pages.data?.length} onClick=${empty}>Empty trash<//>
   `;
-  const kept = period ? `are kept for ${formatDuration(period * 1000)}, and` : 'in the trash';
-  const description = `Deleted and overwritten files ${kept} count against the quota.`;
+  const description = period
+    ? `Deleted and overwritten files are kept for ${formatDuration(period * 1000)}, and count against the quota.`
+    : 'Deleted and overwritten files that can be restored.';
   const list = pagedTable(pages, {
     label: 'Trash',
     key: ({ id }) => id,
@@ -145,7 +146,11 @@ export const Trash = () => {
   });
   return html`
     <${Page} title="Trash" description=${description} actions=${[picker, canManage() && buttons]}>
-      ${period === 0 && html`<${Notice} tone="warn">The trash is off. Files that are deleted now are not kept.<//>`}
+      ${period === 0 &&
+      html`<${Notice} tone="warn"
+        >The trash is off. Files that are deleted now are not kept, except those that another tenant deletes in a mount,
+        such as through a link. You can restore these for up to a day, and they do not count against the quota.<//
+      >`}
       <div class="corner-actions trash"><${Card} flush>${list}<//></div>
     <//>
   `;

@@ -3,36 +3,33 @@
 import { Badge, Field, Name, Notice } from '../../components/basics.js';
 import { Dialog, openDialog } from '../../components/dialog.js';
 import { loaded } from '../../components/states.js';
-import { toast } from '../../components/toasts.js';
 import { ApiError, call, send } from '../../lib/api.js';
 import { capitalize, formatTime } from '../../lib/format.js';
 import { parentOf } from '../../lib/paths.js';
 import { html, useId, useState } from '../../lib/preact.js';
 import { useQuery, useSettled } from '../../lib/query.js';
 import { me } from '../../lib/session.js';
+import { useGrantScope } from '../share/grant-scope.js';
+import { createGrant, grantKey, tenantGrants } from '../share/grants.js';
 import { AccessRow, InlineForm, LevelField, hasPassed, locate, withoutKind } from '../share/parts.js';
 import { RevokeGrant } from '../share/permission.js';
-import { grantKey } from '../share/revoke-grant.js';
+import { Reachable, useReachable } from '../share/review.js';
 import { membersOf, referenceTo } from './principals.js';
 
 /** @typedef {import('./principals.js').Principal} Principal */
 
-const GRANT_PAGES_MAX = 20;
 /** The members of each group take a request of their own. */
 const GROUPS_MAX = 100;
 
 /**
- * Finds the grants to a principal, to the groups that contain it at any depth, and to everybody.
+ * Finds the grants to a principal. The access review does not cover groups, so for a group this adds the grants to
+ * everybody and to the groups that contain it at any depth.
  * @type {(who: Principal, signal: AbortSignal) => Promise<{ grants: Api.Grant[], isComplete: boolean }>}
  */
 async function loadGrants(who, signal) {
-  const all = [];
-  let after = '';
-  for (let n = 0; n === 0 || (after && n < GRANT_PAGES_MAX); n++) {
-    const page = await call('GET permissions', { query: { tenant: who.tenant, after }, signal });
-    all.push(...page.permissions);
-    after = page.next ?? '';
-  }
+  const { grants: all, isComplete } = await tenantGrants(who.tenant, signal);
+  all.sort((a, b) => a.path.localeCompare(b.path));
+  if (who.kind === 'user') return { grants: all.filter(({ to }) => to === referenceTo(who)), isComplete };
   /** @type {(reference: string) => boolean} */
   const isGroup = (reference) => reference.startsWith('group:');
   const groups = new Set(all.map(({ to }) => to).filter(isGroup));
@@ -47,8 +44,8 @@ async function loadGrants(who, signal) {
   }
   const covering = new Set([referenceTo(who), 'everybody']);
   for (const inner of covering) members.forEach((found, group) => found.includes(inner) && covering.add(group));
-  const grants = all.filter(({ to }) => covering.has(to)).sort((a, b) => a.path.localeCompare(b.path));
-  return { grants, isComplete: !after && members.size === groups.size };
+  const grants = all.filter(({ to }) => covering.has(to));
+  return { grants, isComplete: isComplete && members.size === groups.size };
 }
 
 /** @type {(props: { who: Principal }) => View} */
@@ -63,20 +60,21 @@ const GrantForm = ({ who }) => {
   const listing = useQuery((signal) => call('GET list/{path}', { params: { path: root + parent }, signal }), [parent]);
   const folders = listing.data?.entries.filter(({ type }) => type === 'directory' || type === 'mount');
   const isMissing = missing === path;
+  const scope = useGrantScope(text.trim() && path);
 
   /** @type {(fields: Record<string, string>) => Promise<void>} */
   const grant = async ({ permission }) => {
     if (!text.trim()) throw new Error('Enter a folder, or / for all files.');
+    await scope.requireShown();
     if (isMissing) await send('PUT files/{path}', { params: { path: path.replace(/\/?$/, '/') } });
     try {
-      await call('POST permissions', { body: { path, to: referenceTo(who), permission } });
+      await createGrant({ path, to: referenceTo(who), permission });
     } catch (error) {
       if (isMissing || !(error instanceof ApiError && error.status === 404)) throw error;
       return setMissing(path);
     }
     setText('');
     setMissing('');
-    toast('Permission granted.');
   };
   return html`
     <${InlineForm}
@@ -98,6 +96,7 @@ const GrantForm = ({ who }) => {
         <${LevelField} />
       </div>
       <datalist id=${listId}>${folders?.map(({ name }) => html`<option value="${parent}${name}/" />`)}</datalist>
+      ${scope.notice}
       ${isMissing &&
       html`<div role="alert">
         <${Notice} tone="warn"><${Name} text=${folder} wrap /> does not exist yet.<//>
@@ -125,7 +124,7 @@ const Grants = ({ who }) => {
         details=${details}
       >
         <${Badge}>${capitalize(grant.permission)}<//>
-        ${isDirect && html`<${RevokeGrant} grant=${grant} hasOriginalPath />`}
+        ${isDirect && html`<${RevokeGrant} grant=${grant} />`}
       <//>
     `;
   };
@@ -136,7 +135,7 @@ const Grants = ({ who }) => {
         ${grants.map(row)}
       </ul>
       ${isComplete
-        ? html`<small>${grants.length > 0 ? 'Paths are shown as they were when granted.' : 'Nothing yet.'}</small>`
+        ? grants.length === 0 && html`<small>Nothing yet.</small>`
         : html`<${Notice}
             >This tenant has too many permissions to list all. Choose Share on a folder to see its own.<//
           >`}
@@ -147,27 +146,28 @@ const Grants = ({ who }) => {
 /** @type {(props: { who: Principal }) => View} */
 export const AccessTab = ({ who }) =>
   who.role === 'manager'
-    ? html`<${Notice}>A manager can read and change all of the tenant's files.<//>`
+    ? html`<${Notice}>A manager can read and change all of the tenant's files.<//><${Reachable} user=${who} />`
     : html`
         <${GrantForm} who=${who} />
         <section class="share-section">
-          <h3>Has access to</h3>
+          <h3>${who.kind === 'user' ? 'Own permissions' : 'Has access to'}</h3>
           <${Grants} who=${who} />
         </section>
+        ${who.kind === 'user' && html`<${Reachable} user=${who} />`}
       `;
 
 /**
- * Offers the next step if a user has no permissions.
+ * Offers the next step if a user can open nothing.
  * @type {(props: { who: Principal }) => View}
  */
 export const NoAccessNotice = ({ who }) => {
-  const { data } = useQuery((signal) => loadGrants(who, signal), [who]);
-  if (!data?.isComplete || data.grants.some((grant) => !hasPassed(grant.expires_at))) return null;
+  const { data, next } = useReachable(who);
+  if (data?.length !== 0 || next) return null;
   const title = html`Access for <${Name} text=${who.name} />`;
   const open = () => openDialog(html`<${Dialog} title=${title} size="wide"><${AccessTab} who=${who} /><//>`);
   return html`<${Notice}>
     <div class="row spread">
-      <span><${Name} text=${who.name} wrap /> has not been given any folders yet.</span>
+      <span><${Name} text=${who.name} wrap /> cannot open any folders yet.</span>
       <button type="button" class="record-link" onClick=${open}>Choose folders</button>
     </div>
   <//>`;

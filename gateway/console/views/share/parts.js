@@ -42,6 +42,13 @@ export const splitNames = (text) =>
     .map((name) => name.trim())
     .filter(Boolean);
 
+/**
+ * Lists the first `max` names, and counts the rest.
+ * @type {(names: string[], max: number) => string}
+ */
+export const someOf = (names, max) =>
+  names.slice(0, max).join(', ') + (names.length > max ? ` and ${names.length - max} more` : '');
+
 /** @type {(props: { options: [string | number, string][] }) => View} */
 export const Options = ({ options }) => options.map(([value, text]) => html`<option value=${value}>${text}</option>`);
 

@@ -1,13 +1,15 @@
 // Granting, listing and revoking permissions on a path.
 
-import { Badge, Field, Notice } from '../../components/basics.js';
+import { Badge, Button, Field, Notice } from '../../components/basics.js';
+import { openDialog } from '../../components/dialog.js';
 import { loaded } from '../../components/states.js';
-import { toast } from '../../components/toasts.js';
 import { ApiError, call } from '../../lib/api.js';
 import { capitalize, formatTime, visible } from '../../lib/format.js';
 import { html, useId, useState } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
-import { me } from '../../lib/session.js';
+import { managesTenant, me } from '../../lib/session.js';
+import { useGrantScope } from './grant-scope.js';
+import { createGrant, grantKey, revokeGrant } from './grants.js';
 import {
   AccessRow,
   ActionButton,
@@ -21,7 +23,7 @@ import {
   locate,
   withoutKind,
 } from './parts.js';
-import { grantKey, isAllowed, revokeGrant } from './revoke-grant.js';
+import { ReadersDialog } from './review.js';
 
 /** @type {Record<string, import('./parts.js').IconName>} */
 const ICONS = { tenant: 'building', user: 'user', group: 'users', everybody: 'globe' };
@@ -60,12 +62,10 @@ export function granteeOf({ to, principal }) {
   };
 }
 
-/** @type {(props: { grant: Api.Grant, hasOriginalPath?: boolean }) => View} */
-export const RevokeGrant = ({ grant, hasOriginalPath = false }) => {
+/** @type {(props: { grant: Api.Grant }) => View} */
+export const RevokeGrant = ({ grant }) => {
   const label = visible(`Revoke ${grant.permission} access of ${granteeOf(grant).name} to /${grant.path}`);
-  return (
-    canWrite() && html`<${ActionButton} label=${label} run=${() => revokeGrant(grant, hasOriginalPath)}>Revoke<//>`
-  );
+  return canWrite() && html`<${ActionButton} label=${label} run=${() => revokeGrant(grant)}>Revoke<//>`;
 };
 
 /**
@@ -93,20 +93,15 @@ const GrantForm = ({ path, kinds }) => {
   const [name, setName] = useState('');
   const kind = kinds.includes(chosen) ? chosen : kinds[0];
   const isEverybody = kind === 'everybody';
+  const scope = useGrantScope(path);
   const listId = useId();
   const { data: names = [] } = useQuery((signal) => suggestions(kind, path, signal), [kind, path]);
   /** @type {(fields: import('./parts.js').Fields) => Promise<void>} */
   const grant = async (fields) => {
     const to = isEverybody ? kind : `${kind}:${name.trim()}`;
-    await call('POST permissions', { body: { path, to, permission: fields.permission, expires_at: expiryOf(fields) } });
+    await scope.requireShown();
+    await createGrant({ path, to, permission: fields.permission, expires_at: expiryOf(fields) });
     setName('');
-    // Permissions add up, so granting a weaker one takes nothing away.
-    const stronger = { viewer: 'editor', editor: 'owner' }[fields.permission];
-    if (stronger && (await isAllowed({ path, to, permission: stronger }))) {
-      toast('Permission granted, but another permission still gives more access.', 'bad');
-    } else {
-      toast('Permission granted.');
-    }
   };
   return html`
     <${InlineForm} submit="Grant access" hint=${KINDS[kind].hint} onSubmit=${grant}>
@@ -136,6 +131,7 @@ const GrantForm = ({ path, kinds }) => {
         <${ExpiryField} />
       </div>
       <datalist id=${listId}>${names.map((item) => html`<option value=${item.name} />`)}</datalist>
+      ${scope.notice}
     <//>
   `;
 };
@@ -187,6 +183,9 @@ export const PermissionTab = ({ path, namespace }) => {
       <//>
     `;
   };
+  const ownsTree = namespace ? namespace.permission === 'owner' : locate(path).isOwn;
+  const canReview = me().administrator || (managesTenant() && ownsTree);
+  const review = () => openDialog(html`<${ReadersDialog} path=${path} />`);
   const owner = namespace
     ? html`<${AccessRow} icon="folder-sync" name=${namespace.name} details=${['Members of the shared namespace']} />`
     : html`<${AccessRow}
@@ -198,7 +197,10 @@ export const PermissionTab = ({ path, namespace }) => {
   return html`
     ${canWrite() && html`<${GrantForm} path=${path} kinds=${namespace ? namespaceKinds : Object.keys(KINDS)} />`}
     <section class="share-section">
-      <h3>Who has access</h3>
+      <div class="row spread">
+        <h3>Permissions</h3>
+        ${canReview && html`<${Button} small onClick=${review}>Who can open this?<//>`}
+      </div>
       ${loaded(
         grants,
         ({ permissions, s3 }) => html`

@@ -53,15 +53,50 @@ export const linkState = ({ state }) =>
 /** @type {(link: Api.PublicLink) => View} */
 export const passwordBadge = ({ password }) => password && html`<${Badge} tone="info">Password<//>`;
 
+/** @type {(link: Api.PublicLink) => View} */
+export function bindingBadge({ binding }) {
+  if (binding === 'unbound') return html`<${Badge} tone="warn">Unbound<//>`;
+  return binding === 'name' && html`<${Badge}>Follows name<//>`;
+}
+
+/** @type {(links?: Api.PublicLink[]) => View} */
+export const unboundNotice = (links) =>
+  links?.some(({ binding }) => binding === 'unbound') &&
+  html`<${Notice} tone="warn"
+    >An unbound link also opens a new folder that takes the same name. Bind it to its present folder, or revoke it if
+    that was replaced already.<//
+  >`;
+
+/** @type {(link: Api.PublicLink) => boolean} */
+const canChange = ({ creator }) => canWrite() || creator.principal === me().principal;
+
+/** @type {(link: Api.PublicLink) => string} */
+const describeLink = ({ path, label }) => visible(`the link to /${path}${label && ` (${label})`}`);
+
+/**
+ * `listedAt` is the path that was given to `useLinks`.
+ * @type {(props: { link: Api.PublicLink, listedAt?: string }) => View}
+ */
+export const BindLink = ({ link, listedAt }) => {
+  if (link.binding !== 'unbound' || !canChange(link)) return null;
+  return html`<${ActionButton}
+    label="Bind ${describeLink(link)}"
+    run=${() => call('POST public-links/{id}/bind', { params: { id: link.id }, query: { path: listedAt } })}
+    success="Link bound to its present folder."
+    >Bind<//
+  >`;
+};
+
 /**
  * `listedAt` is the path that was given to `useLinks`.
  * @type {(props: { link: Api.PublicLink, listedAt?: string, onRevoked?: () => void }) => View}
  */
-export const RevokeLink = ({ link: { id, path, label, creator }, listedAt, onRevoked }) => {
-  if (!canWrite() && creator.principal !== me().principal) return null;
+export const RevokeLink = ({ link, listedAt, onRevoked }) => {
+  if (!canChange(link)) return null;
   return html`<${ActionButton}
-    label=${visible(`Revoke the link to /${path}${label && ` (${label})`}`)}
-    run=${() => call('DELETE public-links/{id}', { params: { id }, query: { path: listedAt } }).then(onRevoked)}
+    label="Revoke ${describeLink(link)}"
+    run=${() =>
+      call('DELETE public-links/{id}', { params: { id: link.id }, query: { path: listedAt } }).then(onRevoked)}
     success="Link revoked."
     >Revoke<//
   >`;
@@ -91,7 +126,7 @@ const LinkForm = ({ path, onCreated }) => {
   const lifetimeS = lifetimes.findLast((seconds) => seconds <= chosenS) ?? lifetimes[0];
   const isFolder = path.endsWith('/');
   /** @type {(fields: import('./parts.js').Fields) => Promise<void>} */
-  const create = async ({ file = '', label, password }) => {
+  const create = async ({ file = '', label, password, follow }) => {
     const body = {
       path: path + file,
       method,
@@ -99,7 +134,7 @@ const LinkForm = ({ path, onCreated }) => {
       expires_in: lifetimeS,
       password: password || undefined,
     };
-    onCreated(await call('POST public-links', { body }));
+    onCreated(await call('POST public-links', { body, query: { follow_name: follow } }));
   };
   const methods = [
     ['download', isFolder ? 'View and download the files' : 'View and download the file'],
@@ -136,6 +171,13 @@ const LinkForm = ({ path, onCreated }) => {
           <input name="password" type="password" autocomplete="new-password" placeholder="Optional" />
         <//>
       </div>
+      <div>
+        <label class="line"><input type="checkbox" name="follow" value="true" />Follow the name</label>
+        <small
+          >If another folder replaces ${isFolder ? 'this one' : 'the file’s folder'}, the link passes to it. Without
+          this option, it stops working.</small
+        >
+      </div>
     <//>
   `;
 };
@@ -156,7 +198,8 @@ export const LinkTab = ({ path }) => {
     const name = link.label || `${capitalize(link.method)} link`;
     return html`
       <${AccessRow} key=${link.id} icon=${link.method} name=${name} details=${details}>
-        ${passwordBadge(link)} ${link.state !== 'active' && linkState(link)}
+        ${passwordBadge(link)} ${bindingBadge(link)} ${link.state !== 'active' && linkState(link)}
+        <${BindLink} link=${link} listedAt=${path} />
         <${RevokeLink} link=${link} listedAt=${path} onRevoked=${() => link.id === created?.id && setCreated(null)} />
       <//>
     `;
@@ -175,6 +218,7 @@ export const LinkTab = ({ path }) => {
     ${result ?? html`<${LinkForm} path=${path} onCreated=${setCreated} />`}
     <section class="share-section">
       <h3>${managesTenant() ? 'Existing links' : 'Your links'}</h3>
+      ${unboundNotice(pages.data)}
       ${loaded(pages, (links) =>
         links.length > 0
           ? html`<ul class="access-list">

@@ -75,6 +75,15 @@ async fn disable_and_enable(browser: &Browser, url: &str, carol: &Api) {
     submit(browser, "Enable user").await;
     carol.get("team/0.csv").await.ok();
 
+    browser.open(&format!("{url}/ui/#/keys/acme")).await;
+    choose_action(browser, "laptop", "Disable").await;
+    submit(browser, "Disable key").await;
+    browser.shows_in("tr", &["laptop", "Disabled"]).await;
+    assert!(!carol.get("team/0.csv").await.is_success());
+    choose_action(browser, "laptop", "Enable").await;
+    submit(browser, "Enable key").await;
+    carol.get("team/0.csv").await.ok();
+
     browser.open(&format!("{url}/ui/#/audit/acme")).await;
     browser.shows_in("tr", &["Disable user", "carol"]).await;
     browser.shows_in("tr", &["Enable user", "carol"]).await;

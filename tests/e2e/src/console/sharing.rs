@@ -63,6 +63,34 @@ async fn console_shares_with_a_second_tenant_and_revokes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn console_says_what_a_grant_opens_and_which_access_remains() {
+    let _permit = cluster_permit().await;
+    let (server, owner) = (shared_server(), tenant("console-review"));
+    let (url, browser) = (server.url(), Browser::start().await);
+    tenant("console-partner");
+    owner.put("team/plan.txt", "Measure twice").await.ok();
+    let json = [("content-type", "application/json")];
+    let snapshot = r#"{"path":"/team/","name":"monday"}"#;
+    owner.send(Method::POST, "/api/nfs/snapshots", &json, snapshot).await.ok();
+    let grant = r#"{"path":"/team/","to":"tenant:console-partner","permission":"editor"}"#;
+    owner.send(Method::POST, "/api/nfs/permissions", &json, grant).await.ok();
+
+    browser.open(&url).await;
+    sign_in(&browser, &owner).await;
+    choose_action(&browser, "team", "Share").await;
+    browser.shows_in(".grant-scope", &["Snapshots: monday", "share a new copy"]).await;
+    browser.click("dialog option[value=tenant]").await;
+    browser.fill("Organisation name", "console-partner").await;
+    browser.press("Grant access").await;
+    browser.shows("Editor access remains").await;
+    browser.press("Revoke editor access of console-partner to /team/").await;
+    browser.shows("Access remains: viewer on /team/").await;
+    browser.press("Who can open this?").await;
+    browser.shows_in("dialog li", &["Granted to console-partner, on /team/", "Viewer"]).await;
+    assert_no_browser_errors(&browser).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn console_shows_who_has_access_through_a_bucket_policy() {
     let (_permit, s3) = (cluster_permit().await, free_address());
     let server =
@@ -100,16 +128,18 @@ async fn console_creates_protects_and_revokes_public_links() {
     choose_action(&browser, "q3.txt", "Share").await;
     browser.press("Public link").await;
     browser.fill("Label", "Auditor").await;
+    browser.click("dialog input[name=follow]").await;
     browser.press("Create link").await;
     let link = browser.value_of("Link address").await;
     assert_eq!(get(&link).await.ok().text(), "Sales are up");
-    browser.shows_in("dialog li", &["Auditor", "Download"]).await;
+    browser.shows_in("dialog li", &["Auditor", "Download", "Follows name"]).await;
     submit(&browser, "Close").await;
 
     open_view(&browser, "Public links").await;
     browser.press("Revoke the link to /q3.txt (Auditor)").await;
     browser.lacks_in("tr", "Auditor").await;
     browser.shows_in("tr", &["Press", "Active"]).await;
+    browser.lacks_in("tr", "Follows name").await;
     get(&link).await.refused(401, "unauthenticated");
     get(&other).await.ok();
     check_password_and_policy(&browser, &owner, &url).await;
