@@ -74,6 +74,9 @@ async fn links_resolve_until_access_is_revoked() {
     // Access to the folder that holds the link gives no access to its target.
     run(&partner, &["permission", "grant", "/external", "--to", "links-C"]).ok();
     outsider.get(&format!("tenant:links-A/{path}")).await.refused(404, "not_found");
+    // Another tenant made the link, so it is read-only until it is accepted.
+    partner.put(path, "mine").await.refused(409, "is_link");
+    run(&partner, &["link", "--accept", &format!("/{real_path}"), &format!("/{path}")]).ok();
     // A link is not a copy: writes go to the target and need permission there.
     partner.put(path, "mine").await.refused(403, "forbidden");
     owner.put("shared/report.pdf", "second").await.ok();

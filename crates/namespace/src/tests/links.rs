@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+use hay_metadata::review::ReviewChange;
 use hay_permissions::Relation;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -242,6 +243,12 @@ fn administrator_write_through_link_needs_tenant_access() {
     driver.act_as(TOKEN, grant("inbox", 1, EDITOR)).unwrap();
     let inbox = Caller::new(token(1), Some(tenant()));
     driver.in_tree(inbox, link(2, "pub", "inbox/out", 4)).unwrap();
+    let accept = ReviewChange::AcceptLink {
+        path: "inbox/out".into(),
+        target_tree: tenant_id(2),
+        target_path: "pub".into(),
+    };
+    driver.act_as(TOKEN, Action::Review(accept)).unwrap();
     let write_target = |driver: &MultiTenant<'_>| {
         view(driver.engine, |rows| {
             with_error_code(resolve_write_target(rows, Caller::from(&TOKEN), "inbox/out/x"))

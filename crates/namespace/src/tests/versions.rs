@@ -6,6 +6,7 @@
 //! of `delete` means recursive.
 
 mod ownership;
+mod safeguards;
 
 use hay_common::audit::{Action as AuditAction, CLUSTER, Stream};
 use hay_permissions::Relation;

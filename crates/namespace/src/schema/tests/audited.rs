@@ -1,5 +1,7 @@
 //! Golden bytes of audited directories.
 
+use hay_metadata::audit::{chain_owner, directory_log};
+
 use super::s3_buckets::check_spaced;
 use super::*;
 use crate::schema::{audit, keys, policy};
@@ -13,6 +15,14 @@ fn golden_audited_directory_rows() {
         TenantRow { is_audited: true, ..TenantRow::new("a", 5) },
         "08 0161 05 000000 00 00 00 00 00 000000 01",
     );
+}
+
+#[test]
+fn golden_audited_directory_chain() {
+    let chain = Chain { tenant: directory_log(tenant()), stream: Stream::CrossTenantReads };
+    assert_eq!(hex(chain.tenant.as_bytes()), "11111111111181119111111111111111");
+    assert_eq!(chain_owner(chain), tenant());
+    assert_eq!(AuditChainRow::new(chain).head.number, 1_000_000_000_000);
 }
 
 #[test]

@@ -2,11 +2,11 @@
 
 use hay_metadata::leases::{LeaseAnswer, LeaseOp, LockRange, SetLocks, WriteOptions, WrittenFile};
 use hay_metadata::s3::VersionId;
-use hay_metadata::undo::{HeldFile, SavedKind, SavedList, Source};
+use hay_metadata::undo::{HeldFile, SavedKind, SavedList, Source, Totals};
 
 use super::s3_buckets::check_spaced;
 use super::*;
-use crate::schema::leases::{LeaseRow, Leased, lease_in, removal};
+use crate::schema::leases::{HoldingsRow, LeaseGrantee, LeaseRow, Leased, holdings, lease_in, removal};
 use crate::schema::saved;
 
 const RANGE: LockRange = LockRange { first: 2, last: 3, is_exclusive: true };
@@ -34,6 +34,7 @@ fn golden_lease_keys() {
         assert_eq!(hex(&removal(5, &key)), format!("c50000000000000005{T}{bytes}{M}0000000000000007"));
         assert_eq!(lease_in(&removal(5, &key)), key);
     }
+    assert_eq!(hex(&holdings(tenant(), sample_id(PrincipalId::from_random))), format!("c6{T}{M}"));
     assert_eq!(hex(&saved::set(tenant(), SavedList::Handles, 1)), format!("b1{T}02fffffffffffffffe"));
     let h = hex(&ETAG.0);
     let name_hash = hex(&hay_common::hashing::content_hash(b"null a").0);
@@ -44,9 +45,19 @@ fn golden_lease_keys() {
 #[test]
 fn golden_lease_rows() {
     let h = hex(&ETAG.0);
-    let row =
-        LeaseRow { removal_ms: 6, expires_ms: 5, sequence: 4, ranges: vec![RANGE], path: Some("a".into()) };
-    check_spaced(row, "01 06 05 04 01020301 010161");
+    let row = LeaseRow {
+        removal_ms: 6,
+        expires_ms: 5,
+        sequence: 4,
+        ranges: vec![RANGE],
+        path: Some("a".into()),
+        grantee: None,
+    };
+    check_spaced(row.clone(), "01 06 05 04 01020301 010161");
+    let grantee = Some(LeaseGrantee { home: tenant(), token: TokenHash([0xab; 32]) });
+    check_spaced(LeaseRow { grantee, ..row }, &format!("02 06 05 04 01020301 010161 01 10{T} {h}"));
+    let displaced = Totals { files: 1, directories: 2, bytes: 3 };
+    check_spaced(HoldingsRow { locks: 5, handles: 4, displaced }, "01 05 04 010203");
     check_encoding(&SavedKind::Held(held()), &format!("03 10{M} {h} 0100 0105"));
     check_encoding(&[Attribute::Placeholder, Attribute::Permanent], "0d 0e");
     let file = WrittenFile { id: file_id(), etag: ETAG, size: 9 };

@@ -44,6 +44,7 @@ mod key_layouts;
 mod leases;
 mod offsite;
 mod public_links;
+mod review;
 mod rows;
 mod s3_buckets;
 mod saved;

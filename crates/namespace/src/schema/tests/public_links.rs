@@ -1,6 +1,6 @@
 //! Golden bytes of public links.
 
-use hay_metadata::presigned::{LinkCreators, LinkPolicy, PresignedEvent, PresignedMethod};
+use hay_metadata::presigned::{LinkBinding, LinkCreators, LinkPolicy, PresignedEvent, PresignedMethod};
 use hay_metadata::shares::SecretHash;
 
 use super::s3_buckets::check_spaced;
@@ -21,11 +21,22 @@ fn golden_public_link_rows_and_commands() {
         created_ms: 5,
         shows_label: false,
         password: None,
+        binding: LinkBinding::Unbound,
     };
     assert_eq!(row.keys().map(|key| hex(&key)), [T, M].map(|tenant| format!("c0{tenant}0000000000000003")));
     assert_eq!(hex(&row.expiry_key()), format!("c1000000000000012c{T}0000000000000003"));
     let fields = format!("03016101ac0200 0162 10{T} 10{M} 10{M} {} 05", "ab".repeat(32));
     check_spaced(row.clone(), &format!("01 {fields}"));
+    for (binding, bytes) in [
+        (LinkBinding::Name, "01".to_owned()),
+        (LinkBinding::Directory(None), "02 00".to_owned()),
+        (LinkBinding::Directory(Some(sample_id(EntryId::from_random))), format!("02 0110{M}")),
+    ] {
+        check_spaced(
+            PublicLinkRow { shows_label: true, binding, ..row.clone() },
+            &format!("03 {fields} 01 00 {bytes}"),
+        );
+    }
     let password = SecretHash([0xcd; 32]);
     let hash = hex(&password.0);
     check_spaced(

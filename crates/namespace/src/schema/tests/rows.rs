@@ -91,6 +91,10 @@ fn golden_values() {
         UsageRow { distinct, duplicate_bytes: 3, ..row },
         "05ac02020104 01ac020000 0101 00 0000 01ac0200 03".replace(' ', "").as_str(),
     );
+    check(
+        UsageRow { distinct, duplicate_bytes: 3, exempt_bytes: 7, ..row },
+        "06ac02020104 01ac020000 0101 00 0000 01ac0200 03 07".replace(' ', "").as_str(),
+    );
     // The version 1 encoding.
     let old = UsageRow { logical_bytes: 300, files: 2, directories: 1, ..UsageRow::default() };
     assert_eq!(UsageRow::decode(&[1, 0xac, 2, 2, 1]).unwrap(), old);

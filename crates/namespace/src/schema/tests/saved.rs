@@ -7,7 +7,7 @@ use super::s3_buckets::check_spaced;
 use super::*;
 use crate::model::undo_suite::{restore, snapshot, step};
 use crate::schema::moves::{self, MoveNumberRow, MoveRow, MovesRow};
-use crate::schema::saved::{self, Capture, SavedStateRow, SetNameRow, SetRow, Task, TaskRow};
+use crate::schema::saved::{self, Accounting, Capture, SavedStateRow, SetNameRow, SetRow, Task, TaskRow};
 
 #[test]
 fn golden_saved_keys() {
@@ -57,9 +57,14 @@ fn golden_saved_rows() {
             restores: vec![(7, b"c".into())],
             directories: Vec::new(),
             actor: None,
+            accounting: Accounting::Quota,
         };
         let fields = format!("04 {bytes} 0161 05 0106 010203 0110{M} 01016202 01070163");
         check_spaced(set.clone(), &format!("01 {fields}"));
+        let viewer = Accounting::Viewer(sample_id(PrincipalId::from_random));
+        for (accounting, suffix) in [(Accounting::Exempt, "01".to_owned()), (viewer, format!("02 10{M}"))] {
+            check_spaced(SetRow { accounting, ..set.clone() }, &format!("03 {fields} 00 00 {suffix}"));
+        }
         let directories = vec![sample_id(EntryId::from_random)];
         check_spaced(
             SetRow { directories, actor: Some(crate::schema::feed::Actor::Anonymous), ..set },

@@ -39,10 +39,10 @@ use crate::rows::{Batch, MemoryRows, Order, RenameOverlay, Rows, Walk};
 use crate::schema::charging::{Side, shared_content};
 use crate::schema::jobs::{CursorRow, queue_front};
 use crate::schema::keys::{self, Family};
-use crate::schema::leases::{LeaseRow, removal};
 use crate::schema::leaves::Part;
 use crate::schema::principals;
 use crate::schema::s3::multipart::{MultipartRow, PartRow};
+use crate::schema::saved::{Accounting, SetRow};
 use crate::schema::tenants::access_key;
 use crate::schema::uploads::{UploadDoneRow, UploadKey, UploadRow};
 use crate::schema::values::*;
@@ -56,6 +56,7 @@ pub mod encryption_suite;
 pub mod follower;
 mod history;
 pub mod leaf_suite;
+mod leases;
 pub mod link_suite;
 pub mod multi_tenant;
 mod multipart;
@@ -342,6 +343,11 @@ pub fn check_invariants(engine: &dyn Engine) -> Counters {
         multipart::audit_part_list(&all_rows, tenant, &entry);
         contents.push((tenant, entry.content));
     }
+    for (key, set) in rows_of::<SetRow>(&all_rows, Family::SavedSet) {
+        if set.accounting == Accounting::Exempt {
+            usage.entry(tenant_in_key(&key)).or_default().exempt_bytes += set.totals.bytes;
+        }
+    }
     let parts = rows_of::<PartRow>(&all_rows, Family::MultipartPart);
     contents.extend(parts.iter().map(|(key, part)| (tenant_in_key(key), part.content)));
     for (tenant, content) in contents {
@@ -582,10 +588,7 @@ pub fn check_invariants(engine: &dyn Engine) -> Counters {
     assert_eq!(rows_of::<EmptyValue>(&all_rows, Family::DrainQueue).len() as u64, counted.manifests_draining);
     counted.delete_queue = rows_of::<EmptyValue>(&all_rows, Family::DeleteQueue).len() as u64;
     counted.sessions = rows_of::<SessionRow>(&all_rows, Family::Session).len() as u64;
-    let leases = rows_of::<LeaseRow>(&all_rows, Family::Lease);
-    let removals: BTreeSet<_> = leases.iter().map(|(key, row)| removal(row.removal_ms, key)).collect();
-    let queued = all_rows.range(keys::all(Family::LeaseRemoval)).map(|(key, _)| key);
-    assert!(queued.eq(&removals), "each lease is queued for removal once");
+    leases::audit_leases(&all_rows);
     let idempotency = rows_of::<IdempotencyRow>(&all_rows, Family::Idempotency).len();
     assert_eq!(rows_of::<EmptyValue>(&all_rows, Family::IdempotencyExpiry).len(), idempotency);
     let row =

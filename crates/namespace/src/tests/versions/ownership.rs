@@ -35,7 +35,7 @@ fn saved_sizes(driver: &MultiTenant<'_>, tenant: u8) -> [Result<u64, ErrorCode>;
         .map(|source| driver.resolved_size(tenant, 1, &source.address("top/hr/f")))
 }
 
-fn rename(driver: &mut MultiTenant<'_>, from: &str, to: &str) {
+pub(super) fn rename(driver: &mut MultiTenant<'_>, from: &str, to: &str) {
     let request = Rename {
         from: from.into(),
         to: to.into(),
