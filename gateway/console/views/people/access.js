@@ -65,8 +65,12 @@ const GrantForm = ({ who }) => {
   /** @type {(fields: Record<string, string>) => Promise<void>} */
   const grant = async ({ permission }) => {
     if (!text.trim()) throw new Error('Enter a folder, or / for all files.');
+    if (isMissing) {
+      await send('PUT files/{path}', { params: { path: path.replace(/\/?$/, '/') } });
+      setMissing('');
+    }
+    // Only an existing folder has a scope.
     await scope.requireShown();
-    if (isMissing) await send('PUT files/{path}', { params: { path: path.replace(/\/?$/, '/') } });
     try {
       await createGrant({ path, to: referenceTo(who), permission });
     } catch (error) {
@@ -74,7 +78,6 @@ const GrantForm = ({ who }) => {
       return setMissing(path);
     }
     setText('');
-    setMissing('');
   };
   return html`
     <${InlineForm}
