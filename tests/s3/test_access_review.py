@@ -104,3 +104,23 @@ def test_audited_directories_have_chains_of_their_own(server, tenant):
     assert items(tenant.native, "audit", "records", limit=1) == records
     assert [row["number"] for row in records if row["action"] == "read"] == [1, 10**12 + 1]
     hay(tenant, "audit", "verify")
+
+
+def test_viewers_of_another_tenant_share_one_allowance(server, tenant):
+    partner = Tenant(server)
+    link(tenant, "/d/", partner, "viewer")
+    set_quota(tenant, 4000)
+    for key, status in (partner, 200), (partner.new_key(), 413):
+        tenant.file("PUT", "d/g", data=b"x" * 600)
+        address = hold(key, f"/tenant:{tenant.name}/d/g")
+        tenant.file("DELETE", "d/g")
+        hold(key, address, expect=status)
+
+
+def test_revoking_a_tenant_names_the_grants_of_its_users(server, tenant):
+    partner = Tenant(server)
+    principal = partner.new_user().native("GET", "whoami").json()["principal"]
+    to = ["/d", "--to", f"tenant:{partner.name}"]
+    hay(tenant, "permission", "grant", *to)
+    hay(tenant, "permission", "grant", *to, "--key", principal)
+    assert principal.encode() in hay(tenant, "permission", "revoke", *to).stderr

@@ -139,3 +139,56 @@ def test_mount_can_refuse_deletes_through_links(tenant, partner, new_mount):
     (mount / name).rmdir()
     read(partner, name, 404)
     assert read(tenant, FILE) == b"data"
+
+
+def test_viewer_removes_its_link_in_a_mount(tenant, partner, new_mount):
+    put(tenant, FILE)
+    name = link(tenant, "/docs/", partner, "viewer")
+    (new_mount(partner) / name).rmdir()
+    read(partner, name, 404)
+    assert read(tenant, FILE) == b"data"
+
+
+def test_deletes_through_a_link_keep_a_bounded_amount(tenant, partner):
+    put(tenant, "docs/")
+    name = link(tenant, "/docs/", partner, "editor")
+    set_quota(tenant, "--bytes 1000")
+    for number in range(8):
+        partner.file("PUT", f"{name}/{number}", data=os.urandom(1000))
+        partner.file("DELETE", f"{name}/{number}", headers=options("edit"))
+    assert [item["path"][-1] for item in trash(tenant)] == list("76543")
+
+
+@pytest.mark.parametrize("moved", ["link", "parent"])
+def test_editor_cannot_move_the_owners_link_to_where_it_writes(tenant, partner, moved):
+    put(tenant, "inbox/a/")
+    put(partner, FILE)
+    grant(partner, "docs/", "editor", f"tenant:{tenant.name}")
+    if moved == "parent":
+        grant(tenant, "inbox/", "editor", f"tenant:{partner.name}")
+    hay(tenant, "link", f"/tenant:{partner.name}/docs", "/inbox/a/out")
+    grant(tenant, "inbox/", "editor", f"tenant:{partner.name}")
+    put(tenant, "inbox/a/out/f")
+    suffix = "out" if moved == "link" else ""
+    move(partner, *(f"tenant:{tenant.name}/inbox/{name}/{suffix}" for name in "ab"))
+    tenant.file("PUT", "inbox/b/out/secret", expect=409)
+
+
+def test_s3_does_not_see_folders_that_stay_for_a_public_link(tenant, s3, bucket):
+    def prefixes():
+        return s3.list_objects_v2(Bucket=bucket, Delimiter="/").get("CommonPrefixes")
+
+    s3.put_object(Bucket=bucket, Key="a/b/f")
+    create(tenant, f"{bucket}/a/b/f")
+    assert prefixes() == [{"Prefix": "a/"}]
+    s3.delete_object(Bucket=bucket, Key="a/b/f")
+    assert prefixes() is None
+    assert tenant.request("HEAD", f"/{bucket}/a/b/").status_code == 404
+    s3.delete_bucket(Bucket=bucket)
+
+
+def test_upload_link_is_bound_to_the_folder_that_it_creates(server, tenant):
+    public = create(tenant, "new/deep/f", method="upload")
+    assert use(server, public, "PUT").ok
+    move(tenant, "new/", "old/")
+    assert use(server, public, "PUT").status_code == 403

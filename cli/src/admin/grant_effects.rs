@@ -83,15 +83,15 @@ pub async fn remaining_access(
     let mut grants = inherited.permissions;
     let mut remaining = Vec::new();
     // Listing all grants needs access to the whole tree, and its later pages can scan that.
-    if let Ok(all) = context.client.permissions(None, "").await {
+    let is_own_tree = path.tenant().is_none() && !path.as_str().starts_with("shared/");
+    let mut is_complete = false;
+    if is_own_tree && let Ok(all) = context.client.permissions(None, "").await {
         let directory = path.as_directory();
         let is_below = |grant: &api::Grant| {
             grant.path.strip_prefix(directory.as_str()).is_some_and(|rest| !rest.is_empty())
         };
         grants.extend(all.permissions.into_iter().filter(is_below));
-        remaining.extend(
-            all.next.map(|_| "grants below the path may remain; see `hay permission list`".to_owned()),
-        );
+        is_complete = all.next.is_none();
     }
     for grant in grants.iter().filter(|grant| concerns(grant, grantee)) {
         let key = grant.principal.map(|id| format!(" --key {id}")).unwrap_or_default();
@@ -107,6 +107,9 @@ pub async fn remaining_access(
         remaining.push(
             "access through the bucket's policy or ACLs may remain; see `hay permission who`".to_owned(),
         );
+    }
+    if !is_complete {
+        remaining.push("any grants below the path remain; see `hay permission list`".to_owned());
     }
     Ok(remaining)
 }

@@ -70,7 +70,7 @@ pub async fn link(args: LinkArgs, context: Context) -> Result<Exit, CommandError
              `hay permission list`, and end it with `hay permission revoke`",
             text(tenant)
         ),
-        None => format!("hay: your tenant's {permission} access to {path} outlives the link; its owner can revoke it"),
+        None => format!("hay: your tenant's access to {path} outlives the link; its owner can revoke it"),
     });
     if target.tenant().is_some()
         && let Ok(scope) = context.client.grant_scope(&source).await

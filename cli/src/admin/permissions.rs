@@ -276,7 +276,12 @@ mod tests {
     #[tokio::test]
     async fn commands_send_their_arguments() {
         let granted = json!({ "path": "a b", "permission": "editor", "to": "tenant:x&y" });
-        let gateway = MockGateway::start([granted, NO_CONTENT, json!({ "allowed": false })]).await;
+        let scope = json!({ "snapshots": [], "trash": [], "versions": false, "complete": true });
+        let no = || json!({ "allowed": false });
+        let page = || json!({ "permissions": [], "next": null });
+        let gateway =
+            MockGateway::start([granted, scope, no(), NO_CONTENT, page(), page(), no(), no(), no(), no()])
+                .await;
         let run = async |arguments: &[&str]| {
             let Command::Permission(command) = parse_command(&[&["permission"], arguments].concat()) else {
                 panic!("wrong command")
@@ -296,7 +301,7 @@ mod tests {
             "DELETE /api/nfs/permissions?path=%2Fa%20b&to=tenant%3Ax%26y",
             "GET /api/nfs/permissions/check?path=%2Fa%20b&permission=editor",
         ];
-        assert_eq!(gateway.requests()[1..], expected);
-        assert!(gateway.has_idempotency_key(1));
+        assert_eq!([3, 9].map(|index| gateway.requests()[index].clone()), expected);
+        assert!(gateway.has_idempotency_key(3));
     }
 }

@@ -216,7 +216,7 @@ async fn list(path: Option<&RemotePath>, context: &Context) -> Result<Exit, Comm
     }
     print(context.out, &json!({ "links": links }), |_| {
         table_of(
-            ["ID", "ALLOWS", "STATE", "EXPIRES", "CREATOR", "PASSWORD", "BINDING", "LABEL", "PATH"],
+            ["ID", "ALLOWS", "STATE", "EXPIRES", "CREATOR", "PASSWORD", "LABEL", "PATH", "BINDING"],
             &links,
             |BoundPublicLink { listed, binding, .. }| {
                 let link = &listed.link;
@@ -228,9 +228,9 @@ async fn list(path: Option<&RemotePath>, context: &Context) -> Result<Exit, Comm
                     text(&link.expires_at),
                     optional(name.or(tenant.map(|tenant| format!("tenant:{tenant}")))),
                     text(if listed.password { "yes" } else { "no" }),
-                    variant_name(binding),
                     text(&link.label),
                     text(format_args!("/{}", link.path)),
+                    variant_name(binding),
                 ]
             },
         )

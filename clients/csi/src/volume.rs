@@ -53,13 +53,14 @@ pub fn mount_flags(capability: &VolumeCapability) -> Result<Vec<String>, Status>
             // The node plugin passes these to the kernel.
             "exec" | "noexec" if name == option.as_str() => continue,
             _ if NO_EFFECT_OPTIONS.contains(&option.as_str()) => continue,
-            "uid" | "gid" if value.parse::<u32>().is_ok() => format!("--{option}"),
+            "no-delete-through-links" if name == option.as_str() => format!("--{option}"),
+"uid" | "gid" if value.parse::<u32>().is_ok() => format!("--{option}"),
             "open-ttl" | "io-timeout" if hay_common::units::parse_duration(value).is_ok() => {
                 format!("--{option}")
             }
             // The value is not quoted, because it could be a misplaced token.
             _ => {
-                let valid = "ro, rw, noexec, noatime, uid=ID, gid=ID, open-ttl=TIME or io-timeout=TIME";
+                let valid = "ro, rw, noexec, noatime, no-delete-through-links, uid=ID, gid=ID, open-ttl=TIME or io-timeout=TIME";
                 return Err(Status::invalid_argument(format!(
                     "the mount option {name:?} is invalid; use {valid}"
                 )));

@@ -390,6 +390,8 @@ pub const DISTINCT_SCAN_CONTENTS_MAX: usize = 4_096;
 
 /// How long the owner can restore what another tenant has deleted through a link, whatever the trash's period.
 pub const LINKED_DELETE_KEPT: Duration = Duration::from_secs(24 * 3600);
+/// The size of such files that a tree keeps, as a multiple of its hard quota. One `rm -r` cannot reach it.
+pub const EXEMPT_QUOTAS_MAX: u64 = 4;
 /// The locked files, and separately the handles, of one restricted principal in one tree. Each holder counts.
 pub const LEASES_PER_PRINCIPAL_MAX: u64 = 65_536;
 /// A viewer's open files that have left their paths can take one in this many parts of a hard quota.

@@ -1,6 +1,7 @@
 //! `hay audit verify`.
 
 use hay_api as api;
+use hay_client::filer::chain_owner;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::audit::{CLUSTER, Chain, ChainedRecord, Fault, Hash, Head, SavedHeads, Verifier};
 use hay_http_client::AuditFilter;
@@ -66,7 +67,11 @@ struct ChainResult {
 
 impl ChainResult {
     fn tenant(&self) -> String {
-        if self.chain.tenant == CLUSTER { "cluster".to_owned() } else { self.chain.tenant.to_string() }
+        match chain_owner(self.chain) {
+            CLUSTER => "cluster".to_owned(),
+            owner if owner == self.chain.tenant => owner.to_string(),
+            owner => format!("{owner}/audited"),
+        }
     }
 
     fn json(&self) -> Value {

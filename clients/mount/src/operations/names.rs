@@ -220,11 +220,7 @@ impl FileSystem {
             return Err(Errno::EPERM);
         }
         let is_directory_link = !is_behind_link && path.is_directory() && self.real_path(number)? != *path;
-        // Programs prune directories by trying `rmdir` after a delete, which must not remove a link that is in use.
-        if is_directory_link
-            && self.options.deletes_through_links
-            && self.server.call(|| self.client().first_entry(path, "")).await?.is_some()
-        {
+        if is_directory_link && self.has_deletable_entries(&self.real_path(number)?).await? {
             return Err(Errno::ENOTEMPTY);
         }
         // Without its slash, the name of a link means the link itself.
@@ -236,6 +232,13 @@ impl FileSystem {
         }
         self.finish_removal(number, &mut file)?;
         self.touch_directory(parent, path)
+    }
+
+    /// Programs prune directories by trying `rmdir` after a delete, which must not remove a link that is still in use.
+    async fn has_deletable_entries(&self, target: &RemotePath) -> Result<bool> {
+        Ok(self.options.deletes_through_links
+            && self.server.call(|| self.client().first_entry(target, "")).await?.is_some()
+            && self.server.call(|| self.client().check_permission(target, "editor", None)).await?.allowed)
     }
 
     /// Keeps an open file readable after its removal.

@@ -3,7 +3,7 @@
 //! A grant records the path that its entry had then. The listing of a tree first reads all grants, and counts those
 //! whose entry it cannot locate. It then scans the tree for these *moved* grants.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
@@ -12,7 +12,7 @@ use hay_permissions::{Subject, Tuple};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::access::accounts::{keys_of_principal, principal_by_id};
+use crate::access::accounts::principal_by_id;
 use crate::access::permission_query::grant_info;
 use crate::access::permissions::path_tuples::entries_on_path;
 use crate::access::permissions::{Requester, RequiredAccess, identify, object_of, principal_in};
@@ -25,7 +25,7 @@ use crate::schema::feed::{ChangeRow, LastRenameRow, last_rename};
 use crate::schema::grants;
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::path::EntryPath;
-use crate::schema::values::{EntryRow, GrantRow, Row};
+use crate::schema::values::{EntryRow, GrantRow, KeyRow, Row};
 
 /// A page of grants, and the cursor for the next page. The page can be empty although more follow.
 pub type GrantsPage = (Vec<GrantInfo>, Option<Vec<u8>>);
@@ -85,14 +85,14 @@ pub(crate) struct Grants<'r> {
     tree: TreeView<'r>,
     tenant: TenantId,
     now_ms: u64,
-    /// Whether each grantee exists. Finding a key scans its tenant's keys.
-    grantees: BTreeMap<PrincipalId, bool>,
+    /// The principals of each tenant's keys, which are stored by name.
+    key_ids: BTreeMap<TenantId, BTreeSet<PrincipalId>>,
 }
 
 impl<'r> Grants<'r> {
     pub fn new(rows: &'r dyn Rows, tenant: TenantId) -> Result<Self, RowsError> {
         let now_ms = log_time(rows)?.max(rows.clock_ms());
-        Ok(Self { tree: TreeView::new(rows, tenant)?, tenant, now_ms, grantees: BTreeMap::new() })
+        Ok(Self { tree: TreeView::new(rows, tenant)?, tenant, now_ms, key_ids: BTreeMap::new() })
     }
 
     /// The grants in force on one entry.
@@ -119,13 +119,17 @@ impl<'r> Grants<'r> {
             return Ok(false);
         }
         let Some(id) = principal_in(&grant.tuple.subject) else { return Ok(true) };
-        if let Some(exists) = self.grantees.get(&id) {
-            return Ok(*exists);
+        if principal_by_id(&self.tree, holder, id)?.is_some() {
+            return Ok(true);
         }
-        let exists = principal_by_id(&self.tree, holder, id)?.is_some()
-            || !keys_of_principal(&self.tree, holder, id)?.is_empty();
-        self.grantees.insert(id, exists);
-        Ok(exists)
+        let ids = self.key_ids.entry(holder).or_default();
+        if ids.is_empty() {
+            self.tree.walk(&keys::tenant_keys(holder), Order::Forward, &mut |_, value| {
+                ids.insert(KeyRow::decode(value)?.principal);
+                Ok(Walk::Continue)
+            })?;
+        }
+        Ok(ids.contains(&id))
     }
 
     /// The path of a grant's entry, if that is the recorded one, or the change feed has the entry's last rename.

@@ -18,8 +18,8 @@ use crate::features::principals::sign_in::Request;
 use crate::features::principals::{credentials, sign_in};
 use crate::features::session::{self, Admission};
 use crate::features::{
-    charging, compose, events, leases, offsite, presigned, public_links, refused, review, shares, staging,
-    tenants, undo, uploads,
+    charging, compose, events, leases, links, offsite, presigned, public_links, refused, review, shares,
+    staging, tenants, undo, uploads,
 };
 use crate::rows::log_state::{next_log_time, supported_log_row};
 use crate::rows::{Batch, OpResult, Refusal, RenameOverlay, RowsError, refuse};
@@ -346,7 +346,13 @@ fn apply_action(
             delete::delete(context, auth, request, Some(*directory_id))
         }
         Action::ReportDamaged { hash, copy } => references::report_damaged(context, auth, hash, *copy),
-        Action::Rename(request) => rename::rename(context, auth, request),
+        Action::Rename(request) => {
+            let answer = rename::rename(context, auth, request)?;
+            if requester.is_foreign() {
+                links::on_foreign_rename(context, auth.tenant, &request.to)?;
+            }
+            Ok(answer)
+        }
         Action::SetPermission(request) => {
             let answer = permissions::apply_set_permission(context, auth, request)?;
             if matches!(request.change, permissions::PermissionChange::Revoke { .. }) {

@@ -13,13 +13,15 @@ use hay_permissions::Relation;
 
 use crate::access::audit;
 use crate::access::authentication::authenticate;
+use crate::access::grant_list::{Grants, StoredGrant};
 use crate::access::membership::is_shared_namespace;
+use crate::access::permissions::path_tuples::entries_on_path;
 use crate::access::permissions::{
     RequiredAccess, apply_set_permission, identify, lookup_entry, tenant_has_access,
 };
 use crate::command::{Action, Caller, Condition, Context, NewContent, PutFile, TokenHash};
 use crate::contents::quota;
-use crate::rows::{OpResult, Refusal, RenameOverlay, refuse};
+use crate::rows::{OpResult, Refusal, RenameOverlay, entry_at, refuse};
 use crate::schema::keys;
 use crate::schema::links::StoredTarget;
 use crate::schema::path::EntryPath;
@@ -86,12 +88,49 @@ pub(crate) fn create(
         || (context.version >= SAFEGUARDS_SINCE && is_foreign)
     {
         attributes.push(Attribute::ReadOnly);
+    } else if context.version >= SAFEGUARDS_SINCE
+        && can_be_moved_by(context, tenant, &file.path, target_tree)?
+    {
+        attributes.extend([Attribute::ReadOnly, Attribute::AcceptedAt(file.path.clone())]);
     }
     put::write_entry(context, tenant, &file, link_path_state, Content::Link, attributes, &usage_before)?;
     let event = audit::new_event(AuditAction::CreateLink, file.path.clone());
     let event = Event { entry: Some(request.entry_id), detail, ..event };
     audit::record_share(context, auth, tenant, Some(target_tree), event)?;
     Ok(SharingAnswer::Linked)
+}
+
+/// Whether a principal of the tenant `holder` may edit a directory above `path`. It could then move the link, with its
+/// parent or through the trash, to where the tree's owner writes.
+fn can_be_moved_by(
+    context: &Context<'_, '_>,
+    tenant: TenantId,
+    path: &str,
+    holder: TenantId,
+) -> OpResult<bool> {
+    let mut grants = Grants::new(context.batch, tenant)?;
+    for (_, entry) in entries_on_path(context.batch, tenant, EntryPath::stored(path)?, false)? {
+        let is_editor = |grant: &StoredGrant| {
+            grant.row.holder == holder && grant.tuple.userset.relation != Relation::VIEWER
+        };
+        if grants.on(&entry)?.iter().any(is_editor) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Makes a link read-only that another tenant has just renamed to `path`, as if that tenant had created it there.
+pub(crate) fn on_foreign_rename(context: &mut Context<'_, '_>, tenant: TenantId, path: &str) -> OpResult<()> {
+    if context.version >= SAFEGUARDS_SINCE
+        && let Some(mut link) = entry_at(context.batch, tenant, path)?
+        && link.content == Content::Link
+        && !link.attributes.contains(&Attribute::ReadOnly)
+    {
+        link.attributes.push(Attribute::ReadOnly);
+        context.batch.put(keys::entry(tenant, path.as_bytes()), &link);
+    }
+    Ok(())
 }
 
 /// Allows writes through a read-only link. The caller names the target, because an editor can replace the link.

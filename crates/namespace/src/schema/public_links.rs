@@ -69,6 +69,11 @@ impl Row for PublicLinkRow {
 }
 
 impl EntryRow {
+    /// Whether this directory outlasts its last object only for a public link. S3 then sees only what is below it.
+    pub fn is_kept_for_link(&self) -> bool {
+        self.is_implicit() && self.bound_until_ms() > 0
+    }
+
     /// The last expiry of the public links that were bound to this directory, in ms, or 0.
     pub fn bound_until_ms(&self) -> u64 {
         let expiry = |attribute: &Attribute| match attribute {

@@ -79,7 +79,8 @@ pub enum Accounting {
     Quota,
     /// Nothing. Another tenant deleted the entries, and the owner has not chosen to keep them this long.
     Exempt,
-    /// The quota, and the allowance of a viewer who holds the file open.
+    /// The quota, and the allowance of a viewer who holds the file open. For another tenant's viewer, this is the
+    /// id of that tenant.
     Viewer(PrincipalId),
 }
 

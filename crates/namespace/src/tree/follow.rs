@@ -265,7 +265,8 @@ pub fn resolve_write_target(rows: &dyn Rows, caller: Caller, path: &str) -> OpRe
     if existing.is_some_and(|row| !row.is_writable_link(link)) {
         let source = format!("/tenant:{}/{}", name_of(rows, target.tenant)?, target.path);
         let text = format!(
-            "{link:?} is a read-only link to {source:?}, because another tenant or an ordinary user created it; \
+            "{link:?} is a read-only link to {source:?}, because another tenant or an ordinary user created it, or \
+             it was moved; \
              to send writes there, a manager or a tenant key runs `hay link --accept SOURCE LINK` with these paths"
         );
         return refuse(ErrorCode::IsLink, text);

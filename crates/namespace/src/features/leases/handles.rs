@@ -1,7 +1,7 @@
 //! Keeps the opened version of a file readable. All its holders share one saved set, so it counts only once.
 
 use hay_common::error::ErrorCode;
-use hay_common::ids::{ContentHash, TenantId};
+use hay_common::ids::{ContentHash, PrincipalId, TenantId};
 use hay_common::limits::HANDLE_TTL;
 use hay_metadata::leases::LeaseAnswer;
 use hay_metadata::s3::{S3Action, Versioning};
@@ -147,6 +147,11 @@ fn charge_viewer(context: &mut Context<'_, '_>, requester: &Requester, set: &mut
     if unless_refused(as_editor)?.is_some() && access == Access::Write {
         return Ok(());
     }
+    // Another tenant decides how many principals it has, so they share one allowance.
+    let principal = requester
+        .restricted_home
+        .filter(|home| *home != tenant)
+        .map_or(principal, |home| PrincipalId(home.0));
     set.accounting = Accounting::Viewer(principal);
     let held =
         update_holdings(context, tenant, principal, |row| row.displaced = row.displaced.plus(set.totals))?

@@ -11,6 +11,7 @@ use super::{find_changeable, store};
 use crate::access::permissions::{Requester, RequiredAccess, identify};
 use crate::command::{Caller, Context, MakeDirectory, TokenHash};
 use crate::features::presigned;
+use crate::rows::origin::{directories_in, directory_entries};
 use crate::rows::{OpResult, RenameOverlay, Rows, RowsError, TreeView, entry_at, refuse, unless_refused};
 use crate::schema::keys;
 use crate::schema::public_links::PublicLinkRow;
@@ -40,13 +41,16 @@ pub(super) fn bind(context: &mut Context<'_, '_>, mut row: PublicLinkRow) -> OpR
     let entry = addressed_entry(context.batch, row.tree, &path)?;
     row.binding = LinkBinding::Directory(entry.as_ref().map(|entry| entry.id));
     store(context, &row);
-    if let Some(mut entry) = entry
-        && !Address::has_prefix(&path)
-        && entry.bound_until_ms() < row.url.expires_ms
-    {
-        entry.attributes.retain(|attribute| !matches!(attribute, Attribute::BoundUntil(_)));
-        entry.attributes.push(Attribute::BoundUntil(row.url.expires_ms));
-        context.batch.put(keys::entry(row.tree, path.as_bytes()), &entry);
+    if entry.is_none() || Address::has_prefix(&path) {
+        return Ok(());
+    }
+    // Implicit ancestors are marked too, so that S3 does not list them as prefixes once they have no objects.
+    for (at, mut entry) in directories_in(&path).zip(directory_entries(context.batch, row.tree, &path)?) {
+        if (at == path || entry.is_implicit()) && entry.bound_until_ms() < row.url.expires_ms {
+            entry.attributes.retain(|attribute| !matches!(attribute, Attribute::BoundUntil(_)));
+            entry.attributes.push(Attribute::BoundUntil(row.url.expires_ms));
+            context.batch.put(keys::entry(row.tree, at.as_bytes()), &entry);
+        }
     }
     Ok(())
 }

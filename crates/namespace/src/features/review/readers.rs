@@ -46,14 +46,14 @@ pub(super) fn page(target: &Target<'_>, after: Option<&[u8]>) -> OpResult<(Vec<A
         while !range.is_empty()
             && let Some((key, value)) = first(target.rows, &range, Order::Forward)?
         {
-            if examined == REVIEW_PAGE_MAX || items.len() >= GRANTS_LISTED_MAX {
+            if examined >= REVIEW_PAGE_MAX || items.len() >= GRANTS_LISTED_MAX {
                 return Ok((items, Some(key)));
             }
             examined += 1;
             if let Some((name, auth)) = principal_of(target.rows, home, &key, &value)? {
                 let reader =
                     Reader { name, tenant: Some(name_of(target.rows, home)?), id: Some(auth.principal) };
-                items.extend(of_principal(target, &reader, auth)?);
+                items.extend(of_principal(target, &reader, auth, &mut examined)?);
             }
             range.start = successor(&key);
         }
@@ -104,7 +104,13 @@ pub(super) fn with_role(item: AccessItem, auth: &TokenRow) -> AccessItem {
     AccessItem { via: Some(role.to_owned()), relation, expires_ms: auth.ends_ms, ..item }
 }
 
-fn of_principal(target: &Target<'_>, reader: &Reader, auth: TokenRow) -> OpResult<Vec<AccessItem>> {
+/// Adds the number of the user's credentials that were checked to `examined`.
+fn of_principal(
+    target: &Target<'_>,
+    reader: &Reader,
+    auth: TokenRow,
+    examined: &mut usize,
+) -> OpResult<Vec<AccessItem>> {
     if let Some(items) = native(target, reader, auth)? {
         return Ok(items);
     }
@@ -118,6 +124,7 @@ fn of_principal(target: &Target<'_>, reader: &Reader, auth: TokenRow) -> OpResul
     // An identity provider's token can have other groups than the user's stored memberships.
     let range = credentials(auth.tenant, Some(auth.principal));
     for (_, credential) in scan::<CredentialRow>(target.rows, b"", &range, CREDENTIALS_PER_USER_MAX)?.rows {
+        *examined += 1;
         if credential.until_ms > target.now_ms
             && let Some(auth) = unless_refused(authenticate(target.rows, &credential.token))?
             && let Some(found) = native(target, reader, auth)?

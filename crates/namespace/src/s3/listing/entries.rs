@@ -60,7 +60,7 @@ impl<'r> Lister<'r> {
                 return Ok(seek);
             }
             let entry = EntryRow::decode(value)?;
-            if entry.is_link() {
+            if entry.is_link() || entry.is_kept_for_link() {
                 return Ok(if page.skip(key) { Walk::Continue } else { Walk::Stop });
             }
             let mut item = || {

@@ -76,7 +76,7 @@ pub(super) fn is_object(
     Ok(entry.content != Content::Directory
         || has_marker(entry)
         || (!entry.is_implicit() && active_version(rows, u8::MAX)? < AGREEMENT_SINCE)
-        || is_empty(rows, tenant, path, gap_after(tenant, path))?)
+        || (!entry.is_kept_for_link() && is_empty(rows, tenant, path, gap_after(tenant, path))?))
 }
 
 /// Whether a bucket holds nothing but directories without markers, grants, shares or policies, and one
@@ -165,14 +165,16 @@ pub(super) fn put_marker(
     Ok(())
 }
 
-/// Removes a folder marker. A directory that has entries becomes implicit.
+/// Removes a folder marker. A directory that has entries or a public link becomes implicit.
 pub(super) fn delete_marker(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     path: &str,
     mut entry: EntryRow,
 ) -> Result<(), RowsError> {
-    if is_empty(context.batch, tenant, path, gap_after(tenant, path))? {
+    if entry.bound_until_ms() <= context.log_ms
+        && is_empty(context.batch, tenant, path, gap_after(tenant, path))?
+    {
         return remove_entry(context, tenant, path, entry, Some(ObjectEvent::deleted(None)));
     }
     if has_marker(&entry) {
@@ -214,7 +216,6 @@ pub(super) fn remove_empty_parents(
         let has_metadata = entry.attributes.iter().any(|found| matches!(found, Attribute::UserMetadata(_)));
         if (has_metadata && context.version >= user_metadata::SINCE)
             || entry.attributes.contains(&Attribute::Permanent)
-            || entry.bound_until_ms() > context.log_ms
         {
             break;
         }
@@ -233,6 +234,9 @@ pub(super) fn remove_empty_parents(
             if shared.as_ref().is_some_and(|shared| shared.contains(&entry.id)) {
                 break;
             }
+        }
+        if entry.bound_until_ms() > context.log_ms {
+            return Ok(delete_marker(context, tenant, parent, entry)?);
         }
         remove_entry(context, tenant, parent, entry, None)?;
         // The removed rows are still stored, and reading them again for each parent would take quadratic time.

@@ -5,20 +5,23 @@ use std::time::Duration;
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::undo::{SavedKind, SavedList, Totals};
 
-use super::{count, new_set, prefetch_contents, save, scan, store, totals_of, unlink};
+use super::{count, discard, new_set, prefetch_contents, save, scan, store, totals_of, unlink};
 use crate::access::permissions::object_of;
 use crate::command::Context;
-use crate::contents::encryption;
-use crate::limits::{ENCRYPTION_POLICIES_MAX, FORMER_GRANTS_MAX, LINKED_DELETE_KEPT};
-use crate::rows::{Rows, RowsError};
+use crate::contents::{encryption, quota};
+use crate::limits::{
+    DELETE_BATCH_MAX, ENCRYPTION_POLICIES_MAX, EXEMPT_QUOTAS_MAX, FORMER_GRANTS_MAX, LINKED_DELETE_KEPT,
+};
+use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::grants::{GrantRow, grants_on};
 use crate::schema::keys::{self, Key};
 use crate::schema::saved::{self, Accounting, FormerGrants, SetNameRow, SetRow};
-use crate::schema::values::{Actor, Content, EntryRow, SAFEGUARDS_SINCE, TenantRow};
+use crate::schema::values::{Actor, Content, EntryRow, Row, SAFEGUARDS_SINCE, TenantRow};
 
 /// When an item that is created now expires, and what it counts against. `None` if it is not kept.
+/// An exempt item may displace older ones.
 fn retention(
-    context: &Context<'_, '_>,
+    context: &mut Context<'_, '_>,
     tenant: TenantId,
     kind: &SavedKind,
 ) -> Result<Option<(u64, Accounting)>, RowsError> {
@@ -30,9 +33,34 @@ fn retention(
         && matches!(context.actor, Actor::Foreign(home, _) if home != tenant)
         && !tree.is_shared_namespace();
     if may_follow_link && context.version >= SAFEGUARDS_SINCE && period < Some(LINKED_DELETE_KEPT) {
+        limit_exempt(context, tenant)?;
         return Ok(Some((context.expiry_after(LINKED_DELETE_KEPT), Accounting::Exempt)));
     }
     Ok(period.map(|period| (context.expiry_after(period), Accounting::Quota)))
+}
+
+/// Discards the oldest exempt items while they exceed [`EXEMPT_QUOTAS_MAX`]. Two tenants could otherwise store any amount.
+fn limit_exempt(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<(), RowsError> {
+    let usage = quota::usage(context.batch, tenant)?;
+    let max = usage.quota.hard_bytes.unwrap_or(u64::MAX).saturating_mul(EXEMPT_QUOTAS_MAX);
+    // Under a quota on distinct bytes, a project can be many times larger than what it stores.
+    let stored = usage.exempt_bytes.min(usage.distinct.map_or(u64::MAX, |distinct| distinct.bytes));
+    let mut excess = stored.saturating_sub(max);
+    if excess == 0 {
+        return Ok(());
+    }
+    let mut oldest = Vec::new();
+    let mut scanned = 0;
+    context.batch.walk(&saved::sets(tenant, SavedList::Trash, None), Order::Reverse, &mut |_, value| {
+        let set = SetRow::decode(value)?;
+        if set.accounting == Accounting::Exempt {
+            excess = excess.saturating_sub(set.totals.bytes);
+            oldest.push(set);
+        }
+        scanned += 1;
+        Ok(if excess > 0 && scanned < DELETE_BATCH_MAX { Walk::Continue } else { Walk::Stop })
+    })?;
+    oldest.iter().try_for_each(|set| discard(context, tenant, set))
 }
 
 /// Reads up to `max` grants of an entry that is about to be deleted.
