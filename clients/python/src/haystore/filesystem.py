@@ -20,6 +20,7 @@ from fsspec.utils import isfilelike, stringify_path
 
 from . import _batch, _batch_write, _moves, errors
 from ._download import RangeReader, read_changed, save
+from ._glob import NameFilter
 from ._http import log
 from ._local import LocalFile
 from ._manifest import CHUNK_BYTES
@@ -27,7 +28,7 @@ from ._pairs import Pair, PairRecorder, can_batch
 from ._unwinding import is_aborting
 from ._upload import Destination, Upload
 from .client import Client
-from .models import Stat, WriteOptions
+from .models import Entry, Stat, WriteOptions
 
 Info = dict[str, Any]
 
@@ -90,13 +91,18 @@ class HayFileSystem(AbstractFileSystem):
 
     def ls(self, path: str, detail: bool = True, **_: Any) -> list[Any]:
         try:
-            infos = list(self._descendants(self._strip_protocol(path), 1))
+            infos = list(self._descendants(self._strip_protocol(path), 1, NameFilter()))
         except errors.NotDirectory:
             infos = [self.info(path)]
         return infos if detail else [info["name"] for info in infos]
 
     def find(
-        self, path: str, maxdepth: int | None = None, withdirs: bool = False, detail: bool = False, **_: Any
+        self,
+        path: str,
+        maxdepth: int | None = None,
+        withdirs: bool = False,
+        detail: bool = False,
+        **kwargs: Any,
     ) -> list[str] | dict[str, Info]:
         if maxdepth is not None and maxdepth < 1:
             raise ValueError("maxdepth must be at least 1")
@@ -106,7 +112,7 @@ class HayFileSystem(AbstractFileSystem):
             return {} if detail else []
         infos = [top] if top["name"] else []
         if top["type"] == "directory":
-            infos += self._descendants(top["name"], maxdepth)
+            infos += self._descendants(top["name"], maxdepth, kwargs.get("_name_filter", NameFilter()))
         found = {info["name"]: info for info in infos if withdirs or info["type"] != "directory"}
         return dict(sorted(found.items())) if detail else sorted(found)
 
@@ -116,7 +122,9 @@ class HayFileSystem(AbstractFileSystem):
         if has_magic(path) and "*" not in path and self.exists(path):
             info = self.info(path)
             return {info["name"]: info} if kwargs.get("detail") else [info["name"]]
-        return super().glob(path, maxdepth, **kwargs)
+        names = NameFilter.for_glob(self._strip_protocol(path))
+        # The base class passes further options to `find`.
+        return super().glob(path, maxdepth, _name_filter=names, **kwargs)
 
     def _names(self, path: str | list[str]) -> list[str]:
         """Expands patterns, but takes an existing name literally, so that removing "a*" spares "a1"."""
@@ -127,9 +135,18 @@ class HayFileSystem(AbstractFileSystem):
             raise errors.NotFound(f"nothing matches {path}")
         return sorted(names)
 
-    def _descendants(self, path: str, depth: int | None) -> Iterator[Info]:
-        for entry in self.client.list(path, recursive=depth is None):
+    def _entries(self, path: str, prefix: str, *, recursive: bool) -> Iterable[Entry]:
+        if prefix:
+            # A pattern can contain text that no name can. The listing below reports a fault in `path`.
+            with suppress(errors.InvalidPath, errors.InvalidArgument, UnicodeEncodeError):
+                return list(self.client.list(path, recursive=recursive, prefix=prefix))
+        return self.client.list(path, recursive=recursive)
+
+    def _descendants(self, path: str, depth: int | None, names: NameFilter) -> Iterator[Info]:
+        for entry in self._entries(path, names.prefix, recursive=depth is None):
             info = _info(entry["path"].strip("/"), entry)
+            if depth is not None and not names.accepts(info["name"].rpartition("/")[2]):
+                continue
             is_link = entry["type"] in ("symlink", "mount")
             if is_link:
                 try:
@@ -139,7 +156,7 @@ class HayFileSystem(AbstractFileSystem):
             yield info
             # A recursive listing stops at links. The server follows only one in a path, so no cycle arises.
             if info["type"] == "directory" and (is_link if depth is None else depth > 1):
-                yield from self._descendants(info["name"], depth and depth - 1)
+                yield from self._descendants(info["name"], depth and depth - 1, names.below())
 
     def mkdir(self, path: str, create_parents: bool = True, **_: Any) -> None:
         if not create_parents:
