@@ -20,6 +20,9 @@ class MountStore(Store):
         self.next_write = store.next_write
         self.program = program
         self.kind, *self.flags = mount
+        # The addresses that the mount is given. Only SeaweedFS has the second.
+        self.mount_endpoint = self.endpoint
+        self.filer = self.group.addresses.get("filer")
         # Pinning the server's directory must not read through the mount.
         self.directory = Path(tempfile.mkdtemp(prefix="mount-", dir=self.group.directory.parent))
         self.point, self.cache = self.directory / "files", self.directory / "cache"
@@ -87,13 +90,13 @@ class MountStore(Store):
             arguments = [f":s3:{prefix}", str(self.point), f"--cache-dir={self.cache}"]
             arguments += ["--s3-provider=Other", "--use-server-modtime"]
         elif self.kind == "weed":
-            arguments = [f"-filer={self.group.addresses['filer']}", f"-filer.path={prefix}"]
+            arguments = [f"-filer={self.filer}", f"-filer.path={prefix}"]
             arguments += [f"-dir={self.point}", f"-cacheDir={self.cache}", "-cacheCapacityMB=4096"]
             arguments += ["-allowOthers=false", "-localSocket=mount.sock"]
         else:
             arguments = ["/", str(self.point), f"--cache-dir={self.cache}"]
         command = [self.program, "mount", *arguments, *self.flags]
-        self.group.start(self.directory.name, command, environment=commands.environment(self.endpoint))
+        self.group.start(self.directory.name, command, environment=commands.environment(self.mount_endpoint))
         self.is_started = True
         self.group.wait_for(lambda: fuse.require_mounted(self.point))
         self.group.wait_for((self.point / "ready").stat)

@@ -25,8 +25,8 @@ class Relay:
     Requests wait for the whole round trip, `delay_seconds`, so that replies can pass without being copied.
     """
 
-    def __init__(self, targets: Sequence[int], delay_seconds: float = 0) -> None:
-        self.port = free_port()
+    def __init__(self, targets: Sequence[int], delay_seconds: float = 0, port: int | None = None) -> None:
+        self.port = port or free_port()
         self.address = f"127.0.0.1:{self.port}"
         self.delay_seconds = delay_seconds
         # The TCP payload of both directions.
@@ -124,8 +124,12 @@ def _shut_down(connection: socket.socket, directions: int) -> None:
         connection.shutdown(directions)
 
 
-def delay(group: Group, address: str, round_trip_ms: int) -> Relay:
+def port_of(address: str) -> int:
+    return int(address.rpartition(":")[2])
+
+
+def delay(group: Group, address: str, round_trip_ms: int, port: int | None = None) -> Relay:
     """A relay to one of the group's servers. It is closed when the group is removed."""
-    relay = Relay([int(address.rpartition(":")[2])], round_trip_ms / 1000)
+    relay = Relay([port_of(address)], round_trip_ms / 1000, port)
     group.cleanups.callback(relay.close)
     return relay

@@ -10,6 +10,8 @@ GIB = 1024 * MIB
 Metric = Literal["throughput", "cpu", "p99", "coding", "time"]
 # What a row of the distance table transfers: an edit of one large file, or a new tree by one of two commands.
 Change = Literal["overwrite", "insert", "append", "unrelated", "tree", "sync"]
+# What runs on a mount whose traffic is delayed.
+Workload = Literal["random", "find", "untar"]
 # The state of the store during a row. The first three lock the files in the page cache.
 # In a "cached" row, a mount has also read them before.
 Condition = Literal["warm", "cached", "busy", "restarted", "limited"]
@@ -42,6 +44,10 @@ LOST_SERVERS = 2
 # The round trip that is added between a client and its server, and between the servers of a delayed cluster.
 DISTANCE_MS = 40
 SERVER_DISTANCE_MS = 2
+# The round trip that is added between a mount and its server, in the rows with a `Workload`.
+MOUNT_DISTANCE_MS = 20
+RANDOM_READS = 100
+RANDOM_READ_BYTES = 4 * KIB
 # The length of the distance table's short append.
 APPENDED_BYTES = 4 * KIB
 # With its default of 4, rclone would mostly wait for the network.
@@ -123,6 +129,7 @@ class Row:
     section: str = "server"
     is_text: bool = False
     change: Change | None = None
+    workload: Workload | None = None
 
     @property
     def slice_seconds_min(self) -> int:
@@ -245,6 +252,26 @@ def _mount_rows() -> list[Row]:
         Row("mount-cached", "Cached read, 16 KiB", "GET", small, "mount", cached, 2_000, condition="cached"),
     ]
     return [replace(row, section="mount", connections=1) for row in rows]
+
+
+def _distant_mount_row(workload: Workload, title: str, size_bytes: int, files: int = 0) -> Row:
+    # These flags save round trips.
+    rclone = "rclone", "--s3-no-check-bucket", "--s3-no-head"
+    # By default, the cache would wait for 5 s before each upload.
+    cache = "--vfs-cache-mode=full", "--vfs-write-back=100ms", f"--transfers={RCLONE_TRANSFERS}"
+    sides = (
+        Side(replace(HAYSTORE, label="hay mount"), mount=("hay",)),
+        Side(BASELINE, mount=("baseline",)),
+        Side(
+            System("weed mount", "seaweedfs-public", "weed"), mount=("weed", "-volumeServerAccess=publicUrl")
+        ),
+        Side(replace(HAYSTORE_S3, label="rclone"), mount=rclone),
+        Side(replace(HAYSTORE_S3, label="rclone, full cache"), mount=(*rclone, *cache)),
+    )
+    name = f"mount-{workload}"
+    title = f"At {MOUNT_DISTANCE_MS} ms: {title}, {size_name(size_bytes)}"
+    row = Row(name, title, "PUT" if workload == "untar" else "GET", size_bytes, name, sides, files)
+    return replace(row, section="mount", connections=1, metric="time", workload=workload)
 
 
 _OTHER_ROWS = (
@@ -413,6 +440,10 @@ ROWS = (
         section="python",
     ),
     *_mount_rows(),
+    _distant_mount_row("random", f"{RANDOM_READS} random {size_name(RANDOM_READ_BYTES)} reads", 256 * MIB),
+    # SeaweedFS would store smaller files inline, and send their contents with each listing.
+    _distant_mount_row("find", "`find`", 16 * KIB, files=1_000),
+    _distant_mount_row("untar", "`tar -x`", 16 * KIB, files=60),
     *(replace(row, section="other") for row in _OTHER_ROWS),
     Row(
         "copy-tree",
@@ -446,13 +477,13 @@ def resolve(row: Row, programs: set[str], scale: float) -> Row:
         if programs.issuperset([side.system.program, *side.mount[:1]])
     )
     # A row with a single large file scales its size instead.
-    size_bytes = scaled(row.size_bytes) if row.change and not row.files else row.size_bytes
+    size_bytes = scaled(row.size_bytes) if (row.change or row.workload) and not row.files else row.size_bytes
     return replace(row, sides=sides, files=scaled(row.files), size_bytes=size_bytes)
 
 
 def disk_bytes_needed(row: Row, seconds_per_side: int) -> int:
     """A generous estimate for a resolved row, including logs, compaction and the servers' free-space reserves."""
-    if row.change:
+    if row.change or row.workload == "random":
         # Each side has a local copy, and up to three versions on its server.
         data = 4 * len(row.sides) * max(1, row.files) * row.size_bytes
     elif row.method in ("GET", "LIST", "COPY"):

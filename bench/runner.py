@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing, contextmanager
 from functools import cached_property
 from pathlib import Path
 
-from . import contents, distance, internet, machine, mirror, page_cache
+from . import contents, distance, distant_mount, internet, machine, mirror, page_cache
 from .coded_store import CodedStore
 from .copy_store import CopyStore
 from .erasure import CODERS
@@ -109,6 +109,8 @@ class Runner:
                 store = self._store(row, side)
                 if isinstance(store, CodedStore):
                     store.prepare(row, side.is_degraded)
+                elif row.workload:
+                    distant_mount.fill(store, row)
                 else:
                     store.wait_for_volumes()
                     store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
@@ -118,13 +120,15 @@ class Runner:
                 store.settle(SETTLE_AFTER_FILL_SECONDS_MAX)
                 if row.method in ("GET", "LIST") and row.condition in ("warm", "cached", "busy"):
                     pins.enter_context(page_cache.pinned(store.group.directory))
-                store.warm_up(row)
+                if not row.workload:
+                    store.warm_up(row)
                 store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
             if side.library:
                 store = PythonStore(store, side.library)
             program = side.mount[0] if side.mount else side.system.program
             if side.mount:
-                store = pins.enter_context(closing(MountStore(store, self.programs[program], side.mount)))
+                kind = distant_mount.DistantMount if row.workload else MountStore
+                store = pins.enter_context(closing(kind(store, self.programs[program], side.mount)))
             version = machine.version(program, self.programs[program])
             sides.append((store, SideResult(label, version, [])))
         results = [result for _, result in sides]
@@ -135,8 +139,9 @@ class Runner:
                 with _blaming(result.label):
                     measured = self._slice(store, row, seed=pair + 1)
                 result.slices.append(measured)
+                figure = f"{measured.seconds:.2f} s" if row.metric == "time" else f"{measured.rate:,.0f}/s"
                 progress(
-                    f"  {pair + 1}/{self.pairs} {result.label}: {measured.rate:,.0f}/s, {measured.cpu_us:,.0f} µs CPU"
+                    f"  {pair + 1}/{self.pairs} {result.label}: {figure}, {measured.cpu_us:,.0f} µs CPU"
                     + (f", p99 {measured.p99_us / 1000:,.1f} ms" if measured.p99_us else "")
                 )
         return results
@@ -223,6 +228,7 @@ class Runner:
 
         store.before_slice(row)
         before = counters()
+        wire_bytes_before = store.wire_bytes()
         summary, numbers = store.run_slice(row, max(self.slice_seconds, row.slice_seconds_min), seed)
         ended = time.monotonic()
         is_settled = store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
@@ -239,6 +245,7 @@ class Runner:
             steal,
             settle_seconds,
             is_settled,
+            store.wire_bytes() - wire_bytes_before,
         )
 
 

@@ -223,6 +223,12 @@ def seaweedfs_s3(group: Group, weed: Path) -> Endpoint:
     return _s3_endpoint(group, f"127.0.0.1:{port}", key)
 
 
+def seaweedfs_public(group: Group, weed: Path) -> Endpoint:
+    """The volume server advertises a public address, at which the caller starts a relay."""
+    address = group.addresses["volume-public"] = free_address()
+    return seaweedfs(group, weed, f"-volume.publicUrl={address}")
+
+
 def seaweedfs(group: Group, weed: Path, more_flags: str = "") -> Endpoint:
     ports = {
         f"{role}.port{kind}": free_port() for role in ("master", "volume", "filer") for kind in ("", ".grpc")
@@ -239,6 +245,8 @@ def seaweedfs(group: Group, weed: Path, more_flags: str = "") -> Endpoint:
     )
     _create_seaweedfs_volumes(group, f"127.0.0.1:{ports['master.port']}")
     group.addresses["filer"] = f"127.0.0.1:{ports['filer.port']}.{ports['filer.port.grpc']}"
+    group.addresses["filer-grpc"] = f"127.0.0.1:{ports['filer.port.grpc']}"
+    group.addresses["volume"] = f"127.0.0.1:{ports['volume.port']}"
     return Endpoint(f"127.0.0.1:{ports['filer.port']}", "/bench", sync_query="?fsync=true")
 
 
@@ -356,6 +364,7 @@ LAUNCHERS: dict[str, Callable[[Group, Path], Endpoint]] = {
     "seaweedfs-coded": partial(seaweedfs_cluster, is_coded=True),
     "minio-coded": partial(minio, nodes=CODED_SERVERS),
     "seaweedfs": seaweedfs,
+    "seaweedfs-public": seaweedfs_public,
     "minio": minio,
     "haystore-s3": haystore_s3,
     "seaweedfs-s3": seaweedfs_s3,

@@ -98,6 +98,10 @@ class Store:
         self.next_write += int(summary.requests) + row.connections
         return summary, range(first, first + int(summary.requests) // 2)
 
+    def wire_bytes(self) -> int:
+        """The bytes that have crossed the client's relays, if it has any."""
+        return 0
+
     def verify_sample(self, numbers: range, size_bytes: int) -> None:
         count = min(len(numbers), SAMPLE_FILES, max(1, SAMPLE_BYTES // size_bytes))
         self._verify(random.sample(numbers, count), size_bytes)
