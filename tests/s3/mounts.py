@@ -3,6 +3,7 @@
 import errno
 import json
 import os
+import random
 import re
 import select
 import signal
@@ -10,7 +11,9 @@ import socket
 import ssl
 import subprocess
 import threading
+import time
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from socketserver import ThreadingTCPServer
 from urllib.parse import urlsplit
 
@@ -20,6 +23,9 @@ from bench.processes import Group
 
 from harness import unique
 from servers import hay_binary
+
+LONG_POLL = rb"GET /api/nfs/changes\S*[?&]wait=[1-9]"
+REQUEST_LINE = re.compile(rb"[A-Z]+ /\S* HTTP/1\.1")
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can set up this mount")
 
@@ -43,21 +49,41 @@ def gives(*names):
     assert caught.value.errno in [getattr(errno, name) for name in names], caught.value
 
 
+def difference(found, expected):
+    """Describes how two byte strings differ, if they do. Pytest's own comparison of large ones is slow."""
+    if found == expected:
+        return None
+    offset = len(os.path.commonprefix([found, expected]))
+    return f"found {len(found)} bytes, expected {len(expected)}; offset {offset} has {found[offset:][:16]}"
+
+
+@dataclass
+class Usage:
+    """The request lines, except long polls of the change feed, and all bytes in both directions."""
+
+    requests: list = field(default_factory=list)
+    size_bytes: int = 0
+
+
 class Proxy(ThreadingTCPServer):
     """A loopback proxy for the native API, which gives one mount an outage while `is_down` is set.
 
     The next request that starts with one of `loses_response_to` is applied. An outage then replaces its response.
+    Each request and each response waits for half of `round_trip_ms` on average, so some overtake others.
     """
 
     daemon_threads = True
     request_queue_size = 128
 
-    def __init__(self, server):
+    def __init__(self, server, round_trip_ms=0):
         super().__init__(("127.0.0.1", 0), None)
         self.url = f"http://127.0.0.1:{self.server_address[1]}"
         self.upstream_port = urlsplit(server.native_url).port
         self.tls = server.ca_file and ssl.create_default_context(cafile=server.ca_file)
         self.holds = {}
+        self.delay_seconds = round_trip_ms / 2000
+        self.usage = None
+        self.usage_lock = threading.Lock()
         self.restore()
         threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
 
@@ -81,6 +107,23 @@ class Proxy(ThreadingTCPServer):
         finally:
             released.set()
 
+    @contextmanager
+    def counting(self):
+        """Yields the `Usage` of the block."""
+        self.usage = Usage()
+        try:
+            yield self.usage
+        finally:
+            with self.usage_lock:
+                self.usage = None
+
+    def count(self, data):
+        with self.usage_lock:
+            if self.usage:
+                self.usage.size_bytes += len(data)
+                if (line := REQUEST_LINE.match(data)) and not re.match(LONG_POLL, data):
+                    self.usage.requests.append(line[0].decode())
+
     def wait_if_held(self, request):
         for pattern, (arrived, released) in self.holds.copy().items():
             if re.match(pattern, request):
@@ -97,6 +140,7 @@ class Proxy(ThreadingTCPServer):
             for peer in peers:
                 peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             loses_response = False
+            previous_source = None
             while not self.is_down:
                 for source in select.select(list(peers), [], [], 0.05)[0]:
                     if (data := receive(source)) is None:
@@ -108,6 +152,10 @@ class Proxy(ThreadingTCPServer):
                         self.is_down = True
                     if self.is_down or not data:
                         return
+                    if self.delay_seconds and source is not previous_source:
+                        time.sleep(self.delay_seconds * random.uniform(0.5, 1.5))
+                    previous_source = source
+                    self.count(data)
                     peers[source].sendall(data)
 
 
