@@ -138,7 +138,7 @@ fn options(args: &MountArgs, root: RemotePath, cache: &Path) -> Result<Options, 
         gid: args.gid.unwrap_or(getgid().as_raw()),
         spill_directory: spill_directory(cache)?,
         io_timeout: args.io_timeout,
-        absent_ttl: args.open_ttl,
+        open_ttl: args.open_ttl,
         deletes_through_links: !args.no_delete_through_links,
     })
 }

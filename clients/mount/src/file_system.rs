@@ -1,6 +1,7 @@
 //! The state of a mount.
 //!
-//! Locks are taken in this order: `paths`, an inode's `file`, its `locking`, a feed's cursor, `leases`, `inodes`.
+//! Locks are taken in this order: `paths`, an inode's `file`, its `locking`, a feed's cursor, `leases`, `inodes`,
+//! and then `names` or `feeds`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
@@ -24,6 +25,7 @@ use crate::cache::inodes::{Inode, Inodes, ROOT, Validity};
 use crate::cache::kernel::KernelCache;
 use crate::cache::leases::{Lease, LockKey};
 use crate::cache::open_file::OpenFile;
+use crate::consistency::Names;
 use crate::data::Data;
 use crate::limits::{METADATA_TTL, METADATA_TTL_WITH_FEED};
 use crate::pending::Finisher;
@@ -44,8 +46,8 @@ pub struct Options {
     pub spill_directory: PathBuf,
     /// How long a request is retried before the call fails with `EIO`.
     pub io_timeout: Duration,
-    /// How long the kernel remembers that a name does not exist.
-    pub absent_ttl: Duration,
+    /// How long an access check or a listing covers later calls.
+    pub open_ttl: Duration,
 }
 
 impl Options {
@@ -68,7 +70,10 @@ pub(crate) struct Entry {
 #[derive(Default)]
 pub(crate) struct Feed {
     pub cursor: tokio::sync::Mutex<Option<String>>,
+    /// Whether a task reads the feed.
     pub is_followed: AtomicBool,
+    /// Whether its last request succeeded, so that no change is missed.
+    pub is_live: AtomicBool,
 }
 
 /// What may be written to a tree before its quota is checked again.
@@ -95,7 +100,9 @@ pub struct FileSystem {
     pub(crate) id_seed: u128,
     /// Whether the mounted path names another tenant.
     is_foreign: bool,
-    pub(crate) follows_feed: AtomicBool,
+    pub(crate) names: Mutex<Names>,
+    /// Shared by the updates of the kernel's pages. They wait for reads, so they must end before those are blocked.
+    pub(crate) updates: RwLock<()>,
     pub(crate) kernel: OnceLock<KernelCache>,
     /// Unknown if another process mounted the descriptor.
     pub(crate) device: OnceLock<Dev>,
@@ -146,7 +153,8 @@ impl FileSystem {
             leases: Mutex::default(),
             unlocked: Notify::new(),
             id_seed,
-            follows_feed: AtomicBool::new(false),
+            names: Mutex::default(),
+            updates: RwLock::default(),
             kernel: OnceLock::new(),
             device: OnceLock::new(),
         })
@@ -164,11 +172,20 @@ impl FileSystem {
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.server.clock.wall_ms())
     }
 
-    /// The validity of the response to a request that is about to be sent.
-    pub(crate) fn validity(&self) -> Validity {
+    /// The validity of the response to a request that is about to be sent, for an inode or its children.
+    pub(crate) fn validity(&self, number: u64) -> Validity {
         let asked = self.now();
-        let is_watched = self.follows_feed.load(Ordering::SeqCst) || self.options.is_snapshot();
+        let is_watched = self.options.is_snapshot() || self.is_watched(number);
         Validity { asked, expires: asked + if is_watched { METADATA_TTL_WITH_FEED } else { METADATA_TTL } }
+    }
+
+    /// Whether a feed reports every change of the inode. It names a moved entry by a path that no longer leads to the
+    /// inode, and a link may get a target in another tree.
+    fn is_watched(&self, number: u64) -> bool {
+        let top = self.top(number);
+        let is_moved = self.inodes.lock().ancestry(number).any(|(_, inode)| inode.moved.is_some());
+        let is_live = self.feeds.lock().get(&top).is_some_and(|feed| feed.is_live.load(Ordering::SeqCst));
+        is_live && !is_moved && self.real_path(top) == self.path(top)
     }
 
     /// The kernel checks this too, unless another process mounted the descriptor as writable.
@@ -229,18 +246,7 @@ impl FileSystem {
     }
 
     pub(crate) fn child_path(&self, parent: u64, name: &str) -> Result<RemotePath> {
-        let directory = self.path(parent)?;
-        // Such a name would lead out of the mounted tree.
-        if directory.original().is_empty() && name.starts_with("tenant:") {
-            return Err(Errno::EINVAL);
-        }
-        let path = directory.join(name).map_err(|_| Errno::EINVAL)?;
-        let prefix_bytes = path.tenant().map_or(0, |tenant| "tenant:/".len() + tenant.len());
-        let in_tree = path.original().get(prefix_bytes..).unwrap_or_default();
-        if in_tree.len() > PATH_BYTES_MAX || in_tree.split('/').count() > PATH_DEPTH_MAX {
-            return Err(Errno::ENAMETOOLONG);
-        }
-        Ok(path)
+        path_in(&self.path(parent)?, name)
     }
 
     pub(crate) fn entry(&self, number: u64, inode: &Inode) -> Entry {
@@ -256,12 +262,8 @@ impl FileSystem {
     }
 
     pub(crate) fn expire_status(&self, number: u64) {
-        self.expire_status_in(&self.inodes.lock(), number);
-    }
-
-    pub(crate) fn expire_status_in(&self, inodes: &Inodes, number: u64) {
         if let Some(kernel) = self.kernel.get() {
-            kernel.expire_status(inodes, number);
+            kernel.expire_status(number);
         }
     }
 
@@ -290,4 +292,18 @@ impl FileSystem {
         let kernel = self.kernel.get().cloned();
         tokio::task::spawn_blocking(move || kernel.map_or((), send))
     }
+}
+
+pub(crate) fn path_in(directory: &RemotePath, name: &str) -> Result<RemotePath> {
+    // Such a name would lead out of the mounted tree.
+    if directory.original().is_empty() && name.starts_with("tenant:") {
+        return Err(Errno::EINVAL);
+    }
+    let path = directory.join(name).map_err(|_| Errno::EINVAL)?;
+    let prefix_bytes = path.tenant().map_or(0, |tenant| "tenant:/".len() + tenant.len());
+    let in_tree = path.original().get(prefix_bytes..).unwrap_or_default();
+    if in_tree.len() > PATH_BYTES_MAX || in_tree.split('/').count() > PATH_DEPTH_MAX {
+        return Err(Errno::ENAMETOOLONG);
+    }
+    Ok(path)
 }

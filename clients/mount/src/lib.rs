@@ -7,18 +7,20 @@
 //! A module imports only from its own layer and those before it.
 //!
 //! 1. `limits`, `attributes`, `status`, `server`: what is stored with a file, and requests to the gateway.
-//! 2. `data`, `version`, `draft`: cached contents, opened versions and uncommitted contents.
+//! 2. `consistency`, `data`, `version`, `draft`: the rules for caches, and cached, opened and uncommitted contents.
 //! 3. `publish`, `pending`, `cache`: commits, deferred commits, and what is known about entries.
 //! 4. `file_system`, `operations`: the state of a mount, and its methods.
-//! 5. `callers`, `fuse`, `session`: the kernel's requests, and mounting.
+//! 5. `callers`, `interrupts`, `fuse`, `session`: the kernel's requests, and mounting.
 
 pub mod attributes;
 mod cache;
 mod callers;
+mod consistency;
 pub mod data;
 mod draft;
 mod file_system;
 mod fuse;
+mod interrupts;
 mod limits;
 mod operations;
 pub mod pending;

@@ -33,15 +33,7 @@ impl Server {
     where
         F: Future<Output = Result<T, ApiError>>,
     {
-        self.repeat(self.timeout, true, request).await
-    }
-
-    /// Sends a request that changes the tree.
-    pub async fn change<T, F>(&self, request: impl Fn() -> F) -> Result<T>
-    where
-        F: Future<Output = Result<T, ApiError>>,
-    {
-        self.repeat(self.timeout, false, request).await
+        self.repeat(self.timeout, request).await
     }
 
     /// Like `call`, for a request that the server needs time for.
@@ -49,7 +41,7 @@ impl Server {
     where
         F: Future<Output = Result<T, ApiError>>,
     {
-        self.repeat(self.timeout.saturating_add(extra_time), true, request).await
+        self.repeat(self.timeout.saturating_add(extra_time), request).await
     }
 
     /// Makes one short attempt. `EIO` means that the server gave no answer.
@@ -75,7 +67,7 @@ impl Server {
     }
 
     /// The client's own retries end after a few seconds, which would not outlast a restart of the server.
-    async fn repeat<T, F>(&self, timeout: Duration, is_idempotent: bool, request: impl Fn() -> F) -> Result<T>
+    async fn repeat<T, F>(&self, timeout: Duration, request: impl Fn() -> F) -> Result<T>
     where
         F: Future<Output = Result<T, ApiError>>,
     {
@@ -83,21 +75,20 @@ impl Server {
         if start < *self.failing_until.lock() {
             return Err(Errno::EIO);
         }
-        let mut is_repeated = false;
+
         let mut deadline = start.saturating_add(timeout);
         let limit = deadline.saturating_add(SLOW_REQUEST_TIME_MAX);
         while self.clock.monotonic() < deadline {
             let response = tokio::select! {
                 biased;
                 response = Box::pin(request()) => response,
-                () = self.watch(&mut deadline, limit, is_idempotent) => continue,
+                () = self.watch(&mut deadline, limit) => continue,
             };
             match response {
                 Ok(value) => return Ok(value),
-                Err(error) if error.is_transient() => is_repeated = true,
+                Err(error) if error.is_transient() => {}
                 Err(error) => {
-                    // A repeated change may conflict with its own first attempt.
-                    let errno = if is_repeated && !is_idempotent { Errno::EIO } else { errno_of(&error) };
+                    let errno = errno_of(&error);
                     if [Errno::EIO, Errno::EACCES, Errno::EDQUOT, Errno::ENOSPC].contains(&errno) {
                         tracing::warn!(%error, "request failed");
                     }
@@ -113,7 +104,7 @@ impl Server {
 
     /// Returns when a pending request should be abandoned. While the server answers probes, the request is only
     /// slow, as a chunk is on a slow link, and `deadline` moves towards `limit`.
-    async fn watch(&self, deadline: &mut Duration, limit: Duration, is_idempotent: bool) {
+    async fn watch(&self, deadline: &mut Duration, limit: Duration) {
         let server = self.client.server();
         while let Some(left) = deadline.checked_sub(self.clock.monotonic()) {
             let probe = async {
@@ -124,8 +115,8 @@ impl Server {
             if !answer.is_err_and(|error| error.is_transient()) {
                 *deadline = self.clock.monotonic().saturating_add(self.timeout).clamp(*deadline, limit);
             }
-            // A failed probe selects another gateway. A change is left to the client, which keeps its key.
-            if is_idempotent && self.client.server() != server {
+            // A failed probe selects another gateway.
+            if self.client.server() != server {
                 return;
             }
         }

@@ -1,6 +1,7 @@
 //! What `stat` reports about an entry, and how that is stored.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::SystemTime;
 
 use hay_common::model::EntryKind;
@@ -59,4 +60,11 @@ impl Status {
 fn parse_owner(text: &str) -> Option<(u32, u32)> {
     let (uid, gid) = text.split_once(':')?;
     uid.parse().ok().zip(gid.parse().ok())
+}
+
+/// The inode number of the entry with this id, unless another inode has it.
+pub fn inode_number(id: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    id.hash(&mut hasher);
+    hasher.finish() >> 2
 }

@@ -177,7 +177,18 @@ impl Client {
 
     /// Like [`Client::node`]. If the path leads through a link, also returns the entry's real path.
     pub async fn resolve_node(&self, path: &RemotePath) -> Result<(Node, Option<RemotePath>), ApiError> {
-        let found: api::IdentifiedEntry = self.json(Method::GET, &routes::entry(path)).await?;
+        self.resolve_node_in(path, None).await
+    }
+
+    /// Like [`Client::resolve_node`]. Fails with `precondition_failed` unless the entry's directory has the id
+    /// `anchor`. Gateways before 0.4.0 do not check this.
+    pub async fn resolve_node_in(
+        &self,
+        path: &RemotePath,
+        anchor: Option<&str>,
+    ) -> Result<(Node, Option<RemotePath>), ApiError> {
+        let route = routes::anchored(routes::entry(path), anchor);
+        let found: api::IdentifiedEntry = self.json(Method::GET, &route).await?;
         let target = found.entry.target.as_deref().and_then(|target| RemotePath::parse(target).ok());
         Ok((found.into(), target))
     }
@@ -195,7 +206,18 @@ impl Client {
         directory: &RemotePath,
         after: Option<&str>,
     ) -> Result<NodePage, ApiError> {
+        self.list_nodes_in(directory, after, None).await
+    }
+
+    /// Like [`Client::list_nodes`], with an `anchor` as in [`Client::resolve_node_in`].
+    pub async fn list_nodes_in(
+        &self,
+        directory: &RemotePath,
+        after: Option<&str>,
+        anchor: Option<&str>,
+    ) -> Result<NodePage, ApiError> {
         let route = routes::list(directory, "", false, LIST_PAGE_DEFAULT, after) + "&metadata=true";
+        let route = routes::anchored(route, anchor);
         let page: api::EntryPage<api::IdentifiedEntry> = self.json(Method::GET, &route).await?;
         Ok(NodePage { nodes: page.entries.into_iter().map(Node::from).collect(), next: page.next })
     }

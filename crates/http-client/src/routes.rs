@@ -15,6 +15,13 @@ pub fn entry(path: &RemotePath) -> String {
     format!("/api/nfs/entries/{}", path.encoded())
 }
 
+/// Adds the id that the directory of a lookup or listing must have.
+pub(crate) fn anchored(route: String, anchor: Option<&str>) -> String {
+    let Some(anchor) = anchor else { return route };
+    let separator = if route.contains('?') { '&' } else { '?' };
+    format!("{route}{separator}anchor={}", encode_query(anchor))
+}
+
 /// Reads many small files.
 pub const BATCH_READ: &str = "/api/nfs/batch/read";
 /// Writes many small files.

@@ -27,6 +27,9 @@ use crate::operations::read::{ChunkPage, FoundEntry, Lookup, look_up, refuse_cip
 
 const ROUTE: &str = "/api/nfs/entries/{*path}";
 
+pub(super) const ANCHOR: Parameter =
+    Parameter::text("anchor", "The ID that the directory which contains the requested entries must have.");
+
 pub(super) fn operations() -> Vec<Operation> {
     let errors = [
         ErrorCode::CustomerKeyRequired,
@@ -44,8 +47,10 @@ pub(super) fn operations() -> Vec<Operation> {
             .query([
                 Parameter::flag("chunks", "Includes a file's first chunks. This counts as a read."),
                 Parameter::flag("quota", "Includes the hard quota of the entry's tree."),
+                ANCHOR,
             ])
             .errors(errors)
+            .errors([ErrorCode::PreconditionFailed])
             .label(RouteLabel::Head),
         Operation::patch(ROUTE, "updateMetadata", AccessLevel::Editor)
             .handler(handler!(call => update(call.app, call.caller, call.params.0, call.request)))
@@ -71,15 +76,43 @@ async fn get(
     let query = Query::parse(query)?;
     let (with_chunks, with_quota) = (query.flag("chunks")?, query.flag("quota")?);
     let requested = public_path(&path.tree_prefix(), path.as_str());
+    let anchor = query.text("anchor").map(|id| (id, path.parent()));
     let lookup = tree::lookup(app, caller, path).await?;
     let root_caller = lookup.caller;
-    let found = if with_chunks { Some(open(app, lookup).await?) } else { find(app, lookup).await? };
+    let found = if with_chunks { open(app, lookup).await.map(Some) } else { find(app, lookup).await };
+    if let Some((id, directory)) = anchor {
+        Box::pin(check_anchor(app, caller, directory, id)).await?;
+    }
+    let found = found?;
     let tree_caller = found.as_ref().map_or(root_caller, |found| found.caller);
     let mut details = describe(found, requested, with_chunks);
     if with_quota {
         details.quota_bytes = Box::pin(quota_bytes(app, &tree_caller)).await?;
     }
     Ok(reply::json(StatusCode::OK, &details))
+}
+
+/// Fails if `directory` no longer has the ID `anchor`. The check follows the read that it guards, and the client
+/// has learnt the ID before that read, so the read was made in this directory.
+pub(super) async fn check_anchor(
+    app: &App,
+    caller: Authenticated,
+    directory: TreePath,
+    anchor: &str,
+) -> Result<(), Failure> {
+    let requested = public_path(&directory.tree_prefix(), directory.as_str());
+    let id = match find(app, tree::lookup(app, caller, directory).await?).await {
+        Ok(found) => describe(found, requested.clone(), false).entry.id,
+        Err(failure) if matches!(failure.code, ErrorCode::NotFound | ErrorCode::NotDirectory) => None,
+        // A policy may allow the entries of a directory and deny the directory itself.
+        Err(failure) if failure.code == ErrorCode::Forbidden => return Ok(()),
+        Err(failure) => return Err(failure),
+    };
+    if id.as_deref() == Some(anchor) {
+        return Ok(());
+    }
+    let message = format!("the directory {requested:?} was renamed or removed; look it up again");
+    Err(Failure::new(ErrorCode::PreconditionFailed, message))
 }
 
 async fn quota_bytes(app: &App, caller: &Authenticated) -> Result<Option<u64>, Failure> {

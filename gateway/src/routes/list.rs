@@ -11,6 +11,7 @@ use hay_common::model::{EntryInfo, EntryKind};
 use http::StatusCode;
 use http::request::Parts;
 
+use super::entries::{ANCHOR, check_anchor};
 use super::table::{AccessLevel, LIMIT, Operation, Parameter, handler};
 use super::tree;
 use crate::app::App;
@@ -38,8 +39,9 @@ pub(super) fn operations() -> Vec<Operation> {
                     "after",
                     "The previous page's `next`: the path of its last entry, relative to the directory.",
                 ),
+                ANCHOR,
             ])
-            .errors([ErrorCode::NotDirectory])
+            .errors([ErrorCode::NotDirectory, ErrorCode::PreconditionFailed])
             .label(RouteLabel::List),
         Operation::get("/api/nfs/search/{*path}", "searchDirectory", AccessLevel::Viewer)
             .handler(handler!(call => search(call.app, call.caller, call.params.0, &call.request.head)))
@@ -62,7 +64,8 @@ pub(super) async fn list(
     raw_path: &str,
     head: &Parts,
 ) -> Result<Reply, HttpError> {
-    let (path, caller) = tree::open(app, caller, TreePath::parse(raw_path)?).await?;
+    let requested = TreePath::parse(raw_path)?;
+    let (path, tree_caller) = tree::open(app, caller, requested.clone()).await?;
     let (tree_prefix, directory) = (path.tree_prefix(), path.into_directory());
     let query = Query::parse(head.uri.query())?;
     let recursive = query.flag("recursive")?;
@@ -71,7 +74,11 @@ pub(super) async fn list(
     let after = cursor(&query)?;
     let prefix = query.text("prefix").unwrap_or_default();
     let params = ListParams { directory: directory.as_str(), prefix, recursive, limit, after };
-    let Listing { entries, next } = list_directory(app, &caller, params).await?;
+    let listing = list_directory(app, &tree_caller, params).await;
+    if let Some(anchor) = query.text("anchor") {
+        Box::pin(check_anchor(app, caller, requested.into_directory(), anchor)).await?;
+    }
+    let Listing { entries, next } = listing?;
     // The filer's limit on the bytes of a page always counts the user metadata.
     let entries = entries.into_iter().map(|mut entry| {
         let metadata = if with_metadata { take_readable_metadata(&mut entry) } else { None };

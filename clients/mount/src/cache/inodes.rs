@@ -4,7 +4,7 @@
 //! its name leads elsewhere, and then serves only those who still have it open.
 
 use std::collections::{BTreeSet, HashMap};
-use std::hash::{BuildHasherDefault, DefaultHasher, Hash, Hasher};
+use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -15,10 +15,10 @@ use hay_http_client::remote::RemotePath;
 use tokio::sync::RwLock;
 
 use crate::cache::open_file::OpenFile;
-use crate::cache::pages::Pages;
+use crate::consistency::Pages;
 use crate::limits::{APPEND_DELAY, METADATA_TTL};
 use crate::server::{LeaseId, Result};
-use crate::status::Status;
+use crate::status::{Status, inode_number};
 
 pub const ROOT: u64 = 1;
 
@@ -27,6 +27,11 @@ pub const ROOT: u64 = 1;
 pub struct Validity {
     pub asked: Duration,
     pub expires: Duration,
+}
+
+pub struct CachedListing {
+    pub validity: Validity,
+    pub names: Vec<String>,
 }
 
 pub struct Inode {
@@ -50,13 +55,9 @@ pub struct Inode {
     pub is_detached: bool,
     /// Whether the entry is known to be removed.
     pub is_removed: bool,
-    /// Whether another client has ever changed the size. The kernel may still have an old one, because it silently
-    /// discards a reply that another reply or an invalidation has overtaken.
-    pub is_resized: bool,
-    /// Set from the open of a resized file to its last close. The kernel then needs no invalidation, which could
-    /// make a read end at the old size.
-    pub is_status_uncached: bool,
     pub pages: Pages,
+    /// Held during an update of the kernel's pages.
+    pub updating: Arc<tokio::sync::Mutex<()>>,
     pub lookups: u64,
     pub handles: u32,
     pub children: HashMap<String, u64>,
@@ -66,8 +67,10 @@ pub struct Inode {
     pub moved: Option<RemotePath>,
     /// The real path of a link or a shared namespace.
     pub target: Option<RemotePath>,
-    /// Whether it is at or below such an entry or a moved one, where no feed may report its changes.
-    pub is_unwatched: bool,
+    /// Until when a request may have reached a moved directory through its old name.
+    pub old_name_until: Duration,
+    /// The last complete listing of a directory, under `--open-ttl`.
+    pub listing: Option<Box<CachedListing>>,
     /// A lease that was lost while the draft was written.
     pub lost_lease: Option<LeaseId>,
     /// Orders the requests for locks on the file.
@@ -83,6 +86,7 @@ impl Inode {
             name: name.to_owned(),
             changed: stored.as_ref().map_or(status.modified, |node| node.modified),
             is_dirty: stored.is_none(),
+            pages: Pages::new(stored.as_ref().and_then(|node| node.etag), status.size),
             stored,
             status,
             expires: Duration::ZERO,
@@ -92,9 +96,7 @@ impl Inode {
             writable_until: Duration::ZERO,
             is_detached: false,
             is_removed: false,
-            is_resized: false,
-            is_status_uncached: false,
-            pages: Pages::Current,
+            updating: Arc::default(),
             lookups: 0,
             handles: 0,
             children: HashMap::new(),
@@ -102,7 +104,8 @@ impl Inode {
             file: Arc::default(),
             moved: None,
             target: None,
-            is_unwatched: false,
+            old_name_until: Duration::ZERO,
+            listing: None,
             lost_lease: None,
             locking: Arc::default(),
             upkeep_at: Duration::ZERO,
@@ -117,13 +120,15 @@ impl Inode {
 
     pub fn renew(&mut self, validity: Validity) {
         if validity.asked >= self.invalidated_at {
-            self.expires = if self.is_unwatched { validity.asked + METADATA_TTL } else { validity.expires };
+            // No feed reports that a link has lost its target, or its access.
+            self.expires =
+                if self.target.is_some() { validity.asked + METADATA_TTL } else { validity.expires };
         }
     }
 
     /// How long the kernel may cache the status.
     pub fn ttl(&self, now: Duration) -> Duration {
-        if self.is_status_uncached { Duration::ZERO } else { self.expires.saturating_sub(now) }
+        self.expires.saturating_sub(now)
     }
 
     /// Takes over the server's entry. Returns whether its data or status has changed.
@@ -142,11 +147,16 @@ impl Inode {
             self.expires = Duration::ZERO;
         }
         if !is_same {
-            self.is_resized |= self.status.size != status.size;
+            self.pages.replace(node.etag, node.size);
             (self.status, self.changed, self.symlink_target) = (status, node.modified, None);
             self.updated_at = validity.asked;
         }
         !is_same
+    }
+
+    /// Whether its name no longer leads to it.
+    pub fn has_left(&self) -> bool {
+        self.is_detached || self.moved.is_some()
     }
 
     pub fn id(&self) -> Option<String> {
@@ -223,7 +233,6 @@ impl Inodes {
         let inode = self.get_mut(number)?;
         inode.handles = inode.handles.saturating_sub(1);
         if inode.handles == 0 {
-            inode.is_status_uncached = false;
             self.open.remove(&number);
         }
         self.forget(number, 0);
@@ -246,20 +255,12 @@ impl Inodes {
     }
 
     /// Adds an inode in place of any with its name. The entry's id gives it the same number in every mount.
-    pub fn insert(&mut self, mut inode: Inode) -> Result<u64> {
-        if self.get(inode.parent)?.is_unwatched {
-            inode.is_unwatched = true;
-            inode.expires = inode.expires.min(inode.updated_at + METADATA_TTL);
-        }
-        let mut hasher = DefaultHasher::new();
-        match inode.stored.as_ref().filter(|node| !node.id.is_empty()) {
-            Some(node) => node.id.hash(&mut hasher),
-            None => {
-                self.unstored_count += 1;
-                self.unstored_count.hash(&mut hasher);
-            }
-        }
-        let mut number = (hasher.finish() >> 2).max(ROOT);
+    pub fn insert(&mut self, inode: Inode) -> Result<u64> {
+        let preferred = inode.id().map(inode_number).unwrap_or_else(|| {
+            self.unstored_count += 1;
+            inode_number(self.unstored_count)
+        });
+        let mut number = preferred.max(ROOT);
         while self.by_number.contains_key(&number) {
             number += 1;
         }
@@ -390,29 +391,6 @@ mod tests {
         assert_eq!(inodes.observe_child(directory, "f", &node(EntryKind::File, 2), asked_at(1)), Ok(file));
         assert_eq!(inodes.get(file).unwrap().status.size, 1);
         assert_eq!(inodes.get(file).unwrap().expires, Duration::ZERO);
-    }
-
-    #[test]
-    fn only_a_new_size_marks_a_file_as_resized() {
-        let (mut inodes, _, file) = table();
-        let inode = inodes.get_mut(file).unwrap();
-        for (size, expected) in [(1, false), (2, true), (2, true)] {
-            inode.update(&node(EntryKind::File, size), asked_at(1));
-            assert_eq!(inode.is_resized, expected);
-        }
-    }
-
-    #[test]
-    fn status_stays_uncached_until_the_last_close() {
-        let (mut inodes, _, file) = table();
-        let inode = inodes.get_mut(file).unwrap();
-        inode.lookups = 1;
-        inode.handles = 2;
-        inode.is_status_uncached = true;
-        for expected in [Duration::ZERO, Duration::MAX] {
-            inodes.drop_handle(file).unwrap();
-            assert_eq!(inodes.get(file).unwrap().ttl(Duration::ZERO), expected);
-        }
     }
 
     fn path(text: &str) -> RemotePath {

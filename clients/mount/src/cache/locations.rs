@@ -52,25 +52,39 @@ impl Inodes {
             && below_move.any(|(_, inode)| inode.is_detached)
     }
 
+    /// Whether the kernel probably has an entry for a name, even one that has expired.
+    pub fn is_name_known(&self, parent: u64, name: &str) -> bool {
+        let mut displaced = self.displaced.iter().filter_map(|number| self.get(*number).ok());
+        self.child(parent, name).is_some()
+            || displaced.any(|inode| inode.parent == parent && inode.name == name && !inode.is_removed)
+    }
+
     /// Makes an inode the top of another tree.
     pub fn set_target(&mut self, number: u64, target: Option<RemotePath>) {
         if let Ok(inode) = self.get_mut(number)
             && inode.target != target
         {
             inode.target = target;
-            inode.is_unwatched = true;
             inode.expires = Duration::ZERO;
         }
     }
 
     /// Lets open files and directories follow the rename of the entry `id`. A rename by this mount finds nothing.
-    pub fn follow_rename(&mut self, root: &RemotePath, id: &str, from: &RemotePath, to: &RemotePath) {
+    /// Returns the directories that have left the name by which the kernel knows them.
+    pub fn follow_rename(
+        &mut self,
+        root: &RemotePath,
+        id: &str,
+        from: &RemotePath,
+        to: &RemotePath,
+    ) -> Vec<u64> {
         let named = from.as_str().strip_prefix(root.as_str()).and_then(|relative| {
             relative.split_terminator('/').try_fold(ROOT, |parent, name| self.child(parent, name))
         });
         let mut candidates: Vec<u64> =
             self.displaced.iter().chain(&self.open).copied().chain(named).collect();
         candidates.retain(|number| *number != ROOT);
+        let mut directories = Vec::new();
         for number in candidates {
             let Ok(inode) = self.get(number) else { continue };
             let has_id = inode.stored.as_ref().is_some_and(|node| node.id == id);
@@ -80,9 +94,17 @@ impl Inodes {
                 _ => None,
             };
             if destination.is_some() && (inode.handles > 0 || inode.status.is_directory()) {
+                if inode.status.is_directory()
+                    && inode.moved.is_none()
+                    && let Ok(directory) = self.get_mut(number)
+                {
+                    directory.old_name_until = Duration::MAX;
+                    directories.push(number);
+                }
                 self.move_to(root, number, destination);
             }
         }
+        directories
     }
 
     fn move_to(&mut self, root: &RemotePath, number: u64, destination: Option<RemotePath>) {
@@ -92,16 +114,6 @@ impl Inodes {
         if !is_back && let Ok(inode) = self.get_mut(number) {
             inode.moved = destination;
             self.displaced.insert(number);
-            self.unwatch(number);
-        }
-    }
-
-    /// The feed names a moved entry by its new path, which no longer leads to these inodes.
-    fn unwatch(&mut self, number: u64) {
-        let mut pending = vec![number];
-        while let Some(Ok(inode)) = pending.pop().map(|number| self.get_mut(number)) {
-            inode.is_unwatched = true;
-            pending.extend(inode.children.values());
         }
     }
 }

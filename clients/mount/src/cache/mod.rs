@@ -5,4 +5,3 @@ pub(crate) mod kernel;
 pub(crate) mod leases;
 pub(crate) mod locations;
 pub(crate) mod open_file;
-pub(crate) mod pages;

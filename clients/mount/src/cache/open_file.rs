@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fuser::Errno;
-use hay_common::ids::ContentHash;
 use rangemap::RangeMap;
 
 use crate::draft::Draft;
 use crate::pending::Journal;
-use crate::publish::Method;
+use crate::publish::{Base, Method};
 use crate::version::Version;
 
 /// The state that all descriptors of an inode share.
@@ -30,8 +29,8 @@ pub struct OpenFile {
     pub is_placeholder: bool,
     /// Whether this mount has removed the file, whose draft is then never committed.
     pub is_orphan: bool,
-    /// The ETag and size of the version in the kernel's page cache, once any stale pages are dropped.
-    pub paged: Option<(ContentHash, u64)>,
+    /// Whether appends have gone to a file that has replaced `version`. The draft keeps them for the readers of that.
+    pub is_forked: bool,
 }
 
 /// How a draft came about.
@@ -45,6 +44,8 @@ pub struct Changes {
     pub emptied_by: Option<u64>,
     /// Where the new bytes start, if all of them were written with `O_APPEND`.
     pub appended_from: Option<u64>,
+    /// The file that has the stored ranges of the draft, if the draft is a copy.
+    pub copied_from: Option<Base>,
     /// Whether the mode or the time was set.
     pub sets_status: bool,
     /// The size up to which the quota has been checked.
@@ -56,11 +57,9 @@ pub struct Changes {
 }
 
 impl OpenFile {
-    /// Returns whether the page cache already held this version.
-    pub fn set_version(&mut self, version: Arc<Version>) -> bool {
-        let paged = version.node().etag.map(|etag| (etag, version.node().size));
-        self.version = Some(version);
-        std::mem::replace(&mut self.paged, paged) == paged && paged.is_some()
+    /// The version that has the stored ranges of the draft.
+    pub fn base_version(&self) -> Option<&Arc<Version>> {
+        self.changes.copied_from.as_ref().map(|base| &base.version).or(self.version.as_ref())
     }
 
     pub fn stored_size(&self) -> u64 {
@@ -73,7 +72,8 @@ impl OpenFile {
 
     /// Whether the draft only adds bytes that have not been streamed.
     pub fn has_only_grown(&self) -> bool {
-        self.draft.as_ref().is_some_and(|draft| draft.extents.extends(self.stored_size()))
+        self.changes.copied_from.is_none()
+            && self.draft.as_ref().is_some_and(|draft| draft.extents.extends(self.stored_size()))
     }
 
     /// Whether the draft is as empty as the stored version, so that it must not undo another client's write.

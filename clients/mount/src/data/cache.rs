@@ -48,7 +48,7 @@ impl Cache {
         Some(data)
     }
 
-    fn remember(&self, id: BlockId, data: Bytes) {
+    pub fn remember(&self, id: BlockId, data: Bytes) {
         let mut memory = self.memory.lock();
         memory.bytes += footprint(data.len() as u64);
         if let Some(replaced) = memory.blocks.put(id, data) {

@@ -3,7 +3,7 @@
 //! ```text
 //! usage              the bytes in use (8, little-endian); writers lock this file
 //! eviction           empty; locked during an eviction, before `usage`
-//! XX/HASH.INDEX      a block, then the CRC-32C (4, little-endian) of its hash, index and data
+//! XX/HASH.INDEX      a block or piece, then the CRC-32C (4, little-endian) of its hash, index and data
 //! ```
 //!
 //! Readers take no lock and nothing is synced, because an incomplete file fails its checksum. A file's
@@ -24,6 +24,7 @@ use super::limits::{DISK_RESERVE_BYTES_MAX, EVICTED_FILES_MAX, TOUCH_INTERVAL};
 
 const CHECKSUM_BYTES: u64 = 4;
 const ALLOCATION_BYTES: u64 = 4096;
+const FIRST_PIECE_INDEX: u64 = 1000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct BlockId {
@@ -34,6 +35,11 @@ pub(super) struct BlockId {
 impl BlockId {
     pub fn first(chunk: ContentHash) -> Self {
         Self { chunk, index: 0 }
+    }
+
+    /// Pieces are numbered after the blocks that a chunk can have.
+    pub fn piece(chunk: ContentHash, index: u64) -> Self {
+        Self { chunk, index: FIRST_PIECE_INDEX + index }
     }
 
     fn checksum(self, data: &[u8]) -> [u8; 4] {

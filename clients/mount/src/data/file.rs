@@ -12,12 +12,10 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use super::Data;
-use super::limits::{BLOCK_BYTES, CHUNK_PAGES_MAX, READ_AHEAD_BYTES_MAX};
+use super::limits::CHUNK_PAGES_MAX;
+use super::pattern::{Fetch, Runs};
 use super::source::{ChunkSource, as_changed, invalid_response};
-use crate::limits::CHUNK_BYTES;
-
-/// A reader is read ahead by this multiple of what it has read in sequence.
-const GROWTH: u64 = 4;
+use crate::limits::{CHUNK_BYTES, FETCHED_BYTES_MAX};
 
 /// One version of a stored file.
 pub struct StoredFile {
@@ -30,12 +28,7 @@ pub struct StoredFile {
 
 #[derive(Default)]
 struct ReadAhead {
-    /// The end of the last read.
-    position: u64,
-    /// The bytes read since the last seek.
-    sequential_bytes: u64,
-    /// The end of the last chunk that was requested.
-    requested_end: u64,
+    runs: Runs,
     /// Dropping the file cancels these.
     tasks: JoinSet<()>,
 }
@@ -56,13 +49,14 @@ impl StoredFile {
     /// Returns `Changed` if the data is not cached and `path` no longer has this version.
     pub async fn read(&self, path: &RemotePath, offset: u64, length: usize) -> Result<Bytes, ApiError> {
         let end = offset.saturating_add(length as u64).min(self.node.size);
-        let is_sequential = offset < end && self.note_read(path, offset..end);
+        if offset >= end {
+            return Ok(Bytes::new());
+        }
+        let fetch = self.note_read(path, offset..end);
         let (mut joined, mut position) = (Vec::<u8>::new(), offset);
         while position < end {
             let chunk = self.chunk_at(path, position).await?;
-            let within = position - chunk.range.start;
-            let mut bytes = chunk.block(within / BLOCK_BYTES, is_sequential).await?;
-            bytes = bytes.slice((within % BLOCK_BYTES) as usize..);
+            let mut bytes = chunk.read(position..end, fetch).await?;
             bytes.truncate((end - position) as usize);
             position += bytes.len() as u64;
             if position == end && joined.is_empty() {
@@ -102,32 +96,24 @@ impl StoredFile {
         Ok(true)
     }
 
-    /// Returns whether a read is sequential, and if so starts to load the chunks after it.
-    fn note_read(&self, path: &RemotePath, range: Range<u64>) -> bool {
-        let mut state = self.read_ahead.lock();
-        // The kernel sends several reads at once, which may arrive in any order.
-        if range.start.abs_diff(state.position) > 2 * BLOCK_BYTES {
-            (state.sequential_bytes, state.requested_end) = (0, 0);
-        }
-        state.position = range.end;
-        state.sequential_bytes += range.end - range.start;
-        if state.sequential_bytes <= BLOCK_BYTES {
-            return false;
-        }
-        while state.tasks.try_join_next().is_some() {}
-        let horizon = range.end + state.sequential_bytes.saturating_mul(GROWTH).min(READ_AHEAD_BYTES_MAX);
-        while state.requested_end < horizon
-            && let Some(chunk) = self.known_chunk(path, state.requested_end.max(range.end))
+    /// Returns what a read should fetch, and starts to load the chunks ahead of a sequential reader.
+    fn note_read(&self, path: &RemotePath, range: Range<u64>) -> Fetch {
+        let ReadAhead { runs, tasks } = &mut *self.read_ahead.lock();
+        let Some(run) = runs.add(&range) else { return Fetch::Blocks };
+        while tasks.try_join_next().is_some() {}
+        while run.fetch() == Fetch::Chunks
+            && run.requested_end < run.horizon()
+            && let Some(chunk) = self.known_chunk(path, run.requested_end.max(range.end))
             && let Ok(permit) = Arc::clone(&self.data.0.read_ahead).try_acquire_owned()
         {
-            state.requested_end = chunk.range.end;
-            state.tasks.spawn(async move {
+            run.requested_end = chunk.range.end;
+            tasks.spawn(async move {
                 let _permit = permit;
                 // The read that needs the chunk tries again, and reports the error.
                 let _ = chunk.load().await;
             });
         }
-        true
+        run.fetch()
     }
 
     fn known_chunk(&self, path: &RemotePath, offset: u64) -> Option<ChunkSource> {
@@ -144,6 +130,7 @@ impl StoredFile {
             etag,
             hash,
             range,
+            is_small_file: self.node.size <= FETCHED_BYTES_MAX,
         })
     }
 

@@ -34,3 +34,12 @@ pub(super) const LISTED_FILES_MAX: usize = 200_000;
 pub(super) const CHECKED_FILES_MAX: usize = 65_536;
 /// Pages of the chunk list that an open file keeps. A page has up to 10,000 chunks.
 pub(super) const CHUNK_PAGES_MAX: usize = 16;
+
+/// The unit in which a random reader fetches a block.
+pub(super) const PIECE_BYTES: u64 = 64 << 10;
+/// A reader that has read more than this in sequence fetches whole blocks.
+pub(super) const PIECE_RUN_BYTES_MAX: u64 = 256 << 10;
+/// The longest sequence after a seek that counts as one record, which is not read ahead.
+pub(super) const RECORD_BYTES_MAX: u64 = 8 << 20;
+/// The sequential readers of one file that are told apart.
+pub(super) const RUNS_MAX: usize = 32;

@@ -1,6 +1,7 @@
 //! Reads stored files through a cache on the local disk (docs/mount-cache.md).
 //!
-//! The cache holds *blocks*: parts of a chunk of up to 1 MiB, named by the chunk's hash. A read uses only hashes
+//! The cache holds *blocks*: parts of a chunk of up to 1 MiB, named by the chunk's hash, and the smaller
+//! *pieces* of random reads. A read uses only hashes
 //! that the server has returned for the file, so the cache gives no access and is never invalidated.
 
 mod cache;
@@ -9,6 +10,7 @@ mod disk;
 mod file;
 mod limits;
 mod order;
+mod pattern;
 mod prefetch;
 mod source;
 #[cfg(test)]
@@ -139,16 +141,27 @@ impl Data {
         Ok(version)
     }
 
-    /// Returns the version that the caller has just stored, and caches its `bytes` if it is small.
+    /// Returns the version that the caller has just stored, and caches its `bytes`.
     pub fn written(&self, node: Node, bytes: Option<Bytes>) -> Arc<StoredFile> {
         let mut chunks = Vec::new();
-        if let Some((file, bytes)) = SmallFile::of(&node).zip(bytes)
-            && content_hash(&bytes) == file.etag
+        if let Some((etag, bytes)) = node.etag.zip(bytes)
+            && !bytes.is_empty()
+            && content_hash(&bytes) == etag
         {
-            chunks.push(FileChunk { hash: file.etag.to_string(), offset: 0, size: bytes.len() as u32 });
-            self.0.cache.offer(BlockId::first(file.etag), bytes);
+            chunks.push(FileChunk { hash: etag.to_string(), offset: 0, size: bytes.len() as u32 });
+            match SmallFile::of(&node) {
+                Some(_) => self.0.cache.offer(BlockId::first(etag), bytes),
+                None => self.remember_chunk(etag, &bytes),
+            }
         }
         StoredFile::new(self.clone(), FileVersion { node, chunks })
+    }
+
+    /// Keeps a chunk that the mount has written in memory, because most writes bypass the kernel's page cache.
+    pub(crate) fn remember_chunk(&self, chunk: ContentHash, bytes: &[u8]) {
+        for (block, index) in bytes.chunks(limits::BLOCK_BYTES as usize).zip(0..) {
+            self.0.cache.remember(BlockId { chunk, index }, Bytes::copy_from_slice(block));
+        }
     }
 
     /// Notes a page of a listing, so that files which are opened in its order are read in batches.

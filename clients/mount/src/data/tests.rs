@@ -136,7 +136,7 @@ async fn a_check_covers_opens_until_it_expires_or_the_path_changes() {
 }
 
 #[tokio::test]
-async fn a_random_read_fetches_a_block_and_a_sequential_one_the_chunk() {
+async fn a_random_read_fetches_a_piece_and_a_sequential_one_the_chunk() {
     let (fixture, path) = (Fixture::new(), path("d/f"));
     let content: Vec<u8> = (0..2 * MIB + 5).map(|n| (n % 251) as u8).collect();
     let script = vec![

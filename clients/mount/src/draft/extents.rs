@@ -10,7 +10,7 @@ use crate::limits::{CHUNK_BYTES, DIRTY_RANGES_MAX, PARTS_MAX, SPILL_KEPT_BYTES};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
-    /// The same offset of the stored version.
+    /// The same offset of the stored version, or of the source of a copy.
     Stored,
     Zeros,
     /// The same offset of the spill file.
@@ -75,6 +75,11 @@ impl Extents {
     pub fn write(&mut self, range: Range<u64>) {
         self.set(self.size..range.start, Source::Zeros);
         self.set(range, Source::Unsent);
+    }
+
+    /// Adds a stored range at the end.
+    pub fn copy(&mut self, range: Range<u64>) {
+        self.set(range, Source::Stored);
     }
 
     pub fn resize(&mut self, size: u64) {

@@ -18,9 +18,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::{JoinHandle, block_in_place};
 
-pub use self::extents::Source;
-use self::extents::{Extent, Extents};
+use self::extents::Extents;
+pub use self::extents::{Extent, Source};
 use self::spill::Spill;
+use crate::data::Data;
 use crate::limits::CHUNK_BYTES;
 use crate::server::{Result, Server};
 
@@ -126,7 +127,7 @@ impl Draft {
     }
 
     /// Starts to send `ranges` as the upload's next chunk.
-    pub fn send(&mut self, ranges: Vec<Range<u64>>, permit: OwnedSemaphorePermit) -> Result<()> {
+    pub fn send(&mut self, ranges: Vec<Range<u64>>, permit: OwnedSemaphorePermit, data: Data) -> Result<()> {
         let mut bytes = Vec::new();
         block_in_place(|| ranges.iter().try_for_each(|range| self.spill.read(range.clone(), &mut bytes)))?;
         let upload = self.upload.as_mut().ok_or(Errno::EIO)?;
@@ -135,6 +136,7 @@ impl Draft {
         let request = tokio::spawn(async move {
             let _permit = permit;
             let hash = block_in_place(|| ContentHash(Sha256::digest(&bytes)));
+            data.remember_chunk(hash, &bytes);
             server.call(|| server.client.send_chunk(&id, number, (bytes.clone(), hash))).await
         });
         let extents = self.extents.mark_sent(ranges, number as u64 * CHUNK_BYTES);
@@ -142,12 +144,20 @@ impl Draft {
         Ok(())
     }
 
-    /// Collects the results of the chunks that have ended, or with `all`, waits for every chunk.
-    pub async fn wait_for_chunks(&mut self, all: bool) -> Result<()> {
+    pub async fn wait_for_chunks(&mut self) -> Result<()> {
+        self.collect_chunks(|_| true).await
+    }
+
+    pub async fn check_finished_chunks(&mut self) -> Result<()> {
+        self.collect_chunks(JoinHandle::is_finished).await
+    }
+
+    /// Waits for the selected requests, and returns the first error.
+    async fn collect_chunks(&mut self, selects: fn(&JoinHandle<Result<()>>) -> bool) -> Result<()> {
         let mut result = Ok(());
         let Some(upload) = &mut self.upload else { return result };
         for chunk in &mut upload.recent {
-            if let Some(request) = chunk.request.take_if(|request| all || request.is_finished()) {
+            if let Some(request) = chunk.request.take_if(|request| selects(request)) {
                 result = result.and(request.await.unwrap_or(Err(Errno::EIO)));
             }
         }
@@ -171,7 +181,7 @@ impl Draft {
     /// Prepares to send the recent chunks again after a failure.
     pub async fn rewind(&mut self) {
         // Their numbers are used again, so no request may remain.
-        let _ = self.wait_for_chunks(true).await;
+        let _ = self.wait_for_chunks().await;
         let Some(upload) = &mut self.upload else { return };
         for chunk in upload.recent.drain(..) {
             self.extents.mark_unsent(&chunk.extents);

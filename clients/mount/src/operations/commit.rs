@@ -2,8 +2,8 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use bytes::Bytes;
 use fuser::Errno;
 use hay_common::model::EntryKind;
 use hay_http_client::{Attributes, Node};
@@ -11,10 +11,11 @@ use rustix::fs::Dev;
 
 use crate::FileSystem;
 use crate::attributes::{MTIME_KEY, guess_content_type};
+use crate::cache::inodes::Validity;
 use crate::cache::kernel::device_of;
 use crate::cache::open_file::{Changes, OpenFile};
 use crate::limits::{PROC_SCAN_TIMEOUT, RACE_ATTEMPTS_MAX, WRITABLE_TTL};
-use crate::publish::{Applied, Method, Plan, new_attempt, settle};
+use crate::publish::{Applied, Method, Plan, Published, new_attempt, settle};
 use crate::server::{LeaseId, Result};
 use crate::status::Status;
 use crate::version::Version;
@@ -80,7 +81,9 @@ impl FileSystem {
         if result.is_err() {
             Box::pin(self.defer(number, file)).await?;
         }
-        self.drop_draft(file).await;
+        if !file.is_forked || result.is_err() {
+            self.drop_draft(file).await;
+        }
         result
     }
 
@@ -89,7 +92,7 @@ impl FileSystem {
         if file.is_orphan || !self.is_dirty(number)? {
             return Ok(());
         }
-        let validity = self.validity();
+        let validity = self.validity(number);
         let result = Box::pin(self.store(number, file)).await;
         let parent = self.with_inode(number, |inode| inode.parent)?;
         let writable_until = if result.is_ok() { self.now() + WRITABLE_TTL } else { Default::default() };
@@ -97,22 +100,9 @@ impl FileSystem {
         let _ = self.with_inode(parent, |directory| directory.writable_until = writable_until);
         let was_append = matches!(file.method(), Method::Append(_));
         match result {
-            Ok((node, bytes)) => {
-                let is_interleaved = node.size != file.size();
-                file.set_version(Version::new(self.data.written(node.clone(), bytes), None));
-                self.with_inode(number, |inode| {
-                    (inode.status, inode.updated_at) = (Status::of(&node), self.now());
-                    inode.stored = Some(node);
-                    inode.is_resized |= is_interleaved;
-                    inode.renew(validity);
-                })?;
-                if was_append {
-                    file.paged = None;
-                    self.expire_status(number);
-                }
-                if is_interleaved {
-                    self.notify(move |kernel| kernel.drop_pages(number));
-                }
+            Ok(Published { node, bytes }) => {
+                let committed = Version::new(self.data.written(node, bytes), None);
+                Box::pin(self.show_committed(number, file, committed, validity)).await?;
             }
             Err(Errno::ESTALE) if file.stays_empty() => {
                 self.with_inode(number, |inode| inode.invalidate(self.now()))?
@@ -121,14 +111,80 @@ impl FileSystem {
         }
         file.is_placeholder = false;
         self.with_inode(number, |inode| (inode.is_dirty, inode.lost_lease) = (false, None))?;
+        let kept = file.draft.take_if(|_| file.is_forked);
         self.drop_draft(file).await;
-        if was_append
-            && file.needs_data
+        if let Some(mut draft) = kept {
+            draft.attempt = None;
+            file.draft = Some(draft);
+        }
+        let has_followers = self.with_inode(number, |inode| inode.pages.has_followers())?;
+        if (has_followers || (was_append && file.needs_data))
             && let Some(version) = &file.version
         {
             version.hold(&self.server, &self.real_path(number)?).await;
         }
         Ok(())
+    }
+
+    /// Moves a file from its draft to the committed version, unless its followers must keep theirs.
+    async fn show_committed(
+        &self,
+        number: u64,
+        file: &mut OpenFile,
+        mut version: Arc<Version>,
+        validity: Validity,
+    ) -> Result<()> {
+        // An append goes to whatever the server has, so only its result can differ from the draft.
+        let mut differs_from = None;
+        if let Method::Append(start) = file.method() {
+            differs_from = Some(0);
+            if self.with_inode(number, |inode| inode.pages.has_followers())? {
+                let Some(grown) = self.grown_version(number, file, version).await else {
+                    file.is_forked = true;
+                    return self.detach(number);
+                };
+                version = grown;
+                differs_from = (version.node().size != file.size()).then_some(start);
+            }
+        }
+        let node = version.node().clone();
+        file.version = Some(version);
+        file.is_forked = false;
+        self.with_inode(number, |inode| {
+            inode.pages.extend(node.etag, node.size);
+            if let Some(start) = differs_from {
+                inode.pages.mark_stale(start..u64::MAX);
+            }
+            inode.status = Status::of(&node);
+            inode.updated_at = self.now();
+            inode.stored = Some(node);
+            inode.renew(validity);
+        })?;
+        if file.changes.appended_from.is_some() {
+            self.expire_status(number);
+        }
+        Ok(())
+    }
+
+    /// After an append, returns the current version if it starts with the one that the followers have been reading.
+    async fn grown_version(
+        &self,
+        number: u64,
+        file: &OpenFile,
+        committed: Arc<Version>,
+    ) -> Option<Arc<Version>> {
+        let Some(old) = &file.version else { return Some(committed) };
+        if file.is_forked {
+            return None;
+        }
+        let compare = async {
+            let new = self.current_version(None, number, file, committed.node(), file.needs_data).await?;
+            let has_grown = new.node().size >= file.size() && self.has_grown(number, old, &new).await?;
+            Ok(has_grown.then_some(new))
+        };
+        let compared: Result<Option<Arc<Version>>> = compare.await;
+        // The expected size shows that no other client has appended, and almost certainly that none has written.
+        compared.unwrap_or_else(|_| (committed.node().size == file.size()).then_some(committed))
     }
 
     pub(crate) fn plan(&self, number: u64, file: &OpenFile, lease: Option<LeaseId>) -> Result<Plan> {
@@ -159,23 +215,25 @@ impl FileSystem {
         })
     }
 
-    /// Returns the new entry, and its content if that was in memory. All its requests have one idempotency key.
-    async fn store(&self, number: u64, file: &mut OpenFile) -> Result<(Node, Option<Bytes>)> {
+    /// All its requests have one idempotency key.
+    async fn store(&self, number: u64, file: &mut OpenFile) -> Result<Published> {
         if let Some(errno) = file.fragment_error() {
             return Err(errno);
         }
         if let Some(node) = self.settle_attempt(number, file).await? {
-            return Ok((node, None));
+            return Ok(Published { node, bytes: None });
         }
         let mut fences = self.current_fences(number).await;
-        // A new file is anchored to its directory.
-        let mut anchor = self.inodes.lock().ancestry(number).take(2).find_map(|(_, inode)| inode.id());
+        // A new or replaced file is anchored to its directory.
+        let ids: Vec<String> =
+            self.inodes.lock().ancestry(number).take(2).filter_map(|(_, inode)| inode.id()).collect();
+        let mut anchors = ids.into_iter().peekable();
         let draft = self.draft(file)?;
         draft.attempt = Some(new_attempt(&self.server, draft));
         for _ in 0..RACE_ATTEMPTS_MAX + fences.len() {
             let path = self.path(number)?;
             let plan = self.plan(number, file, fences.first().cloned())?;
-            let result = self.publish_recorded(number, file, plan, anchor.clone()).await;
+            let result = self.publish_recorded(number, file, plan, anchors.peek().cloned()).await;
             self.data.forget(&path);
             if !matches!(result, Err(Errno::ESTALE)) {
                 return result;
@@ -183,7 +241,7 @@ impl FileSystem {
             // A file that was not renamed but removed is created again, with its directories.
             if !self.drop_released(&mut fences)
                 && !self.has_moved(number, &path).await?
-                && anchor.take().is_none()
+                && anchors.next().is_none()
             {
                 break;
             }

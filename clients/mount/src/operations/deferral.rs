@@ -3,9 +3,7 @@
 use std::fs::File;
 use std::io;
 
-use bytes::Bytes;
 use fuser::Errno;
-use hay_http_client::Node;
 use hay_http_client::remote::RemotePath;
 use tokio::task::block_in_place;
 
@@ -13,7 +11,7 @@ use crate::FileSystem;
 use crate::cache::open_file::OpenFile;
 use crate::limits::{CHUNK_BYTES, ORPHAN_BYTES_MAX, SLOW_COMMIT_TIME};
 use crate::pending::{Journal, Record};
-use crate::publish::{Method, Plan};
+use crate::publish::{Method, Plan, Published};
 use crate::server::Result;
 use crate::status::Status;
 
@@ -23,15 +21,15 @@ impl FileSystem {
     }
 
     fn describe(&self, file: &mut OpenFile, plan: Plan) -> Result<Record> {
-        let address = file.version.as_ref().and_then(|version| version.address());
+        let address = file.base_version().and_then(|version| version.address());
+        let copied_from = file.changes.copied_from.clone();
+        let base_path = copied_from.as_ref().map_or(plan.path.clone(), |base| base.path.absolute());
         let cause = file.fragment_error().map(|errno| io::Error::from_raw_os_error(errno.code()));
         Ok(Record {
             draft: self.draft(file)?.to_saved(),
             principal: self.finisher.principal.lock().clone(),
-            base_sources: [plan.path.clone()]
-                .into_iter()
-                .chain(address.map(|address| address.absolute()))
-                .collect(),
+            copied_etag: copied_from.and_then(|base| base.version.node().etag),
+            base_sources: [base_path].into_iter().chain(address.map(|address| address.absolute())).collect(),
             plan,
             // Even a retry must not replace the file with a fragment.
             is_conflict: cause.is_some(),
@@ -70,7 +68,7 @@ impl FileSystem {
         file: &mut OpenFile,
         plan: Plan,
         anchor: Option<String>,
-    ) -> Result<(Node, Option<Bytes>)> {
+    ) -> Result<Published> {
         let publisher = self.publisher(number, file)?;
         let record = self.describe(file, plan)?;
         let OpenFile { draft: Some(draft), journal, .. } = file else { return Err(Errno::EIO) };
@@ -130,7 +128,7 @@ impl FileSystem {
             }
             // An upload with the only copy of some data must stay.
             let draft = file.draft.take();
-            if let Some(version) = &file.version
+            if let Some(version) = file.base_version()
                 && !is_append
                 && draft.is_some_and(|draft| !draft.extents.stored().is_empty())
             {
@@ -141,17 +139,17 @@ impl FileSystem {
             }
         }
 
-        file.paged = None;
         file.is_placeholder = false;
         self.with_inode(number, |inode| {
             inode.is_dirty = false;
             inode.lost_lease = None;
             inode.status = inode.stored.as_ref().map_or(inode.status, Status::of);
+            inode.pages.replace(inode.stored.as_ref().and_then(|node| node.etag), inode.status.size);
             inode.invalidate(self.now());
         })?;
         self.expire_status(number);
         if is_append {
-            self.notify(move |kernel| kernel.drop_pages(number));
+            self.notify(move |kernel| kernel.drop_pages(number, 0..u64::MAX));
             return Ok(());
         }
         // The page cache has parts of the draft, so the remaining readers must not mix in stored data.

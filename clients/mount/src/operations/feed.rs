@@ -16,7 +16,9 @@ use crate::FileSystem;
 use crate::cache::inodes::ROOT;
 use crate::cache::locations::rebase;
 use crate::file_system::Feed;
-use crate::limits::{CATCH_UP_PAGES_MAX, FEED_PAUSE, FEED_RETRY_PAUSE, FEED_WAIT, FEEDS_MAX};
+use crate::limits::{
+    CATCH_UP_PAGES_MAX, FEED_PAUSE, FEED_RETRY_PAUSE, FEED_WAIT, FEEDS_MAX, METADATA_TTL, PATH_WALK_TIME,
+};
 use crate::server::Result;
 
 impl FileSystem {
@@ -49,6 +51,8 @@ impl FileSystem {
             let page = self.server.call(|| self.client().changes(&prefix, cursor.as_deref(), 0)).await?;
             self.apply(top, &prefix, &page.changes);
             *cursor = Some(page.next);
+            // Once a task follows the feed, only that task knows whether it keeps up.
+            feed.is_live.fetch_or(!feed.is_followed.load(Ordering::SeqCst), Ordering::SeqCst);
             if !page.more {
                 break;
             }
@@ -70,7 +74,7 @@ impl FileSystem {
             {
                 Ok(Ok(page)) => page,
                 failed => {
-                    if top == ROOT && self.follows_feed.swap(false, Ordering::SeqCst) {
+                    if feed.is_live.swap(false, Ordering::SeqCst) {
                         tracing::warn!("change feed lost");
                         self.expire(self.everything());
                     }
@@ -85,7 +89,7 @@ impl FileSystem {
                 }
             };
             wait_s = FEED_WAIT.as_secs();
-            self.follows_feed.fetch_or(top == ROOT, Ordering::SeqCst);
+            feed.is_live.store(true, Ordering::SeqCst);
             let mut cursor = feed.cursor.lock().await;
             if *cursor != after {
                 continue;
@@ -127,12 +131,34 @@ impl FileSystem {
                 self.add_affected(top, change, relative, &mut numbers);
             }
             if let Some((from, to)) = change.from.as_ref().and_then(as_shown).zip(as_shown(&change.path)) {
-                self.inodes.lock().follow_rename(&self.options.root, &change.id, &from, &to);
+                let moved = self.inodes.lock().follow_rename(&self.options.root, &change.id, &from, &to);
+                for directory in moved {
+                    self.retire_name(directory);
+                }
             }
         }
         numbers.sort_unstable();
         numbers.dedup();
         self.expire(if affects_all { self.everything() } else { numbers })
+    }
+
+    /// Ends the refusals in a moved directory once no call can come through its old name.
+    fn retire_name(&self, directory: u64) {
+        let Some(kernel) = self.kernel.get().cloned() else { return };
+        let Ok((parent, name)) = self.with_inode(directory, |inode| (inode.parent, inode.name.clone()))
+        else {
+            return;
+        };
+        let inodes = self.inodes.clone();
+        let clock = self.server.clock.clone();
+        tokio::spawn(async move {
+            // The reply to an earlier lookup can renew the name after its first expiry, and old kernels only time it out.
+            tokio::time::sleep(METADATA_TTL).await;
+            let _ = tokio::task::spawn_blocking(move || kernel.expire_name(parent, &name, true)).await;
+            if let Ok(inode) = inodes.lock().get_mut(directory) {
+                inode.old_name_until = clock.monotonic() + PATH_WALK_TIME;
+            }
+        });
     }
 
     fn add_affected(&self, top: u64, change: &ChangeEvent, relative: &str, numbers: &mut Vec<u64>) {
@@ -150,7 +176,7 @@ impl FileSystem {
                 {
                     directory.changed = time;
                     directory.status.modified = time;
-                    self.expire_status_in(&inodes, number);
+                    self.expire_status(number);
                 }
             }
             let Some(child) = inodes.child(number, name) else { return };
@@ -183,10 +209,9 @@ impl FileSystem {
             }));
         }
         (!entries.is_empty()).then(|| {
-            let inodes = self.inodes.clone();
             self.notify(move |kernel| {
                 for (number, parent, name, is_directory) in entries {
-                    kernel.expire_status(&inodes.lock(), number);
+                    kernel.expire_status(number);
                     if number != ROOT {
                         kernel.expire_name(parent, &name, is_directory);
                     }

@@ -73,14 +73,22 @@ impl FileSystem {
     }
 
     /// Sends a rename or removal under the leases that cover `number`.
-    pub(crate) async fn change_fenced<T, F>(&self, number: u64, request: impl Fn(Client) -> F) -> Result<T>
+    pub(crate) async fn change_fenced<T, F>(
+        &self,
+        number: u64,
+        anchor: Option<String>,
+        request: impl Fn(Client) -> F,
+    ) -> Result<T>
     where
         F: Future<Output = Result<T, ApiError>>,
     {
         let mut fences = self.current_fences(number).await;
         let key = self.client().idempotency_key();
         loop {
-            let client = self.server.editor(key.clone(), |options| options.lease = fences.first().cloned());
+            let client = self.server.editor(key.clone(), |options| {
+                options.lease = fences.first().cloned();
+                options.anchor.clone_from(&anchor);
+            });
             match self.server.call(|| request(client.clone())).await {
                 Err(Errno::ESTALE) if self.drop_released(&mut fences) => {}
                 result => return result,

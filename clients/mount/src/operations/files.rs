@@ -7,9 +7,11 @@ use fuser::Errno;
 use hay_http_client::remote::RemotePath;
 
 use crate::FileSystem;
+use crate::attributes::FileKind;
 use crate::cache::open_file::OpenFile;
-use crate::limits::{RACE_ATTEMPTS_MAX, SYMLINK_BYTES_MAX, WRITABLE_TTL};
-use crate::publish::Publisher;
+use crate::consistency::Caller;
+use crate::limits::{OPTIONAL_REQUEST_TIMEOUT, RACE_ATTEMPTS_MAX, WRITABLE_TTL};
+use crate::publish::{Base, Publisher};
 use crate::server::Result;
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -19,11 +21,9 @@ pub struct OpenMode {
     pub appends: bool,
     pub truncates: bool,
     pub is_exclusive: bool,
-    pub pid: u32,
+    pub caller: Option<Caller>,
     /// 0 if the mount opens the file for itself.
     pub descriptor: u64,
-    /// The kernel has looked the name up again after `ESTALE`, and would pass a second one to the program.
-    pub is_retry: bool,
 }
 
 impl OpenMode {
@@ -33,15 +33,16 @@ impl OpenMode {
 }
 
 impl FileSystem {
-    /// Opens a file, and returns whether the kernel may keep its cached pages. May be cancelled.
-    pub(crate) async fn open(&self, number: u64, mode: OpenMode) -> Result<bool> {
+    /// Opens a file. May be cancelled.
+    pub(crate) async fn open(&self, number: u64, mode: OpenMode) -> Result<()> {
+        self.check_names(mode.caller, number)?;
         let _paths = self.paths.read().await;
         let mut file = self.file(number)?.write_owned().await;
         let (parent, is_open) = self.with_inode(number, |inode| (inode.parent, inode.handles > 0))?;
-        if file.is_orphan && !is_open && mode.is_retry {
+        if file.is_orphan && !is_open && self.trusts(mode.caller, number) {
             // The inode stands in for whatever has its name now.
             file.is_orphan = false;
-            file.paged = None;
+
             self.with_inode(number, |inode| inode.is_dirty = false)?;
         }
         if !file.is_orphan {
@@ -57,21 +58,14 @@ impl FileSystem {
         if mode.truncates {
             self.resize(number, &mut file, 0)?;
         }
-        self.count_open(number, &mut file, mode)?;
-        let mut inodes = self.inodes.lock();
-        if inodes.get(number)?.is_resized {
-            // The kernel ends reads at the size that it has cached.
-            self.expire_status_in(&inodes, number);
-            inodes.get_mut(number)?.is_status_uncached = true;
-        }
-        Ok(inodes.get_mut(number)?.pages.open(mode.descriptor))
+        self.count_open(number, &mut file, mode)
     }
 
     pub(crate) fn count_open(&self, number: u64, file: &mut OpenFile, mode: OpenMode) -> Result<()> {
         file.needs_data |= !mode.only_appends();
         if mode.writes {
             file.writers += 1;
-            file.opener = mode.pid;
+            file.opener = mode.caller.map_or(0, |caller| caller.thread);
         }
         if mode.truncates {
             file.changes.emptied_by = Some(mode.descriptor);
@@ -81,14 +75,20 @@ impl FileSystem {
 
     /// Has the server authorise the open, and moves to the current version.
     async fn open_version(&self, number: u64, file: &mut OpenFile, mode: OpenMode) -> Result<()> {
-        let has_left = || {
-            self.with_inode(number, |inode| (inode.is_detached || inode.moved.is_some()) && !mode.is_retry)
-        };
+        let is_retry = self.trusts(mode.caller, number);
+        let has_left = || self.with_inode(number, |inode| inode.has_left() && !is_retry);
         if has_left()? {
             return Err(Errno::ESTALE);
         }
         let Some(known) = self.with_inode(number, |inode| inode.stored.clone())? else {
-            return if file.draft.is_some() { Ok(()) } else { Err(Errno::ESTALE) };
+            // A file that only this mount has can be opened during an outage.
+            let parent = self.with_inode(number, |inode| inode.parent)?;
+            let _ = tokio::time::timeout(OPTIONAL_REQUEST_TIMEOUT, self.verify_directory(None, parent)).await;
+            return if file.draft.is_some() {
+                self.check_names(mode.caller, number)
+            } else {
+                Err(Errno::ESTALE)
+            };
         };
         let path = self.path(number)?;
         if file.journal.is_none() {
@@ -105,9 +105,9 @@ impl FileSystem {
                 Box::pin(self.commit(number, file)).await?;
             }
         }
-        let validity = self.validity();
-        let version = self.fetch_version(number, &path, file, &known, needs_data || file.needs_data).await;
-        let version = version.map_err(|errno| self.detach_if_gone(number, errno))?;
+        let validity = self.validity(number);
+        let version =
+            self.current_version(mode.caller, number, file, &known, needs_data || file.needs_data).await?;
         if !self.is_dirty(number)? {
             self.adopt(number, file, version, validity).await?;
         } else if version.node().id != known.id || (file.stays_empty() && version.node().size > 0) {
@@ -136,19 +136,16 @@ impl FileSystem {
 
     pub(crate) fn publisher(&self, number: u64, file: &OpenFile) -> Result<Publisher> {
         let path = self.path(number)?;
-        Ok(Publisher {
-            server: self.server.clone(),
-            base: file.version.clone().map(|version| (version, path.clone())),
-            path,
-        })
+        let own = file.version.clone().map(|version| Base { version, path: path.clone() });
+        let copied = file.changes.copied_from.as_ref().map(Base::through_handle);
+        Ok(Publisher { server: self.server.clone(), data: self.data.clone(), base: copied.or(own), path })
     }
 
     /// May be cancelled. Returns `None` if the range needs a commit, because an unfinished upload cannot be read.
     pub(crate) async fn read(&self, number: u64, range: Range<u64>) -> Result<Option<Bytes>> {
-        self.place_appends(number, range.end).await?;
         for _ in 0..RACE_ATTEMPTS_MAX {
             let paths = self.paths.read().await;
-            let file = self.file(number)?.read_owned().await;
+            let file = self.lock_for_read(number, range.end).await?;
             if file.draft.as_ref().is_some_and(|draft| draft.extents.is_discarded(&range)) {
                 return Ok(None);
             }
@@ -173,25 +170,7 @@ impl FileSystem {
         self.with_inode(number, |inode| inode.invalidate(self.now()))?;
         self.refresh(number).await?;
         let size = self.file(number)?.read().await.stored_size();
-        Ok(failed.base.as_ref().is_some_and(|(version, _)| version.node().size < size))
-    }
-
-    pub(crate) async fn read_symlink(&self, number: u64) -> Result<Bytes> {
-        let target = self.symlink_target(number).await?;
-        let parent = self.with_inode(number, |inode| inode.parent)?;
-        self.check_symlink(parent, number, &target).await?;
-        Ok(target)
-    }
-
-    async fn symlink_target(&self, number: u64) -> Result<Bytes> {
-        if let Some(target) = self.with_inode(number, |inode| inode.symlink_target.clone())? {
-            return Ok(target);
-        }
-        self.open(number, OpenMode { reads: true, ..OpenMode::default() }).await?;
-        let target = self.read(number, 0..SYMLINK_BYTES_MAX).await.and_then(|read| read.ok_or(Errno::EIO));
-        self.with_inode(number, |inode| inode.symlink_target = target.clone().ok())?;
-        self.release(number, false).await?;
-        target
+        Ok(failed.base.as_ref().is_some_and(|base| base.version.node().size < size))
     }
 
     /// Closes a handle. The last writer commits what a memory mapping wrote after `close`.
@@ -209,9 +188,22 @@ impl FileSystem {
             }
             file.version = None;
             file.needs_data = false;
+            file.is_forked = false;
+            self.reset_kernel_size(number)?;
         }
         self.inodes.lock().drop_handle(number)?;
         result
+    }
+
+    /// A closed file whose size the kernel may overestimate gets a new inode, which can use the page cache again.
+    fn reset_kernel_size(&self, number: u64) -> Result<()> {
+        self.with_inode(number, |inode| {
+            if inode.pages.may_be_too_large() && !inode.has_left() && inode.status.kind == FileKind::Regular {
+                let parent = inode.parent;
+                let name = inode.name.clone();
+                self.notify(move |kernel| kernel.drop_name(parent, &name));
+            }
+        })
     }
 
     /// Commits the files that are still open. Returns how many could not be committed.
@@ -226,6 +218,7 @@ impl FileSystem {
                 let _ = self.record(number, &mut file);
             }
         }
+        let updates = self.updates.write().await;
         let paths = self.paths.write().await;
         let numbers = self.inodes.lock().open.clone();
         let mut failures = 0;
@@ -237,7 +230,7 @@ impl FileSystem {
             self.end_leases().await;
         }
         // No later write may succeed. Waiting calls fail when the process ends.
-        std::mem::forget(paths);
+        std::mem::forget((updates, paths));
         failures
     }
 }

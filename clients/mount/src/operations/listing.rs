@@ -9,8 +9,11 @@ use hay_http_client::Node;
 use hay_http_client::remote::RemotePath;
 
 use crate::FileSystem;
-use crate::cache::inodes::Validity;
+use crate::cache::inodes::{CachedListing, Inodes, ROOT, Validity};
+use crate::consistency::Caller;
 use crate::file_system::Entry;
+use crate::limits::{CACHED_LISTING_ENTRIES_MAX, METADATA_TTL};
+use crate::operations::anchors::Anchor;
 use crate::server::Result;
 
 enum Item {
@@ -29,6 +32,10 @@ pub(crate) struct Listing {
     validity: Validity,
     next: Option<String>,
     is_started: bool,
+    /// Whether `opendir` has loaded the first page, and nothing has been read.
+    is_preloaded: bool,
+    /// The names so far, if the listing will be cached.
+    cached: Option<Box<CachedListing>>,
     /// Files that were listed before their first commit.
     unstored: HashSet<String>,
     /// Files for which a later page may have a directory of the same name.
@@ -59,13 +66,44 @@ impl Listing {
             if is_file && rest.is_some_and(|rest| rest < "/") {
                 self.deferred.push(node);
             } else {
+                if let Some(cached) = &mut self.cached {
+                    cached.names.push(name.clone());
+                }
                 self.items.push(Item::Stored(Box::new(node)));
             }
         }
+        self.cached.take_if(|cached| cached.names.len() > CACHED_LISTING_ENTRIES_MAX);
     }
 }
 
 impl FileSystem {
+    /// Verifies the directory, because the kernel retries no later request. If the caller is expected to read it,
+    /// the request for the first page does that. May be cancelled.
+    pub(crate) async fn open_directory(
+        &self,
+        caller: Caller,
+        number: u64,
+        expects_read: bool,
+    ) -> Result<Listing> {
+        let mut listing = Listing::default();
+        self.check_names(Some(caller), number)?;
+        if number == ROOT || !self.options.open_ttl.is_zero() || self.path(number).is_err() {
+            return Ok(listing);
+        }
+        let verified = if expects_read {
+            self.load_page(Some(caller), number, &mut listing).await
+        } else {
+            let _paths = self.paths.read().await;
+            self.verify_directory(Some(caller), number).await
+        };
+        listing.is_preloaded = listing.is_started;
+        match verified {
+            Err(errno @ (Errno::ESTALE | Errno::EIO)) => Err(errno),
+            // A directory that cannot be listed still serves as the start of paths.
+            Ok(()) | Err(_) => Ok(listing),
+        }
+    }
+
     /// Passes entries to `add`, each with the offset of the next, until it returns false or a page ends.
     pub(crate) async fn read_directory(
         &self,
@@ -74,12 +112,15 @@ impl FileSystem {
         offset: u64,
         mut add: impl FnMut(u64, &str, Entry) -> bool,
     ) -> Result<()> {
-        if offset == 0 || offset < listing.start {
-            *listing = Listing::default();
-            self.finisher.hurry(&self.path(number)?).await;
+        let changed_at = self.with_inode(number, |directory| directory.children_changed_at)?;
+        let is_recent =
+            changed_at < listing.validity.asked && self.now() < listing.validity.asked + METADATA_TTL;
+        let is_preloaded = std::mem::take(&mut listing.is_preloaded) && is_recent;
+        if (offset == 0 && !is_preloaded) || offset < listing.start {
+            *listing = self.cached_listing(number).unwrap_or_default();
         }
         while !listing.is_started || (offset >= listing.end() && listing.next.is_some()) {
-            self.load_page(number, listing).await?;
+            self.load_page(None, number, listing).await?;
         }
         let mut inodes = self.inodes.lock();
         let skipped = offset.saturating_sub(listing.start) as usize;
@@ -108,21 +149,48 @@ impl FileSystem {
         Ok(())
     }
 
-    async fn load_page(&self, number: u64, listing: &mut Listing) -> Result<()> {
+    /// Builds a listing from the inodes, if the kernel still has them all and no change is known.
+    fn cached_listing(&self, number: u64) -> Option<Listing> {
+        let inodes = self.inodes.lock();
+        let directory = inodes.get(number).ok()?;
+        let CachedListing { validity, names } = directory.listing.as_deref()?;
+        let expires = validity.expires.min(validity.asked.saturating_add(self.options.open_ttl));
+        if expires <= self.now() || validity.asked <= directory.children_changed_at {
+            return None;
+        }
+        let items = dots(&inodes, number).ok()?.into();
+        let mut listing = Listing { items, validity: *validity, is_started: true, ..Listing::default() };
+        for name in names {
+            let child = inodes.get(inodes.child(number, name)?).ok()?;
+            listing.targets.extend(child.target.clone().map(|target| (name.clone(), target)));
+            listing.items.push(Item::Stored(Box::new(Node { name: name.clone(), ..child.stored.clone()? })));
+        }
+        Some(listing)
+    }
+
+    async fn load_page(&self, caller: Option<Caller>, number: u64, listing: &mut Listing) -> Result<()> {
+        if !listing.is_started {
+            self.finisher.hurry(&self.path(number)?).await;
+        }
         let _paths = self.paths.read().await;
         self.watch(number).await;
-        let (path, validity) = (self.path(number)?, self.validity());
+        let validity = self.validity(number);
         let mut items = Vec::new();
         if !listing.is_started {
             let inodes = self.inodes.lock();
             listing.unstored = inodes.unstored_children(number)?.into_iter().collect();
-            items.extend([Item::Dot(".", number), Item::Dot("..", inodes.get(number)?.parent)]);
+            let may_cache = !self.options.open_ttl.is_zero() && listing.unstored.is_empty();
+            listing.cached = may_cache.then(|| Box::new(CachedListing { validity, names: Vec::new() }));
+            items.extend(dots(&inodes, number)?);
             items.extend(listing.unstored.iter().cloned().map(Item::Unstored));
         }
         let after = listing.next.as_deref();
-        let page = self.server.call(|| self.client().list_nodes(&path, after)).await;
+        let list = |anchor: Anchor| async move {
+            self.server.call(|| self.client().list_nodes_in(&anchor.path, after, anchor.id.as_deref())).await
+        };
+        let page = self.in_directory(caller, number, list).await?;
         let page = page.map_err(|errno| self.detach_if_gone(number, errno))?;
-        self.data.listed(&path, &page.nodes);
+        self.data.listed(&self.path(number)?, &page.nodes);
         listing.targets.clear();
         let mut nodes = Vec::with_capacity(page.nodes.len());
         for node in page.nodes {
@@ -131,7 +199,7 @@ impl FileSystem {
                 continue;
             }
             let link = self.child_path(number, &node.name)?;
-            match self.resolve(number, &link).await {
+            match self.resolve(number, &link, None).await {
                 Ok((found, target)) => {
                     listing.targets.extend(target.map(|target| (node.name.clone(), target)));
                     nodes.push(Node { name: node.name, ..found });
@@ -144,6 +212,13 @@ impl FileSystem {
         (listing.items, listing.next, listing.validity, listing.is_started) =
             (items, page.next, validity, true);
         listing.extend(nodes);
+        if listing.next.is_none() {
+            self.with_inode(number, |directory| directory.listing = listing.cached.take())?;
+        }
         Ok(())
     }
+}
+
+fn dots(inodes: &Inodes, directory: u64) -> Result<[Item; 2]> {
+    Ok([Item::Dot(".", directory), Item::Dot("..", inodes.get(directory)?.parent)])
 }

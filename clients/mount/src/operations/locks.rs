@@ -226,7 +226,7 @@ impl FileSystem {
                 return Ok(id);
             }
             let path = self.path(number)?;
-            let node = match self.store_new(parent, &name, status, None).await {
+            let node = match self.store_new(None, parent, &name, status, None).await {
                 Err(Errno::EEXIST) => self.server.call(|| self.client().node(&path)).await,
                 created => created,
             };
@@ -266,11 +266,8 @@ impl FileSystem {
         self.commit(number, &mut file).await?;
         let path = self.path(number)?;
         self.data.forget(&path);
-        let validity = self.validity();
+        let validity = self.validity(number);
         let version = self.fetch_version(number, &path, &file, &node, file.needs_data).await?;
-        self.show(number, &mut file, version, validity)?;
-        drop((file, paths));
-        let _ = self.notify(move |kernel| kernel.drop_pages(number)).await;
-        Ok(())
+        self.show(number, &mut file, version, validity)
     }
 }

@@ -10,18 +10,23 @@ use hay_http_client::remote::RemotePath;
 use crate::FileSystem;
 use crate::cache::inodes::{Inode, Observed, ROOT, Validity};
 use crate::cache::open_file::OpenFile;
+use crate::consistency::Caller;
 use crate::data::StoredFile;
 use crate::file_system::Entry;
 use crate::limits::{FETCHED_BYTES_MAX, RACE_ATTEMPTS_MAX};
+use crate::operations::anchors::Anchor;
 use crate::server::{Result, is_gone};
 use crate::status::Status;
 use crate::version::{Handle, Version};
 
 impl FileSystem {
-    /// An unknown name is always asked for, because the lookup may be part of an `open`.
-    pub(crate) async fn lookup(&self, parent: u64, name: &str) -> Result<Entry> {
+    /// Always asks the server, because the lookup may be part of an `open` or of an exclusive creation. Only the
+    /// kernel caches names.
+    pub(crate) async fn lookup(&self, caller: Option<Caller>, parent: u64, name: &str) -> Result<Entry> {
+        self.check_names(caller, parent)?;
         if let Some(known) = self.child(parent, name) {
-            ignore_stale(self.refresh(known).await)?;
+            ignore_stale(self.revalidate(known).await)?;
+            self.check_names(caller, parent)?;
             let mut inodes = self.inodes.lock();
             if let Some(known) = inodes.child(parent, name) {
                 return self.reference(&mut inodes, known);
@@ -31,8 +36,11 @@ impl FileSystem {
         let path = self.child_path(parent, name)?;
         self.finish_deferred(&path).await?;
         self.watch(parent).await;
-        let validity = self.validity();
-        let (node, target) = self.resolve(parent, &path).await?;
+        let validity = self.validity(parent);
+        let resolve = |anchor: Anchor| async move {
+            self.resolve(parent, &anchor.child(name)?, anchor.id.as_deref()).await
+        };
+        let (node, target) = self.in_directory(caller, parent, resolve).await??;
         let mut inodes = self.inodes.lock();
         let number = inodes.observe_child(parent, name, &node, validity)?;
         inodes.set_target(number, target);
@@ -40,8 +48,13 @@ impl FileSystem {
     }
 
     /// Returns the entry at `path` in `parent`, with its real path if it is a link or a shared namespace.
-    pub(crate) async fn resolve(&self, parent: u64, path: &RemotePath) -> Result<(Node, Option<RemotePath>)> {
-        let (node, target) = self.server.call(|| self.client().resolve_node(path)).await?;
+    pub(crate) async fn resolve(
+        &self,
+        parent: u64,
+        path: &RemotePath,
+        anchor: Option<&str>,
+    ) -> Result<(Node, Option<RemotePath>)> {
+        let (node, target) = self.server.call(|| self.client().resolve_node_in(path, anchor)).await?;
         let mut names = path.as_str().split_terminator('/').skip(usize::from(path.tenant().is_some()));
         let is_namespace = names.next() == Some("shared") && names.count() == 1;
         let target = match target {
@@ -54,8 +67,9 @@ impl FileSystem {
         Ok((node, target))
     }
 
-    /// With `is_retry`, a replaced file keeps its last status, because the kernel would not look it up once more.
-    pub(crate) async fn status(&self, number: u64, is_retry: bool) -> Result<Entry> {
+    /// In a retry, a replaced file keeps its last status, because the kernel would not look it up once more.
+    pub(crate) async fn status(&self, caller: Option<Caller>, number: u64) -> Result<Entry> {
+        let is_retry = self.trusts(caller, number);
         ignore_stale(self.refresh(number).await)?;
         self.with_inode(number, |inode| {
             let is_in_use = inode.is_removed || inode.handles > 0 || inode.moved.is_some();
@@ -66,8 +80,17 @@ impl FileSystem {
 
     /// Asks the server about an inode whose metadata has expired.
     pub(crate) async fn refresh(&self, number: u64) -> Result<()> {
+        self.refresh_unless(number, |inode| inode.expires > self.now()).await
+    }
+
+    /// Asks the server about an inode even if its metadata is cached.
+    pub(crate) async fn revalidate(&self, number: u64) -> Result<()> {
+        self.refresh_unless(number, |inode| self.options.is_snapshot() && inode.expires > self.now()).await
+    }
+
+    async fn refresh_unless(&self, number: u64, is_cached: impl Fn(&Inode) -> bool) -> Result<()> {
         let is_current = |inode: &mut Inode| {
-            inode.is_dirty || (inode.is_detached && inode.moved.is_none()) || inode.expires > self.now()
+            inode.is_dirty || (inode.is_detached && inode.moved.is_none()) || is_cached(inode)
         };
         if self.with_inode(number, is_current)? {
             return Ok(());
@@ -77,7 +100,7 @@ impl FileSystem {
         if self.with_inode(number, is_current)? {
             return Ok(());
         }
-        let validity = self.validity();
+        let validity = self.validity(number);
         let node = Box::pin(self.locate(number)).await.map_err(|errno| self.detach_if_gone(number, errno))?;
         let observed = self.inodes.lock().observe(number, &node, validity)?;
         if observed != Observed::Same {
@@ -86,7 +109,7 @@ impl FileSystem {
         drop(file);
         match observed {
             Observed::Diverged if node.kind == EntryKind::File => {
-                Box::pin(self.follow_growth(number, node)).await
+                Box::pin(self.follow_growth(number, node, validity)).await
             }
             // Another directory has taken the name, as happens to those that S3 creates.
             Observed::Diverged => self.with_inode(number, |inode| {
@@ -103,12 +126,18 @@ impl FileSystem {
         })?;
         for _ in 0..RACE_ATTEMPTS_MAX {
             let path = self.path(number)?;
-            let found = self.resolve(parent, &path).await;
+            let found = self.resolve(parent, &path, None).await;
             let has_left = found.as_ref().map_or_else(
                 |errno| is_gone(*errno),
                 |(node, _)| id.as_ref().is_some_and(|id| *id != node.id),
             );
-            if has_left && follows && self.has_moved(number, &path).await? {
+            let has_moved = has_left
+                && if follows {
+                    self.has_moved(number, &path).await?
+                } else {
+                    self.has_directory_moved(number, &path).await?
+                };
+            if has_moved {
                 continue;
             }
             let (node, target) = found?;
@@ -120,18 +149,38 @@ impl FileSystem {
         Err(Errno::ESTALE)
     }
 
-    async fn follow_growth(&self, number: u64, node: Node) -> Result<()> {
+    /// Moves an open file to `node`, which a request with the validity `seen` has returned, if that extends it.
+    async fn follow_growth(&self, number: u64, node: Node, seen: Validity) -> Result<()> {
         let mut file = self.file(number)?.write_owned().await;
-        if self.with_inode(number, |inode| inode.is_dirty || inode.handles == 0)? {
+        // Other readers may have followed the file, or closed it, while this waited for the lock.
+        if self.inodes.lock().observe(number, &node, seen)? != Observed::Diverged {
             return Ok(());
         }
-        let validity = self.validity();
-        let may_have_grown = file.needs_data && node.size > file.stored_size();
-        let version = self
-            .fetch_version(number, &self.path(number)?, &file, &node, may_have_grown)
-            .await
-            .map_err(|errno| self.detach_if_gone(number, errno))?;
+        let validity = self.validity(number);
+        let version = self.current_version(None, number, &file, &node, file.needs_data).await?;
         self.adopt(number, &mut file, version, validity).await
+    }
+
+    /// Like [`Self::fetch_version`], but not misled by a directory that has taken the name of the file's own.
+    pub(crate) async fn current_version(
+        &self,
+        caller: Option<Caller>,
+        number: u64,
+        file: &OpenFile,
+        known: &Node,
+        needs_data: bool,
+    ) -> Result<Arc<Version>> {
+        for _ in 0..RACE_ATTEMPTS_MAX {
+            let path = self.path(number)?;
+            self.check_names(caller, number)?;
+            let found = self.fetch_version(number, &path, file, known, needs_data).await;
+            let has_left =
+                found.as_ref().map_or_else(|errno| is_gone(*errno), |version| version.node().id != known.id);
+            if !has_left || !Box::pin(self.has_directory_moved(number, &path)).await? {
+                return found.map_err(|errno| self.detach_if_gone(number, errno));
+            }
+        }
+        Err(Errno::ESTALE)
     }
 
     /// Returns the version at an inode's path. With `needs_data`, it stays readable if it is replaced.
@@ -177,7 +226,9 @@ impl FileSystem {
             let is_held =
                 file.version.as_ref().is_some_and(|old| old.has_data_of(&known) && old.address().is_some());
             // `--open-ttl` promises opens without a request, so the handle follows later.
-            if is_held || self.options.is_snapshot() || !self.options.absent_ttl.is_zero() {
+            let is_changing = file.version.as_ref().is_some_and(|old| !old.has_data_of(&known));
+            let can_wait = !self.options.open_ttl.is_zero() && !is_changing;
+            if is_held || can_wait || self.options.is_snapshot() {
                 return Ok(Version::new(stored, None));
             }
             let handle = Handle::open(&self.server, &self.real_path(number)?, None).await.ok();
@@ -208,7 +259,7 @@ impl FileSystem {
         })?;
         let can_follow = match &file.version {
             None => true,
-            Some(_) if !has_id => false,
+            Some(_) if !has_id || file.is_forked => false,
             Some(old) => {
                 old.has_data_of(node)
                     || !file.needs_data
@@ -218,6 +269,9 @@ impl FileSystem {
         if !can_follow || !has_kind {
             self.detach(number)?;
             return Ok(());
+        }
+        if file.version.is_some() && file.needs_data {
+            self.with_inode(number, |inode| inode.pages.extend(node.etag, node.size))?;
         }
         self.show(number, file, version, validity)
     }
@@ -235,16 +289,19 @@ impl FileSystem {
         }
         // A clean file can have a draft without changes, which has the old size.
         file.draft = None;
+        file.is_forked = false;
         file.is_placeholder &= version.node().size == 0;
         let same =
             file.version.clone().filter(|old| old.has_data_of(version.node()) && version.address().is_none());
-        if !file.set_version(same.unwrap_or(version)) {
-            self.with_inode(number, |inode| inode.pages.mark_stale())?;
-        }
+        self.with_inode(number, |inode| {
+            inode.status.size = version.node().size;
+            inode.pages.replace(version.node().etag, version.node().size);
+        })?;
+        file.version = Some(same.unwrap_or(version));
         Ok(())
     }
 
-    async fn has_grown(&self, number: u64, old: &Version, new: &Version) -> Result<bool> {
+    pub(crate) async fn has_grown(&self, number: u64, old: &Version, new: &Version) -> Result<bool> {
         if new.node().size <= old.node().size {
             return Ok(false);
         }

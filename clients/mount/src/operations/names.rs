@@ -9,8 +9,10 @@ use crate::FileSystem;
 use crate::attributes::{FileKind, PERMISSION_BITS, guess_content_type};
 use crate::cache::inodes::{Inode, Validity};
 use crate::cache::open_file::OpenFile;
+use crate::consistency::Caller;
 use crate::file_system::Entry;
 use crate::limits::{RACE_ATTEMPTS_MAX, WRITABLE_TTL};
+use crate::operations::anchors::Anchor;
 use crate::operations::files::OpenMode;
 use crate::server::Result;
 use crate::status::{DIRECTORY_MODE, Status};
@@ -50,19 +52,25 @@ impl FileSystem {
 
     pub(crate) async fn make_directory(
         &self,
+        caller: Caller,
         parent: u64,
         name: &str,
         Creation { mode, owner }: Creation,
     ) -> Result<Entry> {
         self.check_not_read_only()?;
         let _paths = self.paths.read().await;
-        let validity = self.validity();
+        let validity = self.validity(parent);
         let create = |client: Client, path: RemotePath| async move { client.create_directory(&path).await };
-        let mut node = self.create_in(parent, name, false, create).await?;
+        let mut node = self.create_in(Some(caller), parent, name, false, create).await?;
         let path = self.child_path(parent, name)?.as_directory();
         if mode != DIRECTORY_MODE || owner.is_some() {
             node = self
-                .store_status(&path, Status { mode, owner, ..Status::of(&node) }, Precondition::None)
+                .store_status(
+                    &path,
+                    Some(node.id.clone()),
+                    Status { mode, owner, ..Status::of(&node) },
+                    Precondition::None,
+                )
                 .await?;
         }
         self.add(Inode::new(parent, name, Status::of(&node), Some(node)), &path, validity)
@@ -71,6 +79,7 @@ impl FileSystem {
     /// Without `bytes`, stores a placeholder.
     pub(crate) async fn store_new(
         &self,
+        caller: Option<Caller>,
         parent: u64,
         name: &str,
         status: Status,
@@ -84,12 +93,13 @@ impl FileSystem {
             let attributes = &attributes;
             async move { client.put_if(&path, bytes, attributes, Precondition::Absent).await }
         };
-        self.create_in(parent, name, bytes.is_none(), put).await
+        self.create_in(caller, parent, name, bytes.is_none(), put).await
     }
 
-    /// Creates an entry in the directory `parent`, even if another client has just renamed that.
+    /// Creates an entry in the directory `parent`.
     async fn create_in<F>(
         &self,
+        caller: Option<Caller>,
         parent: u64,
         name: &str,
         is_placeholder: bool,
@@ -98,29 +108,22 @@ impl FileSystem {
     where
         F: Future<Output = Result<Node, ApiError>>,
     {
-        let key = self.client().idempotency_key();
-        let mut anchor = self.with_inode(parent, |directory| directory.id())?;
-        for _ in 0..RACE_ATTEMPTS_MAX {
-            let directory = self.path(parent)?;
-            let path = self.child_path(parent, name)?;
-            let client = self.server.editor(key.clone(), |options| {
+        let request = &request;
+        let create = |anchor: Anchor| async move {
+            let path = anchor.child(name)?;
+            let client = self.server.editor(self.client().idempotency_key(), |options| {
                 options.edit = false;
                 options.placeholder = is_placeholder;
-                options.anchor.clone_from(&anchor);
+                options.anchor = anchor.id;
             });
-            let result = self.server.call(|| request(client.clone(), path.clone())).await;
-            if result != Err(Errno::ESTALE) || anchor.is_none() {
-                return result.map_err(name_taken);
-            }
-            if !self.has_moved(parent, &directory).await? {
-                anchor = None;
-            }
-        }
-        Err(Errno::ESTALE)
+            self.server.call(|| request(client.clone(), path.clone())).await
+        };
+        self.in_directory(caller, parent, create).await?.map_err(name_taken)
     }
 
     pub(crate) async fn make_symlink(
         &self,
+        caller: Caller,
         parent: u64,
         name: &str,
         target: Bytes,
@@ -129,7 +132,7 @@ impl FileSystem {
         self.check_not_read_only()?;
         self.check_symlink(parent, parent, &target).await?;
         let _paths = self.paths.read().await;
-        let (path, validity) = (self.child_path(parent, name)?, self.validity());
+        let (path, validity) = (self.child_path(parent, name)?, self.validity(parent));
         let size = target.len() as u64;
         let status = Status {
             kind: FileKind::Symlink,
@@ -138,7 +141,7 @@ impl FileSystem {
             modified: self.wall_time(),
             owner,
         };
-        let node = self.store_new(parent, name, status, Some(target.clone())).await?;
+        let node = self.store_new(Some(caller), parent, name, status, Some(target.clone())).await?;
         let mut inode = Inode::new(parent, name, status, Some(node));
         inode.symlink_target = Some(target);
         self.add(inode, &path, validity)
@@ -154,17 +157,22 @@ impl FileSystem {
     ) -> Result<Entry> {
         self.check_not_read_only()?;
         let _paths = self.paths.read().await;
-        let (path, validity) = (self.child_path(parent, name)?, self.validity());
+        let (path, validity) = (self.child_path(parent, name)?, self.validity(parent));
         let status = Status { kind: FileKind::Regular, size: 0, mode, modified: self.wall_time(), owner };
         let mut file = OpenFile::default();
         let mut node = None;
         if open.truncates && !open.is_exclusive {
             // The caller would overwrite another client's file anyway, so the first commit can create it.
             self.check_writable(parent, &path).await?;
+            // The lookup of the name has verified the directory, unless the kernel may cache absent names.
+            if !self.options.open_ttl.is_zero() {
+                self.verify_directory(None, parent).await?;
+            }
+            self.check_names(open.caller, parent)?;
             self.draft(&mut file)?;
             file.changes.overwrites = true;
         } else {
-            let created = self.store_new(parent, name, status, None).await?;
+            let created = self.store_new(open.caller, parent, name, status, None).await?;
             file.version = Some(Version::new(self.data.written(created.clone(), Some(Bytes::new())), None));
             file.is_placeholder = true;
             node = Some(created);
@@ -185,14 +193,18 @@ impl FileSystem {
         creation: Creation,
         open: OpenMode,
     ) -> Result<Entry> {
+        let is_retry = open.caller.is_some_and(|caller| self.names.lock().is_retry(caller));
         for _ in 0..RACE_ATTEMPTS_MAX {
             match self.create(parent, name, creation, open).await {
-                Err(Errno::EEXIST) if open.is_retry && !open.is_exclusive => {}
+                Err(Errno::EEXIST) if is_retry && !open.is_exclusive => {}
                 // The kernel starts again, and checks the mode of that file.
                 Err(Errno::EEXIST) if !open.is_exclusive => break,
                 result => return result,
             }
-            let Ok(found) = self.lookup(parent, name).await else { continue };
+            let Ok(found) = self.lookup(open.caller, parent, name).await else { continue };
+            if let Some(caller) = open.caller {
+                self.names.lock().confirm(caller, found.number);
+            }
             let is_own_file = found.status.kind == FileKind::Regular && found.status.owner == creation.owner;
             if is_own_file && self.open(found.number, open).await.is_ok() {
                 return self.with_inode(found.number, |inode| self.entry(found.number, inode));
@@ -203,7 +215,7 @@ impl FileSystem {
     }
 
     /// Removes a file, a symlink, an empty directory, or a link to another tree.
-    pub(crate) async fn remove(&self, parent: u64, name: &str) -> Result<()> {
+    pub(crate) async fn remove(&self, caller: Caller, parent: u64, name: &str) -> Result<()> {
         self.check_not_read_only()?;
         let _paths = self.paths.read().await;
         let number = self.child(parent, name).ok_or(Errno::ESTALE)?;
@@ -213,6 +225,7 @@ impl FileSystem {
         if self.child(parent, name) != Some(number) {
             return Err(Errno::ESTALE);
         }
+        self.check_names(Some(caller), parent)?;
         self.finish_deferred(path).await?;
         let is_stored = self.with_inode(number, |inode| inode.stored.is_some())?;
         let is_behind_link = self.real_path(parent)? != self.path(parent)?;
@@ -227,8 +240,16 @@ impl FileSystem {
         let path = &if is_directory_link { self.child_path(parent, name)? } else { path.clone() };
         self.prepare_removal(number, &mut file).await?;
         if is_stored {
-            let remove = |client: Client| async move { client.remove_if_match(path, None).await };
-            self.change_fenced(parent, remove).await.map_err(|errno| self.detach_if_gone(number, errno))?;
+            let remove = |anchor: Anchor| async move {
+                let path = &spelled_like(path, anchor.child(name)?);
+                self.change_fenced(parent, anchor.id, |client| async move {
+                    client.remove_if_match(path, None).await
+                })
+                .await
+            };
+            self.in_directory(Some(caller), parent, remove)
+                .await?
+                .map_err(|errno| self.detach_if_gone(number, errno))?;
         }
         self.finish_removal(number, &mut file)?;
         self.touch_directory(parent, path)
@@ -276,6 +297,7 @@ impl FileSystem {
 
     pub(crate) async fn rename(
         &self,
+        caller: Caller,
         parent: u64,
         name: &str,
         new_parent: u64,
@@ -305,9 +327,31 @@ impl FileSystem {
             replaced = Some((target, target_file));
         }
         let is_save = !is_directory && parent == new_parent;
-        let rename = |client: Client| async move { client.rename(from, to, replace).await };
+        // The kernel always looks the new name up, which has verified its directory.
+        let rename = |anchor: Anchor| async move {
+            let from = &spelled_like(from, anchor.child(name)?);
+            let to = &spelled_like(
+                to,
+                if parent == new_parent {
+                    anchor.child(new_name)
+                } else {
+                    self.child_path(new_parent, new_name)
+                }?,
+            );
+            self.check_names(Some(caller), new_parent)?;
+            self.change_fenced(new_parent, anchor.id, |client| async move {
+                client.rename(from, to, replace).await
+            })
+            .await
+        };
+        let renamed = self.in_directory(Some(caller), parent, rename).await?;
+        if renamed.is_err() {
+            self.check_names(Some(caller), new_parent)?;
+        }
+        let from = &spelled_like(from, self.child_path(parent, name)?);
+        let to = &spelled_like(to, self.child_path(new_parent, new_name)?);
         let mut has_replaced = true;
-        match self.change_fenced(new_parent, rename).await {
+        match renamed {
             // An open target that another client has just renamed keeps its writes.
             Ok(existed) => {
                 has_replaced =
@@ -352,11 +396,12 @@ impl FileSystem {
         }
         let parts = &[Part::File { path: from.clone(), etag: etag.ok_or(Errno::ESTALE)?, range: 0..size }];
         let attributes = &attributes;
-        self.change_fenced(number, |client| async move {
+        self.change_fenced(number, None, |client| async move {
             client.compose(to, parts, attributes, Precondition::None).await
         })
         .await?;
-        self.change_fenced(number, |client| async move { client.remove_if_match(from, etag).await }).await
+        self.change_fenced(number, None, |client| async move { client.remove_if_match(from, etag).await })
+            .await
     }
 }
 
@@ -366,4 +411,9 @@ fn name_taken(errno: Errno) -> Errno {
         Errno::ESTALE | Errno::EISDIR | Errno::ENOTDIR => Errno::EEXIST,
         _ => errno,
     }
+}
+
+/// Gives `path` a trailing slash if `model` has one.
+fn spelled_like(model: &RemotePath, path: RemotePath) -> RemotePath {
+    if model.is_directory() { path.as_directory() } else { path }
 }

@@ -36,7 +36,7 @@ impl FileSystem {
         }
         // Chunks in flight may have counted twice.
         let draft = self.draft(file)?;
-        match draft.wait_for_chunks(true).await {
+        match draft.wait_for_chunks().await {
             Ok(()) => draft.settle(),
             Err(_) => draft.rewind().await,
         }

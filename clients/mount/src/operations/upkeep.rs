@@ -7,6 +7,7 @@ use std::time::Duration;
 use fuser::Errno;
 use futures::StreamExt;
 use hay_http_client::api::WriteCheckRequest;
+use tokio::sync::OwnedRwLockReadGuard;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -120,18 +121,24 @@ impl FileSystem {
         })
     }
 
-    /// Commits appends before they are read, because those of other clients may take their offsets.
-    pub(crate) async fn place_appends(&self, number: u64, read_end: u64) -> Result<()> {
+    /// Locks a file for a read. Appends in its range are committed first, because those of other clients may take
+    /// their offsets. The caller holds `paths`.
+    pub(crate) async fn lock_for_read(
+        &self,
+        number: u64,
+        read_end: u64,
+    ) -> Result<OwnedRwLockReadGuard<OpenFile>> {
+        let is_provisional = |file: &OpenFile| {
+            file.changes.appended_from.is_some_and(|start| start < read_end) && file.journal.is_none()
+        };
         let file = self.file(number)?.read_owned().await;
-        let is_provisional = file.changes.appended_from.is_some_and(|start| start < read_end)
-            && !file.is_orphan
-            && file.journal.is_none();
+        let Some(age) = self.age_of_log(&file).filter(|_| is_provisional(&file)) else { return Ok(file) };
         drop(file);
-        if is_provisional {
-            // After a failure, the reader sees the draft.
-            let _ = Box::pin(self.commit_growth(number)).await;
-        }
-        Ok(())
+        let may_commit = Box::pin(self.may_commit(number, age)).await?;
+        let mut file = self.file(number)?.write_owned().await;
+        // After a failure, the reader sees the draft.
+        let _ = Box::pin(self.store_log(number, &mut file, may_commit)).await;
+        Ok(file.downgrade())
     }
 
     async fn commit_growth(&self, number: u64) -> Result<()> {
@@ -139,11 +146,14 @@ impl FileSystem {
         let Some(age) = self.age_of_log(&*lock.read().await) else { return Ok(()) };
         let may_commit = self.may_commit(number, age).await?;
         let _paths = self.paths.read().await;
-        let mut file = lock.write().await;
-        match self.age_of_log(&file) {
+        self.store_log(number, &mut *lock.write().await, may_commit).await
+    }
+
+    async fn store_log(&self, number: u64, file: &mut OpenFile, may_commit: bool) -> Result<()> {
+        match self.age_of_log(file) {
             None => Ok(()),
-            Some(_) if may_commit => self.commit(number, &mut file).await,
-            Some(_) => self.record(number, &mut file),
+            Some(_) if may_commit => self.commit(number, file).await,
+            Some(_) => self.record(number, file),
         }
     }
 }

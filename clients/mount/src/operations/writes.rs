@@ -9,12 +9,24 @@ use hay_http_client::{Node, Precondition};
 
 use crate::FileSystem;
 use crate::cache::open_file::OpenFile;
+use crate::consistency::{Caller, Pages};
 use crate::draft::Draft;
 use crate::file_system::Entry;
-use crate::limits::DIRTY_RANGES_MAX;
+use crate::limits::{DIRTY_RANGES_MAX, RACE_ATTEMPTS_MAX};
 use crate::operations::files::OpenMode;
 use crate::server::Result;
 use crate::status::Status;
+
+/// A `write` request of the kernel.
+#[derive(Clone, Copy)]
+pub struct Write<'a> {
+    /// For an append, this is only the kernel's idea of the file's size.
+    pub offset: u64,
+    pub bytes: &'a [u8],
+    pub appends: bool,
+    /// Whether it has bypassed the page cache.
+    pub is_direct: bool,
+}
 
 impl FileSystem {
     pub(crate) fn draft<'f>(&self, file: &'f mut OpenFile) -> Result<&'f mut Draft> {
@@ -26,18 +38,25 @@ impl FileSystem {
         file.draft.as_deref_mut().ok_or(Errno::EIO)
     }
 
-    fn mark_written(&self, number: u64, file: &mut OpenFile) -> Result<()> {
+    /// No reply sees the new size before `track` has recorded what the kernel knows of the change.
+    pub(crate) fn mark_written(
+        &self,
+        number: u64,
+        file: &mut OpenFile,
+        track: impl FnOnce(&mut Pages),
+    ) -> Result<()> {
         self.draft(file)?.mark_changed();
         file.changes.has_failed = false;
         file.changes.since.get_or_insert(self.now());
         self.with_inode(number, |inode| {
             (inode.is_dirty, inode.changed) = (true, self.wall_time());
             (inode.status.size, inode.status.modified) = (file.size(), inode.changed);
+            track(&mut inode.pages);
         })
     }
 
-    /// With `appends`, `offset` is only the kernel's idea of the file's size, which may predate the open.
-    pub(crate) async fn write(&self, number: u64, offset: u64, bytes: &[u8], appends: bool) -> Result<()> {
+    pub(crate) async fn write(&self, number: u64, write: Write<'_>) -> Result<()> {
+        let Write { offset, bytes, appends, is_direct } = write;
         let _paths = self.paths.read().await;
         let mut file = self.file(number)?.write_owned().await;
         let start = if appends { file.size() } else { offset };
@@ -51,9 +70,11 @@ impl FileSystem {
         let result = self.write_at(number, &mut file, start, bytes, appends).await;
         result.inspect_err(|errno| file.changes.failed_writes.insert(start..end, *errno))?;
         file.changes.failed_writes.remove(start..end);
-        if start != offset {
+        let track = if is_direct { Pages::write_direct } else { Pages::write_cached };
+        self.mark_written(number, &mut file, |pages| track(pages, start..end, offset + bytes.len() as u64))?;
+        if start != offset && !is_direct {
             // The kernel may have cached these bytes in the wrong place, and keeps those pages locked for now.
-            self.notify(move |kernel| kernel.drop_pages(number));
+            self.notify(move |kernel| kernel.drop_pages(number, 0..u64::MAX));
         }
         Ok(())
     }
@@ -94,7 +115,7 @@ impl FileSystem {
         let draft = self.draft(file)?;
         self.data.evicting(|| draft.write(start, bytes))?;
         file.changes.appended_from = appended_from;
-        self.mark_written(number, file)
+        Ok(())
     }
 
     pub(crate) fn resize(&self, number: u64, file: &mut OpenFile, size: u64) -> Result<()> {
@@ -103,8 +124,9 @@ impl FileSystem {
         file.changes.appended_from = None;
         if size == 0 {
             file.changes.failed_writes.clear();
+            file.changes.copied_from = None;
         }
-        self.mark_written(number, file)?;
+        self.mark_written(number, file, |pages| pages.truncate(size))?;
         // The record must not name bytes that the spill file has lost.
         if file.journal.is_some() { self.record(number, file) } else { Ok(()) }
     }
@@ -127,8 +149,8 @@ impl FileSystem {
     }
 
     /// Resizes a file that the caller has not opened, and commits it.
-    pub(crate) async fn truncate_by_name(&self, number: u64, size: u64) -> Result<()> {
-        self.open(number, OpenMode { writes: true, ..OpenMode::default() }).await?;
+    pub(crate) async fn truncate_by_name(&self, caller: Caller, number: u64, size: u64) -> Result<()> {
+        self.open(number, OpenMode { writes: true, caller: Some(caller), ..OpenMode::default() }).await?;
         let mut result = self.truncate(number, size, None).await;
         if result.is_ok() {
             result = self.sync(number).await;
@@ -139,13 +161,14 @@ impl FileSystem {
     /// Changes the mode or the time. On a changed file, they become part of the next commit.
     pub(crate) async fn set_status(
         &self,
+        caller: Option<Caller>,
         number: u64,
         mode: Option<u32>,
         modified: Option<SystemTime>,
     ) -> Result<Entry> {
         self.check_not_read_only()?;
         // The attribute that is not set is stored again, so it must be current.
-        self.status(number, false).await?;
+        self.status(caller, number).await?;
         let sets_status = mode.is_some() || modified.is_some();
         if sets_status {
             self.commit_appends(number).await?;
@@ -170,11 +193,7 @@ impl FileSystem {
             && Status::of(&stored) != status
         {
             let condition = stored.etag.map_or(Precondition::None, Precondition::Matches);
-            let path = self.path(number)?;
-            let mut updated = self.store_status(&path, status, condition).await;
-            if updated == Err(Errno::ENOENT) && self.has_moved(number, &path).await? {
-                updated = self.store_status(&self.path(number)?, status, condition).await;
-            }
+            let updated = self.store_own_status(caller, number, status, condition).await?;
             self.with_inode(number, |inode| match &updated {
                 // The response may already show a change by another client.
                 Ok(node) if node.etag == stored.etag && Status::of(node) == status => {
@@ -193,14 +212,40 @@ impl FileSystem {
         })
     }
 
+    /// The inner result is that of the request.
+    async fn store_own_status(
+        &self,
+        caller: Option<Caller>,
+        number: u64,
+        status: Status,
+        condition: Precondition,
+    ) -> Result<Result<Node>> {
+        let mut anchor = self.with_inode(number, |inode| inode.id())?;
+        for _ in 0..RACE_ATTEMPTS_MAX {
+            let path = self.path(number)?;
+            self.check_names(caller, number)?;
+            let updated = self.store_status(&path, anchor.clone(), status, condition).await;
+            let has_left = matches!(updated, Err(Errno::ENOENT | Errno::ESTALE));
+            if !has_left || (!self.has_moved(number, &path).await? && anchor.take().is_none()) {
+                return Ok(updated);
+            }
+        }
+        Err(Errno::ESTALE)
+    }
+
     pub(crate) async fn store_status(
         &self,
         path: &RemotePath,
+        anchor: Option<String>,
         status: Status,
         condition: Precondition,
     ) -> Result<Node> {
         let metadata = status.to_metadata();
-        let node = self.server.change(|| self.client().update_metadata(path, &metadata, condition)).await;
+        let client = self.server.editor(self.client().idempotency_key(), |options| {
+            options.edit = false;
+            options.anchor = anchor;
+        });
+        let node = self.server.call(|| client.update_metadata(path, &metadata, condition)).await;
         self.data.forget(path);
         node
     }

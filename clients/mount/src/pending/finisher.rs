@@ -20,7 +20,7 @@ use super::journal::{Journal, Record, data_files};
 use crate::data::Data;
 use crate::draft::Draft;
 use crate::limits::{OPTIONAL_REQUEST_TIMEOUT, PENDING_PAUSE, RETRY_PAUSE, SLOW_COMMIT_TIME};
-use crate::publish::{Method, Plan, Publisher, new_attempt, settle};
+use crate::publish::{Base, Method, Plan, Publisher, new_attempt, settle};
 use crate::server::{Result, Server};
 use crate::version::Version;
 
@@ -261,6 +261,7 @@ impl Finisher {
         let needs_base = plan.method == Method::Replace && !draft.extents.stored().is_empty();
         let publisher = Publisher {
             server: self.server.clone(),
+            data: self.data.clone(),
             path: RemotePath::parse(&plan.path).map_err(|_| Errno::EINVAL)?,
             base: if needs_base { Some(self.find_base(record).await?) } else { None },
         };
@@ -269,12 +270,12 @@ impl Finisher {
         result.map(drop)
     }
 
-    async fn find_base(&self, record: &Record) -> Result<(Arc<Version>, RemotePath)> {
+    async fn find_base(&self, record: &Record) -> Result<Base> {
         for source in &record.base_sources {
             let source = RemotePath::parse(source).map_err(|_| Errno::EINVAL)?;
             match self.server.call(|| self.data.open(&source, None)).await {
-                Ok(file) if file.node().etag == record.plan.base => {
-                    return Ok((Version::new(file, None), source));
+                Ok(file) if file.node().etag == record.copied_etag.or(record.plan.base) => {
+                    return Ok(Base { version: Version::new(file, None), path: source });
                 }
                 Err(Errno::EIO) => return Err(Errno::EIO),
                 Ok(_) | Err(_) => {}

@@ -14,6 +14,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use hay_common::ids::ContentHash;
 use rustix::fs::{AtFlags, CWD};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
@@ -33,6 +34,9 @@ pub(crate) struct Record {
     pub draft: SavedDraft,
     /// The paths and addresses that may have the base version.
     pub base_sources: Vec<String>,
+    /// For a copy, the ETag of its source, which `base_sources` then has instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied_etag: Option<ContentHash>,
     /// The draft goes beside its file.
     pub is_conflict: bool,
     pub refused: Option<String>,

@@ -26,6 +26,8 @@ kind: DaemonSet
 metadata: {name: {{ .Release.Namespace }}-csi-node, namespace: {{ quote $csi.namespace }}}
 spec:
   {{- include "haystore.csiPod" (list . "node") | nindent 2 }}
+      # A mount can tell threads apart only if the process that mounted it can see them.
+      hostPID: true
       containers:
         - name: node
           {{- omit $hay "securityContext" | toYaml | nindent 10 }}

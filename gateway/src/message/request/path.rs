@@ -116,6 +116,13 @@ impl TreePath {
         Self { text: path, mount, ..self }
     }
 
+    /// The directory that contains the path. A root is its own parent.
+    pub(crate) fn parent(&self) -> Self {
+        let mut parent = self.clone().without_trailing_slash();
+        parent.text.truncate(parent.text.rfind('/').map_or(0, |slash| slash + 1));
+        parent
+    }
+
     /// Removes a trailing slash.
     pub(crate) fn without_trailing_slash(mut self) -> Self {
         self.text.truncate(self.text.trim_end_matches('/').len());

@@ -2,15 +2,17 @@
 //!
 //! The kernel refuses or emulates the requests that are missing here.
 
+mod descriptors;
+mod replies;
+
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::io;
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::SystemTime;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use fuser::asynchronous::{
@@ -18,49 +20,45 @@ use fuser::asynchronous::{
     LockResponse, OpenResponse, ReadResponse, RequestContext, SetAttr, StatfsResponse, WriteData,
 };
 use fuser::{
-    Errno, FileAttr, FileHandle, FileType, FopenFlags, Forget, Generation, INodeNo, InitFlags, IoctlFlags,
-    KernelConfig, LockOwner, LockType, Mode, OpenAccMode, OpenFlags, Owner, RenameFlags, TimeOrNow,
-    WriteFlags,
+    CopyFileRangeFlags, Errno, FileHandle, FileType, FopenFlags, Forget, INodeNo, InitFlags, IoctlFlags,
+    KernelConfig, LockOwner, LockType, Mode, OpenFlags, Owner, RenameFlags, TimeOrNow, WriteFlags,
 };
 use hay_common::limits::SEGMENT_BYTES_MAX;
 use parking_lot::Mutex;
 use rustix::fs::OFlags;
 
+use self::descriptors::{access_of, descriptor_of, has_flag};
 use crate::FileSystem;
-use crate::attributes::{FileKind, PERMISSION_BITS};
-use crate::callers::{Call, Callers};
+use crate::attributes::PERMISSION_BITS;
+use crate::callers::Call;
 use crate::file_system::Entry;
-use crate::limits::{BLOCK_BYTES, IO_BYTES, METADATA_TTL, UNLIMITED_BYTES, UNLIMITED_FILES, WRITE_BYTES_MAX};
+use crate::limits::{BLOCK_BYTES, UNLIMITED_BYTES, UNLIMITED_FILES, WRITE_BYTES_MAX};
+use crate::operations::copy::NOT_ON_SERVER;
 use crate::operations::files::OpenMode;
 use crate::operations::listing::Listing;
 use crate::operations::locks::{FLOCK_RANGE, LockChange};
 use crate::operations::names::Creation;
+use crate::operations::writes::Write;
 use crate::server::Result;
-use crate::status::Status;
-
-/// The state of an open file belongs to its inode. A handle identifies its locks, and is odd if it can write.
-fn is_writer(handle: FileHandle) -> bool {
-    handle.0 & 1 == 1
-}
 
 pub struct Fuse {
     fs: Arc<FileSystem>,
-    callers: Callers,
+    capabilities: OnceLock<InitFlags>,
     /// Whether the kernel checks modes for several users, who must therefore own what they create.
     has_owners: bool,
     listings: Mutex<HashMap<u64, Listing>>,
-    next_handle: AtomicU64,
+    next_descriptor: AtomicU64,
 }
 
 impl Fuse {
     pub fn new(fs: Arc<FileSystem>, has_owners: bool) -> Self {
         Self {
-            callers: Callers::new(fs.clone()),
+            capabilities: OnceLock::new(),
             fs,
             has_owners,
             listings: Mutex::default(),
             // 0 is for the mount's own opens.
-            next_handle: AtomicU64::new(2),
+            next_descriptor: AtomicU64::new(1),
         }
     }
 
@@ -72,72 +70,12 @@ impl Fuse {
         Creation { mode: permissions(mode), owner: self.owner(owner) }
     }
 
-    fn new_handle(&self, writes: bool) -> FileHandle {
-        FileHandle(self.next_handle.fetch_add(2, Ordering::Relaxed) + u64::from(writes))
+    fn supports(&self, capability: InitFlags) -> bool {
+        self.capabilities.get().is_some_and(|offered| offered.contains(capability))
     }
 
-    fn opening(&self, call: &Call, flags: OpenFlags) -> OpenMode {
-        let mode = open_mode(flags);
-        OpenMode {
-            pid: call.name.0,
-            descriptor: self.new_handle(mode.writes).0,
-            is_retry: self.callers.is_retry(call),
-            ..mode
-        }
-    }
-
-    fn opened(&self, mode: OpenMode, keeps_pages: bool) -> OpenResponse {
-        let mut flags = FopenFlags::empty();
-        flags.set(FopenFlags::FOPEN_KEEP_CACHE, keeps_pages);
-        flags.set(FopenFlags::FOPEN_NOFLUSH, !mode.writes);
-        // The page cache splits writes, and another client's append could land between the pieces.
-        flags.set(FopenFlags::FOPEN_DIRECT_IO, mode.only_appends());
-        OpenResponse::new(FileHandle(mode.descriptor), flags)
-    }
-
-    fn note_use(&self, number: INodeNo, handle: FileHandle) {
-        let _ = self.fs.with_inode(number.0, |inode| inode.pages.note_use(handle.0));
-    }
-
-    fn attributes(&self, entry: Entry) -> FileAttr {
-        let Status { kind, size, mode, modified, owner } = entry.status;
-        let (uid, gid) =
-            owner.filter(|_| self.has_owners).unwrap_or((self.fs.options.uid, self.fs.options.gid));
-        FileAttr {
-            ino: INodeNo(entry.number),
-            size,
-            blocks: size.div_ceil(512),
-            atime: modified,
-            mtime: modified,
-            ctime: entry.changed,
-            crtime: modified,
-            kind: match kind {
-                FileKind::Regular => FileType::RegularFile,
-                FileKind::Directory => FileType::Directory,
-                FileKind::Symlink => FileType::Symlink,
-            },
-            perm: mode as u16,
-            // For a directory, 1 tells `find` that the number of subdirectories is unknown.
-            nlink: u32::from(!entry.is_removed),
-            uid,
-            gid,
-            rdev: 0,
-            blksize: IO_BYTES,
-            flags: 0,
-        }
-    }
-
-    fn entry(&self, entry: Entry) -> EntryResponse {
-        // Older kernels cannot be told that a directory's name has expired.
-        let name_ttl = if entry.status.is_directory() { entry.ttl.min(METADATA_TTL) } else { entry.ttl };
-        EntryResponse::new(entry.ttl, name_ttl, self.attributes(entry), Generation(0))
-    }
-
-    /// Inode 0 tells the kernel to remember that a name does not exist.
-    fn absent(&self) -> EntryResponse {
-        let (changed, ttl) = (SystemTime::UNIX_EPOCH, self.fs.options.absent_ttl.min(METADATA_TTL));
-        let status = Status { kind: FileKind::Regular, size: 0, mode: 0, modified: changed, owner: None };
-        self.entry(Entry { number: 0, status, changed, is_removed: true, ttl })
+    fn call_in(&self, context: &RequestContext, parent: INodeNo, name: &str) -> Call<'_> {
+        Call::in_directories(&self.fs, context, &[parent.0], name)
     }
 }
 
@@ -150,19 +88,6 @@ fn parse_name(name: &OsStr) -> Result<&str> {
 
 fn permissions(mode: Mode) -> u32 {
     u32::from(mode.bits()) & PERMISSION_BITS
-}
-
-fn open_mode(flags: OpenFlags) -> OpenMode {
-    let bits = OFlags::from_bits_retain(flags.0.cast_unsigned());
-    let truncates = bits.contains(OFlags::TRUNC);
-    OpenMode {
-        reads: flags.acc_mode() != OpenAccMode::O_WRONLY,
-        writes: flags.acc_mode() != OpenAccMode::O_RDONLY || truncates,
-        appends: bits.contains(OFlags::APPEND),
-        truncates,
-        is_exclusive: bits.contains(OFlags::EXCL),
-        ..OpenMode::default()
-    }
 }
 
 fn lock_change(
@@ -184,14 +109,19 @@ impl AsyncFilesystem for Fuse {
             InitFlags::FUSE_ATOMIC_O_TRUNC | InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_PARALLEL_DIROPS;
         // Nothing in a snapshot can change, so its locks stay in the kernel.
         needed.set(InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS, !self.fs.options.is_snapshot());
+        needed |=
+            *self.capabilities.get_or_init(|| config.capabilities()) & InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP;
         config.add_capabilities(needed).map_err(|_| io::Error::other("the mount needs Linux 4.7 or later"))
     }
 
     async fn lookup(&self, context: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<EntryResponse> {
-        match self.callers.killable(context, Box::pin(self.fs.lookup(parent.0, parse_name(name)?))).await {
-            Err(Errno::ENOENT) if !self.fs.options.absent_ttl.is_zero() => Ok(self.absent()),
-            found => Ok(self.entry(found?)),
-        }
+        let call = self.call_in(context, parent, parse_name(name)?);
+        let entry = match self.fs.killable(context, Box::pin(call.look_up(parent.0))).await {
+            Err(Errno::ENOENT) if !self.fs.options.open_ttl.is_zero() => return Ok(self.absent()),
+            found => found?,
+        };
+        self.prepare_reply(context, entry.number).await;
+        Ok(self.entry(entry))
     }
 
     async fn forget(&self, forgets: &[Forget]) {
@@ -207,26 +137,28 @@ impl AsyncFilesystem for Fuse {
         inode: INodeNo,
         _: Option<FileHandle>,
     ) -> Result<AttrResponse> {
-        let call = self.callers.call_on(context, inode.0)?;
-        let status = self.fs.status(inode.0, self.callers.is_retry(&call));
-        let entry = self.callers.note(call, false, self.callers.killable(context, Box::pin(status)).await)?;
+        let call = Call::on_inode(&self.fs, context, inode.0)?;
+        let status = self.fs.status(Some(call.caller), inode.0);
+        let entry = call.step(self.fs.killable(context, Box::pin(status)).await)?;
+        self.prepare_reply(context, inode.0).await;
         Ok(AttrResponse::new(entry.ttl, self.attributes(entry)))
     }
 
     async fn setattr(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         inode: INodeNo,
         changes: SetAttr,
         handle: Option<FileHandle>,
         _: bool,
     ) -> Result<AttrResponse> {
+        let call = Call::on_inode(&self.fs, context, inode.0)?;
         // A new owner is ignored. Refusing it would fail `tar x`, `cp -a` and `rsync -a` for root.
         match changes.size {
-            Some(size) if handle.is_some_and(is_writer) => {
-                self.fs.truncate(inode.0, size, handle.map(|handle| handle.0)).await?
+            Some(size) if handle.is_some_and(|handle| access_of(handle).writes) => {
+                self.fs.truncate(inode.0, size, handle.map(descriptor_of)).await?
             }
-            Some(size) => self.fs.truncate_by_name(inode.0, size).await?,
+            Some(size) => call.change(self.fs.truncate_by_name(call.caller, inode.0, size)).await?,
             None => {}
         }
         let modified = changes.mtime.and_then(|time| match time {
@@ -234,18 +166,28 @@ impl AsyncFilesystem for Fuse {
             // A truncation has set the time already.
             TimeOrNow::Now => changes.size.is_none().then(|| self.fs.wall_time()),
         });
-        let entry = self.fs.set_status(inode.0, changes.mode.map(permissions), modified).await?;
+        // The kernel does not retry `fchmod`, which looks like `chmod`. Only a closed file was certainly reached by a path.
+        let is_closed_file =
+            self.fs.with_inode(inode.0, |inode| inode.handles == 0 && !inode.status.is_directory())?;
+        let caller = (is_closed_file && changes.size.is_none()).then_some(call.caller);
+        let set_status = self.fs.set_status(caller, inode.0, changes.mode.map(permissions), modified);
+        let entry = if caller.is_some() { call.change(set_status).await? } else { set_status.await? };
+        // During a truncation, the kernel holds back the writes that an update may wait for.
+        if changes.size.is_none() {
+            self.prepare_reply(context, inode.0).await;
+        }
         Ok(AttrResponse::new(entry.ttl, self.attributes(entry)))
     }
 
-    async fn readlink(&self, _: &RequestContext, inode: INodeNo) -> Result<PathBuf> {
-        let target = self.fs.read_symlink(inode.0).await?;
+    async fn readlink(&self, context: &RequestContext, inode: INodeNo) -> Result<PathBuf> {
+        let call = Call::on_inode(&self.fs, context, inode.0)?;
+        let target = call.step(self.fs.read_symlink(call.caller, inode.0).await)?;
         Ok(OsStr::from_bytes(&target).into())
     }
 
     async fn mknod(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         parent: INodeNo,
         name: &OsStr,
         kind: FileType,
@@ -257,34 +199,42 @@ impl AsyncFilesystem for Fuse {
         if kind != FileType::RegularFile {
             return Err(Errno::EPERM);
         }
-        let open = OpenMode { is_exclusive: true, ..OpenMode::default() };
-        let entry = self.fs.create(parent.0, parse_name(name)?, self.creation(mode, owner), open).await?;
+        let name = parse_name(name)?;
+        let call = self.call_in(context, parent, name);
+        let open = OpenMode { is_exclusive: true, caller: Some(call.caller), ..OpenMode::default() };
+        let entry = call.change(self.fs.create(parent.0, name, self.creation(mode, owner), open)).await?;
         self.fs.release(entry.number, false).await?;
         Ok(self.entry(entry))
     }
 
     async fn mkdir(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         parent: INodeNo,
         name: &OsStr,
         mode: Mode,
         _: Mode,
         owner: Owner,
     ) -> Result<EntryResponse> {
-        Ok(self.entry(self.fs.make_directory(parent.0, parse_name(name)?, self.creation(mode, owner)).await?))
+        let name = parse_name(name)?;
+        let call = self.call_in(context, parent, name);
+        let make = self.fs.make_directory(call.caller, parent.0, name, self.creation(mode, owner));
+        Ok(self.entry(call.change(make).await?))
     }
 
     async fn symlink(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
         owner: Owner,
     ) -> Result<EntryResponse> {
         let target = Bytes::copy_from_slice(target.as_os_str().as_bytes());
-        Ok(self.entry(self.fs.make_symlink(parent.0, parse_name(name)?, target, self.owner(owner)).await?))
+        let name = parse_name(name)?;
+        let call = self.call_in(context, parent, name);
+        let make = self.fs.make_symlink(call.caller, parent.0, name, target, self.owner(owner));
+        Ok(self.entry(call.change(make).await?))
     }
 
     async fn create(
@@ -299,24 +249,26 @@ impl AsyncFilesystem for Fuse {
         owner: Owner,
     ) -> Result<(EntryResponse, OpenResponse)> {
         let name = parse_name(name)?;
-        let call = Call { name: (context.pid(), parent.0, name.to_owned()), inode: None };
-        let open = self.opening(&call, flags);
-        let created =
-            Box::pin(self.fs.create_or_open(parent.0, name, self.creation(mode, owner), open)).await;
-        Ok((self.entry(self.callers.note(call, true, created)?), self.opened(open, false)))
+        let call = self.call_in(context, parent, name);
+        let open = self.open_mode(&call, flags);
+        let entry =
+            call.change(self.fs.create_or_open(parent.0, name, self.creation(mode, owner), open)).await?;
+        Ok((self.entry(entry), self.opened(context, entry.number, open).await?))
     }
 
-    async fn unlink(&self, _: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<()> {
-        self.fs.remove(parent.0, parse_name(name)?).await
+    async fn unlink(&self, context: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<()> {
+        let name = parse_name(name)?;
+        let call = self.call_in(context, parent, name);
+        call.change(self.fs.remove(call.caller, parent.0, name)).await
     }
 
-    async fn rmdir(&self, _: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<()> {
-        self.fs.remove(parent.0, parse_name(name)?).await
+    async fn rmdir(&self, context: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<()> {
+        self.unlink(context, parent, name).await
     }
 
     async fn rename(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         parent: INodeNo,
         name: &OsStr,
         new_parent: INodeNo,
@@ -327,8 +279,10 @@ impl AsyncFilesystem for Fuse {
         if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
             return Err(Errno::EINVAL);
         }
-        self.fs
-            .rename(parent.0, parse_name(name)?, new_parent.0, parse_name(new_name)?, flags.is_empty())
+        let name = parse_name(name)?;
+        let new_name = parse_name(new_name)?;
+        let call = Call::in_directories(&self.fs, context, &[parent.0, new_parent.0], name);
+        call.change(self.fs.rename(call.caller, parent.0, name, new_parent.0, new_name, flags.is_empty()))
             .await
     }
 
@@ -344,25 +298,24 @@ impl AsyncFilesystem for Fuse {
         flags: OpenFlags,
         _: bool,
     ) -> Result<OpenResponse> {
-        let call = self.callers.call_on(context, inode.0)?;
-        let mode = self.opening(&call, flags);
-        let opened = self.callers.killable(context, Box::pin(self.fs.open(inode.0, mode))).await;
-        Ok(self.opened(mode, self.callers.note(call, true, opened)?))
+        let call = Call::on_inode(&self.fs, context, inode.0)?;
+        let mode = self.open_mode(&call, flags);
+        call.finish(self.open_file(context, &call, inode.0, mode).await)?;
+        self.opened(context, inode.0, mode).await
     }
 
     async fn read(
         &self,
         context: &RequestContext,
         inode: INodeNo,
-        handle: FileHandle,
+        _: FileHandle,
         offset: u64,
         size: u32,
         _: OpenFlags,
         _: Option<LockOwner>,
     ) -> Result<ReadResponse> {
-        self.note_use(inode, handle);
         let read = || {
-            self.callers.killable(
+            self.fs.killable(
                 context,
                 Box::pin(self.fs.read(inode.0, offset..offset.saturating_add(size.into()))),
             )
@@ -385,10 +338,35 @@ impl AsyncFilesystem for Fuse {
         flags: OpenFlags,
         _: Option<LockOwner>,
     ) -> Result<u32> {
-        self.note_use(inode, handle);
-        let appends = open_mode(flags).appends && !origin.contains(WriteFlags::FUSE_WRITE_CACHE);
-        self.fs.write(inode.0, offset, &data, appends).await?;
+        // The kernel writes the pages of a mapping through any descriptor.
+        let is_mapped = origin.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let appends = has_flag(flags, OFlags::APPEND) && !is_mapped;
+        let is_direct = access_of(handle).is_direct && !is_mapped;
+        self.fs.write(inode.0, Write { offset, bytes: &data, appends, is_direct }).await?;
+        if is_direct {
+            self.fs.drop_stale_pages(inode.0).await;
+        }
         Ok(data.len() as u32)
+    }
+
+    async fn copy_file_range(
+        &self,
+        _: &RequestContext,
+        source: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        target: INodeNo,
+        _: FileHandle,
+        target_offset: u64,
+        length: u64,
+        _: CopyFileRangeFlags,
+    ) -> Result<u64> {
+        if offset != target_offset {
+            return Err(NOT_ON_SERVER);
+        }
+        let copied = self.fs.copy(source.0, target.0, offset..offset.saturating_add(length)).await?;
+        self.fs.drop_stale_pages(target.0).await;
+        Ok(copied)
     }
 
     async fn flush(
@@ -398,7 +376,8 @@ impl AsyncFilesystem for Fuse {
         handle: FileHandle,
         owner: LockOwner,
     ) -> Result<()> {
-        let result = if is_writer(handle) { self.fs.flush(inode.0, context.pid()).await } else { Ok(()) };
+        let result =
+            if access_of(handle).writes { self.fs.flush(inode.0, context.pid()).await } else { Ok(()) };
         self.fs.unlock(inode.0, |holder, _| holder == owner.0).await;
         result
     }
@@ -433,7 +412,7 @@ impl AsyncFilesystem for Fuse {
         _: u32,
         non_blocking: bool,
     ) -> Result<()> {
-        self.callers
+        self.fs
             .lock(
                 context,
                 lock_change(inode, handle, owner, start..end.saturating_add(1), kind),
@@ -452,7 +431,7 @@ impl AsyncFilesystem for Fuse {
         _: u32,
         non_blocking: bool,
     ) -> Result<()> {
-        self.callers.lock(context, lock_change(inode, handle, owner, FLOCK_RANGE, kind), non_blocking).await
+        self.fs.lock(context, lock_change(inode, handle, owner, FLOCK_RANGE, kind), non_blocking).await
     }
 
     async fn fsync(&self, _: &RequestContext, inode: INodeNo, _: FileHandle, _: bool) -> Result<()> {
@@ -467,17 +446,34 @@ impl AsyncFilesystem for Fuse {
         _: Option<LockOwner>,
         _: bool,
     ) -> Result<()> {
-        self.note_use(inode, handle);
-        if is_writer(handle) {
+        self.fs.with_inode(inode.0, |inode| inode.pages.close(access_of(handle)))?;
+        if access_of(handle).writes {
             // A failure stays with the draft.
-            let _ = self.fs.commit_truncation(inode.0, handle.0).await;
+            let _ = self.fs.commit_truncation(inode.0, descriptor_of(handle)).await;
         }
         self.fs.unlock(inode.0, |_, lease| lease.descriptor == handle.0).await;
-        self.fs.release(inode.0, is_writer(handle)).await
+        self.fs.release(inode.0, access_of(handle).writes).await
     }
 
-    async fn opendir(&self, _: &RequestContext, _: INodeNo, _: OpenFlags) -> Result<OpenResponse> {
-        let handle = self.new_handle(false);
+    async fn opendir(
+        &self,
+        context: &RequestContext,
+        inode: INodeNo,
+        flags: OpenFlags,
+    ) -> Result<OpenResponse> {
+        let call = Call::on_inode(&self.fs, context, inode.0)?;
+        // The C library's `opendir` sets this flag, and a program that only syncs the directory does not.
+        let expects_read = has_flag(flags, OFlags::NONBLOCK);
+        let open = async {
+            let (verified, listing) = tokio::join!(
+                call.verify_for_read(),
+                self.fs.open_directory(call.caller, inode.0, expects_read)
+            );
+            verified.and(listing)
+        };
+        let listing = call.finish(self.fs.killable(context, Box::pin(open)).await)?;
+        let handle = FileHandle(self.new_descriptor());
+        self.listings.lock().insert(handle.0, listing);
         Ok(OpenResponse::new(handle, FopenFlags::empty()))
     }
 
@@ -491,12 +487,19 @@ impl AsyncFilesystem for Fuse {
     ) -> Result<DirEntPlusList> {
         // The kernel sends one request at a time for each handle.
         let mut listing = self.listings.lock().remove(&handle.0).unwrap_or_default();
-        let add = |next: u64, name: &str, entry: Entry| builder.add(next, name, &self.entry(entry)).is_ok();
+        let mut listed = Vec::new();
+        let add = |next: u64, name: &str, entry: Entry| {
+            listed.push(entry.number);
+            builder.add(next, name, &self.entry(entry)).is_ok()
+        };
         let result = self
-            .callers
+            .fs
             .killable(context, Box::pin(self.fs.read_directory(inode.0, &mut listing, offset, add)))
             .await;
         self.listings.lock().insert(handle.0, listing);
+        for number in listed {
+            self.prepare_reply(context, number).await;
+        }
         result.map(|()| builder.build())
     }
 
@@ -521,7 +524,7 @@ impl AsyncFilesystem for Fuse {
 
     async fn statfs(&self, context: &RequestContext, _: INodeNo) -> Result<StatfsResponse> {
         let request = self.fs.server.call(|| self.fs.client().space(&self.fs.options.root));
-        let space = self.callers.killable(context, Box::pin(request)).await?;
+        let space = self.fs.killable(context, Box::pin(request)).await?;
         let used = space.used_bytes.unwrap_or(0);
         let total = space.quota_bytes.unwrap_or(used.saturating_add(UNLIMITED_BYTES));
         let mut response = StatfsResponse::default();
