@@ -7,9 +7,10 @@ use fuser::Errno;
 use fuser::asynchronous::RequestContext;
 
 use crate::FileSystem;
-use crate::consistency::Caller;
-use crate::file_system::Entry;
+use crate::consistency::{Caller, DoubtfulLookup};
+use crate::file_system::{Entry, path_in};
 use crate::server::Result;
+use crate::status::Status;
 
 /// One request of such a system call.
 pub struct Call<'a> {
@@ -36,36 +37,47 @@ impl<'a> Call<'a> {
         fs.with_inode(number, |inode| Self::in_directories(fs, context, &[number], &inode.name))
     }
 
-    /// Looks the name up. The thread's symlinks are verified at the same time, which saves a round trip.
     pub async fn look_up(&self, parent: u64) -> Result<Entry> {
         let Self { fs, caller, ref name, .. } = *self;
-        if fs.names.lock().take_repeated_lookup(caller, parent, name) {
-            return Err(Errno::ESTALE);
-        }
+        fs.names.lock().check_repeat(caller, parent, name)?;
+        let was_in_doubt = self.is_in_doubt(parent);
         let is_name_known = fs.inodes.lock().is_name_known(parent, name);
-        let (verified, found) =
-            tokio::join!(fs.verify_symlinks(caller), fs.lookup(Some(caller), parent, name));
-        if let (Err(_), Ok(entry)) = (verified, found) {
+        let found = fs.lookup(parent, name).await;
+        let is_in_doubt = self.is_in_doubt(parent);
+        let decided =
+            if is_in_doubt { Box::pin(self.decide(parent, found, was_in_doubt)).await } else { Ok(()) };
+        if let (Err(_), Ok(entry)) = (decided, found) {
             fs.inodes.lock().forget(entry.number, 1);
         }
-        let result = self.step(verified.and(found));
+        let result = self.step(decided.and(found));
         match result {
             Ok(entry) => fs.names.lock().confirm(caller, entry.number),
-            Err(Errno::ESTALE) if is_name_known => fs.names.lock().expect_repeated_lookup(caller, parent),
+            Err(errno) if is_in_doubt && is_name_known => {
+                fs.names.lock().expect_repeat(caller, parent, name, errno)
+            }
             Err(_) => {}
         }
         result
     }
 
-    /// Runs a last request that changes something, and so must not start before the symlinks are verified.
-    pub async fn change<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
-        self.step(self.fs.verify_symlinks(self.caller).await)?;
-        self.finish(Box::pin(work).await)
+    /// Whether the call may have reached the directory through a name that it no longer has.
+    pub fn is_in_doubt(&self, directory: u64) -> bool {
+        self.fs.check_names(Some(self.caller), directory).is_err()
     }
 
-    /// Verifies the symlinks for a last request that only reads, unless `--open-ttl` covers them.
-    pub async fn verify_for_read(&self) -> Result<()> {
-        if self.fs.options.open_ttl.is_zero() { self.fs.verify_symlinks(self.caller).await } else { Ok(()) }
+    async fn decide(&self, parent: u64, found: Result<Entry>, was_in_doubt: bool) -> Result<()> {
+        let Self { fs, caller, ref name, .. } = *self;
+        let old_path = path_in(&fs.inodes.lock().named_location(&fs.options.root, parent)?, name)?;
+        let successor = fs.server.call(|| fs.client().node(&old_path)).await;
+        let is_cached =
+            |entry: Entry| fs.with_inode(entry.number, |inode| caller.arrived < inode.name_cached_until);
+        let lookup = DoubtfulLookup {
+            in_moved: if_present(found)?.map(|entry| entry.status.kind),
+            in_successor: if_present(successor)?.map(|node| Status::of(&node).kind),
+            is_forced: found.and_then(is_cached) == Ok(true) && !fs.names.lock().is_retry(caller),
+            has_found_rename: !was_in_doubt,
+        };
+        lookup.decide()
     }
 
     /// Records the result of a request after which the system call may continue.
@@ -79,11 +91,22 @@ impl<'a> Call<'a> {
         result
     }
 
-    /// Records the result of a last request.
-    pub fn finish<T>(&self, result: Result<T>) -> Result<T> {
+    /// Runs the last request.
+    pub async fn finish<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let result = Box::pin(work).await;
         if !matches!(result, Err(Errno::ESTALE)) {
             self.fs.names.lock().finish(self.caller, &self.name, self.fs.now());
         }
         self.step(result)
+    }
+}
+
+/// Any other error may belong to the wrong directory, so it is left to the retry.
+fn if_present<T>(found: Result<T>) -> Result<Option<T>> {
+    match found {
+        Ok(entry) => Ok(Some(entry)),
+        Err(Errno::ENOENT) => Ok(None),
+        Err(Errno::EIO) => Err(Errno::EIO),
+        Err(_) => Err(Errno::ESTALE),
     }
 }

@@ -105,12 +105,10 @@ pub const KILL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub const IDENTITY_INTERVAL: Duration = Duration::from_secs(60);
 /// Open files, and leases, that get background work at once.
 pub const UPKEEP_IN_FLIGHT_MAX: usize = 32;
-/// The threads for which the mount remembers a refused call, or the symlinks that they have followed.
+/// The threads for which the mount remembers a refused call.
 pub const THREADS_MAX: usize = 4096;
 /// The lookups of one retry that are remembered.
 pub const RETRY_INODES_MAX: usize = 256;
-/// Linux follows 40 symlinks in a path, and a rename has two paths.
-pub const SYMLINKS_IN_PATH_MAX: usize = 80;
 /// How long a system call may take from using a cached name to its next request.
 pub const PATH_WALK_TIME: Duration = Duration::from_secs(3);
 /// The entries of the largest directory whose listing is cached.

@@ -69,6 +69,8 @@ pub struct Inode {
     pub target: Option<RemotePath>,
     /// Until when a request may have reached a moved directory through its old name.
     pub old_name_until: Duration,
+    /// The kernel needs no lookup of the name before this time.
+    pub name_cached_until: Duration,
     /// The last complete listing of a directory, under `--open-ttl`.
     pub listing: Option<Box<CachedListing>>,
     /// A lease that was lost while the draft was written.
@@ -105,6 +107,7 @@ impl Inode {
             moved: None,
             target: None,
             old_name_until: Duration::ZERO,
+            name_cached_until: Duration::ZERO,
             listing: None,
             lost_lease: None,
             locking: Arc::default(),

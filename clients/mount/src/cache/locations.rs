@@ -24,9 +24,23 @@ impl Inodes {
 
     /// The last known path. A directory's ends in a slash.
     pub fn location(&self, root: &RemotePath, number: u64) -> Result<RemotePath> {
+        self.location_from(root, number, |inode| inode.moved.as_ref())
+    }
+
+    /// The path by which the kernel knows the inode, whatever has moved since.
+    pub fn named_location(&self, root: &RemotePath, number: u64) -> Result<RemotePath> {
+        self.location_from(root, number, |_| None)
+    }
+
+    fn location_from(
+        &self,
+        root: &RemotePath,
+        number: u64,
+        moved: fn(&Inode) -> Option<&RemotePath>,
+    ) -> Result<RemotePath> {
         let mut pieces = Vec::new();
         for (number, inode) in self.ancestry(number) {
-            if let Some(start) = inode.moved.as_ref().or((number == ROOT).then_some(root)) {
+            if let Some(start) = moved(inode).or((number == ROOT).then_some(root)) {
                 pieces.push(start.as_str());
                 return RemotePath::parse(&pieces.into_iter().rev().collect::<String>())
                     .map_err(|_| Errno::EINVAL);

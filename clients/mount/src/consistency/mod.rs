@@ -7,5 +7,5 @@ mod pages;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use names::{Caller, Names, UsedSymlink};
+pub(crate) use names::{Caller, DoubtfulLookup, Names};
 pub(crate) use pages::{Access, Pages, Update};

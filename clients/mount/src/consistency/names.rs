@@ -7,10 +7,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
+use fuser::Errno;
 use lru::LruCache;
 
-use crate::limits::{KERNEL_RETRY_TIME, RETRY_INODES_MAX, SYMLINKS_IN_PATH_MAX, THREADS_MAX};
+use crate::attributes::FileKind;
+use crate::limits::{KERNEL_RETRY_TIME, RETRY_INODES_MAX, THREADS_MAX};
 
 /// The origin of a request whose inode the kernel has found by a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,11 +27,37 @@ impl Caller {
     }
 }
 
-/// A symlink whose target a thread got from the cache.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UsedSymlink {
-    pub number: u64,
-    pub target: Bytes,
+/// A lookup in a directory that has left its name. The caller means either that directory or its successor.
+pub struct DoubtfulLookup {
+    /// What each of them has under the name.
+    pub in_moved: Option<FileKind>,
+    pub in_successor: Option<FileKind>,
+    /// Whether the kernel has the name cached. It then asks only before it creates the entry.
+    pub is_forced: bool,
+    /// Whether the rename was unknown when the lookup arrived, so that the kernel still had the old name.
+    pub has_found_rename: bool,
+}
+
+impl DoubtfulLookup {
+    /// `Ok` passes on the entry of the moved directory. The kernel does not retry the lookup for a `mkdir` or a
+    /// `symlink`, so this avoids a refusal if another answer suits both directories. The next request is refused instead.
+    pub fn decide(&self) -> Result<(), Errno> {
+        match (self.in_moved, self.in_successor) {
+            (None, None) => Err(Errno::ENOENT),
+            (Some(FileKind::Regular), _) => Err(Errno::ESTALE),
+            (moved, successor) if moved == successor => Ok(()),
+            (Some(_), None) if self.is_forced || self.has_found_rename => Err(Errno::ENOENT),
+            _ => Err(Errno::ESTALE),
+        }
+    }
+}
+
+/// A failed lookup of a name that the kernel had. The kernel ignores the error, drops the name and asks again.
+#[derive(Debug, Clone)]
+struct RepeatedLookup {
+    directory: u64,
+    name: String,
+    errno: Errno,
 }
 
 /// A refused system call. The mount does not see the end of one that needs only lookups, so this also expires.
@@ -42,8 +69,6 @@ struct Retry {
     name: String,
     /// The inodes that the thread cannot have reached through an outdated name.
     trusted: Vec<u64>,
-    /// The directory in which the kernel will look `name` up once more before it starts the retry.
-    repeats_lookup_in: Option<u64>,
 }
 
 impl Retry {
@@ -55,12 +80,12 @@ impl Retry {
 #[derive(Debug, Clone)]
 pub struct Names {
     retries: VecDeque<Retry>,
-    symlinks: LruCache<u32, Vec<UsedSymlink>>,
+    repeats: LruCache<u32, RepeatedLookup>,
 }
 
 impl Default for Names {
     fn default() -> Self {
-        Self { retries: VecDeque::new(), symlinks: LruCache::unbounded() }
+        Self { retries: VecDeque::new(), repeats: LruCache::unbounded() }
     }
 }
 
@@ -81,7 +106,6 @@ impl Names {
 
     /// Records a refusal. `displaced` has the inodes of the request, and those above them, that have left their names.
     pub fn refuse(&mut self, caller: Caller, name: &str, displaced: Vec<u64>, now: Duration) {
-        self.symlinks.pop(&caller.thread);
         if caller.is_identified() {
             self.finish(caller, name, now);
         }
@@ -94,24 +118,23 @@ impl Names {
             name: name.to_owned(),
             // The first attempt of another unidentified thread would look like the retry.
             trusted: if caller.is_identified() { displaced } else { Vec::new() },
-            repeats_lookup_in: None,
         });
     }
 
-    /// Adds to the caller's refusal that it answered the lookup of a name which the kernel has in `directory`. The
-    /// kernel ignores that error, drops the name and sends the same lookup again.
-    pub fn expect_repeated_lookup(&mut self, caller: Caller, directory: u64) {
-        if caller.is_identified()
-            && let Some(retry) = self.retries.iter_mut().find(|retry| retry.belongs_to(caller))
-        {
-            retry.repeats_lookup_in = Some(directory);
+    /// Records the error of a lookup that the kernel will repeat at once. The repetition is not the retry.
+    pub fn expect_repeat(&mut self, caller: Caller, directory: u64, name: &str, errno: Errno) {
+        self.repeats.put(caller.thread, RepeatedLookup { directory, name: name.to_owned(), errno });
+        if self.repeats.len() > THREADS_MAX {
+            self.repeats.pop_lru();
         }
     }
 
-    /// Returns whether this is such a lookup, which must be refused too.
-    pub fn take_repeated_lookup(&mut self, caller: Caller, directory: u64, name: &str) -> bool {
-        let retry = self.retries.iter_mut().find(|retry| retry.belongs_to(caller));
-        retry.is_some_and(|retry| retry.repeats_lookup_in.take() == Some(directory) && retry.name == name)
+    /// Returns the same error if this lookup is the repetition.
+    pub fn check_repeat(&mut self, caller: Caller, directory: u64, name: &str) -> Result<(), Errno> {
+        match self.repeats.pop(&caller.thread) {
+            Some(first) if first.directory == directory && first.name == name => Err(first.errno),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Records that the server has confirmed the name of an inode for the caller.
@@ -125,6 +148,7 @@ impl Names {
 
     /// Records the answer to the last request of a system call.
     pub fn finish(&mut self, caller: Caller, name: &str, now: Duration) {
+        self.repeats.pop(&caller.thread);
         // A slow request that arrived in time still needs its record.
         self.retries.retain(|retry| now < retry.expires + KERNEL_RETRY_TIME);
         let is_own =
@@ -132,23 +156,5 @@ impl Names {
         if let Some(index) = self.retries.iter().position(is_own) {
             self.retries.remove(index);
         }
-    }
-
-    /// Records a symlink that the thread's next request to the server must verify. A `stat` thus needs no request.
-    pub fn use_symlink(&mut self, caller: Caller, symlink: UsedSymlink) {
-        if self.trusts(caller, symlink.number) {
-            return;
-        }
-        let used = self.symlinks.get_or_insert_mut(caller.thread, Vec::new);
-        used.retain(|earlier| *earlier != symlink);
-        used.insert(0, symlink);
-        used.truncate(SYMLINKS_IN_PATH_MAX);
-        if self.symlinks.len() > THREADS_MAX {
-            self.symlinks.pop_lru();
-        }
-    }
-
-    pub fn take_symlinks(&mut self, caller: Caller) -> Vec<UsedSymlink> {
-        self.symlinks.pop(&caller.thread).unwrap_or_default()
     }
 }

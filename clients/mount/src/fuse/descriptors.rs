@@ -58,31 +58,22 @@ impl Fuse {
     pub(super) async fn open_file(
         &self,
         context: &RequestContext,
-        call: &Call<'_>,
         number: u64,
         mode: OpenMode,
     ) -> Result<()> {
         let size = || self.fs.with_inode(number, |inode| inode.status.size);
         let cached_size = size()?;
-        let open = self.fs.killable(context, Box::pin(self.fs.open(number, mode)));
-        let (mut verified, opened) = if mode.writes {
-            self.fs.verify_symlinks(call.caller).await?;
-            (Ok(()), open.await)
-        } else {
-            tokio::join!(self.fs.killable(context, Box::pin(call.verify_for_read())), open)
-        };
+        self.fs.killable(context, Box::pin(self.fs.open(number, mode))).await?;
         // Without direct access, only the lookup of a retry can lower the kernel's size.
         let has_shrunk = mode.reads && !mode.truncates && size()? < cached_size;
         if has_shrunk
             && !self.supports(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP)
             && !self.fs.trusts(mode.caller, number)
         {
-            verified = Err(Errno::ESTALE);
-        }
-        if verified.is_err() && opened.is_ok() {
             self.fs.release(number, mode.writes).await?;
+            return Err(Errno::ESTALE);
         }
-        verified.and(opened)
+        Ok(())
     }
 
     /// Replies to a successful open. The kernel always keeps its pages, because it would drop them only after other

@@ -117,7 +117,9 @@ impl AsyncFilesystem for Fuse {
     async fn lookup(&self, context: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<EntryResponse> {
         let call = self.call_in(context, parent, parse_name(name)?);
         let entry = match self.fs.killable(context, Box::pin(call.look_up(parent.0))).await {
-            Err(Errno::ENOENT) if !self.fs.options.open_ttl.is_zero() => return Ok(self.absent()),
+            Err(Errno::ENOENT) if !self.fs.options.open_ttl.is_zero() && !call.is_in_doubt(parent.0) => {
+                return Ok(self.absent());
+            }
             found => found?,
         };
         self.prepare_reply(context, entry.number).await;
@@ -158,7 +160,7 @@ impl AsyncFilesystem for Fuse {
             Some(size) if handle.is_some_and(|handle| access_of(handle).writes) => {
                 self.fs.truncate(inode.0, size, handle.map(descriptor_of)).await?
             }
-            Some(size) => call.change(self.fs.truncate_by_name(call.caller, inode.0, size)).await?,
+            Some(size) => call.finish(self.fs.truncate_by_name(call.caller, inode.0, size)).await?,
             None => {}
         }
         let modified = changes.mtime.and_then(|time| match time {
@@ -171,7 +173,7 @@ impl AsyncFilesystem for Fuse {
             self.fs.with_inode(inode.0, |inode| inode.handles == 0 && !inode.status.is_directory())?;
         let caller = (is_closed_file && changes.size.is_none()).then_some(call.caller);
         let set_status = self.fs.set_status(caller, inode.0, changes.mode.map(permissions), modified);
-        let entry = if caller.is_some() { call.change(set_status).await? } else { set_status.await? };
+        let entry = if caller.is_some() { call.finish(set_status).await? } else { set_status.await? };
         // During a truncation, the kernel holds back the writes that an update may wait for.
         if changes.size.is_none() {
             self.prepare_reply(context, inode.0).await;
@@ -202,7 +204,7 @@ impl AsyncFilesystem for Fuse {
         let name = parse_name(name)?;
         let call = self.call_in(context, parent, name);
         let open = OpenMode { is_exclusive: true, caller: Some(call.caller), ..OpenMode::default() };
-        let entry = call.change(self.fs.create(parent.0, name, self.creation(mode, owner), open)).await?;
+        let entry = call.finish(self.fs.create(parent.0, name, self.creation(mode, owner), open)).await?;
         self.fs.release(entry.number, false).await?;
         Ok(self.entry(entry))
     }
@@ -219,7 +221,7 @@ impl AsyncFilesystem for Fuse {
         let name = parse_name(name)?;
         let call = self.call_in(context, parent, name);
         let make = self.fs.make_directory(call.caller, parent.0, name, self.creation(mode, owner));
-        Ok(self.entry(call.change(make).await?))
+        Ok(self.entry(call.finish(make).await?))
     }
 
     async fn symlink(
@@ -234,7 +236,7 @@ impl AsyncFilesystem for Fuse {
         let name = parse_name(name)?;
         let call = self.call_in(context, parent, name);
         let make = self.fs.make_symlink(call.caller, parent.0, name, target, self.owner(owner));
-        Ok(self.entry(call.change(make).await?))
+        Ok(self.entry(call.finish(make).await?))
     }
 
     async fn create(
@@ -252,14 +254,14 @@ impl AsyncFilesystem for Fuse {
         let call = self.call_in(context, parent, name);
         let open = self.open_mode(&call, flags);
         let entry =
-            call.change(self.fs.create_or_open(parent.0, name, self.creation(mode, owner), open)).await?;
+            call.finish(self.fs.create_or_open(parent.0, name, self.creation(mode, owner), open)).await?;
         Ok((self.entry(entry), self.opened(context, entry.number, open).await?))
     }
 
     async fn unlink(&self, context: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<()> {
         let name = parse_name(name)?;
         let call = self.call_in(context, parent, name);
-        call.change(self.fs.remove(call.caller, parent.0, name)).await
+        call.finish(self.fs.remove(call.caller, parent.0, name)).await
     }
 
     async fn rmdir(&self, context: &RequestContext, parent: INodeNo, name: &OsStr) -> Result<()> {
@@ -282,7 +284,7 @@ impl AsyncFilesystem for Fuse {
         let name = parse_name(name)?;
         let new_name = parse_name(new_name)?;
         let call = Call::in_directories(&self.fs, context, &[parent.0, new_parent.0], name);
-        call.change(self.fs.rename(call.caller, parent.0, name, new_parent.0, new_name, flags.is_empty()))
+        call.finish(self.fs.rename(call.caller, parent.0, name, new_parent.0, new_name, flags.is_empty()))
             .await
     }
 
@@ -300,7 +302,7 @@ impl AsyncFilesystem for Fuse {
     ) -> Result<OpenResponse> {
         let call = Call::on_inode(&self.fs, context, inode.0)?;
         let mode = self.open_mode(&call, flags);
-        call.finish(self.open_file(context, &call, inode.0, mode).await)?;
+        call.finish(self.open_file(context, inode.0, mode)).await?;
         self.opened(context, inode.0, mode).await
     }
 
@@ -464,14 +466,8 @@ impl AsyncFilesystem for Fuse {
         let call = Call::on_inode(&self.fs, context, inode.0)?;
         // The C library's `opendir` sets this flag, and a program that only syncs the directory does not.
         let expects_read = has_flag(flags, OFlags::NONBLOCK);
-        let open = async {
-            let (verified, listing) = tokio::join!(
-                call.verify_for_read(),
-                self.fs.open_directory(call.caller, inode.0, expects_read)
-            );
-            verified.and(listing)
-        };
-        let listing = call.finish(self.fs.killable(context, Box::pin(open)).await)?;
+        let open = self.fs.open_directory(call.caller, inode.0, expects_read);
+        let listing = call.finish(self.fs.killable(context, Box::pin(open))).await?;
         let handle = FileHandle(self.new_descriptor());
         self.listings.lock().insert(handle.0, listing);
         Ok(OpenResponse::new(handle, FopenFlags::empty()))
@@ -489,15 +485,20 @@ impl AsyncFilesystem for Fuse {
         let mut listing = self.listings.lock().remove(&handle.0).unwrap_or_default();
         let mut listed = Vec::new();
         let add = |next: u64, name: &str, entry: Entry| {
-            listed.push(entry.number);
-            builder.add(next, name, &self.entry(entry)).is_ok()
+            let name_ttl = self.name_ttl(entry);
+            let is_added = builder.add(next, name, &self.entry_with(entry, name_ttl)).is_ok();
+            if is_added && !matches!(name, "." | "..") {
+                listed.push((entry.number, name_ttl));
+            }
+            is_added
         };
         let result = self
             .fs
             .killable(context, Box::pin(self.fs.read_directory(inode.0, &mut listing, offset, add)))
             .await;
         self.listings.lock().insert(handle.0, listing);
-        for number in listed {
+        for (number, name_ttl) in listed {
+            self.note_name_ttl(number, name_ttl);
             self.prepare_reply(context, number).await;
         }
         result.map(|()| builder.build())

@@ -50,15 +50,28 @@ impl Fuse {
         }
     }
 
-    pub(super) fn entry(&self, entry: Entry) -> EntryResponse {
-        let name_ttl = if !self.fs.names.lock().may_cache(entry.number, self.fs.now()) {
+    pub(super) fn name_ttl(&self, entry: Entry) -> Duration {
+        if !self.fs.names.lock().may_cache(entry.number, self.fs.now()) {
             Duration::ZERO
         } else if entry.status.is_directory() && !self.supports(InitFlags::FUSE_HAS_EXPIRE_ONLY) {
             // Older kernels cannot be told that a directory's name has expired.
             entry.ttl.min(METADATA_TTL)
         } else {
             entry.ttl
-        };
+        }
+    }
+
+    pub(super) fn note_name_ttl(&self, number: u64, name_ttl: Duration) {
+        let _ = self.fs.with_inode(number, |inode| inode.name_cached_until = self.fs.now() + name_ttl);
+    }
+
+    pub(super) fn entry(&self, entry: Entry) -> EntryResponse {
+        let name_ttl = self.name_ttl(entry);
+        self.note_name_ttl(entry.number, name_ttl);
+        self.entry_with(entry, name_ttl)
+    }
+
+    pub(super) fn entry_with(&self, entry: Entry, name_ttl: Duration) -> EntryResponse {
         EntryResponse::new(entry.ttl, name_ttl, self.attributes(entry), Generation(0))
     }
 

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use fuser::Errno;
 use hay_common::error::ErrorCode;
@@ -13,6 +13,7 @@ use hay_http_client::remote::RemotePath;
 use tokio::task::JoinHandle;
 
 use crate::FileSystem;
+use crate::attributes::FileKind;
 use crate::cache::inodes::ROOT;
 use crate::cache::locations::rebase;
 use crate::file_system::Feed;
@@ -203,16 +204,27 @@ impl FileSystem {
     fn expire(&self, numbers: Vec<u64>) -> Option<JoinHandle<()>> {
         let mut entries = Vec::new();
         for number in numbers {
-            entries.extend(self.with_inode(number, |inode| {
-                inode.invalidate(self.now());
-                (number, inode.parent, inode.name.clone(), inode.status.is_directory())
-            }));
+            let mut inodes = self.inodes.lock();
+            let is_below_moved = inodes.ancestry(number).skip(1).any(|(_, above)| above.moved.is_some());
+            let Ok(inode) = inodes.get_mut(number) else { continue };
+            inode.invalidate(self.now());
+            // Such a name is still right and is verified when it is used. While it is cached, a lookup announces a `mkdir`.
+            let keeps_name = number == ROOT || (is_below_moved && inode.status.kind != FileKind::Regular);
+            if !keeps_name {
+                inode.name_cached_until = Duration::ZERO;
+            }
+            entries.push((
+                number,
+                inode.parent,
+                (!keeps_name).then(|| inode.name.clone()),
+                inode.status.is_directory(),
+            ));
         }
         (!entries.is_empty()).then(|| {
             self.notify(move |kernel| {
                 for (number, parent, name, is_directory) in entries {
                     kernel.expire_status(number);
-                    if number != ROOT {
+                    if let Some(name) = name {
                         kernel.expire_name(parent, &name, is_directory);
                     }
                 }

@@ -22,11 +22,10 @@ use crate::version::{Handle, Version};
 impl FileSystem {
     /// Always asks the server, because the lookup may be part of an `open` or of an exclusive creation. Only the
     /// kernel caches names.
-    pub(crate) async fn lookup(&self, caller: Option<Caller>, parent: u64, name: &str) -> Result<Entry> {
-        self.check_names(caller, parent)?;
+    pub(crate) async fn lookup(&self, parent: u64, name: &str) -> Result<Entry> {
         if let Some(known) = self.child(parent, name) {
             ignore_stale(self.revalidate(known).await)?;
-            self.check_names(caller, parent)?;
+
             let mut inodes = self.inodes.lock();
             if let Some(known) = inodes.child(parent, name) {
                 return self.reference(&mut inodes, known);
@@ -40,7 +39,7 @@ impl FileSystem {
         let resolve = |anchor: Anchor| async move {
             self.resolve(parent, &anchor.child(name)?, anchor.id.as_deref()).await
         };
-        let (node, target) = self.in_directory(caller, parent, resolve).await??;
+        let (node, target) = self.in_directory(None, parent, resolve).await??;
         let mut inodes = self.inodes.lock();
         let number = inodes.observe_child(parent, name, &node, validity)?;
         inodes.set_target(number, target);

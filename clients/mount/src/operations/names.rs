@@ -201,7 +201,7 @@ impl FileSystem {
                 Err(Errno::EEXIST) if !open.is_exclusive => break,
                 result => return result,
             }
-            let Ok(found) = self.lookup(open.caller, parent, name).await else { continue };
+            let Ok(found) = self.lookup(parent, name).await else { continue };
             if let Some(caller) = open.caller {
                 self.names.lock().confirm(caller, found.number);
             }

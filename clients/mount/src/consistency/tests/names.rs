@@ -1,5 +1,7 @@
 //! Two threads use the directory `latest`, while another client swaps it twice. Its generations are inodes 0 to 2.
 
+use fuser::Errno;
+
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
@@ -123,8 +125,8 @@ fn lookup_that_the_kernel_repeats_is_not_its_retry() {
     let mut names = Names::default();
     let caller = Caller { thread: 1, arrived: NOW };
     names.refuse(caller, "f", vec![7], NOW);
-    names.expect_repeated_lookup(caller, 7);
-    assert!(!names.take_repeated_lookup(Caller { thread: 2, ..caller }, 7, "f"));
-    assert!(names.take_repeated_lookup(caller, 7, "f"));
-    assert!(!names.take_repeated_lookup(caller, 7, "f"));
+    names.expect_repeat(caller, 7, "f", Errno::ESTALE);
+    assert_eq!(names.check_repeat(Caller { thread: 2, ..caller }, 7, "f"), Ok(()));
+    assert_eq!(names.check_repeat(caller, 7, "f"), Err(Errno::ESTALE));
+    assert_eq!(names.check_repeat(caller, 7, "f"), Ok(()));
 }
