@@ -1,6 +1,8 @@
 """Open files and lookups while other clients append, rename, replace and remove."""
 
 import os
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from threading import Event
@@ -208,3 +210,28 @@ def test_an_open_file_that_was_removed_accepts_a_mode(tenant, mount):
         tenant.file("DELETE", "f")
         os.fchmod(file.fileno(), 0o600)
         assert os.fstat(file.fileno()).st_mode & 0o777 == 0o600
+
+
+def test_readers_keep_their_version_when_an_append_lands_in_its_replacement(tenant, mount):
+    tenant.file("PUT", "log", data=b"old,")
+    with open(mount / "log", "rb", 0) as reader, open(mount / "log", "ab", 0) as log:
+        log.write(b"one,")
+        tenant.file("PUT", "log", data=b"replacement,")
+        os.fsync(log)
+        os.fchmod(log.fileno(), 0o600)
+        log.write(b"two")
+        log.close()
+        assert reader.read() == b"old,one,two"
+    assert (mount / "log").read_bytes() == b"replacement,one,two"
+
+
+def test_a_mapping_does_not_undo_writes_to_other_bytes_of_its_page(tenant, mount):
+    tenant.file("PUT", "f", data=bytes(1000))
+    script = "import mmap\nm = mmap.mmap(0, 0)\nm[0] = 1\nprint(flush=True)\nwhile not m[999]: m[0] = 1"
+    with open(os.open(mount / "f", os.O_WRONLY), "wb") as writer, open(mount / "f", "r+b") as mapped:
+        command = ["timeout", "60", sys.executable, "-c", script]
+        with subprocess.Popen(command, stdin=mapped, stdout=subprocess.PIPE) as mapper:
+            mapper.stdout.readline()
+            for offset in range(1, 1000):
+                os.pwrite(writer.fileno(), b"\1", offset)
+    assert tenant.file("GET", "f").content == b"\1" * 1000

@@ -252,3 +252,22 @@ def test_a_name_is_free_after_another_mount_removed_it(request, tenant, other, f
     remove(other / name / "made")
     CALLS[call](directory)
     assert stored_tree(tenant, name) == {"made": "+" if call == "x" else {}}
+
+
+@pytest.mark.parametrize("name", ["f", "made"])
+@pytest.mark.parametrize("call", ["unlink", "replace"])
+def test_removing_a_name_spares_the_open_file_that_had_it(compare, mount, name, call):
+    @contextmanager
+    def writing(directory):
+        (directory.parent / "outside").write_text("outside")
+        with open(directory / name, "wb", 0) as file:
+            file.write(b"unsaved")
+            yield directory
+
+    def remove(directory):
+        if call == "unlink":
+            (directory / name).unlink()
+        else:
+            (directory.parent / "outside").replace(directory / name)
+
+    compare(mount, parent, remove, writing)

@@ -325,3 +325,14 @@ def test_a_copy_that_was_closed_in_an_outage_is_finished_later(tenant, new_mount
     proxy.restore()
     wait_for(mount.pending, [])
     require_stored(tenant, mount, DATA)
+
+
+def test_a_logger_checks_its_size_without_requests(tenant, mount, proxy):
+    tenant.file("PUT", "log", data=b".")
+    with open(mount / "log", "rb") as reader, open(mount / "log", "ab", 0) as log:
+        with proxy.counting() as usage:
+            for size in range(2, FILES):
+                log.write(b".")
+                assert os.fstat(log.fileno()).st_size == size
+        assert len(usage.requests) <= FEW_REQUESTS
+        assert reader.read() == b"." * (FILES - 1)

@@ -1,7 +1,7 @@
 //! The state of a mount.
 //!
-//! Locks are taken in this order: `paths`, an inode's `file`, its `locking`, a feed's cursor, `leases`, `inodes`,
-//! and then `names` or `feeds`.
+//! Locks are taken in this order: an inode's `updating`, `updates`, `paths`, an inode's `file`, its `locking`, a feed's
+//! cursor, `leases`, `inodes`, and then `names` or `feeds`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;

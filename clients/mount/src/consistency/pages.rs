@@ -40,6 +40,10 @@ pub struct Pages {
     /// Whether any descriptor could have filled the page cache.
     is_filled: bool,
     is_updating: bool,
+    /// The bytes of the direct write that has not been answered. The kernel sends one at a time.
+    bypassed: Range<u64>,
+    /// The thread of the last direct write, and the size that the kernel has once that write has returned.
+    last_write: Option<(u32, u64)>,
     /// Descriptors that can read.
     readers: u32,
     /// Those among them that cannot write.
@@ -96,6 +100,7 @@ impl Pages {
     /// Reads now return a content that starts with the previous one.
     pub fn extend(&mut self, etag: Option<ContentHash>, size: u64) {
         self.may_be_too_large |= size < self.size;
+        self.last_write.take_if(|(_, end)| *end > size);
         self.kernel_size_min = self.kernel_size_min.min(size);
         self.etag = etag;
         self.size = size;
@@ -123,11 +128,31 @@ impl Pages {
 
     /// The same for a write that has bypassed the page cache. Its reply must wait for [`Self::begin_drop`].
     pub fn write_direct(&mut self, range: Range<u64>, kernel_end: u64) {
+        self.bypassed = range.clone();
         self.mark_stale(range.start.min(self.kernel_size_min)..range.end);
         // The kernel raises the size some time after the reply, which is too late for a follower's `fstat`. But an
         // update stores a byte, which could overwrite that of an editor.
         let needs_update = self.followers > 0 && self.editors == 0;
         self.write_cached(range, if needs_update { 0 } else { kernel_end });
+    }
+
+    /// The stale pages of a direct write are gone, and its reply follows.
+    pub fn finish_write(&mut self, thread: u32, kernel_end: u64) {
+        self.bypassed = 0..0;
+        self.last_write = Some((thread, kernel_end.min(self.size)));
+    }
+
+    /// A thread's next request shows that its write has returned. A logger's own `fstat` thus needs no update.
+    pub fn note_request(&mut self, thread: u32) {
+        if let Some((_, end)) = self.last_write.take_if(|(writer, _)| *writer == thread && thread != 0) {
+            self.kernel_size_min = self.kernel_size_min.max(end);
+        }
+    }
+
+    /// The parts of `range` to take from a page that a mapping has changed. It lacks the direct write in flight.
+    pub fn parts_to_write_back(&self, range: Range<u64>) -> [Range<u64>; 2] {
+        let clamp = |offset: u64| offset.clamp(range.start, range.end);
+        [range.start..clamp(self.bypassed.start), clamp(self.bypassed.end)..range.end]
     }
 
     /// Whether a reply needs no update, and need not wait for one.

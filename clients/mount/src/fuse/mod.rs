@@ -183,6 +183,7 @@ impl AsyncFilesystem for Fuse {
 
     async fn readlink(&self, context: &RequestContext, inode: INodeNo) -> Result<PathBuf> {
         let call = Call::on_inode(&self.fs, context, inode.0)?;
+        call.step(self.fs.killable(context, Box::pin(self.fs.verify_symlink(inode.0))).await)?;
         let target = call.step(self.fs.read_symlink(call.caller, inode.0).await)?;
         Ok(OsStr::from_bytes(&target).into())
     }
@@ -331,7 +332,7 @@ impl AsyncFilesystem for Fuse {
 
     async fn write(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         inode: INodeNo,
         handle: FileHandle,
         offset: u64,
@@ -341,19 +342,21 @@ impl AsyncFilesystem for Fuse {
         _: Option<LockOwner>,
     ) -> Result<u32> {
         // The kernel writes the pages of a mapping through any descriptor.
-        let is_mapped = origin.contains(WriteFlags::FUSE_WRITE_CACHE);
-        let appends = has_flag(flags, OFlags::APPEND) && !is_mapped;
-        let is_direct = access_of(handle).is_direct && !is_mapped;
+        if origin.contains(WriteFlags::FUSE_WRITE_CACHE) {
+            return self.fs.write_back(inode.0, offset, &data).await.map(|()| data.len() as u32);
+        }
+        let appends = has_flag(flags, OFlags::APPEND);
+        let is_direct = access_of(handle).is_direct;
         self.fs.write(inode.0, Write { offset, bytes: &data, appends, is_direct }).await?;
         if is_direct {
-            self.fs.drop_stale_pages(inode.0).await;
+            self.fs.finish_direct_write(inode.0, context.pid(), offset + data.len() as u64).await?;
         }
         Ok(data.len() as u32)
     }
 
     async fn copy_file_range(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         source: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -367,7 +370,7 @@ impl AsyncFilesystem for Fuse {
             return Err(NOT_ON_SERVER);
         }
         let copied = self.fs.copy(source.0, target.0, offset..offset.saturating_add(length)).await?;
-        self.fs.drop_stale_pages(target.0).await;
+        self.fs.finish_direct_write(target.0, context.pid(), offset + copied).await?;
         Ok(copied)
     }
 

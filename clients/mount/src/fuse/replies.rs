@@ -14,6 +14,7 @@ use crate::status::Status;
 impl Fuse {
     /// Must precede a reply with the size of a file that may be open, and follow the reading of that size.
     pub(super) async fn prepare_reply(&self, context: &RequestContext, number: u64) {
+        let _ = self.fs.with_inode(number, |inode| inode.pages.note_request(context.pid()));
         let update = async {
             self.fs.update_kernel(number).await;
             Ok(())

@@ -8,7 +8,7 @@ use crate::FileSystem;
 use crate::cache::inodes::{Inode, ROOT};
 use crate::consistency::Caller;
 use crate::file_system::path_in;
-use crate::limits::RACE_ATTEMPTS_MAX;
+use crate::limits::{OPTIONAL_REQUEST_TIMEOUT, RACE_ATTEMPTS_MAX};
 use crate::server::{Result, is_gone};
 
 /// Where the mount believes a directory to be. The server refuses the request if that path has another id.
@@ -90,6 +90,12 @@ impl FileSystem {
         if let Ok(anchor) = self.anchor(directory) {
             Box::pin(self.verify(directory, &anchor)).await?;
         }
+        self.check_names(caller, directory)
+    }
+
+    /// The same for a call on a file that only this mount has, which must also work during an outage.
+    pub(crate) async fn verify_if_reachable(&self, caller: Option<Caller>, directory: u64) -> Result<()> {
+        let _ = tokio::time::timeout(OPTIONAL_REQUEST_TIMEOUT, self.verify_directory(None, directory)).await;
         self.check_names(caller, directory)
     }
 

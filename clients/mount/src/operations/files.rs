@@ -10,7 +10,7 @@ use crate::FileSystem;
 use crate::attributes::FileKind;
 use crate::cache::open_file::OpenFile;
 use crate::consistency::Caller;
-use crate::limits::{OPTIONAL_REQUEST_TIMEOUT, RACE_ATTEMPTS_MAX, WRITABLE_TTL};
+use crate::limits::{RACE_ATTEMPTS_MAX, WRITABLE_TTL};
 use crate::publish::{Base, Publisher};
 use crate::server::Result;
 
@@ -81,14 +81,8 @@ impl FileSystem {
             return Err(Errno::ESTALE);
         }
         let Some(known) = self.with_inode(number, |inode| inode.stored.clone())? else {
-            // A file that only this mount has can be opened during an outage.
-            let parent = self.with_inode(number, |inode| inode.parent)?;
-            let _ = tokio::time::timeout(OPTIONAL_REQUEST_TIMEOUT, self.verify_directory(None, parent)).await;
-            return if file.draft.is_some() {
-                self.check_names(mode.caller, number)
-            } else {
-                Err(Errno::ESTALE)
-            };
+            self.verify_if_reachable(mode.caller, self.with_inode(number, |inode| inode.parent)?).await?;
+            return if file.draft.is_some() { Ok(()) } else { Err(Errno::ESTALE) };
         };
         let path = self.path(number)?;
         if file.journal.is_none() {

@@ -228,6 +228,9 @@ impl FileSystem {
         self.check_names(Some(caller), parent)?;
         self.finish_deferred(path).await?;
         let is_stored = self.with_inode(number, |inode| inode.stored.is_some())?;
+        if !is_stored {
+            self.verify_if_reachable(Some(caller), parent).await?;
+        }
         let is_behind_link = self.real_path(parent)? != self.path(parent)?;
         if is_behind_link && is_stored && !self.options.deletes_through_links {
             return Err(Errno::EPERM);
@@ -323,11 +326,15 @@ impl FileSystem {
         let mut replaced = None;
         if let Some(target) = self.child(new_parent, new_name).filter(|target| replace && *target != number) {
             let mut target_file = self.file(target)?.write_owned().await;
+            // The kernel always looks the new name up, which verifies its directory unless the file has a draft.
+            if self.is_dirty(target)? {
+                self.verify_directory(Some(caller), new_parent).await?;
+            }
             self.prepare_removal(target, &mut target_file).await?;
             replaced = Some((target, target_file));
         }
         let is_save = !is_directory && parent == new_parent;
-        // The kernel always looks the new name up, which has verified its directory.
+
         let rename = |anchor: Anchor| async move {
             let from = &spelled_like(from, anchor.child(name)?);
             let to = &spelled_like(

@@ -16,8 +16,14 @@ impl FileSystem {
     }
 
     /// Prepares the kernel for the reply to a write that has bypassed its pages.
-    pub(crate) async fn drop_stale_pages(self: &Arc<Self>, number: u64) {
+    pub(crate) async fn finish_direct_write(
+        self: &Arc<Self>,
+        number: u64,
+        thread: u32,
+        kernel_end: u64,
+    ) -> Result<()> {
         self.run_update(number, Pages::begin_drop).await;
+        self.with_inode(number, |inode| inode.pages.finish_write(thread, kernel_end))
     }
 
     async fn run_update(self: &Arc<Self>, number: u64, begin: fn(&mut Pages) -> Update) {

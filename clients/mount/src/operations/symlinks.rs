@@ -17,17 +17,22 @@ impl FileSystem {
         Ok(target)
     }
 
-    async fn symlink_target(&self, caller: Caller, number: u64) -> Result<Bytes> {
-        let cached =
-            || self.with_inode(number, |inode| inode.symlink_target.clone().filter(|_| !inode.has_left()));
-        // A write may follow, which `--open-ttl` does not cover.
-        if self.options.open_ttl.is_zero() || self.check_not_read_only().is_ok() {
-            self.data.forget(&self.path(number)?);
-            if cached()?.is_some() {
-                self.revalidate(number).await?;
-            }
+    /// Drops a cached target that has changed. May be cancelled.
+    pub(crate) async fn verify_symlink(&self, number: u64) -> Result<()> {
+        // In any other mount a write may follow, which `--open-ttl` does not cover.
+        if !self.options.open_ttl.is_zero() && self.check_not_read_only().is_err() {
+            return Ok(());
         }
-        if let Some(target) = cached()? {
+        self.data.forget(&self.path(number)?);
+        if self.cached_target(number)?.is_some() { self.revalidate(number).await } else { Ok(()) }
+    }
+
+    fn cached_target(&self, number: u64) -> Result<Option<Bytes>> {
+        self.with_inode(number, |inode| inode.symlink_target.clone().filter(|_| !inode.has_left()))
+    }
+
+    async fn symlink_target(&self, caller: Caller, number: u64) -> Result<Bytes> {
+        if let Some(target) = self.cached_target(number)? {
             return self.check_names(Some(caller), number).map(|()| target);
         }
         self.open(number, OpenMode { reads: true, caller: Some(caller), ..OpenMode::default() }).await?;

@@ -56,9 +56,30 @@ impl FileSystem {
     }
 
     pub(crate) async fn write(&self, number: u64, write: Write<'_>) -> Result<()> {
-        let Write { offset, bytes, appends, is_direct } = write;
+        let _paths = self.paths.read().await;
+        self.write_locked(number, &mut *self.file(number)?.write_owned().await, write).await
+    }
+
+    /// Takes over the pages that a mapping has changed.
+    pub(crate) async fn write_back(&self, number: u64, offset: u64, bytes: &[u8]) -> Result<()> {
         let _paths = self.paths.read().await;
         let mut file = self.file(number)?.write_owned().await;
+        let range = offset..offset.saturating_add(bytes.len() as u64);
+        for part in self.with_inode(number, |inode| inode.pages.parts_to_write_back(range))? {
+            let bytes =
+                bytes.get((part.start - offset) as usize..(part.end - offset) as usize).ok_or(Errno::EIO)?;
+            self.write_locked(
+                number,
+                &mut file,
+                Write { offset: part.start, bytes, appends: false, is_direct: false },
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn write_locked(&self, number: u64, file: &mut OpenFile, write: Write<'_>) -> Result<()> {
+        let Write { offset, bytes, appends, is_direct } = write;
         let start = if appends { file.size() } else { offset };
         let end = start.saturating_add(bytes.len() as u64);
         if bytes.is_empty() {
@@ -67,11 +88,11 @@ impl FileSystem {
         if end > FILE_BYTES_MAX {
             return Err(Errno::EFBIG);
         }
-        let result = self.write_at(number, &mut file, start, bytes, appends).await;
+        let result = self.write_at(number, file, start, bytes, appends).await;
         result.inspect_err(|errno| file.changes.failed_writes.insert(start..end, *errno))?;
         file.changes.failed_writes.remove(start..end);
         let track = if is_direct { Pages::write_direct } else { Pages::write_cached };
-        self.mark_written(number, &mut file, |pages| track(pages, start..end, offset + bytes.len() as u64))?;
+        self.mark_written(number, file, |pages| track(pages, start..end, offset + bytes.len() as u64))?;
         if start != offset && !is_direct {
             // The kernel may have cached these bytes in the wrong place, and keeps those pages locked for now.
             self.notify(move |kernel| kernel.drop_pages(number, 0..u64::MAX));
@@ -192,7 +213,8 @@ impl FileSystem {
             && sets_status
             && Status::of(&stored) != status
         {
-            let condition = stored.etag.map_or(Precondition::None, Precondition::Matches);
+            let condition =
+                stored.etag.filter(|_| !file.is_forked).map_or(Precondition::None, Precondition::Matches);
             let updated = self.store_own_status(caller, number, status, condition).await?;
             self.with_inode(number, |inode| match &updated {
                 // The response may already show a change by another client.
