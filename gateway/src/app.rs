@@ -7,6 +7,7 @@ pub(crate) mod passwords;
 pub(crate) mod path_locks;
 pub(crate) mod rereads;
 pub(crate) mod space;
+mod traffic;
 
 pub(crate) use authentication::Lifetime;
 
@@ -46,6 +47,7 @@ use passwords::Passwords;
 use path_locks::PathLocks;
 use rereads::Rereads;
 use space::SpaceMeter;
+use traffic::TrafficCheck;
 
 /// The time of a readiness check, and a (role, reason) pair for each role that was not ready.
 pub(crate) type Readiness = (Duration, Vec<(String, String)>);
@@ -77,6 +79,7 @@ pub(crate) struct App {
     pub(crate) link_guesses: LinkGuesses,
     /// The cached result of the last readiness check.
     pub(crate) readiness: tokio::sync::Mutex<Option<Readiness>>,
+    pub(crate) traffic: TrafficCheck,
     pub(crate) space: SpaceMeter,
     pub(crate) jobs: JobBoard,
     /// Cancelled when shutdown begins.
@@ -143,6 +146,7 @@ impl App {
             passwords: Passwords::new(clock),
             link_guesses: LinkGuesses::new(clock.clone()),
             readiness: tokio::sync::Mutex::new(None),
+            traffic: TrafficCheck::new(clock.clone()),
             space: SpaceMeter::default(),
             jobs: JobBoard::new(deps.clock.clone()),
             stopping,

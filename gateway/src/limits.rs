@@ -423,6 +423,12 @@ pub const S3_KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long the cluster status waits for the masters and filers. It allows for one election.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
+/// Maximum volume servers that one request for the status probes. Those that the masters miss come first.
+pub const STATUS_PROBED_SERVERS_MAX: usize = 64;
+/// Pause between a gateway's probes of the filers.
+pub const TRAFFIC_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// `/readyz?for=traffic` fails after this long without a serving filer. It outlasts a change of leader.
+pub const TRAFFIC_OUTAGE_MAX: Duration = Duration::from_secs(10);
 /// Pages of the volume map that the status adds up. With more volumes, it omits the use of space.
 pub const SPACE_PAGES_MAX: usize = 256;
 /// How often the status adds up a volume map of several pages.

@@ -265,6 +265,8 @@ impl Heartbeat {
     /// many messages as needed. Only the first message of a full report sets `full`. A message with the
     /// maximum number of volumes signals that more follow.
     fn reports(&mut self, full: bool, commanded_volumes: &HashSet<VolumeId>) -> Vec<Report> {
+        // The store's own jobs stop when its disk hangs.
+        self.store.publish_disk_gauges();
         let infos = self.replication.infos();
         let digest = hay_common::model::volumes_digest(infos.iter().map(|i| (i.id, i.epoch, i.state)));
         let removed = self.reported.remove_missing(&infos);

@@ -59,6 +59,8 @@ pub const INDEX_CHANGES_SEALED_MAX: usize = 1_024;
 pub const INDEX_SCAN_ROWS: usize = 4_096;
 /// How often a server recomputes its totals of stored data and index size.
 pub const STORE_STATS_EVERY: Duration = Duration::from_secs(10);
+/// Interval at which the store checks whether a probe of its disk is due.
+pub const DISK_PROBE_CHECK_EVERY: Duration = Duration::from_secs(2);
 /// Maximum threads doing blocking reads on one server.
 pub const BLOCKING_READS_MAX: usize = 64;
 

@@ -157,6 +157,7 @@ impl VolumeServer {
             spawn(&task_ended, queue.run(stopped.clone())),
             spawn(&task_ended, jobs.run(MaintenanceJob::new(maintenance.clone()), stopped.clone())),
             spawn(&task_ended, store_jobs::refresh_space(&jobs, store.clone(), stopped.clone())),
+            spawn(&task_ended, store_jobs::probe_disk(&jobs, store.clone(), stopped.clone())),
             spawn(&task_ended, store_jobs::publish_stats(&jobs, store.clone(), stopped.clone())),
             spawn(&task_ended, tiers::jobs::run(&jobs, tiers.clone(), stopped)),
         ];

@@ -1,4 +1,4 @@
-//! Periodic background jobs on the store: refreshing the free space and publishing statistics.
+//! Periodic background jobs on the store: refreshing the free space, probing the disk and publishing statistics.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use hay_jobs::{Job, JobBoard, Next, Progress};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinError;
 
-use crate::limits::STORE_STATS_EVERY;
+use crate::limits::{DISK_PROBE_CHECK_EVERY, STORE_STATS_EVERY};
 use crate::store::Store;
 
 /// Notices a read-only disk, closes replaced files and refreshes the free space until `stopped` is set.
@@ -19,6 +19,15 @@ pub(crate) fn refresh_space(
     stopped: watch::Receiver<bool>,
 ) -> impl Future<Output = ()> + Send + use<> {
     run::<RefreshSpace>(board, store, stopped)
+}
+
+/// Times a sync whenever the disk is idle or seems slow, until `stopped` is set.
+pub(crate) fn probe_disk(
+    board: &JobBoard,
+    store: Arc<Store>,
+    stopped: watch::Receiver<bool>,
+) -> impl Future<Output = ()> + Send + use<> {
+    run::<ProbeDisk>(board, store, stopped)
 }
 
 /// Publishes the store's statistics as gauges until `stopped` is set.
@@ -47,6 +56,17 @@ impl StoreCall for RefreshSpace {
     fn call(store: &Store) {
         store.detect_read_only();
         store.refresh_space();
+    }
+}
+
+struct ProbeDisk;
+
+impl StoreCall for ProbeDisk {
+    const NAME: &'static str = "disk-probe";
+    const INTERVAL: Duration = DISK_PROBE_CHECK_EVERY;
+
+    fn call(store: &Store) {
+        store.probe_disk();
     }
 }
 

@@ -37,6 +37,42 @@ pub struct NotReady {
 /// An overview of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Status")]
+#[non_exhaustive]
+pub struct ClusterOverview {
+    #[serde(flatten)]
+    pub report: ClusterReport,
+    /// Null while the leader of the masters or filers does not answer, or has not checked all volumes.
+    #[serde(default)]
+    pub survival: Option<Survival>,
+}
+
+impl ClusterOverview {
+    pub fn new(report: ClusterReport, survival: Option<Survival>) -> Self {
+        Self { report, survival }
+    }
+}
+
+/// What the failure of one machine would do to the store, given the present placement and voters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Survival {
+    /// Whether all reads and writes would continue after the failure of any one machine.
+    pub any_one_machine: bool,
+    /// Whether all masters, filers and volume servers run on one machine. Otherwise `risks` are also warnings.
+    pub single_machine: bool,
+    /// What would be unreadable or unwritable, each with its remedy.
+    pub risks: Vec<String>,
+}
+
+impl Survival {
+    pub fn new(risks: Vec<String>, single_machine: bool) -> Self {
+        Self { any_one_machine: risks.is_empty(), single_machine, risks }
+    }
+}
+
+/// An overview of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Status")]
 pub struct ClusterReport {
     #[serde(flatten)]
     pub status: ClusterStatus,

@@ -10,6 +10,9 @@ use hay_common::limits::{CHUNK_BUDGET_BYTES, KIB, MIB};
 /// job.
 pub const VOLUME_JOB_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Timeout for each of the two probes of a volume server.
+pub const VOLUME_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
 // ---- clients of the internal services ----
 
 /// Maximum number of volume servers that one client tracks.
@@ -29,6 +32,11 @@ pub const SESSIONS_PER_CLIENT: usize = 4;
 
 /// When all members are asked for their local state, how long to wait for a newer reply after the first.
 pub const GROUP_NEWER_WAIT: Duration = Duration::from_millis(50);
+
+/// A request for the status also goes to the other members after this long without a reply.
+pub const INQUIRY_HEDGE_AFTER: Duration = Duration::from_millis(500);
+/// Once a member has said that none serves, the others have this long to contradict it.
+pub const INQUIRY_STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
 // ---- filers that share a database ----
 

@@ -117,7 +117,15 @@ impl Peers {
         }
     }
 
-    fn dial(&self, address: &str) -> Result<DynVolume, Failure> {
+    /// Like [`Peers::volume`], but the client shares no connection with others.
+    pub(crate) fn unshared_volume(&self, address: &str) -> Result<DynVolume, Failure> {
+        match self.0.by_address.load().get(address).filter(|peer| !peer.is_dialled) {
+            Some(peer) => Ok(peer.volume.clone()),
+            None => self.new_client(address),
+        }
+    }
+
+    fn new_client(&self, address: &str) -> Result<DynVolume, Failure> {
         let unavailable = |text: String| Failure::new(ErrorCode::Unavailable, text);
         let credentials = self.0.credentials.clone().ok_or_else(|| {
             unavailable(format!(
@@ -127,6 +135,11 @@ impl Peers {
         let channels = credentials
             .channels(address, Role::VolumeServer)
             .map_err(|error| unavailable(error.to_string()))?;
+        Ok(remote_volume(channels, credentials))
+    }
+
+    fn dial(&self, address: &str) -> Result<DynVolume, Failure> {
+        let volume = self.new_client(address)?;
         let _write_lock = self.0.write_lock.lock();
         // Another caller may have added it in the meantime.
         if let Some(peer) = self.0.by_address.load().get(address) {
@@ -134,7 +147,6 @@ impl Peers {
         }
         self.0.evict_if_full();
         let now = self.0.dial_count.fetch_add(1, Ordering::Relaxed) + 1;
-        let volume = remote_volume(channels, credentials);
         self.0.insert(
             address,
             Peer { volume: volume.clone(), is_dialled: true, last_used: AtomicU64::new(now) },

@@ -15,7 +15,7 @@ use hay_common::model::{Codec, LeasedVolume, SizeClass, VolumeState};
 
 use crate::grpc;
 use crate::hedges::HedgeBudget;
-use crate::limits::{APPEND_BULK_TIMEOUT, APPEND_PART_BYTES_MAX};
+use crate::limits::{APPEND_BULK_TIMEOUT, APPEND_PART_BYTES_MAX, VOLUME_PROBE_TIMEOUT};
 use crate::peers::Peers;
 
 pub use jobs::{VolumeJob, VolumeJobState, VolumeJobStatus};
@@ -76,6 +76,15 @@ pub struct VolumeReport {
     pub garbage_bytes: u64,
     /// Identifies the volume's file. Changes when the file is rewritten.
     pub incarnation: Incarnation,
+}
+
+/// The result of [`VolumeClient::probe`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Probe {
+    /// The server with this id answered both messages.
+    Sound(NodeId),
+    SmallOnly,
+    Unreachable(Failure),
 }
 
 /// A client of all volume servers. Cheap to clone.
@@ -157,6 +166,19 @@ impl VolumeClient {
             self.peers.avoid(address);
         }
         outcome
+    }
+
+    /// Sends a small and then a large message to the server at `address`. They have their own connection, because
+    /// a lost message blocks everything behind it.
+    pub async fn probe(&self, address: &str) -> Probe {
+        let exchanges = async {
+            let server = self.peers.unshared_volume(address)?;
+            let exchange =
+                |padding| tokio::time::timeout(VOLUME_PROBE_TIMEOUT, grpc::volume::probe(&server, padding));
+            exchange(Bytes::new()).await.map_err(|_| timed_out(address))??;
+            exchange(grpc::probe_padding()).await.map_or(Ok(Probe::SmallOnly), |node| node.map(Probe::Sound))
+        };
+        exchanges.await.unwrap_or_else(Probe::Unreachable)
     }
 
     /// Returns the status of the server at `address`.

@@ -89,10 +89,23 @@ pub struct ClusterStatus {
     pub unmapped_data: bool,
     /// Why the volume servers refuse writes for lack of space, if they do.
     pub storage_full: Option<String>,
-    /// Findings about the group's files that do not keep it from working.
+    /// Findings about the members' files, disks and links that do not keep it from working.
     pub metadata_warnings: Vec<String>,
     /// When the responding member last scrubbed its metadata, in ms since the Unix epoch.
     pub metadata_scrubbed_ms: Option<u64>,
+    /// Describes each volume server whose disk does not respond.
+    pub hung_disks: Vec<String>,
+    /// `None` unless the responding master leads, and its release reports this.
+    pub survival: Option<VolumeSurvival>,
+}
+
+/// What the failure of one machine would do to the volumes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct VolumeSurvival {
+    /// Number of machines with volume servers.
+    pub machines: u32,
+    /// What would be unreadable or unwritable, each with its remedy. Empty if any one machine may fail.
+    pub risks: Vec<String>,
 }
 
 /// One member of a group of masters or filers, as the responding member sees it.
@@ -126,12 +139,14 @@ pub enum MembersChange {
     Add,
     /// Removes the member from the group.
     Remove,
+    /// Has another voter elected, if the member is the leader.
+    MoveLeader,
 }
 
 /// The result of a membership change or its dry run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembersChanged {
-    /// The affected member's status before the change.
+    /// The affected member's status before the change. After [`MembersChange::MoveLeader`], the leader.
     pub member: GroupMember,
     pub voters_before: u32,
     pub voters_after: u32,

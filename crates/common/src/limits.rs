@@ -225,6 +225,8 @@ pub const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 pub const RAFT_PROMOTE_LAG_MAX: u64 = 1_000;
 /// A membership change that has not finished after this long fails with an unknown outcome.
 pub const RAFT_CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
+/// Size of a large probe and of its reply. It exceeds a jumbo frame, so it fails on a link that loses large packets.
+pub const PROBE_PADDING_BYTES: usize = 16 * KIB;
 
 // ---- replication ----
 

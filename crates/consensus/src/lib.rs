@@ -11,7 +11,7 @@
 //! 1. `limits`, `machine`, `error`, `config`: what the caller supplies, and the errors that it gets.
 //! 2. `storage`: a member's directory, with the log, the snapshots and the apply thread.
 //! 3. [`transport`], `network`: messages between members, and snapshot transfers.
-//! 4. `tasks`: bootstrap, elections, group commit, reads, membership changes and scrubs.
+//! 4. `tasks`: bootstrap, elections, probes, group commit, reads, membership changes and scrubs.
 //! 5. `group`: the handle that starts those tasks, and serves the caller and the other members.
 //! 6. [`grpc`], [`memory_network`], `offline`: the two transports, and the tools for a stopped member.
 

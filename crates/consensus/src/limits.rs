@@ -102,6 +102,29 @@ pub const SNAPSHOT_DISK_FULL_RETRY: Duration = Duration::from_secs(2);
 /// Polling interval while waiting for a snapshot.
 pub const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+// ---- probes, and leaders that stand down ----
+
+/// Heartbeat intervals between two rounds of probes. A probe that takes longer has failed.
+pub const PROBE_INTERVAL_HEARTBEATS: u32 = 5;
+/// A member's report is ignored after this many rounds.
+pub const PROBE_REPORT_ROUNDS: u32 = 3;
+/// Consecutive rounds in which a leader must be sick before it stands down.
+pub const SICK_ROUNDS_MIN: u32 = 3;
+/// A leader's disk counts as sick only if a quorum syncs this many times faster.
+pub const SICK_SYNC_RATIO: u32 = 5;
+/// A leader stands down only for voters whose syncs take less. A vote needs two syncs, and openraft waits for it
+/// only as long as the shortest election timeout.
+pub const SUCCESSOR_SYNC_MAX: Duration = Duration::from_millis(300);
+/// Rounds for which a leader that stands down waits for a successor.
+pub const STAND_DOWN_WAIT_ROUNDS: u32 = 5;
+/// Minimum rounds between two stand-downs of one member. The pause doubles with each further one.
+pub const STAND_DOWN_PAUSE_ROUNDS_MIN: u32 = 10;
+pub const STAND_DOWN_PAUSE_ROUNDS_MAX: u32 = 640;
+/// Heartbeat intervals by which a sick member postpones its campaign. The others' ranges end before that.
+pub const SICK_ELECTION_DELAY_HEARTBEATS: u32 = 15;
+/// The most by which slow syncs lengthen a member's timeouts.
+pub const SYNC_ALLOWANCE_MAX: Duration = Duration::from_secs(5);
+
 // ---- integrity ----
 
 /// Rate at which the scheduled scrub and the recovery copy read.

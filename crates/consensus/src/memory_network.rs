@@ -1,5 +1,5 @@
-//! An in-process network for tests and simulations. Links can be cut in either direction, and messages can be
-//! delayed, dropped, duplicated or reordered, driven by a seed.
+//! An in-process network for tests and simulations. Links can be cut in either direction or lose large
+//! messages, and messages can be delayed, dropped, duplicated or reordered, driven by a seed.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -38,6 +38,8 @@ pub struct MemoryNetwork {
 struct Inner {
     groups: HashMap<String, Group>,
     cut: HashSet<(String, String)>,
+    /// The largest message that passes from one address to another.
+    bytes_max: HashMap<(String, String), usize>,
     /// Addresses that receive responses but no calls.
     unreachable: HashSet<String>,
     /// Addresses whose members lack the calls that newer releases added.
@@ -68,6 +70,11 @@ impl MemoryNetwork {
         self.inner.lock().cut.insert((from.to_owned(), to.to_owned()));
     }
 
+    /// Drops the requests and responses from `from` to `to` that exceed `bytes_max`, until `heal` is called.
+    pub fn drop_large(&self, from: &str, to: &str, bytes_max: usize) {
+        self.inner.lock().bytes_max.insert((from.to_owned(), to.to_owned()), bytes_max);
+    }
+
     /// Partitions the two sets of addresses in both directions.
     pub fn partition(&self, one: &[&str], other: &[&str]) {
         for (a, b) in one.iter().flat_map(|a| other.iter().map(move |b| (a, b))) {
@@ -85,6 +92,7 @@ impl MemoryNetwork {
     pub fn heal(&self) {
         let mut inner = self.inner.lock();
         inner.cut.clear();
+        inner.bytes_max.clear();
         inner.unreachable.clear();
     }
 
@@ -93,7 +101,7 @@ impl MemoryNetwork {
         self.inner.lock().older_release.insert(address.to_owned());
     }
 
-    /// Number of calls that the member at `address` has started.
+    /// Number of calls that the member at `address` has started, without probes.
     pub fn calls_from(&self, address: &str) -> u64 {
         self.inner.lock().calls_from.get(address).copied().unwrap_or(0)
     }
@@ -119,14 +127,16 @@ impl MemoryNetwork {
     }
 
     /// Simulates the transit of one request or response. Never returns if the message is lost.
-    async fn transit(&self, from: &str, to: &str) {
+    async fn transit(&self, from: &str, to: &str, bytes: usize) {
         let faults = self.inner.lock().faults;
         if faults.delay_max > Duration::ZERO {
             let share = f64::from(self.random.u32()) / f64::from(u32::MAX);
             tokio::time::sleep(faults.delay_max.mul_f64(share)).await;
         }
-        let cut = self.inner.lock().cut.contains(&(from.to_owned(), to.to_owned()));
-        if cut || self.occurs_per_mille(faults.lost_per_mille) {
+        let link = (from.to_owned(), to.to_owned());
+        let is_too_large = self.inner.lock().bytes_max.get(&link).is_some_and(|max| bytes > *max);
+        let is_cut = self.inner.lock().cut.contains(&link);
+        if is_cut || is_too_large || self.occurs_per_mille(faults.lost_per_mille) {
             std::future::pending::<()>().await;
         }
     }
@@ -151,14 +161,18 @@ impl Transport for MemoryTransport {
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         let (network, from, to) = (self.network.clone(), self.address.clone(), address.to_owned());
         let delivery = async move {
-            *network.inner.lock().calls_from.entry(from.clone()).or_default() += 1;
-            network.transit(&from, &to).await;
+            let is_probe = matches!(kind, CallKind::Probe | CallKind::LargeProbe);
+            *network.inner.lock().calls_from.entry(from.clone()).or_default() += u64::from(!is_probe);
+            network.transit(&from, &to, envelope.body.len()).await;
             if network.inner.lock().unreachable.contains(&to) {
                 std::future::pending::<()>().await;
             }
             let group = network.group_at(&to)?;
-            let is_new_call =
-                matches!(kind, CallKind::PreVote | CallKind::TakeOver | CallKind::Rejoin | CallKind::Scrub);
+            let is_new_call = is_probe
+                || matches!(
+                    kind,
+                    CallKind::PreVote | CallKind::TakeOver | CallKind::Rejoin | CallKind::Scrub
+                );
             if is_new_call && network.inner.lock().older_release.contains(&to) {
                 return Err(TransportError::Unsupported);
             }
@@ -167,13 +181,13 @@ impl Transport for MemoryTransport {
                 let (group, envelope, network) = (group.clone(), envelope.clone(), network.clone());
                 let (from, to) = (from.clone(), to.clone());
                 tokio::spawn(async move {
-                    network.transit(&from, &to).await;
+                    network.transit(&from, &to, envelope.body.len()).await;
                     let _ = group.receive(kind, envelope).await;
                 });
             }
             let response = tokio::spawn(async move { group.receive(kind, envelope).await }).await;
-            network.transit(&to, &from).await;
             let response = response.map_err(|e| TransportError::Unreachable(e.to_string()))?;
+            network.transit(&to, &from, response.as_ref().map_or(0, Bytes::len)).await;
             response.map_err(|rejection| TransportError::from(hay_common::error::Failure::from(rejection)))
         };
         async move { tokio::time::timeout(timeout, delivery).await.unwrap_or(Err(TransportError::TimedOut)) }
@@ -188,7 +202,7 @@ impl Transport for MemoryTransport {
                 inner.snapshots_sent += 1;
                 inner.faults.snapshot_parts_max.unwrap_or(usize::MAX)
             };
-            network.transit(&from, &to).await;
+            network.transit(&from, &to, usize::MAX).await;
             let group = network.group_at(&to)?;
             // To the receiver, an interrupted stream looks like one that ended.
             let parts = parts.take(parts_max).filter_map(|part| async move { part.ok().map(Ok) });

@@ -34,6 +34,10 @@ pub enum CallKind {
     Rejoin,
     /// Starts a scrub of the receiver, or asks for its result or for the receiver's warnings.
     Scrub,
+    /// Tests the link to the receiver.
+    Probe,
+    /// The same with a large request and reply.
+    LargeProbe,
 }
 
 /// A message body with its sender and intended receiver. Any other receiver rejects it.

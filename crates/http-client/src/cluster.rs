@@ -71,6 +71,11 @@ impl Client {
         self.json(Method::GET, routes::CLUSTER).await
     }
 
+    /// Like [`Client::cluster_report`], with what the failure of one machine would do.
+    pub async fn cluster_overview(&self) -> Result<api::ClusterOverview, ApiError> {
+        self.json(Method::GET, routes::CLUSTER).await
+    }
+
     /// Returns the page of volumes after the ID `after`. With `needing_repair`, only the sealed volumes that
     /// are under-replicated or have divergent replicas.
     pub async fn volumes(&self, after: VolumeId, needing_repair: bool) -> Result<api::VolumePage, ApiError> {
@@ -201,6 +206,17 @@ impl Client {
         dry_run: bool,
     ) -> Result<api::MembershipChange, ApiError> {
         self.json(Method::POST, &routes::members(kind.name(), "add", name, dry_run)).await
+    }
+
+    /// Has another voter elected if the master or filer `from`, given by ID or address, is the leader. The result
+    /// names the leader.
+    pub async fn move_leader(
+        &self,
+        kind: MemberKind,
+        from: &str,
+        dry_run: bool,
+    ) -> Result<api::MembershipChange, ApiError> {
+        self.json(Method::POST, &routes::members(kind.name(), "move-leader", from, dry_run)).await
     }
 
     /// Permanently removes a master or filer, given by ID or address, from its Raft group.

@@ -167,7 +167,7 @@ pub fn job_action(job: u64, action: &str, dry_run: bool) -> String {
     format!("{JOBS}/{job}/{action}?dry_run={dry_run}")
 }
 
-/// A membership change. `kind` is `master` or `filer`, and `change` is `add` or `remove`.
+/// A membership change. `kind` is `master` or `filer`, and `change` is `add`, `remove` or `move-leader`.
 pub fn members(kind: &str, change: &str, name: &str, dry_run: bool) -> String {
     format!("/api/nfs/{kind}s/{change}?{kind}={}&dry_run={dry_run}", encode_query(name))
 }

@@ -159,9 +159,20 @@ impl v1::filer_server::Filer for Filer {
             let text = "this filer is not the leader; only the leader reports the status";
             return Err(self.error_status(Failure::new(ErrorCode::NotLeader, text)));
         }
+        let v1::FilerStatusRequest { with_sizes, probe } = request.into_inner();
+        if let Some(probe) = probe {
+            let ready = self.ready();
+            let (ready, not_ready_reason) = (ready.is_ok(), ready.err().unwrap_or_default());
+            return Ok(Response::new(v1::FilerStatusReply {
+                ready,
+                not_ready_reason,
+                probe,
+                ..Default::default()
+            }));
+        }
         let status = async {
             let mut status = self.status(self.core.totals().await?);
-            if request.get_ref().with_sizes {
+            if with_sizes {
                 status.sizes = Some(self.core.storage_sizes().await?.into());
             }
             Ok::<_, Failure>(status)
@@ -181,8 +192,7 @@ impl v1::filer_server::Filer for Filer {
         let request = request.into_inner();
         let change = (&request).try_into()?;
         let Some(group) = self.group() else {
-            let text =
-                "these filers share a database and have no Raft membership; start or stop a filer instead";
+            let text = "these filers share a database and have no Raft membership or leader; start or stop a filer instead";
             return Err(self.error_status(Failure::new(ErrorCode::PreconditionFailed, text)));
         };
         let changed = group.change_members(&request.member, change, request.dry_run).await;
@@ -382,7 +392,7 @@ impl Filer {
         v1::FilerStatusReply {
             cluster: self.config.cluster.to_wire(),
             raft_term: group.term,
-            metadata_warnings: group.integrity.warnings.clone(),
+            metadata_warnings: [group.integrity.warnings, group.faults].concat(),
             metadata_scrubbed_ms: group.integrity.last_scrub_ms,
             raft_applied: group.applied.map_or(0, |position| position.index),
             log_time_ms: totals.log_ms,
@@ -416,6 +426,7 @@ impl Filer {
             filers_problem: self.core.backend.problem().unwrap_or_default(),
             filers: group.members.into_iter().map(Into::into).collect(),
             sizes: None,
+            probe: Bytes::new(),
         }
     }
 }

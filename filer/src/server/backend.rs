@@ -204,6 +204,7 @@ fn postgres_status(postgres: &Postgres) -> GroupStatus {
         members: lease_status.filers,
         stopped: None,
         integrity: hay_consensus::Integrity::default(),
+        faults: Vec::new(),
         counters: GroupCounters::default(),
     }
 }

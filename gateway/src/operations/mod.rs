@@ -17,5 +17,6 @@ pub(crate) mod patch;
 pub(crate) mod put;
 pub(crate) mod read;
 pub(crate) mod resumable;
+pub(crate) mod server_probes;
 pub(crate) mod store;
 pub(crate) mod uploads;

@@ -8,6 +8,7 @@ use hay_common::cluster::{MembersChange, MembersChanged};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
+use hay_proto::convert::ConvertError;
 use http::StatusCode;
 
 use super::table::{AFTER, AccessLevel, DRY_RUN, LIMIT, Operation, Parameter, handler};
@@ -75,10 +76,14 @@ pub(super) fn operations() -> Vec<Operation> {
             .summary("Promotes a non-voting master to a voter."),
         membership_operation("/api/nfs/masters/remove", "removeMaster", master, handler!(call => change_members(call.app, &call.caller, Group::Masters, MembersChange::Remove, call.query())))
             .summary("Permanently removes a master from its Raft group."),
+        membership_operation("/api/nfs/masters/move-leader", "moveMasterLeader", master, handler!(call => change_members(call.app, &call.caller, Group::Masters, MembersChange::MoveLeader, call.query())))
+            .summary("Has another master elected if this one is the leader, and returns the leader."),
         membership_operation("/api/nfs/filers/add", "addFiler", filer, handler!(call => change_members(call.app, &call.caller, Group::Filers, MembersChange::Add, call.query())))
             .summary("Promotes a non-voting filer to a voter."),
         membership_operation("/api/nfs/filers/remove", "removeFiler", filer, handler!(call => change_members(call.app, &call.caller, Group::Filers, MembersChange::Remove, call.query())))
             .summary("Permanently removes a filer from its Raft group."),
+        membership_operation("/api/nfs/filers/move-leader", "moveFilerLeader", filer, handler!(call => change_members(call.app, &call.caller, Group::Filers, MembersChange::MoveLeader, call.query())))
+            .summary("Has another filer elected if this one is the leader, and returns the leader."),
         Operation::post("/api/nfs/servers/forget", "forgetServer", AccessLevel::Administrator).handler(handler!(call => forget_server(call.app, &call.caller, call.query())))
             .json_response::<api::ForgottenServer>(200)
             .summary("Unregisters a permanently lost volume server.")
@@ -191,7 +196,7 @@ pub(super) async fn volume_repair(
     Ok(reply::json(StatusCode::OK, &repair))
 }
 
-/// Promotes or removes the member named by `master=` or `filer=`. `dry_run=true` only reports the effect.
+/// Applies `change` to the member named by `master=` or `filer=`. `dry_run=true` only reports the effect.
 pub(super) async fn change_members(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -208,13 +213,25 @@ pub(super) async fn change_members(
     let name = query.required(kind, hint)?;
     let dry_run = query.flag("dry_run")?;
     if !dry_run {
-        let action = if matches!(change, MembersChange::Add) { "add" } else { "remove" };
+        let action = match change {
+            MembersChange::Add => "add",
+            MembersChange::Remove => "remove",
+            MembersChange::MoveLeader => "move-leader",
+        };
         tracing::info!(by = %admin_id, group = kind, member = name, action, "membership change requested");
     }
     let changed = match group {
-        Group::Masters => app.deps.master.change_masters(name, change, dry_run).await?,
-        Group::Filers => app.deps.filer.change_filers(name, change, dry_run).await?,
+        Group::Masters => app.deps.master.change_masters(name, change, dry_run).await,
+        Group::Filers => app.deps.filer.change_filers(name, change, dry_run).await,
     };
+    let changed = changed.map_err(|failure| {
+        let is_unknown_change =
+            failure == ConvertError::UnknownName { field: "change_members.change" }.into();
+        let text = format!(
+            "the leading {kind} runs an older release; stop it to move the leadership, and upgrade it"
+        );
+        if is_unknown_change { Failure::new(ErrorCode::PreconditionFailed, text) } else { failure }
+    })?;
     let member = Some(raft_member_json(&changed.member));
     let (master, filer) = match group {
         Group::Masters => (member, None),

@@ -17,7 +17,7 @@ use crate::identity::auth::Authenticated;
 use crate::message::request::prefix::forwarded_prefix;
 use crate::routes::openapi::{openapi, openapi_under};
 
-use super::table::{AccessLevel, Handler, Operation, handler};
+use super::table::{AccessLevel, Handler, Operation, Parameter, handler};
 use crate::message::reply;
 use crate::message::reply::{HttpError, Reply, ReplyBody};
 use crate::meters::RouteLabel;
@@ -34,10 +34,15 @@ pub(super) fn operations() -> Vec<Operation> {
             .summary("Returns 200 while the process is running.")
             .label(RouteLabel::Operations),
         Operation::get("/readyz", "getReadiness", AccessLevel::Public)
-            .handler(Handler::Public(|app, _| Box::pin(async { Ok(ready(app).await) })))
+            .handler(Handler::Public(|app, head| Box::pin(async { Ok(ready(app, head.uri.query()).await) })))
             .json_response::<api::Readiness>(200)
             .json_response::<api::Readiness>(503)
             .summary("Returns 200 when every role is ready, otherwise 503.")
+            .query([Parameter::text(
+                "for",
+                "With `traffic`, returns 503 only if this gateway should leave its load balancer, because it has \
+                 reached no serving filer for 10 seconds.",
+            )])
             .label(RouteLabel::Operations),
         Operation::get("/metrics", "getMetrics", AccessLevel::Administrator)
             .handler(Handler::Public(|app, _| Box::pin(metrics(app))))
@@ -50,6 +55,8 @@ pub(super) fn operations() -> Vec<Operation> {
 /// A server role (master, filer or volume server) that does not respond within this time is reported as not
 /// ready.
 const READINESS_TIMEOUT: Duration = Duration::from_secs(2);
+
+const NOT_RESPONDING: &str = "not responding";
 
 /// How long a readiness result is cached.
 const READINESS_CACHE_TTL: Duration = Duration::from_millis(250);
@@ -72,9 +79,12 @@ pub(crate) fn health() -> Reply {
 }
 
 /// Returns 200 if every role is ready, otherwise 503 with the reasons. No token is required, because the
-/// reasons name no tenant or file.
-pub(crate) async fn ready(app: &Arc<App>) -> Reply {
-    let not_ready = cached_reasons(app).await;
+/// reasons name no tenant or file. With `for=traffic`, checks only this gateway's contact with the filers.
+pub(crate) async fn ready(app: &Arc<App>, query: Option<&str>) -> Reply {
+    let not_ready = match query.unwrap_or_default().split('&').any(|parameter| parameter == "for=traffic") {
+        true => Vec::from_iter(app.traffic.check().err().map(|reason| ("gateway".to_owned(), reason))),
+        false => cached_reasons(app).await,
+    };
     let status = if not_ready.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     reply::json(status, &api::Readiness { ready: not_ready.is_empty(), not_ready })
 }
@@ -97,9 +107,11 @@ async fn cached_reasons(app: &App) -> Vec<(String, String)> {
 /// Returns each role that is not ready, with the reason.
 pub(crate) async fn not_ready_reasons(app: &App) -> Vec<(String, String)> {
     let filer = async {
-        match app.deps.filer.status().await {
-            Ok(status) => status.not_ready.map_or(Ok(()), Err),
-            Err(failure) => Err(failure.message),
+        match tokio::time::timeout(READINESS_TIMEOUT, app.deps.filer.status()).await {
+            Ok(Ok(status)) => status.not_ready.map_or(Ok(()), Err),
+            Ok(Err(failure)) => Err(failure.message),
+            // The probes wait long enough to learn which filer fails.
+            Err(_) => Err(app.traffic.last_failure().unwrap_or_else(|| NOT_RESPONDING.to_owned())),
         }
     };
     let master = async {
@@ -109,15 +121,17 @@ pub(crate) async fn not_ready_reasons(app: &App) -> Vec<(String, String)> {
             Err(failure) => Err(failure.message),
         }
     };
-    let checks = [("filer", filer.boxed()), ("master", master.boxed())].into_iter();
-    let checks = checks.chain(app.deps.ready.iter().map(|(role, check)| (role.as_str(), check())));
+    let others = app.deps.ready.iter().map(|(role, check)| (role.as_str(), check()));
+    let checks = [("master", master.boxed())].into_iter().chain(others);
     let reasons: Vec<_> = checks.map(|(role, check)| not_ready_reason(role, check)).collect();
-    join_all(reasons).await.into_iter().flatten().collect()
+    let (filer, reasons) = tokio::join!(filer, join_all(reasons));
+    let filer = filer.err().map(|reason| ("filer".to_owned(), reason));
+    filer.into_iter().chain(reasons.into_iter().flatten()).collect()
 }
 
 async fn not_ready_reason(role: &str, check: BoxFuture<'_, Result<(), String>>) -> Option<(String, String)> {
     let result = tokio::time::timeout(READINESS_TIMEOUT, check).await;
-    let reason = result.unwrap_or_else(|_| Err("not responding".to_owned())).err()?;
+    let reason = result.unwrap_or_else(|_| Err(NOT_RESPONDING.to_owned())).err()?;
     Some((role.to_owned(), reason))
 }
 

@@ -25,14 +25,16 @@ use crate::message::reply::losses::{loss_warnings, losses_json};
 use crate::message::reply::status::{
     filer_status_json, master_status_json, offsite_status_json, volume_counts_json, volume_server_json,
 };
+use crate::message::reply::survival::survival_json;
 use crate::message::reply::tenant::soft_limit_warnings;
 use crate::message::reply::{HttpError, Reply};
+use crate::operations::server_probes::link_warnings;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/cluster/status", "getClusterStatus", AccessLevel::Administrator)
             .handler(handler!(call => cluster_status(call.app, &call.caller)))
-            .json_response::<api::ClusterReport>(200)
+            .json_response::<api::ClusterOverview>(200)
             .summary(
                 "Returns an overview of the cluster. An unreachable role appears in `not_ready`, and its \
                  fields are null.",
@@ -76,8 +78,16 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     // A slow authorisation, as during an election, must not make the other roles look unresponsive.
     let elapsed = app.deps.clock.monotonic().saturating_sub(started);
     let time = STATUS_TIMEOUT.saturating_sub(elapsed).max(STATUS_TIMEOUT / 2);
+    let probed_cluster = async {
+        let cluster = within(time, "master", app.deps.master.cluster_status()).await;
+        let warnings = match &cluster {
+            Ok(cluster) => link_warnings(&app.deps.volumes, cluster).await,
+            Err(_) => Vec::new(),
+        };
+        (cluster, warnings)
+    };
     let (
-        cluster,
+        (cluster, link_warnings),
         filer,
         maintenance,
         backups,
@@ -91,7 +101,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         unusable_master_keys,
         mut not_ready,
     ) = tokio::join!(
-        within(time, "master", app.deps.master.cluster_status()),
+        probed_cluster,
         within(time, "filer", app.deps.filer.status()),
         within(time, "master", app.deps.master.maintenance_status()),
         within(time, "filer", app.deps.filer.backups(None, None)),
@@ -135,6 +145,16 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     let of_filers = filer.into_iter().flat_map(|status| &status.metadata_warnings);
     let of_masters = of_masters.map(|warning| format!("masters: {warning}"));
     for warning in of_masters.chain(of_filers.map(|warning| format!("filers: {warning}"))) {
+        warnings.get_or_insert_default().push(warning);
+    }
+    let survival = cluster.zip(filer).and_then(|(cluster, filer)| {
+        let volumes =
+            cluster.survival.as_ref().filter(|_| !cluster.survey_provisional && filer.not_ready.is_none())?;
+        let addresses: Vec<&str> = cluster.nodes.iter().map(|server| server.address.as_str()).collect();
+        Some(survival_json(volumes, &cluster.masters, &filer.filers, &addresses))
+    });
+    let (survival, risks) = survival.unzip();
+    for warning in link_warnings.into_iter().chain(risks.unwrap_or_default()) {
         warnings.get_or_insert_default().push(warning);
     }
     // Older and read-only filers keep no record.
@@ -206,16 +226,18 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     if let Some(reason) = unknown_losses.filter(|_| status.health == Some(api::Health::Healthy)) {
         (status.health, status.health_reasons) = (Some(api::Health::Degraded), vec![reason]);
     }
-    let overloads = overload_reasons(app, filer.map_or(&[], |status| &status.tenants));
-    if !overloads.is_empty() && status.health == Some(api::Health::Healthy) {
+    let hung_disks = cluster.map(|status| status.hung_disks.clone()).unwrap_or_default();
+    status.health_reasons.extend(hung_disks);
+    status.health_reasons.extend(overload_reasons(app, filer.map_or(&[], |status| &status.tenants)));
+    if !status.health_reasons.is_empty() && status.health == Some(api::Health::Healthy) {
         status.health = Some(api::Health::Degraded);
     }
-    status.health_reasons.extend(overloads);
     let full = [cluster.map(|status| &status.storage_full), filer.map(|status| &status.storage_full)];
     full.into_iter().flatten().flatten().for_each(|cause| status.report_refused_writes(cause));
     let servers = cluster.into_iter().flat_map(|status| &status.nodes);
     let server_usage = servers.filter_map(|server| Some((server.node.to_string(), server.usage?))).collect();
-    Ok(reply::json(StatusCode::OK, &api::ClusterReport { status, server_usage }))
+    let report = api::ClusterReport { status, server_usage };
+    Ok(reply::json(StatusCode::OK, &api::ClusterOverview::new(report, survival)))
 }
 
 fn untrusted_proxy_warning(bucket: &str) -> String {
@@ -262,11 +284,10 @@ async fn within<T>(
     })
 }
 
-/// Adds a role whose status call failed, unless the readiness check already reported it.
+/// Adds a role whose status call failed. That call waits longer than the readiness check, and so knows more.
 fn add_failed_role(not_ready: &mut Vec<(String, String)>, role: &str, failure: Option<&Failure>) {
-    if let Some(failure) = failure
-        && not_ready.iter().all(|(reported, _)| reported != role)
-    {
+    if let Some(failure) = failure {
+        not_ready.retain(|(reported, _)| reported != role);
         not_ready.push((role.to_owned(), failure.message.clone()));
     }
 }

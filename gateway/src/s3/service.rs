@@ -64,7 +64,7 @@ async fn admit(
     if matches!(head.method, Method::GET | Method::HEAD) && !address.is_virtual_host {
         match head.uri.path() {
             "/_healthz" => return Ok(health::health()),
-            "/_readyz" => return Ok(Box::pin(health::ready(app)).await),
+            "/_readyz" => return Ok(Box::pin(health::ready(app, head.uri.query())).await),
             _ => {}
         }
     }

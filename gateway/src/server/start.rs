@@ -134,6 +134,16 @@ impl Gateway {
             .join("; "))
     }
 
+    /// Returns the check behind `/readyz?for=traffic`. Its error is the reason to send this gateway no requests.
+    pub fn traffic_check(&self) -> Arc<dyn Fn() -> Result<(), String> + Send + Sync> {
+        // The operations port outlives the gateway, and must not keep its files open.
+        let app = Arc::downgrade(&self.app);
+        Arc::new(move || {
+            let app = app.upgrade().filter(|app| !app.is_stopping()).ok_or("the gateway is shutting down")?;
+            app.traffic.check()
+        })
+    }
+
     /// Stops accepting connections, and waits up to the grace period for requests in flight.
     pub async fn shutdown(self) {
         self.shutdown.cancel();
@@ -192,6 +202,7 @@ pub(crate) async fn run_background_jobs(app: Arc<app::App>, shutdown: Cancellati
         () = backups => {}
         () = certificate_reload => {}
         () = upkeep => {}
+        () = app.traffic.monitor(&app.deps.filer) => {}
         () = app.admission.refresh_periodically() => {}
         () = app.admission.tallies().report_periodically(&app.deps.filer, app.deps.random.u64()) => {}
         () = app.admission.reports().send_periodically(&app.deps.filer) => {}

@@ -423,10 +423,14 @@ impl LiveState {
         })
     }
 
-    /// Whether a server is responsive and not suspected. Such servers are preferred for new volumes and in
-    /// leases.
+    /// Whether a server is responsive and not suspected, and its disk is not hung. Such servers are preferred for
+    /// new volumes and in leases.
     pub fn is_healthy(&self, node: NodeId, now: Duration) -> bool {
-        self.is_responsive(node, now) && !self.is_suspected(node, now)
+        self.is_responsive(node, now) && !self.is_suspected(node, now) && !self.is_disk_hung(node)
+    }
+
+    pub fn is_disk_hung(&self, node: NodeId) -> bool {
+        self.tiering(node).is_some_and(|tiering| tiering.syncs.is_hung())
     }
 
     /// Volumes that are unwritable on `node` because of a local fault.

@@ -7,7 +7,7 @@ use metrics::gauge;
 
 use crate::core::MasterCore;
 use crate::live::RepairSummary;
-use crate::plan::{Survey, View, storage_full, tier_status};
+use crate::plan::{Survey, View, storage_full, suspected_servers, tier_status};
 
 /// The space of one tier.
 struct Space {
@@ -21,6 +21,7 @@ struct Totals {
     servers_up: usize,
     /// Dead servers that are members of a volume. The others can be forgotten without a repair.
     servers_down: usize,
+    servers_suspected: usize,
     moves: u32,
     is_full: bool,
     failed_disks: usize,
@@ -34,6 +35,7 @@ impl MasterCore {
         let totals = self.with_view(totals).unwrap_or_default();
         gauge!("hay_master_volume_servers", "state" => "up").set(totals.servers_up as f64);
         gauge!("hay_master_volume_servers", "state" => "down").set(totals.servers_down as f64);
+        gauge!("hay_master_volume_servers_suspected").set(totals.servers_suspected as f64);
         gauge!("hay_master_moves").set(totals.moves);
         gauge!("hay_master_storage_full").set(u8::from(totals.is_full));
         gauge!("hay_master_disks_failed").set(totals.failed_disks as f64);
@@ -97,6 +99,7 @@ fn totals(view: &View<'_>) -> Totals {
     Totals {
         servers_up: servers().filter(is_up).count(),
         servers_down: servers().filter(is_down).count(),
+        servers_suspected: suspected_servers(view).count(),
         moves,
         erasure,
         failed_disks: view.live.failed_disks(view.now).len(),

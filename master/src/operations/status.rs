@@ -2,7 +2,6 @@
 
 use hay_common::cluster::{ClusterStatus, NodeStatus};
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits::HEARTBEAT_DISCONNECT_GRACE;
 use hay_common::model::{Durability, VolumeState};
 use hay_common::units::pluralize;
 use hay_consensus::GroupStatus;
@@ -16,9 +15,9 @@ use crate::live::LiveState;
 use crate::operations::gauges::publish_volume_gauges;
 use crate::plan::{
     Excluded, HealthTracker, StaleReplicas, Survey, View, absent_mixed_members, bucket_problems,
-    bucket_warning, dead_empty_servers, disk_warnings, excluded, foreign_shard_warnings,
-    retired_shards_warning, returned_volumes, salvage_problem, select, server_usage, shortage,
-    stale_replicas, storage_full, survey, unknown_volumes, unmapped_volumes,
+    bucket_warning, dead_empty_servers, disk_warnings, excluded, foreign_shard_warnings, hung_disks,
+    link_warnings, retired_shards_warning, returned_volumes, salvage_problem, select, server_usage, shortage,
+    stale_replicas, storage_full, survey, survival, unknown_volumes, unmapped_volumes,
 };
 use crate::state::State;
 
@@ -36,7 +35,7 @@ impl MasterCore {
         if status.leading || status.has_other_leader() {
             return Ok(());
         }
-        Err(no_leader_reason(&status))
+        Err(status.no_leader_reason("master"))
     }
 
     /// Checks that this master is the leader and can lease a volume of every size class.
@@ -53,7 +52,7 @@ impl MasterCore {
             return Err(match status.problem() {
                 Some(problem) => format!("this master is not the leader: {problem}"),
                 None if status.has_other_leader() => "this master is not the leader".to_owned(),
-                None => no_leader_reason(&status),
+                None => status.no_leader_reason("master"),
             });
         }
         let (state, live) = (self.shared.state.read(), self.live.lock());
@@ -115,12 +114,15 @@ impl MasterCore {
             }
         }
         let total = u32::try_from(state.volumes.len()).unwrap_or(u32::MAX);
+        let survival = health.as_ref().map(|health| survival(&view, health));
         let survey = health.map(|health| survey(&view, &health)).unwrap_or_default();
         let unmapped_data = !servers_unknown && has_unmapped_data(&view);
         let degraded = survey.unreadable > 0 || unmapped_data || !servers_unknown && cold_tier_fails(&view);
         ClusterStatus {
             degraded,
             unmapped_data,
+            survival,
+            hung_disks: if servers_unknown { Vec::new() } else { hung_disks(&view) },
             storage_full: (!servers_unknown).then(|| storage_full(&view)).flatten(),
             background_jobs: self.job_board.status(),
             cluster: self.key.cluster(),
@@ -142,7 +144,7 @@ impl MasterCore {
             masters_problem: group.problem(),
             raft_term: group.term,
             raft_applied: group.applied.map_or(0, |at| at.index),
-            metadata_warnings: group.integrity.warnings,
+            metadata_warnings: [group.integrity.warnings, group.faults].concat(),
             metadata_scrubbed_ms: group.integrity.last_scrub_ms,
             masters: group.members,
         }
@@ -209,19 +211,6 @@ impl MasterCore {
     }
 }
 
-/// Explains why there is no leader, as far as this master knows.
-fn no_leader_reason(status: &GroupStatus) -> String {
-    let (responding, all) = status.responsive_voters(HEARTBEAT_DISCONNECT_GRACE);
-    if responding * 2 > all {
-        return format!("no leader has been elected yet: {responding} of {all} masters respond");
-    }
-    format!(
-        "no quorum: {responding} of {all} masters respond. Reads and writes to leased volumes continue, but \
-         no volumes are created until more masters are back{}",
-        status.damaged_peers()
-    )
-}
-
 fn exclusion_reason(view: &View<'_>, node: NodeId, reason: Excluded) -> String {
     match reason {
         Excluded::Unresponsive => "it is not sending heartbeats".to_owned(),
@@ -237,6 +226,7 @@ fn exclusion_reason(view: &View<'_>, node: NodeId, reason: Excluded) -> String {
             "{volumes} of its volumes have failed because of local faults; check its log and disk, and \
              restart it"
         ),
+        Excluded::Suspected if view.live.is_disk_hung(node) => "its disk does not respond".to_owned(),
         Excluded::Suspected => match view.live.last_failure_report(node) {
             Some(report) => {
                 let ago = view.now.saturating_sub(report.at).as_secs();
@@ -331,7 +321,8 @@ divergent, incomplete,
         bucket_warning(view).filter(|_| group.leading),
     ];
     let storage_warnings = if group.leading {
-        [disk_warnings(view), bucket_problems(view), foreign_shard_warnings(view)].concat()
+        [disk_warnings(view), link_warnings(view), bucket_problems(view), foreign_shard_warnings(view)]
+            .concat()
     } else {
         Vec::new()
     };
@@ -489,6 +480,7 @@ mod tests {
             members: [None, silence[0], silence[1]].into_iter().enumerate().map(member).collect(),
             stopped: None,
             integrity: hay_consensus::Integrity::default(),
+            faults: Vec::new(),
             counters: GroupCounters::default(),
         }
     }
@@ -497,12 +489,13 @@ mod tests {
     fn isolated_leader_reports_lost_quorum() {
         let alone = group(Some(1), [Some(60), None]);
         assert!(!alone.has_other_leader(), "it still reports itself as the leader");
-        assert!(no_leader_reason(&alone).starts_with("no quorum: 1 of 3 masters respond"));
+        let isolated = "master master-0 cannot reach a quorum: it gets no answer from master-1, master-2.";
+        assert!(alone.no_leader_reason("master").starts_with(isolated));
         assert!(group(Some(2), [Some(0), None]).has_other_leader());
         assert!(!group(None, [None, None]).has_other_leader());
         assert_eq!(
-            no_leader_reason(&group(None, [Some(1), None])),
-            "no leader has been elected yet: 2 of 3 masters respond"
+            group(None, [Some(1), None]).no_leader_reason("master"),
+            "master master-0 hears no leader yet: 2 of 3 masters respond"
         );
     }
 

@@ -8,6 +8,7 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 
 use super::facts::compare::{divergent, due_for_catch_up, is_divergent_now};
+use super::facts::exposure::{Exposure, exposure};
 use super::facts::faults::{Fault, Reach, awaited_server, fault, has_fault, was_empty};
 use super::facts::replicas::reports;
 use super::facts::shards;
@@ -99,6 +100,8 @@ pub struct HealthTracker {
     unreadable: BTreeSet<VolumeId>,
     /// The volumes that have a [fault](super::facts::faults), unless they are known to be empty.
     faulty: BTreeSet<VolumeId>,
+    /// The readable volumes that are [exposed](super::facts::exposure), by cause.
+    exposed: BTreeMap<Exposure, BTreeSet<VolumeId>>,
     /// The number of unreadable volumes that the log last reported.
     pub(crate) unreadable_logged: usize,
     /// Volumes whose replicas currently differ, however briefly.
@@ -123,8 +126,8 @@ pub struct HealthTracker {
     version: u64,
     /// The map's number of ids without a volume at the last scan. It changes when a volume is removed.
     ids_without_volume: usize,
-    /// Each server's status at the last scan.
-    statuses: BTreeMap<NodeId, (ServerStatus, Reach)>,
+    /// Each server's status at the last scan, and whether its disk was hung.
+    statuses: BTreeMap<NodeId, (ServerStatus, Reach, bool)>,
     /// Servers that connected, died or reconnected, each with a cursor to the last of its volumes rechecked
     /// since.
     recheck_cursors: BTreeMap<NodeId, VolumeId>,
@@ -161,7 +164,8 @@ impl HealthTracker {
             std::iter::from_fn(|| self.changed_reports.pop_first()).take(limit).collect();
         let previous_version = self.version;
         for node in view.state.nodes.keys() {
-            let status = (ServerStatus::of(view, *node), Reach::of(view, *node));
+            let status =
+                (ServerStatus::of(view, *node), Reach::of(view, *node), view.live.is_disk_hung(*node));
             // On the first call, all volumes count as changed anyway.
             if self.statuses.insert(*node, status) != Some(status) && previous_version > 0 {
                 self.recheck_cursors.insert(*node, VolumeId(0));
@@ -195,6 +199,7 @@ impl HealthTracker {
             self.diverging.retain(|id| view.state.volumes.contains_key(id));
             self.faulty.retain(|id| view.state.volumes.contains_key(id));
             self.incomplete.retain(|id| view.state.volumes.contains_key(id));
+            self.exposed.values_mut().for_each(|ids| ids.retain(|id| view.state.volumes.contains_key(id)));
             let removed = self
                 .queued
                 .keys()
@@ -219,12 +224,23 @@ impl HealthTracker {
             &mut self.diverging,
             &mut self.incomplete,
             &mut self.faulty,
-        ] {
+        ]
+        .into_iter()
+        .chain(self.exposed.values_mut())
+        {
             set.remove(&id);
         }
         let Some(volume) = view.state.volumes.get(&id) else { return };
-        let (is_sealed, is_unreadable) =
-            (volume.state == VolumeState::Sealed, is_unreadable(view, id, volume));
+        let is_sealed = volume.state == VolumeState::Sealed;
+        // A writable volume counts too, because one without a surviving replica is never sealed.
+        let intact = intact_members(view, id, volume);
+        let is_unreadable = intact.is_empty() && volume.state != VolumeState::Creating;
+        if !intact.is_empty()
+            && volume.state != VolumeState::Creating
+            && let Some(exposure) = exposure(view, id, volume, &complete_members(view, id, volume, intact))
+        {
+            self.exposed.entry(exposure).or_default().insert(id);
+        }
         let healthy = healthy_replicas(view, id, volume);
         let is_under_replicated = is_unreadable || is_sealed && healthy < required_replicas(view, id, volume);
         self.unreadable.extend(is_unreadable.then_some(id));
@@ -276,6 +292,10 @@ impl HealthTracker {
         self.faulty.range((Bound::Excluded(after), Bound::Unbounded)).copied()
     }
 
+    pub(super) fn exposed(&self) -> impl Iterator<Item = (Exposure, &BTreeSet<VolumeId>)> {
+        self.exposed.iter().filter(|(_, ids)| !ids.is_empty()).map(|(exposure, ids)| (*exposure, ids))
+    }
+
     /// Whether a volume is in the repair queue.
     pub fn is_queued(&self, id: VolumeId) -> bool {
         self.queued.contains_key(&id)
@@ -325,9 +345,8 @@ fn is_divergent(view: &View<'_>, id: VolumeId) -> bool {
     view.state.volumes.get(&id).is_some_and(|volume| !divergent(view, id, volume).is_empty())
 }
 
-/// Whether every replica is on a dead server, is missing, was rolled back or has corrupt needles. This
-/// includes writable volumes, because a volume without a surviving replica is never sealed.
-fn is_unreadable(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
+/// The members whose replicas are not on a dead server, missing, rolled back or corrupt.
+fn intact_members(view: &View<'_>, id: VolumeId, volume: &Volume) -> Vec<NodeId> {
     // A copy of a corrupt replica lacks the corrupt needles.
     let is_partial_copy = |report: &VolumeReport| {
         report.incomplete
@@ -344,8 +363,19 @@ fn is_unreadable(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
         ServerStatus::AwaitingReport => true,
         ServerStatus::Dead => false,
     };
-    volume.state != VolumeState::Creating
-        && !volume.members.iter().any(|member| member.role.serves_reads() && is_intact(member.node))
+    volume.replicas().filter(|node| is_intact(*node)).collect()
+}
+
+/// The `intact` members that could serve the whole volume alone.
+fn complete_members(view: &View<'_>, id: VolumeId, volume: &Volume, mut intact: Vec<NodeId>) -> Vec<NodeId> {
+    let is_behind = |node: NodeId| {
+        view.live.report(node, id, view.now).is_some_and(|report| report.incomplete)
+            && !are_equally_incomplete(view, id, volume)
+    };
+    intact.retain(|node| {
+        !view.state.mixed.contains(&id) && !view.live.is_disk_hung(*node) && !is_behind(*node)
+    });
+    intact
 }
 
 fn healthy_replicas(view: &View<'_>, id: VolumeId, volume: &Volume) -> usize {

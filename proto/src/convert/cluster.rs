@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hay_common::cluster::{
     ClusterStatus, GroupMember, MemberScrub, MembersChange, MembersChanged, NodeStatus, ServerUsage,
+    VolumeSurvival,
 };
 use hay_common::ids::{ClusterId, MemberId, NodeId, VolumeId};
 
@@ -39,6 +40,10 @@ impl From<ClusterStatus> for v1::ClusterStatusReply {
             degraded: status.degraded,
             unmapped_data: status.unmapped_data,
             storage_full: status.storage_full.unwrap_or_default(),
+            hung_disks: status.hung_disks,
+            survival: status
+                .survival
+                .map(|VolumeSurvival { machines, risks }| v1::VolumeSurvival { machines, risks }),
             metadata_warnings: status.metadata_warnings,
             metadata_scrubbed_ms: status.metadata_scrubbed_ms,
         }
@@ -71,6 +76,10 @@ impl TryFrom<v1::ClusterStatusReply> for ClusterStatus {
             degraded: status.degraded,
             unmapped_data: status.unmapped_data,
             storage_full: non_empty(status.storage_full),
+            hung_disks: status.hung_disks,
+            survival: status
+                .survival
+                .map(|v1::VolumeSurvival { machines, risks }| VolumeSurvival { machines, risks }),
             metadata_warnings: status.metadata_warnings,
             metadata_scrubbed_ms: status.metadata_scrubbed_ms,
         })
@@ -157,6 +166,7 @@ impl From<MembersChange> for v1::MembersChange {
         match change {
             MembersChange::Add => Self::Add,
             MembersChange::Remove => Self::Remove,
+            MembersChange::MoveLeader => Self::MoveLeader,
         }
     }
 }
@@ -168,6 +178,7 @@ impl TryFrom<&v1::ChangeMembersRequest> for MembersChange {
         match request.change() {
             v1::MembersChange::Add => Ok(Self::Add),
             v1::MembersChange::Remove => Ok(Self::Remove),
+            v1::MembersChange::MoveLeader => Ok(Self::MoveLeader),
             v1::MembersChange::Unspecified => {
                 Err(ConvertError::UnknownName { field: "change_members.change" })
             }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use hay_common::disk::SyncTimes;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::tiers::{
     BucketUse, Cleanup, CleanupKind, DiskReport, FailedDisk, Heat, HeatSettings, Job, JobAction, JobList,
@@ -72,6 +73,8 @@ impl From<ServerTiering> for v1::ServerTiering {
             read_only_dir: server.read_only_dir,
             device: server.device,
             is_checking_bucket: server.is_checking_bucket,
+            sync_latency_ms: millis(server.syncs.latency),
+            sync_pending_ms: millis(server.syncs.pending),
             is_opening: server.disks.is_opening,
             failed_disks: server.disks.failed.into_iter().map(Into::into).collect(),
             replaced_servers: server.disks.replaced.iter().map(|node| node.to_wire()).collect(),
@@ -104,6 +107,10 @@ impl TryFrom<v1::ServerTiering> for ServerTiering {
             read_only_dir: server.read_only_dir,
             device: server.device,
             is_checking_bucket: server.is_checking_bucket,
+            syncs: SyncTimes {
+                latency: Duration::from_millis(server.sync_latency_ms),
+                pending: Duration::from_millis(server.sync_pending_ms),
+            },
             disks: DiskReport {
                 is_opening: server.is_opening,
                 failed: server.failed_disks.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,

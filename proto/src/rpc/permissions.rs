@@ -97,6 +97,7 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::RaftPromise
         | Rpc::RaftRejoin
         | Rpc::RaftScrub
+        | Rpc::RaftProbe
         | Rpc::RaftJoin => &[Master, Filer],
     }
 }
@@ -157,6 +158,7 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
         | Rpc::RaftPromise
         | Rpc::RaftRejoin
         | Rpc::RaftScrub
+        | Rpc::RaftProbe
         | Rpc::RaftJoin
         | Rpc::MasterRepairVolume
         | Rpc::MasterChangeMasters

@@ -41,7 +41,8 @@ Example:
       --masters 127.0.0.1:7001 --filers 127.0.0.1:7003
 
 Gateways are stateless, so you can run any number of them. The HTTP port also serves /healthz, /readyz
-and, for administrators, /metrics. --operations serves all three without a token.")]
+and, for administrators, /metrics. --operations serves all three without a token. Point load balancers at
+/readyz?for=traffic.")]
 pub struct GatewayArgs {
     /// Address to listen on for the HTTP API; port 0 picks a free port
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, default_value = "127.0.0.1:8080", env = "HAY_HTTP")]
@@ -194,7 +195,15 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         .await
         .context("cannot start the gateway")?;
     let ready = master_client.clone();
-    operations::serve(&args.process, "gateway", metrics, Arc::new(move || ready.ready())).await?;
+    let for_traffic = Some(operations::Purpose::Traffic(gateway.traffic_check()));
+    operations::serve_with_check(
+        &args.process,
+        "gateway",
+        metrics,
+        Arc::new(move || ready.ready()),
+        for_traffic,
+    )
+    .await?;
     let mut out = std::io::stdout();
     // Keep running even if the parent process has closed stdout.
     let _ = writeln!(out, "listening on {}", args.https.url(gateway.address())).and_then(|()| out.flush());

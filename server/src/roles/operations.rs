@@ -26,6 +26,13 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A readiness check. The error gives the reason that the role is not ready.
 pub type Ready = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 
+/// A check that `/readyz?for=…` selects in place of the role's own.
+#[derive(Clone)]
+pub enum Purpose {
+    Reads(Ready),
+    Traffic(Ready),
+}
+
 /// Starts the HTTP server, if `--operations` is set. It runs until the process exits.
 pub async fn serve(
     flags: &ProcessFlags,
@@ -33,26 +40,32 @@ pub async fn serve(
     metrics: RenderMetrics,
     ready: Ready,
 ) -> anyhow::Result<()> {
-    serve_with_read_check(flags, role, metrics, ready.clone(), ready).await
+    serve_with_check(flags, role, metrics, ready, None).await
 }
 
-/// Like [`serve`], with a separate check for `/readyz?for=reads`.
-pub async fn serve_with_read_check(
+/// Like [`serve`], with a separate check for one purpose.
+pub async fn serve_with_check(
     flags: &ProcessFlags,
     role: &'static str,
     metrics: RenderMetrics,
     ready: Ready,
-    ready_to_read: Ready,
+    purpose: Option<Purpose>,
 ) -> anyhow::Result<()> {
     crate::gauges::publish_role(role);
     let Some(address) = flags.operations else { return Ok(()) };
-    tokio::spawn(accept(bind(address).await?, Handler { role, metrics, ready, ready_to_read }));
+    tokio::spawn(accept(bind(address).await?, Handler { role, metrics, ready, purpose }));
     Ok(())
 }
 
 /// Serves HTTP on `listener` until the process exits.
-pub fn serve_on(listener: TcpListener, role: &'static str, metrics: RenderMetrics, ready: Ready) {
-    tokio::spawn(accept(listener, Handler { role, metrics, ready_to_read: ready.clone(), ready }));
+pub fn serve_on(
+    listener: TcpListener,
+    role: &'static str,
+    metrics: RenderMetrics,
+    ready: Ready,
+    purpose: Option<Purpose>,
+) {
+    tokio::spawn(accept(listener, Handler { role, metrics, ready, purpose }));
 }
 
 /// Serves the metrics of a long-running command on its `--metrics` address. It is always ready.
@@ -61,7 +74,7 @@ pub async fn serve_metrics(address: SocketAddr, role: &'static str) -> anyhow::R
     let listener = TcpListener::bind(address)
         .await
         .with_context(|| format!("cannot listen on {address}; choose another address with --metrics"))?;
-    serve_on(listener, role, metrics, Arc::new(|| Ok(())));
+    serve_on(listener, role, metrics, Arc::new(|| Ok(())), None);
     Ok(())
 }
 
@@ -80,7 +93,7 @@ struct Handler {
     role: &'static str,
     metrics: RenderMetrics,
     ready: Ready,
-    ready_to_read: Ready,
+    purpose: Option<Purpose>,
 }
 
 async fn accept(listener: TcpListener, handler: Handler) {
@@ -124,10 +137,15 @@ impl Handler {
     async fn handle(&self, method: &Method, uri: &Uri) -> Response<Full<Bytes>> {
         match (method, uri.path()) {
             (&Method::GET | &Method::HEAD, "/healthz") => text(StatusCode::OK, "ok\n".into()),
-            (&Method::GET | &Method::HEAD, "/readyz") => match uri.query() {
-                Some("for=reads") => self.readiness(&self.ready_to_read),
-                _ => self.readiness(&self.ready),
-            },
+            (&Method::GET | &Method::HEAD, "/readyz") => {
+                let purpose =
+                    uri.query().and_then(|query| query.split('&').find_map(|pair| pair.strip_prefix("for=")));
+                match (purpose, &self.purpose) {
+                    (Some("reads"), Some(Purpose::Reads(check)))
+                    | (Some("traffic"), Some(Purpose::Traffic(check))) => self.readiness(check),
+                    _ => self.readiness(&self.ready),
+                }
+            }
             (&Method::GET | &Method::HEAD, "/metrics") => self.render_metrics().await,
             _ => text(
                 StatusCode::NOT_FOUND,
@@ -179,9 +197,9 @@ mod tests {
             role: "volume server",
             metrics: Arc::new(String::new),
             ready: Arc::new(|| Err("the disk is full".to_owned())),
-            ready_to_read: Arc::new(|| Ok(())),
+            purpose: Some(Purpose::Reads(Arc::new(|| Ok(())))),
         };
-        for (path, status) in [("/readyz", 503), ("/readyz?for=reads", 200), ("/readyz?for=writes", 503)] {
+        for (path, status) in [("/readyz", 503), ("/readyz?for=reads", 200), ("/readyz?for=traffic", 503)] {
             assert_eq!(
                 handler.handle(&Method::GET, &Uri::from_static(path)).await.status(),
                 status,

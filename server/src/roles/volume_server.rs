@@ -204,8 +204,8 @@ async fn serve(args: VolumeServerArgs, tiers: Tiers, env: Environment) -> anyhow
     let ready_to_read = once_reachable(&address, Arc::new(move || for_reads.ready_to_read()));
     let can_read = ready_to_read.clone();
     let ready = Arc::new(move || can_read().and_then(|()| for_writes.ready()));
-    operations::serve_with_read_check(&args.process, "volume server", env.metrics, ready, ready_to_read)
-        .await?;
+    let for_reads = Some(operations::Purpose::Reads(ready_to_read));
+    operations::serve_with_check(&args.process, "volume server", env.metrics, ready, for_reads).await?;
     let mut serving = Vec::new();
     for (port, slot) in ports.into_iter().zip(volumes.slots()) {
         let service = serve_volume(slot.clone(), env.guard.clone());

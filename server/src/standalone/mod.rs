@@ -113,7 +113,7 @@ async fn serve_until(
     directory.mark_started(disk.as_ref())?;
     let ready = roles.observe();
     if let Some(listener) = operations_port {
-        operations::serve_on(listener, "server", metrics, ready);
+        operations::serve_on(listener, "server", metrics, ready, Some(roles.traffic_check()));
     }
 
     let mut out = std::io::stdout();

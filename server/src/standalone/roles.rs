@@ -228,6 +228,10 @@ impl Roles {
         Arc::new(move || master.ready().and_then(|()| volumes.ready()).and_then(|()| filer.ready()))
     }
 
+    pub(super) fn traffic_check(&self) -> crate::roles::operations::Purpose {
+        crate::roles::operations::Purpose::Traffic(self.gateway.traffic_check())
+    }
+
     /// Resolves with the damage when a restart can repair the master's or the filer's metadata.
     pub(super) async fn damaged(&self) -> String {
         tokio::select! {

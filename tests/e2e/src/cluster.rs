@@ -23,6 +23,7 @@ mod master_failover;
 mod master_quorum;
 mod members;
 mod orphans;
+mod partial_failures;
 mod reads;
 pub(crate) mod repairs;
 pub(crate) mod reshape;

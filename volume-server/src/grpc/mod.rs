@@ -106,8 +106,15 @@ impl Volume for VolumeServer {
 
     async fn volume_status(
         &self,
-        _: Request<v1::VolumeStatusRequest>,
+        request: Request<v1::VolumeStatusRequest>,
     ) -> Result<Response<v1::VolumeStatusReply>, Status> {
+        if let Some(probe) = request.into_inner().probe {
+            return Ok(Response::new(v1::VolumeStatusReply {
+                node: self.node().to_wire(),
+                probe,
+                ..Default::default()
+            }));
+        }
         let ready = self.ready();
         let space = self.store.space();
         let volumes = self.replication.infos().into_iter().map(crate::heartbeat::grpc::volume_report);
@@ -125,6 +132,7 @@ impl Volume for VolumeServer {
             background_jobs: self.jobs.status().into_iter().map(Into::into).collect(),
             ready: ready.is_ok(),
             not_ready_reason: ready.err().unwrap_or_default(),
+            probe: Default::default(),
         }))
     }
 }

@@ -266,6 +266,8 @@ impl Appender {
 
     fn commit(&mut self, builder: &mut BatchBuilder) -> Result<(), AppendError> {
         let volume = self.volume.clone();
+        let is_synced = volume.shared.config.durability == Durability::Sync;
+        let _running = is_synced.then(|| volume.shared.syncs.begin());
         let is_preallocated = builder.end() <= volume.preallocator.zeroed_to();
         volume.preallocator.claim_up_to(builder.end());
         let synced =
@@ -275,7 +277,6 @@ impl Appender {
             self.add_to_index(builder);
             housekeeping::checkpoint_now(&volume);
         }
-        let is_synced = volume.shared.config.durability == Durability::Sync;
         // Combine the write and the sync only in preallocated space, where the disk cannot be full. An error
         // from the combined call does not show whether the write or the sync failed.
         if is_synced && is_preallocated && !is_disabled(Rule::SyncBeforeAck) {

@@ -1,5 +1,6 @@
-//! Statistics about a store's volumes, the memory used by their indexes, and how full its disk is.
+//! Statistics about a store's volumes, the memory used by their indexes, and how full and fast its disk is.
 
+use hay_common::disk::SyncTimes;
 use hay_common::space::{describe_full, is_garbage_urgent};
 use metrics::{Label, gauge};
 
@@ -66,6 +67,26 @@ impl Store {
             totals.index_bytes += content.index.memory_bytes() as u64;
         }
         stats
+    }
+
+    pub(crate) fn sync_times(&self) -> SyncTimes {
+        self.shared.syncs.times()
+    }
+
+    /// Times a sync, if the disk is idle or seems slow. Blocks.
+    pub(crate) fn probe_disk(&self) {
+        let shared = &self.shared;
+        if shared.disk.simulated_latency().is_none() && !self.is_read_only() && shared.syncs.needs_probe() {
+            shared.syncs.probe(shared.disk.as_ref(), &shared.config.dir);
+        }
+    }
+
+    /// Publishes the disk's sync times and free space as gauges. Never waits for the disk.
+    pub(crate) fn publish_disk_gauges(&self) {
+        let labels =
+            [self.shared.config.gauge_labels.as_slice(), &[Label::new("role", "volume-server")]].concat();
+        self.sync_times().publish(&labels);
+        gauge!("hay_disk_free_bytes", labels).set(self.shared.space.free_above_reserve() as f64);
     }
 
     /// Publishes the statistics as gauges.

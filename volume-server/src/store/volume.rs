@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use arc_swap::ArcSwap;
 use hay_common::buffers::Buffers;
 use hay_common::clock::SharedClock;
+use hay_common::disk::SyncWatch;
 use hay_common::disk::{DiskFile, SharedDisk, atomic_publish};
 use hay_common::ids::{Epoch, Incarnation, NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
@@ -47,6 +48,8 @@ pub(crate) struct Shared {
     /// The idle buffers for appends that bypass the page cache. Each is empty until its first use.
     pub direct_buffers: Mutex<Vec<Vec<u8>>>,
     pub metrics: StoreMetrics,
+    /// Times the appenders' commits.
+    pub syncs: SyncWatch,
     /// The index database, if indexes are on disk.
     pub index_db: Option<Arc<IndexDb>>,
 }
@@ -63,7 +66,8 @@ impl Shared {
         let buffers = Buffers::new(READ_PART_BYTES, READ_PART_BUFFERS_POOLED);
         let direct_buffers = Mutex::new(vec![Vec::new(); DIRECT_BUFFERS_MAX]);
         let metrics = StoreMetrics::new();
-        Self { config, disk, clock, space, polls, reads, buffers, direct_buffers, metrics, index_db }
+        let syncs = SyncWatch::new(clock.clone());
+        Self { config, disk, clock, space, polls, reads, buffers, direct_buffers, metrics, syncs, index_db }
     }
 
     /// Lends `append` the buffers for a direct write of `bytes`, or none if too few are idle.

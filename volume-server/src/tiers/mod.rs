@@ -266,6 +266,7 @@ impl Tiers {
             can_salvage: true,
             read_only_dir: self.store.is_read_only().then(|| self.store.config().dir.display().to_string()),
             device: self.role.device,
+            syncs: self.store.sync_times(),
         }
     }
 

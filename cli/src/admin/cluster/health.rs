@@ -15,6 +15,15 @@ pub(super) fn state_lines(health: api::Health, reasons: &[String]) -> Vec<String
     [first].into_iter().chain(reasons.map(|reason| format!("{INDENT}{reason}"))).collect()
 }
 
+pub(super) fn survival_line(survival: &api::Survival) -> String {
+    let text = match (survival.any_one_machine, survival.single_machine) {
+        (true, _) => "the failure of any one machine",
+        (false, true) => "no failure of a machine, because the whole store runs on one",
+        (false, false) => "not every failure of one machine; see the warnings",
+    };
+    format!("survives    {text}")
+}
+
 pub(super) fn maintenance_lines(status: &MaintenanceStatus) -> Vec<String> {
     let window = status.window.remaining_ms.map(|remaining_ms| {
         format!("maintenance absent servers are not replaced for another {}", format_duration(remaining_ms))

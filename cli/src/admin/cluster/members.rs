@@ -1,4 +1,4 @@
-//! `hay cluster members` and the commands that add and remove masters and filers.
+//! `hay cluster members`, and the commands that add and remove masters and filers or move their leadership.
 
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
@@ -81,6 +81,34 @@ pub async fn remove_member(
     // Use the id, because another member may have taken the address since the confirmation.
     let change = context.client.remove_raft_member(kind, &member.id, false).await?;
     report(kind, &change, "removed", &context)
+}
+
+/// Moves the leadership away from the member `from`, or else from the present leader.
+pub async fn move_leader(
+    kind: MemberKind,
+    from: Option<String>,
+    dry_run: bool,
+    context: Context,
+) -> Result<Exit, CommandError> {
+    let status = context.client.cluster_status().await?;
+    let members = match kind {
+        MemberKind::Master => status.masters,
+        MemberKind::Filer => status.filers,
+    };
+    let kind_name = kind.name();
+    let before = members.into_iter().flatten().find(|member| member.leader).ok_or_else(|| {
+        CommandError::local(format!("no leading {kind_name} is known; see `hay cluster status`"))
+    })?;
+    // The request names the member, so that a retry does not move the leadership again.
+    let from = from.as_ref().unwrap_or(&before.id);
+    let change = context.client.move_leader(kind, from, dry_run).await?;
+    let leader = affected_member(kind, &change)?;
+    let (old, new) = (text(&before.address), text(&leader.address));
+    print(context.out, &change, |_| match [&before.id, &before.address].contains(&from) {
+        true if dry_run => format!("would move the leadership away from {kind_name} {old}"),
+        true => format!("moved the leadership from {kind_name} {old} to {new}"),
+        false => format!("{kind_name} {} is not the leader; {new} leads", text(from)),
+    })
 }
 
 fn affected_member(

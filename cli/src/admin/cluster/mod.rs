@@ -22,7 +22,7 @@ use hay_http_client::MemberKind;
 use self::adopt::AdoptArgs;
 use self::drain::DrainArgs;
 use self::maintenance_window::WindowArgs;
-use self::members::{add_member, cluster_members, remove_member};
+use self::members::{add_member, cluster_members, move_leader, remove_member};
 use self::rotate_key::RotateKeyArgs;
 use crate::offline::{ForceRecoverArgs, force_recover};
 use crate::support::environment::{Global, random};
@@ -112,6 +112,25 @@ a removed filer with its old directory; with an empty one it joins as a new file
         filer: String,
         #[command(flatten)]
         confirmation: Confirmation,
+    },
+    /// Have another master or filer elected as the leader
+    #[command(after_help = "\
+Examples:
+  hay cluster move-leader filer
+  hay cluster move-leader master --from 10.0.0.2:7001
+
+The leader stands down and the other voters elect one of themselves, which delays requests by about two
+seconds. Refused unless they are a quorum. A leader with a slow disk or a faulty link stands down by itself.")]
+    MoveLeader {
+        /// The group whose leader moves
+        #[arg(value_enum)]
+        group: GroupName,
+        /// Do nothing unless the member with this id or address is the leader
+        #[arg(long, value_name = "MEMBER")]
+        from: Option<String>,
+        /// Only check whether the leadership can move
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Move all replicas off a running volume server, without lowering redundancy
     Drain(DrainArgs),
@@ -207,6 +226,15 @@ when the key is rotated. `hay server` generates a random token instead.")]
     },
 }
 
+/// A Raft group.
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub enum GroupName {
+    #[value(alias = "masters")]
+    Master,
+    #[value(alias = "filers")]
+    Filer,
+}
+
 /// Runs a subcommand of `hay cluster`. Some of them need no server, and so no credentials.
 pub async fn run(command: ClusterCommand, global: &Global) -> Result<Exit, CommandError> {
     let (context, out) = (|| global.context(), global.output());
@@ -224,6 +252,13 @@ pub async fn run(command: ClusterCommand, global: &Global) -> Result<Exit, Comma
         }
         ClusterCommand::RemoveFiler { filer, confirmation } => {
             remove_member(MemberKind::Filer, &filer, confirmation, context()?).await
+        }
+        ClusterCommand::MoveLeader { group, from, dry_run } => {
+            let kind = match group {
+                GroupName::Master => MemberKind::Master,
+                GroupName::Filer => MemberKind::Filer,
+            };
+            move_leader(kind, from, dry_run, context()?).await
         }
         ClusterCommand::Drain(args) => drain::drain(args, context()?).await,
         ClusterCommand::Maintenance(args) => maintenance_window::maintenance_window(args, context()?).await,

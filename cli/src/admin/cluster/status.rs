@@ -7,7 +7,7 @@ use hay_common::text::escape_controls;
 use hay_common::units::{format_bytes, format_duration, format_time, pluralize};
 use hay_http_client::ApiError;
 
-use super::health::{backup_line, maintenance_lines, offsite_line, state_lines};
+use super::health::{backup_line, maintenance_lines, offsite_line, state_lines, survival_line};
 use super::members::lag;
 use super::space::space_lines;
 use crate::limits::{STATUS_OUTAGE_WAIT, STATUS_SAVINGS_WAIT};
@@ -15,8 +15,8 @@ use crate::support::display::{comma_separated, optional, optional_size, print, t
 
 /// Prints an overview of the masters, volume servers and metadata. Fails if the cluster is critical.
 pub async fn cluster_status(context: Context) -> Result<Exit, CommandError> {
-    let mut report = tokio::select! {
-        status = context.client.cluster_report() => match status {
+    let mut overview = tokio::select! {
+        status = context.client.cluster_overview() => match status {
             // An overloaded gateway says nothing about the filers.
             Err(error @ ApiError::Server { status: 503 | 504, .. }) if error.code() != Some(ErrorCode::Overloaded) => {
                 let reason = context.client.ready().await.err().unwrap_or(error);
@@ -26,7 +26,7 @@ pub async fn cluster_status(context: Context) -> Result<Exit, CommandError> {
         },
         reason = lasting_outage(&context) => return report_outage(&reason, &context),
     };
-    let status = &mut report.status;
+    let status = &mut overview.report.status;
     // An older gateway does not sum up the status.
     if status.health.is_none() {
         status.assess();
@@ -39,8 +39,8 @@ pub async fn cluster_status(context: Context) -> Result<Exit, CommandError> {
             .and_then(Result::ok),
         false => None,
     };
-    print(context.out, &report, |report| status_text(report, savings))?;
-    Ok(if report.status.health == Some(api::Health::Critical) { Exit::Failed } else { Exit::Ok })
+    print(context.out, &overview, |overview| status_text(overview, savings))?;
+    Ok(if overview.report.status.health == Some(api::Health::Critical) { Exit::Failed } else { Exit::Ok })
 }
 
 /// Resolves with the gateway's public readiness report if that still shows a problem after an election would
@@ -61,7 +61,7 @@ async fn lasting_outage(context: &Context) -> String {
 
 fn report_outage(reason: &str, context: &Context) -> Result<Exit, CommandError> {
     let (health, reasons) = (api::Health::Critical, [reason.to_owned()]);
-    let message = format!("the full status needs a quorum of filers; {}", escape_controls(reason));
+    let message = format!("the full status is not available; {}", escape_controls(reason));
     let error = serde_json::json!({ "code": ErrorCode::Unavailable.as_str(), "message": message });
     let report =
         serde_json::json!({ "health": health, "health_reasons": reasons, "ready": false, "error": error });
@@ -70,13 +70,14 @@ fn report_outage(reason: &str, context: &Context) -> Result<Exit, CommandError> 
     Ok(Exit::Failed)
 }
 
-fn status_text(report: &api::ClusterReport, savings: Option<api::Savings>) -> String {
+fn status_text(overview: &api::ClusterOverview, savings: Option<api::Savings>) -> String {
+    let report = &overview.report;
     let status = &report.status;
     let servers = status.nodes.as_deref().unwrap_or_default();
     let mut server_lines = vec![server_table(report)];
     server_lines.extend(excluded_servers(servers));
     let mut sections = vec![
-        summary(status).join("\n"),
+        summary(status, overview.survival.as_ref()).join("\n"),
         member_table("MASTER", status.masters.as_deref().unwrap_or_default()),
         member_table("FILER", status.filers.as_deref().unwrap_or_default()),
         server_lines.join("\n"),
@@ -102,7 +103,7 @@ fn status_text(report: &api::ClusterReport, savings: Option<api::Savings>) -> St
     sections.join("\n\n")
 }
 
-fn summary(status: &api::ClusterStatus) -> Vec<String> {
+fn summary(status: &api::ClusterStatus, survival: Option<&api::Survival>) -> Vec<String> {
     let counts = status.volumes.as_ref();
     let states = counts.map(|counts| {
         format!("{} writable, {} sealed, {} being created", counts.writable, counts.sealed, counts.creating)
@@ -125,6 +126,7 @@ fn summary(status: &api::ClusterStatus) -> Vec<String> {
         let ids = comma_separated(sample);
         lines.push(format!("            {count} under-replicated: {ids}{ellipsis}"));
     }
+    lines.extend(survival.map(survival_line));
     let gc = status.filer.as_ref().map(|filer| &filer.garbage);
     lines.extend(status.space.iter().flat_map(|space| space_lines(space, gc)));
     // The off-site copy includes the metadata, so it makes backups optional.
@@ -341,7 +343,7 @@ mod tests {
             "gateway": { "version": "0.1.0", "buffer_bytes": 0, "buffer_peak_bytes": 0 },
         }));
         status.assess();
-        let lines = summary(&status);
+        let lines = summary(&status, None);
         assert_eq!(lines[0], "state       degraded: 3 volumes are under-replicated");
         assert_eq!(lines[4], "replicas    2");
         assert_eq!(lines[6], "            3 under-replicated: 4, 9, …");

@@ -18,8 +18,7 @@ use tonic::Request;
 use super::s3::ANONYMOUS;
 use super::undo_calls::wrong_reply;
 use super::{FilerClient, MetadataQuery, MetadataReply};
-use crate::grpc::into_reply;
-use crate::grpc::members;
+use crate::grpc::{into_reply, members, probe_padding};
 
 /// A filer's status and statistics.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,7 +65,7 @@ pub struct FilerStatus {
     pub reconciler: ReconcilerTotals,
     /// Uploads are deduplicated across tenants, which reveals what other tenants store.
     pub dedup_across_tenants: bool,
-    /// Findings about the group's files that do not keep it from working.
+    /// Findings about the members' files, disks and links that do not keep it from working.
     pub metadata_warnings: Vec<String>,
     /// When the responding member last scrubbed its metadata, in ms since the Unix epoch.
     pub metadata_scrubbed_ms: Option<u64>,
@@ -123,9 +122,16 @@ impl FilerClient {
         Ok(into_reply(reply)?.try_into()?)
     }
 
+    /// Exchanges a large message with a filer that serves. Also succeeds if a majority of the filers answer that
+    /// none serves, because the fault is then not the caller's.
+    pub async fn probe(&self) -> Result<(), Failure> {
+        let request = v1::FilerStatusRequest { with_sizes: false, probe: Some(probe_padding()) };
+        into_reply(self.0.filer.filer_status(Request::new(request)).await).map(drop)
+    }
+
     /// Measures the size of all files before and after deduplication and compression.
     pub async fn storage_sizes(&self) -> Result<StorageSizes, Failure> {
-        let request = Request::new(v1::FilerStatusRequest { with_sizes: true });
+        let request = Request::new(v1::FilerStatusRequest { with_sizes: true, probe: None });
         let sizes = into_reply(self.0.filer.filer_status(request).await)?.sizes;
         let message = "the filer runs an older release, which does not measure savings; upgrade all filers";
         sizes.map(Into::into).ok_or_else(|| Failure::new(ErrorCode::PreconditionFailed, message))
@@ -209,7 +215,7 @@ impl FilerClient {
         members::scrubs(reply)
     }
 
-    /// Promotes a learner to voter, or removes a filer from the Raft group. `name` is an id or an address.
+    /// Changes the filers' Raft group. `name` is a filer's id or address.
     /// With `dry_run`, only reports the effect.
     pub async fn change_filers(
         &self,

@@ -14,6 +14,7 @@ use hay_proto::v1;
 use hay_proto::v1::filer_server::Filer;
 use tonic::{Request, Response, Status};
 
+use super::inquiry::probe_reply;
 use super::routing::{RouteKey, Router};
 use super::{Members, request_factory};
 
@@ -74,15 +75,14 @@ macro_rules! calls {
                 &self,
                 request: Request<v1::FilerStatusRequest>,
             ) -> Result<Response<v1::FilerStatusReply>, Status> {
-                // Try each member once: the caller wants the current status, from the leader if there is one.
-                let with_sizes = request.get_ref().with_sizes;
-                let next_request = request_factory(request);
+                let (with_sizes, is_probe) = (request.get_ref().with_sizes, request.get_ref().probe.is_some());
+                let (group, next_request) = (&self.0.group, request_factory(request));
                 if with_sizes {
                     // Reading the sample may take longer than the default timeout.
-                    self.0.group.call_round_within(RPC_TIMEOUT, |filer| filer.filer_status(next_request())).await
-                } else {
-                    self.0.group.call_round(|filer| filer.filer_status(next_request())).await
+                    return group.call_round_within(RPC_TIMEOUT, |filer| filer.filer_status(next_request())).await;
                 }
+                let finding = group.inquire("filer", |filer| filer.filer_status(next_request()), |status| status.ready);
+                if is_probe { probe_reply(finding.await) } else { finding.await.into_reply() }
             }
 
             // The two consistency checks read a page of data from volumes, so they need more than the default

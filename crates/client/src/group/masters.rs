@@ -85,7 +85,8 @@ impl Master for Masters {
         request: Request<ClusterStatusRequest>,
     ) -> Result<Response<ClusterStatusReply>, Status> {
         let next_request = request_factory(request);
-        self.0.call_round(|master| master.cluster_status(next_request())).await
+        let leads = |status: &ClusterStatusReply| !status.servers_unknown;
+        self.0.inquire("master", |master| master.cluster_status(next_request()), leads).await.into_reply()
     }
 
     async fn repair_volume(

@@ -6,6 +6,7 @@
 //! have changed since the process started. For filers that share a database, see `routing`.
 
 mod filers;
+mod inquiry;
 mod masters;
 mod routing;
 
@@ -312,7 +313,7 @@ impl<S: ?Sized + Send + Sync> Group<S> {
             1 => call.await,
             _ => match tokio::time::timeout(attempt_timeout, call).await {
                 Ok(reply) => reply,
-                Err(_) => Err(Status::unavailable("a member of the Raft group did not reply in time")),
+                Err(_) => Err(Status::unavailable(format!("{} did not reply in time", member.address))),
             },
         };
         self.record_outcome(index, member, reply.as_ref().err().filter(|status| should_fail_over(status)));

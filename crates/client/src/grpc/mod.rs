@@ -9,6 +9,7 @@ pub(crate) mod tiers;
 pub(crate) mod volume;
 
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::limits::PROBE_PADDING_BYTES;
 use hay_proto::rpc::to_failure;
 use tonic::{Response, Status};
 
@@ -25,4 +26,10 @@ pub(crate) fn single_result<T>(results: Vec<T>, method: &str) -> Result<T, Failu
         (Some(result), 1) => Ok(result),
         _ => Err(Failure::new(ErrorCode::Internal, format!("{method} returned {count} results for 1 item"))),
     }
+}
+
+/// The payload of a probe that must fail on a link that loses large packets.
+pub(crate) fn probe_padding() -> bytes::Bytes {
+    static PADDING: [u8; PROBE_PADDING_BYTES] = [0; PROBE_PADDING_BYTES];
+    bytes::Bytes::from_static(&PADDING)
 }

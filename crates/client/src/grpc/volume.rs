@@ -273,10 +273,17 @@ pub(crate) async fn list(
 
 pub(crate) async fn status(server: &DynVolume) -> Result<VolumeServerStatus, Failure> {
     let reply = server
-        .volume_status(Request::new(v1::VolumeStatusRequest {}))
+        .volume_status(Request::new(v1::VolumeStatusRequest::default()))
         .await
         .map_err(|status| to_failure(&status))?;
     Ok(server_status(reply.into_inner())?)
+}
+
+/// Exchanges `padding` with a server, and returns its id.
+pub(crate) async fn probe(server: &DynVolume, padding: Bytes) -> Result<NodeId, Failure> {
+    let request = Request::new(v1::VolumeStatusRequest { probe: Some(padding) });
+    let reply = server.volume_status(request).await.map_err(|status| to_failure(&status))?;
+    Ok(NodeId::from_wire("volume_status.node", &reply.get_ref().node)?)
 }
 
 /// Starts or polls a background job.

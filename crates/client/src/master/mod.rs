@@ -147,7 +147,7 @@ impl MasterClient {
         grpc::scrub_masters(&self.0.master, start).await
     }
 
-    /// Promotes a learner to voter, or removes a master from the Raft group. `name` is an id or an address.
+    /// Changes the masters' Raft group. `name` is a master's id or address.
     /// With `dry_run`, only reports the effect.
     pub async fn change_masters(
         &self,

@@ -10,6 +10,7 @@ mod direct;
 mod publish;
 mod real;
 mod uncached;
+mod watch;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 pub use publish::{atomic_publish, publish_with};
 pub use real::RealDisk;
+pub use watch::{RunningSync, SYNC_SLOW, SyncTimes, SyncWatch};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {

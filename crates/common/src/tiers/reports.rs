@@ -46,6 +46,8 @@ pub struct ServerTiering {
     pub read_only_dir: Option<String>,
     /// The device number of that file system. It can be compared only within a process.
     pub device: Option<u64>,
+    /// Zero if the server's release does not measure them.
+    pub syncs: crate::disk::SyncTimes,
 }
 
 /// What a process knows about its other directories. Each of its servers reports this.

@@ -153,6 +153,17 @@ pub enum MembersError {
         /// How many of those voters are reachable.
         reachable: usize,
     },
+    /// The leadership cannot move.
+    #[error(
+        "only {able} of the other voters are reachable and have a fast disk, and a new leader needs a quorum of \
+         {quorum}; add voters, or correct what `hay cluster status` reports"
+    )]
+    NoSuccessor { able: usize, quorum: usize },
+    /// The leader stood down, and then resumed.
+    #[error(
+        "no other voter took over, so the leader has resumed; `hay cluster status` shows faulty links and disks"
+    )]
+    NotTakenOver,
     /// The group has reached its member limit.
     #[error("the group has reached its limit of {0} members; remove lost members first")]
     TooMany(usize),
@@ -179,6 +190,8 @@ impl From<MembersError> for Failure {
             | MembersError::Lagging { .. }
             | MembersError::LastVoter(_)
             | MembersError::NoQuorum { .. }
+            | MembersError::NoSuccessor { .. }
+            | MembersError::NotTakenOver
             | MembersError::TooMany(_) => ErrorCode::PreconditionFailed,
             MembersError::Address(_) => ErrorCode::InvalidArgument,
             MembersError::InProgress => ErrorCode::Overloaded,

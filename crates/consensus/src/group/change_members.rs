@@ -1,5 +1,5 @@
-//! Membership changes for operators: promotes a learner or removes a member, named by id or address, with an
-//! optional dry run.
+//! Changes for operators: promotes a learner, removes a member or moves the leadership away from it. The member is
+//! named by id or address, and a dry run is optional.
 
 use hay_common::cluster::{GroupMember, MembersChange, MembersChanged};
 use hay_common::error::{ErrorCode, Failure};
@@ -7,6 +7,7 @@ use hay_common::ids::MemberId;
 
 use super::Group;
 use crate::error::MembersError;
+use crate::tasks::stand_down::{Cause, stand_down};
 
 /// Why a membership change failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -91,19 +92,36 @@ impl Group {
             let leader = self.leader();
             return Err(MembersError::NotLeader { group: self.name().to_owned(), leader }.into());
         }
-        let member = find(self.name(), &status.members, name, change)?.clone();
+        let mut member = find(self.name(), &status.members, name, change)?.clone();
         match (change, dry_run) {
             (MembersChange::Add, true) => self.check_promote(member.id)?,
             (MembersChange::Add, false) => self.promote(member.id).await?,
             (MembersChange::Remove, true) => self.check_remove(member.id)?,
             (MembersChange::Remove, false) => self.remove_member(member.id).await?,
+            (MembersChange::MoveLeader, _) => member = self.move_leader(member.id, dry_run).await?,
         }
         let voters: u32 = status.members.iter().map(|member| u32::from(member.voter)).sum();
         let voters_after = match change {
             MembersChange::Add => voters + 1,
             MembersChange::Remove => voters - u32::from(member.voter),
+            MembersChange::MoveLeader => voters,
         };
         Ok(MembersChanged { member, voters_before: voters, voters_after })
+    }
+
+    /// Stands down if this member is `from`, so that a repeated request moves nothing. Returns the leader.
+    async fn move_leader(&self, from: MemberId, dry_run: bool) -> Result<GroupMember, MembersError> {
+        let inner = &self.inner;
+        let mut leader = Some(inner.member.0);
+        if from == inner.member {
+            inner.members.check_successor(&inner.network.probes.reports())?;
+            if !dry_run {
+                leader = stand_down(&inner.raft, &inner.network, Cause::Operator).await;
+            }
+        }
+        let mut members = self.status().members.into_iter();
+        let member = members.find(|member| Some(member.id.0) == leader).ok_or(MembersError::NotTakenOver)?;
+        Ok(GroupMember { leader: true, ..member })
     }
 }
 

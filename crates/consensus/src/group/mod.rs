@@ -107,7 +107,8 @@ impl Group {
         if self.inner.log.shared.disk_space.is_full() {
             return Err(ProposeError::Full(group()));
         }
-        if !self.inner.raft.server_metrics().borrow().state.is_leader() && self.stop_reason().is_none() {
+        let is_leader = self.inner.raft.server_metrics().borrow().state.is_leader();
+        if (!is_leader || self.inner.network.election.is_silent()) && self.stop_reason().is_none() {
             // Fail now instead of queuing after proposals that are still in flight from an earlier term.
             return Err(ProposeError::NotLeader { group: group(), leader: self.leader() });
         }
@@ -141,7 +142,7 @@ impl Group {
             // applied.
             return Ok(());
         }
-        if self.has_resigned() {
+        if self.has_resigned() || self.inner.network.election.is_silent() {
             return Err(ReadError::NotLeader { group: group(), leader: self.other_leader() });
         }
         let Some(queue) = self.inner.reads.lock().clone() else { return Err(stopped()) };

@@ -125,6 +125,10 @@ impl Receiver {
             }
             CallKind::Rejoin => group.handle_rejoin(&envelope).await.map(|()| Bytes::new()),
             CallKind::Scrub => group.handle_scrub(&envelope).await,
+            CallKind::Probe | CallKind::LargeProbe => {
+                drop(self.group_id_store.check_and_pin(envelope.group_id).await?);
+                Ok(group.inner.network.probes.answer(envelope.from.0, &envelope.body)?)
+            }
             CallKind::Append => {
                 let guard = self.group_id_store.check_and_pin(envelope.group_id).await?;
                 let request = wire::decode_append(envelope.body)?;
@@ -166,10 +170,13 @@ impl Receiver {
         state.map_err(|e| Rejection::Stopped(e.to_string()))
     }
 
-    /// Campaigns without a pre-vote, if the sender is still this member's leader. Returns whether it did.
+    /// Campaigns without a pre-vote, if the sender is still this member's leader and this member is not sick.
+    /// Returns whether it did.
     async fn take_over(&self, envelope: &Envelope) -> Result<bool, Rejection> {
         let leaders_vote: Vote = wire::decode(&envelope.body)?;
-        if self.voter_state(envelope).await?.vote != leaders_vote || !self.members.election.may_campaign() {
+        let election = &self.members.election;
+        let is_fit = || election.may_campaign() && !election.is_sick.load(Ordering::Relaxed);
+        if self.voter_state(envelope).await?.vote != leaders_vote || !is_fit() {
             return Ok(false);
         }
         tracing::info!(group = self.group, from = %envelope.from, "taking over leadership");

@@ -23,9 +23,12 @@ use super::retry::{explain_failed_start, start_or_rebuild};
 use super::{Group, Inner, sync_periodically};
 use crate::config::GroupConfig;
 use crate::error::{StartError, raft_failed};
-use crate::limits::{LOG_ENTRIES_KEPT, LOG_ENTRIES_PURGED_MIN, RAFT_PEERS_MAX, READS_WAITING_MAX};
+use crate::limits::{
+    LOG_ENTRIES_KEPT, LOG_ENTRIES_PURGED_MIN, PROBE_INTERVAL_HEARTBEATS, RAFT_PEERS_MAX, READS_WAITING_MAX,
+};
 use crate::machine::StateMachine;
 use crate::network::candidacy::ElectionFlags;
+use crate::network::probe::Probes;
 use crate::network::{Contacts, Network};
 use crate::storage::apply::Applier;
 use crate::storage::group_id::{BootstrapRecord, GroupId};
@@ -42,6 +45,7 @@ use crate::tasks::integrity::{Guardian, GuardianState};
 use crate::tasks::leadership::Leadership;
 use crate::tasks::members::Members;
 use crate::tasks::proposer::{BatchDelay, ProposalCounters, Proposer};
+use crate::tasks::stand_down::Monitor;
 use crate::transport::{Acks, CallKind, Envelope, Parts, SharedTransport, Transport, TransportError};
 
 /// External dependencies of a group member.
@@ -98,8 +102,10 @@ async fn start_raft(
     let Opened { lock, log, applier, member, group_id_store, snapshots, copies, health, is_new, .. } = opened;
     let has_peers = config.peers.iter().any(|peer| *peer != config.address);
     let has_state_without_group_id = has_peers && !is_new && group_id_store.id().is_none();
-    let election =
-        ElectionFlags { awaits_group: has_state_without_group_id.into(), ..ElectionFlags::default() };
+    let election = ElectionFlags::default();
+    election.awaits_group.store(has_state_without_group_id, Ordering::Relaxed);
+    let probes = Probes::new(member.0, config.heartbeat * PROBE_INTERVAL_HEARTBEATS, deps.clock.clone());
+    log.shared.syncs.get_or_init(|| probes.syncs.clone());
     let network = Network {
         cluster: config.cluster,
         group: config.name.clone(),
@@ -111,6 +117,7 @@ async fn start_raft(
         contacts: Contacts::default(),
         blocked: Arc::default(),
         election: Arc::new(election),
+        probes: Arc::new(probes),
         health: health.clone(),
     };
     let store = LogStore { log: log.clone(), progress: Some(applier.progress()) };
@@ -387,6 +394,7 @@ fn assemble(
         raft: raft.clone(),
         counters: counters.clone(),
         batch_delay: batch_delay.clone(),
+        clock: network.clock.clone(),
     };
     let (health, retained) = (network.health.clone(), LOG_ENTRIES_KEPT.min(config.snapshot_every_entries));
     let guardian = Arc::new(Guardian {
@@ -447,12 +455,19 @@ fn assemble(
         election_min: config.election_min,
         election_max: config.election_max,
     };
+    let monitor = Monitor {
+        raft: raft.clone(),
+        network: network.clone(),
+        disk: log.disk.clone(),
+        dir: config.dir.clone(),
+    };
     let (running, proposer_running) = watch::channel(());
     let proposer = tokio::spawn(proposer.run(proposal_queue).map(move |()| drop(running)));
     let mut tasks = vec![
         tokio::spawn(confirm_reads(name.clone(), raft.clone(), ready.clone(), read_queue)),
         tokio::spawn(leadership.watch()),
         tokio::spawn(election_timer.run()),
+        tokio::spawn(monitor.run()),
         tokio::spawn(connect_to_members(raft.clone(), network.clone())),
         tokio::spawn(restart_blocked_elections(raft.clone(), network.clone())),
         tokio::spawn(compactor.watch()),

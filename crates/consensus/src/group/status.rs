@@ -1,16 +1,18 @@
 //! Status reporting for a group.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use hay_common::cluster::GroupMember;
 use hay_common::ids::MemberId;
+use hay_common::limits::HEARTBEAT_DISCONNECT_GRACE;
 
 use super::Group;
 use crate::machine::Position;
 use crate::storage::group_id::GroupId;
 use crate::storage::health::Integrity;
 use crate::storage::types::LogId;
+use crate::tasks::diagnosis::GroupView;
+use crate::tasks::stand_down::membership;
 
 /// The status of a group, as seen by this member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +43,8 @@ pub struct GroupStatus {
     /// The error that stopped the group, if any.
     pub stopped: Option<String>,
     pub integrity: Integrity,
+    /// Describes the slow or hung disks and the faulty links of all members.
+    pub faults: Vec<String>,
     /// Totals since startup.
     pub counters: GroupCounters,
 }
@@ -94,14 +98,27 @@ impl GroupStatus {
         self.leader.is_some_and(|leader| leader != self.member) && !self.leader_address.is_empty()
     }
 
-    /// Returns the number of voters that answered within `within`, counting this member, and the total number
-    /// of voters.
-    pub fn responsive_voters(&self, within: Duration) -> (usize, usize) {
-        let voters = || self.members.iter().filter(|member| member.voter);
+    /// Explains why this member knows no leader. `role` is `master` or `filer`. A member that is cut off cannot
+    /// tell whether the others have a quorum, so this describes only what it sees.
+    pub fn no_leader_reason(&self, role: &str) -> String {
         let is_responsive = |member: &&GroupMember| {
-            member.id == self.member || member.since_last_contact.is_some_and(|ago| ago < within)
+            member.id == self.member
+                || member.since_last_contact.is_some_and(|ago| ago < HEARTBEAT_DISCONNECT_GRACE)
         };
-        (voters().filter(is_responsive).count(), voters().count())
+        let voters = self.members.iter().filter(|member| member.voter);
+        let (responsive, silent): (Vec<_>, Vec<_>) = voters.partition(is_responsive);
+        let own = self.members.iter().find(|member| member.id == self.member && !member.address.is_empty());
+        let subject = own.map_or(format!("this {role}"), |own| format!("{role} {}", own.address));
+        if responsive.len() > silent.len() {
+            let (count, all) = (responsive.len(), responsive.len() + silent.len());
+            return format!("{subject} hears no leader yet: {count} of {all} {role}s respond");
+        }
+        let addresses: Vec<&str> = silent.iter().map(|member| member.address.as_str()).collect();
+        format!(
+            "{subject} cannot reach a quorum: it gets no answer from {}. Start them, or repair the network{}",
+            addresses.join(", "),
+            self.damaged_peers()
+        )
     }
 }
 
@@ -112,6 +129,8 @@ impl Group {
         let position = |id: LogId| Position { index: id.index, term: id.leader_id.term };
         let leader = self.leader();
         let members = self.members(leader.as_ref().map(|leader| leader.member));
+        let (stored, reports) = (membership(&inner.raft), inner.network.probes.reports());
+        let faults = GroupView { membership: stored.membership(), reports: &reports }.faults(&inner.name);
         let metrics = inner.raft.metrics();
         let current = metrics.borrow();
         let log = &inner.log.shared;
@@ -130,6 +149,7 @@ impl Group {
             members,
             stopped: current.running_state.as_ref().err().map(ToString::to_string),
             integrity: self.integrity_with_peers(),
+            faults,
             counters: GroupCounters {
                 proposals: inner.counters.proposals.load(Ordering::Relaxed),
                 commands: inner.counters.commands.load(Ordering::Relaxed),

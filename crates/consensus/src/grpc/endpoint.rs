@@ -136,6 +136,10 @@ impl Raft for RaftEndpoint {
     async fn scrub(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftReply>, Status> {
         self.call(CallKind::Scrub, request).await
     }
+
+    async fn probe(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftReply>, Status> {
+        self.call(CallKind::Probe, request).await
+    }
 }
 
 fn forbidden(text: String) -> Status {

@@ -30,7 +30,30 @@ pub struct GrpcTransport {
 pub type Dial = fn(&str) -> Result<Channels, AddressError>;
 
 #[derive(Default)]
-struct Peers(Mutex<HashMap<String, Connection>>);
+struct Peers(Mutex<HashMap<Target, Connection>>);
+
+/// A member's address, and which of the connections to it.
+type Target = (String, Lane);
+
+/// A lost segment blocks everything behind it, so each kind of probe has a connection of its own.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Lane {
+    Raft,
+    Probes,
+    LargeProbes,
+}
+
+impl Lane {
+    const COUNT: usize = 3;
+
+    fn of(kind: CallKind) -> Self {
+        match kind {
+            CallKind::Probe => Self::Probes,
+            CallKind::LargeProbe => Self::LargeProbes,
+            _ => Self::Raft,
+        }
+    }
+}
 
 struct Connection {
     service: DynRaft,
@@ -49,22 +72,23 @@ impl GrpcTransport {
         Arc::new(Self { credentials, dial: Some(dial), peers: Arc::default() })
     }
 
-    fn service(&self, address: &str) -> Result<DynRaft, TransportError> {
+    fn service(&self, target: &Target) -> Result<DynRaft, TransportError> {
         let mut peers = self.peers.0.lock();
-        if let Some(known) = peers.get(address) {
+        if let Some(known) = peers.get(target) {
             return Ok(known.service.clone());
         }
+        let (address, _) = target;
         let channels = match self.dial {
             Some(dial) => dial(address),
             None => self.credentials.channels(address, self.credentials.role()),
         };
         let channels = channels.map_err(|e| TransportError::Unreachable(e.to_string()))?;
         // Bound the map, so that connections to former members do not accumulate.
-        if peers.len() >= 4 * RAFT_MEMBERS_MAX {
+        if peers.len() >= 4 * Lane::COUNT * RAFT_MEMBERS_MAX {
             peers.clear();
         }
         let service = remote_raft(channels, self.credentials.clone());
-        peers.insert(address.to_owned(), Connection { service: service.clone(), failures: 0 });
+        peers.insert(target.clone(), Connection { service: service.clone(), failures: 0 });
         Ok(service)
     }
 }
@@ -73,7 +97,7 @@ impl GrpcTransport {
 /// calls that take too long.
 struct CallGuard {
     peers: Arc<Peers>,
-    address: String,
+    target: Target,
     succeeded: bool,
 }
 
@@ -86,10 +110,10 @@ impl CallGuard {
 impl Drop for CallGuard {
     fn drop(&mut self) {
         let mut peers = self.peers.0.lock();
-        let Some(connection) = peers.get_mut(&self.address) else { return };
+        let Some(connection) = peers.get_mut(&self.target) else { return };
         connection.failures = if self.succeeded { 0 } else { connection.failures + 1 };
         if connection.failures >= RAFT_REDIAL_AFTER {
-            peers.remove(&self.address);
+            peers.remove(&self.target);
         }
     }
 }
@@ -102,12 +126,12 @@ impl Transport for GrpcTransport {
         envelope: Envelope,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let service = match self.service(address) {
+        let target = (address.to_owned(), Lane::of(kind));
+        let service = match self.service(&target) {
             Ok(service) => service,
             Err(error) => return std::future::ready(Err(error)).boxed(),
         };
-        let mut guard =
-            CallGuard { peers: self.peers.clone(), address: address.to_owned(), succeeded: false };
+        let mut guard = CallGuard { peers: self.peers.clone(), target, succeeded: false };
         async move {
             let mut request = Request::new(encode_envelope(envelope));
             set_timeout(&mut request, timeout);
@@ -121,6 +145,7 @@ impl Transport for GrpcTransport {
                 CallKind::Join => service.join(request).await,
                 CallKind::Rejoin => service.rejoin(request).await,
                 CallKind::Scrub => service.scrub(request).await,
+                CallKind::Probe | CallKind::LargeProbe => service.probe(request).await,
             };
             let response =
                 response.map(|response| response.into_inner().body).map_err(|status| decode_error(&status));
@@ -131,7 +156,7 @@ impl Transport for GrpcTransport {
     }
 
     fn snapshot(&self, address: &str, parts: Parts) -> BoxFuture<'static, Result<Acks, TransportError>> {
-        let service = match self.service(address) {
+        let service = match self.service(&(address.to_owned(), Lane::Raft)) {
             Ok(service) => service,
             Err(error) => return std::future::ready(Err(error)).boxed(),
         };

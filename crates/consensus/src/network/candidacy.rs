@@ -1,9 +1,11 @@
 //! Whether this member may campaign, and the detection of two candidates that repeatedly block each other.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use hay_common::ids::MemberId;
 use openraft::raft::{VoteRequest, VoteResponse};
+use parking_lot::Mutex;
 
 /// The part of the election state that openraft does not keep.
 #[derive(Default)]
@@ -14,6 +16,21 @@ pub(crate) struct ElectionFlags {
     pub(crate) is_stopping: AtomicBool,
     /// Whether a leader has called within the election timeout.
     pub(crate) hears_leader: AtomicBool,
+    /// Whether other voters would lead better, as the probes show.
+    pub(crate) is_sick: AtomicBool,
+    /// The sync latency that every voter has at least.
+    pub(crate) common_sync_latency: Mutex<Duration>,
+    /// The number of [`Silence`] guards.
+    silences: AtomicUsize,
+}
+
+/// Keeps a member silent until it is dropped.
+pub(crate) struct Silence<'a>(&'a ElectionFlags);
+
+impl Drop for Silence<'_> {
+    fn drop(&mut self) {
+        self.0.silences.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl ElectionFlags {
@@ -21,10 +38,24 @@ impl ElectionFlags {
         !self.awaits_group.load(Ordering::Relaxed) && !self.is_stopping.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn silence(&self) -> Silence<'_> {
+        self.silences.fetch_add(1, Ordering::Relaxed);
+        Silence(self)
+    }
+
+    /// Whether this member sends no entries or heartbeats and serves no requests, so that the others elect a
+    /// successor. It still votes.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.silences.load(Ordering::Relaxed) > 0
+    }
+
     /// Hides a silent leader from member `me`. openraft names the last leader until the term changes, which
     /// it never does on a member without a quorum. That member must not appear ready, or redirect callers.
     pub(crate) fn live_leader(&self, me: MemberId, leader: Option<u64>) -> Option<u64> {
-        leader.filter(|leader| *leader == me.0 || self.hears_leader.load(Ordering::Relaxed))
+        leader.filter(|leader| match *leader == me.0 {
+            true => !self.is_silent(),
+            false => self.hears_leader.load(Ordering::Relaxed),
+        })
     }
 }
 

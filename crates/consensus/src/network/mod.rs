@@ -3,6 +3,7 @@
 
 pub(crate) mod candidacy;
 mod commit_pacer;
+pub(crate) mod probe;
 pub(crate) mod transfer;
 pub(crate) mod wire;
 
@@ -14,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hay_common::clock::SharedClock;
 use hay_common::ids::{ClusterId, MemberId};
-use hay_common::limits::RPC_TIMEOUT;
+use hay_common::limits::{PROBE_PADDING_BYTES, RPC_TIMEOUT};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use openraft::BasicNode;
@@ -33,6 +34,7 @@ use tokio::task::JoinHandle;
 
 use self::candidacy::{ElectionFlags, hide_log_position, is_blocked};
 use self::commit_pacer::{CommitPacer, Plan};
+use self::probe::{Link, Probes};
 use self::wire::{PeerState, SnapshotHeader};
 use crate::error::Malformed;
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, RAFT_BACKOFF_FIRST, RAFT_BACKOFF_MAX, RAFT_SNAPSHOT_KEEPALIVE};
@@ -70,6 +72,7 @@ pub(crate) struct Network {
     /// Notified when a candidate with a shorter log refuses its vote to this member; see [`is_blocked`].
     pub(crate) blocked: Arc<Notify>,
     pub(crate) election: Arc<ElectionFlags>,
+    pub(crate) probes: Arc<Probes>,
     pub(crate) health: Arc<Health>,
 }
 
@@ -128,6 +131,28 @@ impl Network {
             self.record_result(member, address, error);
         }
         wire::decode(&response?).map_err(malformed)
+    }
+
+    /// Sends both probes to a member. Returns `None` if it refuses them, as an older release does.
+    pub(crate) async fn probe(&self, member: u64, address: &str) -> Option<Link> {
+        let passes = async |kind: CallKind, bytes_min: usize| {
+            let envelope = self.envelope(Some(MemberId(member)), self.probes.encode(bytes_min).ok()?);
+            let timeout = self.probes.interval;
+            let reply =
+                tokio::time::timeout(timeout, self.transport.call(address, kind, envelope, timeout)).await;
+            match reply.unwrap_or(Err(TransportError::TimedOut)) {
+                Ok(body) => self.probes.receive(member, &body).ok().map(|()| true),
+                Err(TransportError::TimedOut | TransportError::Unreachable(_)) => Some(false),
+                Err(TransportError::Refused(_) | TransportError::Unsupported) => None,
+            }
+        };
+        let (small, large) =
+            tokio::join!(passes(CallKind::Probe, 0), passes(CallKind::LargeProbe, PROBE_PADDING_BYTES));
+        Some(match (small?, large?) {
+            (_, true) => Link::Sound,
+            (true, false) => Link::SmallOnly,
+            (false, false) => Link::Unreachable,
+        })
     }
 
     /// Records the result of a call. A rejection is logged once, when it first occurs. An unresponsive peer
@@ -201,6 +226,14 @@ impl Drop for PendingAppend {
 impl PeerClient {
     fn new(network: Network, target: u64, address: String) -> Self {
         Self { network, target, address, pending: None, pacer: CommitPacer::default() }
+    }
+
+    /// Fails while this member is [silent](ElectionFlags::is_silent). To Raft, the message is simply lost.
+    fn check_not_silent(&self) -> Result<(), Unreachable> {
+        match self.network.election.is_silent() {
+            true => Err(Unreachable::new(&std::io::Error::other("the leader is standing down"))),
+            false => Ok(()),
+        }
     }
 
     /// Waits for the call in flight. Returns its response and the id of the last entry that it sent.
@@ -279,6 +312,7 @@ impl RaftNetwork<Types> for PeerClient {
         mut rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, CallError> {
+        self.check_not_silent()?;
         match self.pacer.plan(&rpc, self.network.clock.monotonic()) {
             Plan::Send(committed) => rpc.leader_commit = committed,
             Plan::Skip => return Ok(AppendEntriesResponse::Success),
@@ -328,6 +362,7 @@ impl RaftNetwork<Types> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
+        self.check_not_silent()?;
         let (group, member) = (self.network.group.clone(), self.target);
         tracing::info!(group, member, snapshot = %snapshot.meta.snapshot_id, "sending snapshot");
         let sent = tokio::select! {

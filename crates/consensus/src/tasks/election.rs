@@ -9,7 +9,9 @@ use openraft::ServerState;
 use openraft::error::Fatal;
 
 use super::pre_vote::{VoterState, quorum_would_elect};
+use crate::limits::SICK_ELECTION_DELAY_HEARTBEATS;
 use crate::network::Network;
+use crate::network::probe::sync_allowance;
 use crate::storage::types::Raft;
 
 /// State of the task that starts elections.
@@ -52,10 +54,18 @@ impl ElectionTimer {
             ServerState::Follower if state.membership.voter_ids().eq([self.network.member.0]) => {
                 Duration::ZERO
             }
-            _ if state.vote.committed => self.election_max + timeout,
-            _ => timeout,
+            _ if state.vote.committed => self.election_max + timeout + self.delay(),
+            _ => timeout + self.delay(),
         };
         wait.saturating_sub(state.vote_age)
+    }
+
+    /// How much longer this member waits than its range says. A sick member campaigns last, but does campaign,
+    /// because it may have the only complete log. Slow syncs delay the heartbeats that this member handles.
+    fn delay(&self) -> Duration {
+        let is_sick = self.network.election.is_sick.load(Ordering::Relaxed);
+        let for_sickness = self.heartbeat * if is_sick { SICK_ELECTION_DELAY_HEARTBEATS } else { 0 };
+        for_sickness + sync_allowance(self.network.probes.syncs.pessimistic_latency())
     }
 
     async fn campaign(&self, state: &VoterState, timeout: Duration) -> Result<(), Fatal<u64>> {

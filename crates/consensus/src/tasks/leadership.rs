@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use super::members::Members;
 use crate::error::MembersError;
 use crate::limits::{METRICS_POLL_INTERVAL, RAFT_BACKOFF_MAX};
+use crate::network::probe::sync_allowance;
 use crate::storage::health::Health;
 use crate::storage::types::{Batch, Raft, Vote};
 
@@ -49,7 +50,10 @@ impl Leadership {
                     (current.state, current.vote),
                     leader_term,
                     alone,
-                    alone || (self.has_quorum_contact(&current) && self.health.serves_reads()),
+                    alone
+                        || (self.has_quorum_contact(&current)
+                            && self.health.serves_reads()
+                            && !self.members.election.is_silent()),
                     current.running_state.is_err(),
                 )
             };
@@ -68,7 +72,7 @@ impl Leadership {
             if term.is_none() || (term == caught_up && may_serve) {
                 self.pause_while(role).await;
             }
-            let changed = match tokio::time::timeout(self.quorum_timeout, metrics.changed()).await {
+            let changed = match tokio::time::timeout(self.current_quorum_timeout(), metrics.changed()).await {
                 Ok(changed) => changed,
                 Err(_) => {
                     // openraft does nothing while it is blocked on the disk: it sends no heartbeats, and its
@@ -103,7 +107,12 @@ impl Leadership {
     /// that leader can neither commit entries nor confirm reads.
     fn has_quorum_contact(&self, current: &RaftMetrics<u64, openraft::BasicNode>) -> bool {
         let since_quorum_ack = current.millis_since_quorum_ack.map(Duration::from_millis);
-        since_quorum_ack.is_some_and(|since_quorum_ack| since_quorum_ack <= self.quorum_timeout)
+        since_quorum_ack.is_some_and(|since_quorum_ack| since_quorum_ack <= self.current_quorum_timeout())
+    }
+
+    /// If all voters have slow disks, their answers come late, and so do their campaigns.
+    fn current_quorum_timeout(&self) -> Duration {
+        self.quorum_timeout + sync_allowance(*self.members.election.common_sync_latency.lock())
     }
 
     /// Commits an empty entry, because openraft does not report when its own first entry of the term is

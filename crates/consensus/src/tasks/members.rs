@@ -10,10 +10,12 @@ use hay_common::limits::{RAFT_CHANGE_TIMEOUT, RAFT_PROMOTE_LAG_MAX};
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
 
+use super::diagnosis::votes_too_slowly;
 use crate::error::{Leader, MembersError};
 use crate::limits::RAFT_MEMBERS_MAX;
 use crate::network::Contacts;
 use crate::network::candidacy::ElectionFlags;
+use crate::network::probe::Reports;
 use crate::storage::types::Raft;
 
 type ChangeError = RaftError<u64, ClientWriteError<u64, BasicNode>>;
@@ -139,6 +141,15 @@ impl Members {
             return Err(MembersError::NoQuorum { voters: remaining.len(), reachable });
         }
         Ok(true)
+    }
+
+    /// Checks that the other voters could elect a leader without this one, whose log may be longer than theirs.
+    pub(crate) fn check_successor(&self, reports: &Reports) -> Result<(), MembersError> {
+        let voters = self.current()?.voters;
+        let is_able =
+            |id: u64| id != self.member.0 && self.is_reachable(id) && !votes_too_slowly(reports, id);
+        let (able, quorum) = (voters.iter().filter(|id| is_able(**id)).count(), voters.len() / 2 + 1);
+        if able < quorum { Err(MembersError::NoSuccessor { able, quorum }) } else { Ok(()) }
     }
 
     pub(crate) async fn remove(&self, member: MemberId) -> Result<(), MembersError> {

@@ -3,9 +3,11 @@
 pub(crate) mod barrier;
 pub(crate) mod bootstrap;
 pub(crate) mod compaction;
+pub(crate) mod diagnosis;
 pub(crate) mod election;
 pub(crate) mod integrity;
 pub(crate) mod leadership;
 pub(crate) mod members;
 pub(crate) mod pre_vote;
 pub(crate) mod proposer;
+pub(crate) mod stand_down;

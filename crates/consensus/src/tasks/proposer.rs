@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use hay_common::clock::SharedClock;
 use hay_common::limits::{PROPOSAL_COMMANDS_MAX, PROPOSAL_TIMEOUT};
-use metrics::Counter;
+use metrics::{Counter, Histogram};
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -38,6 +39,7 @@ pub(crate) struct ProposalCounters {
 struct MetricHandles {
     proposals: Counter,
     commands: Counter,
+    commit_seconds: Histogram,
 }
 
 impl MetricHandles {
@@ -45,6 +47,7 @@ impl MetricHandles {
         Self {
             proposals: metrics::counter!("hay_raft_proposals_total", "group" => group.to_owned()),
             commands: metrics::counter!("hay_raft_commands_total", "group" => group.to_owned()),
+            commit_seconds: metrics::histogram!("hay_raft_commit_seconds", "group" => group.to_owned()),
         }
     }
 }
@@ -104,6 +107,7 @@ pub(crate) struct Proposer {
     pub(crate) raft: Raft,
     pub(crate) counters: Arc<ProposalCounters>,
     pub(crate) batch_delay: Arc<BatchDelay>,
+    pub(crate) clock: SharedClock,
 }
 
 impl Proposer {
@@ -156,13 +160,18 @@ impl Proposer {
         self.counters.commands.fetch_add(count as u64, Ordering::Relaxed);
         handles.proposals.increment(1);
         handles.commands.increment(count as u64);
+        let proposed_at = self.clock.monotonic();
+        let reply = |callers, replies| {
+            send_replies(callers, replies);
+            handles.commit_seconds.record(self.clock.monotonic().saturating_sub(proposed_at));
+        };
         let (link, mut replies_rx) = ProposerLink::new();
         let written = self.write(Batch(commands, link.clone()));
         tokio::pin!(written);
         let result = tokio::select! {
             biased;
             Ok(replies) = &mut replies_rx => {
-                send_replies(callers, replies);
+                reply(callers, replies);
                 let _ = written.await;
                 return count;
             }
@@ -170,8 +179,8 @@ impl Proposer {
         };
         match (replies_rx.try_recv(), result) {
             // Replies exist, so the batch was applied regardless of openraft's result.
-            (Ok(replies), _) => send_replies(callers, replies),
-            (Err(_), Ok(response)) => send_replies(callers, response.data.0),
+            (Ok(replies), _) => reply(callers, replies),
+            (Err(_), Ok(response)) => reply(callers, response.data.0),
             (Err(_), Err(error)) => {
                 let error = self.convert_error(error.as_ref(), &link);
                 for caller in callers {

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use hay_common::disk::{DirLock, Disk, DiskFile, OpenMode, RealDisk, SharedDisk, Space};
 use parking_lot::{Condvar, Mutex};
@@ -21,6 +22,8 @@ pub(crate) struct DiskFaults {
     full: AtomicBool,
     /// If set, the free space that the disk reports.
     pub(crate) free_bytes: Mutex<Option<u64>>,
+    /// The time that each sync takes longer.
+    pub(crate) sync_delay: Mutex<Duration>,
     /// Reads of this file fail with `EIO`.
     pub(crate) bad_file: Mutex<Option<PathBuf>>,
     /// Number of operations rejected because `full` was set.
@@ -66,6 +69,7 @@ impl DiskFaults {
             preallocations_refused: AtomicI64::new(0),
             full: AtomicBool::new(false),
             free_bytes: Mutex::default(),
+            sync_delay: Mutex::default(),
             bad_file: Mutex::default(),
             full_errors: AtomicUsize::new(0),
             blocked_fragment: Mutex::new(None),
@@ -234,6 +238,8 @@ impl DiskFile for FailingFile {
         self.1.wait_while_blocked(&self.2);
         self.1.count_operation(true)?;
         self.1.record(Event::Synced);
+        let delay = *self.1.sync_delay.lock();
+        std::thread::sleep(delay);
         self.0.sync_data()
     }
     fn preallocate_zeros(&self, from: u64, to: u64) -> io::Result<()> {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use hay_common::limits::{HEARTBEAT_DISCONNECT_GRACE, RAFT_PROMOTE_LAG_MAX};
+use hay_common::limits::RAFT_PROMOTE_LAG_MAX;
 use hay_consensus::GroupStatus;
 
 use crate::server::backend::Backend;
@@ -77,7 +77,7 @@ fn role(status: &GroupStatus) -> Result<Role, String> {
         return Ok(Role::Leader);
     }
     if !status.has_other_leader() {
-        return Err(no_leader_reason(status));
+        return Err(status.no_leader_reason("filer"));
     }
     let is_voter = status.members.iter().any(|member| member.id == status.member && member.voter);
     if !is_voter {
@@ -89,18 +89,6 @@ fn role(status: &GroupStatus) -> Result<Role, String> {
         return Err(format!("this follower is {lag} log entries behind"));
     }
     Ok(Role::Follower)
-}
-
-/// Explains why there is no leader, from this filer's point of view.
-fn no_leader_reason(status: &GroupStatus) -> String {
-    let (responding, all) = status.responsive_voters(HEARTBEAT_DISCONNECT_GRACE);
-    if responding * 2 > all {
-        return format!("no leader elected yet: {responding} of {all} filers are responding");
-    }
-    format!(
-        "no quorum: {responding} of {all} filers are responding; reads and writes fail until more are running{}",
-        status.damaged_peers()
-    )
 }
 
 #[cfg(test)]
@@ -140,6 +128,7 @@ mod tests {
             members: (1..=3).map(member).collect(),
             stopped: None,
             integrity: hay_consensus::Integrity::default(),
+            faults: Vec::new(),
             counters: GroupCounters::default(),
         }
     }
@@ -161,8 +150,9 @@ mod tests {
     fn missing_leader_reports_responding_voters() {
         assert_eq!(
             role(&status(None, 1)),
-            Err("no leader elected yet: 2 of 3 filers are responding".to_owned())
+            Err("filer filer-1:1 hears no leader yet: 2 of 3 filers respond".to_owned())
         );
-        assert!(role(&status(None, 0)).unwrap_err().starts_with("no quorum: 1 of 3 filers are responding"));
+        let isolated = "filer filer-1:1 cannot reach a quorum: it gets no answer from filer-2:1, filer-3:1.";
+        assert!(role(&status(None, 0)).unwrap_err().starts_with(isolated));
     }
 }

@@ -29,6 +29,8 @@ impl FreeSpaceReserve {
         let full = match self.disk.space(&self.dir) {
             Ok(space) => {
                 self.free_bytes.store(space.free, Ordering::Relaxed);
+                let above_reserve = space.free.saturating_sub(self.reserve_bytes);
+                metrics::gauge!("hay_disk_free_bytes", "role" => "filer").set(above_reserve as f64);
                 space.free < self.reserve_bytes
             }
             Err(error) => {

@@ -6,6 +6,7 @@ pub(crate) mod entry;
 pub(crate) mod error;
 pub(crate) mod losses;
 pub(crate) mod status;
+pub(crate) mod survival;
 pub(crate) mod tenant;
 
 use bytes::Bytes;

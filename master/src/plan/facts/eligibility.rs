@@ -20,7 +20,7 @@ pub enum Excluded {
     NoSpace,
     /// This many of its volumes have failed because of local faults.
     Broken(usize),
-    /// Other servers recently reported it as failing.
+    /// Other servers recently reported it as failing, or its disk is hung.
     Suspected,
 }
 
@@ -46,7 +46,8 @@ pub fn excluded(view: &View<'_>, node: NodeId) -> Option<Excluded> {
     } else if !view.has_space(node) {
         Some(Excluded::NoSpace)
     } else {
-        view.live.is_suspected(node, view.now).then_some(Excluded::Suspected)
+        (view.live.is_suspected(node, view.now) || view.live.is_disk_hung(node))
+            .then_some(Excluded::Suspected)
     }
 }
 

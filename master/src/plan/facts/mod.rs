@@ -2,6 +2,7 @@
 
 pub(crate) mod compare;
 pub(crate) mod eligibility;
+pub(crate) mod exposure;
 pub(crate) mod faults;
 pub(crate) mod mixed;
 pub(crate) mod replicas;

@@ -1,6 +1,7 @@
-//! Warnings about the disks under the volume servers' directories.
+//! Warnings about the volume servers' disks, and about the links between the servers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use hay_common::ids::NodeId;
 
@@ -9,12 +10,52 @@ use crate::limits::STATUS_VOLUMES_MAX;
 use crate::plan::redistribution::drain::holdings;
 use crate::plan::view::View;
 
+/// Higher than for a Raft log, because a busy hard disk syncs large batches.
+const VOLUME_SYNC_SLOW: Duration = Duration::from_millis(500);
+
 pub fn disk_warnings(view: &View<'_>) -> Vec<String> {
     let failed = view.live.failed_disks(view.now).into_iter().map(|(reporter, disk)| {
         format!("{} is out of service: {}", disk_name(view, reporter, &disk.dir), disk.reason)
     });
     let read_only = reporting_servers(view).filter_map(|node| read_only_warning(view, node));
-    failed.chain(read_only).chain(shared_device_warnings(view)).take(STATUS_VOLUMES_MAX).collect()
+    let slow = reporting_servers(view).filter(|node| !view.live.is_disk_hung(*node));
+    let slow = slow.filter_map(|node| sync_problem(view, node));
+    failed.chain(read_only).chain(slow).chain(shared_device_warnings(view)).take(STATUS_VOLUMES_MAX).collect()
+}
+
+/// Describes the servers that report although their disks do not respond.
+pub fn hung_disks(view: &View<'_>) -> Vec<String> {
+    let hung = reporting_servers(view).filter(|node| view.live.is_disk_hung(*node));
+    hung.filter_map(|node| sync_problem(view, node)).take(STATUS_VOLUMES_MAX).collect()
+}
+
+fn sync_problem(view: &View<'_>, node: NodeId) -> Option<String> {
+    let problem = view.live.tiering(node)?.syncs.problem(VOLUME_SYNC_SLOW)?;
+    Some(format!(
+        "volume server {}: its disk {problem}; check the disk and its load",
+        view.state.peer(node).address
+    ))
+}
+
+/// The running servers to which others have recently failed to replicate.
+pub fn suspected_servers(view: &View<'_>) -> impl Iterator<Item = NodeId> {
+    let is_suspected =
+        |node: &NodeId| view.live.is_suspected(*node, view.now) && view.live.is_responsive(*node, view.now);
+    view.state.nodes.keys().copied().filter(is_suspected)
+}
+
+pub fn link_warnings(view: &View<'_>) -> Vec<String> {
+    let warning = |node: NodeId| {
+        let report = view.live.last_failure_report(node)?;
+        Some(format!(
+            "volume server {} could not replicate to {} {} s ago; check that server and the network between them: {}",
+            view.state.peer(report.reporter).address,
+            view.state.peer(node).address,
+            view.now.saturating_sub(report.at).as_secs(),
+            report.reason
+        ))
+    };
+    suspected_servers(view).filter_map(warning).take(STATUS_VOLUMES_MAX).collect()
 }
 
 fn reporting_servers(view: &View<'_>) -> impl Iterator<Item = NodeId> {

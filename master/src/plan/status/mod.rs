@@ -1,5 +1,6 @@
-//! Describes tiers, disks and erasure coding for operators.
+//! Describes tiers, disks, erasure coding and fault tolerance for operators.
 
 pub(crate) mod coding;
 pub(crate) mod disks;
+pub(crate) mod survival;
 pub(crate) mod usage;

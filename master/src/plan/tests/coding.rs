@@ -126,6 +126,19 @@ fn outage_of_empty_index_servers_does_not_lower_the_index_count() {
 }
 
 #[test]
+fn coded_volume_survives_a_machine_while_it_has_a_shard_to_spare() {
+    let mut world = World::coding(3, 2, "2+1");
+    let volume = world.code();
+    assert_eq!(world.risks(), Vec::<String>::new());
+    world.report_shards(volume, 1);
+    let risks = world.risks();
+    assert!(
+        risks.len() == 1 && risks[0].contains(&format!("lost replicas or shards: {volume};")),
+        "{risks:?}"
+    );
+}
+
+#[test]
 fn replicas_stay_until_every_shard_is_intact() {
     let mut world = World::coding(6, 3, "4+2");
     let volume = world.begin_coding();

@@ -22,6 +22,7 @@ mod repairs;
 mod replica_count;
 mod scale;
 mod spread;
+mod survival;
 mod tiers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +55,8 @@ struct World {
     health: HealthTracker,
     /// The tier label and report of each server that supports moves.
     directories: BTreeMap<u8, (&'static str, ServerTiering)>,
+    /// The hosts that servers report.
+    hosts: BTreeMap<u8, String>,
 }
 
 struct Server {
@@ -115,6 +118,7 @@ impl World {
             sealed_replicas_report_data: true,
             health: HealthTracker::default(),
             directories: BTreeMap::new(),
+            hosts: BTreeMap::new(),
         };
         world.live.reset(world.now);
         world.state.apply(Command::Configure(Configuration { replicas }));
@@ -159,7 +163,7 @@ impl World {
             shards: ShardChanges { changed: server.shards.values().cloned().collect(), removed: Vec::new() },
             full: true,
             node: node_id(n),
-            info: self.info(n),
+            info: Node { host: self.hosts.get(&n).cloned().unwrap_or_default(), ..self.info(n) },
             digest: volumes_digest(volumes.iter().map(|v| (v.id, v.epoch, v.state))),
             volumes,
             removed: Vec::new(),

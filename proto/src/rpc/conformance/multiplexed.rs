@@ -91,7 +91,7 @@ fn status_call(id: u64) -> MultiplexedCall {
 }
 
 async fn ping(client: &DynVolume, timeout: Option<Duration>) -> Result<(), ErrorCode> {
-    let reply = client.volume_status(request(VolumeStatusRequest {}, timeout)).await;
+    let reply = client.volume_status(request(VolumeStatusRequest::default(), timeout)).await;
     reply.map(drop).map_err(|status| to_failure(&status).code)
 }
 
@@ -174,7 +174,9 @@ async fn calls_fail_when_connection_closes() {
     let calls: Vec<_> = (0..CALLS_MAX)
         .map(|_| {
             let client = client.clone();
-            tokio::spawn(async move { client.volume_status(Request::new(VolumeStatusRequest {})).await })
+            tokio::spawn(
+                async move { client.volume_status(Request::new(VolumeStatusRequest::default())).await },
+            )
         })
         .collect();
     until("the calls", async || server.core.control.entered.load(Ordering::SeqCst) == 1 + CALLS_MAX).await;
@@ -354,7 +356,7 @@ async fn stalled_server_client(
 async fn older_server_is_probed_once_per_connection() {
     let (client, called, _server) = stalled_server_client(true, 4).await;
     for _ in 0..6 {
-        let status = client.volume_status(Request::new(VolumeStatusRequest {})).await.unwrap_err();
+        let status = client.volume_status(Request::new(VolumeStatusRequest::default())).await.unwrap_err();
         assert_eq!(status.code(), Code::NotFound, "{status}");
     }
     let once = ["Carry", "VolumeStatus", "VolumeStatus", "VolumeStatus"];

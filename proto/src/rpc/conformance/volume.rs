@@ -204,7 +204,7 @@ impl ServiceUnderTest for Fixture {
     }
 
     async fn ping(&self, caller: Caller, timeout: Option<Duration>) -> Result<(), Status> {
-        self.client(caller).volume_status(request(VolumeStatusRequest {}, timeout)).await.map(drop)
+        self.client(caller).volume_status(request(VolumeStatusRequest::default(), timeout)).await.map(drop)
     }
 }
 

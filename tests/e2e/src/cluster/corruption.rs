@@ -306,7 +306,11 @@ async fn wait_for_majority(cluster: &mut Cluster, role: &str) {
     let probe = Api::new(&format!("http://{}", cluster.process(&healthy).operations_address), None);
     eventually_async("the healthy member explains the missing quorum", START_TIMEOUT, || async {
         let text = probe.send(reqwest::Method::GET, "/readyz", &[], "").await.text();
-        if text.contains("no quorum") && text.contains("log/state is corrupt") { Ok(()) } else { Err(text) }
+        if text.contains("cannot reach a quorum") && text.contains("log/state is corrupt") {
+            Ok(())
+        } else {
+            Err(text)
+        }
     })
     .await;
     assert!(log_files() == before, "the log has changed");

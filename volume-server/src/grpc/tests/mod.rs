@@ -426,7 +426,7 @@ async fn status_lists_all_volumes() {
     let test_server = test_server().await;
     let status = test_server
         .volume
-        .volume_status(Request::new(v1::VolumeStatusRequest {}))
+        .volume_status(Request::new(v1::VolumeStatusRequest::default()))
         .await
         .unwrap()
         .into_inner();

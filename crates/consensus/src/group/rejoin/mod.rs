@@ -158,7 +158,7 @@ impl DamagedMember {
 impl GroupStatus {
     /// Returns a sentence about each member that waits with damage, to append to a report of no quorum. Such a
     /// member refuses all calls, and gives its reason in the error.
-    pub fn damaged_peers(&self) -> String {
+    pub(crate) fn damaged_peers(&self) -> String {
         let describe = |member: &GroupMember| {
             let reason = member.problem.as_ref().filter(|problem| problem.contains(KEEPS_FILES))?;
             Some(format!(". {} reports: {reason}", member.address))

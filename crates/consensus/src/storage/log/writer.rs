@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use hay_blocking::Actor;
-use hay_common::disk::SharedDisk;
+use hay_common::disk::{SharedDisk, SyncWatch};
 use hay_common::ids::ClusterId;
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
-use metrics::Counter;
+use metrics::{Counter, Histogram};
 use openraft::storage::LogFlushed;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -82,6 +82,8 @@ pub(crate) struct Shared {
     pub(crate) disk_space: Arc<DiskSpace>,
     /// Receives reports of corrupt records. Unset in offline use.
     pub(crate) health: std::sync::OnceLock<Arc<crate::storage::health::Health>>,
+    /// Times the syncs. Unset in offline use.
+    pub(crate) syncs: std::sync::OnceLock<Arc<SyncWatch>>,
 }
 
 /// An encoded payload to write, and its entry's id.
@@ -137,11 +139,13 @@ impl LogHandle {
             notices: recovered.notices,
             disk_space: Arc::default(),
             health: std::sync::OnceLock::new(),
+            syncs: std::sync::OnceLock::new(),
         });
         let name = format!("{}-log", config.name);
         let group = || config.name.clone();
         let handles = MetricHandles {
             syncs: metrics::counter!("hay_raft_log_syncs_total", "group" => group()),
+            sync_seconds: metrics::histogram!("hay_raft_log_sync_seconds", "group" => group()),
             bytes: metrics::counter!("hay_raft_log_bytes_total", "group" => group()),
         };
         let mut writer = Writer {
@@ -191,6 +195,7 @@ pub(crate) fn stopped() -> io::Error {
 /// Metric handles for [`LogCounters`], cached because a lookup by name costs more than the increment.
 struct MetricHandles {
     syncs: Counter,
+    sync_seconds: Histogram,
     bytes: Counter,
 }
 
@@ -381,7 +386,11 @@ impl Writer {
 
     fn sync(&mut self) -> io::Result<()> {
         if self.synced < self.end {
+            let running = self.shared.syncs.get().map(|syncs| syncs.begin());
             self.active()?.file.sync_data()?;
+            if let Some(running) = running {
+                self.handles.sync_seconds.record(running.elapsed());
+            }
             self.shared.counters.syncs.fetch_add(1, Ordering::Relaxed);
             self.handles.syncs.increment(1);
             self.handles.bytes.increment(self.end - self.synced);

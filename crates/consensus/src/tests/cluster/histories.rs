@@ -1,5 +1,5 @@
 //! Randomized linearizability tests. Clients write and read while members are killed, partitioned and
-//! delayed.
+//! delayed, and leaders stand down.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use super::checker::{Operation, OperationKind, check};
 use super::{Cluster, eventually, fast_heartbeat};
 use crate::memory_network::NetworkFaults;
+use crate::tasks::stand_down::{Cause, stand_down};
 use crate::tests::Journal;
 use crate::{Group, ProposeError};
 
@@ -75,7 +76,7 @@ async fn client(shared: Arc<SharedState>, name: u32, seed: u64) {
 /// Injects one fault, or heals the network.
 async fn inject_fault(cluster: &mut Cluster, shared: &SharedState, random: &dyn Random) {
     let n = random.u32() as usize % cluster.slots.len();
-    match random.u32() % 8 {
+    match random.u32() % 9 {
         0 | 1 => {
             cluster.kill(n).await;
             shared.update_members(cluster);
@@ -101,6 +102,12 @@ async fn inject_fault(cluster: &mut Cluster, shared: &SharedState, random: &dyn 
             duplicated_per_mille: random.u32() % 200,
             snapshot_parts_max: None,
         }),
+        6 => {
+            let leader = cluster.group(cluster.leader_hint().unwrap_or(n));
+            tokio::spawn(async move {
+                stand_down(&leader.inner.raft, &leader.inner.network, Cause::Operator).await
+            });
+        }
         _ => {
             cluster.network.heal();
             cluster.network.set_faults(NetworkFaults::default());

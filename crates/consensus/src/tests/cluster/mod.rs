@@ -2,8 +2,8 @@
 //! printed.
 //!
 //! Fault model: members stop and return with their synced data or with an empty directory. Links are cut in
-//! one or both directions. Messages are delayed, lost, duplicated and reordered. Disks hang and fill up.
-//! Corrupt disk contents are covered by `crash`.
+//! one or both directions. Messages are delayed, lost, duplicated and reordered, and large ones are lost on
+//! some links. Disks are slow, hang and fill up. Corrupt disk contents are covered by `crash`.
 
 mod bootstrap;
 mod checker;
@@ -15,6 +15,7 @@ mod forced_recovery;
 mod grpc;
 mod histories;
 mod members;
+mod partial_failures;
 mod rejoin;
 mod snapshots;
 

@@ -16,7 +16,7 @@ use crate::harness::{Cluster, Pattern, START_TIMEOUT, cluster_permit, eventually
 
 async fn call_volume_server(address: &str, credentials: Credentials) -> Result<(), Failure> {
     let volume = remote_volume(credentials.channels(address, Role::VolumeServer).unwrap(), credentials);
-    let reply = volume.volume_status(Request::new(VolumeStatusRequest {})).await;
+    let reply = volume.volume_status(Request::new(VolumeStatusRequest::default())).await;
     reply.map(drop).map_err(|status| to_failure(&status))
 }
 
