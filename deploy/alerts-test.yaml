@@ -408,6 +408,45 @@ tests:
           - {labels: '{alertname="HaystorePoolSaturated", pool="requests"}', value: 1}
           - {labels: '{alertname="HaystoreAccessLogDropsRecords", log="access"}', value: 1}
 
+  - name: Disks and links fail partly, beside others that only stumble
+    interval: 1m
+    input_series:
+      - *healthy0
+      - *healthy1
+      - *healthy2
+      - *healthy3
+      - *healthy4
+      - *healthy5
+      - {series: 'hay_raft_stand_downs_total{instance="a", cause="disk"}', values: 0x29 1x90}
+      - {series: 'hay_raft_stand_downs_total{instance="a", cause="operator"}', values: 0x29 1x90}
+      - {series: 'hay_raft_faulty_links{instance="a", cause="large_messages"}', values: 2x120}
+      - {series: 'hay_raft_faulty_links{instance="a", cause="unreachable"}', values: 0x9 1x1 0x109}
+      - {series: 'hay_raft_faulty_links{instance="b", cause="unreachable"}', values: 1x120}
+      - {series: 'hay_master_volume_servers_suspected', values: 0x9 1x110}
+      - {series: 'hay_gateway_takes_traffic{instance="a"}', values: 1x9 0x110}
+      - {series: 'hay_gateway_takes_traffic{instance="b"}', values: 1x9 0 1x109}
+      - {series: 'hay_disk_sync_pending_seconds{instance="a"}', values: 0+60x120}
+      - {series: 'hay_disk_sync_pending_seconds{instance="b"}', values: 0x9 15 0x109}
+      - {series: 'hay_disk_sync_latency_seconds{instance="a", role="filer"}', values: 0.3x120}
+      - {series: 'hay_disk_sync_latency_seconds{instance="a", role="volume-server"}', values: 0.3x120}
+      - {series: 'hay_disk_free_bytes{instance="fast"}', values: 1000-1x120}
+      - {series: 'hay_disk_free_bytes{instance="slow"}', values: 9000-1x120}
+      - {series: 'hay_disk_free_bytes{instance="tiered", tier="hot"}', values: 1000-1x120}
+      - {series: 'hay_disk_free_bytes{instance="tiered", tier="warm"}', values: 1000-1x120}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 2h
+        exp_samples:
+          - {labels: '{alertname="HaystoreLeaderStoodDown", instance="a", cause="disk"}', value: 1}
+          - {labels: '{alertname="HaystoreLargeMessagesLost", instance="a", cause="large_messages"}', value: 1}
+          - {labels: '{alertname="HaystoreLinkDown", instance="b", cause="unreachable"}', value: 1}
+          - {labels: '{alertname="HaystoreReplicationFails"}', value: 1}
+          - {labels: '{alertname="HaystoreGatewayCutOff", instance="a"}', value: 1}
+          - {labels: '{alertname="HaystoreDiskHangs", instance="a"}', value: 1}
+          - {labels: '{alertname="HaystoreDiskSlow", instance="a", role="filer"}', value: 1}
+          - {labels: '{alertname="HaystoreDiskFillsUp", instance="fast"}', value: 1}
+          - {labels: '{alertname="HaystoreDiskFillsUp", instance="tiered", tier="warm"}', value: 1}
+
   - name: Mirrors fall behind, fail and stop, beside one that recovers from each of these
     interval: 1m
     input_series:

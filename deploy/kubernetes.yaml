@@ -131,7 +131,7 @@ spec:
             - {"mountPath":"/tmp","name":"tmp"}
           startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3600}
           livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-          readinessProbe: {httpGet: {path: "/healthz", port: 7100}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
+          readinessProbe: {httpGet: {path: "/readyz?for=traffic", port: 7100}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 2}
           lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
       volumes:
         - {"name":"cluster-key","secret":{"defaultMode":288,"items":[{"key":"cluster.key","path":"cluster.key"}],"secretName":"cluster-key"}}

@@ -42,6 +42,44 @@ groups:
         expr: max by (namespace, group) (hay_raft_term) - max by (namespace, group) (hay_raft_term offset 15m) > 20
         for: 5m
         annotations: {summary: "The {{ $labels.group }} group held {{ $value }} elections in 15 minutes; check its network and disks", read: "docs/operations/troubleshooting.md#find-the-cause"}
+      - alert: HaystoreLeaderStoodDown
+        expr: increase(hay_raft_stand_downs_total{cause!="operator"}[15m]) > 0
+        annotations: {summary: "{{ $labels.instance }} gave up leading the {{ $labels.group }} group because of its {{ $labels.cause }}", read: "docs/operations/partial-failures.md#a-sick-leader-stands-down"}
+      - alert: HaystoreLargeMessagesLost
+        expr: avg_over_time(hay_raft_faulty_links{cause="large_messages"}[5m]) > 0.5
+        for: 5m
+        annotations: {summary: "{{ $labels.instance }} cannot exchange large messages with another {{ $labels.group }}; check the MTU", read: "docs/operations/partial-failures.md#what-the-status-reports"}
+      - alert: HaystoreLinkDown
+        expr: avg_over_time(hay_raft_faulty_links{cause="unreachable"}[5m]) > 0.5
+        for: 5m
+        annotations: {summary: "{{ $labels.instance }} cannot reach another {{ $labels.group }} that is running", read: "docs/operations/partial-failures.md#what-the-status-reports"}
+      # A suspicion expires, and returns with the next failure.
+      - alert: HaystoreReplicationFails
+        expr: max by (namespace) (avg_over_time(hay_master_volume_servers_suspected[15m])) > 0.25
+        for: 10m
+        annotations: {summary: "Volume servers keep failing to replicate to a running server; hay cluster status names it", read: "docs/operations/partial-failures.md#what-the-status-reports"}
+      - alert: HaystoreGatewayCutOff
+        expr: hay_gateway_takes_traffic == 0
+        for: 2m
+        annotations: {summary: "Gateway {{ $labels.instance }} reaches no serving filer, and has left the load balancer", read: "docs/operations/partial-failures.md#a-gateway-serves-or-leaves-the-load-balancer"}
+      - alert: HaystoreDiskHangs
+        expr: hay_disk_sync_pending_seconds > 10
+        for: 1m
+        annotations: {summary: "A sync of the {{ $labels.role }} on {{ $labels.instance }} has been running for {{ $value | humanizeDuration }}", read: "docs/operations/partial-failures.md#what-the-status-reports"}
+      - alert: HaystoreDiskSlow
+        expr: |
+          avg_over_time(hay_disk_sync_latency_seconds{role!="volume-server"}[5m]) > 0.2
+          or avg_over_time(hay_disk_sync_latency_seconds{role="volume-server"}[5m]) > 0.5
+        for: 10m
+        annotations: {summary: "Syncs of the {{ $labels.role }} on {{ $labels.instance }} take {{ $value | humanizeDuration }}", read: "docs/operations/partial-failures.md#what-the-status-reports"}
+      # A tier that passes its data on to a colder one is meant to fill up.
+      - alert: HaystoreDiskFillsUp
+        expr: |
+          predict_linear(hay_disk_free_bytes{tier!~"cold|retired"}[6h], 24 * 3600) < 0
+          unless (hay_disk_free_bytes{tier="hot"} and on (namespace, instance) hay_disk_free_bytes{tier=~"warm|cold"})
+          unless (hay_disk_free_bytes{tier="warm"} and on (namespace, instance) hay_disk_free_bytes{tier="cold"})
+        for: 1h
+        annotations: {summary: "At its present rate, the disk of the {{ $labels.role }} on {{ $labels.instance }} reaches its reserve within a day", read: "docs/operations/space.md#a-volume-server-is-full"}
       - alert: HaystoreVolumeServersDown
         expr: max by (namespace) (hay_master_volume_servers{state="down"}) > 0
         for: 10m

@@ -98,7 +98,8 @@ spec:
       {{- /* Recovery after a crash can take hours, and /healthz answers only afterwards. */}}
       startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3600}
       livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-      readinessProbe: {httpGet: {path: {{ quote $c.readiness }}, port: 7100}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
+      {{- /* A gateway's check has already waited when it fails. */}}
+      readinessProbe: {httpGet: {path: {{ quote $c.readiness }}, port: 7100}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: {{ eq $c.role "gateway" | ternary 2 5 }}}
       {{- end }}
       {{- if eq $c.role "gateway" }}
       {{- /* Keeps accepting connections until every node has removed the pod from the Service. */}}

@@ -22,8 +22,8 @@ spec:
   */}}
   ports: [{port: {{ $settings.service.port }}, targetPort: 8080}]
 {{- if $isCluster }}
-{{- /* The probe is not /readyz, which fails on all gateways together while the filers elect a leader. */}}
-{{- $c := dict "role" "gateway" "readiness" "/healthz" }}
+{{- /* Plain /readyz fails on all gateways together while the filers elect a leader. */}}
+{{- $c := dict "role" "gateway" "readiness" "/readyz?for=traffic" }}
 {{- include "haystore.clusterRole" (list . $c 8080) }}
 {{- include "haystore.add" (list $c "command" (print "--masters=" (include "haystore.masters" .)) (print "--filers=" (include "haystore.filers" .)) "--spill-dir=/spill") }}
 {{- include "haystore.mountScratch" (list $c "spill") }}
