@@ -17,7 +17,7 @@ TARGET_DIR = $(or $(CARGO_TARGET_DIR),target)
 INTEROP = HAY_COCKROACH='$(CURDIR)/.cache/cockroach/bin/cockroach' HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
 
 .NOTPARALLEL:
-.PHONY: help run cluster build build-quick build-static install package package-arm64 image check test test-all test-rest test-interop test-kubernetes test-upgrade release-check soak soak-e2e soak-crates soak-volumes soak-clients fuzz bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
+.PHONY: help run cluster build build-quick build-static install package package-arm64 image check test test-all test-rest test-interop test-faults test-kubernetes test-upgrade release-check soak soak-e2e soak-crates soak-volumes soak-clients fuzz bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
 
 help: ## List the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## /  make \1\t/p' Makefile | expand -t 22
@@ -73,6 +73,11 @@ test-rest: lint-scripts ## Run the part of make test-all that is in neither make
 
 test-interop: setup-tests setup-interop ## Test against MinIO, Vault, CockroachDB, oidc-provider, S3 clients and Helm, and lint the console
 	@$(INTEROP) bash scripts/test.sh interop
+
+test-faults: setup-tests $(if $(HAY_BINARY),,build-static) ## As root: test three machines with bad links and disks [T=FAULT]
+	@sh scripts/setup.sh faults
+	HAY_BINARY='$(or $(HAY_BINARY),$(TARGET_DIR)/quick/static/hay)' \
+		.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/s3/machine_faults.py -k '$(T)'
 
 test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root: test the image and the chart on real nodes [T=SCENARIO]
 	@sh scripts/setup-kubernetes.sh

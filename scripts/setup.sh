@@ -7,6 +7,7 @@
 #   setup.sh lints       `packages`, clippy and rustfmt
 #   setup.sh tests       `lints`, the other linters, and the programs that `make test-all` starts
 #   setup.sh soak        `packages`, and Java and Maven for the S3 clients that only `make release-check` runs
+#   setup.sh faults      `packages`, and the network tools of `make test-faults`
 #   setup.sh arm64       `packages`, the cross-compiler and the emulator
 #   setup.sh bench [N]   only the programs that `make bench` runs, and LLVM N's tools
 set -eu
@@ -157,6 +158,11 @@ if [ "$mode" = soak ]; then
     need maven maven command -v mvn
     # pjdfstest links with it.
     need libacl1-dev libacl-devel compiles '#include <sys/acl.h>'
+fi
+if [ "$mode" = faults ]; then
+    need iproute2 iproute command -v ip
+    need nftables nftables command -v nft
+    need util-linux util-linux command -v setpriv
 fi
 [ -z "$debian" ] || install_packages
 [ "$mode" != bench ] || exit 0

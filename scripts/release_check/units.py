@@ -152,6 +152,7 @@ def required(
         yield from itertools.islice(simulation.batches(1), REQUIRED_SEEDS // simulation.batch_seeds)
     yield from rust_soak()
     yield from client_soak()
+    yield Unit("machine-faults", "HAY_SOAK=1 make test-faults", 10, (BUILD,))
     yield from fuzzing(fuzz_targets)
     # Each scenario continues with the cluster and the files of the previous one.
     yield Unit("kubernetes", "make test-kubernetes", 30, (BUILD,))

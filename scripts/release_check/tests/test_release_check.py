@@ -115,6 +115,11 @@ class PlanTest(unittest.TestCase):
                 seeds += range(first, first + count)
             self.assertEqual(seeds, list(range(1, 1001)))
 
+    def test_the_machine_faults_run_on_the_build_and_may_not_be_skipped(self):
+        build, faults = select(list(self.plan), ["machine-faults"])
+        self.assertEqual(build.name, units.BUILD)
+        self.assertIn("HAY_SOAK=1", faults.command)
+
     def test_an_unknown_unit_is_refused(self):
         with self.assertRaisesRegex(CheckError, "no unit matches 'soak'"):
             select(list(self.plan), ["soak"])
