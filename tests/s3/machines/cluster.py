@@ -123,13 +123,14 @@ class Cluster:
             return Status([f"no response: {type(error).__name__}"])
         if not response.ok:
             return Status([f"status {response.status_code}: {response.text}"])
-        body = response.json()
+        # A list is null while its source does not answer.
+        body = {name: value for name, value in response.json().items() if value is not None}
         status = Status([*body.get("health_reasons", []), *body.get("warnings", [])])
         for role in ("master", "filer"):
-            for member in body[f"{role}s"]:
+            for member in body.get(f"{role}s", []):
                 if member["leader"]:
                     status.leaders[role] = member["address"].partition(":")[0]
-        for server in body["nodes"]:
+        for server in body.get("nodes", []):
             if server["alive"] is False:
                 status.dead_volume_servers.append(server["address"].partition(":")[0])
         return status
