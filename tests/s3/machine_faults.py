@@ -26,7 +26,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces ne
 
 OUTPUT = ROOT / "target/faults"
 # Long enough for a leader to stand down, and for the election.
-EQUALLY_SLOW_SECONDS = 15
+EQUALLY_SLOW_SECONDS = 20
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -122,8 +122,9 @@ def test_equally_slow_disks_cause_no_election(new_cluster, rows):
         for machine in cluster.machines:
             machine.delay_syncs(SLOW_SYNC_SECONDS)
         start = time.monotonic()
-        since = start + EQUALLY_SLOW_SECONDS
-        problems = wait_for(cluster, lambda: expectations.service(load, cluster.machines, since))
+        time.sleep(EQUALLY_SLOW_SECONDS)
+        # A request can take many syncs, so one success of each kind is enough.
+        problems = wait_for(cluster, lambda: expectations.service(load, cluster.machines, start, in_a_row=1))
         end = time.monotonic()
         if (terms := cluster.raft_terms()) != terms_before:
             problems.append(f"the Raft terms changed from {terms_before} to {terms}")

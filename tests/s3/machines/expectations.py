@@ -9,6 +9,8 @@ from .load import Load
 
 # Only requests that start this long after a fault count as service, because a fault can act late.
 SETTLE_SECONDS = 10
+# A gateway serves a kind of request once so many in a row have succeeded.
+SUCCESSES_IN_A_ROW = 3
 DEADLINE_SECONDS = 60
 POLL_SECONDS = 0.5
 
@@ -22,10 +24,12 @@ def wait_for(cluster: Cluster, unmet: Callable[[], list[str]]) -> list[str]:
     return problems
 
 
-def service(load: Load, machines: Sequence[Machine], since: float) -> list[str]:
+def service(
+    load: Load, machines: Sequence[Machine], since: float, in_a_row: int = SUCCESSES_IN_A_ROW
+) -> list[str]:
     problems = []
     for machine in machines:
-        if kinds := load.gateways[machine].unserved_kinds(since):
+        if kinds := load.gateways[machine].unserved_kinds(since, in_a_row):
             problems.append(f"the gateway {machine.address} does not serve: {', '.join(kinds)}")
     return problems
 

@@ -21,13 +21,11 @@ from harness import MIB, Tenant
 from .cluster import Cluster, Machine
 from .workloads import FAILURES, Files, Registers
 
-REQUEST_SECONDS_MAX = 15
+REQUEST_SECONDS_MAX = 30
 PROBE_INTERVAL_SECONDS = 0.5
 PROBE_SECONDS_MAX = 2
-# A gateway serves a kind of request once so many in a row have succeeded.
-SUCCESSES_IN_A_ROW = 3
 # More than can be in flight within the timeout.
-THREADS_MAX = 1000
+THREADS_MAX = 1500
 
 
 @dataclass(frozen=True)
@@ -71,11 +69,11 @@ class Gateway:
             return
         request.succeeded_at = time.monotonic()
 
-    def unserved_kinds(self, since: float) -> list[str]:
+    def unserved_kinds(self, since: float, successes_in_a_row: int) -> list[str]:
         def is_served(sent: list[Request]) -> bool:
             results = [request.succeeded_at is not None for request in sent if request.start >= since]
             runs = (len(list(run)) for has_succeeded, run in itertools.groupby(results) if has_succeeded)
-            return max(runs, default=0) >= SUCCESSES_IN_A_ROW
+            return max(runs, default=0) >= successes_in_a_row
 
         return [name for name, sent in self.requests.items() if not is_served(sent)]
 
