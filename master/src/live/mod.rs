@@ -17,7 +17,7 @@ mod tiering;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
-use hay_common::ids::{Epoch, NodeId, VolumeId};
+use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::{
     HEARTBEAT_DISCONNECT_GRACE, HEARTBEAT_TIMEOUT, NODE_SUSPICION_PERIOD, VOLUME_AVOID_PERIOD,
 };
@@ -34,6 +34,7 @@ use crate::limits::{
 };
 use crate::state::{NewVolume, TierLabel};
 
+pub use commands::LastConfirmation;
 pub use messages::{Confirmed, Report, ServerCommand, VolumeReport};
 pub use moves::MoveHistory;
 pub use repairs::{RepairHistory, RepairSummary};
@@ -71,10 +72,9 @@ pub struct LiveNode {
     failure_reports_trusted_from: Duration,
     /// Identifies the run of the server process on this stream.
     pub instance: Option<u128>,
-    /// The map version at which each volume was last confirmed to the server.
-    confirmed: HashMap<VolumeId, u64>,
-    /// When a create, seal or backfill command was last sent for each volume and epoch.
-    sent: HashMap<(VolumeId, Epoch), Duration>,
+    confirmed: HashMap<VolumeId, LastConfirmation>,
+    /// When each recent command was last sent.
+    sent: HashMap<(VolumeId, commands::CommandKind), Duration>,
     /// When the server was first asked to create each volume.
     create_requested: HashMap<VolumeId, Duration>,
     /// `None` if the server does not support moves.
@@ -458,13 +458,6 @@ impl LiveState {
     /// they report.
     pub fn mark_confirmed(&mut self, version: u64) {
         self.confirmed_version = self.confirmed_version.max(version);
-    }
-
-    /// Whether a server has been sent a volume's entry as of this map `version` or a later one.
-    pub fn was_confirmed(&self, node: NodeId, volume: VolumeId, version: u64) -> bool {
-        self.nodes
-            .get(&node)
-            .is_some_and(|live_node| live_node.confirmed.get(&volume).is_some_and(|at| *at >= version))
     }
 
     pub fn node(&self, node: NodeId) -> Option<&LiveNode> {
