@@ -5,33 +5,79 @@ use std::time::Duration;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::{COMMAND_RESEND_INTERVAL, NODE_SUSPICION_PERIOD};
 
-use super::{LiveState, ServerCommand, shards};
+use super::{Confirmed, LiveState, ServerCommand, shards};
 use crate::limits::VOLUME_CREATE_TIMEOUT;
 
-/// Placeholder epoch under which sent purge commands are tracked. Under their real epoch they could collide
-/// with a release command for the same volume.
-pub(super) const PURGE_EPOCH: Epoch = Epoch(0);
-/// The same for scrub commands.
-const SCRUB_EPOCH: Epoch = Epoch(u64::MAX);
 /// Confirmations of coded volumes in one message. Each lists up to 25 addresses.
 const CODED_CONFIRMATIONS_MAX: usize = 512;
 
+/// What distinguishes the commands for one volume. Each is resent independently of the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum CommandKind {
+    /// A creation, seal, backfill or release in this epoch.
+    Replica(Epoch),
+    Purge,
+    Scrub,
+    DeleteShard,
+    RebuildShard {
+        generation: u64,
+    },
+}
+
+/// What a server was last told about a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LastConfirmation {
+    /// The volume's entry, or the lack of one, as of this map version.
+    Version(u64),
+    Dropped,
+}
+
+impl LastConfirmation {
+    fn of(confirmed: &Confirmed) -> Self {
+        if confirmed.dropped { Self::Dropped } else { Self::Version(confirmed.changed_version) }
+    }
+}
+
+/// The key under which a sent command is remembered, if the planner resends it.
+fn tracking_key(command: &ServerCommand) -> Option<(VolumeId, CommandKind)> {
+    match command {
+        ServerCommand::Create { volume, epoch, .. }
+        | ServerCommand::Seal { volume, epoch }
+        | ServerCommand::Release { volume, epoch, .. }
+        | ServerCommand::Backfill { volume, epoch, .. } => Some((*volume, CommandKind::Replica(*epoch))),
+        ServerCommand::Purge { volume, .. } => Some((*volume, CommandKind::Purge)),
+        ServerCommand::Scrub { volume } => Some((*volume, CommandKind::Scrub)),
+        ServerCommand::Shard(command) => Some(shards::tracking_key(command)),
+        ServerCommand::Confirm(_) | ServerCommand::FullReport | ServerCommand::Acknowledge { .. } => None,
+    }
+}
+
 impl LiveState {
-    /// Whether a command for this volume and epoch may be sent, or resent, to a connected server.
-    pub fn is_command_due(&self, node: NodeId, volume: VolumeId, epoch: Epoch, now: Duration) -> bool {
+    /// Whether a command may be sent, or resent, to a connected server.
+    pub(super) fn is_due(&self, node: NodeId, key: (VolumeId, CommandKind), now: Duration) -> bool {
         self.nodes.get(&node).is_some_and(|live_node| {
             live_node.has_full_report
                 && live_node.commands.is_some()
                 && live_node
                     .sent
-                    .get(&(volume, epoch))
+                    .get(&key)
                     .is_none_or(|at| now.saturating_sub(*at) >= COMMAND_RESEND_INTERVAL)
         })
     }
 
+    /// Whether a command for this volume and epoch may be sent, or resent, to a server.
+    pub fn is_command_due(&self, node: NodeId, volume: VolumeId, epoch: Epoch, now: Duration) -> bool {
+        self.is_due(node, (volume, CommandKind::Replica(epoch)), now)
+    }
+
     /// Whether a scrub command may be sent, or resent, to a server.
     pub fn is_scrub_due(&self, node: NodeId, volume: VolumeId, now: Duration) -> bool {
-        self.is_command_due(node, volume, SCRUB_EPOCH, now)
+        self.is_due(node, (volume, CommandKind::Scrub), now)
+    }
+
+    /// The last confirmation of a volume on a server's current stream.
+    pub fn last_confirmation(&self, node: NodeId, volume: VolumeId) -> Option<LastConfirmation> {
+        self.nodes.get(&node)?.confirmed.get(&volume).copied()
     }
 
     /// Queues a command. If the queue is full, the command is dropped and resent later.
@@ -45,27 +91,12 @@ impl LiveState {
                 .for_each(|part| self.send(node, ServerCommand::Confirm(part.to_vec()), now));
         }
         let Some(live_node) = self.nodes.get_mut(&node) else { return };
-        if let ServerCommand::Create { volume, epoch, .. }
-        | ServerCommand::Seal { volume, epoch }
-        | ServerCommand::Release { volume, epoch, .. }
-        | ServerCommand::Backfill { volume, epoch, .. } = &command
-        {
+        if let Some(key) = tracking_key(&command) {
             live_node.sent.retain(|_, at| now.saturating_sub(*at) < COMMAND_RESEND_INTERVAL);
-            live_node.sent.insert((*volume, *epoch), now);
+            live_node.sent.insert(key, now);
         }
         if let ServerCommand::Backfill { volume, epoch, .. } = &command {
             self.moves.record_copy_request(*volume, *epoch, now);
-        }
-        if let ServerCommand::Purge { volume, .. } = &command {
-            live_node.sent.insert((*volume, PURGE_EPOCH), now);
-        }
-        if let ServerCommand::Shard(command) = &command {
-            live_node.sent.retain(|_, at| now.saturating_sub(*at) < COMMAND_RESEND_INTERVAL);
-            live_node.sent.insert(shards::tracking_key(command), now);
-        }
-        if let ServerCommand::Scrub { volume } = &command {
-            live_node.sent.retain(|_, at| now.saturating_sub(*at) < COMMAND_RESEND_INTERVAL);
-            live_node.sent.insert((*volume, SCRUB_EPOCH), now);
         }
         if let ServerCommand::Create { volume, .. } = &command {
             live_node.create_requested.retain(|_, at| now.saturating_sub(*at) < VOLUME_CREATE_TIMEOUT * 2);
@@ -75,9 +106,9 @@ impl LiveState {
             self.seals.retain(|_, at| now.saturating_sub(*at) < NODE_SUSPICION_PERIOD);
             self.seals.insert(*volume, now);
         }
-        let confirmed_versions: Vec<(VolumeId, u64)> = match &command {
+        let confirmations: Vec<(VolumeId, LastConfirmation)> = match &command {
             ServerCommand::Confirm(volumes) => {
-                volumes.iter().map(|c| (c.volume, c.changed_version)).collect()
+                volumes.iter().map(|c| (c.volume, LastConfirmation::of(c))).collect()
             }
             _ => Vec::new(),
         };
@@ -85,13 +116,13 @@ impl LiveState {
             && let Err(error) = commands.try_send(command)
         {
             tracing::debug!(%node, %error, "volume server command queue full");
-            if !confirmed_versions.is_empty() {
+            if !confirmations.is_empty() {
                 // Only a full report causes confirmations to be resent, so request one at the next heartbeat.
                 live_node.has_full_report = false;
                 live_node.confirmed.clear();
             }
             return;
         }
-        live_node.confirmed.extend(confirmed_versions);
+        live_node.confirmed.extend(confirmations);
     }
 }

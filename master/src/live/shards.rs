@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hay_common::ids::{Epoch, NodeId, VolumeId};
+use hay_common::ids::{NodeId, VolumeId};
 use hay_common::tiers::{ShardCommand, ShardId, ShardReport, StripeId};
 
 use super::LiveState;
 use super::backoff::{BackoffPolicy, Backoffs};
+use super::commands::CommandKind;
 use crate::limits::{HEAL_RETRY_MAX, MOVE_RETRY};
 
 const REBUILD_BACKOFF: BackoffPolicy =
@@ -84,12 +85,12 @@ impl ShardHistory {
     }
 }
 
-/// The volume and the placeholder epoch under which a sent command is tracked.
-pub(super) fn tracking_key(command: &ShardCommand) -> (VolumeId, Epoch) {
+/// The key under which a sent command is remembered.
+pub(super) fn tracking_key(command: &ShardCommand) -> (VolumeId, CommandKind) {
     match command {
-        ShardCommand::Delete { id, .. } => (id.volume, Epoch(u64::MAX - 1)),
+        ShardCommand::Delete { id, .. } => (id.volume, CommandKind::DeleteShard),
         ShardCommand::Rebuild { layout, generation, .. } => {
-            (layout.volume, Epoch((u64::MAX - 1).saturating_sub(*generation)))
+            (layout.volume, CommandKind::RebuildShard { generation: *generation })
         }
     }
 }
@@ -102,8 +103,7 @@ impl LiveState {
 
     /// Whether a command may be sent, or resent, to a server.
     pub fn is_shard_command_due(&self, node: NodeId, command: &ShardCommand, now: Duration) -> bool {
-        let (volume, epoch) = tracking_key(command);
-        self.is_command_due(node, volume, epoch, now)
+        self.is_due(node, tracking_key(command), now)
     }
 
     /// The lowest id for this term's stripes. It derives from the time, so that masters which are new or have lost

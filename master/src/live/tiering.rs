@@ -7,7 +7,7 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::tiers::{Cleanup, FailedDisk, ServerTiering};
 
 use super::LiveState;
-use super::commands::PURGE_EPOCH;
+use super::commands::CommandKind;
 
 impl LiveState {
     /// A server's report about tiers. `None` if it has not reported or does not support moves.
@@ -75,6 +75,6 @@ impl LiveState {
 
     /// Whether a purge command may be sent, or resent, to a server.
     pub fn is_purge_due(&self, node: NodeId, volume: VolumeId, now: Duration) -> bool {
-        self.is_command_due(node, volume, PURGE_EPOCH, now)
+        self.is_due(node, (volume, CommandKind::Purge), now)
     }
 }

@@ -7,23 +7,19 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 
 use super::view::View;
-use crate::live::Confirmed;
+use crate::live::{Confirmed, LastConfirmation};
 
 /// The confirmations for volumes that `node` has reported, excluding those already sent.
 pub fn confirm(view: &View<'_>, node: NodeId, volumes: impl IntoIterator<Item = VolumeId>) -> Vec<Confirmed> {
     volumes.into_iter().filter_map(|id| unsent_confirmation(view, node, id)).collect()
 }
 
-/// Sentinel map version for a dropped volume. Its entry never changes again, unless a replica turns up and is
-/// adopted.
-const DROPPED_VERSION: u64 = u64::MAX;
-
 fn unsent_confirmation(view: &View<'_>, node: NodeId, id: VolumeId) -> Option<Confirmed> {
+    let last = view.live.last_confirmation(node, id);
     let Some(volume) = view.state.volumes.get(&id) else {
         // An unassigned id may still be assigned, and a later map version is then sent.
         let dropped = view.state.is_dropped(id);
-        let (required_version, changed_version) =
-            if dropped { (DROPPED_VERSION, DROPPED_VERSION) } else { (0, view.state.version) };
+        let is_sent = if dropped { last == Some(LastConfirmation::Dropped) } else { last.is_some() };
         let unknown = Confirmed {
             volume: id,
             epoch: hay_common::ids::Epoch(0),
@@ -33,13 +29,12 @@ fn unsent_confirmation(view: &View<'_>, node: NodeId, id: VolumeId) -> Option<Co
             dropped,
             members: Vec::new(),
             stripe: None,
-            changed_version,
+            changed_version: view.state.version,
         };
-        return (!view.live.was_confirmed(node, id, required_version)).then_some(unknown);
+        return (!is_sent).then_some(unknown);
     };
-    if view.live.was_confirmed(node, id, volume.changed_version)
-        && !view.live.was_confirmed(node, id, DROPPED_VERSION)
-    {
+    // A dropped volume returns to the map if a replica turns up and is adopted.
+    if matches!(last, Some(LastConfirmation::Version(version)) if version >= volume.changed_version) {
         return None;
     }
     Some(Confirmed {

@@ -7,7 +7,7 @@ use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::REPLICAS_MAX;
 use hay_common::model::{SizeClass, VolumeState};
 
-use super::{Class, Job, Member, MemberRole, Moves, Outcome, Rejection, State, Volume};
+use super::{Abandonment, Class, Job, Member, MemberRole, Moves, Outcome, Rejection, State, Volume};
 use crate::limits::{VOLUME_EPOCHS_SKIPPED, VOLUME_IDS_SKIPPED, VOLUMES_MAX};
 
 /// An epoch above any that lost masters may have assigned after `epoch`.
@@ -124,7 +124,7 @@ impl State {
         self.adopt(id, size, self.configuration.replicas, epoch, true, vec![node])?;
         self.skipped_ids = skipped_ids;
         if was_abandoned {
-            self.losses.abandoned.insert(id, skip_epochs(epoch));
+            self.losses.abandoned.insert(id, Abandonment::Partial { complete_from: skip_epochs(epoch) });
         }
         self.maintenance.raised.insert(id);
         self.start_acceptance_step(id, vec![node]);
@@ -136,7 +136,7 @@ impl State {
     pub fn is_being_revived(&self, id: VolumeId, volume: &Volume) -> bool {
         self.losses.accepting.contains_key(&id)
             && volume.members.len() == 1
-            && self.losses.abandoned.get(&id) != Some(&volume.epoch)
+            && self.losses.abandoned.get(&id) != Some(&Abandonment::Partial { complete_from: volume.epoch })
     }
 
     /// Whether a file of `epoch` may have been written under lost masters, so that it may be another volume with the

@@ -15,10 +15,46 @@ use super::{MemberRole, Outcome, Rejection, State};
 /// The abandoned volumes. It is encoded by position, so fields must keep their order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Losses {
-    /// For each abandoned volume, the first epoch of the replicas that count as complete without the lost needles.
-    pub abandoned: BTreeMap<VolumeId, Epoch>,
+    pub abandoned: BTreeMap<VolumeId, Abandonment>,
     /// The survivors that have yet to be repaired. The repair of the first one is running.
     pub accepting: BTreeMap<VolumeId, Vec<NodeId>>,
+}
+
+/// How much of a volume was given up. It is stored as an epoch, with the highest one for `Total`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Epoch", into = "Epoch")]
+pub enum Abandonment {
+    /// No replica survived, and the volume left the map.
+    Total,
+    /// Replicas of this epoch or a later one count as complete without the lost needles.
+    Partial { complete_from: Epoch },
+}
+
+impl Abandonment {
+    const STORED_TOTAL: Epoch = Epoch(u64::MAX);
+
+    /// Whether a file of this epoch may hold needles that were given up.
+    pub fn covers(self, epoch: Epoch) -> bool {
+        match self {
+            Self::Total => true,
+            Self::Partial { complete_from } => epoch < complete_from,
+        }
+    }
+}
+
+impl From<Epoch> for Abandonment {
+    fn from(stored: Epoch) -> Self {
+        if stored == Self::STORED_TOTAL { Self::Total } else { Self::Partial { complete_from: stored } }
+    }
+}
+
+impl From<Abandonment> for Epoch {
+    fn from(abandonment: Abandonment) -> Self {
+        match abandonment {
+            Abandonment::Total => Abandonment::STORED_TOTAL,
+            Abandonment::Partial { complete_from } => complete_from,
+        }
+    }
 }
 
 impl State {
@@ -35,7 +71,7 @@ impl State {
         if self.is_skipped_id(id) {
             self.dropped.insert(id);
         }
-        self.record_abandoned(id, Epoch(u64::MAX));
+        self.record_abandoned(id, Abandonment::Total);
         Ok(Outcome::Done)
     }
 
@@ -63,13 +99,13 @@ impl State {
             volume.members.retain(|member| survivors.contains(&member.node));
             volume.members.iter_mut().for_each(|member| member.role = MemberRole::Replica);
         });
-        self.record_abandoned(id, next);
+        self.record_abandoned(id, Abandonment::Partial { complete_from: next });
         self.start_acceptance_step(id, survivors.to_vec());
         Ok(Outcome::Done)
     }
 
     /// Also ends the volume's jobs, and withdraws the pending deletions of its old data.
-    fn record_abandoned(&mut self, id: VolumeId, epoch: Epoch) {
+    fn record_abandoned(&mut self, id: VolumeId, abandonment: Abandonment) {
         let jobs: Vec<u64> = self.jobs_of(id).map(|(number, _)| number).collect();
         jobs.into_iter().for_each(|number| self.remove_job(number));
         self.moves.jobs.remove(&id);
@@ -77,7 +113,7 @@ impl State {
         self.moves.purges.remove(&id);
         self.coding.purges.retain(|(volume, _), _| *volume != id);
         self.losses.accepting.remove(&id);
-        self.losses.abandoned.insert(id, epoch);
+        self.losses.abandoned.insert(id, abandonment);
     }
 
     /// Starts the repair of the first of `survivors`, if any.

@@ -30,7 +30,7 @@ pub(crate) use command::FORMAT as COMMAND_FORMAT;
 pub use command::{Command, DecodeError, NewVolume, Outcome, Rejection};
 use index::Index;
 pub use index::{FailureDomains, Spread};
-pub use losses::Losses;
+pub use losses::{Abandonment, Losses};
 pub use maintenance::Maintenance;
 pub use model::{
     Class, Configuration, Goal, Job, Member, MemberRole, Move, MoveStep, Moves, Node, Peer, PendingDeletion,

@@ -19,7 +19,7 @@ pub(crate) fn is_unknown(state: &State, report: &VolumeReport) -> bool {
 /// Whether a non-member's file dates from before its volume was abandoned, and so may hold needles that were given
 /// up. Such a file is adopted on request, and never deleted.
 pub(crate) fn is_abandoned_file(state: &State, node: NodeId, report: &VolumeReport) -> bool {
-    state.losses.abandoned.get(&report.id).is_some_and(|epoch| report.epoch < *epoch)
+    state.losses.abandoned.get(&report.id).is_some_and(|abandonment| abandonment.covers(report.epoch))
         && (report.needles > 0 || report.needs_rebuild())
         && !state.volumes.get(&report.id).is_some_and(|volume| volume.has_member(node))
 }

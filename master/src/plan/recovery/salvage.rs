@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::SizeClass;
-use hay_common::tiers::{SalvageSource, ShardCommand, Tier};
+use hay_common::tiers::{SalvageSource, Tier};
 
 use super::leftovers::is_stale;
 use crate::limits::SALVAGES_RUNNING_MAX;
@@ -20,8 +20,9 @@ use crate::plan::facts::space::{available_bytes, data_bytes};
 use crate::plan::moves::jobs::resolve_goal;
 use crate::plan::moves::progress::{Next, next_step};
 use crate::plan::placement::slots::Slots;
+use crate::plan::shards::cleanup::Generations;
 use crate::plan::view::View;
-use crate::state::{Job, TierLabel, Volume};
+use crate::state::{Abandonment, Job, TierLabel, Volume};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SalvageStep {
@@ -135,7 +136,7 @@ fn next(view: &View<'_>, id: VolumeId, salvage: &Salvage) -> Result<SalvageStep,
     let Some(found) = find(view, id, &salvage.data) else { return Ok(deletion(view, id, salvage)) };
     let Some(volume) = view.state.volumes.get(&id) else {
         // If a step has succeeded, the volume was dropped because it had no needles, unless its members were lost.
-        let is_lost = view.state.losses.abandoned.get(&id) == Some(&Epoch(u64::MAX));
+        let is_lost = view.state.losses.abandoned.get(&id) == Some(&Abandonment::Total);
         return if salvage.has_any_finished() && !is_lost {
             Ok(deletion(view, id, salvage))
         } else {
@@ -254,10 +255,7 @@ fn deletion(view: &View<'_>, id: VolumeId, salvage: &Salvage) -> SalvageStep {
             )
         }
         OldData::Shards(stripe) if salvage.is_forced || stripe.is_complete() => {
-            let commands = stripe
-                .files
-                .iter()
-                .map(|(node, id)| (*node, ShardCommand::Delete { id: *id, generation: u64::MAX - 1 }));
+            let commands = stripe.files.iter().map(|(node, id)| (*node, Generations::All.delete(*id)));
             let due =
                 commands.filter(|(node, command)| view.live.is_shard_command_due(*node, command, view.now));
             SalvageStep::Delete(due.map(|(node, command)| (node, ServerCommand::Shard(command))).collect())

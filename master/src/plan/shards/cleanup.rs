@@ -2,7 +2,7 @@
 //! reports, so it also finds a file that reappears later.
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::tiers::{ShardCommand, ShardReport, StripeId};
+use hay_common::tiers::{ShardCommand, ShardId, ShardReport, StripeId};
 
 use super::index;
 use crate::limits::STALE_RELEASES_PER_SERVER;
@@ -12,6 +12,26 @@ use crate::plan::facts::faults::unhealthy_member_blocker;
 use crate::plan::facts::shards::is_confirmed;
 use crate::plan::view::View;
 use crate::state::{Command, ShardStep};
+
+/// Which files of a shard a server deletes. Each rebuild writes a file of a later generation.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Generations {
+    UpTo(u64),
+    All,
+}
+
+impl Generations {
+    /// The command has only an upper limit, so `All` is sent as one that no rebuild reaches.
+    const LIMIT_OF_ALL: u64 = u64::MAX - 1;
+
+    pub(crate) fn delete(self, id: ShardId) -> ShardCommand {
+        let generation = match self {
+            Self::UpTo(generation) => generation,
+            Self::All => Self::LIMIT_OF_ALL,
+        };
+        ShardCommand::Delete { id, generation }
+    }
+}
 
 /// The shard files on a server that it is not meant to hold.
 pub fn extra_shards<'a>(view: &View<'a>, node: NodeId) -> impl Iterator<Item = &'a ShardReport> + use<'a> {
@@ -28,18 +48,19 @@ pub fn extra_shards<'a>(view: &View<'a>, node: NodeId) -> impl Iterator<Item = &
     })
 }
 
-/// The generation up to which an extra shard may be deleted now.
-fn deletable_generation(view: &View<'_>, shard: &ShardReport) -> Option<u64> {
+/// The generations of an extra shard that may be deleted now.
+fn deletable_generations(view: &View<'_>, shard: &ShardReport) -> Option<Generations> {
     let (id, is_unfinished) = (shard.id, shard.summary.is_none() && !shard.is_corrupt);
     match view.state.coding.stripes.get(&id.volume).filter(|stripe| stripe.id == id.stripe) {
         // A later leader may have written a later generation.
         Some(stripe) => {
             let is_replaced =
                 is_unfinished || is_confirmed(view, id, *stripe.holders.get(usize::from(id.number))?);
-            (is_replaced && shard.generation <= stripe.generation).then_some(stripe.generation)
+            (is_replaced && shard.generation <= stripe.generation)
+                .then_some(Generations::UpTo(stripe.generation))
         }
         None if view.state.is_foreign(id) => None,
-        None => (is_unfinished || purge_blocker(view, id.volume).is_none()).then_some(u64::MAX - 1),
+        None => (is_unfinished || purge_blocker(view, id.volume).is_none()).then_some(Generations::All),
     }
 }
 
@@ -66,9 +87,7 @@ pub fn unpurged_server(
 pub fn plan_shard_cleanup(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     for (node, _) in view.live.nodes() {
-        let delete = |shard: &ShardReport| {
-            Some(ShardCommand::Delete { id: shard.id, generation: deletable_generation(view, shard)? })
-        };
+        let delete = |shard: &ShardReport| Some(deletable_generations(view, shard)?.delete(shard.id));
         let commands = extra_shards(view, node).filter_map(delete).take(STALE_RELEASES_PER_SERVER);
         let due = commands.filter(|command| view.live.is_shard_command_due(node, command, view.now));
         plan.server_commands.extend(due.map(|command| (node, ServerCommand::Shard(command))));

@@ -161,7 +161,10 @@ fn duplicate_id_goes_to_the_volume_with_data() {
     assert_eq!(adopt(&mut world), [VolumeId(3), VolumeId(500)]);
     assert_eq!(members(&world, 3), [node_id(1)]);
     assert_eq!(confirm(&world.view(), node_id(1), [VolumeId(3)]), [], "the adoption has been confirmed");
-    assert!(!world.live.was_confirmed(node_id(1), VolumeId(3), u64::MAX));
+    assert_ne!(
+        world.live.last_confirmation(node_id(1), VolumeId(3)),
+        Some(crate::live::LastConfirmation::Dropped)
+    );
 }
 
 /// As above, but no server has a higher id that would reveal the collision.

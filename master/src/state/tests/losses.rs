@@ -2,7 +2,7 @@
 
 use super::maintenance::{STALE, VOLUME, apply, assert_matches_fixture, backfill, begin, copy, sealed_state};
 use super::*;
-use crate::state::TierLabel;
+use crate::state::{Abandonment, TierLabel};
 
 fn accept(epoch: u64, survivors: &[u8]) -> Command {
     let survivors = survivors.iter().copied().map(node).collect();
@@ -23,6 +23,16 @@ fn golden_bytes_of_loss_commands() {
     assert_eq!(remove.encode().unwrap(), [&[7, 32, 7, 2, 16][..], &[9; 16]].concat());
     let revive = Command::Revive { volume, size: SizeClass::Large, epoch, node };
     assert_eq!(revive.encode().unwrap(), [&[9, 35, 7, 1, 2, 16][..], &[9; 16]].concat());
+}
+
+#[test]
+fn golden_bytes_of_abandonments() {
+    let highest_epoch = [&[0xff; 9][..], &[1]].concat();
+    let partial = Abandonment::Partial { complete_from: Epoch(3) };
+    for (abandonment, bytes) in [(Abandonment::Total, highest_epoch), (partial, vec![3])] {
+        assert_eq!(postcard::to_stdvec(&abandonment).unwrap(), bytes);
+        assert_eq!(postcard::from_bytes::<Abandonment>(&bytes).unwrap(), abandonment);
+    }
 }
 
 #[test]
