@@ -25,6 +25,9 @@ pub const LOCATIONS_CACHED_MAX: usize = 1 << 21;
 pub const LOCATIONS_PER_FETCH: u32 = 256;
 /// How long a writer waits for a lease when it has no usable volume.
 pub const LEASE_WAIT: Duration = Duration::from_secs(5);
+/// How long the masters must have reported too few volume servers before writes fail instead of waiting. It adds
+/// to the heartbeat timeout, and so allows for a slow restart, and for servers that start one after another.
+pub const SERVER_SHORTAGE_WAIT: Duration = Duration::from_secs(5);
 /// Maximum number of ingest sessions in one client's pool.
 pub const SESSIONS_PER_CLIENT: usize = 4;
 

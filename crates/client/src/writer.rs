@@ -29,7 +29,7 @@ use crate::limits::{
     DEMOTION_RETRY, DEMOTION_WAIT, HEDGE_AFTER, HEDGE_BYTES_PER_S, HEDGE_RETRY_INTERVAL,
     HEDGES_PER_APPEND_MAX,
 };
-use crate::master::{MasterClient, Writable};
+use crate::master::{MasterClient, NoVolume, Writable};
 use crate::volume::{VolumeClient, is_server_error};
 
 /// Retry policy for appends on other volumes.
@@ -95,7 +95,8 @@ impl Writer {
     /// Like `store`, but uses a volume of `class` regardless of the size.
     ///
     /// # Errors
-    /// Returns the failure of the last attempt, or `unavailable` if demotion does not free space in time.
+    /// Returns the failure of the last attempt. Returns `unavailable` if demotion does not free space in time, or
+    /// if too few volume servers are running.
     pub async fn store_in(
         &self,
         class: SizeClass,
@@ -109,8 +110,9 @@ impl Writer {
         let (mut attempt, mut deadline) = (0, None);
         loop {
             attempt += 1;
-            let (failure, has_volume) = match self.0.master.writable(class).await {
-                Err(failure) => (failure, false),
+            let (failure, has_volume) = match self.0.master.wait_for_volume(class).await {
+                Err(shortage @ NoVolume::Shortage(_)) => return Err(shortage.into()),
+                Err(other) => (Failure::from(other), false),
                 Ok(first) => match self.try_hedged(first, &content).await {
                     Ok(stored) => return Ok(stored),
                     Err(failure) => (failure, true),

@@ -29,6 +29,7 @@ use super::types::{Writable, WriteLease};
 use crate::grpc::master as grpc;
 use crate::limits::{
     FULL_LEASE_AGE_MAX, FULL_REPORT_DELAY, LEASE_REFRESH_AGE, LEASE_WAIT, SERVER_PENALTY_TIME,
+    SERVER_SHORTAGE_WAIT,
 };
 
 /// Backoff between lease requests while a size class has no usable volume. Retries continue forever.
@@ -53,8 +54,50 @@ pub(crate) struct Leases {
     is_demoting: AtomicBool,
     /// Wakes the renewal task early.
     renew_now: Notify,
-    /// Number of lease requests completed, and the failure of the last one if it failed.
-    replies: watch::Sender<(u64, Option<Failure>)>,
+    last_reply: watch::Sender<LastReply>,
+}
+
+/// The outcome of the last lease request.
+#[derive(Default)]
+struct LastReply {
+    failure: Option<Failure>,
+    /// Since when every reply has reported too few volume servers.
+    shortage_since: Option<Duration>,
+}
+
+impl LastReply {
+    fn record(&mut self, failure: Option<Failure>, now: Duration) {
+        // The masters use this code for no other refusal of a lease.
+        let is_shortage =
+            failure.as_ref().is_some_and(|failure| failure.code == ErrorCode::VolumeNotWritable);
+        self.shortage_since = is_shortage.then(|| self.shortage_since.unwrap_or(now));
+        self.failure = failure;
+    }
+
+    /// The failure, if there have been too few volume servers for longer than a restart takes.
+    fn lasting_shortage(&self, now: Duration) -> Option<Failure> {
+        self.shortage_since.filter(|since| now.saturating_sub(*since) >= SERVER_SHORTAGE_WAIT)?;
+        self.failure.clone()
+    }
+}
+
+/// Why a writer got no volume.
+#[derive(Debug)]
+pub(crate) enum NoVolume {
+    /// Too few volume servers are running, and further attempts would only delay the error.
+    Shortage(Failure),
+    Other(Failure),
+}
+
+impl From<NoVolume> for Failure {
+    fn from(error: NoVolume) -> Self {
+        let (NoVolume::Shortage(failure) | NoVolume::Other(failure)) = error;
+        match failure.code {
+            // That code would ask the client to refresh a lease, which only the gateway has.
+            ErrorCode::VolumeNotWritable => Self::new(ErrorCode::Unavailable, failure.message),
+            _ => failure,
+        }
+    }
 }
 
 /// A server whose volumes are used only if there is no better choice, and the reason.
@@ -151,16 +194,16 @@ impl Leases {
             penalties: ArcSwap::default(),
             is_demoting: AtomicBool::new(false),
             renew_now: Notify::new(),
-            replies: watch::Sender::new((0, None)),
+            last_reply: watch::Sender::default(),
         }
     }
 
     /// Returns a volume for a content of `class`. Waits only if none is usable.
-    pub(crate) async fn writable(&self, class: SizeClass) -> Result<Writable, Failure> {
+    pub(crate) async fn writable(&self, class: SizeClass) -> Result<Writable, NoVolume> {
         if let Some(writable) = self.pick(class) {
             return Ok(writable);
         }
-        let mut replies = self.replies.subscribe();
+        let mut replies = self.last_reply.subscribe();
         let waited = tokio::time::timeout(LEASE_WAIT, async {
             loop {
                 // No need to notify the renewal task: it keeps retrying while a class has no volume.
@@ -168,18 +211,25 @@ impl Leases {
                     return Ok(writable);
                 }
                 // Full disks are a final answer, since waiting does not free space.
-                if let Some(failure) = &replies.borrow_and_update().1
+                if let Some(failure) = &replies.borrow_and_update().failure
                     && failure.code == ErrorCode::StorageFull
                 {
-                    return Err(failure.clone());
+                    return Err(NoVolume::Other(failure.clone()));
                 }
                 // The sender lives as long as `self`.
                 let _ = replies.changed().await;
+                // Only a reply that is newer than the write counts, because a server may just have returned.
+                if let Some(failure) = replies.borrow().lasting_shortage(self.clock.monotonic()) {
+                    return Err(NoVolume::Shortage(failure));
+                }
             }
         });
         match waited.await {
             Ok(reply) => reply,
-            Err(_) => Err(self.replies.borrow().1.clone().unwrap_or_else(|| no_volume(class))),
+            Err(_) => {
+                let failure = self.last_reply.borrow().failure.clone();
+                Err(NoVolume::Other(failure.unwrap_or_else(|| no_volume(class))))
+            }
         }
     }
 
@@ -318,7 +368,7 @@ impl Leases {
         if self.clock.monotonic().saturating_sub(received_at) < FULL_LEASE_AGE_MAX {
             return false;
         }
-        let mut replies = self.replies.subscribe();
+        let mut replies = self.last_reply.subscribe();
         self.renew_now.notify_one();
         // If no master answers, use the current lease.
         let _ = tokio::time::timeout(LEASE_REFRESH_AGE, replies.changed()).await;
@@ -391,7 +441,7 @@ impl Leases {
         if self.covers_both_classes(&[&current.main, &current.fallback]) {
             return Ok(());
         }
-        let last_error = self.replies.borrow().1.as_ref().map(|failure| failure.message.clone());
+        let last_error = self.last_reply.borrow().failure.as_ref().map(|failure| failure.message.clone());
         Err(last_error
             .unwrap_or_else(|| "waiting for a write lease that has volumes of both size classes".to_owned()))
     }
@@ -451,8 +501,8 @@ impl Leases {
                     self.is_demoting.store(false, Ordering::Relaxed);
                 }
                 // A read-only gateway is refused for as long as it runs.
-                let was_refused =
-                    self.replies.borrow().1.as_ref().map(|last| last.code) == Some(ErrorCode::Forbidden);
+                let was_refused = self.last_reply.borrow().failure.as_ref().map(|last| last.code)
+                    == Some(ErrorCode::Forbidden);
                 if !was_refused || failure.code != ErrorCode::Forbidden {
                     tracing::warn!(
                         code = failure.code.as_str(),
@@ -463,10 +513,7 @@ impl Leases {
                 (Some(failure), None)
             }
         };
-        self.replies.send_modify(|(count, last_failure)| {
-            *count += 1;
-            *last_failure = failure;
-        });
+        self.last_reply.send_modify(|reply| reply.record(failure, self.clock.monotonic()));
         pause
     }
 }

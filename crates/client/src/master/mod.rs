@@ -24,6 +24,7 @@ use crate::grpc::master as grpc;
 use lease::{Leases, Penalty};
 use locations::Locations;
 
+pub(crate) use lease::NoVolume;
 pub use types::*;
 
 /// A client of the masters. Cheap to clone. Its background tasks stop when the last clone is dropped, or on
@@ -58,6 +59,11 @@ impl MasterClient {
     /// Returns a volume for a content of `class`, without calling a master. If none is usable, waits a
     /// limited time for the next lease.
     pub async fn writable(&self, class: SizeClass) -> Result<Writable, Failure> {
+        Ok(self.wait_for_volume(class).await?)
+    }
+
+    /// Like [`Self::writable`], for a caller that must decide whether to try again.
+    pub(crate) async fn wait_for_volume(&self, class: SizeClass) -> Result<Writable, NoVolume> {
         self.0.leases.writable(class).await
     }
 

@@ -6,7 +6,7 @@ use hay_common::clock::ManualClock;
 use hay_common::random::SeededRandom;
 
 use super::*;
-use crate::limits::LEASE_REFRESH_AGE;
+use crate::limits::{LEASE_REFRESH_AGE, LEASE_WAIT, SERVER_SHORTAGE_WAIT};
 use crate::peers::Peers;
 use crate::testing::{FakeMaster, FakeVolume};
 
@@ -63,6 +63,19 @@ async fn writes_stay_on_one_healthy_volume() {
     let stored = fixture.store(1).await.unwrap();
     assert_eq!((stored.volume, stored.hedges), (VolumeId(2), 0));
     assert_eq!(fixture.append_counts(), [1, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_waits_through_a_short_server_shortage_and_fails_in_a_lasting_one() {
+    let fixture = fixture(&PAIRS);
+    *fixture.fake_master.failure.lock() = Some(ErrorCode::VolumeNotWritable);
+    let mut first = pin!(fixture.store(1));
+    assert!(tokio::time::timeout(LEASE_WAIT * 2, first.as_mut()).await.is_err(), "the shortage is still new");
+    fixture.clock.advance(SERVER_SHORTAGE_WAIT);
+    let failure = tokio::time::timeout(LEASE_WAIT, first).await.unwrap().unwrap_err();
+    assert_eq!(failure.code, ErrorCode::Unavailable);
+    *fixture.fake_master.failure.lock() = None;
+    fixture.store(2).await.expect("a refusal from before the write does not count");
 }
 
 #[tokio::test]
