@@ -26,6 +26,8 @@ pub struct MasterConfig {
     pub durability: Durability,
     /// Number of replicas for new volumes. `None` keeps the cluster's current setting.
     pub replicas: Option<u8>,
+    /// The fewest replicas with which a volume may start while hosts are missing. `None` requires all.
+    pub replicas_min: Option<u8>,
     /// Planning parameters.
     pub policy: Policy,
     /// The tiering settings, if any were given. Overrides those in `policy`.
@@ -46,6 +48,7 @@ impl MasterConfig {
             address: String::new(),
             durability: Durability::Sync,
             replicas: None,
+            replicas_min: None,
             policy: Policy::default(),
             tiering: None,
             snapshot_every_entries: hay_common::limits::SNAPSHOT_EVERY_ENTRIES,

@@ -7,6 +7,7 @@ use hay_common::space::describe_full;
 use hay_consensus::{ProposeError, ReadError};
 
 use crate::format::size_class_name;
+use crate::limits::{REDUCED_REPLICAS_MIN, SHORTAGE_SERVERS_MAX};
 use crate::plan::{Irreparable, Shortage};
 use crate::state::{DecodeError, Rejection};
 
@@ -131,12 +132,12 @@ pub enum LeaseError {
 pub(crate) fn describe_shortage(shortage: &Shortage) -> String {
     match shortage {
         Shortage::NoServers => "no volume server has reported yet".to_owned(),
-        Shortage::TooFew { tier, available, required } => {
+        Shortage::Unreported(server) => format!("volume server {server} has not reported to this master yet"),
+        Shortage::TooFew { tier, available, required, down, replicas_min } => {
             let tier = if tier.is_empty() { String::new() } else { format!(" of tier {tier}") };
             format!(
-                "a new volume needs {required} volume servers{tier}, but only {available} can take one; start \
-                 more servers or lower --replicas on the masters (`hay cluster status` shows why a server \
-                 gets no new volumes)"
+                "a new volume needs {required} volume servers{tier}, but only {available} can take one; {}",
+                advise_on_too_few(*available, down, *replicas_min)
             )
         }
         Shortage::NoSpace { with_space, required, server, free_bytes, reserve_bytes } => {
@@ -161,12 +162,33 @@ pub(crate) fn describe_shortage(shortage: &Shortage) -> String {
     }
 }
 
+fn advise_on_too_few(available: usize, down: &[String], replicas_min: Option<u8>) -> String {
+    if down.is_empty() {
+        return "start more servers or lower --replicas on the masters (`hay cluster status` shows why a server \
+                gets no new volumes)"
+            .to_owned();
+    }
+    let named = down.get(..SHORTAGE_SERVERS_MAX).unwrap_or(down).join(", ");
+    let others = if down.len() > SHORTAGE_SERVERS_MAX { " and others" } else { "" };
+    let alternative = match replicas_min {
+        Some(count) => format!("; --replicas-min needs {count} separate hosts with free space"),
+        None if available >= usize::from(REDUCED_REPLICAS_MIN) => format!(
+            ". To keep writing during such an outage, set --replicas-min {available} on the masters; it takes \
+             effect once all masters are running"
+        ),
+        None => ", or lower --replicas on the masters".to_owned(),
+    };
+    format!("down: {named}{others}. Start or replace the missing servers{alternative}")
+}
+
 impl From<LeaseError> for Failure {
     fn from(error: LeaseError) -> Self {
         let code = match &error {
             LeaseError::NotLeader => ErrorCode::NotLeader,
             LeaseError::TooMany(_) => ErrorCode::InvalidArgument,
             LeaseError::NoWritableVolume(Shortage::NoSpace { .. }) => ErrorCode::StorageFull,
+            // After `unavailable`, the caller would ask the other masters, and keep only their `not_leader`.
+            LeaseError::NoWritableVolume(Shortage::TooFew { .. }) => ErrorCode::VolumeNotWritable,
             LeaseError::NoWritableVolume(_) => ErrorCode::Unavailable,
         };
         Failure::new(code, error.to_string())

@@ -26,6 +26,7 @@
 //!   under older leases fail.
 //! - A volume is *avoided* if a writer recently failed to write to it, and a server is *suspected* if another
 //!   recently reported that replication to it failed.
+//! - A volume is *reduced* if it starts with fewer members than its replica count, because hosts are missing.
 //! - A volume is *poorly spread* if its replicas share a zone or rack unnecessarily.
 //! - The *survey* is the leader's incremental check of the health of all volumes.
 //! - In a *backfill*, a server copies the needles that it is missing from a sealed volume's other replicas.
@@ -72,6 +73,7 @@ pub use core::MasterCore;
 pub use error::{ChangeError, HeartbeatError, LeaseError, MapError, RepairError, StartError};
 pub use forced_recovery::{force_single_node, forced_recovery};
 pub use info::{MapPage, MemberInfo, VolumeInfo, WriteLease};
+pub use limits::REDUCED_REPLICAS_MIN;
 pub use machine::SnapshotVerifier;
 pub use operations::adopt::{AdoptError, Adopted};
 pub use operations::losses::AbandonError;

@@ -51,6 +51,10 @@ pub const ADOPTION_VOLUMES_MAX: usize = 16_384;
 
 // ---- replication ----
 
+/// The lowest `--replicas-min`. With one replica, a second failure would lose acknowledged data.
+pub const REDUCED_REPLICAS_MIN: u8 = 2;
+/// Maximum servers that the error for a write names as down.
+pub const SHORTAGE_SERVERS_MAX: usize = 3;
 /// Maximum time for which a server that failed as a replica is suspected, and so avoided for new volumes. The
 /// time doubles whenever the server fails again.
 pub const NODE_SUSPECTED_MAX: Duration = Duration::from_secs(30 * 60);

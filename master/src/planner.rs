@@ -52,6 +52,8 @@ struct TermState {
     shards: ShardSchedule,
     /// When to check again whether all masters support hosts.
     next_host_check: Duration,
+    /// The same for reduced volumes.
+    next_reduced_check: Duration,
 }
 
 impl Job for Planner {
@@ -153,13 +155,16 @@ impl Planner {
         }
     }
 
-    /// Records this master's configuration, once in each term that it leads.
+    /// Records this master's configuration in each term that it leads.
     async fn configure(&mut self) -> Result<(), ChangeError> {
-        if self.term.is_some() && !self.term_state.is_configured {
+        if self.term.is_none() {
+            return Ok(());
+        }
+        if !self.term_state.is_configured {
             self.core.configure().await?;
             self.term_state.is_configured = true;
         }
-        Ok(())
+        self.core.record_replicas_min(&mut self.term_state.next_reduced_check).await
     }
 
     /// Advances the survey, the periodic check of all volumes' health, if it is due. Once it is complete,

@@ -23,6 +23,8 @@ arbitraryUser: false
 
 # Replicas of each new volume.
 replicas: 2
+# While nodes are down, new volumes may start with as few replicas as this, at least 2. With 0, writes need all.
+replicasMin: 0
 
 internalTls:
   # `required` refuses plaintext. `auto` also accepts it, for a cluster that still has pods without TLS.

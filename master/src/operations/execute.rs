@@ -69,13 +69,21 @@ pub(crate) async fn execute(core: &MasterCore, plan: Plan) -> Result<(), Planner
 /// Updates the soft state after a planned command has been applied, and logs the change.
 fn record_applied(core: &MasterCore, command: &Command, outcome: &Outcome) {
     match (command, outcome) {
-        (Command::Create(volumes), Outcome::Created(ids)) => {
+        (Command::Create(volumes) | Command::CreateReduced(volumes), Outcome::Created(ids)) => {
             let now = core.clock.monotonic();
             let mut live = core.live.lock();
             ids.iter().zip(volumes).for_each(|(id, volume)| live.record_created(*id, volume, now));
             drop(live);
-            let replicas = volumes.first().map(|volume| volume.class.replicas);
-            tracing::info!(ids = comma_list(ids), replicas, "volumes created");
+            let replicas = volumes.first().map(|volume| volume.nodes.len());
+            if matches!(command, Command::CreateReduced(_)) {
+                tracing::warn!(
+                    ids = comma_list(ids),
+                    replicas,
+                    "volumes created with too few replicas; hosts are missing"
+                );
+            } else {
+                tracing::info!(ids = comma_list(ids), replicas, "volumes created");
+            }
         }
         (
             Command::Backfilled { volume, target, .. } | Command::PartlyBackfilled { volume, target, .. },

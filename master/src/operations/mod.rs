@@ -14,6 +14,7 @@ pub(crate) mod maintenance_status;
 pub(crate) mod mixed;
 pub(crate) mod moves;
 pub(crate) mod replica_count;
+mod replicas_min;
 pub(crate) mod salvage;
 pub(crate) mod servers;
 pub(crate) mod shards;

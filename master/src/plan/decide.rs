@@ -19,6 +19,7 @@ use super::view::{FillLevel, View};
 use super::writes::garbage::due_for_seal;
 use super::writes::growth::{growth, superseded};
 use super::writes::last_resort::last_resort;
+use super::writes::reduced::reduced_volumes;
 use super::{confirm, shards};
 use crate::limits::VOLUME_CREATE_TIMEOUT;
 use crate::live::{ServerCommand, VolumeReport};
@@ -63,11 +64,19 @@ pub fn decide(view: &View<'_>) -> Plan {
         }
     }
     // Create nothing while a new id could collide with a volume that a server holds.
-    let new = if may_assign_ids(view) { [growth(view), last_resort(view)].concat() } else { Vec::new() };
-    if !new.is_empty() {
-        plan.commands.push(Command::Create(new));
+    if may_assign_ids(view) {
+        plan.commands.extend(create_volumes(view));
     }
     plan
+}
+
+fn create_volumes(view: &View<'_>) -> Option<Command> {
+    let full = [growth(view), last_resort(view)].concat();
+    if !full.is_empty() {
+        return Some(Command::Create(full));
+    }
+    let reduced = reduced_volumes(view);
+    (!reduced.is_empty()).then_some(Command::CreateReduced(reduced))
 }
 
 /// Opens a new volume once every member has created it, and resends the command to those that have not.

@@ -110,6 +110,12 @@ impl View<'_> {
         self.state.maintenance.draining.contains(&node) || self.live.is_draining(node)
     }
 
+    /// The fewest replicas with which a new volume may start. Without `--replicas-min`, that is the replica count.
+    pub fn replicas_min(&self) -> u8 {
+        let replicas = self.state.configuration.replicas;
+        self.state.replicas_min.unwrap_or(replicas).min(replicas)
+    }
+
     /// Whether a maintenance window is open.
     pub fn in_maintenance(&self) -> bool {
         self.state.maintenance.window_end_ms.is_some_and(|end_ms| self.wall_ms < end_ms)

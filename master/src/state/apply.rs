@@ -1,5 +1,6 @@
 //! Applies commands to the state.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
@@ -7,7 +8,7 @@ use hay_common::limits::{NODE_TEXT_BYTES_MAX, REPLICAS_MAX};
 use hay_common::model::VolumeState;
 
 use super::{Command, Job, Member, MemberRole, NewVolume, Node, Outcome, Rejection, State, Volume};
-use crate::limits::{NODES_MAX, VOLUMES_MAX};
+use crate::limits::{NODES_MAX, REDUCED_REPLICAS_MIN, VOLUMES_MAX};
 
 /// The epoch of a new volume.
 const FIRST_EPOCH: Epoch = Epoch(1);
@@ -39,7 +40,13 @@ impl State {
             Command::Register { node, info } => self.register(node, info),
             Command::SetHost { node, host } => self.set_host(node, host),
             Command::Shard { volume, step } => self.shard_step(volume, step),
-            Command::Create(volumes) => self.create(volumes),
+            Command::Create(volumes) => self.create_full(volumes),
+            Command::CreateReduced(volumes) => self.create_reduced(volumes),
+            Command::SetReplicasMin(Some(count)) if count < REDUCED_REPLICAS_MIN => Err(Rejection::Invalid),
+            Command::SetReplicasMin(count) => {
+                self.replicas_min = count;
+                Ok(Outcome::Done)
+            }
             Command::Opened { volume, epoch } => self.opened(volume, epoch),
             Command::Seal { volume, epoch, fence } => self.seal(volume, epoch, fence),
             Command::Sealed { volume, epoch } => self.sealed(volume, epoch),
@@ -149,8 +156,24 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Creates all of the volumes or none.
-    fn create(&mut self, volumes: Vec<NewVolume>) -> Result<Outcome, Rejection> {
+    fn create_full(&mut self, volumes: Vec<NewVolume>) -> Result<Outcome, Rejection> {
+        self.create(volumes, Ordering::Equal).map(Outcome::Created)
+    }
+
+    fn create_reduced(&mut self, volumes: Vec<NewVolume>) -> Result<Outcome, Rejection> {
+        let members_min = usize::from(self.replicas_min.ok_or(Rejection::Stale)?);
+        if volumes.iter().any(|volume| volume.nodes.len() < members_min) {
+            return Err(Rejection::Stale);
+        }
+        let ids = self.create(volumes, Ordering::Less)?;
+        // The missing replicas are then created even if automatic repair is off.
+        self.maintenance.raised.extend(&ids);
+        Ok(Outcome::Created(ids))
+    }
+
+    /// Creates all of the volumes or none. `members` is how each one's number of members must compare to its replica
+    /// count.
+    fn create(&mut self, volumes: Vec<NewVolume>, members: Ordering) -> Result<Vec<VolumeId>, Rejection> {
         if self.volumes.len() + volumes.len() > VOLUMES_MAX {
             return Err(Rejection::Limit);
         }
@@ -158,7 +181,7 @@ impl State {
             let nodes: BTreeSet<&NodeId> = volume.nodes.iter().collect();
             if nodes.is_empty()
                 || nodes.len() != volume.nodes.len()
-                || nodes.len() != usize::from(volume.class.replicas)
+                || nodes.len().cmp(&usize::from(volume.class.replicas)) != members
             {
                 return Err(Rejection::Invalid);
             }
@@ -182,7 +205,7 @@ impl State {
             self.index.add(*id, &volume, &self.nodes);
             self.volumes.insert(*id, volume);
         }
-        Ok(Outcome::Created(ids))
+        Ok(ids)
     }
 
     fn opened(&mut self, id: VolumeId, epoch: Epoch) -> Result<Outcome, Rejection> {

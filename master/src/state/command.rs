@@ -23,8 +23,10 @@ const LOSS_FORMAT: u8 = 7;
 const CODING_FORMAT: u8 = 8;
 /// The format of [`Command::Revive`].
 const REVIVAL_FORMAT: u8 = 9;
+/// The format of the commands about reduced volumes.
+const REDUCED_FORMAT: u8 = 10;
 /// The newest format.
-pub(crate) const FORMAT: u8 = REVIVAL_FORMAT;
+pub(crate) const FORMAT: u8 = REDUCED_FORMAT;
 
 /// A volume to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -234,6 +236,10 @@ pub enum Command {
     /// Returns a dropped volume to the map as sealed, so that its old data of up to `epoch` can be salvaged. Its one
     /// member counts as complete with whatever it gets, because the volume had no needles.
     Revive { volume: VolumeId, size: SizeClass, epoch: Epoch, node: NodeId },
+    /// Sets the fewest members of a reduced volume, or forbids such volumes.
+    SetReplicasMin(Option<u8>),
+    /// Like [`Command::Create`], for volumes that start with fewer members than their replica count.
+    CreateReduced(Vec<NewVolume>),
 }
 
 /// Why a command was rejected. A rejected command changes nothing.
@@ -316,6 +322,7 @@ impl Command {
             Self::DropLost { .. } | Self::AcceptLoss { .. } | Self::RemoveLostSurplus { .. } => LOSS_FORMAT,
             Self::SetHost { .. } | Self::Shard { .. } => CODING_FORMAT,
             Self::Revive { .. } => REVIVAL_FORMAT,
+            Self::SetReplicasMin(_) | Self::CreateReduced(_) => REDUCED_FORMAT,
             _ => FIRST_FORMAT,
         }
     }

@@ -25,7 +25,8 @@ pub struct Maintenance {
     /// The replica count for new volumes before an operator overrode it. A leader whose `--replicas` still
     /// has this value does not apply it.
     pub overridden_replicas: Option<u8>,
-    /// Volumes whose replica count an operator raised, until they have that many replicas.
+    /// Volumes whose replica count an operator raised, or that started with fewer members, until they have that many
+    /// replicas.
     pub raised: BTreeSet<VolumeId>,
 }
 

@@ -71,6 +71,8 @@ pub struct State {
     /// The host of each server that has reported one. The first is recorded once all masters support this.
     pub hosts: BTreeMap<NodeId, String>,
     pub coding: Coding,
+    /// The leader's `--replicas-min`. It is first recorded once all masters support this.
+    pub replicas_min: Option<u8>,
     /// Indexes derived from the other fields.
     #[serde(skip)]
     index: Index,

@@ -3,6 +3,7 @@
 mod coding;
 mod losses;
 mod maintenance;
+mod reduced;
 
 use std::collections::BTreeSet;
 
@@ -355,12 +356,12 @@ fn newer_snapshot_is_not_reported_as_corrupt() {
     *shared.state.write() = populated_state();
     machine.snapshot(dir.path()).unwrap();
     let mut bytes = std::fs::read(&path).unwrap();
-    bytes[8] = 8;
+    bytes[8] = 9;
     std::fs::write(&path, &bytes).unwrap();
     let flipped = machine.install(dir.path(), bytes::Bytes::new());
     assert!(matches!(flipped, Err(StateError::Corrupt(_))), "only the format number differs");
     // A newer format appends a field.
-    bytes.extend([0; 20].into_iter().chain([1]));
+    bytes.extend([0; 21].into_iter().chain([1]));
     let checksum = crc32c::crc32c(&bytes[16..]);
     bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
     std::fs::write(&path, bytes).unwrap();

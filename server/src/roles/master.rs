@@ -4,8 +4,11 @@ use std::net::SocketAddr;
 
 use anyhow::Context;
 use hay_common::address::parse_listen_address;
+use hay_common::limits::REPLICAS_MAX;
 use hay_consensus::{GrpcTransport, RaftEndpoint};
-use hay_master::{Master, MasterConfig, MasterCore, MasterDeps, MasterNetwork, StartError};
+use hay_master::{
+    Master, MasterConfig, MasterCore, MasterDeps, MasterNetwork, REDUCED_REPLICAS_MIN, StartError,
+};
 use hay_proto::rpc::{Role, serve_master, serve_raft, transport};
 
 use super::flags::{ProcessFlags, ServiceFlags};
@@ -32,7 +35,7 @@ Three masters on three machines, tolerating one failure:
       --peers 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001
 
 The group is bootstrapped once, when all --peers are running and none has belonged to a group before.
-Give all masters the same --replicas, repair and tiering settings, because the leader's values apply. By
+Give all masters the same replica, repair and tiering settings, because the leader's values apply. By
 default, data is stored on only one server.")]
 pub struct MasterArgs {
     /// Address to listen on for gRPC; port 0 picks a free port
@@ -47,6 +50,11 @@ pub struct MasterArgs {
     /// `hay volume set-replicas N --all` overrides this flag until its value changes
     #[arg(long, value_name = "N", env = "HAY_REPLICAS", value_parser = replica_count())]
     pub replicas: Option<u8>,
+    /// Keep writing while hosts are down: new volumes may start with as few as N replicas, on separate hosts, and
+    /// repair adds the others later. At least 2, and at most --replicas [default: writes need all replicas]
+    #[arg(long, value_name = "N", env = "HAY_REPLICAS_MIN")]
+    #[arg(value_parser = replica_count().range(i64::from(REDUCED_REPLICAS_MIN)..=REPLICAS_MAX as i64))]
+    pub replicas_min: Option<u8>,
     /// Protection of the metadata from corruption.
     #[command(flatten)]
     pub integrity: IntegrityFlags,
@@ -71,6 +79,12 @@ pub fn run(args: MasterArgs) -> anyhow::Result<()> {
 }
 
 async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
+    if let Some((replicas_min, replicas)) = args.replicas_min.zip(args.replicas) {
+        anyhow::ensure!(
+            replicas_min <= replicas,
+            "--replicas-min {replicas_min} exceeds --replicas {replicas}; lower it, or omit it"
+        );
+    }
     let tiering = args.tiering.policy()?;
     let port = Port::bind(args.listen, args.service.advertise.as_deref(), &env.tls).await?;
     let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
@@ -78,6 +92,7 @@ async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
         address: port.address.clone(),
         durability: args.service.durability.into(),
         replicas: args.replicas,
+        replicas_min: args.replicas_min,
         policy: args.healing.policy(),
         tiering,
         integrity: args.integrity.config(),

@@ -26,6 +26,9 @@
   {{- if gt $replicas (min $hotDomains $shardDomains) }}
     {{- fail (printf "volumeServer.replicas: %v servers cannot hold %v replicas of a volume; raise it, or lower replicas" $v.volumeServer.replicas $v.replicas) }}
   {{- end }}
+  {{- if gt (int $v.replicasMin) $replicas }}
+    {{- fail "replicasMin: must not exceed replicas" }}
+  {{- end }}
   {{- if not (or $v.postgresql.existingSecret (has (int $v.filer.replicas) (list 1 3 5))) }}
     {{- fail "filer.replicas: must be 1, 3 or 5, unless postgresql.existingSecret is set" }}
   {{- end }}

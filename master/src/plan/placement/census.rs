@@ -12,6 +12,7 @@ use hay_common::model::{SizeClass, VolumeState};
 
 use crate::plan::facts::replicas::must_close;
 use crate::plan::view::{FillLevel, View};
+use crate::state::Volume;
 
 /// Numbers of ready volumes and of all active volumes, for one size class on one primary.
 #[derive(Default, Clone, Copy)]
@@ -34,8 +35,17 @@ impl Census {
     /// Counts the open volumes. A volume is ready only if `is_available` accepts all of its servers. Volumes
     /// that must close are left out, so that they get successors.
     pub fn of(view: &View<'_>, is_available: impl Fn(NodeId) -> bool) -> Self {
+        Self::of_selected(view, |volume| !must_close(view, volume), is_available)
+    }
+
+    /// Like [`Self::of`], but counts the open volumes that `is_selected` accepts.
+    pub fn of_selected(
+        view: &View<'_>,
+        is_selected: impl Fn(&Volume) -> bool,
+        is_available: impl Fn(NodeId) -> bool,
+    ) -> Self {
         let mut census = Self::default();
-        for (id, volume) in view.state.open_volumes().filter(|(_, volume)| !must_close(view, volume)) {
+        for (id, volume) in view.state.open_volumes().filter(|(_, volume)| is_selected(volume)) {
             let Some(primary) = volume.members.first() else { continue };
             let nodes: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();
             let fullness = view.fill_level(id, volume);

@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::model::{SizeClass, VolumeState};
+use hay_common::model::VolumeState;
 use hay_common::tiers::MoveReason;
 
 use super::replica_count::surplus_member;
 use super::shards::{DrainCursors, check_shard_drain};
 use crate::limits::{DRAIN_STEP_WORK, MOVES_PER_SERVER};
 use crate::live::VolumeReport;
-use crate::plan::facts::eligibility::{Excluded, excluded, has_some_space};
-use crate::plan::facts::replicas::must_close;
+use crate::plan::facts::eligibility::{Excluded, excluded};
+use crate::plan::facts::replicas::{has_successor, must_close};
 use crate::plan::facts::space::bytes_in_tier;
 use crate::plan::facts::stray_files::{is_abandoned_file, is_unknown};
 use crate::plan::facts::tiers::is_in_tier;
@@ -22,27 +22,16 @@ use crate::plan::moves::progress::{awaits_bucket_check, best_transfers, copy_blo
 use crate::plan::placement::capacity::{Capacity, Shortfall};
 use crate::plan::placement::new_volumes::domains;
 use crate::plan::shards::cleanup::extra_shards;
-use crate::plan::view::{FillLevel, View};
+use crate::plan::view::View;
 use crate::state::{Goal, Transfer, Volume};
 
 /// The volumes that must close and can be sealed now, because writers have another one of their size class.
 pub(crate) fn due_to_close(view: &View<'_>) -> Vec<VolumeId> {
-    let has_successor = |size: &SizeClass| {
-        view.state.open_volumes().any(|(id, volume)| {
-            volume.class.size == *size
-                && !must_close(view, volume)
-                && view.writable(id, volume)
-                && view.fill_level(id, volume) != FillLevel::Full
-                && volume
-                    .replicas()
-                    .all(|node| view.live.is_healthy(node, view.now) && has_some_space(view, node))
-        })
-    };
     let mut sizes = BTreeMap::new();
     let due = view.state.open_volumes().filter(|(id, volume)| {
         must_close(view, volume)
             && view.writable(*id, volume)
-            && *sizes.entry(volume.class.size).or_insert_with_key(has_successor)
+            && *sizes.entry(volume.class.size).or_insert_with_key(|size| has_successor(view, *size))
     });
     due.map(|(id, _)| id).collect()
 }

@@ -157,7 +157,7 @@ fn leases_avoid_full_servers() {
 #[test]
 fn shortage_reports_too_few_servers() {
     let too_few = |world: &World| match shortage(&world.view(), &[]) {
-        Some(Shortage::TooFew { tier, available, required }) => (tier, available, required),
+        Some(Shortage::TooFew { tier, available, required, .. }) => (tier, available, required),
         other => panic!("{other:?}"),
     };
     assert_eq!(too_few(&unlabelled_world(2, 3)), (String::new(), 2, 3));

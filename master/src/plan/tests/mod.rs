@@ -17,6 +17,7 @@ mod losses;
 mod manual;
 mod mixed;
 mod moves;
+mod reduced;
 mod removal;
 mod repairs;
 mod replica_count;
@@ -55,7 +56,7 @@ struct World {
     health: HealthTracker,
     /// The tier label and report of each server that supports moves.
     directories: BTreeMap<u8, (&'static str, ServerTiering)>,
-    /// The hosts that servers report.
+    /// The hosts that servers report, if any.
     hosts: BTreeMap<u8, String>,
 }
 
@@ -195,7 +196,9 @@ impl World {
         for command in plan.commands {
             let outcome = self.state.apply(command.clone());
             assert!(!matches!(outcome, Outcome::Refused(_)), "{command:?}: {outcome:?}");
-            if let (Command::Create(volumes), Outcome::Created(ids)) = (&command, &outcome) {
+            if let (Command::Create(volumes) | Command::CreateReduced(volumes), Outcome::Created(ids)) =
+                (&command, &outcome)
+            {
                 ids.iter()
                     .zip(volumes)
                     .for_each(|(id, volume)| self.live.record_created(*id, volume, self.now));

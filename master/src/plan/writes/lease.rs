@@ -9,9 +9,10 @@ use hay_common::model::{LeasedVolume, SizeClass};
 use hay_common::space::describe_full;
 use hay_common::tiers::Tier as StorageTier;
 
+use super::reduced::reduced_placement;
 use crate::live::LiveNode;
 use crate::plan::facts::eligibility::{Excluded, excluded, has_some_space};
-use crate::plan::facts::replicas::must_close;
+use crate::plan::facts::replicas::{is_reduced, must_close};
 use crate::plan::facts::space::is_demoting;
 use crate::plan::placement::new_volumes::{domains_by_tier, is_poorly_spread};
 use crate::plan::view::{FillLevel, SIZE_CLASSES, View};
@@ -22,6 +23,8 @@ use crate::state::{FailureDomains, TierLabel, Volume};
 pub enum Shortage {
     /// No volume server has reported yet.
     NoServers,
+    /// Too few servers have reported, but the one at this address may be about to, as after an election.
+    Unreported(String),
     /// No tier has as many volume servers as a new volume needs.
     TooFew {
         /// The tier with the most servers.
@@ -30,6 +33,10 @@ pub enum Shortage {
         available: usize,
         /// Number of servers required.
         required: usize,
+        /// The addresses of that tier's dead servers.
+        down: Vec<String>,
+        /// The recorded `--replicas-min`, if it is below `required`.
+        replicas_min: Option<u8>,
     },
     /// There are enough servers, but too few have free space above their reserve.
     NoSpace {
@@ -124,6 +131,10 @@ enum Rank {
     /// Its replicas share a zone or rack unnecessarily, because another server was suspected when it was
     /// created.
     PoorlySpread,
+    /// It has too few replicas, because hosts were missing when it was created.
+    Reduced {
+        missing: usize,
+    },
     /// One of its servers is nearly full, unresponsive or suspected, or it is about to be sealed.
     AtRisk,
     /// One of its servers is full.
@@ -161,7 +172,11 @@ fn rank(view: &View<'_>, domains: &BTreeMap<&TierLabel, FailureDomains>, volume:
     let available = domains.get(&volume.class.tier);
     if full_member(view, volume).is_some() {
         Rank::Full
-    } else if must_close(view, volume) || !nodes.iter().all(|node| accepts_appends(*node)) {
+    } else if !nodes.iter().all(|node| accepts_appends(*node)) {
+        Rank::AtRisk
+    } else if is_reduced(view, volume) {
+        Rank::Reduced { missing: usize::from(volume.class.replicas) - nodes.len() }
+    } else if must_close(view, volume) {
         Rank::AtRisk
     } else if available.is_some_and(|available| is_poorly_spread(view, &nodes, *available)) {
         Rank::PoorlySpread
@@ -217,7 +232,8 @@ pub fn covers_all_size_classes(volumes: &[LeasedVolume]) -> bool {
 /// Why `volumes` do not cover every size class, or `None` if they do.
 pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
     let missing = SIZE_CLASSES.into_iter().find(|size| volumes.iter().all(|volume| volume.class != *size))?;
-    let required = usize::from(view.state.configuration.replicas);
+    let replicas = usize::from(view.state.configuration.replicas);
+    let required = reduced_placement(view).map_or(replicas, |placement| placement.members.len());
     let mut tiers: BTreeMap<&TierLabel, TierCounts> = BTreeMap::new();
     // The directories of one process can hold only one replica of a volume, so they count once.
     let mut counted = BTreeSet::new();
@@ -240,11 +256,7 @@ pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
         return Some(Shortage::NoServers);
     };
     if largest.available < required {
-        return Some(Shortage::TooFew {
-            tier: name.as_str().to_owned(),
-            available: largest.available,
-            required,
-        });
+        return Some(too_few(view, name, largest.available));
     }
     let with_space = tiers.values().map(|tier| tier.with_space).max().unwrap_or(0);
     if with_space < required
@@ -259,6 +271,22 @@ pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
     match paused.map(|(name, _)| view.live.growth_backoff(name, missing, view.now)).min().flatten() {
         Some(wait) => Some(Shortage::Failing { size: missing, wait, reason: last_failure(view) }),
         None => Some(Shortage::Pending(missing)),
+    }
+}
+
+/// The shortage if `tier`, the largest, has only `available` servers.
+fn too_few(view: &View<'_>, tier: &TierLabel, available: usize) -> Shortage {
+    let silent = || view.state.nodes.iter().filter(|(node, _)| !view.live.is_reporting(**node, view.now));
+    if let Some((_, info)) = silent().find(|(node, _)| view.live.alive(**node, view.now)) {
+        return Shortage::Unreported(info.address.clone());
+    }
+    let replicas = view.state.configuration.replicas;
+    Shortage::TooFew {
+        tier: tier.as_str().to_owned(),
+        available,
+        required: usize::from(replicas),
+        down: silent().filter(|(_, info)| info.tier == *tier).map(|(_, info)| info.address.clone()).collect(),
+        replicas_min: Some(view.replicas_min()).filter(|count| *count < replicas),
     }
 }
 

@@ -5,3 +5,4 @@ pub(crate) mod growth;
 pub(crate) mod last_resort;
 pub(crate) mod lease;
 pub(crate) mod manual;
+pub(crate) mod reduced;

@@ -1,0 +1,100 @@
+//! Creates *reduced* volumes, which start with fewer members than their replica count, while missing servers prevent
+//! full ones. They are sealed once a full volume is writable, and repair then adds the other replicas. See
+//! docs/design/replication.md.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use hay_common::ids::NodeId;
+use hay_common::limits::HEARTBEAT_DISCONNECT_GRACE;
+
+use super::growth::{candidates_by_tier, new_volume};
+use crate::plan::facts::eligibility::{Excluded, excluded};
+use crate::plan::facts::replicas::{has_successor, is_reduced};
+use crate::plan::placement::census::Census;
+use crate::plan::view::{SIZE_CLASSES, View};
+use crate::state::{NewVolume, TierLabel, Volume};
+
+/// The servers for reduced volumes.
+pub(crate) struct ReducedPlacement<'a> {
+    tier: &'a TierLabel,
+    /// One server of each available host.
+    pub members: Vec<NodeId>,
+}
+
+/// Plans a reduced volume of each size class for every host that is not the primary of a ready one.
+pub(crate) fn reduced_volumes(view: &View<'_>) -> Vec<NewVolume> {
+    let Some(ReducedPlacement { tier, members }) = reduced_placement(view) else { return Vec::new() };
+    // When one of several missing hosts returns, the volumes without it get successors.
+    let is_counted = |volume: &Volume| is_reduced(view, volume) && volume.members.len() >= members.len();
+    let census = Census::of_selected(view, is_counted, |node| view.live.is_responsive(node, view.now));
+    let is_at_risk = view.live.is_at_risk(&members, view.now);
+    let mut new_volumes = Vec::new();
+    for size in SIZE_CLASSES {
+        let is_paused = is_at_risk && view.live.growth_backoff(tier, size, view.now).is_some();
+        // Beside a successor, a new volume would be sealed at once, and then created again.
+        if is_paused || has_successor(view, size) {
+            continue;
+        }
+        for (position, primary) in members.iter().enumerate() {
+            let count = census.count(*primary, size);
+            if count.ready == 0 && count.active < view.policy.active_per_class_max {
+                let mut nodes = members.clone();
+                nodes.rotate_left(position);
+                new_volumes.push(new_volume(view, size, nodes));
+            }
+        }
+    }
+    new_volumes
+}
+
+/// Where reduced volumes go, in the fastest tier that can take them. `None` if none may be created now.
+pub(crate) fn reduced_placement<'a>(view: &View<'a>) -> Option<ReducedPlacement<'a>> {
+    let allowed_counts = usize::from(view.replicas_min())..usize::from(view.state.configuration.replicas);
+    if allowed_counts.is_empty() || fits_full_volume(view, |node| !is_missing(view, node)) {
+        return None;
+    }
+    // Too few servers have ever joined, as during the first start, or the others are draining or broken.
+    if !fits_full_volume(view, |_| true) {
+        return None;
+    }
+    candidates_by_tier(view)
+        .into_iter()
+        .map(|(tier, servers)| ReducedPlacement { tier, members: one_per_host(view, servers) })
+        .filter(|placement| allowed_counts.contains(&placement.members.len()))
+        .min_by_key(|placement| placement.tier.tier())
+}
+
+/// Whether a server has been silent for longer than a reconnection takes. Waiting until it counts as dead would
+/// stop writes for the whole heartbeat timeout.
+fn is_missing(view: &View<'_>, node: NodeId) -> bool {
+    let is_report_queued = view.live.node(node).is_some() && view.live.is_report_due(node, view.now);
+    let silence = view.now.saturating_sub(view.live.last_seen(node));
+    silence >= HEARTBEAT_DISCONNECT_GRACE && !is_report_queued
+}
+
+/// Whether some tier has enough of the selected servers for a full volume. Full and suspected servers count, because
+/// neither is a reason to store fewer replicas.
+fn fits_full_volume(view: &View<'_>, is_selected: impl Fn(NodeId) -> bool) -> bool {
+    let mut tiers: BTreeMap<&TierLabel, Vec<NodeId>> = BTreeMap::new();
+    for (&node, info) in &view.state.nodes {
+        let is_broken = matches!(excluded(view, node), Some(Excluded::Broken(_) | Excluded::ReadOnly));
+        if is_selected(node) && !is_broken && !view.is_draining(node) && !view.state.holds_stubs(node) {
+            tiers.entry(&info.tier).or_default().push(node);
+        }
+    }
+    let replicas = usize::from(view.state.configuration.replicas);
+    tiers.into_values().any(|servers| view.live.count_independent(servers) >= replicas)
+}
+
+/// The best server of each host: an unsuspected one, with the most free space. This uses the hosts that servers
+/// report, because the state records them only in some clusters.
+fn one_per_host(view: &View<'_>, servers: Vec<NodeId>) -> Vec<NodeId> {
+    let mut hosts: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for node in servers {
+        let Some((info, live)) = view.state.nodes.get(&node).zip(view.live.node(node)) else { continue };
+        let rank = (view.live.is_suspected(node, view.now), Reverse(live.free_bytes));
+        hosts.entry((&info.zone, &info.rack, &live.host)).or_default().push((rank, node));
+    }
+    hosts.into_values().filter_map(|servers| servers.into_iter().min()).map(|(_, node)| node).collect()
+}
