@@ -22,6 +22,7 @@ mod maintenance;
 mod master_failover;
 mod master_quorum;
 mod members;
+mod missing_host;
 mod orphans;
 mod partial_failures;
 mod reads;

@@ -35,7 +35,7 @@ async fn start(topology: Topology, heal_after: &str) -> Cluster {
 }
 
 /// The number of lines with `words` in the masters' logs.
-fn logged(cluster: &mut Cluster, words: &str) -> usize {
+pub(super) fn logged(cluster: &mut Cluster, words: &str) -> usize {
     let masters = cluster.names("master");
     let logs = masters.iter().map(|name| fs::read_to_string(cluster.process(name).log_file()).unwrap());
     logs.map(|log| log.matches(words).count()).sum()
@@ -56,14 +56,19 @@ pub(crate) fn wait_redundant(cluster: &Cluster, down: usize) {
         let is_idle = repair["running"] == 0 && repair["waiting"] == 0 && repair["problem"].is_null();
         dead.count() == down && status["volumes"]["lacking_copies"] == 0 && is_idle
     });
-    eventually("every volume has two complete replicas", START_TIMEOUT, || {
+    wait_for_replicas(cluster, 2);
+}
+
+/// Waits until every volume has `count` members, all of them running and complete.
+pub(super) fn wait_for_replicas(cluster: &Cluster, count: usize) {
+    eventually(&format!("every volume has {count} complete replicas"), START_TIMEOUT, || {
         let listing = admin(cluster, &["--json", "volume", "list"]).ok().json();
         let is_complete = |member: &Value| {
             member["alive"] == true
                 && ["filling", "completing", "incomplete"].iter().all(|flag| member[flag] == false)
         };
         let is_redundant = |volume: &&Value| {
-            volume["members"].as_array().is_some_and(|all| all.len() == 2 && all.iter().all(is_complete))
+            volume["members"].as_array().is_some_and(|all| all.len() == count && all.iter().all(is_complete))
         };
         let lacking = listing["volumes"].as_array().unwrap().iter().find(|volume| !is_redundant(volume));
         lacking.map_or(Ok(()), |volume| Err(volume.to_string()))
