@@ -160,6 +160,11 @@ impl Writer {
         Ok(())
     }
 
+    /// Skips `volume` for a while, because the filer has refused a needle in it.
+    pub fn avoid(&self, volume: VolumeId) {
+        self.0.master.avoid(volume);
+    }
+
     /// Returns the number of replicas that a small content would get now.
     ///
     /// # Errors
