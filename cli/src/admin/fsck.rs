@@ -52,11 +52,12 @@ pub async fn fsck_cluster(args: FsckArgs, context: Context) -> Result<Exit, Comm
     // Damaged metadata must not decide what is an orphan.
     let is_damaged = metadata.iter().any(Scrubbed::is_damaged);
     let volumes = if is_damaged { Vec::new() } else { sealed_volumes(&context).await? };
-    let mut scan = scan_volumes(&volumes, false, &context).await?;
+    let mut scan = scan_volumes(&volumes, Removal::None, &context).await?;
     let may_remove = args.repair && !args.dry_run && scan.orphans > 0;
     if may_remove && (args.yes || confirm_removal(&scan)?) {
         let found = pluralize(scan.orphans, "orphan needle", "orphan needles");
-        scan = scan_volumes(&volumes, true, &context).await?;
+        let removal = if args.delete_older { Removal::All } else { Removal::SinceMetadata };
+        scan = scan_volumes(&volumes, removal, &context).await?;
         context.out.note(format_args!("the first scan found {found}"));
     }
     let contents = if is_damaged { ContentScan::default() } else { scan_contents(&context).await? };
@@ -135,24 +136,36 @@ fn confirm_removal(scan: &OrphanScan) -> Result<bool, CommandError> {
     )
 }
 
+/// Which orphans a scan deletes.
+#[derive(Clone, Copy)]
+enum Removal {
+    None,
+    SinceMetadata,
+    All,
+}
+
 async fn scan_volumes(
     volumes: &[VolumeId],
-    remove: bool,
+    mut removal: Removal,
     context: &Context,
 ) -> Result<OrphanScan, CommandError> {
     let mut scan = OrphanScan::default();
     for &volume in volumes {
         let mut from: Option<String> = None;
         loop {
-            let page = match context
-                .client
-                .check_volume(volume, from.as_deref(), remove)
-                .await
-                .map_err(CommandError::from)
-            {
+            let page = match removal {
+                Removal::None => context.client.check_volume(volume, from.as_deref(), false).await,
+                Removal::SinceMetadata => context.client.check_volume(volume, from.as_deref(), true).await,
+                Removal::All => context.client.remove_older_orphans(volume, from.as_deref()).await,
+            };
+            let page = match page.map_err(CommandError::from) {
                 Ok(page) => page,
                 Err(error) if error.is_fatal() => return Err(error),
                 Err(error) => {
+                    // A refusal puts the metadata in doubt, so the orphans of the other volumes stay too.
+                    if error.code == ErrorCode::PreconditionFailed.as_str() {
+                        removal = Removal::None;
+                    }
                     scan.problems.push(VolumeProblem { volume, message: error.message });
                     break;
                 }

@@ -433,8 +433,9 @@ With --cluster, a running cluster is checked instead of a directory:
     If one is damaged, the other checks are skipped.
   - Sealed volumes are compared with the metadata to find orphan needles,
     which interrupted uploads leave behind. --repair deletes those older than
-    two days, after confirmation. Use it only if the metadata is complete:
-    after a loss of metadata, orphans are all that remains of the files.
+    two days, after confirmation. It refuses if the metadata was restored or
+    is newer than the orphans, or if the gateway's filers form two groups:
+    the orphans may then be all that remains of other files.
   - The first byte of every referenced content is read. Contents that no
     server can return are reported.
 
@@ -459,6 +460,9 @@ pub struct FsckArgs {
     /// With --repair: do not ask for confirmation
     #[arg(long, short, requires = "repair")]
     pub yes: bool,
+    /// With --cluster --repair: also delete orphans that are older than the metadata
+    #[arg(long, requires = "repair", conflicts_with = "dir")]
+    pub delete_older: bool,
 }
 
 /// A needle as named on the command line.

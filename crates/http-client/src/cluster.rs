@@ -155,6 +155,16 @@ impl Client {
         self.json(if remove { Method::POST } else { Method::GET }, &routes::check_volume(id, from)).await
     }
 
+    /// Like [`Self::check_volume`] with `remove`, but also deletes orphans that are older than the metadata.
+    pub async fn remove_older_orphans(
+        &self,
+        id: VolumeId,
+        from: Option<&str>,
+    ) -> Result<api::VolumeCheck, ApiError> {
+        let separator = if from.is_some() { '&' } else { '?' };
+        self.json(Method::POST, &format!("{}{separator}older=true", routes::check_volume(id, from))).await
+    }
+
     /// Checks that one page of referenced contents is readable.
     pub async fn check_contents(&self, after: Option<&str>) -> Result<api::ContentsCheck, ApiError> {
         self.json(Method::GET, &routes::check_contents(after)).await

@@ -122,8 +122,8 @@ impl v1::filer_server::Filer for Filer {
     }
 
     async fn check_volume(&self, request: Request<v1::CheckVolumeRequest>) -> Reply<v1::CheckVolumeReply> {
-        let v1::CheckVolumeRequest { volume, from, remove } = request.into_inner();
-        self.reply(Filer::check_volume(self, VolumeId(volume), &from, remove).await)
+        let request = request.get_ref();
+        self.reply(Filer::check_volume(self, VolumeId(request.volume), &request.from, request.into()).await)
     }
 
     async fn check_contents(

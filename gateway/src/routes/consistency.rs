@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
+use hay_client::filer::OrphanRemoval;
 use hay_client::filer::UnreadableCopy;
 use hay_common::cluster::MemberScrub;
 use hay_common::error::{ErrorCode, Failure};
@@ -22,6 +23,7 @@ const FILERS_SCRUB: &str = "/api/nfs/filers/scrub";
 
 pub(super) fn operations() -> Vec<Operation> {
     let from = Parameter::text("from", "The previous page's `next`.");
+    let older = Parameter::flag("older", "Also deletes orphans that are older than the metadata.");
     vec![
         Operation::get("/api/nfs/volumes/{volume}/records", "compareVolume", AccessLevel::Administrator)
             .handler(handler!(call => volume(call.app, &call.caller, call.params.0, call.query(), false)))
@@ -33,7 +35,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .handler(handler!(call => volume(call.app, &call.caller, call.params.0, call.query(), true)))
             .json_response::<api::VolumeCheck>(200)
             .summary("Checks a page of a sealed volume's needles, and deletes orphans older than two days.")
-            .query([from])
+            .query([from, older])
             .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
         Operation::get("/api/nfs/contents", "tryContents", AccessLevel::Administrator)
             .handler(handler!(call => contents(call.app, &call.caller, call.query())))
@@ -107,7 +109,12 @@ pub(super) async fn volume(
     if remove {
         tracing::info!(by = %admin_id, volume = %id, "orphan needle removal requested");
     }
-    let checked = app.deps.filer.check_volume(id, query.text("from"), remove).await?;
+    let removal = match remove {
+        false => OrphanRemoval::None,
+        true if query.flag("older")? => OrphanRemoval::All,
+        true => OrphanRemoval::SinceMetadata,
+    };
+    let checked = app.deps.filer.check_volume(id, query.text("from"), removal).await?;
     let result = api::VolumeCheck {
         volume: id,
         needles: checked.needles,

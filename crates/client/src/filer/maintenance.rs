@@ -20,6 +20,25 @@ use super::undo_calls::wrong_reply;
 use super::{FilerClient, MetadataQuery, MetadataReply};
 use crate::grpc::{into_reply, members, probe_padding};
 
+/// Which orphan needles a consistency check deletes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OrphanRemoval {
+    None,
+    /// All, but the check fails at an orphan that is older than the metadata.
+    SinceMetadata,
+    All,
+}
+
+impl From<&v1::CheckVolumeRequest> for OrphanRemoval {
+    fn from(request: &v1::CheckVolumeRequest) -> Self {
+        match (request.remove, request.remove_older) {
+            (false, _) => Self::None,
+            (true, false) => Self::SinceMetadata,
+            (true, true) => Self::All,
+        }
+    }
+}
+
 /// A filer's status and statistics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FilerStatus {
@@ -137,16 +156,20 @@ impl FilerClient {
         sizes.map(Into::into).ok_or_else(|| Failure::new(ErrorCode::PreconditionFailed, message))
     }
 
-    /// Compares a page of a sealed volume's needles with the metadata, and deletes orphans if `remove` is
-    /// set. `from` is the previous page's cursor. Safe to repeat.
+    /// Compares a page of a sealed volume's needles with the metadata, and deletes the orphans that `removal`
+    /// selects. `from` is the previous page's cursor. Safe to repeat.
     pub async fn check_volume(
         &self,
         volume: VolumeId,
         from: Option<&str>,
-        remove: bool,
+        removal: OrphanRemoval,
     ) -> Result<VolumeCheck, Failure> {
-        let request =
-            v1::CheckVolumeRequest { volume: volume.0, from: from.unwrap_or_default().to_owned(), remove };
+        let request = v1::CheckVolumeRequest {
+            volume: volume.0,
+            from: from.unwrap_or_default().to_owned(),
+            remove: removal != OrphanRemoval::None,
+            remove_older: removal == OrphanRemoval::All,
+        };
         Ok(into_reply(self.0.filer.check_volume(Request::new(request)).await)?.into())
     }
 

@@ -59,7 +59,7 @@ pub use hay_metadata::tenants::*;
 pub use hay_metadata::undo;
 pub use hay_metadata::uploads::*;
 pub use hay_metadata::usage::*;
-pub use maintenance::FilerStatus;
+pub use maintenance::{FilerStatus, OrphanRemoval};
 pub use session::{Session, Ticket};
 pub use tenant_calls::is_from_older_filer;
 

@@ -4,6 +4,8 @@
 //! Retries are left to the caller, which alone knows what an unanswered command means (see
 //! [`crate::FilerClient`]).
 
+mod split;
+
 use std::sync::Arc;
 
 use hay_common::clock::SharedClock;
@@ -14,6 +16,7 @@ use hay_proto::v1;
 use hay_proto::v1::filer_server::Filer;
 use tonic::{Request, Response, Status};
 
+use self::split::check_one_group;
 use super::inquiry::probe_reply;
 use super::routing::{RouteKey, Router};
 use super::{Members, request_factory};
@@ -91,6 +94,9 @@ macro_rules! calls {
                 &self,
                 request: Request<v1::CheckVolumeRequest>,
             ) -> Result<Response<v1::CheckVolumeReply>, Status> {
+                if request.get_ref().remove {
+                    check_one_group(&self.0.group).await?;
+                }
                 let next_request = request_factory(request);
                 self.0.group.call_round_within(RPC_TIMEOUT, |filer| filer.check_volume(next_request())).await
             }

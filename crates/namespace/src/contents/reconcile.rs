@@ -7,7 +7,7 @@ use hay_common::model::{Copy, Location};
 use crate::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::encryption::{EncryptedNeedleRow, encrypted_copy, encrypted_needles};
 use crate::schema::keys::{self, Family};
-use crate::schema::values::{CopyRow, Row};
+use crate::schema::values::{CopyRow, Row, TenantRow};
 
 /// Returns, for each of a volume's needles, whether a copy's row refers to it.
 pub fn needles_referenced(
@@ -69,4 +69,14 @@ pub fn copies_after(rows: &dyn Rows, after: Option<ContentHash>, max: usize) -> 
         Ok(Walk::Continue)
     })?;
     Ok((copies, last.filter(|_| more)))
+}
+
+/// Whether the metadata existed at the wall-clock time `ms`, judging by its oldest tenant.
+pub fn existed_at(rows: &dyn Rows, ms: u64) -> Result<bool, RowsError> {
+    let mut existed = false;
+    rows.walk(&keys::all(Family::Tenant), Order::Forward, &mut |_, value| {
+        existed = TenantRow::decode(value)?.created_ms <= ms;
+        Ok(if existed { Walk::Stop } else { Walk::Continue })
+    })?;
+    Ok(existed)
 }

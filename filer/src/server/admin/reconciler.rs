@@ -10,10 +10,11 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use hay_client::filer::OrphanRemoval;
 use hay_client::master::VolumeInfo;
 use hay_client::replicas::{ListCursor, ListedNeedle};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{ContentHash, Cookie, CopyId, Incarnation, NeedleKey, VolumeId};
+use hay_common::ids::{ContentHash, CopyId, Incarnation, VolumeId};
 use hay_common::model::{CopyState, Location, VolumeState};
 use hay_common::offsite::LossSite;
 use hay_metadata::offsite::PlacedContent;
@@ -23,7 +24,7 @@ use hay_namespace::encryption::check::missing_metadata;
 use hay_namespace::gc::is_held;
 use hay_namespace::log_state::log_time;
 use hay_namespace::losses;
-use hay_namespace::reconcile::{copies_after, needles_referenced};
+use hay_namespace::reconcile::{copies_after, existed_at, needles_referenced};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{Rows, RowsError};
 use hay_namespace::stored_backup::is_retained_part;
@@ -76,18 +77,19 @@ impl FromStr for CursorText {
 }
 
 impl Filer {
-    /// Compares one page of a sealed volume's needles with the metadata. With `remove`, deletes the orphans.
+    /// Compares one page of a sealed volume's needles with the metadata, and deletes the orphans that
+    /// `removal` selects.
     pub(crate) async fn check_volume(
         &self,
         volume: VolumeId,
         from: &str,
-        remove: bool,
+        removal: OrphanRemoval,
     ) -> Result<VolumeCheck, Failure> {
         let volume_clients = self.core.volume_clients.lock().clone();
         let (Some(needles), Some(replicas)) = (volume_clients.needles, volume_clients.replicas) else {
             return Err(no_volume_clients());
         };
-        if remove {
+        if removal != OrphanRemoval::None {
             self.check_orphans_removable().await?;
         }
         let started = self.core.clock.monotonic();
@@ -104,7 +106,11 @@ impl Filer {
             ..VolumeCheck::default()
         };
         let orphans = find_orphans(&self.core, volume, page.needles, &mut checked).await?;
-        if remove {
+        if removal == OrphanRemoval::SinceMetadata {
+            check_metadata_covers(&self.core, volume, &orphans).await?;
+        }
+        if removal != OrphanRemoval::None {
+            let orphans: Vec<_> = orphans.iter().map(|needle| (needle.key, needle.cookie)).collect();
             for batch in orphans.chunks(GC_BATCH_MAX) {
                 let removed = needles.remove(volume, batch).await?;
                 for result in removed {
@@ -255,6 +261,25 @@ impl Filer {
     }
 }
 
+/// Refuses orphans that are older than the metadata. No upload through this metadata can have left them, so they
+/// belong to metadata that was lost, or that other filers hold.
+async fn check_metadata_covers(
+    core: &Core,
+    volume: VolumeId,
+    orphans: &[ListedNeedle],
+) -> Result<(), Failure> {
+    let Some(oldest_ms) = orphans.iter().filter_map(|needle| needle.stored_ms).min() else { return Ok(()) };
+    if core.reader.query(Effort::Large, move |rows| Ok(existed_at(rows, oldest_ms)?)).await? {
+        return Ok(());
+    }
+    let text = format!(
+        "cannot remove orphans: those in volume {volume} are older than the metadata, so they may be the files of \
+         lost metadata or of another group of filers. Restore that metadata, or if its files are not needed, add \
+         --delete-older"
+    );
+    Err(Failure::new(ErrorCode::PreconditionFailed, text))
+}
+
 /// Lists a page of needles from the first replica that answers.
 async fn list(
     replicas: &dyn ReadReplicas,
@@ -279,7 +304,7 @@ async fn find_orphans(
     volume: VolumeId,
     needles: Vec<ListedNeedle>,
     checked: &mut VolumeCheck,
-) -> Result<Vec<(NeedleKey, Cookie)>, Failure> {
+) -> Result<Vec<ListedNeedle>, Failure> {
     core.backend.read_barrier().await?;
     let needle_ids: Vec<_> = needles.iter().map(|needle| (needle.key, needle.cookie)).collect();
     let query = move |rows: &dyn Rows| -> Result<_, Refusal> {
@@ -294,7 +319,7 @@ async fn find_orphans(
         if needle.stored_ms.is_some_and(|stored| stored < cutoff_ms) {
             checked.orphans += 1;
             checked.orphan_bytes += u64::from(needle.length);
-            orphans.push((needle.key, needle.cookie));
+            orphans.push(needle);
         } else {
             checked.too_recent += 1;
         }

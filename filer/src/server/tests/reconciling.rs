@@ -146,7 +146,7 @@ fn connect_volume_clients(filer: &Filer, server: &Arc<Server>) {
 async fn check(filer: &Filer, remove: bool) -> [u64; 4] {
     let (mut sums, mut from) = ([0; 4], String::new());
     loop {
-        let request = v1::CheckVolumeRequest { volume: 3, from, remove };
+        let request = v1::CheckVolumeRequest { volume: 3, from, remove, remove_older: true };
         let page =
             v1::filer_server::Filer::check_volume(filer, Request::new(request)).await.unwrap().into_inner();
         let (orphans, orphan_bytes, too_recent) = (page.orphans, page.orphan_bytes, page.too_recent);
@@ -175,9 +175,23 @@ async fn only_old_unreferenced_needles_are_orphans() {
     let refused = v1::filer_server::Filer::check_volume(&*filer, Request::new(request)).await.unwrap_err();
     assert_eq!(rpc::to_failure(&refused).code, ErrorCode::PreconditionFailed);
     *server.state.lock() = VolumeState::Sealed;
-    let request = v1::CheckVolumeRequest { volume: 3, from: "elsewhere".into(), remove: true };
+    let request =
+        v1::CheckVolumeRequest { volume: 3, from: "elsewhere".into(), remove: true, remove_older: false };
     let refused = v1::filer_server::Filer::check_volume(&*filer, Request::new(request)).await.unwrap_err();
     assert_eq!(rpc::to_failure(&refused).code, ErrorCode::InvalidArgument);
+    filer.shutdown().await.unwrap();
+}
+
+/// As after `--begin-empty`: the orphans are the files of the earlier metadata.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn orphans_older_than_the_metadata_are_removed_only_on_request() {
+    let dir = tempfile::tempdir().unwrap();
+    let (filer, server) = setup(dir.path()).await;
+    let request = v1::CheckVolumeRequest { volume: 3, remove: true, ..Default::default() };
+    let refused = v1::filer_server::Filer::check_volume(&*filer, Request::new(request)).await.unwrap_err();
+    assert!(refused.message().contains("--delete-older"), "{refused}");
+    assert_eq!(server.needles.lock().len(), 6);
+    assert!(check(&filer, true).await[3] > 0);
     filer.shutdown().await.unwrap();
 }
 

@@ -70,7 +70,13 @@ async fn cluster_reconciler_reclaims_orphans_after_filer_crashes() {
     }
 
     restart_with_skew(&mut cluster, 0).await;
-    let repair_report = seal_and_reconcile(&cluster, &["--repair", "--yes"]);
+    // The cluster was created before its clocks went back.
+    let refused = seal_and_reconcile(&cluster, &["--repair", "--yes"]);
+    assert!(
+        refused["removed"] == 0 && refused["problems"].to_string().contains("--delete-older"),
+        "{refused}"
+    );
+    let repair_report = seal_and_reconcile(&cluster, &["--repair", "--yes", "--delete-older"]);
     println!("{repair_report}");
     assert!(repair_report["orphans"].as_u64() > Some(0), "the kills left no orphans: {repair_report}");
     let unreadable_copies = &repair_report["unread_copies"];
