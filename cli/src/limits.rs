@@ -170,3 +170,6 @@ pub const DELTA_REUSE_PERCENT_MIN: u64 = 10;
 
 /// After this many consecutive batches have failed, `hay cp -r` copies the remaining files singly.
 pub const COPY_BATCH_FAILURES_MAX: usize = 3;
+
+/// Maximum number of requests that `hay volume abandon` has in flight.
+pub const ABANDON_REQUESTS_MAX: usize = 16;

@@ -376,6 +376,8 @@ pub const FILE_TIER_VOLUMES_MAX: usize = 256;
 pub const JOB_STATUS_CALLS_MAX: usize = 32;
 /// How long a listing of background jobs waits for one volume server.
 pub const JOB_STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a command that gives up a volume server's data waits for that server to answer.
+pub const LOST_SERVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 // ---- presigned URLs ----
 

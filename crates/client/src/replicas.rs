@@ -1,5 +1,7 @@
 //! Access to individual replicas of a volume, for callers that compare their contents.
 
+use std::collections::BTreeSet;
+
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use hay_common::error::{ErrorCode, Failure};
@@ -9,6 +11,7 @@ use hay_proto::rpc::DynMaster;
 
 use crate::addresses::ReplicaAddresses;
 use crate::grpc;
+use crate::limits::LOCATIONS_PER_FETCH;
 use crate::master::{VolumeFault, VolumeInfo};
 use crate::peers::Peers;
 use crate::volume::{Data, NeedleRange, VolumeClient};
@@ -69,6 +72,17 @@ impl ReplicaReader {
         page.volumes.into_iter().find(|info| info.id == id).ok_or_else(|| {
             Failure::new(ErrorCode::VolumeNotFound, format!("volume {id} is not in the volume map"))
         })
+    }
+
+    /// Returns those of `ids` that are in the map, confirmed by a master quorum.
+    pub async fn mapped(&self, ids: Vec<VolumeId>) -> Result<BTreeSet<VolumeId>, Failure> {
+        let mut mapped = BTreeSet::new();
+        for ids in ids.chunks(LOCATIONS_PER_FETCH as usize) {
+            let page = grpc::master::volume_map(&self.master, ids.to_vec(), VolumeId(0), LOCATIONS_PER_FETCH)
+                .await?;
+            mapped.extend(page.volumes.iter().map(|info| info.id));
+        }
+        Ok(mapped)
     }
 
     /// Returns all volumes in the map, confirmed by a master quorum.

@@ -76,6 +76,10 @@ pub struct VolumeReport {
     pub garbage_bytes: u64,
     /// Identifies the volume's file. Changes when the file is rewritten.
     pub incarnation: Incarnation,
+    /// The replica is still being copied.
+    pub is_filling: bool,
+    /// The file holds only pointers into the shards of an erasure-coded volume.
+    pub is_index: bool,
 }
 
 /// The result of [`VolumeClient::probe`].

@@ -151,4 +151,8 @@ pub enum LossRequest {
     Files(LostFilesQuery),
     /// Records [`Abandonment::Requested`], and returns nothing.
     Abandon(VolumeId),
+    /// Makes the filers refuse new copies in a wholly abandoned volume, and returns nothing.
+    Fence(VolumeId),
+    /// Returns those of the volumes in which the filers refuse new copies.
+    Fenced(Vec<VolumeId>),
 }

@@ -49,8 +49,8 @@ mod tests;
 pub use access::{audit, authentication, grant_list, permission_query, permissions};
 pub use apply::prefetch;
 pub use contents::{
-    backup, chunking, cross_tenant, encryption, gc, leaves, losses, merge, reconcile, savings, staged,
-    stored_backup,
+    backup, chunking, cross_tenant, encryption, fences, gc, leaves, losses, merge, reconcile, savings,
+    staged, stored_backup,
 };
 pub use features::{
     charging, compose, denials, events, leases, links, offsite, presigned, principals, public_links, query,

@@ -139,6 +139,8 @@ impl v1::filer_server::Filer for Filer {
             LossRequest::Report(volume) => self.loss_report(volume).await.map(|report| to_postcard(&report)),
             LossRequest::Files(query) => self.lost_files(query).await.map(|files| to_postcard(&files)),
             LossRequest::Abandon(volume) => self.abandon_copies(volume).await.map(|()| Bytes::new()),
+            LossRequest::Fence(volume) => self.fence_volume(volume).await.map(|()| Bytes::new()),
+            LossRequest::Fenced(volumes) => self.fenced_among(volumes).await.map(|found| to_postcard(&found)),
         };
         self.reply(reply.map(|reply| v1::LossesReply { reply }))
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use hay_api as api;
 use hay_client::filer::{Backup, BackupsChange, Caller, KeyMaintenance, KeysQuery};
+use hay_client::writer::APPEND_RETRY;
 use hay_common::backup::BackupPart;
 use hay_common::date::rfc3339;
 use hay_common::encryption::WrappedKey;
@@ -47,18 +48,29 @@ pub(crate) async fn store_part(
         Some(key) if number > 0 => app.secrets.encrypt_backup_part(key, part, data).await?,
         Some(_) | None => data,
     };
-    let stored_bytes = data.len() as u32;
-    // Use the large size class, whose volumes have fewer needles for recovery to scan.
-    let stored = app.writes.writer.store_in(SizeClass::Large, part.key(), Codec::PLAIN, data).await?;
-    let copy = Copy {
-        id: CopyId::from_random(app.deps.random.u128()),
-        location: Location::Volume { volume: stored.volume, cookie: stored.cookie },
-        codec: Codec::PLAIN,
-        stored_bytes,
-        state: CopyState::Live,
-    };
-    app.deps.filer.backups(caller, Some(BackupsChange::Stored(id, number, copy))).await?;
-    Ok(api::StoredBackupPart { volume: stored.volume, bytes, master_key })
+    let mut attempt = 0;
+    loop {
+        attempt += 1;
+        // Use the large size class, whose volumes have fewer needles for recovery to scan.
+        let stored =
+            app.writes.writer.store_in(SizeClass::Large, part.key(), Codec::PLAIN, data.clone()).await?;
+        let copy = Copy {
+            id: CopyId::from_random(app.deps.random.u128()),
+            location: Location::Volume { volume: stored.volume, cookie: stored.cookie },
+            codec: Codec::PLAIN,
+            stored_bytes: data.len() as u32,
+            state: CopyState::Live,
+        };
+        match app.deps.filer.backups(caller, Some(BackupsChange::Stored(id, number, copy))).await {
+            // The volume has been abandoned.
+            Err(failure) if failure.code == ErrorCode::CopyGone && attempt < APPEND_RETRY.attempts_max => {
+                app.writes.writer.avoid(stored.volume);
+            }
+            recorded => {
+                return recorded.map(|_| api::StoredBackupPart { volume: stored.volume, bytes, master_key });
+            }
+        }
+    }
 }
 
 /// Returns the backup's encryption key, or `None` if the cluster has no encryption secrets and so does not

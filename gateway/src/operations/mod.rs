@@ -4,6 +4,7 @@
 //! and byte streams, and return domain values and errors. They handle no headers, queries or status codes.
 //! A path is relative to the tree that the caller operates on, and must already be valid.
 
+pub(crate) mod abandon;
 pub(crate) mod archive;
 pub(crate) mod archive_format;
 pub(crate) mod backup;

@@ -20,6 +20,7 @@ use crate::message::reply::cluster::{raft_member_json, volume_json};
 use crate::message::reply::tenant::tenant_usage_json;
 use crate::message::reply::{HttpError, Reply};
 use crate::message::request::query::Query;
+use crate::operations::abandon::check_server_lost;
 
 /// The Raft group whose membership is changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,7 +168,10 @@ pub(super) async fn volume_repair(
     }
     let plan = match lost_server {
         _ if cancel => app.deps.master.cancel_repair(id, dry_run).await?,
-        Some(server) => app.deps.master.repair_without(id, server, dry_run).await?,
+        Some(server) => {
+            check_server_lost(app, id, server).await?;
+            app.deps.master.repair_without(id, server, dry_run).await?
+        }
         None => app.deps.master.repair_volume(id, dry_run).await?,
     };
     let step = |step: RepairStep| api::RepairStep {

@@ -7,7 +7,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hay_api as api;
 use hay_client::filer::losses::{LossCursor, LossScope, LostFile, LostFilesQuery};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::offsite::LossSite;
 use http::StatusCode;
 
 use super::admin::volume_id;
@@ -20,6 +19,7 @@ use crate::message::reply::losses::losses_json;
 use crate::message::reply::{HttpError, Reply};
 use crate::message::request::path::TreePath;
 use crate::message::request::query::Query;
+use crate::operations::abandon;
 
 pub(super) fn operations() -> Vec<Operation> {
     let volume = Parameter::text("volume", "Considers only the losses in the volume with this ID.");
@@ -112,8 +112,6 @@ fn parse_cursor(text: &str) -> Result<LossCursor, Failure> {
     text.split_once('.').and_then(parse).ok_or_else(|| Failure::new(ErrorCode::InvalidArgument, message))
 }
 
-/// The masters decide whether the loss is plausible. The filer records the request before they drop the
-/// volume, so an interruption leaves the volume's fault visible and the request can be repeated.
 async fn abandon(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -122,17 +120,11 @@ async fn abandon(
 ) -> Result<Reply, HttpError> {
     let admin_id = app.administrator(caller).await?.principal.id;
     let (volume, dry_run) = (volume_id(id)?, Query::parse(query)?.flag("dry_run")?);
-    let mut dropped = app.deps.master.abandon_volume(volume, true).await?.dropped;
-    if !dropped && app.deps.filer.losses(Some(volume)).await?.volumes.is_empty() {
-        let volume = LossSite::from(volume);
-        let text =
-            format!("volume {volume} has no known loss; `hay cluster status` names the volumes that have");
-        return Err(HttpError::new(ErrorCode::PreconditionFailed, text));
-    }
-    if !dry_run {
+    let dropped = if dry_run {
+        abandon::check(app, volume).await?
+    } else {
         tracing::warn!(by = %admin_id, %volume, "volume abandonment requested");
-        app.deps.filer.abandon_copies(volume).await?;
-        dropped = app.deps.master.abandon_volume(volume, false).await?.dropped;
-    }
+        abandon::abandon(app, volume).await?
+    };
     Ok(reply::json(StatusCode::OK, &api::AbandonedVolume { volume, dry_run, dropped }))
 }

@@ -31,6 +31,7 @@ pub(crate) mod reshape;
 mod restarts;
 mod scrub;
 mod tls;
+mod two_views;
 mod unreadable;
 mod webhooks;
 

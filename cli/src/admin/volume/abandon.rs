@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::join_all;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::ids::VolumeId;
@@ -10,6 +11,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::admin::lost_files::{LostFiles, wait_for_audit};
+use crate::limits::ABANDON_REQUESTS_MAX;
 use crate::support::display::{comma_separated, print};
 use crate::support::paging::select_volumes;
 use crate::support::prompt::{Confirmation, confirm};
@@ -26,8 +28,7 @@ pub async fn volume_abandon(
         sites => sites.iter().copied().map(VolumeId::from).collect(),
     };
     let mut plans = Vec::new();
-    for &volume in &ids {
-        let dropped = context.client.abandon_volume(volume, true).await?.dropped;
+    for api::AbandonedVolume { volume, dropped, .. } in send_all(&ids, true, &context).await? {
         plans.push(Plan { volume, dropped, lost_files: LostFiles::list(Some(volume), &context).await? });
     }
     let mut text = plans.iter().map(Plan::text).collect::<Vec<_>>().join("\n");
@@ -42,9 +43,7 @@ pub async fn volume_abandon(
         let no_terminal = "abandoning a volume gives up its lost files, and there is no terminal to confirm on; \
                            check with --dry-run, then add --yes";
         confirm(yes, &question, no_terminal, "no volume was abandoned")?;
-        for plan in &plans {
-            context.client.abandon_volume(plan.volume, false).await?;
-        }
+        send_all(&ids, false, &context).await?;
         for plan in &mut plans {
             plan.lost_files = LostFiles::list(Some(plan.volume), &context).await?;
             is_finished &= !plan.lost_files.incomplete;
@@ -60,6 +59,22 @@ pub async fn volume_abandon(
     }
     print(context.out, &json!({ "dry_run": dry_run, "volumes": plans }), |_| text.clone())?;
     Ok(Exit::Ok)
+}
+
+/// Sends the requests concurrently, because each may wait for a dead server.
+async fn send_all(
+    ids: &[VolumeId],
+    dry_run: bool,
+    context: &Context,
+) -> Result<Vec<api::AbandonedVolume>, CommandError> {
+    let mut replies = Vec::new();
+    for batch in ids.chunks(ABANDON_REQUESTS_MAX) {
+        let requests = batch.iter().map(|volume| context.client.abandon_volume(*volume, dry_run));
+        for reply in join_all(requests).await {
+            replies.push(reply?);
+        }
+    }
+    Ok(replies)
 }
 
 #[derive(Serialize)]

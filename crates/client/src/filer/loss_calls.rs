@@ -27,6 +27,17 @@ impl FilerClient {
         self.call_losses(LossRequest::Abandon(volume)).await.map(drop)
     }
 
+    /// Returns once the filers refuse new copies in a volume, with `copy_gone`. Idempotent. Fails with
+    /// `overloaded` while a filer runs an older release.
+    pub async fn fence_volume(&self, volume: VolumeId) -> Result<(), Failure> {
+        self.call_losses(LossRequest::Fence(volume)).await.map(drop)
+    }
+
+    /// Returns those of `volumes` in which the filers refuse new copies.
+    pub async fn fenced_among(&self, volumes: Vec<VolumeId>) -> Result<Vec<VolumeId>, Failure> {
+        from_postcard("losses.reply", &self.call_losses(LossRequest::Fenced(volumes)).await?)
+    }
+
     async fn call_losses(&self, request: LossRequest) -> Result<Bytes, Failure> {
         self.with_retries(v1::LossesRequest { request: to_postcard(&request) }, |request| async move {
             match self.0.filer.losses(Request::new(request)).await {

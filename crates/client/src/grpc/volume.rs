@@ -338,5 +338,7 @@ fn report(report: v1::VolumeReport) -> Result<VolumeReport, ConvertError> {
         needles: report.needles,
         garbage_bytes: report.garbage_bytes,
         incarnation: Incarnation::from_wire("volume_report.incarnation", &report.incarnation)?,
+        is_filling: report.filling,
+        is_index: report.stripe.is_some(),
     })
 }

@@ -7,6 +7,7 @@ use hay_metadata::s3::ObjectData;
 use hay_metadata::uploads::{ChunkSource, UploadOp};
 
 use crate::command::{Action, ChunkRef, NewContent, Op, Packed, Proposal};
+use crate::contents::fences;
 use crate::rows::add_path_keys;
 use crate::s3;
 use crate::schema::hints::FilePath;
@@ -41,6 +42,11 @@ pub fn add_new_copy_keys(action: &Action, out: &mut Vec<Key>) {
     }
     let new = |chunk: &ChunkRef| Some(keys::copy(&chunk.chunk.hash, chunk.new_copy?.id));
     out.extend(action.chunks().iter().filter_map(new));
+}
+
+/// Adds the keys of the fences that would refuse an action's new copies.
+pub fn add_fence_keys(action: &Action, out: &mut Vec<Key>) {
+    out.extend(action.chunks().iter().filter_map(|chunk| fences::key_of(chunk.new_copy.as_ref()?)));
 }
 
 /// Adds the keys of the entries, content references and manifests that an action will read in the tree of

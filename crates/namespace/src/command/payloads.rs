@@ -58,6 +58,10 @@ pub enum LossChange {
     Found { hash: ContentHash, copy: CopyId },
     /// An operator gives up a volume's unreadable copies.
     Abandon { volume: VolumeId },
+    /// Refuses new copies in a volume. Requires [`crate::fences::SINCE`].
+    Fence { volume: VolumeId },
+    /// Accepts new copies in a volume again. Requires [`crate::fences::SINCE`].
+    Unfence { volume: VolumeId },
 }
 
 /// Replaces one copy of a content with another.

@@ -9,10 +9,11 @@ use hay_common::offsite::LossSite;
 use hay_metadata::losses::{Abandonment, Extent, VolumeLoss};
 
 use crate::command::{Context, LossChange, Reply};
+use crate::contents::fences;
 use crate::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::keys::{self, Family};
-use crate::schema::losses::{volume_in, volume_loss};
-use crate::schema::values::{CopyRow, Row};
+use crate::schema::losses::{volume_fence, volume_in, volume_loss};
+use crate::schema::values::{CopyRow, EmptyValue, Row};
 
 /// First state-machine version with the record of losses.
 pub const SINCE: u8 = 10;
@@ -49,7 +50,14 @@ pub(crate) fn readability(rows: &dyn Rows, copy: &Copy) -> Result<Readability, R
         None if matches!(copy.location, Location::Offsite(_)) => return Ok(Readability::Doubtful),
         None => None,
     };
-    Ok(readability_in(row.as_ref(), copy.state))
+    let recorded = readability_in(row.as_ref(), copy.state);
+    // The masters' fault ends when they drop the volume, and the audit that then finds it missing can take hours.
+    match volume_of(copy) {
+        Some(volume) if recorded == Readability::Doubtful && fences::is_fenced(rows, volume)? => {
+            Ok(Readability::Unreadable)
+        }
+        _ => Ok(recorded),
+    }
 }
 
 pub(crate) fn readability_in(volume: Option<&VolumeLoss>, state: CopyState) -> Readability {
@@ -94,6 +102,7 @@ pub(crate) fn apply(context: &mut Context<'_, '_>, changes: &[LossChange]) -> Re
     let key_of = |change: &LossChange| match change {
         LossChange::Volume { volume, .. } | LossChange::Abandon { volume } => volume_loss(*volume),
         LossChange::Copy { hash, copy, .. } | LossChange::Found { hash, copy } => keys::copy(hash, *copy),
+        LossChange::Fence { volume } | LossChange::Unfence { volume } => volume_fence(*volume),
     };
     context.batch.prefetch(changes.iter().map(key_of).collect())?;
     for change in changes {
@@ -123,6 +132,8 @@ pub(crate) fn apply(context: &mut Context<'_, '_>, changes: &[LossChange]) -> Re
                 let row = VolumeLoss { abandonment: Abandonment::Requested, ..row };
                 context.batch.put(volume_loss(*volume), &row);
             }
+            LossChange::Fence { volume } => context.batch.put(volume_fence(*volume), &EmptyValue),
+            LossChange::Unfence { volume } => context.batch.remove(volume_fence(*volume)),
         }
     }
     Ok(Reply::Progress { done: changes.len() as u64, more: false })

@@ -12,6 +12,7 @@ use hay_common::ids::{ContentHash, CopyId, TenantId};
 use hay_common::model::{Chunk, Copy, CopyState, Location};
 
 use crate::command::{Context, Merge, Reply};
+use crate::contents::fences;
 use crate::contents::gc::is_held;
 use crate::contents::references::release_copy;
 use crate::limits::MERGE_COPIES_MAX;
@@ -169,6 +170,9 @@ pub(crate) fn merge(context: &mut Context<'_, '_>, merge: &Merge) -> Result<Repl
     let read_copy = |context: &Context<'_, '_>, id: CopyId| context.read::<CopyRow>(&keys::copy(hash, id));
     let survivor =
         read_copy(context, *winner)?.filter(|row| may_merge(row) && row.copy.state == CopyState::Live);
+    if survivor.map_or(Ok(false), |row| fences::covers(context, &row.copy))? {
+        return Ok(no_change);
+    }
     let is_winner_held = is_held(context.batch, *winner)?;
     // Encrypted copies are interchangeable only if they have the same secret and needle key.
     let has_same_encryption = |row: &CopyRow| {

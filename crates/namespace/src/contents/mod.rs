@@ -8,6 +8,7 @@ pub mod cross_tenant;
 pub mod distinct;
 pub(crate) mod duplicates;
 pub mod encryption;
+pub mod fences;
 pub mod gc;
 pub(crate) mod imports;
 pub mod leaves;

@@ -9,7 +9,7 @@ use hay_common::model::{Chunk, Copy, CopyState, Location};
 
 use crate::command::{ChunkRef, Context};
 use crate::contents::staged::remove_if_staged;
-use crate::contents::{cross_tenant, distinct, encryption, imports, losses, shipping};
+use crate::contents::{cross_tenant, distinct, encryption, fences, imports, losses, shipping};
 use crate::rows::{OpResult, Order, Rows, RowsError, first, meter, read, refuse};
 use crate::schema::charging::Source;
 use crate::schema::encryption::{EncryptedNeedleRow, encrypted_needle};
@@ -221,6 +221,11 @@ fn check_live(new_copy: &Copy) -> OpResult<()> {
 /// Writes a copy's row, unless a previous attempt of the commit already did.
 fn add_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new_copy: &Copy) -> OpResult<()> {
     check_live(new_copy)?;
+    if fences::covers(context, new_copy)? {
+        // Gateways of every release store the bytes again after this code.
+        let text = format!("content {hash} was stored in a volume that has been abandoned; try again");
+        return refuse(ErrorCode::CopyGone, text);
+    }
     let key = keys::copy(hash, new_copy.id);
     match context.read::<CopyRow>(&key)? {
         Some(known) if known.copy == *new_copy => Ok(()),

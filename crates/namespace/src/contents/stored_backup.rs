@@ -12,13 +12,14 @@ use hay_common::model::{Copy, CopyState, Location};
 
 use crate::command::{Context, Reply};
 use crate::contents::backup::backups;
+use crate::contents::fences;
 use crate::limits::SESSION_TTL;
 use crate::rows::{Order, Rows, RowsError, Walk, first, read};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::values::{BackupRow, CopyRow, GcCountersRow, MarkedRow, Row};
 
-/// Records the location of a backup part. Replies `done: 0` if the backup is not retained, or began so long
-/// ago that the needle may have been deleted as an orphan.
+/// Records the location of a backup part. Replies `done: 0` if the volume is fenced, or if the backup is not
+/// retained, or began so long ago that the needle may have been deleted as an orphan.
 pub(crate) fn store(
     context: &mut Context<'_, '_>,
     id: BackupId,
@@ -29,7 +30,7 @@ pub(crate) fn store(
     let Some(backup) = context.read::<BackupRow>(&keys::backup(id))? else { return Ok(refused) };
     let until_ms = backup.since_ms.saturating_add(SESSION_TTL.as_millis() as u64);
     let is_stored = copy.state == CopyState::Live && matches!(copy.location, Location::Volume { .. });
-    if context.log_ms >= until_ms || !is_stored {
+    if context.log_ms >= until_ms || !is_stored || fences::covers(context, copy)? {
         return Ok(refused);
     }
     let key = keys::copy(&BackupPart::new(id, number).hash(), copy.id);

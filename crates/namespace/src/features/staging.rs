@@ -16,7 +16,7 @@ use crate::access::permissions::{RequiredAccess, authorize_for};
 use crate::command::{Caller, ChunkRef, Context, NewContent, Packed, Reply};
 use crate::contents::references::{queue_for_merge, record_unused_copy};
 use crate::contents::staged::{count_unstaged, staging_totals};
-use crate::contents::{encryption, quota, shipping};
+use crate::contents::{encryption, fences, quota, shipping};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, refuse};
 use crate::schema::hints::FilePath;
 use crate::schema::keys::{self, Family};
@@ -98,8 +98,8 @@ pub(crate) fn stage(
     Ok(Some(Copy { id, location: location(number), codec, stored_bytes, state: CopyState::Live }))
 }
 
-/// Points staged copies, and the hints of their files, at their new needles. Copies that are no longer staged
-/// are left unchanged.
+/// Points staged copies, and the hints of their files, at their new needles. Copies that are no longer staged,
+/// or whose needle is in a fenced volume, are left unchanged.
 pub(crate) fn pack<'p>(
     context: &mut Context<'_, '_>,
     packed: impl Iterator<Item = (&'p Packed, Option<&'p FilePath>)>,
@@ -108,7 +108,7 @@ pub(crate) fn pack<'p>(
     for (Packed { hash, number, copy, fallback_copy_id }, file) in packed {
         let key = keys::copy(hash, copy.id);
         match context.read::<CopyRow>(&key)? {
-            Some(mut row) if row.copy.location == location(*number) => {
+            Some(mut row) if row.copy.location == location(*number) && !fences::covers(context, copy)? => {
                 row.copy.location = copy.location;
                 queue_for_merge(context, hash, &row.copy);
                 shipping::enqueue(context, hash, &mut row);
@@ -122,7 +122,7 @@ pub(crate) fn pack<'p>(
             }
             // The command is a retry.
             Some(row) if row.copy.location == copy.location => {}
-            // The copy was packed into another needle first, or the tenant has dropped the content.
+            // The copy was packed into another needle first, the tenant has dropped it, or the volume is fenced.
             _ => record_unused_copy(context, hash, &Copy { id: *fallback_copy_id, ..*copy })?,
         }
     }

@@ -207,6 +207,8 @@ pub enum Family {
     // ---- known losses: see [`super::losses`] ----
     /// {volume} → what the volume has lost, or may have.
     VolumeLoss = 0xa0,
+    /// {volume} → empty: a wholly abandoned volume, which accepts no new copies.
+    VolumeFence = 0xa1,
 
     // ---- the off-site copy: see [`super::offsite`] ----
     /// → the state of the shipper.

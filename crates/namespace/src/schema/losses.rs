@@ -15,7 +15,12 @@ pub fn volume_loss(volume: VolumeId) -> Key {
     key(Family::VolumeLoss, &[&volume.0.to_be_bytes()])
 }
 
-/// The volume in a key of [`volume_loss`].
+/// The key of a volume's fence. See [`crate::contents::fences`].
+pub fn volume_fence(volume: VolumeId) -> Key {
+    key(Family::VolumeFence, &[&volume.0.to_be_bytes()])
+}
+
+/// The volume in a key of [`volume_loss`] or [`volume_fence`].
 pub fn volume_in(key: &[u8]) -> Option<VolumeId> {
     key.get(1..)?.try_into().ok().map(u32::from_be_bytes).map(VolumeId)
 }

@@ -77,7 +77,9 @@
 /// Version 21 keeps a directory's URL usable if a file in it is denied ([`crate::presigned::OMISSIONS_SINCE`]).
 ///
 /// Version 22 adds the rules of [`SAFEGUARDS_SINCE`].
-pub const STATE_VERSION: u8 = 22;
+///
+/// Version 23 refuses new copies in a wholly abandoned volume ([`crate::fences::SINCE`]).
+pub const STATE_VERSION: u8 = 23;
 
 /// First state-machine version with public links that are bound to a directory, links that await acceptance, a trash
 /// for deletes through links, limits on a principal's leases, disabled keys, and the time of a key's last use.

@@ -26,6 +26,7 @@ mod compose;
 mod denials;
 mod encryption;
 mod feed;
+mod fences;
 mod gc;
 mod hash_access;
 mod hints;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use hay_common::ids::TenantId;
 
 use hay_namespace::command::{Action, ChunkRef, ClientCommand, client_command};
-use hay_namespace::prefetch::add_action_keys;
+use hay_namespace::prefetch::{add_action_keys, add_fence_keys};
 use hay_namespace::schema::keys::{self, Key};
 
 use super::proposal::TenantProposal;
@@ -18,6 +18,7 @@ pub(crate) fn predicted_keys(items: &[TenantProposal]) -> BTreeSet<Key> {
         predicted.push(keys::token(&command.token));
         let Some(tree) = item.tree() else { continue };
         predicted.extend([keys::tenant(tree), keys::usage(tree), keys::feed(tree)]);
+        add_fence_keys(&command.action, &mut predicted);
         match (&command.action, &item.bucket) {
             (Action::S3(command), Some(bucket)) => bucket.add_command_keys(&command.op, &mut predicted),
             (action, _) => add_action_keys(action, tree, &mut predicted),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::BackupId;
-use hay_common::model::Copy;
+use hay_common::model::{Copy, Location};
 use hay_namespace::command::{Op, Reply, TokenHash};
 use hay_namespace::limits::BACKUPS_MAX;
 use hay_namespace::refusal::Refusal;
@@ -14,6 +14,7 @@ use hay_namespace::stored_backup::is_in_volumes;
 
 use crate::server::core::unexpected_reply;
 use crate::server::filer::Filer;
+use crate::server::losses::fences;
 use crate::server::state::backup_export::{
     BackupExport, ExportState, discard, open_for_download, read_piece, unreadable,
 };
@@ -90,6 +91,11 @@ impl Filer {
     ) -> Result<(), Failure> {
         match self.core.propose(Op::StoreBackupPart { id, number, copy }).await? {
             Reply::Progress { done: 0, .. } => {
+                if let Location::Volume { volume, .. } = copy.location
+                    && self.core.is_fenced(volume).await?
+                {
+                    return Err(Failure { code: ErrorCode::CopyGone, ..fences::refusal(volume) });
+                }
                 let text = format!(
                     "backup {id} is not retained or was started more than a day ago; start a new backup"
                 );

@@ -18,12 +18,15 @@ use crate::server::core::Core;
 use crate::server::losses::audit::{Audit, VolumeVersions};
 use crate::server::volumes::clients::ReadReplicas;
 
-/// Updates the record from the masters. Returns `None` if the filers or the masters are not ready for that,
-/// which is normal during an upgrade or an election and which the cluster's status reports itself.
+/// Updates the record and the fences from the masters. Returns `None` if the filers or the masters are not
+/// ready, which is normal during an upgrade or an election and which the cluster's status reports itself.
 async fn current_record(core: &Core, replicas: &dyn ReadReplicas, progress: &Progress) -> Option<Record> {
     let update = async {
         core.require_version(SINCE).await?;
-        core.record_faults(replicas).await
+        let fenced = core.fenced_volumes().await?;
+        let record = core.record_faults(replicas).await?;
+        core.update_fences(replicas, &fenced, &record).await?;
+        Ok::<_, Failure>(record)
     };
     update.await.inspect_err(|failure| progress.set_detail(format!("waiting: {}", failure.message))).ok()
 }

@@ -29,6 +29,7 @@ use crate::limits::{
 };
 use crate::server::backend::Backend;
 use crate::server::core::Core;
+use crate::server::losses::fences;
 use crate::server::volumes::clients::StoreNeedles;
 use crate::store::Effort;
 
@@ -221,6 +222,8 @@ async fn pack(
         data: data.clone(),
     };
     let results = config.needles.store(contents.iter().map(to_store).collect()).await?;
+    // One call stores all its contents in the same volume.
+    let volume = results.iter().flatten().next().map(|stored| stored.volume);
     let (mut packed, mut first_failed) = (Vec::with_capacity(contents.len()), None);
     for ((number, row, _), result) in contents.into_iter().zip(results) {
         match result {
@@ -244,7 +247,8 @@ async fn pack(
             Err(failure) => first_failed = first_failed.or(Some((number, failure))),
         }
     }
-    if !packed.is_empty() {
+    if let Some(volume) = volume {
+        let count = packed.len() as u64;
         // A row names a file only if all filers know the command that writes hints.
         let op = match packed.iter().any(|(_, file)| file.is_some()) {
             true => Op::PackFiles { packed },
@@ -252,6 +256,10 @@ async fn pack(
         };
         let done = core.propose_step(op).await?.done;
         metrics::counter!("hay_filer_contents_packed_total").increment(done);
+        if done < count && core.is_fenced(volume).await? {
+            config.needles.avoid(volume);
+            return Err(fences::refusal(volume));
+        }
     }
     match first_failed {
         None => Ok(()),

@@ -1,6 +1,7 @@
 //! Maintains and reports the record of losses (docs/design/losses.md).
 
 pub(super) mod audit;
+pub(super) mod fences;
 mod rules;
 
 use std::collections::BTreeMap;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use hay_client::Writer;
+use hay_client::writer::APPEND_RETRY;
 use hay_common::ids::{ContentHash, CopyId};
 use hay_common::model::{Copy, CopyState, Location};
 use hay_jobs::{Job, Next, Progress};
@@ -26,6 +27,7 @@ use super::{propose, query, source_row};
 use crate::limits::{OFFSITE_FETCH_RETRY_DELAY_MAX, OFFSITE_NEEDLES_IN_FLIGHT_MAX};
 use crate::server::core::Core;
 use crate::server::jobs::leadership::{Leadership, RETRY_DELAY, STANDBY};
+use crate::server::losses::fences;
 use crate::server::volumes::clients::ReadReplicas;
 use crate::store::Effort;
 
@@ -37,8 +39,23 @@ pub(super) async fn store_needle(
     copy: Copy,
     data: Bytes,
 ) -> Result<Copy, OffsiteError> {
-    let stored = Box::pin(writer.store(copy.codec.needle_key(hash), copy.codec, data)).await?;
-    Ok(needle_at(core, copy, Location::Volume { volume: stored.volume, cookie: stored.cookie }))
+    let mut attempt = 0;
+    loop {
+        attempt += 1;
+        let stored = Box::pin(writer.store(copy.codec.needle_key(hash), copy.codec, data.clone())).await?;
+        // The command that records the needle would skip it, and the bytes are gone by then.
+        if !core.is_fenced(stored.volume).await? {
+            return Ok(needle_at(
+                core,
+                copy,
+                Location::Volume { volume: stored.volume, cookie: stored.cookie },
+            ));
+        }
+        writer.avoid(stored.volume);
+        if attempt >= APPEND_RETRY.attempts_max {
+            return Err(fences::refusal(stored.volume).into());
+        }
+    }
 }
 
 fn needle_at(core: &Core, copy: Copy, location: Location) -> Copy {

@@ -1,6 +1,6 @@
 //! Tests of the deduplication job with a real log and mock volume servers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
@@ -69,6 +69,10 @@ fn caller(tenant: usize) -> Option<v1::Caller> {
 }
 
 impl ReadReplicas for Servers {
+    fn mapped(&self, ids: Vec<VolumeId>) -> BoxFuture<'_, Result<BTreeSet<VolumeId>, Failure>> {
+        Box::pin(async { Ok(ids.into_iter().collect()) })
+    }
+
     fn has_unmapped_data(&self) -> BoxFuture<'_, Result<bool, Failure>> {
         Box::pin(std::future::ready(Ok(false)))
     }

@@ -29,6 +29,8 @@ struct Volume {
     problem: Mutex<Option<&'static str>>,
     /// A content that fails to be stored.
     failing_content: Mutex<Option<Bytes>>,
+    /// Contents go to volume 3 until this holds it, and then to volume 4.
+    avoided: Mutex<Option<VolumeId>>,
 }
 
 impl Volume {
@@ -44,6 +46,10 @@ impl Volume {
 }
 
 impl StoreNeedles for Volume {
+    fn avoid(&self, volume: VolumeId) {
+        *self.avoided.lock() = Some(volume);
+    }
+
     fn replicas(&self) -> BoxFuture<'_, Result<usize, Failure>> {
         self.replicas_calls.fetch_add(1, Ordering::SeqCst);
         Box::pin(async { Ok(self.replicas) })
@@ -59,13 +65,14 @@ impl StoreNeedles for Volume {
                 return Err(unavailable(problem));
             }
             let (mut needles, failing_content) = (self.needles.lock(), self.failing_content.lock().clone());
+            let volume = VolumeId(if *self.avoided.lock() == Some(VolumeId(3)) { 4 } else { 3 });
             let store = |content: BatchItem| {
                 if Some(&content.data) == failing_content.as_ref() {
                     return Err(unavailable("the needle already exists"));
                 }
                 let cookie = needles.len() as u32;
                 needles.insert((content.key.0, cookie), content.data);
-                Ok(Stored { volume: VolumeId(3), epoch: Epoch(1), cookie: Cookie(cookie), hedges: 0 })
+                Ok(Stored { volume, epoch: Epoch(1), cookie: Cookie(cookie), hedges: 0 })
             };
             Ok(contents.into_iter().map(store).collect())
         })
@@ -282,5 +289,22 @@ async fn staged_contents_are_packed_after_a_move_to_postgres() {
     let packed = wait_for_staging(&filer, "all are packed", |staging| staging.contents == 0).await;
     assert_eq!((packed.bytes, packed.bytes_max, volume.data().len()), (0, 0, 3));
     assert!(staged_bytes_or_cookie(&filer, "f1").await.is_err());
+    filer.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn packer_leaves_a_fenced_volume() {
+    let dir = tempfile::tempdir().unwrap();
+    let filer = start(config(dir.path())).await;
+    open_session(&filer).await;
+    filer.core.require_version(hay_namespace::fences::SINCE).await.unwrap();
+    let fence = hay_namespace::command::LossChange::Fence { volume: VolumeId(3) };
+    filer.core.record_losses(&[fence]).await.unwrap();
+    pack(&filer, &Volume::with_replicas(1));
+    wait_for_staging(&filer, "staging is enabled", |staging| staging.bytes_max > 0).await;
+    assert_eq!(stage(&filer, 1, staged("f1", 1, StagedData::new(bytes(1)))).await.0, None);
+    wait_for_staging(&filer, "the content is packed", |staging| staging.contents == 0).await;
+    let location = resolve(&filer, "f1").await.chunks.remove(0).copy.unwrap().location.unwrap().kind;
+    assert!(matches!(&location, Some(v1::location::Kind::Volume(at)) if at.volume == 4), "{location:?}");
     filer.shutdown().await.unwrap();
 }

@@ -29,6 +29,10 @@ struct Server {
 }
 
 impl ReadReplicas for Server {
+    fn mapped(&self, ids: Vec<VolumeId>) -> BoxFuture<'_, Result<BTreeSet<VolumeId>, Failure>> {
+        Box::pin(async { Ok(ids.into_iter().collect()) })
+    }
+
     fn has_unmapped_data(&self) -> BoxFuture<'_, Result<bool, Failure>> {
         Box::pin(std::future::ready(Ok(false)))
     }

@@ -1,5 +1,6 @@
 //! The interfaces through which background jobs and consistency checks reach the volume servers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -53,6 +54,9 @@ pub trait ReadReplicas: Send + Sync {
     /// Fails if the volume does not exist or the masters are unavailable.
     fn volume(&self, id: VolumeId) -> BoxFuture<'_, Result<VolumeInfo, Failure>>;
 
+    /// Returns those of `ids` that are in the volume map, as confirmed by a quorum of the masters.
+    fn mapped(&self, ids: Vec<VolumeId>) -> BoxFuture<'_, Result<BTreeSet<VolumeId>, Failure>>;
+
     /// Returns the volumes in which, as far as the masters know, a read may fail.
     fn faults(&self) -> BoxFuture<'_, Result<Vec<VolumeFault>, Failure>>;
 
@@ -75,6 +79,10 @@ pub trait ReadReplicas: Send + Sync {
 impl ReadReplicas for hay_client::ReplicaReader {
     fn volume(&self, id: VolumeId) -> BoxFuture<'_, Result<VolumeInfo, Failure>> {
         Box::pin(hay_client::ReplicaReader::volume(self, id))
+    }
+
+    fn mapped(&self, ids: Vec<VolumeId>) -> BoxFuture<'_, Result<BTreeSet<VolumeId>, Failure>> {
+        Box::pin(hay_client::ReplicaReader::mapped(self, ids))
     }
 
     fn faults(&self) -> BoxFuture<'_, Result<Vec<VolumeFault>, Failure>> {
@@ -113,6 +121,9 @@ pub trait StoreNeedles: Send + Sync {
     /// Returns a failure that affects the entire batch.
     fn store(&self, contents: Vec<BatchItem>)
     -> BoxFuture<'_, Result<Vec<Result<Stored, Failure>>, Failure>>;
+
+    /// Makes the next calls use other volumes.
+    fn avoid(&self, volume: VolumeId);
 }
 
 impl StoreNeedles for hay_client::Writer {
@@ -125,5 +136,9 @@ impl StoreNeedles for hay_client::Writer {
         contents: Vec<BatchItem>,
     ) -> BoxFuture<'_, Result<Vec<Result<Stored, Failure>>, Failure>> {
         Box::pin(self.store_batch(contents))
+    }
+
+    fn avoid(&self, volume: VolumeId) {
+        hay_client::Writer::avoid(self, volume);
     }
 }

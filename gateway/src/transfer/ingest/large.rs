@@ -24,7 +24,7 @@ use super::chunk::Chunker;
 use super::digest::{Digest, StreamingDigest};
 use super::md5::FileMd5;
 use super::path::WritePath;
-use super::store::{Destination, append, chunk_of, hash_of, reuse_or_append};
+use super::store::{Destination, append, avoid_abandoned, chunk_of, hash_of, reuse_or_append};
 use super::uploader::Uploader;
 use super::write::{ComputedDigests, FileWrite, Outcome, commit_chunk};
 use crate::identity::auth::Authenticated;
@@ -380,6 +380,8 @@ impl<C: Uploader> BodyIngest<C> {
             let added = self.caller.add_references(&self.writes, &self.session, references).await;
             match added {
                 Err(failure) if failure.code == ErrorCode::CopyGone => {
+                    let new_copies: Vec<_> = batch.iter().filter_map(|s| s.reference.new_copy).collect();
+                    avoid_abandoned(&self.writes, &new_copies).await;
                     let Some(pause) = APPEND_RETRY.pause(attempt, self.writes.deps.random.as_ref()) else {
                         return Err(failure);
                     };

@@ -120,6 +120,23 @@ pub(crate) async fn append(
     Ok(ChunkRef { chunk, new_copy: Some(copy) })
 }
 
+/// Handles `copy_gone`: if the filer refused one of the new `copies` because its volume was abandoned, makes the next
+/// appends use other volumes. The lease may list that volume for as long as the masters cannot be reached.
+pub(crate) async fn avoid_abandoned(writes: &WritePath, copies: &[Copy]) {
+    let volume_of = |copy: &Copy| match copy.location {
+        Location::Volume { volume, .. } => Some(volume),
+        Location::Staged { .. } | Location::Offsite(_) => None,
+    };
+    let volumes: Vec<_> = copies.iter().filter_map(volume_of).collect();
+    if volumes.is_empty() {
+        return;
+    }
+    // An older filer does not know the question, and refuses no volume.
+    for volume in Box::pin(writes.deps.filer.fenced_among(volumes)).await.unwrap_or_default() {
+        writes.writer.avoid(volume);
+    }
+}
+
 /// Runs `commit` with a reference to a stored chunk. If its copy has disappeared, appends the chunk again and
 /// retries.
 ///
@@ -141,6 +158,7 @@ where
             Err(failure) if failure.code == ErrorCode::CopyGone => failure,
             result => return result,
         };
+        avoid_abandoned(writes, reference.new_copy.as_slice()).await;
         let Some(pause) = APPEND_RETRY.pause(attempt, writes.deps.random.as_ref()) else {
             return Err(missing_copy);
         };

@@ -13,7 +13,7 @@ use hay_common::ids::{ContentHash, ManifestId};
 use hay_common::model::{Chunk, Md5};
 
 use super::path::WritePath;
-use super::store::append;
+use super::store::{append, avoid_abandoned};
 use super::uploader::Uploader;
 use crate::identity::auth::Authenticated;
 use crate::memory::chunk::BufferedChunk;
@@ -185,6 +185,9 @@ pub(super) async fn commit_chunk<W: FileWrite>(
             Err(failure) if is_retryable(&failure) => failure,
             result => return result,
         };
+        if error.code == ErrorCode::CopyGone {
+            avoid_abandoned(writes, reference.new_copy.as_slice()).await;
+        }
         let Some(pause) = APPEND_RETRY.pause(attempt, writes.deps.random.as_ref()) else { return Err(error) };
         tokio::time::sleep(pause).await;
         ticket = retry_ticket(writes, ticket, &error).await?;

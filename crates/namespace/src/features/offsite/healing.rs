@@ -8,6 +8,7 @@ use hay_common::model::{Copy, CopyState, Location};
 use super::{Page, copies};
 use crate::command::Context;
 use crate::command::offsite::Healed;
+use crate::contents::fences;
 use crate::contents::gc::is_held;
 use crate::contents::losses::{Readability, readability_in, record};
 use crate::contents::references::{queue_for_merge, record_unused_copy};
@@ -45,7 +46,9 @@ pub(super) fn record_healed(context: &mut Context<'_, '_>, copies: &[Healed]) ->
             // The command is a retry.
             Some(row) if row.copy.location == needle.location => {}
             Some(row)
-                if row.copy.location == lost.location && row.copy.state != CopyState::PendingDeletion =>
+                if row.copy.location == lost.location
+                    && row.copy.state != CopyState::PendingDeletion
+                    && !fences::covers(context, needle)? =>
             {
                 let copy = Copy { id: lost.id, ..*needle };
                 context.batch.put(key, &CopyRow { copy, ..row });

@@ -14,6 +14,7 @@ use hay_common::model::{Copy, CopyState, Location};
 use crate::access::authentication::{authenticate, require_administrator};
 use crate::command::offsite::{Fetched, OffsiteOp, Outcome, Shipped};
 use crate::command::{Context, TokenHash};
+use crate::contents::fences;
 use crate::contents::losses::{Readability, readability};
 use crate::contents::references::{queue_for_merge, record_unused_copy};
 use crate::contents::shipping::dequeue;
@@ -77,6 +78,8 @@ fn record_fetched(context: &mut Context<'_, '_>, copies: &[Fetched]) -> Result<(
     for Fetched { row: queued, needle } in copies {
         let [copy_key, queue_key] = keys_of(queued);
         match (context.read::<CopyRow>(&copy_key)?, needle) {
+            // The copy stays in the queue, and is fetched again.
+            (_, Some(needle)) if fences::covers(context, needle)? => continue,
             (Some(row), Some(needle)) if matches!(row.copy.location, Location::Offsite(_)) => {
                 let copy = Copy { id: row.copy.id, ..*needle };
                 queue_for_merge(context, &queued.content.hash, &copy);

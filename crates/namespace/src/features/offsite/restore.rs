@@ -16,7 +16,7 @@ use crate::schema::offsite::{FetchRow, QueuedFetchRow, ShipperRow, SourceRow, fe
 use crate::schema::values::{CopyRow, Counters, GcCountersRow, LogTimeRow, RestoredRow, Row, STATE_VERSION};
 
 /// These rows describe the lost store's log, gateways or volumes.
-const OMITTED: [Family; 11] = [
+const OMITTED: [Family; 12] = [
     Family::Applied,
     Family::Session,
     Family::SessionExpiry,
@@ -25,6 +25,7 @@ const OMITTED: [Family; 11] = [
     Family::Marked,
     Family::Pinned,
     Family::VolumeLoss,
+    Family::VolumeFence,
     Family::MergeQueue,
     Family::ShipQueue,
     Family::FetchQueue,

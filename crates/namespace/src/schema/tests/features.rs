@@ -473,6 +473,21 @@ fn golden_losses() {
 }
 
 #[test]
+fn golden_fences() {
+    use hay_common::ids::VolumeId;
+    use hay_metadata::losses::LossRequest;
+
+    use crate::command::LossChange;
+
+    let volume = VolumeId(7);
+    assert_eq!(hex(&crate::schema::losses::volume_fence(volume)), "a100000007");
+    let changes = vec![LossChange::Fence { volume }, LossChange::Unfence { volume }];
+    check(Proposal { wall_ms: 5, op: Op::RecordLosses(changes) }, "0105210204070507");
+    let requests = [LossRequest::Fence(volume), LossRequest::Fenced(vec![volume])];
+    assert_eq!(requests.map(|request| hex(&postcard::to_allocvec(&request).unwrap())), ["0307", "040107"]);
+}
+
+#[test]
 fn golden_command_with_details() {
     let connection = Some(Connection { peer: [10, 0, 0, 7].into(), is_tls: true });
     let op = Op::Detailed(crate::command::Details { md5: Some([0xcd; 16]), connection }, Box::new(Op::Tick));
