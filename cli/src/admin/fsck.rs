@@ -137,7 +137,7 @@ fn confirm_removal(scan: &OrphanScan) -> Result<bool, CommandError> {
 }
 
 /// Which orphans a scan deletes.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Removal {
     None,
     SinceMetadata,
@@ -162,12 +162,13 @@ async fn scan_volumes(
                 Ok(page) => page,
                 Err(error) if error.is_fatal() => return Err(error),
                 Err(error) => {
-                    // A refusal puts the metadata in doubt, so the orphans of the other volumes stay too.
-                    if error.code == ErrorCode::PreconditionFailed.as_str() {
-                        removal = Removal::None;
-                    }
                     scan.problems.push(VolumeProblem { volume, message: error.message });
-                    break;
+                    if removal == Removal::None || error.code != ErrorCode::PreconditionFailed.as_str() {
+                        break;
+                    }
+                    // A refusal puts the metadata in doubt, so all further orphans are only counted.
+                    removal = Removal::None;
+                    continue;
                 }
             };
             scan.needles += page.needles;
