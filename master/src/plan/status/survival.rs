@@ -53,12 +53,17 @@ fn remedy(view: &View<'_>, exposure: Exposure) -> String {
 /// Describes the machines without which no tier has enough servers for a new volume.
 fn write_risk(view: &View<'_>) -> Option<String> {
     let replicas = usize::from(view.state.configuration.replicas);
-    let required = replicas;
+    let required = usize::from(view.replicas_min());
     let tiers: Vec<_> =
         candidates_by_tier(view).values().map(|servers| replicas_by_machine(view, servers)).collect();
     let totals: Vec<usize> = tiers.iter().map(|tier| tier.values().sum()).collect();
     let left_without = |machine: &Machine<'_>| {
-        let left = tiers.iter().zip(&totals).map(|(tier, total)| total - tier.get(machine).unwrap_or(&0));
+        let left =
+            tiers.iter().zip(&totals).map(|(tier, total)| match total - tier.get(machine).unwrap_or(&0) {
+                left if left >= replicas => left,
+                // A reduced volume has one member on each machine.
+                _ => tier.len() - usize::from(tier.contains_key(machine)),
+            });
         left.max().unwrap_or(0)
     };
     let machines: BTreeSet<&Machine<'_>> = tiers.iter().flat_map(BTreeMap::keys).collect();

@@ -88,3 +88,18 @@ fn slow_disk_is_named_and_hung_disk_is_also_avoided() {
     assert_risks(&world.risks(), &[]);
     assert!(is_leased(&world) && hung_disks(&world.view()).is_empty());
 }
+
+#[test]
+fn minimum_lets_writes_survive_a_failed_machine_or_a_hung_disk() {
+    let mut world = World::with_data(3, 3);
+    world.set_hosts(&["a", "b", "c"]);
+    world.commit_command(Command::SetReplicasMin(Some(2)));
+    world.settle();
+    assert_risks(&world.risks(), &[]);
+    world.set_syncs(1, SyncTimes { latency: Duration::ZERO, pending: Duration::from_secs(30) });
+    world.settle();
+    let leased = select(&world.view(), &[], 0);
+    assert!(covers_all_size_classes(&leased), "{leased:?}");
+    assert!(leased.iter().all(|volume| !volume.replicas.contains(&"server-1".to_owned())), "{leased:?}");
+    assert_risks(&world.risks(), &["one machine (a or c) would stop writes"]);
+}
