@@ -3,7 +3,7 @@
 
 use futures::future::try_join_all;
 use hay_client::master::VolumeInfo;
-use hay_client::volume::{VolumeReport, VolumeServerStatus};
+use hay_client::volume::{Probe, VolumeReport, VolumeServerStatus};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::offsite::LossSite;
@@ -64,7 +64,8 @@ pub(crate) async fn abandon(app: &App, volume: VolumeId) -> Result<bool, Failure
     if is_wholly_lost {
         app.deps.filer.fence_volume(volume).await.map_err(|Failure { code, message }| {
             let text = format!(
-                "volume {volume} was not abandoned, because writes into it cannot be stopped: {message}"
+                "volume {volume} was not abandoned, because the filers cannot stop writes into it ({message}); \
+                 check that they are ready, and upgrade them all"
             );
             Failure::new(code, text)
         })?;
@@ -123,10 +124,18 @@ async fn ask(app: &App, volume: VolumeId, servers: &[LostServer]) -> Result<(), 
 }
 
 async fn ask_one(app: &App, volume: VolumeId, server: &LostServer) -> Result<(), Failure> {
-    let answer = tokio::time::timeout(LOST_SERVER_TIMEOUT, app.deps.volumes.status(&server.address)).await;
-    let Some(objection) = answer.ok().and_then(|answer| objection(volume, server, &answer)) else {
-        return Ok(());
-    };
+    let (volumes, address) = (&app.deps.volumes, &server.address);
+    let (answer, probe) = tokio::join!(
+        tokio::time::timeout(LOST_SERVER_TIMEOUT, volumes.status(address)),
+        volumes.probe(address)
+    );
+    // The status is large, and so does not pass a link that loses large packets.
+    let is_unheard =
+        !matches!(answer, Ok(Ok(_))) && [Probe::Sound(server.node), Probe::SmallOnly].contains(&probe);
+    let unheard =
+        "runs, but its list of volumes does not arrive; check its load and the MTU of its link, or stop it";
+    let objection = answer.ok().and_then(|answer| objection(volume, server, &answer));
+    let Some(objection) = objection.or(is_unheard.then_some(unheard)) else { return Ok(()) };
     let text = format!("volume {volume} is not lost: volume server {} {objection}", server.address);
     Err(Failure::new(ErrorCode::PreconditionFailed, text))
 }

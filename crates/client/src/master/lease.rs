@@ -513,7 +513,13 @@ impl Leases {
                 (Some(failure), None)
             }
         };
-        self.last_reply.send_modify(|reply| reply.record(failure, self.clock.monotonic()));
+        let now = self.clock.monotonic();
+        self.last_reply.send_modify(|reply| reply.record(failure, now));
+        if self.last_reply.borrow().lasting_shortage(now).is_some() {
+            // The old lease stays in use. Writes would otherwise wait for its dead servers again and again.
+            let prolong = |(id, _): &(VolumeId, Duration)| (*id, now + VOLUME_AVOID_PERIOD);
+            self.avoided.rcu(|avoided| avoided.iter().map(prolong).collect::<Vec<_>>());
+        }
         pause
     }
 }

@@ -1,8 +1,8 @@
 //! Keeps new copies out of wholly abandoned volumes (docs/design/losses.md).
 //!
 //! Volume servers ignore the expiry of a write lease, so a writer can still append to a volume that the masters have
-//! dropped. No reader would find those needles. A *fence* is a row that makes every command refuse to use them. They
-//! are still recorded as unused, so that they are collected if the volume returns.
+//! dropped. No reader would find those needles. A *fence* is a row that makes every command refuse to use them. If
+//! the volume returns, they are collected as unused copies or as orphans.
 
 use hay_common::ids::VolumeId;
 use hay_common::model::{Copy, Location};

@@ -92,6 +92,14 @@ fn first_start_and_election_create_no_reduced_volume() {
 }
 
 #[test]
+fn writers_learn_that_all_servers_are_down() {
+    let mut world = World::with_minimum(1, 1, None);
+    world.pass_without(HEARTBEAT_TIMEOUT, &[0]);
+    let found = shortage(&world.view(), &[]);
+    assert!(matches!(found, Some(Shortage::TooFew { available: 0, .. })), "{found:?}");
+}
+
+#[test]
 fn reduced_volume_needs_separate_hosts() {
     let mut world = World::with_minimum(3, 3, Some(2));
     world.hosts.insert(1, "host-0".to_owned());

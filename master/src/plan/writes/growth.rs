@@ -24,8 +24,10 @@ pub(crate) fn growth(view: &View<'_>) -> Vec<NewVolume> {
     let mut tiers = candidates_by_tier(view);
     // An idle writable volume on a disk of shards would tolerate fewer failures than they do.
     let is_enough = |hot: &Vec<NodeId>| {
-        let unpressured = hot.iter().copied().filter(|node| !view.live.moves.pressured.contains(node));
-        view.live.count_independent(unpressured) >= usize::from(view.state.configuration.replicas)
+        let is_usable =
+            |node: &NodeId| !view.live.moves.pressured.contains(node) && !view.live.is_disk_hung(*node);
+        view.live.count_independent(hot.iter().copied().filter(is_usable))
+            >= usize::from(view.state.configuration.replicas)
     };
     if view.policy.tiering.is_some_and(|policy| policy.erasure != Erasure::Off)
         && tiers.get(&TierLabel::Hot).is_some_and(is_enough)

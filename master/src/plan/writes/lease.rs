@@ -21,7 +21,7 @@ use crate::state::{FailureDomains, TierLabel, Volume};
 /// Why a lease does not cover every size class.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Shortage {
-    /// No volume server has reported yet.
+    /// No volume server has ever reported.
     NoServers,
     /// Too few servers have reported, but the one at this address may be about to, as after an election.
     Unreported(String),
@@ -253,7 +253,8 @@ pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
         full.extend(view.live.node(*node).filter(|_| is_full).map(|live| (*node, live)));
     }
     let Some((name, largest)) = tiers.iter().max_by_key(|(_, tier)| tier.available) else {
-        return Some(Shortage::NoServers);
+        let fastest = view.state.nodes.values().map(|info| &info.tier).min_by_key(|label| label.tier());
+        return Some(fastest.map_or(Shortage::NoServers, |tier| too_few(view, tier, 0)));
     };
     if largest.available < required {
         return Some(too_few(view, name, largest.available));
