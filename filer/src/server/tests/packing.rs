@@ -297,7 +297,7 @@ async fn packer_leaves_a_fenced_volume() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
-    filer.core.require_version(hay_namespace::fences::SINCE).await.unwrap();
+    filer.core.raise_version().await.unwrap();
     let fence = hay_namespace::command::LossChange::Fence { volume: VolumeId(3) };
     filer.core.record_losses(&[fence]).await.unwrap();
     pack(&filer, &Volume::with_replicas(1));
