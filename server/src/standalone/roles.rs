@@ -45,6 +45,7 @@ pub struct Environment {
 pub struct Roles {
     gateway: Gateway,
     master_client: MasterClient,
+    filer_client: FilerClient,
     filer: Arc<Filer>,
     volumes: VolumeServers,
     master: Arc<MasterCore>,
@@ -178,7 +179,7 @@ impl Roles {
             env.random.clone(),
         );
         let deps = GatewayDeps {
-            filer: filer_client,
+            filer: filer_client.clone(),
             master: master_client.clone(),
             volumes: VolumeClient::new(peers),
             disk: env.disk,
@@ -215,7 +216,12 @@ impl Roles {
         let gateway = Gateway::start(config, deps, listeners, CancellationToken::new())
             .await
             .context("cannot start the gateway")?;
-        Ok(Self { gateway, master_client, filer, volumes, master, read_ports })
+        Ok(Self { gateway, master_client, filer_client, filer, volumes, master, read_ports })
+    }
+
+    /// The gateway's client of the filer.
+    pub fn filer_client(&self) -> &FilerClient {
+        &self.filer_client
     }
 
     /// Reports the roles in the metrics until the process exits, and returns their readiness check.
