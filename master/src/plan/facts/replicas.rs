@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
-use hay_common::model::{SizeClass, VolumeState};
+use hay_common::model::VolumeState;
 
-use super::eligibility::has_some_space;
 use crate::limits::COPY_START_TIMEOUT;
 use crate::live::VolumeReport;
-use crate::plan::view::{FillLevel, View};
+use crate::plan::view::View;
 use crate::state::{Command, MemberRole, Peer, Volume};
 
 /// A replica that a server holds or should hold.
@@ -156,19 +155,6 @@ pub(crate) fn must_close(view: &View<'_>, volume: &Volume) -> bool {
 pub(crate) fn is_reduced(view: &View<'_>, volume: &Volume) -> bool {
     (usize::from(view.replicas_min())..usize::from(volume.class.replicas)).contains(&volume.members.len())
         && !volume.members.iter().any(|member| view.is_draining(member.node))
-}
-
-/// Whether writers have a healthy volume of this size class that can stay open.
-pub(crate) fn has_successor(view: &View<'_>, size: SizeClass) -> bool {
-    view.state.open_volumes().any(|(id, volume)| {
-        volume.class.size == size
-            && !must_close(view, volume)
-            && view.writable(id, volume)
-            && view.fill_level(id, volume) != FillLevel::Full
-            && volume
-                .replicas()
-                .all(|node| view.live.is_healthy(node, view.now) && has_some_space(view, node))
-    })
 }
 
 pub(crate) fn seal(view: &View<'_>, id: VolumeId, volume: &Volume) -> Command {

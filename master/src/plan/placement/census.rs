@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use hay_common::ids::NodeId;
 use hay_common::model::{SizeClass, VolumeState};
 
+use crate::plan::facts::eligibility::has_some_space;
 use crate::plan::facts::replicas::must_close;
 use crate::plan::view::{FillLevel, View};
 use crate::state::Volume;
@@ -111,4 +112,17 @@ impl Census {
         let is_usable = |nodes: &[NodeId]| nodes.first().is_some_and(|primary| servers.contains(primary));
         self.ready.iter().any(|(class, nodes)| *class == size && is_usable(nodes))
     }
+}
+
+/// Whether writers have a healthy volume of this size class that can stay open.
+pub(crate) fn has_successor(view: &View<'_>, size: SizeClass) -> bool {
+    view.state.open_volumes().any(|(id, volume)| {
+        volume.class.size == size
+            && !must_close(view, volume)
+            && view.writable(id, volume)
+            && view.fill_level(id, volume) != FillLevel::Full
+            && volume
+                .replicas()
+                .all(|node| view.live.is_healthy(node, view.now) && has_some_space(view, node))
+    })
 }

@@ -1,4 +1,4 @@
-//! Creates *reduced* volumes, which start with fewer members than their replica count, while missing servers prevent
+//! Creates reduced volumes, which start with fewer members than their replica count, while missing servers prevent
 //! full ones. They are sealed once a full volume is writable, and repair then adds the other replicas. See
 //! docs/design/replication.md.
 
@@ -10,8 +10,8 @@ use hay_common::limits::HEARTBEAT_DISCONNECT_GRACE;
 
 use super::growth::{candidates_by_tier, new_volume};
 use crate::plan::facts::eligibility::{Excluded, excluded};
-use crate::plan::facts::replicas::{has_successor, is_reduced};
-use crate::plan::placement::census::Census;
+use crate::plan::facts::replicas::is_reduced;
+use crate::plan::placement::census::{Census, has_successor};
 use crate::plan::view::{SIZE_CLASSES, View};
 use crate::state::{NewVolume, TierLabel, Volume};
 
