@@ -10,7 +10,7 @@ use hay_common::model::VolumeState;
 use super::facts::compare::{divergent, due_for_catch_up, is_divergent_now};
 use super::facts::exposure::{Exposure, exposure};
 use super::facts::faults::{Fault, Reach, awaited_server, fault, has_fault, was_empty};
-use super::facts::replicas::reports;
+use super::facts::replicas::{is_reduced, reports};
 use super::facts::shards;
 use super::placement::new_volumes::{domains_by_tier, has_several_hosts};
 use super::placement::shards::misplaced_shard;
@@ -245,7 +245,9 @@ impl HealthTracker {
         let is_under_replicated = is_unreadable || is_sealed && healthy < required_replicas(view, id, volume);
         self.unreadable.extend(is_unreadable.then_some(id));
         self.faulty.extend((has_fault(view, id, volume) && !was_empty(view, id, volume)).then_some(id));
-        self.under_replicated.extend(is_under_replicated.then_some(id));
+        // Repair waits until such a volume is sealed.
+        let lacks_members = volume.state == VolumeState::Writable && is_reduced(view, volume);
+        self.under_replicated.extend((is_under_replicated || lacks_members).then_some(id));
         self.diverging.extend(is_divergent_now(view, id, volume).then_some(id));
         self.incomplete.extend((healthy > 1 && are_equally_incomplete(view, id, volume)).then_some(id));
         let has_unhealthy_member = is_sealed && healthy < volume.replicas().count();

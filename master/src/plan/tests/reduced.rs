@@ -42,6 +42,8 @@ fn reduced_volumes_take_writes_until_the_host_returns_and_are_then_repaired() {
     let reduced = world.reduced();
     assert_eq!(reduced.len(), 4, "one of each class for each host");
     assert_eq!(world.leased_widths(), [2].into());
+    world.survey();
+    assert!(reduced.iter().all(|id| world.health.is_under_replicated(*id)));
     world.pass_without(HEARTBEAT_TIMEOUT, &[2]);
     assert_eq!(world.reduced(), reduced, "a longer outage needs no more volumes");
     assert_eq!(shortage(&world.view(), &select(&world.view(), &[], 0)), None);
