@@ -30,6 +30,9 @@ use crate::message::reply::tenant::soft_limit_warnings;
 use crate::message::reply::{HttpError, Reply};
 use crate::operations::server_probes::link_warnings;
 
+/// The masters count on a server's replicas for as long as it sends heartbeats.
+const FAULTY_LINK_RISK: &str = "the failure of one machine could make data unreadable, because a volume server already has a faulty link";
+
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/cluster/status", "getClusterStatus", AccessLevel::Administrator)
@@ -151,7 +154,9 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         let volumes =
             cluster.survival.as_ref().filter(|_| !cluster.survey_provisional && filer.not_ready.is_none())?;
         let addresses: Vec<&str> = cluster.nodes.iter().map(|server| server.address.as_str()).collect();
-        Some(survival_json(volumes, &cluster.masters, &filer.filers, &addresses))
+        let mut volumes = volumes.clone();
+        volumes.risks.extend((!link_warnings.is_empty()).then(|| FAULTY_LINK_RISK.to_owned()));
+        Some(survival_json(&volumes, &cluster.masters, &filer.filers, &addresses))
     });
     let (survival, risks) = survival.unzip();
     for warning in link_warnings.into_iter().chain(risks.unwrap_or_default()) {

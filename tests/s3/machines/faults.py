@@ -99,6 +99,14 @@ FAULTS = [
     ),
     Fault("master_cannot_be_called", "master", lose_calls, "cannot reach", misleads_gateway=True),
     Fault("filer_cannot_be_called", "filer", lose_calls, "cannot reach"),
+    Fault(
+        "volume_server_cannot_be_called",
+        "volume-server",
+        lose_calls,
+        "cannot reach",
+        moves_leader=False,
+        placement="--replicas 3 --replicas-min 2",
+    ),
     Fault("machine_is_cut_off", "filer", cut_off, "cannot reach"),
     Fault("machine_is_switched_off", "filer", switch_off, "", placement="--replicas 3 --replicas-min 2"),
 ]

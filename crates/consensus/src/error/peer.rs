@@ -153,10 +153,13 @@ pub enum MembersError {
         /// How many of those voters are reachable.
         reachable: usize,
     },
+    /// The other voters are no quorum, even if all of them work.
+    #[error("moving the leader needs at least three voters, and the group has {0}; add voters first")]
+    TooFewVoters(usize),
     /// The leadership cannot move.
     #[error(
         "only {able} of the other voters are reachable and have a fast disk, and a new leader needs a quorum of \
-         {quorum}; add voters, or correct what `hay cluster status` reports"
+         {quorum}; `hay cluster status` names the absent and slow ones"
     )]
     NoSuccessor { able: usize, quorum: usize },
     /// The leader stood down, and then resumed.
@@ -190,6 +193,7 @@ impl From<MembersError> for Failure {
             | MembersError::Lagging { .. }
             | MembersError::LastVoter(_)
             | MembersError::NoQuorum { .. }
+            | MembersError::TooFewVoters(_)
             | MembersError::NoSuccessor { .. }
             | MembersError::NotTakenOver
             | MembersError::TooMany(_) => ErrorCode::PreconditionFailed,

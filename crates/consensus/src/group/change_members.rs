@@ -14,8 +14,8 @@ use crate::tasks::stand_down::{Cause, stand_down};
 pub enum ChangeMembersError {
     /// No member has this id or address.
     #[error(
-        "no {group} has the id or address {name:?}; to add one, start it with --peers listing the existing \
-         members, and it then appears in `hay cluster members`"
+        "no {group} has the id or address {name:?}; see `hay cluster members`. To add one, start it with --peers \
+         listing the existing members"
     )]
     Unknown {
         group: String,

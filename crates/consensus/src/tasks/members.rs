@@ -146,6 +146,9 @@ impl Members {
     /// Checks that the other voters could elect a leader without this one, whose log may be longer than theirs.
     pub(crate) fn check_successor(&self, reports: &Reports) -> Result<(), MembersError> {
         let voters = self.current()?.voters;
+        if voters.len() < 3 {
+            return Err(MembersError::TooFewVoters(voters.len()));
+        }
         let is_able =
             |id: u64| id != self.member.0 && self.is_reachable(id) && !votes_too_slowly(reports, id);
         let (able, quorum) = (voters.iter().filter(|id| is_able(**id)).count(), voters.len() / 2 + 1);

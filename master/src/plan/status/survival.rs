@@ -33,7 +33,7 @@ fn cause(exposure: Exposure) -> &'static str {
     match exposure {
         Exposure::OneReplica => "only one replica",
         Exposure::OneMachine => "all replicas, or too many shards, on one machine",
-        Exposure::Degraded => "lost replicas or shards",
+        Exposure::Degraded => "too few working replicas or shards",
     }
 }
 
@@ -46,7 +46,10 @@ fn remedy(view: &View<'_>, exposure: Exposure) -> String {
         Exposure::OneMachine => "run volume servers on more machines, each with its own --host and with \
                                  --failure-domain host, and then `hay volume balance`"
             .to_owned(),
-        Exposure::Degraded => "bring back the missing servers, or run `hay volume repair --all`".to_owned(),
+        Exposure::Degraded => {
+            "wait for running repairs, bring back missing servers, or run `hay volume repair --all`"
+                .to_owned()
+        }
     }
 }
 
@@ -84,7 +87,7 @@ fn write_risk(view: &View<'_>) -> Option<String> {
     };
     Some(format!(
         "the failure of one machine ({}) would stop writes, because a new volume needs {} and only {left_min} could \
-         be placed; add a volume server on another machine{alternative}",
+         be placed; bring back or add a volume server on another machine{alternative}",
         names.collect::<Vec<_>>().join(" or "),
         pluralize(required as u64, "replica", "replicas")
     ))

@@ -133,7 +133,7 @@ fn coded_volume_survives_a_machine_while_it_has_a_shard_to_spare() {
     world.report_shards(volume, 1);
     let risks = world.risks();
     assert!(
-        risks.len() == 1 && risks[0].contains(&format!("lost replicas or shards: {volume};")),
+        risks.len() == 1 && risks[0].contains(&format!("too few working replicas or shards: {volume};")),
         "{risks:?}"
     );
 }

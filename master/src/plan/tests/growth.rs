@@ -294,3 +294,18 @@ fn survey_lists_under_replicated_volumes() {
     assert!(world.survey().first_under_replicated.contains(&volume), "its server is dead");
     assert_eq!(excluded(&world.view(), node_id(2)), Some(Excluded::Unresponsive));
 }
+
+#[test]
+fn minimum_keeps_writes_going_beside_a_server_that_cannot_be_called() {
+    let mut world = World::with_minimum(3, 3, Some(2));
+    let mut stalled_seconds = 0;
+    for _ in 0..300 {
+        write_for_one_second(&mut world, |_, replica| replica == 2);
+        let mut leased = select(&world.view(), &[], 0);
+        leased.retain(|volume| !volume.replicas.contains(&"server-2".to_owned()));
+        stalled_seconds += u32::from(!covers_all_size_classes(&leased));
+    }
+    // Full volumes are tried again whenever the suspicion expires.
+    assert!(stalled_seconds < 30, "{stalled_seconds}");
+    assert!(world.state.volumes.len() < 150, "{}", world.state.volumes.len());
+}

@@ -5,7 +5,7 @@ use crate::error::describe_shortage;
 
 impl World {
     /// Gives each server a host of its own.
-    fn with_minimum(servers: u8, replicas: u8, replicas_min: Option<u8>) -> Self {
+    pub(super) fn with_minimum(servers: u8, replicas: u8, replicas_min: Option<u8>) -> Self {
         let mut world = Self::new(servers, replicas);
         world.hosts = (0..servers).map(|n| (n, format!("host-{n}"))).collect();
         world.state.apply(Command::SetReplicasMin(replicas_min));

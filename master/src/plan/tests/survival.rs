@@ -67,7 +67,7 @@ fn dead_server_leaves_its_volumes_at_risk() {
     let mut world = World::with_data(4, 2);
     world.now += HEARTBEAT_TIMEOUT;
     (1..4).for_each(|n| world.report(n));
-    assert_risks(&world.risks(), &["lost replicas or shards"]);
+    assert_risks(&world.risks(), &["too few working replicas or shards"]);
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn slow_disk_is_named_and_hung_disk_is_also_avoided() {
     world.settle();
     assert_risks(&hung_disks(&world.view()), &["volume server server-1: its disk does not respond"]);
     assert!(!is_leased(&world) && covers_all_size_classes(&select(&world.view(), &[], 0)));
-    assert_risks(&world.risks(), &["lost replicas or shards", "would stop writes"]);
+    assert_risks(&world.risks(), &["too few working replicas or shards", "would stop writes"]);
     world.set_syncs(1, SyncTimes::default());
     assert_risks(&world.risks(), &[]);
     assert!(is_leased(&world) && hung_disks(&world.view()).is_empty());

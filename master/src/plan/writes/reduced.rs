@@ -65,12 +65,20 @@ pub(crate) fn reduced_placement<'a>(view: &View<'a>) -> Option<ReducedPlacement<
         .min_by_key(|placement| placement.tier.tier())
 }
 
-/// Whether a server's disk is hung, or it has been silent for longer than a reconnection takes. Waiting until it
-/// counts as dead would stop writes for the whole heartbeat timeout.
+/// Whether a server is unusable, or has been silent for longer than a reconnection takes. Waiting until it counts as
+/// dead would stop writes for the whole heartbeat timeout.
 fn is_missing(view: &View<'_>, node: NodeId) -> bool {
     let is_report_queued = view.live.node(node).is_some() && view.live.is_report_due(node, view.now);
     let silence = view.now.saturating_sub(view.live.last_seen(node));
-    view.live.is_disk_hung(node) || (silence >= HEARTBEAT_DISCONNECT_GRACE && !is_report_queued)
+    is_unusable(view, node) || (silence >= HEARTBEAT_DISCONNECT_GRACE && !is_report_queued)
+}
+
+/// Whether a server cannot store anything although it sends heartbeats: its disk is hung, or it is suspected and even
+/// a new volume on it has failed.
+fn is_unusable(view: &View<'_>, node: NodeId) -> bool {
+    let is_blocked = |other: &NodeId| view.live.has_failing_link(&[node, *other], view.now);
+    view.live.is_disk_hung(node)
+        || (view.live.is_suspected(node, view.now) && view.state.nodes.keys().any(is_blocked))
 }
 
 /// Whether some tier has enough of the selected servers for a full volume. Full and suspected servers count, because
@@ -91,7 +99,7 @@ fn fits_full_volume(view: &View<'_>, is_selected: impl Fn(NodeId) -> bool) -> bo
 /// report, because the state records them only in some clusters.
 fn one_per_host(view: &View<'_>, servers: Vec<NodeId>) -> Vec<NodeId> {
     let mut hosts: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for node in servers.into_iter().filter(|node| !view.live.is_disk_hung(*node)) {
+    for node in servers.into_iter().filter(|node| !is_unusable(view, *node)) {
         let Some((info, live)) = view.state.nodes.get(&node).zip(view.live.node(node)) else { continue };
         let rank = (view.live.is_suspected(node, view.now), Reverse(live.free_bytes));
         hosts.entry((&info.zone, &info.rack, &live.host)).or_default().push((rank, node));
