@@ -119,6 +119,7 @@ pub const SUCCESSOR_SYNC_MAX: Duration = Duration::from_millis(300);
 pub const STAND_DOWN_WAIT_ROUNDS: u32 = 5;
 /// Minimum rounds between two stand-downs of one member. The pause doubles with each further one.
 pub const STAND_DOWN_PAUSE_ROUNDS_MIN: u32 = 10;
+/// The limit of that doubling.
 pub const STAND_DOWN_PAUSE_ROUNDS_MAX: u32 = 640;
 /// Heartbeat intervals by which a sick member postpones its campaign. The others' ranges end before that.
 pub const SICK_ELECTION_DELAY_HEARTBEATS: u32 = 15;
