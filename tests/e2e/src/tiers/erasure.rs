@@ -179,7 +179,8 @@ async fn tiers_erasure_procedure_leaves_no_byte_of_a_tenant() {
             &seal.iter().map(|word| word.replace("VOLUME", &volume["id"].to_string())).collect::<Vec<_>>(),
         );
     }
-    follow(&runbook.next("hay fsck", &[]));
+    // The clock was set back after the first start, so this orphan seems older than the metadata.
+    follow(&[runbook.next("hay fsck", &[]), vec!["--delete-older".to_owned()]].concat());
     until_space(&admin, "the garbage is reported", |bytes| bytes("orphan") + bytes("unconfirmed") == 0);
     follow(&runbook.next("hay volume compact", &[]));
     follow(&runbook.next("hay filer compact", &[]));
