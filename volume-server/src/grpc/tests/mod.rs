@@ -435,5 +435,5 @@ async fn status_lists_all_volumes() {
     assert!(status.not_ready_reason.contains("master"));
     assert!(status.total_bytes > 0);
     let jobs: Vec<_> = status.background_jobs.iter().map(|job| job.name.as_str()).collect();
-    assert_eq!(jobs, ["maintenance", "free-space", "store-stats", "save-heat"]);
+    assert_eq!(jobs, ["maintenance", "free-space", "disk-probe", "store-stats", "save-heat"]);
 }
