@@ -129,6 +129,17 @@ def key_secret(release: str | None) -> Object:
     return {"kind": "Secret", "metadata": metadata, "data": {"cluster.key": "b2xk"}}
 
 
+# The kernel gives out none of these, so no outgoing connection takes one before its server has started.
+PORTS = iter(range(9200, 10000))
+
+
+def free_address() -> str:
+    for port in PORTS:
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return f"127.0.0.1:{port}"
+    raise AssertionError("no port is free")
+
+
 def wait_for_metric(address: str, pattern: str) -> None:
     for _ in range(600):
         with contextlib.suppress(OSError), contextlib.closing(HTTPConnection(address, timeout=5)) as connection:
@@ -286,10 +297,6 @@ class Rendering(unittest.TestCase):
         script = pod(render("filer.restore.enabled=true")["StatefulSet/filer"])["initContainers"][0]["command"][2]
         root = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.assertEqual(run("hay", "cluster", "new-key", f"{root}/key").returncode, 0)
-
-        def free_address() -> str:
-            with socket.create_server(("127.0.0.1", 0)) as listener:
-                return f"127.0.0.1:{listener.getsockname()[1]}"
 
         def start(role: str, listen: str, *flags: str) -> None:
             command = ("hay", role, f"--dir={root}/{listen}", f"--cluster-key={root}/key", f"--listen={listen}", *flags)

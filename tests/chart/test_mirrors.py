@@ -5,7 +5,6 @@ import json
 import os
 import re
 import shlex
-import socket
 import subprocess
 import tempfile
 import tomllib
@@ -17,6 +16,7 @@ from test_chart import (
     DEPLOY,
     SINGLE,
     Refused,
+    free_address,
     pod,
     render,
     run,
@@ -35,11 +35,6 @@ CREATE_CERTIFICATE = (
     "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=haystore"
     " -addext subjectAltName=IP:127.0.0.1"
 )
-
-
-def free_address() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
 
 
 class Rendering(unittest.TestCase):
