@@ -7,7 +7,7 @@ binaries=$(cd "${1:-${CARGO_TARGET_DIR:-target}/quick/static}" && pwd)
 PATH=$binaries:$PWD/.cache/helm/bin:$PATH
 chart=deploy/helm/haystore
 
-for preset in single ha; do
+for preset in cluster single ha; do
     helm lint --strict --quiet "$chart" --values "$chart/values-$preset.yaml"
 done
 

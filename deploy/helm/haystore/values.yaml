@@ -1,7 +1,8 @@
 # The defaults are highly available and need three nodes. docs/operations/kubernetes.md is the guide.
 # Install one release per namespace: object names are fixed, because the Raft groups store them.
 
-# `cluster` runs each role in its own pods. `single` runs `hay server` in one pod. Fixed at install.
+# `machines` runs all roles in each of three or more pods (values-cluster.yaml). `cluster` runs each role in its own
+# pods (values-ha.yaml). `single` runs one pod. Fixed at install, except that `single` can grow into `machines`.
 mode: cluster
 
 image:
@@ -32,6 +33,7 @@ internalTls:
   mode: required
   # By default, certificates derive from the cluster key. For your own CA, supply the Secrets PREFIX-master,
   # PREFIX-volume-server, PREFIX-filer and PREFIX-gateway, each with ca.crt, tls.crt and tls.key.
+  # The mode `machines` needs only PREFIX-server, whose certificate names all four roles.
   secretPrefix: ""
   # Alternatively, name a cert-manager issuer, which then creates those Secrets.
   issuer: {name: "", kind: Issuer, group: cert-manager.io}
@@ -40,7 +42,7 @@ internalTls:
   # To move a running cluster to your CA, upgrade with 1 (trust it), then 2 (use its certificates), then 0.
   caMigrationStep: 0
 
-# `required` never puts two masters, filers or volume servers on one node. `preferred` does if it must.
+# `required` never puts two machines, masters, filers or volume servers on one node. `preferred` does if it must.
 podAntiAffinity: required
 # Allows an upgrade to change the number of masters or filers. The guide lists the steps that go with it.
 allowMembershipChange: false
@@ -110,7 +112,7 @@ filer:
 gateway:
   replicas: 2
   autoscaling: {enabled: false, minReplicas: 2, maxReplicas: 8, targetCpuPercent: 70}
-  # `corsOrigins`, `trustedProxies`, `service` and `tls` also apply in single mode.
+  # `corsOrigins`, `trustedProxies`, `service` and `tls` apply to all modes.
   # Origins whose web pages may call the HTTP API, such as https://app.example.com, or "*" for all.
   corsOrigins: []
   # Addresses or CIDR ranges of the ingress controller and other proxies: see docs/operations/proxy.md. Without them,
@@ -134,7 +136,7 @@ gateway:
   nodeSelector: {}
   tolerations: []
 
-# The S3 API, behind a Service named s3. It uses the certificate of gateway.tls. Applies to both modes.
+# The S3 API, behind a Service named s3. It uses the certificate of gateway.tls. Applies to all modes.
 s3:
   enabled: false
   service: {type: ClusterIP, port: 8333, trafficDistribution: "", annotations: {}}
@@ -148,7 +150,7 @@ s3:
   # The endpoint that the console shows with a new key, such as https://s3.example.com.
   publicUrl: ""
 
-# Tenants, buckets and keys, which a Job creates with `hay apply`: see docs/apply.md. Applies to both modes.
+# Tenants, buckets and keys, which a Job creates with `hay apply`: see docs/apply.md. Applies to all modes.
 apply:
   # If this is empty, there is no Job.
   document: {}
@@ -166,7 +168,7 @@ apply:
   tokenSecret: ""
   resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 512Mi}}
 
-# Accepts the tokens of an OpenID Connect issuer: see docs/pod-identities.md. Applies to both modes.
+# Accepts the tokens of an OpenID Connect issuer: see docs/pod-identities.md. Applies to all modes.
 oidc:
   issuer: ""
   audience: haystore
@@ -175,7 +177,7 @@ oidc:
   # Each has `role`, `claims`, `tenant` and optionally `groups` and `max_duration` (15m to 12h).
   rules: []
 
-# Single sign-on for the console and `hay login`: see docs/single-sign-on.md. Applies to both modes.
+# Single sign-on for the console and `hay login`: see docs/single-sign-on.md. Applies to all modes.
 sso:
   issuer: ""
   clientId: ""
@@ -188,7 +190,7 @@ sso:
   # As in oidc.rules.
   rules: []
 
-# The CSI driver, which gives directories to pods as volumes: see docs/mount.md. Applies to both modes.
+# The CSI driver, which gives directories to pods as volumes: see docs/mount.md. Applies to all modes.
 csi:
   enabled: false
   # Each release in a Kubernetes cluster needs its own. Volumes store it, so it cannot change.
@@ -213,9 +215,16 @@ csi:
   # Of each other container.
   resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 512Mi}}
 
-# The pod of single mode.
+# The pods of the modes `machines` and `single`.
 server:
-  # Replicas of each new volume. More than 1 needs as many disks in tiers.hot, and in tiers.warm if it is enabled.
+  # The number of pods. With `machines`, it is at least `voters`.
+  replicas: 1
+  # With `machines`, the first 3 or 5 pods run a master and a filer. Further pods add storage and gateways.
+  voters: 3
+  # With `machines`, as in volumeServer.zones. It matters only if some pods share a zone.
+  zones: {readNodeLabels: false, nodes: {}}
+  # With `single`, replicas of each new volume. More than 1 needs as many disks in tiers.hot, and in tiers.warm if
+  # it is enabled.
   volumeReplicas: 1
   storage: {size: 100Gi, className: ""}
   maintenance: false
@@ -230,12 +239,12 @@ server:
   tolerations: []
 
 tiers:
-  # Disks of each volume server, or of the single pod, for the hot tier. With 0, that tier is on `storage`.
+  # Disks of each volume server, or of each `server` pod, for the hot tier. With 0, that tier is on `storage`.
   hot: {disks: 0, size: 100Gi, className: ""}
   # Further disks for the warm tier. In both tiers, `size` is that of one disk.
   warm: {enabled: false, disks: 1, size: 1Ti, className: ""}
   erasure:
-    # "off", auto, or K+M such as 4+2, which needs K+M volume servers, or as many disks in single mode.
+    # "off", auto, or K+M such as 4+2, which needs K+M volume servers or machines, or as many disks in single mode.
     scheme: "off"
     # The idle time after which a volume is coded, such as 3d. Defaults to that of the warm tier.
     after: ""
@@ -249,9 +258,9 @@ tiers:
     # For S3, a Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For Google, one with key.json.
     existingSecret: ""
 
-# A continuous, encrypted copy of the entire store in a bucket. Applies to both modes.
+# A continuous, encrypted copy of the entire store in a bucket. Applies to all modes.
 offsite:
-  # These five settings are like those of tiers.cold. Only filers and the single pod get the Secret.
+  # These five settings are like those of tiers.cold. Only filers and `server` pods get the Secret.
   url: ""
   endpoint: ""
   region: ""
@@ -261,13 +270,13 @@ offsite:
   every: ""
   baseEvery: ""
   restore:
-    # The URL of a copy. If filer-0 or the single pod starts without a store, and no other filer has one, it
+    # The URL of a copy. If filer-0 or server-0 starts without a store, and no other filer has one, it
     # restores this copy. It uses the endpoint, region and credentials above.
     from: ""
     # Flags for `hay offsite restore`, such as --at=2026-01-31T08:15:00Z. If `from` equals `url`, add --take-over.
     args: []
 
-# Each entry keeps a directory current in another store: see docs/mirror.md. Applies to both modes.
+# Each entry keeps a directory current in another store: see docs/mirror.md. Applies to all modes.
 mirrors: []
 #  - name: datasets
 #    # Each Secret has the entry `token`. `caKey` names its entry with the CA certificate, unless that is publicly
@@ -323,7 +332,7 @@ monitoring:
   serviceMonitor: {enabled: false, labels: {}}
   rules: {enabled: false, labels: {}}
   dashboard: {enabled: false, labels: {grafana_dashboard: "1"}}
-  # Writes a JSON line for every request to the standard output of the gateways or the single pod: see docs/requests.md.
+  # Writes a JSON line for every request to the standard output of the gateways or `server` pods: see docs/requests.md.
   accessLog: false
   # Requests that take this long are logged. Empty for 5s.
   slowRequest: ""

@@ -30,6 +30,11 @@ securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true,
 {{ include "haystore.addresses" (list "filer" .Values.filer.replicas 7003) }}
 {{- end }}
 
+{{/* The number of pods that run a master and a filer in the mode `machines`. */}}
+{{- define "haystore.voters" -}}
+{{ .Values.server.voters | default 3 }}
+{{- end }}
+
 {{/* The URL by which pods in this namespace reach the gateways. */}}
 {{- define "haystore.url" -}}
 {{- with .Values.gateway }}

@@ -28,7 +28,7 @@ Takes (list $ OLD NEW).
   {{- $cause = "holds a damaged key file; recreate it from an intact one, or name the Secret %s" }}
 {{- else if lt $new.retired $old.retired }}
   {{- $cause = "accepts a key that the Secret %s has retired; name that Secret" }}
-{{- else if and (eq (first .).Values.mode "cluster") (gt (sub $new.steps $old.steps) 1) }}
+{{- else if and (ne (first .).Values.mode "single") (gt (sub $new.steps $old.steps) 1) }}
   {{- $cause = "is more than one rotation step ahead of the Secret %s, which pods still use; take one step at a time, and wait for each rollout" }}
 {{- end }}
 {{- if $cause }}

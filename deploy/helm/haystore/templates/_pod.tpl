@@ -37,6 +37,8 @@ has `readiness` (that probe's path) and may have `init` (a list of init containe
 {{- $settings := index . 1 }}
 {{- $c := last . }}
 {{- $selector := include "haystore.selector" $c.role }}
+{{- $isReplicated := ne $root.Values.mode "single" }}
+{{- $isBalanced := and $isReplicated (has $c.role (list "gateway" "server")) }}
 {{- $_ := set $c "resources" $settings.resources }}
 {{- include "haystore.withRecords" (list $root $c) }}
 {{- include "haystore.add" (concat (list $c "command") $settings.extraArgs) }}
@@ -56,7 +58,7 @@ spec:
   {{- with $settings.tolerations }}
   tolerations: {{ toJson . }}
   {{- end }}
-  {{- if ne $c.role "server" }}
+  {{- if $isReplicated }}
   topologySpreadConstraints:
     - topologyKey: topology.kubernetes.io/zone
       maxSkew: 1
@@ -99,9 +101,9 @@ spec:
       startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3600}
       livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
       {{- /* A gateway's check has already waited when it fails. */}}
-      readinessProbe: {httpGet: {path: {{ quote $c.readiness }}, port: 7100}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: {{ eq $c.role "gateway" | ternary 2 5 }}}
+      readinessProbe: {httpGet: {path: {{ quote $c.readiness }}, port: 7100}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: {{ $isBalanced | ternary 2 5 }}}
       {{- end }}
-      {{- if eq $c.role "gateway" }}
+      {{- if $isBalanced }}
       {{- /* Keeps accepting connections until every node has removed the pod from the Service. */}}
       lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
       {{- end }}

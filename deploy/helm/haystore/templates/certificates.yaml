@@ -1,5 +1,6 @@
 {{- if .Values.internalTls.issuer.name }}
-{{- range list "master" "volume-server" "filer" "gateway" }}
+{{- $roles := list "master" "volume-server" "filer" "gateway" }}
+{{- range eq .Values.mode "cluster" | ternary $roles (list "server") }}
 {{- $name := print (include "haystore.tlsSecretPrefix" $) "-" . }}
 ---
 apiVersion: cert-manager.io/v1
@@ -7,7 +8,7 @@ kind: Certificate
 metadata: {name: {{ quote $name }}, namespace: {{ quote $.Release.Namespace }}, labels: {app: haystore}}
 spec:
   secretName: {{ quote $name }}
-  dnsNames: [{{ . }}.haystore.internal]
+  dnsNames: [{{ eq . "server" | ternary $roles (list .) | join ".haystore.internal, " }}.haystore.internal]
   usages: [digital signature, server auth, client auth]
   privateKey: {algorithm: ECDSA, size: 256, encoding: PKCS8, rotationPolicy: Always}
   issuerRef: {{ toJson $.Values.internalTls.issuer }}

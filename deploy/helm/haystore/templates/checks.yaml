@@ -1,13 +1,21 @@
 {{- /* Refuses what values.schema.json cannot: conflicts between values, and unsafe changes to a running release. */}}
 {{- $v := .Values }}
 {{- $isCluster := eq $v.mode "cluster" }}
+{{- $isSingle := eq $v.mode "single" }}
+{{- $isMachines := eq $v.mode "machines" }}
+{{- $voters := include "haystore.voters" . | int }}
 
 {{- /* The failure domains of the hot tier, and of the tier that holds shards. */}}
-{{- $servers := $isCluster | ternary $v.volumeServer.replicas 1 | int }}
-{{- $replicas := $isCluster | ternary $v.replicas $v.server.volumeReplicas | int }}
+{{- $servers := $isCluster | ternary $v.volumeServer.replicas ($v.server.replicas | default 1) | int }}
+{{- $replicas := $isSingle | ternary $v.server.volumeReplicas $v.replicas | int }}
+{{- if and $isMachines (lt $servers $voters) }}
+  {{- fail (printf "server.replicas: must be at least server.voters, which is %d" $voters) }}
+{{- else if and $isSingle (gt $servers 1) }}
+  {{- fail "server.replicas: must be 1 if mode is single, because each pod would be a separate store; for a cluster, set mode to machines" }}
+{{- end }}
 {{- $hotDomains := $servers }}
 {{- $shardDomains := $servers }}
-{{- if or (not $isCluster) (eq ($v.volumeServer.failureDomain | default "") "disk") }}
+{{- if or $isSingle (and $isCluster (eq ($v.volumeServer.failureDomain | default "") "disk")) }}
   {{- $hotDomains = int ($v.tiers.hot).disks | max 1 | mul $servers }}
   {{- $shardDomains = include "haystore.tierDisks" (list . "warm") | fromJsonArray | len | mul $servers | default $hotDomains }}
 {{- end }}
@@ -16,19 +24,21 @@
   {{- $parity := splitList "+" $scheme | last | atoi }}
   {{- $shards := splitList "+" $scheme | first | atoi | add $parity }}
   {{- if gt $shards $shardDomains }}
-    {{- fail (printf "tiers.erasure.scheme: %s needs %d failure domains, but there are %d; add %s, or use auto" $scheme $shards $shardDomains ($isCluster | ternary "volume servers" "disks")) }}
+    {{- fail (printf "tiers.erasure.scheme: %s needs %d failure domains, but there are %d; add %s, or use auto" $scheme $shards $shardDomains (get (dict "cluster" "volume servers" "machines" "pods" "single" "disks") $v.mode)) }}
   {{- else if gt $replicas (add1 $parity) }}
     {{- fail (printf "tiers.erasure.scheme: %s tolerates fewer failures than %d replicas; choose more parity shards, or use auto" $scheme $replicas) }}
   {{- end }}
 {{- end }}
 
-{{- if $isCluster }}
+{{- if not $isSingle }}
   {{- if gt $replicas (min $hotDomains $shardDomains) }}
-    {{- fail (printf "volumeServer.replicas: %v servers cannot hold %v replicas of a volume; raise it, or lower replicas" $v.volumeServer.replicas $v.replicas) }}
+    {{- fail (printf "%s.replicas: %d servers cannot hold %d replicas of a volume; raise it, or lower replicas" ($isCluster | ternary "volumeServer" "server") $servers $replicas) }}
   {{- end }}
   {{- if gt (int $v.replicasMin) $replicas }}
     {{- fail "replicasMin: must not exceed replicas" }}
   {{- end }}
+{{- end }}
+{{- if $isCluster }}
   {{- if not (or $v.postgresql.existingSecret (has (int $v.filer.replicas) (list 1 3 5))) }}
     {{- fail "filer.replicas: must be 1, 3 or 5, unless postgresql.existingSecret is set" }}
   {{- end }}
@@ -43,13 +53,32 @@
       {{- fail "gateway.resources.requests.cpu: must be set, because gateway.autoscaling measures against it" }}
     {{- end }}
   {{- end }}
+{{- else if $isMachines }}
+  {{- if gt (int $v.server.volumeReplicas) 1 }}
+    {{- fail "server.volumeReplicas: applies only if mode is single; set it to 1, and use replicas" }}
+  {{- end }}
+  {{- /* If these were ignored, a master key in gateway.extraEnv would not reach any pod. */}}
+  {{- range $role := list "master" "volumeServer" "filer" "gateway" }}
+    {{- range list "extraArgs" "extraEnv" "extraVolumes" "extraVolumeMounts" "podAnnotations" "nodeSelector" "tolerations" "maintenance" }}
+      {{- if get (get $v $role) . }}{{ fail (printf "%s.%s: applies only if mode is cluster; use server.%s" $role . .) }}{{ end }}
+    {{- end }}
+  {{- end }}
+  {{- if or $v.volumeServer.zones.readNodeLabels $v.volumeServer.zones.nodes }}
+    {{- fail "volumeServer.zones: applies only if mode is cluster; use server.zones" }}
+  {{- end }}
+  {{- if eq ($v.volumeServer.failureDomain | default "") "disk" }}
+    {{- fail "volumeServer.failureDomain: must be host if mode is machines, which keeps replicas and shards on separate nodes" }}
+  {{- end }}
 {{- else }}
   {{- if or (gt $replicas (min $hotDomains $shardDomains)) (and (gt $replicas 1) $v.tiers.cold.url) }}
     {{- fail (printf "server.volumeReplicas: %d replicas need as many disks in each tier, and no cold tier; lower it, or change tiers" $replicas) }}
   {{- end }}
-  {{- range $field, $isSet := dict "gateway.autoscaling.enabled" $v.gateway.autoscaling.enabled "filer.restore.enabled" $v.filer.restore.enabled "internalTls.issuer.name" $v.internalTls.issuer.name "internalTls.secretPrefix" $v.internalTls.secretPrefix }}
-    {{- if $isSet }}{{ fail (print $field ": applies only if mode is cluster") }}{{ end }}
+  {{- range $field, $isSet := dict "internalTls.issuer.name" $v.internalTls.issuer.name "internalTls.secretPrefix" $v.internalTls.secretPrefix }}
+    {{- if $isSet }}{{ fail (print $field ": applies only if mode is machines or cluster") }}{{ end }}
   {{- end }}
+{{- end }}
+{{- range $field, $isSet := dict "gateway.autoscaling.enabled" $v.gateway.autoscaling.enabled "filer.restore.enabled" $v.filer.restore.enabled }}
+  {{- if and $isSet (not $isCluster) }}{{ fail (print $field ": applies only if mode is cluster") }}{{ end }}
 {{- end }}
 {{- range $field, $isSet := dict "caMigrationStep" $v.internalTls.caMigrationStep "trustBundle" ($v.internalTls.trustBundle).name }}
   {{- if and $isSet (not (include "haystore.tlsSecretPrefix" $)) }}
@@ -99,6 +128,20 @@
 {{- $fields := dict "server" "server" }}
 {{- if $isCluster }}{{ $fields = dict "master" "master" "volume-server" "volumeServer" "filer" "filer" }}{{ end }}
 
+{{- /* A pod in maintenance has no flags, so the count of voters is then unknown. */}}
+{{- $oldVoters := 0 }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "server" }}
+  {{- range (first .spec.template.spec.containers).command }}
+    {{- if hasPrefix "--peers=" . }}{{ $oldVoters = splitList "," . | len }}{{ end }}
+  {{- end }}
+{{- end }}
+{{- if and $oldVoters (not $isMachines) }}
+  {{- fail (printf "mode: the pods of this release are the machines of a cluster, and the mode %s cannot use their disks; keep the mode machines" $v.mode) }}
+{{- else if and $oldVoters (ne $oldVoters $voters) (not $v.allowMembershipChange) }}
+  {{- fail (printf "server.voters: the Raft groups have %d pods, and an upgrade does not change their members; keep that number, or follow the guide and set allowMembershipChange" $oldVoters) }}
+{{- end }}
+
+{{- $dataClaims := list }}
 {{- /* Every existing disk must stay in use. Claims outlive a release, so this also covers a reinstall. */}}
 {{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items }}
   {{- $claim := .metadata.name }}
@@ -106,6 +149,7 @@
   {{- if and (regexMatch $pattern $claim) (not .metadata.deletionTimestamp) }}
     {{- $disk := regexReplaceAll $pattern $claim "${1}" }}
     {{- $role := regexReplaceAll $pattern $claim "${2}" }}
+    {{- if eq $disk "data" }}{{ $dataClaims = append $dataClaims $claim }}{{ end }}
     {{- $field := "" }}
     {{- if not (hasKey $fields $role) }}
       {{- $field = "mode" }}
@@ -118,6 +162,9 @@
       {{- fail (printf "%s: this value would abandon the data in the claim %s; keep the previous value, or move the data and delete the claim first" . $claim) }}
     {{- end }}
   {{- end }}
+{{- end }}
+{{- if and $isMachines (eq (join "," $dataClaims) "data-server-0") (not $v.allowMembershipChange) }}
+  {{- fail "mode: the claim data-server-0 holds a single server's store, and this value alone does not replicate it; keep the mode single, or follow the guide and set allowMembershipChange" }}
 {{- end }}
 
 {{- $oldKeys := list }}
@@ -132,7 +179,7 @@
     {{- /* Old and new pods must be able to connect during the rollout. Pods in maintenance have no such flags. */}}
     {{- $container := first $pod.containers }}
     {{- $flags := concat ($container.command | default list) ($container.args | default list) }}
-    {{- if and $isCluster (not (has "sleep" $flags)) }}
+    {{- if and (or $isCluster $oldVoters) (not (has "sleep" $flags)) }}
       {{- $oldStage := 0 }}
       {{- if has "--internal-tls-cert=/internal-tls/tls.crt" $flags }}
         {{- $oldStage = has "--internal-tls-trust-both" $flags | ternary 2 3 }}

@@ -1,5 +1,5 @@
-{{- if eq .Values.mode "cluster" }}
-{{- range list "master" "volume-server" "filer" "gateway" }}
+{{- if ne .Values.mode "single" }}
+{{- range eq .Values.mode "cluster" | ternary (list "master" "volume-server" "filer" "gateway") (list "server") }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,11 +1,14 @@
-{{- /* Ends a script, unless this is filer-0, its disk is empty and no other filer belongs to a Raft group. */}}
+{{- /*
+Ends a script, unless this is the role's first pod, its disk is empty and no other pod belongs to a Raft group.
+Takes (list ROLE COUNT FIELD), where FIELD is the value that enables the restore.
+*/}}
 {{- define "haystore.restoreGuard" -}}
 set -e
-if [ "$POD" != filer-0 ] || [ -e /data/filer ]; then exit 0; fi
-for peer in {{ include "haystore.addresses" (list "filer" .replicas 7100) | splitList "," | rest | join " " }}; do
+if [ "$POD" != {{ first . }}-0 ] || [ -e /data/filer ]; then exit 0; fi
+for peer in {{ include "haystore.addresses" (append (initial .) 7100) | splitList "," | rest | join " " }}; do
   if timeout 10 bash -c 'exec 3<>"/dev/tcp/${0%:*}/${0#*:}" && printf "GET /metrics HTTP/1.0\r\n\r\n" >&3 && cat <&3' "$peer" |
     grep -q '^hay_raft_is_voter.* 1$'; then
-    echo "Skipping the restore, because ${peer%:*} still has the metadata. Unset {{ .restore.enabled | ternary "filer.restore.enabled" "offsite.restore.from" }}."
+    echo "Skipping the restore, because ${peer%:*} still has the metadata. Unset {{ last . }}."
     exit 0
   fi
 done
@@ -13,7 +16,7 @@ done
 
 {{- /* Restores a backup. The script's arguments are the find-backup command. */}}
 {{- define "haystore.restoreScript" -}}
-{{ include "haystore.restoreGuard" . }}
+{{ include "haystore.restoreGuard" (list "filer" .replicas "filer.restore.enabled") }}
 rm -rf /tmp/found
 "$@" --to=/tmp/found
 hay filer restore --from=/tmp/found --dir=/data {{- range .restore.restoreArgs }} '{{ replace "'" `'\''` . }}'{{ end }}
@@ -45,6 +48,6 @@ rm -r /tmp/found
 {{- include "haystore.withExtras" (list .Values.gateway $init) }}
 {{- include "haystore.add" (list $c "init" $init) }}
 {{- end }}
-{{- include "haystore.withOffsite" (list . $settings (include "haystore.restoreGuard" $settings) $c) }}
+{{- include "haystore.withOffsite" (list . $settings (include "haystore.restoreGuard" (list "filer" $settings.replicas "offsite.restore.from")) $c) }}
 {{- include "haystore.statefulSet" (list . $settings $c) }}
 {{- end }}

@@ -1,6 +1,6 @@
 {{- /*
-`hay server` reads its key and token from its data directory. Before the first start, this puts the Secret's key
-and the token derived from it there, so that the Secret and the backup job work as they do in a cluster.
+A single `hay server` reads its key and token from its data directory. Before the first start, this puts the
+Secret's key and the token derived from it there, so that the Secret and the backup job work as in a cluster.
 The `format` file comes last, and marks the directory as one whose first start has not completed.
 Later starts take over a rotated key, provided that it keeps all seeds of the stored one.
 */}}
@@ -27,8 +27,43 @@ sync /data/credentials.toml /data/cluster.key /data/format.new /data
 mv /data/format.new /data/format
 {{- end }}
 
-{{- if eq .Values.mode "single" }}
-{{- $c := dict "role" "server" "readiness" "/healthz" }}
+{{/* Makes the container one machine of a cluster. Takes (list $ CONTAINER), as in _container.tpl. */}}
+{{- define "haystore.withPeers" -}}
+{{- $root := first . }}
+{{- $c := last . }}
+{{- $peers := include "haystore.addresses" (list "server" (include "haystore.voters" $root) 7001) }}
+{{- include "haystore.setEnvFromPod" (list $c "POD" "metadata.name") }}
+{{- include "haystore.setEnvFromPod" (list $c "NODE" "spec.nodeName") }}
+{{- include "haystore.setEnvFromPod" (list $c "ZONE" "metadata.labels['topology.kubernetes.io/zone']") }}
+{{- include "haystore.add" (list $c "command" (print "--peers=" $peers) "--advertise=$(POD).server:7001" "--host=$(NODE)" (print "--replicas=" $root.Values.replicas)) }}
+{{- with $root.Values.replicasMin }}{{ include "haystore.add" (list $c "command" (print "--replicas-min=" .)) }}{{ end }}
+{{- include "haystore.withClusterAccess" . }}
+{{- /* `hay server` derives these ports from that of --advertise. */}}
+{{- $ports := dict "master" 7001 "hot" 7002 "filer" 7003 }}
+{{- range $tier, $port := dict "hot" 7002 "warm" 7004 }}
+{{- range $position, $name := include "haystore.tierDisks" (list $root $tier) | fromJsonArray }}
+{{- $_ := set $ports $name (add $port (mul 200 $position)) }}
+{{- end }}
+{{- end }}
+{{- if $root.Values.tiers.cold.url }}{{ $_ := set $ports "cold" 7005 }}{{ end }}
+{{- if include "haystore.erasure" $root }}{{ $_ := set $ports "coded" 7006 }}{{ end }}
+{{- range $name, $port := $ports }}
+{{- include "haystore.add" (list $c "ports" (dict "name" (print "grpc-" $name) "containerPort" $port)) }}
+{{- end }}
+{{- end }}
+
+{{- if ne .Values.mode "cluster" }}
+{{- $hasPeers := eq .Values.mode "machines" }}
+{{- /* A machine passes this probe only once its members and replicas have caught up, which paces a rollout. */}}
+{{- $c := dict "role" "server" "readiness" ($hasPeers | ternary "/readyz?for=traffic" "/healthz") }}
+{{- if $hasPeers }}
+{{- $script := `exec "$@" ${ZONE:+"--zone=$ZONE"}` }}
+{{- if or (.Values.server.zones).readNodeLabels (.Values.server.zones).nodes }}
+{{- $script = print `[ -n "$ZONE" ] || ZONE=$(cat "/zones/$NODE") || echo "the zone of node $NODE is unknown; add it to server.zones.nodes or run helm upgrade, and restart this pod" >&2; ` $script }}
+{{- include "haystore.zones" (list . "server" $c) }}
+{{ end }}
+{{- include "haystore.add" (list $c "command" "sh" "-c" $script "sh") }}
+{{- end }}
 {{- include "haystore.add" (list $c "command" "hay" "server" "--dir=/data" (include "haystore.listen" (list . "http" 8080)) (include "haystore.listen" (list . "operations" 7100))) }}
 {{- include "haystore.add" (list $c "ports" (dict "name" "http" "containerPort" 8080) (dict "name" "operations" "containerPort" 7100)) }}
 {{- include "haystore.withHttps" (list . $c) }}
@@ -37,7 +72,9 @@ mv /data/format.new /data/format
 {{- include "haystore.withS3" (list . $c) }}
 {{- include "haystore.withOidc" (list . $c) }}
 {{- include "haystore.withTiers" (list . $c) }}
-{{- if gt (int (.Values.tiers.hot).disks) 1 }}
+{{- if $hasPeers }}
+{{- include "haystore.withPeers" (list . $c) }}
+{{- else if gt (int (.Values.tiers.hot).disks) 1 }}
 {{- include "haystore.add" (list $c "command" (print "--replicas=" (.Values.server.volumeReplicas | default 1))) }}
 {{- end }}
 {{- include "haystore.withPostgresql" (list . $c) }}
@@ -45,10 +82,15 @@ mv /data/format.new /data/format
 {{- include "haystore.setEnv" (list $c "HAY_CREDENTIALS" "/data/credentials.toml") }}
 {{- if .Values.gateway.tls.secretName }}{{ include "haystore.setEnv" (list $c "HAY_SERVER" (include "haystore.url" .)) }}{{ end }}
 {{- include "haystore.withGatewayCa" (list . $c) }}
+{{- $guard := "if [ -e /data/filer ]; then exit 0; fi" }}
+{{- if $hasPeers }}
+{{- $guard = include "haystore.restoreGuard" (list "server" (include "haystore.voters" .) "offsite.restore.from") }}
+{{- else }}
 {{- $init := dict "name" "seed" "command" (list "sh" "-c" (include "haystore.seedScript" .)) }}
 {{- include "haystore.withKey" (list . $init) }}
 {{- include "haystore.add" (list $init "mounts" (dict "name" "data" "mountPath" "/data")) }}
 {{- include "haystore.add" (list $c "init" $init) }}
-{{- include "haystore.withOffsite" (list . .Values.server "if [ -e /data/filer ]; then exit 0; fi" $c) }}
+{{- end }}
+{{- include "haystore.withOffsite" (list . .Values.server $guard $c) }}
 {{- include "haystore.statefulSet" (list . .Values.server $c) }}
 {{- end }}

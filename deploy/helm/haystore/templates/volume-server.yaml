@@ -9,26 +9,7 @@ The probe ignores a full disk, which would otherwise block drains and rollouts.
 {{- if or $settings.zones.readNodeLabels $settings.zones.nodes }}
 {{- $script := `[ -n "$HAY_ZONE" ] || HAY_ZONE=$(cat "/zones/$NODE") || echo "the zone of node $NODE is unknown; add it to volumeServer.zones.nodes or run helm upgrade, and restart this pod" >&2; exec "$@"` }}
 {{- include "haystore.add" (list $c "command" "sh" "-c" $script "sh") }}
-{{- include "haystore.add" (list $c "mounts" (dict "name" "zones" "mountPath" "/zones" "readOnly" true)) }}
-{{- include "haystore.add" (list $c "volumes" (dict "name" "zones" "configMap" (dict "name" "zones"))) }}
-{{- $zones := dict }}
-{{- if $settings.zones.readNodeLabels }}
-{{- $nodes := lookup "v1" "Node" "" "" }}
-{{- range $nodes.items }}
-{{- $_ := set $zones .metadata.name (dig "metadata" "labels" $zoneLabel "" .) }}
-{{- end }}
-{{- if not (or $nodes $settings.zones.nodes) }}
-{{- if semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version }}
-{{- fail (printf "volumeServer.zones.readNodeLabels: Helm cannot read the nodes without access to the cluster, and Kubernetes %s does not tell pods their zone; list the zones in volumeServer.zones.nodes, or set this to false to ignore zones" .Capabilities.KubeVersion.Version) }}
-{{- end }}
-# Helm could not read the nodes' zones. Before Kubernetes 1.35, list them in volumeServer.zones.nodes.
-{{- end }}
-{{- end }}
-apiVersion: v1
-kind: ConfigMap
-metadata: {name: zones, namespace: {{ quote .Release.Namespace }}, labels: {app: haystore}}
-data: {{ mergeOverwrite $zones ($settings.zones.nodes | default dict) | toJson }}
----
+{{- include "haystore.zones" (list . "volumeServer" $c) }}
 {{- end }}
 {{- include "haystore.clusterRole" (list . $c 7002) }}
 {{- include "haystore.setEnvFromPod" (list $c "NODE" "spec.nodeName") }}
