@@ -74,8 +74,11 @@ test-rest: lint-scripts ## Run the part of make test-all that is in neither make
 test-interop: setup-tests setup-interop ## Test against MinIO, Vault, CockroachDB, oidc-provider, S3 clients and Helm, and lint the console
 	@$(INTEROP) bash scripts/test.sh interop
 
-test-faults: setup-tests $(if $(HAY_BINARY),,build-static) ## As root: test three machines with bad links and disks [T=FAULT]
+# The test of growth starts from a store of 0.3.0.
+test-faults: UPGRADE_FROM = 47b146af
+test-faults: setup-tests $(if $(HAY_BINARY),,build-static) ## As root: test three machines with bad links and disks, and kills [T=roles|server|FAULT]
 	@sh scripts/setup.sh faults
+	@$(if $(HAY_OLD_BINARY),,$(if $(filter server grow%,$(or $(T),server)),sh scripts/build-commit.sh '$(UPGRADE_FROM)'))
 	HAY_BINARY='$(or $(HAY_BINARY),$(TARGET_DIR)/quick/static/hay)' \
 		.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/s3/machine_faults.py -k '$(T)'
 

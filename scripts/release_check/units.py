@@ -152,7 +152,8 @@ def required(
         yield from itertools.islice(simulation.batches(1), REQUIRED_SEEDS // simulation.batch_seeds)
     yield from rust_soak()
     yield from client_soak()
-    yield Unit("machine-faults", "HAY_SOAK=1 make test-faults", 10, (BUILD,))
+    yield Unit("machine-faults-roles", "HAY_SOAK=1 make test-faults T=roles", 10, (BUILD,))
+    yield Unit("machine-faults-server", "HAY_SOAK=1 make test-faults T=server", 22, (BUILD,))
     yield from fuzzing(fuzz_targets)
     # Each scenario continues with the cluster and the files of the previous one.
     yield Unit("kubernetes", "make test-kubernetes", 30, (BUILD,))

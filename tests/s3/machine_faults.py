@@ -1,30 +1,38 @@
-"""A cluster of three machines keeps serving, and loses nothing, while one machine is half broken.
+"""A cluster of three machines keeps serving, and loses nothing, while machines are half broken or killed.
 
 These tests need root. The file's name keeps them out of `make test-all`; `make test-faults` runs them.
+A test's id names the form of its cluster, `roles` or `server`, and has neither word elsewhere.
 """
 
 import os
+import random
 import shutil
 import signal
-import tempfile
+import subprocess
 import time
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from bench.processes import Group
 
-from machines import expectations, report
-from machines.cluster import Cluster, Machine
+from harness import native
+from machines import expectations, growth, report
+from machines.cluster import LOGS, Machine, temporary_cluster
 from machines.expectations import SETTLE_SECONDS, wait_for
 from machines.faults import FAULTS, SLOW_SYNC_SECONDS, drop_calls
+from machines.layout import Form
 from machines.load import Load
+from machines.workloads import Stock
 from observed import eventually
-from servers import ROOT
+from servers import ROOT, hay_binary
+from upgrade_load import SEVERAL_CHUNKS_BYTES
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+only_one_process = pytest.mark.parametrize("form", [Form.SERVER], ids=["server"])
 
-OUTPUT = ROOT / "target/faults"
+OLD_BINARY = Path(os.environ.get("HAY_OLD_BINARY") or ROOT / ".cache/old-hay").resolve()
+OLD_VERSION = "0.3.0"
+KILL_ROUNDS = int(os.environ.get("HAY_ROUNDS", "6"))
 # Long enough for a leader to stand down, and for the election.
 EQUALLY_SLOW_SECONDS = 20
 
@@ -40,37 +48,37 @@ def signals_clean_up():
 @pytest.fixture(scope="module")
 def rows():
     rows = []
-    OUTPUT.mkdir(parents=True, exist_ok=True)
     yield rows
-    report.write_json(rows, OUTPUT / "stalls.json")
+    for form in {row.form for row in rows}:
+        report.write_json([row for row in rows if row.form == form], LOGS / form / "stalls.json")
     print(f"\n\n{report.table(rows)}")
 
 
+@pytest.fixture(params=Form, ids=lambda form: form.value)
+def form(request):
+    return request.param
+
+
 @pytest.fixture
-def new_cluster():
+def new_cluster(form):
     """Returns a function that starts a cluster. It ends with the test, and leaves its logs under `name`."""
 
-    def keep_logs(group, name):
-        shutil.rmtree(OUTPUT / name, ignore_errors=True)
-        (OUTPUT / name).mkdir(parents=True)
-        for log in group.directory.glob("*.log"):
-            shutil.copy(log, OUTPUT / name)
-        assert not any(b"panicked" in log.read_bytes() for log in (OUTPUT / name).iterdir())
-
     def start(name, placement="--replicas 2"):
-        parent = cleanups.enter_context(tempfile.TemporaryDirectory(prefix="hay-faults-"))
-        group = Group(Path(parent).resolve() / "cluster")
-        cleanups.callback(group.remove)
-        cleanups.callback(keep_logs, group, name)
-        return Cluster(group, placement)
+        cluster = cleanups.enter_context(temporary_cluster(name, form, in_namespaces=True))
+        cluster.allow_slow_syncs()
+        for machine in cluster.machines:
+            machine.flags = "--internal-tls required"
+        cluster.bootstrap(placement)
+        return cluster
 
     with ExitStack() as cleanups:
         yield start
 
 
-def require_service(cluster, load):
+def require_service(cluster, load, machines=()):
+    """Waits until these machines, or else all running ones, serve every kind of request."""
     since = time.monotonic()
-    assert not wait_for(cluster, lambda: expectations.service(load, cluster.machines, since))
+    assert not wait_for(cluster, lambda: expectations.service(load, machines or cluster.running, since))
 
 
 def recover(cluster, load):
@@ -108,7 +116,7 @@ def test_one_faulty_machine(fault, new_cluster, rows):
     problems += [f"the status blamed the quorum: {line}" for line in status_lines if "no quorum" in line]
     stalls = report.sound_stalls(load, sound, start, end)
     faulty_stall = report.faulty_stall(load, faulty, start, end)
-    rows.append(report.Row(fault.name, stalls, faulty_stall, load.verify(), problems))
+    rows.append(report.Row(cluster.form.value, fault.name, stalls, faulty_stall, load.verify(), problems))
     assert not problems, "\n".join(problems)
 
 
@@ -131,7 +139,7 @@ def test_equally_slow_disks_cause_no_election(new_cluster, rows):
         recover(cluster, load)
 
     stalls = report.sound_stalls(load, cluster.machines, start, end)
-    rows.append(report.Row(name, stalls, None, load.verify(), problems))
+    rows.append(report.Row(cluster.form.value, name, stalls, None, load.verify(), problems))
     assert not problems, "\n".join(problems)
 
 
@@ -151,11 +159,11 @@ def test_move_leader(role, new_cluster, rows):
         end = time.monotonic()
 
     stalls = report.sound_stalls(load, cluster.machines, start, end)
-    rows.append(report.Row(name, stalls, None, load.verify(), problems))
+    rows.append(report.Row(cluster.form.value, name, stalls, None, load.verify(), problems))
     assert not problems, "\n".join(problems)
 
 
-def test_abandon_refuses_volumes_of_a_live_server(new_cluster):
+def test_abandon_refuses_volumes_that_gateways_reach(new_cluster):
     """The leading master takes a volume server for dead, but the gateways reach it. It has the only replicas."""
     cluster = new_cluster("abandon", "--replicas 1")
 
@@ -171,3 +179,103 @@ def test_abandon_refuses_volumes_of_a_live_server(new_cluster):
         recover(cluster, load)
 
     load.verify()
+
+
+@only_one_process
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("victims", ["one", "all"])
+def test_kills_lose_no_acknowledged_write(victims, new_cluster):
+    cluster = new_cluster(f"kill_{victims}")
+    stock = Stock(cluster)
+    with Load(cluster) as load:
+        require_service(cluster, load)
+        for number in range(KILL_ROUNDS):
+            choices = [cluster.leader("filer"), cluster.leader("master"), random.choice(cluster.machines)]
+            machines = cluster.machines if victims == "all" else [choices[number % len(choices)]]
+            # The kill follows these acknowledgements at once.
+            stock.write(count=1)
+            stock.delete()
+            cluster.kill(*machines)
+            if cluster.running:
+                require_service(cluster, load)
+                stock.verify()
+            # Recovery must itself survive a crash.
+            if number % 2 == 1:
+                cluster.heal()
+                time.sleep(random.uniform(0, 2))
+                cluster.kill(*machines)
+            recover(cluster, load)
+
+    stock.verify()
+    load.verify()
+    cluster.succeed("fsck --cluster")
+
+
+@only_one_process
+def test_rolling_restart_fails_no_request(new_cluster):
+    cluster = new_cluster("rolling_restart")
+    with Load(cluster) as load:
+        require_service(cluster, load)
+        # Whatever the order of the machines, each group's leader stops at least once.
+        for machine in cluster.machines:
+            with load.gateways[machine].excluded():
+                cluster.stop(machine)
+                require_service(cluster, load)
+                cluster.start(machine)
+                cluster.wait_until_ready(machine, "?for=traffic")
+            recover(cluster, load)
+
+    assert not load.errors(), "\n".join(load.errors())
+    load.verify()
+
+
+@only_one_process
+@pytest.mark.timeout(900)
+def test_a_released_store_grows_and_outlives_its_first_machine(form):
+    assert subprocess.check_output([OLD_BINARY, "--version"], text=True).split()[1] == OLD_VERSION
+    with temporary_cluster("growth", form, in_namespaces=True) as cluster:
+        first = cluster.machines[0]
+        first.binary = OLD_BINARY
+        growth.start_single_server(cluster, first)
+        store_id = cluster.full_status()["cluster"]
+        small = Stock(cluster)
+        small.write(count=50)
+        large = Stock(cluster, [SEVERAL_CHUNKS_BYTES])
+        large.write(count=10)
+
+        with Load(cluster) as load:
+            require_service(cluster, load, [first])
+            growth.start_new_machines(cluster)
+            eventually(lambda: cluster.full_status()["filer"]["staging"]["contents"])
+            first.binary = hay_binary()
+            growth.restart_with_peers(cluster)
+            require_service(cluster, load, [first])
+
+            interrupted = cluster.start_hay(first, "cluster grow")
+            eventually(lambda: has_promoted_a_member(cluster) or interrupted.poll() is not None)
+            interrupted.kill()
+            output = interrupted.communicate()
+            assert interrupted.returncode == -signal.SIGKILL, output
+            assert not cluster.full_status()["survival"]["any_one_machine"], "the kill came too late"
+            cluster.succeed("cluster grow")
+
+            growth.require_shape(cluster, cluster.machines)
+            assert cluster.full_status()["cluster"] == store_id
+            assert first.saved_token() == cluster.admin_token
+            cluster.switch_off(first)
+            shutil.rmtree(first.directory)
+            require_service(cluster, load)
+
+        small.write()
+        small.verify()
+        large.verify()
+        load.verify()
+        # The token has survived, and the key does not give a second administrator.
+        assert cluster.full_status()["cluster"] == store_id
+        derived = cluster.succeed(f"cluster first-token {cluster.running[0].key_file}").strip()
+        native(cluster, derived, "GET", "cluster/status", expect=401)
+
+
+def has_promoted_a_member(cluster):
+    status = cluster.full_status()
+    return any(sum(member["voter"] for member in status[group] or []) > 1 for group in ("masters", "filers"))

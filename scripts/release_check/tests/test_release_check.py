@@ -116,9 +116,10 @@ class PlanTest(unittest.TestCase):
             self.assertEqual(seeds, list(range(1, 1001)))
 
     def test_the_machine_faults_run_on_the_build_and_may_not_be_skipped(self):
-        build, faults = select(list(self.plan), ["machine-faults"])
+        build, *faults = select(list(self.plan), ["machine-faults-*"])
         self.assertEqual(build.name, units.BUILD)
-        self.assertIn("HAY_SOAK=1", faults.command)
+        commands = [f"HAY_SOAK=1 make test-faults T={form}" for form in ["roles", "server"]]
+        self.assertEqual([unit.command for unit in faults], commands)
 
     def test_an_unknown_unit_is_refused(self):
         with self.assertRaisesRegex(CheckError, "no unit matches 'soak'"):

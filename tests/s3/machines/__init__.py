@@ -1,1 +1,1 @@
-"""Three machines in network namespaces, their faults and their clients. `machine_faults.py` has the tests."""
+"""Clusters of machines, their faults and their clients, for `machine_faults.py` and `test_machines*.py`."""

@@ -20,6 +20,7 @@ LARGE = "meta length > 1500"
 
 @dataclass(frozen=True)
 class Fault:
+    # It must not contain a form's id, which selects tests.
     name: str
     # The faulty machine leads this role's group, or for "volume-server" holds the most data.
     role: str
@@ -43,7 +44,7 @@ class Fault:
 
 def drop(matches: list[str], cluster: Cluster, machine: Machine, role: str) -> Machine:
     for match in matches:
-        cluster.router.drop_between_machines(match.format(address=machine.address, port=PORTS[role]))
+        cluster.network.drop_between_machines(match.format(address=machine.address, port=PORTS[role]))
     return machine
 
 
@@ -83,12 +84,10 @@ FAULTS = [
     Fault("master_cannot_receive_large_packets", "master", lose_large_received, "large messages"),
     Fault("filer_syncs_slowly", "filer", slow_syncs, "disk is slow"),
     Fault("master_syncs_slowly", "master", slow_syncs, "disk is slow"),
-    Fault("volume_server_syncs_slowly", "volume-server", slow_syncs, "disk is slow", moves_leader=False),
+    Fault("volumes_sync_slowly", "volume-server", slow_syncs, "disk is slow", moves_leader=False),
     Fault("filer_syncs_hang", "filer", hang_syncs, "disk does not respond"),
     Fault("master_syncs_hang", "master", hang_syncs, "disk does not respond"),
-    Fault(
-        "volume_server_syncs_hang", "volume-server", hang_syncs, "disk does not respond", moves_leader=False
-    ),
+    Fault("volume_syncs_hang", "volume-server", hang_syncs, "disk does not respond", moves_leader=False),
     Fault(
         "gateway_cannot_call_filer",
         "filer",
@@ -100,7 +99,7 @@ FAULTS = [
     Fault("master_cannot_be_called", "master", lose_calls, "cannot reach", misleads_gateway=True),
     Fault("filer_cannot_be_called", "filer", lose_calls, "cannot reach"),
     Fault(
-        "volume_server_cannot_be_called",
+        "volumes_cannot_be_called",
         "volume-server",
         lose_calls,
         "cannot reach",

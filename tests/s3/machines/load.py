@@ -8,8 +8,9 @@ import itertools
 import random
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import Self
@@ -39,6 +40,7 @@ class Kind:
 class Request:
     start: float
     succeeded_at: float | None = None
+    error: str | None = None
 
 
 class Gateway:
@@ -49,6 +51,9 @@ class Gateway:
         self.s3 = tenant.client(machine.s3_url, max_pool_connections=THREADS_MAX, **timeouts)
         self.requests: dict[str, list[Request]] = {kind.name: [] for kind in kinds}
         self.is_in_balancer = False
+        self._is_excluded = False
+        self._in_flight = 0
+        self._changed = threading.Condition()
         self.failed_probe_times: list[float] = []
         self._probe_url = f"{machine.native_url}/readyz?for=traffic"
 
@@ -61,13 +66,32 @@ class Gateway:
             self.failed_probe_times.append(time.monotonic())
 
     def send(self, kind: Kind) -> None:
+        with self._changed:
+            if self._is_excluded:
+                return
+            self._in_flight += 1
         request = Request(time.monotonic())
         self.requests[kind.name].append(request)
         try:
             kind.send(self.s3)
-        except FAILURES:
-            return
-        request.succeeded_at = time.monotonic()
+            request.succeeded_at = time.monotonic()
+        except FAILURES as error:
+            request.error = (
+                f"{kind.name} through {self.s3.meta.endpoint_url} at {time.strftime('%X')}: {error}"
+            )
+        finally:
+            with self._changed:
+                self._in_flight -= 1
+                self._changed.notify_all()
+
+    @contextmanager
+    def excluded(self) -> Iterator[None]:
+        """Takes the gateway out of the balancer, and waits for its requests, as before a planned restart."""
+        with self._changed:
+            self._is_excluded = True
+            self._changed.wait_for(lambda: self._in_flight == 0)
+        yield
+        self._is_excluded = False
 
     def unserved_kinds(self, since: float, successes_in_a_row: int) -> list[str]:
         def is_served(sent: list[Request]) -> bool:
@@ -86,6 +110,7 @@ class Load:
 
     def __init__(self, cluster: Cluster, *, waits_for_responses: bool = False) -> None:
         """With `waits_for_responses`, each gateway has at most one request of each kind in flight."""
+        self._cluster = cluster
         self._waits_for_responses = waits_for_responses
         tenant = Tenant(cluster)
         bucket = tenant.new_bucket()
@@ -102,9 +127,9 @@ class Load:
             Kind("register read", registers.read, 0.25),
         ]
         self.gateways = {machine: Gateway(machine, tenant, self.kinds) for machine in cluster.machines}
-        for gateway in self.gateways.values():
-            small.write(gateway.s3)
-            large.write(gateway.s3)
+        for machine in cluster.running:
+            small.write(self.gateways[machine].s3)
+            large.write(self.gateways[machine].s3)
         self._stopped = threading.Event()
         self._pool = ThreadPoolExecutor(THREADS_MAX)
         self._jobs: list[Future] = []
@@ -127,8 +152,12 @@ class Load:
 
     def verify(self) -> int:
         """Reads everything back, and returns the number of writes and register operations checked."""
-        clients = [gateway.s3 for gateway in self.gateways.values()]
+        clients = [self.gateways[machine].s3 for machine in self._cluster.running]
         return sum(workload.verify(clients) for workload in self._workloads)
+
+    def errors(self) -> list[str]:
+        lists = (sent for gateway in self.gateways.values() for sent in gateway.requests.values())
+        return [request.error for sent in lists for request in sent if request.error]
 
     def _submit(self, function: Callable, *arguments) -> None:
         self._jobs.append(self._pool.submit(function, *arguments))

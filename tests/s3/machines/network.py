@@ -1,7 +1,11 @@
-"""Network namespaces behind a router that drops chosen packets. None has a link to the real network."""
+"""Networks for machines: loopback addresses, or namespaces behind a router that drops chosen packets.
+
+No namespace has a link to the real network.
+"""
 
 import ctypes
 import os
+import random
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -30,6 +34,20 @@ def in_new_namespace() -> Iterator[None]:
             require_success(LIBC.setns(previous.fileno(), CLONE_NEWNET))
 
 
+class Loopback:
+    """Needs no root. Each instance has a random subnet, so concurrent tests can use the same ports."""
+
+    # Not the default, and below the ephemeral range.
+    port = 17001
+
+    def __init__(self) -> None:
+        subnet = f"127.{random.randrange(1, 255)}.{random.randrange(255)}"
+        self._addresses = (f"{subnet}.{number}" for number in range(1, 10))
+
+    def attach(self) -> tuple[str, list[str]]:
+        return next(self._addresses), []
+
+
 class Namespace:
     """The calling thread's namespace. It has no name, so it ends with its processes and this object."""
 
@@ -46,6 +64,9 @@ class Namespace:
 class Router:
     """Until `cleanups` closes, the calling thread is in the router's namespace, and so are the clients."""
 
+    # The entries of --peers have the default port.
+    port = None
+
     def __init__(self, cleanups: ExitStack) -> None:
         self._cleanups = cleanups
         cleanups.enter_context(in_new_namespace())
@@ -56,8 +77,8 @@ class Router:
         self._namespace.run("nft add table ip faults")
         self._namespace.run("nft add chain ip faults drops { type filter hook prerouting priority 0 ; }")
 
-    def attach(self) -> tuple[str, Namespace]:
-        """Returns the address and the namespace of a new machine."""
+    def attach(self) -> tuple[str, list[str]]:
+        """Returns the address of a new machine, and the prefix of a command that runs there."""
         number = len(self._addresses) + 1
         link = f"machine{number}"
         address = f"198.18.{number}.2"
@@ -72,7 +93,7 @@ class Router:
         machine.run(f"ip link set eth0 mtu {MTU_BYTES} up")
         machine.run(f"ip route add {SUBNET} via {next_hop}")
         self._addresses.append(address)
-        return address, machine
+        return address, machine.enter
 
     def drop(self, match: str) -> None:
         """Drops the packets that fit an nftables match, without a reply."""

@@ -12,6 +12,7 @@ from .load import Load
 
 @dataclass
 class Row:
+    form: str
     fault: str
     # The longest stall of each kind of request, through the sound machines' gateways together.
     stall_seconds: dict[str, float]
@@ -44,14 +45,14 @@ def faulty_stall(load: Load, faulty: Machine, start: float, end: float) -> float
 
 
 def table(rows: Sequence[Row]) -> str:
-    lines = ["| Fault | Reads (s) | Writes (s) | Faulty machine's gateway (s) | Operations checked |"]
-    lines.append("|---|--:|--:|--:|--:|")
+    lines = ["| Form | Fault | Reads (s) | Writes (s) | Faulty machine's gateway (s) | Operations checked |"]
+    lines.append("|---|---|--:|--:|--:|--:|")
     for row in rows:
         name = f"{row.fault} (failed)" if row.unmet_expectations else row.fault
         reads = row.longest_stall_seconds("read")
         writes = row.longest_stall_seconds("write")
         faulty = row.faulty_gateway_stall_seconds or "-"
-        lines.append(f"| {name} | {reads} | {writes} | {faulty} | {row.operations_checked} |")
+        lines.append(f"| {row.form} | {name} | {reads} | {writes} | {faulty} | {row.operations_checked} |")
     return "\n".join(lines)
 
 
