@@ -4,7 +4,7 @@ import hashlib
 import hmac
 import time
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from http.client import HTTPConnection, HTTPException
 
 from .errors import BenchError, NotFoundError
@@ -22,6 +22,13 @@ class Endpoint:
     sync_query: str = ""
     # The access key id and secret with which S3 requests are signed.
     s3_key: tuple[str, str] | None = field(default=None, repr=False)
+    # Further machines that serve the same files. A timed run spreads its requests over all.
+    other_addresses: tuple[str, ...] = ()
+
+    @property
+    def machines(self) -> list["Endpoint"]:
+        addresses = self.address, *self.other_addresses
+        return [replace(self, address=address, other_addresses=()) for address in addresses]
 
     def headers(self, method: str, target: str, body: bytes | None) -> dict[str, str]:
         """Without `body`, an S3 signature leaves the payload unsigned."""

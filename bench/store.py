@@ -46,9 +46,8 @@ class Store:
         """Adds files until there are `files`. Every write must be acknowledged."""
         while self.files < files:
             count, started = min(files - self.files, FILL_BATCH_FILES), time.monotonic()
-            settings = self._put_settings(self.files, size_bytes, "")
             connections = max(1, min(FILL_CONNECTIONS, FILL_BYTES_IN_FLIGHT // size_bytes))
-            wrk.run_counted(self.endpoint, "put.lua", connections, count, settings)
+            self._write(range(self.files, self.files + count), size_bytes, connections, "")
             self.files += count
             rate = count / (time.monotonic() - started)
             progress(f"  {self.label}: {self.files:,} of {files:,} files written, {rate:,.0f}/s")
@@ -76,14 +75,15 @@ class Store:
             self.read_evenly(row.size_bytes, row.connections)
         else:
             count = min(row.connections * WARM_UP_WRITES_PER_CONNECTION, WARM_UP_BYTES_MAX // row.size_bytes)
-            settings = self._put_settings(self.next_write, row.size_bytes, self.endpoint.sync_query)
-            wrk.run_counted(self.endpoint, "put.lua", row.connections, count, settings)
+            numbers = range(self.next_write, self.next_write + count)
+            self._write(numbers, row.size_bytes, row.connections, self.endpoint.sync_query)
             self.next_write += count
 
     def read_evenly(self, size_bytes: int, connections: int) -> None:
-        """Reads up to `WARM_UP_READS_MAX` of the files once, and checks their sizes."""
+        """Reads up to `WARM_UP_READS_MAX` of the files once at each machine, and checks their sizes."""
         settings = {"files": self.files, "size": size_bytes}
-        wrk.run_counted(self.endpoint, "get.lua", connections, min(self.files, WARM_UP_READS_MAX), settings)
+        for machine in self.endpoint.machines:
+            wrk.run_counted(machine, "get.lua", connections, min(self.files, WARM_UP_READS_MAX), settings)
 
     def run_slice(self, row: Row, seconds: int, seed: int) -> tuple[wrk.Summary, range]:
         """Returns wrk's figures, and the numbers of files that can be verified afterwards."""
@@ -95,12 +95,19 @@ class Store:
         settings = self._put_settings(first, row.size_bytes, self.endpoint.sync_query)
         summary = wrk.run_timed(self.endpoint, "put.lua", row.connections, seconds, settings, 0)
         # wrk abandons one request on each connection at the end, and does not say which.
+        if sent := summary.sent_by_thread:
+            self.next_write += max(sent) * len(sent)
+            return summary, range(first, first + (min(sent) * len(sent) - row.connections) // 2)
         self.next_write += int(summary.requests) + row.connections
         return summary, range(first, first + int(summary.requests) // 2)
 
     def wire_bytes(self) -> int:
         """The bytes that have crossed the client's relays, if it has any."""
         return 0
+
+    def replica_read_bytes(self) -> tuple[int, int]:
+        """The bytes read from local and from remote replicas, if the system counts them."""
+        return 0, 0
 
     def verify_sample(self, numbers: range, size_bytes: int) -> None:
         count = min(len(numbers), SAMPLE_FILES, max(1, SAMPLE_BYTES // size_bytes))
@@ -137,11 +144,22 @@ class Store:
         progress(f"  {self.label}: the other clients read {rate:,.0f} MiB/s")
         return summary
 
+    def _write(self, numbers: range, size_bytes: int, connections: int, query: str) -> None:
+        """Each machine receives an equal part."""
+        machines = self.endpoint.machines
+        for n, machine in enumerate(machines):
+            if part := numbers[len(numbers) * n // len(machines) : len(numbers) * (n + 1) // len(machines)]:
+                settings = self._put_settings(part.start, size_bytes, query)
+                wrk.run_counted(machine, "put.lua", connections, len(part), settings)
+
     def _verify(self, numbers: list[int], size_bytes: int) -> None:
         for number in numbers:
             path = contents.path(number)
-            if self.endpoint.send("GET", path) != contents.content(self.pool, number, size_bytes):
+            if self._fetch(path) != contents.content(self.pool, number, size_bytes):
                 raise BenchError(f"the content of {path} differs from what was written")
+
+    def _fetch(self, path: str) -> bytes:
+        return random.choice(self.endpoint.machines).send("GET", path)
 
     def _put_settings(self, first: int, size_bytes: int, query: str) -> dict[str, object]:
         pool = {

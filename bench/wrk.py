@@ -29,20 +29,24 @@ class Summary:
     requests: float
     seconds: float
     p99_us: int
+    # Only for several machines. Thread t sends to machine t modulo their number.
+    sent_by_thread: tuple[int, ...] = ()
 
 
 def run_timed(
     endpoint: Endpoint, script: str, connections: int, seconds: int, settings: Settings, body_bytes: int
 ) -> Summary:
-    threads = connections if body_bytes >= THREADED_BODY_BYTES else 1
+    machines = len(endpoint.machines)
+    if connections % machines:
+        raise BenchError(f"{connections} connections cannot be divided equally among {machines} machines")
+    threads = connections if body_bytes >= THREADED_BODY_BYTES else machines
     return parse_timed(_run(endpoint, script, connections, seconds, settings, threads), body_bytes)
 
 
 def run_counted(endpoint: Endpoint, script: str, connections: int, count: int, settings: Settings) -> None:
-    """Returns once each of `count` requests has had a 2xx response."""
-    parse_counted(
-        _run(endpoint, script, connections, COUNTED_SECONDS_MAX, {**settings, "count": count}), count
-    )
+    """Returns once each of `count` requests has had a 2xx response from the first machine."""
+    settings = {**settings, "count": count}
+    parse_counted(_run(endpoint.machines[0], script, connections, COUNTED_SECONDS_MAX, settings), count)
 
 
 def parse_timed(output: str, body_bytes: int) -> Summary:
@@ -56,7 +60,7 @@ def parse_timed(output: str, body_bytes: int) -> Summary:
     if report["bytes"] < report["requests"] * body_bytes:
         raise BenchError(f"some responses lacked their body of {body_bytes} bytes")
     requests = report["bytes"] / body_bytes if body_bytes >= LARGE_BODY_BYTES else report["requests"]
-    return Summary(requests, report["duration_us"] / 1e6, report["p99_us"])
+    return Summary(requests, report["duration_us"] / 1e6, report["p99_us"], tuple(report["sent_by_thread"]))
 
 
 def parse_counted(output: str, count: int) -> None:
@@ -85,7 +89,8 @@ def _run(
     command += ["-s", script, f"http://{endpoint.address}", "--"]
     settings = {**settings, "prefix": endpoint.prefix, "connections": connections}
     command += [f"{name}={value}" for name, value in settings.items()]
-    environment = {"PATH": os.environ["PATH"]}
+    machines = ",".join(machine.address for machine in endpoint.machines)
+    environment = {"PATH": os.environ["PATH"], "BENCH_MACHINES": machines, "BENCH_THREADS": str(threads)}
     if endpoint.authorization:
         environment["BENCH_AUTHORIZATION"] = endpoint.authorization
     if endpoint.s3_key:

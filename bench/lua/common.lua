@@ -1,6 +1,15 @@
--- Shared by get.lua and put.lua. wrk.py passes the settings as NAME=VALUE arguments. Only timed GETs may
+-- Shared by get.lua and put.lua. wrk.py passes the settings as NAME=VALUE arguments. Only timed runs may
 -- have several threads.
+local spread = require("spread")
+
 local common = {}
+
+local threads = 0
+function setup(thread)
+  thread:set("thread_number", threads)
+  if spread.is_used then spread.setup(thread, threads) end
+  threads = threads + 1
+end
 
 function common.settings(args)
   local settings = {}
@@ -9,7 +18,8 @@ function common.settings(args)
     settings[name] = tonumber(value) or value
   end
   local authorization = os.getenv("BENCH_AUTHORIZATION")
-  local host, access_key = wrk.host .. ":" .. wrk.port, os.getenv("BENCH_ACCESS_KEY")
+  local host = spread.is_used and spread.address(thread_number) or wrk.host .. ":" .. wrk.port
+  local access_key = os.getenv("BENCH_ACCESS_KEY")
   local headers = " HTTP/1.1\r\nHost: " .. host .. "\r\n"
     .. (authorization and "Authorization: " .. authorization .. "\r\n" or "")
   local sign = access_key and require("sign")(host, access_key, os.getenv("BENCH_SECRET_KEY"))
@@ -36,11 +46,11 @@ end
 -- With `settings.count`, each of that many requests is sent once, and wrk exits after the last response.
 function common.drive(settings, build, check)
   local count = settings.count or math.huge
-  local asked, answered = -1, 0
+  -- wrk only parses the first thread's first request, and does not send it.
+  local asked, answered = thread_number == 0 and -1 or 0, 0
 
   function request()
     asked = asked + 1
-    -- wrk only parses the first request, and does not send it.
     if asked == 0 then return build(0) end
     if settings.count and asked - answered > settings.connections then
       common.fail("a connection closed before its response")
@@ -49,6 +59,7 @@ function common.drive(settings, build, check)
     return asked <= count and build(asked - 1) or ""
   end
 
+  if spread.is_used then spread.pace(thread_number, settings.connections) end
   if not check then return end
   function response(status, _, body)
     check(status, body)
@@ -67,9 +78,9 @@ end
 function done(summary, latency)
   local errors = summary.errors
   io.write(string.format(
-    '{"requests": %d, "duration_us": %d, "bytes": %d, "p99_us": %d, '
+    '{"requests": %d, "duration_us": %d, "bytes": %d, "p99_us": %d, "sent_by_thread": [%s], '
       .. '"errors": {"connect": %d, "read": %d, "write": %d, "timeout": %d, "status": %d}}\n',
-    summary.requests, summary.duration, summary.bytes, latency:percentile(99),
+    summary.requests, summary.duration, summary.bytes, latency:percentile(99), table.concat(spread.counts(), ", "),
     errors.connect, errors.read, errors.write, errors.timeout, errors.status))
 end
 

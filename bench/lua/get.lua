@@ -2,13 +2,6 @@
 -- spaced, and checks each size.
 local common = require("common")
 
--- With the same seed, all threads would read the same file at the same time.
-local threads = 0
-function setup(thread)
-  thread:set("thread_number", threads)
-  threads = threads + 1
-end
-
 function init(args)
   local settings = common.settings(args)
   local first, files, count = settings.first or 0, settings.files, settings.count
@@ -21,6 +14,7 @@ function init(args)
       if #body ~= settings.size then common.fail("a body has " .. #body .. " bytes, not " .. settings.size) end
     end)
   else
+    -- With the same seed, all threads would read the same file at the same time.
     math.randomseed(settings.seed * settings.connections + thread_number)
     common.drive(settings, function()
       return settings.head("GET", first + math.random(0, files - 1)) .. "\r\n"

@@ -1,6 +1,8 @@
--- Writes new files, numbered from `first`, with the contents that contents.py describes.
+-- Writes new files, numbered from `first`, with the contents that contents.py describes. The threads take
+-- the numbers in turn.
 local common = require("common")
 local ffi = require("ffi")
+local spread = require("spread")
 
 function init(args)
   local settings = common.settings(args)
@@ -18,7 +20,7 @@ function init(args)
   local windows = #pool - size - 1
 
   common.drive(settings, function(n)
-    local number = settings.first + n
+    local number = settings.first + n * spread.threads + thread_number
     local head, stamp = settings.head("PUT", number), string.format("%09d", number)
     local bytes = ffi.cast("char *", text)
     local body = bytes + (#text - size)

@@ -14,7 +14,13 @@ from bench.runner import store_name
 
 
 def output(requests: int = 100, size_bytes: int = 120_000, **errors: int) -> str:
-    report = {"requests": requests, "duration_us": 2_000_000, "bytes": size_bytes, "p99_us": 900}
+    report: dict[str, object] = {
+        "requests": requests,
+        "duration_us": 2_000_000,
+        "bytes": size_bytes,
+        "p99_us": 900,
+    }
+    report |= {"sent_by_thread": []}
     return (
         f"Running 2s test\nRequests/sec: 50.00\n{json.dumps({**report, 'errors': {'read': 0, **errors}})}\n"
     )
@@ -63,11 +69,12 @@ class Load(unittest.TestCase):
         held: dict[str, tuple[float, int]] = {}
         for row in ROWS:
             for side in resolve(row, programs, 1).sides:
-                files, size_bytes = held.get(store_name(side), (0, row.size_bytes))
+                name = store_name(side) + (f"/{row.size_bytes}" if row.section == "machines" else "")
+                files, size_bytes = held.get(name, (0, row.size_bytes))
                 if row.method == "GET" and not row.change:
                     self.assertLessEqual(files, side.files, row.name)
                     self.assertEqual(size_bytes, row.size_bytes, row.name)
-                held[store_name(side)] = (side.files or float("inf"), row.size_bytes)
+                held[name] = (side.files or float("inf"), row.size_bytes)
 
     def test_the_killed_servers_hold_the_most_data_that_can_be_lost(self) -> None:
         def shards(servers: str) -> list[Shard]:
