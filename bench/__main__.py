@@ -23,6 +23,7 @@ from .rows import (
     INTERNET_SYSTEMS,
     MINIO_CLUSTER,
     MINIO_CODED,
+    MINIO_MACHINES,
     MIRROR,
     ROWS,
     SECTIONS,
@@ -56,6 +57,7 @@ def parse_arguments() -> argparse.Namespace:
     option("--no-peers", action="store_true", help="measure only the hay binaries; implies --no-docs")
     option("--slice", type=int, default=3, metavar="SECONDS", help="length of a slice (default: 3)")
     option("--pairs", type=int, default=5, help="minimum slices for each system and row (default: 5)")
+    option("--pairs-max", type=int, help="most slices if a row's ratios disagree (default: 3 times --pairs)")
     option("--distance-pairs", type=int, default=1, help="slices for the distance table (default: 1)")
     option(
         "--scale",
@@ -81,6 +83,8 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("--slow-rate, --ramp, --phase and --timeout must be at least 1")
     if min(arguments.slice, arguments.pairs, arguments.distance_pairs) < 1 or not 0 < arguments.scale <= 10:
         parser.error("--slice and the pairs must be at least 1, and --scale above 0 and at most 10")
+    if arguments.pairs_max is not None and arguments.pairs_max < arguments.pairs:
+        parser.error("--pairs-max must be at least --pairs")
     return arguments
 
 
@@ -128,7 +132,7 @@ def plan(
             raise BenchError(obstacle)
         progress(f"Leaving out the mounts, because {obstacle}")
         rows = [row for row in rows if row.section != "mount"]
-    distributed = MINIO_CLUSTER.launcher, MINIO_CODED.launcher
+    distributed = MINIO_CLUSTER.launcher, MINIO_CODED.launcher, MINIO_MACHINES.launcher
     if any(side.system.launcher in distributed for row in rows for side in row.sides):
         try:
             network.provide_minio_host()
@@ -189,7 +193,14 @@ def measure(arguments: argparse.Namespace) -> None:
     os.umask(0o022)
     with tempfile.TemporaryDirectory(prefix="hay-bench-", dir=arguments.dir.resolve()) as directory:
         os.chmod(directory, 0o755)
-        runner = Runner(Path(directory), programs, arguments.pairs, arguments.slice, arguments.distance_pairs)
+        runner = Runner(
+            Path(directory),
+            programs,
+            arguments.pairs,
+            arguments.slice,
+            arguments.distance_pairs,
+            arguments.pairs_max,
+        )
         try:
             for index, row in enumerate(rows):
                 try:

@@ -25,21 +25,26 @@ START_SECONDS_MAX = 90
 STOP_SECONDS_MAX = 10
 # Below Linux's ephemeral range, so that no outgoing connection takes a port before its server binds it.
 _ports = iter(random.sample(range(22_000, 32_000), 2_000))
+# A server may not have bound these yet.
+_taken_ports: set[int] = set()
 
 
-def free_port(also_below: int = 0) -> int:
-    """With `also_below`, the port that is lower by that much is free too."""
+def free_port(also_below: int = 0, *, host: str = "127.0.0.1", count: int = 1) -> int:
+    """The first of `count` consecutive ports. With `also_below`, the port that is lower by that much is free too."""
     for port in _ports:
-        with socket.socket() as probe, socket.socket() as lower, suppress(OSError):
-            probe.bind(("127.0.0.1", port))
-            if also_below:
-                lower.bind(("127.0.0.1", port - also_below))
+        wanted = {*range(port, port + count), port - also_below}
+        if wanted & _taken_ports:
+            continue
+        with ExitStack() as probes, suppress(OSError):
+            for each in wanted:
+                probes.enter_context(socket.socket()).bind((host, each))
+            _taken_ports.update(wanted)
             return port
     raise BenchError("no loopback port between 22000 and 32000 is free")
 
 
-def free_address() -> str:
-    return f"127.0.0.1:{free_port()}"
+def free_address(host: str = "127.0.0.1", count: int = 1) -> str:
+    return f"{host}:{free_port(host=host, count=count)}"
 
 
 @dataclass

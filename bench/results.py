@@ -3,7 +3,7 @@
 import json
 import math
 from dataclasses import asdict, dataclass, field, replace
-from statistics import median
+from statistics import mean, median
 
 from .errors import BenchError
 from .internet_results import InternetResult
@@ -28,6 +28,11 @@ class Slice:
     is_settled: bool = True
     # The TCP payload of both directions, where a relay counts it.
     wire_bytes: int = 0
+    # The requests that each machine received, if there are several.
+    machine_requests: list[int] = field(default_factory=list)
+    # What the gateways of `hay server --peers` read from replicas in their own process, and from others.
+    local_read_bytes: int = 0
+    remote_read_bytes: int = 0
 
     @property
     def rate(self) -> float:
@@ -63,6 +68,19 @@ class SideResult:
     @property
     def cpu_us(self) -> float:
         return median(each.cpu_us for each in self.slices)
+
+    @property
+    def local_share(self) -> float | None:
+        """The share of the bytes that came from local replicas, over all slices."""
+        local = sum(each.local_read_bytes for each in self.slices)
+        total = local + sum(each.remote_read_bytes for each in self.slices)
+        return local / total if total else None
+
+    @property
+    def imbalance(self) -> float | None:
+        """The share by which the busiest machine's requests exceed the mean, over all slices."""
+        totals = [sum(each) for each in zip(*(each.machine_requests for each in self.slices), strict=True)]
+        return max(totals) / mean(totals) - 1 if totals else None
 
 
 @dataclass(frozen=True)

@@ -19,6 +19,7 @@ Condition = Literal["warm", "cached", "busy", "restarted", "limited"]
 SECTIONS = (
     "server",
     "cluster",
+    "machines",
     "contents",
     "disk",
     "erasure",
@@ -54,6 +55,12 @@ APPENDED_BYTES = 4 * KIB
 RCLONE_TRANSFERS = 64
 # Rows with files of at least this size also measure a cluster without internal TLS, which the peers lack.
 PLAINTEXT_BYTES_MIN = MIB
+# The sizes of the clusters that have one process for each machine. The larger one shows the local share falling.
+MACHINES = 3
+MORE_MACHINES = 5
+REPLICA_COUNTS = 2, 3
+# MinIO's parity is at most half of its drives, so three nodes never survive the loss of two.
+MINIO_MACHINES_PARITY = 1
 
 
 @dataclass(frozen=True)
@@ -63,6 +70,8 @@ class System:
     launcher: str
     # A key of the programs that `__main__` locates. A side whose program is not given is left out.
     program: str
+    # The number of machines that must hold each file, in the table with one process for each machine.
+    replicas: int = 0
 
 
 HAYSTORE = System("Haystore", "haystore", "hay")
@@ -91,6 +100,8 @@ BASELINE_S3 = System("Baseline", "haystore-s3", "baseline")
 BASELINE_CODED = System("Baseline", "haystore-coded", "baseline")
 PLAINTEXT_CLUSTER = System("Haystore without internal TLS", "haystore-plaintext-cluster", "hay")
 PLAINTEXT_CODED = replace(PLAINTEXT_CLUSTER, launcher="haystore-plaintext-coded")
+MINIO_MACHINES = System("MinIO", "minio-machines", "minio")
+LESS_REDUNDANT_MINIO = replace(MINIO_MACHINES, label="MinIO, less redundant: survives only one loss")
 RSYNC = System("rsync", "rsync", "rsync")
 INTERNET_SYSTEMS = HAYSTORE_S3, SEAWEEDFS_S3, MINIO_S3, BASELINE_S3
 
@@ -119,6 +130,7 @@ class Row:
     size_bytes: int
     # Rows with the same store share each system's server and its files. Within a store, reads have one
     # size, and come before writes in ascending order of `files`, so that the stated count is the store's.
+    # The section "machines" instead has a directory for each size.
     store: str
     sides: tuple[Side, ...]
     files: int = 0
@@ -134,7 +146,9 @@ class Row:
     @property
     def slice_seconds_min(self) -> int:
         """In a shorter slice, a slower system might finish one upload per connection, or none."""
-        return 6 if self.method == "PUT" and self.size_bytes >= 64 * MIB else 1
+        if self.method == "PUT" and self.size_bytes >= 64 * MIB:
+            return 6
+        return 3 if self.method == "PUT" and self.size_bytes > MIB and self.section == "machines" else 1
 
 
 _S3_SIDES = Side(HAYSTORE_S3), Side(SEAWEEDFS_S3), Side(MINIO_S3), Side(BASELINE_S3)
@@ -144,6 +158,10 @@ def size_name(size_bytes: int) -> str:
     return f"{size_bytes // MIB} MiB" if size_bytes >= MIB else f"{size_bytes // KIB} KiB"
 
 
+def _size_suffix(size_bytes: int) -> str:
+    return size_name(size_bytes).replace(" ", "").lower().removesuffix("ib")
+
+
 def _if_large(size_bytes: int, plaintext: System) -> list[Side]:
     return [Side(plaintext)] if size_bytes >= PLAINTEXT_BYTES_MIN else []
 
@@ -151,7 +169,7 @@ def _if_large(size_bytes: int, plaintext: System) -> list[Side]:
 def _cluster_rows(size_bytes: int) -> tuple[Row, Row]:
     """The GET and the PUT row of one size."""
     size, connections = size_name(size_bytes), 16 if size_bytes <= MIB else 4
-    suffix = size.replace(" ", "").lower().removesuffix("ib")
+    suffix = _size_suffix(size_bytes)
 
     def row(method: Literal["GET", "PUT"], files: int) -> Row:
         plaintext = _if_large(size_bytes, PLAINTEXT_CLUSTER)
@@ -167,6 +185,36 @@ def _cluster_rows(size_bytes: int) -> tuple[Row, Row]:
         return Row(name, title, method, size_bytes, suffix, sides, files, connections, section="cluster")
 
     return row("GET", min(2_000, 256 * MIB // size_bytes)), row("PUT", 0)
+
+
+def _machines_row(method: Literal["GET", "PUT"], size_bytes: int, replicas: int, machines: int) -> Row:
+    # More concurrent uploads would leave too much unfinished at the end of a slice.
+    large_connections = 2 if method == "GET" else 1
+    connections = machines * (6 if size_bytes <= MIB else large_connections)
+    name = f"machines-{method.lower()}-{_size_suffix(size_bytes)}-r{replicas}"
+    title = f"{replicas} replicas: {size_name(size_bytes)} {method}, {connections} clients"
+    sides = [Side(System("Haystore", f"haystore-{machines}-machines-{replicas}-replicas", "hay", replicas))]
+    if machines == MACHINES:
+        sides.append(Side(System("SeaweedFS", f"seaweedfs-machines-{replicas}-replicas", "weed", replicas)))
+        is_as_redundant = replicas - 1 <= MINIO_MACHINES_PARITY
+        sides.append(Side(MINIO_MACHINES if is_as_redundant else LESS_REDUNDANT_MINIO))
+    else:
+        name, title = f"{name}-on-{machines}", f"{machines} machines, {title}"
+    files = min(1_000, 192 * MIB // size_bytes) if method == "GET" else 0
+    # A cluster serves all sizes, because SeaweedFS takes 20 s to start.
+    store = f"r{replicas}"
+    return Row(name, title, method, size_bytes, store, tuple(sides), files, connections, section="machines")
+
+
+def _machines_rows() -> list[Row]:
+    methods: tuple[Literal["GET", "PUT"], ...] = "GET", "PUT"
+    rows = [
+        _machines_row(method, size_bytes, replicas, MACHINES)
+        for replicas in REPLICA_COUNTS
+        for size_bytes in (4 * KIB, 16 * MIB)
+        for method in methods
+    ]
+    return rows + [_machines_row("GET", 16 * MIB, replicas, MORE_MACHINES) for replicas in REPLICA_COUNTS]
 
 
 def _contents_rows(kind: Literal["text", "encrypted"], launcher: str) -> list[Row]:
@@ -388,6 +436,7 @@ ROWS = (
         condition="busy",
         section="cluster",
     ),
+    *_machines_rows(),
     *_contents_rows("text", "haystore-cluster"),
     *_contents_rows("encrypted", "haystore-encrypted-cluster"),
     Row(

@@ -17,6 +17,7 @@ from .erasure import CODERS
 from .errors import BenchError
 from .internet_results import Load, SystemResult
 from .machine import progress
+from .machines_store import MachinesStore
 from .mirror_results import MirrorResult, Sizes
 from .mirror_sites import Sites
 from .mount_store import MountStore
@@ -31,7 +32,7 @@ SETTLE_AFTER_FILL_SECONDS_MAX = 30
 SETTLE_AFTER_SLICE_SECONDS_MAX = 5
 # A row whose ratios disagree with its medians gets this many further pairs at a time, one in each order.
 FURTHER_PAIRS = 2
-# Such a row ends at this multiple of the requested pairs.
+# By default, such a row ends at this multiple of the requested pairs.
 PAIRS_FACTOR_MAX = 3
 # The servers must be stopped after each of these, because they run in their own sessions.
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -54,12 +55,14 @@ class Runner:
         pairs: int,
         slice_seconds: int,
         distance_pairs: int = 1,
+        pairs_max: int | None = None,
     ) -> None:
         self.directory = directory
         self.programs = programs
         self.pairs = pairs
         self.slice_seconds = slice_seconds
         self.distance_pairs = distance_pairs
+        self.pairs_max = pairs_max or PAIRS_FACTOR_MAX * pairs
         # By change and method. An upload's row and its download's row are measured together.
         self.transfers: dict[str, dict[str, list[SideResult]]] = {}
         self.groups: dict[str, Group] = {}
@@ -107,7 +110,9 @@ class Runner:
             label = side.system.label + (f", {side.files:,} files" if side.files != row.files else "")
             with _blaming(label):
                 store = self._store(row, side)
-                if isinstance(store, CodedStore):
+                if isinstance(store, MachinesStore):
+                    store.prepare(row, side.files)
+                elif isinstance(store, CodedStore):
                     store.prepare(row, side.is_degraded)
                 elif row.workload:
                     distant_mount.fill(store, row)
@@ -150,7 +155,7 @@ class Runner:
         """Yields the pairs to measure. The caller adds each pair's slices to `so_far` before it takes the next."""
         yield from range(self.pairs)
         further_seconds = FURTHER_PAIRS * max(self.slice_seconds, row.slice_seconds_min)
-        while not so_far.is_consistent and so_far.pairs + FURTHER_PAIRS <= PAIRS_FACTOR_MAX * self.pairs:
+        while not so_far.is_consistent and so_far.pairs + FURTHER_PAIRS <= self.pairs_max:
             # The check before the run covers only the requested pairs.
             if shutil.disk_usage(self.directory).free < disk_bytes_needed(row, further_seconds):
                 progress("  A ratio disagrees with its medians, but the disk is too full for further slices")
@@ -206,6 +211,8 @@ class Runner:
             if row.section == "erasure":
                 coder = CODERS[side.system.program](group, endpoint, self.programs[side.system.program])
                 self.stores[name] = CodedStore(side.system.label, coder, self.pool_file, self.pool)
+            elif row.section == "machines":
+                self.stores[name] = MachinesStore(side.system, group, endpoint, self.pool_file, self.pool)
             else:
                 pool_file, pool = self._text_pool if row.is_text else (self.pool_file, self.pool)
                 self.stores[name] = Store(side.system.label, group, endpoint, pool_file, pool)
@@ -229,12 +236,15 @@ class Runner:
         store.before_slice(row)
         before = counters()
         wire_bytes_before = store.wire_bytes()
+        local_before, remote_before = store.replica_read_bytes()
         summary, numbers = store.run_slice(row, max(self.slice_seconds, row.slice_seconds_min), seed)
         ended = time.monotonic()
         is_settled = store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
         settle_seconds = time.monotonic() - ended
         cpu, all_cpu, wrk_cpu, steal = (now - then for then, now in zip(before, counters(), strict=True))
+        local, remote = store.replica_read_bytes() if row.method == "GET" else (local_before, remote_before)
         store.verify_sample(numbers, row.size_bytes)
+        sent, machines = summary.sent_by_thread, len(store.endpoint.machines)
         return Slice(
             summary.requests,
             summary.seconds,
@@ -246,6 +256,9 @@ class Runner:
             settle_seconds,
             is_settled,
             store.wire_bytes() - wire_bytes_before,
+            [sum(sent[n::machines]) for n in range(machines)] if sent else [],
+            local - local_before,
+            remote - remote_before,
         )
 
 

@@ -7,6 +7,7 @@ import shutil
 import signal
 import socket
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -15,12 +16,26 @@ from .client import Endpoint, send
 from .errors import BenchError
 from .network import MINIO_HOST
 from .processes import Group, free_address, free_port
-from .rows import CODED_SERVERS, LOST_SERVERS, SERVER_DISTANCE_MS
+from .rows import (
+    CODED_SERVERS,
+    LOST_SERVERS,
+    MACHINES,
+    MINIO_MACHINES_PARITY,
+    MORE_MACHINES,
+    REPLICA_COUNTS,
+    SERVER_DISTANCE_MS,
+)
 
-# The number of unreplicated volumes that SeaweedFS creates at a time.
-SEAWEEDFS_FIRST_VOLUMES = 7
+# The number of volumes that SeaweedFS creates at a time, by their number of replicas.
+SEAWEEDFS_FIRST_VOLUMES = {1: 7, 2: 6, 3: 3}
 # SeaweedFS reads another server's shard only if its gRPC port is this far above its HTTP port.
 SEAWEEDFS_GRPC_OFFSET = 10_000
+# The filer writes its change log to volumes. At the default size, too few would fit on a small disk.
+SEAWEEDFS_SERVER_FLAGS = (
+    "-filer -master.telemetry=false -master.volumeSizeLimitMB=1024 -volume.max=100 -volume.preStopSeconds=0"
+)
+# `hay server --peers` derives this many consecutive ports from its address.
+HAYSTORE_MACHINE_PORTS = 7
 
 NGINX_CONFIGURATION = """
 daemon off;
@@ -195,6 +210,28 @@ def haystore_cluster(
     return endpoint
 
 
+def _machine_hosts(machines: int) -> list[str]:
+    return [f"127.0.0.{n + 1}" for n in range(machines)]
+
+
+def haystore_machines(group: Group, hay: Path, machines: int, replicas: int) -> Endpoint:
+    """One process for each machine. Those beyond the first three run only a volume server and a gateway."""
+    group.run("new-key", [hay, "cluster", "new-key", "cluster.key"])
+    hosts = _machine_hosts(machines)
+    addresses = [free_address(host, HAYSTORE_MACHINE_PORTS) for host in hosts]
+    gateways = [free_address(host) for host in hosts]
+    for n, host in enumerate(hosts):
+        name = f"machine-{n}"
+        group.addresses[name] = free_address(host)
+        flags = f"--dir {name} --peers {','.join(addresses[:MACHINES])} --advertise {addresses[n]}"
+        flags += f" --http {gateways[n]} --operations {group.addresses[name]} --cluster-key cluster.key"
+        flags += f" --replicas {replicas} --internal-tls required --read-cache-mb 0"
+        group.start(name, [hay, "server", *flags.split()])
+    for operations in group.addresses.values():
+        group.wait_for(partial(send, operations, "GET", "/readyz"))
+    return replace(haystore_endpoint(group, gateways[0]), other_addresses=tuple(gateways[1:]))
+
+
 def _standalone(group: Group, hay: Path, flags: list[str], environment: dict[str, str]) -> Endpoint:
     address = free_address()
     group.start("hay", [hay, "server", "--dir", "data", "--http", address, *flags], environment=environment)
@@ -212,11 +249,17 @@ def haystore_endpoint(group: Group, address: str) -> Endpoint:
     return Endpoint(address, "/api/nfs/files", f"Bearer {group.wait_for(token)}")
 
 
-def seaweedfs_s3(group: Group, weed: Path) -> Endpoint:
-    port, grpc_port, key = free_port(), free_port(), ("bench", secrets.token_hex(16))
+def _configure_seaweedfs_s3(group: Group) -> tuple[str, str]:
+    """Writes s3.json, and returns its key."""
+    key = "bench", secrets.token_hex(16)
     credentials = [{"accessKey": key[0], "secretKey": key[1]}]
     identity = {"name": "bench", "credentials": credentials, "actions": ["Admin", "Read", "Write", "List"]}
     (group.directory / "s3.json").write_text(json.dumps({"identities": [identity]}))
+    return key
+
+
+def seaweedfs_s3(group: Group, weed: Path) -> Endpoint:
+    port, grpc_port, key = free_port(), free_port(), _configure_seaweedfs_s3(group)
     flags = f"-s3 -s3.config=s3.json -s3.port={port} -s3.port.grpc={grpc_port} -s3.port.iceberg=0"
     group.outside_files.append(Path(f"/tmp/seaweedfs-s3-grpc-{grpc_port}.sock"))
     seaweedfs(group, weed, f"{flags} -s3.localSocket=s3.sock")
@@ -234,10 +277,8 @@ def seaweedfs(group: Group, weed: Path, more_flags: str = "") -> Endpoint:
         f"{role}.port{kind}": free_port() for role in ("master", "volume", "filer") for kind in ("", ".grpc")
     }
     (group.directory / "data").mkdir()
-    flags = "-dir=data -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.peers=none"
-    # The filer writes its change log to volumes. At the default size, too few would fit on a small disk.
-    flags += " -master.volumeSizeLimitMB=1024 -volume.max=100 -volume.preStopSeconds=0"
-    flags += f" -filer -filer.saveToFilerLimit=8192 -filer.localSocket=filer.sock {more_flags}"
+    flags = f"{SEAWEEDFS_SERVER_FLAGS} -dir=data -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.peers=none"
+    flags += f" -filer.saveToFilerLimit=8192 -filer.localSocket=filer.sock {more_flags}"
     for role in ("master", "volume", "filer"):
         group.outside_files.append(Path(f"/tmp/seaweedfs-{role}-grpc-{ports[f'{role}.port.grpc']}.sock"))
     group.start(
@@ -250,12 +291,12 @@ def seaweedfs(group: Group, weed: Path, more_flags: str = "") -> Endpoint:
     return Endpoint(f"127.0.0.1:{ports['filer.port']}", "/bench", sync_query="?fsync=true")
 
 
-def _create_seaweedfs_volumes(group: Group, master: str) -> None:
+def _create_seaweedfs_volumes(group: Group, master: str, replicas: int = 1) -> None:
     """The first assignment creates the volumes. That takes ten seconds, during which concurrent writes fail."""
 
     def require_volumes() -> None:
         layouts = json.loads(send(master, "GET", "/dir/status"))["Topology"]["Layouts"] or []
-        if sum(len(layout["writables"] or []) for layout in layouts) < SEAWEEDFS_FIRST_VOLUMES:
+        if sum(len(layout["writables"] or []) for layout in layouts) < SEAWEEDFS_FIRST_VOLUMES[replicas]:
             raise BenchError("SeaweedFS has not created its volumes")
 
     group.wait_for(lambda: send(master, "GET", "/dir/assign"))
@@ -287,7 +328,44 @@ def seaweedfs_cluster(group: Group, weed: Path, is_coded: bool = False) -> Endpo
     return Endpoint(filer.rpartition(".")[0], "/bench", sync_query="?fsync=true")
 
 
-def minio_s3(group: Group, program: Path, nodes: int = 1) -> Endpoint:
+def seaweedfs_machines(group: Group, weed: Path, replicas: int) -> Endpoint:
+    """One `weed server` for each machine. The load goes to the filers, whose PUTs can ask for a sync."""
+    hosts = _machine_hosts(MACHINES)
+
+    def ports(host: str) -> dict[str, int]:
+        roles = "master", "volume", "filer", "s3"
+        return {role: free_port(SEAWEEDFS_GRPC_OFFSET, host=host) - SEAWEEDFS_GRPC_OFFSET for role in roles}
+
+    machines = {host: ports(host) for host in hosts}
+    masters = [f"{host}:{machines[host]['master']}" for host in hosts]
+    _configure_seaweedfs_s3(group)
+    for n, host in enumerate(hosts):
+        name = f"machine-{n}"
+        (group.directory / name).mkdir()
+        flags = f"{SEAWEEDFS_SERVER_FLAGS} -dir={name} -ip={host} -ip.bind={host}"
+        # The last digit is the number of further copies, on other servers of the rack.
+        flags += f" -master.peers={','.join(masters)} -master.defaultReplication=00{replicas - 1}"
+        flags += f" -filer.localSocket={name}/filer.sock"
+        flags += f" -s3 -s3.config=s3.json -s3.port.iceberg=0 -s3.localSocket={name}/s3.sock"
+        for role, port in machines[host].items():
+            flags += f" -{role}.port={port}"
+            group.outside_files.append(
+                Path(f"/tmp/seaweedfs-{role}-grpc-{port + SEAWEEDFS_GRPC_OFFSET}.sock")
+            )
+        group.start(name, [weed, "server", *flags.split()])
+
+    def require_volume_servers() -> None:
+        if send(masters[0], "GET", "/dir/status").count(b'"PublicUrl"') != MACHINES:
+            raise BenchError("not all volume servers have joined")
+
+    # Volumes that were created earlier would leave out a machine.
+    group.wait_for(require_volume_servers)
+    _create_seaweedfs_volumes(group, masters[0], replicas)
+    first, *others = (f"{host}:{machines[host]['filer']}" for host in hosts)
+    return Endpoint(first, "/bench", sync_query="?fsync=true", other_addresses=tuple(others))
+
+
+def minio_s3(group: Group, program: Path, nodes: int = 1, parity: int = LOST_SERVERS) -> Endpoint:
     """Each node has one drive. Four nodes use erasure coding that stores twice the data, like two replicas."""
     host = MINIO_HOST if nodes > 1 else "127.0.0.1"
     addresses, user, password = (
@@ -302,16 +380,17 @@ def minio_s3(group: Group, program: Path, nodes: int = 1) -> Endpoint:
         drives = [f"http://{address}{group.directory}/data-{n}" for n, address in enumerate(addresses)]
         # A distributed MinIO otherwise refuses drives on the root file system.
         environment["MINIO_CI_CD"] = "on"
-        environment["MINIO_STORAGE_CLASS_STANDARD"] = f"EC:{LOST_SERVERS}"
+        environment["MINIO_STORAGE_CLASS_STANDARD"] = f"EC:{parity}"
     for n, address in enumerate(addresses):
         command = [program, "server", "--quiet", "--address", address, *drives]
         group.start(f"minio-{n}", command, environment=environment)
+        group.addresses[f"minio-{n}"] = address
     return _s3_endpoint(group, addresses[0], (user, password))
 
 
-def minio(group: Group, program: Path, nodes: int = 1) -> Endpoint:
+def minio(group: Group, program: Path, nodes: int = 1, parity: int = LOST_SERVERS) -> Endpoint:
     """MinIO for unsigned requests."""
-    signed = minio_s3(group, program, nodes)
+    signed = minio_s3(group, program, nodes, parity)
     statement = {
         "Effect": "Allow",
         "Principal": {"AWS": ["*"]},
@@ -321,6 +400,14 @@ def minio(group: Group, program: Path, nodes: int = 1) -> Endpoint:
     policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]}).encode()
     group.wait_for(lambda: signed.send("PUT", "?policy=", policy))
     return Endpoint(signed.address, signed.prefix)
+
+
+def minio_machines(group: Group, program: Path) -> Endpoint:
+    endpoint = minio(group, program, MACHINES, MINIO_MACHINES_PARITY)
+    # A node that has not yet connected to all drives would write fewer shards.
+    for address in group.addresses.values():
+        group.wait_for(partial(send, address, "GET", "/minio/health/cluster?maintenance=true"))
+    return replace(endpoint, other_addresses=tuple(group.addresses.values())[1:])
 
 
 def nginx(group: Group, program: Path) -> Endpoint:
@@ -359,6 +446,18 @@ LAUNCHERS: dict[str, Callable[[Group, Path], Endpoint]] = {
     "haystore-three-filers": partial(haystore_cluster, filer_count=3),
     "seaweedfs-cluster": seaweedfs_cluster,
     "minio-cluster": partial(minio, nodes=4),
+    **{
+        f"haystore-{machines}-machines-{replicas}-replicas": partial(
+            haystore_machines, machines=machines, replicas=replicas
+        )
+        for machines in (MACHINES, MORE_MACHINES)
+        for replicas in REPLICA_COUNTS
+    },
+    **{
+        f"seaweedfs-machines-{replicas}-replicas": partial(seaweedfs_machines, replicas=replicas)
+        for replicas in REPLICA_COUNTS
+    },
+    "minio-machines": minio_machines,
     "haystore-coded": partial(haystore_cluster, is_coded=True),
     "haystore-plaintext-coded": partial(haystore_cluster, is_coded=True, has_tls=False),
     "seaweedfs-coded": partial(seaweedfs_cluster, is_coded=True),

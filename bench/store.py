@@ -18,7 +18,6 @@ FILL_BYTES_IN_FLIGHT = 128 * MIB
 FILL_BATCH_FILES = 50_000
 WARM_UP_READS_MAX = 50_000
 WARM_UP_WRITES_PER_CONNECTION = 8
-WARM_UP_BYTES_MAX = 256 * MIB
 # Files whose contents are compared after a fill and after each slice.
 SAMPLE_FILES = 8
 SAMPLE_BYTES = 64 * MIB
@@ -33,6 +32,8 @@ QUIET_CPU_SECONDS = 0.025
 
 
 class Store:
+    warm_up_bytes_max = 256 * MIB
+
     def __init__(self, label: str, group: Group, endpoint: Endpoint, pool_file: Path, pool: bytes) -> None:
         self.label = label
         self.group = group
@@ -74,7 +75,9 @@ class Store:
         elif row.method == "GET":
             self.read_evenly(row.size_bytes, row.connections)
         else:
-            count = min(row.connections * WARM_UP_WRITES_PER_CONNECTION, WARM_UP_BYTES_MAX // row.size_bytes)
+            count = min(
+                row.connections * WARM_UP_WRITES_PER_CONNECTION, self.warm_up_bytes_max // row.size_bytes
+            )
             numbers = range(self.next_write, self.next_write + count)
             self._write(numbers, row.size_bytes, row.connections, self.endpoint.sync_query)
             self.next_write += count

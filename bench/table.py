@@ -61,6 +61,8 @@ def _cells(row: RowResult) -> dict[str, str]:
         cells = {"Work": row.title, own.label: _time(own)}
     else:
         cells = {"Work": row.title, own.label: throughput(row, own), "p99": _p99(own), "CPU": _own_cpu(row)}
+    if own.local_share is not None:
+        cells["Local reads"] = f"{own.local_share:.0%}"
     return cells | {peer.label: _comparison(row, peer) for peer in peers}
 
 
@@ -80,7 +82,11 @@ def render(results: Results) -> str:
     systems = [side.version.partition(" (")[0] for row in results.rows for side in row.sides]
     is_used = {"wrk": is_timed, "PostgreSQL": any("postgres" in row.name for row in results.rows)}
     versions = dict.fromkeys(systems + [tool for tool in setup.tools if is_used.get(tool.split()[0], True)])
-    return _with_caption(lines, setup, f"Slices: {slices}. {', '.join(versions)}.")
+    details = f"Slices: {slices}. {', '.join(versions)}."
+    imbalances = [side.imbalance for row in results.rows for side in row.sides if side.imbalance is not None]
+    if imbalances:
+        details += f" The busiest machine received at most {max(imbalances):.0%} more requests than the mean."
+    return _with_caption(lines, setup, details)
 
 
 def render_internet(setup: Setup, result: InternetResult) -> str:

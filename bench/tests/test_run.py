@@ -24,10 +24,12 @@ class Run(unittest.TestCase):
         self.enterContext(redirect_stdout(io.StringIO()))
         self.enterContext(redirect_stderr(io.StringIO()))
 
-    def pairs_taken(self, own: list[int], peer: list[int], free_bytes: int = 100 * GIB) -> int:
+    def pairs_taken(
+        self, own: list[int], peer: list[int], free_bytes: int = 100 * GIB, pairs_max: int | None = None
+    ) -> int:
         so_far = replace(ROW, sides=[])
         with patch("shutil.disk_usage", return_value=Mock(free=free_bytes)):
-            for pair in Runner(self.directory, {}, 3, 1).pair_numbers(ROWS[0], so_far):
+            for pair in Runner(self.directory, {}, 3, 1, pairs_max=pairs_max).pair_numbers(ROWS[0], so_far):
                 so_far.sides[:] = [side("Own", *own[: pair + 1]), side("Peer", *peer[: pair + 1])]
         return so_far.pairs
 
@@ -39,6 +41,7 @@ class Run(unittest.TestCase):
         own = [2, 4, 12] + [2, 12] * 10
         peer = [1, 8, 6] + [1, 6] * 10
         self.assertEqual(self.pairs_taken(own, peer), 9)
+        self.assertEqual(self.pairs_taken(own, peer, pairs_max=5), 5)
         self.assertEqual(self.pairs_taken(own, peer, free_bytes=GIB), 3)
 
     def test_the_page_has_exactly_the_generated_sections(self) -> None:

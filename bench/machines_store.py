@@ -1,0 +1,136 @@
+"""A running cluster with one process for each machine. Its redundancy is checked on the machines' disks."""
+
+import mmap
+import random
+import re
+from collections.abc import Iterable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from . import contents, wrk
+from .client import Endpoint, send
+from .errors import BenchError
+from .machine import progress
+from .processes import Group
+from .rows import KIB, MACHINES, MIB, MINIO_MACHINES_PARITY, Row, System
+from .store import FIRST_WRITE, Store
+
+# The files whose redundancy is checked in each store.
+CHECKED_FILES = 4
+# A file's last stamp and the random bytes after it identify it, even among files of other sizes.
+PROBE_BYTES = 64
+# By program, the files of a machine's volumes. Its metadata can also hold a small file, but is not a replica.
+VOLUME_FILES = {"hay": "volume/**/*", "weed": "*.dat"}
+
+
+def require_replicas(machines: Iterable[Path], pattern: str, probe: bytes, replicas: int) -> None:
+    """Exactly `replicas` of the machines' directories must have `probe` in a file that matches `pattern`."""
+    holders = [each.name for each in machines if any(_contains(file, probe) for file in each.glob(pattern))]
+    if len(holders) != replicas:
+        raise BenchError(f"a file should have {replicas} replicas, but is on {holders or 'no machine'}")
+
+
+def _contains(path: Path, probe: bytes) -> bool:
+    if not path.is_file() or not path.stat().st_size:
+        return False
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as mapped:
+        return mapped.find(probe) >= 0
+
+
+def require_shards(drives: Iterable[Path], name: str, size_bytes: int) -> None:
+    """Each of MinIO's drives must have a shard so large that the object can do without the parity's drives."""
+    sizes = [sum(file.stat().st_size for file in (drive / name).rglob("*.*")) for drive in drives]
+    if len(sizes) != MACHINES or min(sizes) * (MACHINES - MINIO_MACHINES_PARITY) < size_bytes:
+        raise BenchError(f"{name} has {size_bytes} bytes, but its shards have only {sizes}")
+
+
+def parse_replica_read_bytes(metrics: bytes) -> tuple[int, int]:
+    """Sums the local and the remote series over the metrics of several machines."""
+
+    def total(replica: bytes) -> int:
+        pattern = rb'^hay_replica_read_bytes_total\{[^}]*replica="%s"[^}]*\} (\d+)' % replica
+        return sum(map(int, re.findall(pattern, metrics, re.MULTILINE)))
+
+    return total(b"local"), total(b"remote")
+
+
+class MachinesStore(Store):
+    # One large file for each machine. The earlier rows have warmed the same servers.
+    warm_up_bytes_max = MACHINES * 16 * MIB
+
+    def __init__(
+        self, system: System, group: Group, endpoint: Endpoint, pool_file: Path, pool: bytes
+    ) -> None:
+        super().__init__(system.label, group, endpoint, pool_file, pool)
+        self.system = system
+        self.root_prefix = endpoint.prefix
+        self.size_bytes = 0
+        self.is_redundancy_checked = False
+
+    def prepare(self, row: Row, files: int) -> None:
+        """Stores the files that `row` reads. Each size has its own directory and numbering."""
+        if not self.size_bytes:
+            self.wait_for_volumes()
+        if row.size_bytes != self.size_bytes:
+            self.endpoint = replace(self.endpoint, prefix=f"{self.root_prefix}/{row.size_bytes}")
+            self.size_bytes = row.size_bytes
+            self.files = 0
+            self.next_write = FIRST_WRITE
+            self.is_redundancy_checked = False
+        self.fill(files, row.size_bytes)
+
+    def wait_for_volumes(self) -> None:
+        """Also waits until each machine serves what each other one has written."""
+        machines = self.endpoint.machines
+        for n, writer in enumerate(machines):
+            self.group.wait_for(partial(writer.send, "PUT", f"/ready-{n}", self.pool[-64 * KIB :]))
+            for reader in machines:
+                self.group.wait_for(partial(reader.send, "GET", f"/ready-{n}"))
+
+    def warm_up(self, row: Row) -> None:
+        super().warm_up(row)
+        if not self.is_redundancy_checked:
+            self._check_redundancy(range(self.files) or range(FIRST_WRITE, self.next_write), row.size_bytes)
+            self.is_redundancy_checked = True
+
+    def run_slice(self, row: Row, seconds: int, seed: int) -> tuple[wrk.Summary, range]:
+        before = sum(self.replica_read_bytes())
+        summary, numbers = super().run_slice(row, seconds, seed)
+        counted = sum(self.replica_read_bytes()) - before
+        # A share of only some reads would mislead. Concurrent requests for one chunk may share a read.
+        if (
+            self.system.program == "hay"
+            and row.method == "GET"
+            and counted < summary.requests * row.size_bytes / 2
+        ):
+            raise BenchError(f"{summary.requests:.0f} requests read only {counted} bytes from replicas")
+        return summary, numbers
+
+    def replica_read_bytes(self) -> tuple[int, int]:
+        if self.system.program != "hay":
+            return super().replica_read_bytes()
+        metrics = (send(address, "GET", "/metrics") for address in self.group.addresses.values())
+        return parse_replica_read_bytes(b"\n".join(metrics))
+
+    def _fetch(self, path: str) -> bytes:
+        """SeaweedFS's filers learn of each other's files only after the write has been acknowledged."""
+        fetch = partial(super()._fetch, path)
+        return self.group.wait_for(fetch) if self.system.program == "weed" else fetch()
+
+    def _check_redundancy(self, numbers: range, size_bytes: int) -> None:
+        root, replicas = self.group.directory, self.system.replicas
+        for number in random.sample(numbers, min(CHECKED_FILES, len(numbers))):
+            if not replicas:
+                require_shards(
+                    root.glob("data-*"), self.endpoint.prefix[1:] + contents.path(number), size_bytes
+                )
+                continue
+            probe = contents.content(self.pool, number, size_bytes)[-contents.STAMP_INTERVAL_BYTES :][
+                :PROBE_BYTES
+            ]
+            machines, pattern = sorted(root.glob("machine-*/")), VOLUME_FILES[self.system.program]
+            # Haystore moves a staged file to a volume in the background.
+            self.group.wait_for(partial(require_replicas, machines, pattern, probe, replicas))
+        found = f"{replicas} replicas" if replicas else "a shard on each machine"
+        progress(f"  {self.label}: the sampled files have {found}")
