@@ -23,6 +23,9 @@ pub const FOLLOW_POLL_INTERVAL_MAX: Duration = Duration::from_secs(3);
 /// Minimum time between two lines about the progress of such work.
 pub const FOLLOW_NOTE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How long a change of a cluster's machines waits while nothing advances, before it reports the obstacle.
+pub const MACHINE_STALL_MAX: Duration = Duration::from_mins(1);
+
 /// How long a wait for such work continues while the cluster does not answer.
 pub const FOLLOW_OUTAGE_MAX: Duration = Duration::from_mins(10);
 

@@ -26,6 +26,8 @@ pub struct MasterConfig {
     pub durability: Durability,
     /// Number of replicas for new volumes. `None` keeps the cluster's current setting.
     pub replicas: Option<u8>,
+    /// The replica count of a cluster that has never had a volume, unless `replicas` is set.
+    pub initial_replicas: Option<u8>,
     /// The fewest replicas with which a volume may start while hosts are missing. `None` requires all.
     pub replicas_min: Option<u8>,
     /// Planning parameters.
@@ -48,6 +50,7 @@ impl MasterConfig {
             address: String::new(),
             durability: Durability::Sync,
             replicas: None,
+            initial_replicas: None,
             replicas_min: None,
             policy: Policy::default(),
             tiering: None,

@@ -44,6 +44,8 @@ pub struct MasterCore {
     pub(crate) policy: Policy,
     /// The configured replica count. This master records it in the map when it becomes the leader.
     pub(crate) replicas: Option<u8>,
+    /// See [`MasterConfig::initial_replicas`].
+    pub(crate) initial_replicas: Option<u8>,
     /// The configured minimum, which the leader records in the same way.
     pub(crate) replicas_min: Option<u8>,
     /// The cluster's previous replica count, if this master changed it on becoming the leader.
@@ -81,6 +83,7 @@ impl MasterCore {
             key: deps.key,
             policy: Policy { tiering: config.tiering.or(config.policy.tiering), ..config.policy },
             replicas: config.replicas,
+            initial_replicas: config.initial_replicas,
             replicas_min: config.replicas_min,
             previous_replicas: Mutex::new(None),
             durability: config.durability,

@@ -7,6 +7,7 @@
 //! DIR/cluster.key        cluster id and signing key, 0600
 //! DIR/key-fingerprint    after a rotation: the newest cluster key in use, and the number of retired ones
 //! DIR/credentials.toml   server address and administrator's token, 0600
+//! DIR/joined             empty; marks a machine of a cluster (`hay server --peers`)
 //! DIR/tiers.toml         the tier directories, once tiers have been configured
 //! DIR/disks.toml         their server ids and failures
 //! DIR/master  DIR/volume  DIR/cold  DIR/coded  DIR/filer
@@ -14,7 +15,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use hay_common::disk::{DirLock, Disk, OpenMode, atomic_publish, is_full, read_exact_at};
 use hay_common::limits::FREE_SPACE_RESERVE_BYTES;
@@ -33,6 +34,8 @@ pub(crate) const FIRST_TENANT: &str = "default";
 pub(crate) const SPILL_SUBDIR: &str = "aside";
 /// The subdirectory in which the metadata of the off-site copy is rebuilt.
 pub const STANDBY_SUBDIR: &str = "standby";
+/// The file that marks a machine of a cluster.
+const JOINED_FILE: &str = "joined";
 /// The format version of a directory that never had tiers.
 const FORMAT_UNTIERED: u32 = 1;
 /// The format version once volumes may be outside `DIR/volume`, where older releases would miss them.
@@ -87,7 +90,7 @@ pub enum DirectoryError {
 pub struct DataDirectory {
     path: PathBuf,
     /// True until the first startup has completed.
-    is_new: bool,
+    is_new: AtomicBool,
     /// The version in the `format` file.
     format: AtomicU32,
     _lock: Box<dyn DirLock>,
@@ -115,9 +118,9 @@ impl DataDirectory {
                 (version, is_new)
             }
             None => {
-                // A lost store is recovered in a directory that has only its key.
+                // A lost store is recovered, and a machine joins a cluster, in a directory that has only the secrets.
                 let is_expected = |name: &Path| {
-                    ["lock", "format.new", "lost+found", "cluster.key", ballast::FILE]
+                    ["lock", "format.new", "lost+found", "cluster.key", "credentials.toml", ballast::FILE]
                         .iter()
                         .any(|n| name == Path::new(n))
                 };
@@ -134,7 +137,12 @@ impl DataDirectory {
                 (FORMAT_UNTIERED, true)
             }
         };
-        Ok(Self { path: path.to_owned(), is_new, format: AtomicU32::new(version), _lock: lock })
+        Ok(Self {
+            path: path.to_owned(),
+            is_new: AtomicBool::new(is_new),
+            format: AtomicU32::new(version),
+            _lock: lock,
+        })
     }
 
     /// Returns the subdirectory of a role, creating it only during the first startup. Recreating it later
@@ -145,7 +153,7 @@ impl DataDirectory {
     pub fn role_dir(&self, disk: &dyn Disk, name: &str) -> Result<PathBuf, DirectoryError> {
         let path = self.path.join(name);
         let io = |source| DirectoryError::Io { path: path.clone(), source };
-        if self.is_new {
+        if self.is_new() {
             self.create_role(disk, name)?;
         } else if disk.file_len(&path).map_err(io)?.is_none() {
             return Err(DirectoryError::Damaged {
@@ -157,6 +165,21 @@ impl DataDirectory {
             return Err(DirectoryError::Damaged { path, cause });
         }
         Ok(path)
+    }
+
+    /// Returns the subdirectory of a master or filer. A machine of a cluster creates a missing one, because it cannot
+    /// be started with an empty directory without losing its volumes. The new member waits for its group.
+    pub(crate) fn member_dir(&self, disk: &dyn Disk, name: &str) -> Result<PathBuf, DirectoryError> {
+        if self.is_joined() { self.create_role(disk, name) } else { self.role_dir(disk, name) }
+    }
+
+    pub(crate) fn is_joined(&self) -> bool {
+        is_joined(&self.path)
+    }
+
+    pub(crate) fn mark_joined(&self, disk: &dyn Disk) -> Result<(), DirectoryError> {
+        let path = self.join(JOINED_FILE);
+        atomic_publish(disk, &path, b"").map_err(|source| DirectoryError::Io { path, source })
     }
 
     /// Returns the subdirectory of a role, creating it even if it was lost.
@@ -173,7 +196,7 @@ impl DataDirectory {
     /// Fails if the restore is not complete, because a server would start empty.
     pub fn end_standby(&self) -> Result<(), DirectoryError> {
         let path = self.join(STANDBY_SUBDIR);
-        match (self.is_new && path.exists(), self.join("filer").exists()) {
+        match (self.is_new() && path.exists(), self.join("filer").exists()) {
             (false, _) => Ok(()),
             (true, false) => Err(DirectoryError::Standby(self.path.clone())),
             (true, true) => {
@@ -183,10 +206,10 @@ impl DataDirectory {
     }
 
     /// Records that the first startup has completed.
-    pub fn mark_started(&mut self, disk: &dyn Disk) -> Result<(), DirectoryError> {
-        if self.is_new {
+    pub fn mark_started(&self, disk: &dyn Disk) -> Result<(), DirectoryError> {
+        if self.is_new() {
             publish_format(disk, &self.path, self.format.load(Ordering::Relaxed), false)?;
-            self.is_new = false;
+            self.is_new.store(false, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -195,7 +218,7 @@ impl DataDirectory {
     pub(crate) fn mark_tiered(&self, disk: &dyn Disk, is_multi_disk: bool) -> Result<(), DirectoryError> {
         let version = if is_multi_disk { FORMAT } else { FORMAT_TIERED };
         if self.format.load(Ordering::Relaxed) < version {
-            publish_format(disk, &self.path, version, self.is_new)?;
+            publish_format(disk, &self.path, version, self.is_new())?;
             self.format.store(version, Ordering::Relaxed);
         }
         Ok(())
@@ -208,7 +231,7 @@ impl DataDirectory {
 
     /// Whether the first startup has yet to complete.
     pub fn is_new(&self) -> bool {
-        self.is_new
+        self.is_new.load(Ordering::Relaxed)
     }
 
     pub fn join(&self, name: &str) -> PathBuf {
@@ -218,6 +241,11 @@ impl DataDirectory {
     pub fn path(&self) -> &Path {
         &self.path
     }
+}
+
+/// Whether the data directory `dir` belongs to a machine of a cluster.
+pub fn is_joined(dir: &Path) -> bool {
+    dir.join(JOINED_FILE).exists()
 }
 
 /// Whether tiers were ever configured for the data directory `dir`.
@@ -421,7 +449,7 @@ mod tests {
     fn directory_is_locked_and_can_be_reopened() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a/b");
-        let mut directory = DataDirectory::open(&RealDisk, &path).unwrap();
+        let directory = DataDirectory::open(&RealDisk, &path).unwrap();
         assert!(matches!(DataDirectory::open(&RealDisk, &path), Err(DirectoryError::InUse(_))));
         std::fs::write(directory.role_dir(&RealDisk, "filer").unwrap().join("x"), b"x").unwrap();
         directory.mark_started(&RealDisk).unwrap();
@@ -434,7 +462,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let crashed = DataDirectory::open(&RealDisk, dir.path()).unwrap();
         drop(crashed);
-        let mut directory = DataDirectory::open(&RealDisk, dir.path()).unwrap();
+        let directory = DataDirectory::open(&RealDisk, dir.path()).unwrap();
         let role = directory.role_dir(&RealDisk, "volume").unwrap();
         directory.mark_started(&RealDisk).unwrap();
         assert!(

@@ -111,7 +111,7 @@ impl EmptyMetadataGuard {
         if is_single_filer && disk.file_len(&directory.join("filer/raft"))?.is_none() {
             self.bootstrap_check().wait().await.map_err(anyhow::Error::msg)?;
         }
-        Ok(directory.role_dir(disk, "filer")?)
+        Ok(directory.member_dir(disk, "filer")?)
     }
 
     /// Checks a database before any table is created, so that a dump can still be loaded after a refusal.

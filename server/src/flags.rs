@@ -13,6 +13,11 @@ pub fn replica_count() -> clap::builder::RangedI64ValueParser<u8> {
     clap::value_parser!(u8).range(1..=REPLICAS_MAX as i64)
 }
 
+/// Parses `--replicas-min`.
+pub(crate) fn reduced_replica_count() -> clap::builder::RangedI64ValueParser<u8> {
+    replica_count().range(i64::from(hay_master::REDUCED_REPLICAS_MIN)..=REPLICAS_MAX as i64)
+}
+
 /// Parses an item of a comma-separated list, which may be written as `a, b`.
 pub(crate) fn list_item<T: FromStr>(text: &str) -> Result<T, T::Err> {
     text.trim().parse()

@@ -1,6 +1,6 @@
 //! Assembles server processes from the four services.
 //!
-//! [`standalone`] is `hay server`, which runs all services in one process. [`roles`] runs each service as a
+//! [`standalone`] is `hay server`, which runs all services in one process, alone or with peers. [`roles`] runs each service as a
 //! process of its own. [`tiers`] runs the volume servers of either, one for each tier directory.
 
 pub mod allocator;
@@ -12,6 +12,7 @@ pub mod flags;
 mod gauges;
 mod limited_disk;
 mod limits;
+pub mod machine_address;
 pub mod open_files;
 mod process;
 mod recorder;
@@ -23,3 +24,5 @@ mod signals;
 pub mod standalone;
 pub mod tiers;
 pub mod traces;
+
+pub use limits::CLUSTER_REPLICAS;

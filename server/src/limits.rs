@@ -26,6 +26,17 @@ pub const OWN_ADDRESS_WAIT: Duration = Duration::from_secs(40);
 /// Interval between a role's attempts to connect to its advertised name.
 pub const OWN_ADDRESS_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
+// ---- machines of a cluster ----
+
+/// The replica count of a new cluster of `hay server --peers`, and the least that `hay cluster grow` sets.
+pub const CLUSTER_REPLICAS: u8 = 2;
+/// How long a machine waits for DNS while it looks for its own entry in `--peers`.
+pub const PEER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval at which a new machine checks whether its master has a group.
+pub const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Connections that wait for a machine's gateway to accept them. tokio's listeners have as many.
+pub const HTTP_BACKLOG: u32 = 1_024;
+
 // ---- configuration files ----
 
 /// Size limit for a configuration file, far above any realistic size.

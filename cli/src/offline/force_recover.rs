@@ -11,7 +11,7 @@ use hay_common::ids::MemberId;
 use hay_common::random::SharedRandom;
 use hay_common::units::{format_time, pluralize};
 use hay_consensus::Survivor;
-use hay_server::directory::DataDirectory;
+use hay_server::directory::{DataDirectory, is_joined};
 use serde_json::json;
 use tokio::net::TcpStream;
 
@@ -25,6 +25,9 @@ pub struct ForceRecoverArgs {
     /// Directory of a stopped master or filer
     #[arg(long, value_name = "DIR")]
     pub dir: PathBuf,
+    /// The member to recover in the directory of `hay server --peers`, which has both
+    #[arg(long, value_enum)]
+    pub role: Option<Role>,
     /// Only show the member's state, the members that would be removed, and whether any responds
     #[arg(long)]
     pub dry_run: bool,
@@ -37,8 +40,8 @@ pub struct ForceRecoverArgs {
 }
 
 /// The role that a data directory belongs to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Role {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Role {
     Master,
     Filer,
 }
@@ -51,13 +54,22 @@ impl Role {
         }
     }
 
-    fn detect(dir: &Path) -> Result<Self, CommandError> {
+    fn detect(dir: &Path, chosen: Option<Self>) -> Result<Self, CommandError> {
         let has = |role: Self| dir.join(role.name()).is_dir();
-        let text = match (has(Self::Master), has(Self::Filer)) {
-            (true, false) => return Ok(Self::Master),
-            (false, true) => return Ok(Self::Filer),
-            (true, true) => "belongs to a standalone server, which has no quorum to recover",
-            (false, false) => "contains no master or filer; pass the server's own --dir",
+        let text = match (has(Self::Master), has(Self::Filer), chosen) {
+            (false, false, _) => "contains no master or filer; pass the server's own --dir",
+            (true, true, _) if !is_joined(dir) => {
+                "belongs to a standalone server, which has no quorum to recover"
+            }
+            (true, true, None) => {
+                "has a master and a filer; run this command with --role master and with --role filer"
+            }
+            (_, _, Some(role)) if !has(role) => {
+                "does not contain the member that --role names; omit the flag"
+            }
+            (_, _, Some(role)) => return Ok(role),
+            (true, false, None) => return Ok(Self::Master),
+            (false, true, None) => return Ok(Self::Filer),
         };
         Err(CommandError::usage(format!("{} {text}", dir.display())))
     }
@@ -78,7 +90,7 @@ pub async fn force_recover(
     random: SharedRandom,
     clock: SharedClock,
 ) -> Result<Exit, CommandError> {
-    let role = Role::detect(&args.dir)?;
+    let role = Role::detect(&args.dir, args.role)?;
     // Hold the lock throughout, so that the server cannot be started meanwhile.
     let directory = DataDirectory::open(&RealDisk, &args.dir).map_err(local_error)?;
     let (dir, disk) = (directory.join(role.name()), RealDisk::shared());

@@ -35,7 +35,7 @@ impl InProcess {
     /// Starts a server on `dir` with additional `hay server` flags.
     pub async fn start(dir: &Path, flags: &[&str], clock: SharedClock) -> Self {
         let (disk, random) = (RealDisk::shared(), SystemRandom::shared().unwrap());
-        let mut directory = DataDirectory::open(disk.as_ref(), dir).unwrap();
+        let directory = DataDirectory::open(disk.as_ref(), dir).unwrap();
         let key = directory.join("cluster.key");
         let key = Arc::new(ClusterKey::load_or_create(disk.as_ref(), &key, random.as_ref()).unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -62,11 +62,14 @@ pub struct Survival {
     pub single_machine: bool,
     /// What would be unreadable or unwritable, each with its remedy.
     pub risks: Vec<String>,
+    /// Number of volumes that the failure of one machine would make unreadable.
+    #[serde(default)]
+    pub exposed_volumes: u32,
 }
 
 impl Survival {
     pub fn new(risks: Vec<String>, single_machine: bool) -> Self {
-        Self { any_one_machine: risks.is_empty(), single_machine, risks }
+        Self { any_one_machine: risks.is_empty(), single_machine, risks, exposed_volumes: 0 }
     }
 }
 

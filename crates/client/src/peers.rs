@@ -1,8 +1,8 @@
 //! Maps addresses to volume servers, in process or remote.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -10,6 +10,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::NeedleKey;
 use hay_proto::rpc::Role;
 use hay_proto::rpc::{Credentials, DynVolume, remote_volume};
+use metrics::{Counter, counter};
 use parking_lot::Mutex;
 
 use crate::addresses::ReplicaAddresses;
@@ -27,6 +28,13 @@ struct Peer {
     last_used: AtomicU64,
 }
 
+/// What a gateway knows of the volume servers in its own process.
+struct LocalReads {
+    preferred: Vec<String>,
+    local_bytes: Counter,
+    remote_bytes: Counter,
+}
+
 struct Inner {
     /// Read on every call and rarely changed.
     by_address: ArcSwap<HashMap<String, Arc<Peer>>>,
@@ -40,6 +48,7 @@ struct Inner {
     avoided: Mutex<Vec<String>>,
     /// Length of `avoided`, so that the common empty case needs no lock.
     avoided_count: AtomicUsize,
+    local_reads: OnceLock<LocalReads>,
 }
 
 impl Peers {
@@ -58,6 +67,7 @@ impl Peers {
             credentials,
             avoided: Mutex::default(),
             avoided_count: AtomicUsize::new(0),
+            local_reads: OnceLock::new(),
         }))
     }
 
@@ -65,6 +75,23 @@ impl Peers {
     pub fn register(&self, address: &str, volume: DynVolume) {
         let _write_lock = self.0.write_lock.lock();
         self.0.insert(address, Peer { volume, is_dialled: false, last_used: AtomicU64::new(0) });
+    }
+
+    /// Makes reads try these registered servers first, and counts local and remote bytes. Only the first call has
+    /// an effect.
+    pub fn prefer(&self, addresses: Vec<String>) {
+        self.0.local_reads.get_or_init(|| LocalReads {
+            preferred: addresses,
+            local_bytes: counter!("hay_replica_read_bytes_total", "replica" => "local"),
+            remote_bytes: counter!("hay_replica_read_bytes_total", "replica" => "remote"),
+        });
+    }
+
+    pub(crate) fn count_read(&self, address: &str, bytes: usize) {
+        let Some(reads) = self.0.local_reads.get() else { return };
+        let is_local = self.0.by_address.load().get(address).is_some_and(|peer| !peer.is_dialled);
+        let counter = if is_local { &reads.local_bytes } else { &reads.remote_bytes };
+        counter.increment(bytes as u64);
     }
 
     /// Records a failed call, so that `address` is tried last for `SERVER_PENALTY_TIME`.
@@ -92,14 +119,17 @@ impl Peers {
     }
 
     /// Returns the order in which to try the replicas for `key`. Keys are spread evenly, and each always
-    /// prefers the same replica, whose page cache may hold it. Servers that failed recently come later, and
-    /// those that the masters consider dead come last.
+    /// prefers the same replica, whose page cache may hold it. A [preferred](Self::prefer) server comes first.
+    /// Servers that failed recently come later, and those that the masters consider dead come last.
     pub(crate) fn order<'a>(&self, addresses: &'a ReplicaAddresses, key: NeedleKey) -> Vec<&'a String> {
         let (live, dead) = addresses.split_by_liveness();
         let mut order: Vec<&String> = live.iter().collect();
         if order.len() > 1 {
             let first = (key.0 % order.len() as u128) as usize;
             order.rotate_left(first);
+            if let Some(reads) = self.0.local_reads.get() {
+                order.sort_by_key(|address| !reads.preferred.contains(address));
+            }
             if self.0.avoided_count.load(Ordering::Relaxed) > 0 {
                 let avoided = self.0.avoided.lock();
                 order.sort_by_key(|address| avoided.contains(*address));
@@ -221,6 +251,18 @@ mod tests {
         let by_address = peers.0.by_address.load();
         assert!(by_address.len() <= 8 && by_address.contains_key("here:1"), "{:?}", by_address.keys());
         assert!(by_address.contains_key(&address(0)), "recently used peers are kept");
+    }
+
+    #[tokio::test]
+    async fn preferred_server_is_first_until_it_fails() {
+        let peers = Peers::new(None);
+        peers.prefer(vec!["b:1".into()]);
+        let addresses = ReplicaAddresses::new(vec!["a:1".into(), "b:1".into(), "c:1".into()], Vec::new());
+        let order = |key| peers.order(&addresses, NeedleKey(key));
+        assert_eq!(order(0), ["b:1", "a:1", "c:1"]);
+        assert_eq!(order(2), ["b:1", "c:1", "a:1"]);
+        peers.avoid("b:1");
+        assert_eq!(order(1), ["c:1", "a:1", "b:1"]);
     }
 
     #[tokio::test]

@@ -104,6 +104,8 @@ pub struct ClusterStatus {
 pub struct VolumeSurvival {
     /// Number of machines with volume servers.
     pub machines: u32,
+    /// Number of volumes that would be unreadable.
+    pub exposed_volumes: u32,
     /// What would be unreadable or unwritable, each with its remedy. Empty if any one machine may fail.
     pub risks: Vec<String>,
 }

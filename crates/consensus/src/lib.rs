@@ -35,6 +35,7 @@ pub use config::{BootstrapCheck, GroupConfig, IntegrityConfig, RecoveryCopy, Ver
 pub use error::{Leader, MembersError, ProposeError, ReadError, Rejection, ShutdownError, StartError};
 pub use group::Group;
 pub use group::change_members::ChangeMembersError;
+pub use group::newcomer::Newcomer;
 pub use group::rejoin::DamagedMember;
 pub use group::start::GroupDeps;
 pub use group::status::{GroupCounters, GroupStatus};

@@ -77,6 +77,8 @@ pub const RAFT_HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 pub const RAFT_TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(400);
 /// Interval at which a new member polls its peers until it belongs to a group.
 pub const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a newcomer that refuses to start still answers, so that its peers see the same mistake.
+pub const NEWCOMER_REFUSAL_DELAY: Duration = Duration::from_secs(1);
 /// Timeout of a new member's call to a peer.
 pub const BOOTSTRAP_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Consecutive failed calls after which the connection is replaced.

@@ -140,8 +140,10 @@ impl MasterCore {
     pub(crate) async fn configure(&self) -> Result<(), ChangeError> {
         let (before, overridden, is_new) = {
             let state = self.shared.state.read();
-            (state.configuration.replicas, state.maintenance.overridden_replicas, state.nodes.is_empty())
+            (state.configuration.replicas, state.maintenance.overridden_replicas, state.last_volume == 0)
         };
+        let initial =
+            self.initial_replicas.filter(|initial| is_new && overridden.is_none() && *initial > before);
         if let Some(flag) = self.replicas.filter(|flag| Some(*flag) == overridden && *flag != before) {
             tracing::info!(
                 flag,
@@ -150,7 +152,8 @@ impl MasterCore {
             );
         }
         // A changed flag ends the override even if it equals the cluster's count.
-        if let Some(replicas) = self.replicas.filter(|flag| *flag != overridden.unwrap_or(before)) {
+        if let Some(replicas) = self.replicas.or(initial).filter(|flag| *flag != overridden.unwrap_or(before))
+        {
             self.change(&Command::Configure(Configuration { replicas })).await?;
             // A new cluster only has the default, so there is nothing to warn about.
             if !is_new && replicas != before {

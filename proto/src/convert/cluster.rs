@@ -41,9 +41,9 @@ impl From<ClusterStatus> for v1::ClusterStatusReply {
             unmapped_data: status.unmapped_data,
             storage_full: status.storage_full.unwrap_or_default(),
             hung_disks: status.hung_disks,
-            survival: status
-                .survival
-                .map(|VolumeSurvival { machines, risks }| v1::VolumeSurvival { machines, risks }),
+            survival: status.survival.map(|VolumeSurvival { machines, exposed_volumes, risks }| {
+                v1::VolumeSurvival { machines, exposed_volumes, risks }
+            }),
             metadata_warnings: status.metadata_warnings,
             metadata_scrubbed_ms: status.metadata_scrubbed_ms,
         }
@@ -77,9 +77,9 @@ impl TryFrom<v1::ClusterStatusReply> for ClusterStatus {
             unmapped_data: status.unmapped_data,
             storage_full: non_empty(status.storage_full),
             hung_disks: status.hung_disks,
-            survival: status
-                .survival
-                .map(|v1::VolumeSurvival { machines, risks }| VolumeSurvival { machines, risks }),
+            survival: status.survival.map(|v1::VolumeSurvival { machines, exposed_volumes, risks }| {
+                VolumeSurvival { machines, exposed_volumes, risks }
+            }),
             metadata_warnings: status.metadata_warnings,
             metadata_scrubbed_ms: status.metadata_scrubbed_ms,
         })

@@ -20,7 +20,7 @@ pub struct Unavailable {
     pub reason: Arc<dyn Fn() -> String + Send + Sync>,
 }
 
-impl Service<Request<Body>> for Unavailable {
+impl<B> Service<Request<B>> for Unavailable {
     type Response = Response<Body>;
     type Error = Infallible;
     type Future = Ready<Result<Response<Body>, Infallible>>;
@@ -29,7 +29,7 @@ impl Service<Request<Body>> for Unavailable {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, request: Request<B>) -> Self::Future {
         let certified = request.extensions().get::<Option<CertifiedRoles>>().copied().flatten();
         let status = match self.guard.verify(request.headers(), certified) {
             Ok(_) => to_status(Failure::new(ErrorCode::Unavailable, (self.reason)())),

@@ -37,6 +37,7 @@ impl Administrator {
         env: &Environment,
         directory: &DataDirectory,
         gateway: &str,
+        ca_file: Option<PathBuf>,
         renew: bool,
     ) -> Result<Self, DirectoryError> {
         let (disk, path) = (env.disk.as_ref(), directory.join("credentials.toml"));
@@ -55,14 +56,14 @@ impl Administrator {
         let renew = renew && existing.is_none();
         let credentials = match existing {
             Some(existing) => {
-                let ca_file = existing.ca_file.clone();
+                let ca_file = ca_file.or_else(|| existing.ca_file.clone());
                 existing.update(disk, &path, gateway, ca_file)?.follow_key(disk, &path, &env.key)?
             }
-            None if renew => Credentials::generate(gateway, env.random.as_ref()),
+            None if renew => Credentials { ca_file, ..Credentials::generate(gateway, env.random.as_ref()) },
             None => Credentials {
                 server: gateway.to_owned(),
                 token: env.key.seeds().current().first_token(),
-                ca_file: None,
+                ca_file,
             },
         };
         if renew {

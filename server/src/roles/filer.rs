@@ -1,10 +1,12 @@
 //! `hay filer`.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use futures::FutureExt;
 use hay_client::group::{Members, masters};
 use hay_client::{MasterClient, Peers, Remover, ReplicaReader, VolumeClient, Writer};
 use hay_common::address::parse_listen_address;
@@ -22,10 +24,12 @@ use super::listen::Port;
 use super::offsite::OffsiteFlags;
 use super::operations;
 use super::reachable::once_reachable;
-use super::start::{Environment, run as run_role, run_member_until_shutdown};
+use super::running::Running;
+use super::start::{Environment, run as run_role};
 use crate::directory::{DataDirectory, free_space_reserve};
 use crate::empty_metadata::{EmptyMetadataGuard, MetadataLocation};
 use crate::flags::{EngineFlag, LayoutFlag, list_address, parse_stage_max};
+use crate::signals::ShutdownSignals;
 
 /// Flags of `hay filer`.
 #[derive(Debug, Clone, clap::Args)]
@@ -104,6 +108,9 @@ pub struct FilerArgs {
     /// Gateway URL to write to the credentials file
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8080", env = "HAY_GATEWAY")]
     pub gateway: String,
+    /// The certificates that the credentials file names for `gateway`, if this process serves it.
+    #[arg(skip)]
+    pub gateway_ca_file: Option<PathBuf>,
     /// Storage engine for the metadata; change it with `hay filer convert`
     #[arg(long, value_enum, default_value = "rocksdb", env = "HAY_PATH_INDEX_MODE")]
     pub path_index_mode: EngineFlag,
@@ -147,28 +154,56 @@ pub struct FilerArgs {
 /// Runs a filer until it receives a stop signal.
 pub fn run(args: FilerArgs) -> anyhow::Result<()> {
     let flags = args.process.clone();
-    run_role(&flags, Role::Filer, |env| serve(args, env))
+    run_role(&flags, Role::Filer, |env, stop| serve(args, env, stop))
 }
 
-async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
-    let master_members = Members::from_addresses(&args.masters).context("--masters")?;
-    let offsite =
-        args.offsite.config(args.path_index_mode.embedded().is_none(), &env.key, &env.clock, &env.random)?;
+impl FilerArgs {
+    /// Validates the settings that clap cannot.
+    pub(crate) fn check(&self, env: &Environment) -> anyhow::Result<()> {
+        Members::from_addresses(&self.masters).context("--masters")?;
+        let engine = self.path_index_mode.embedded();
+        engine.map(|engine| engine.with_layout(self.path_index_layout)).transpose()?;
+        self.offsite.config(engine.is_none(), &env.key, &env.clock, &env.random).map(drop)
+    }
+}
+
+async fn serve(args: FilerArgs, env: Environment, stop: ShutdownSignals) -> anyhow::Result<()> {
+    args.check(&env)?;
     let port = Port::bind(args.listen, args.service.advertise.as_deref(), &env.tls).await?;
-    let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
+    let directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
     directory.end_standby()?;
     crate::rotation::check_key(env.disk.as_ref(), &directory, &env.key)?;
-    let administrator = Administrator::for_directory(&env, &directory, &args.gateway, args.new_token)?;
-    let engine = args.path_index_mode.embedded();
-    let signer = env.credentials(Role::Filer, env.new_node());
-    let masters = masters(master_members, &signer, env.clock.clone(), env.random.clone());
     anyhow::ensure!(
         args.peers.is_empty() || args.peers.contains(&port.address),
         "--peers must name this filer too, as {}, its advertised address",
         port.address
     );
-    let mode = engine.map(|engine| engine.with_layout(args.path_index_layout)).transpose()?;
+    // Answer probes from now on, because a filer without metadata may wait for the masters indefinitely.
     let startup = Startup::new("filer");
+    let ready = once_reachable(&port.address, startup.readiness(Filer::ready));
+    operations::serve(&args.process, "filer", env.metrics.clone(), ready).await?;
+    let running = start(&args, env.clone(), &directory, port, &startup).await?;
+    directory.mark_started(env.disk.as_ref())?;
+    running.until_shutdown(stop).await
+}
+
+/// Opens the filer, serves it on `port`, and starts its background jobs.
+pub(crate) async fn start(
+    args: &FilerArgs,
+    env: Environment,
+    directory: &DataDirectory,
+    port: Port,
+    startup: &Arc<Startup<Filer>>,
+) -> anyhow::Result<Running> {
+    let master_members = Members::from_addresses(&args.masters).context("--masters")?;
+    let engine = args.path_index_mode.embedded();
+    let offsite = args.offsite.config(engine.is_none(), &env.key, &env.clock, &env.random)?;
+    let ca_file = args.gateway_ca_file.clone();
+    let administrator =
+        Administrator::for_directory(&env, directory, &args.gateway, ca_file, args.new_token)?;
+    let signer = env.credentials(Role::Filer, env.new_node());
+    let masters = masters(master_members, &signer, env.clock.clone(), env.random.clone());
+    let mode = engine.map(|engine| engine.with_layout(args.path_index_layout)).transpose()?;
     let empty_metadata_guard = EmptyMetadataGuard {
         masters: masters.clone(),
         clock: env.clock.clone(),
@@ -181,10 +216,7 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
         skip_check: args.begin_empty,
         wait_reason: startup.wait_reason.clone(),
     };
-    // Answer probes from now on, because a filer without metadata may wait for the masters indefinitely.
-    let ready = once_reachable(&port.address, startup.readiness(Filer::ready));
-    operations::serve(&args.process, "filer", env.metrics.clone(), ready).await?;
-    let dir = empty_metadata_guard.check_directory(&directory, env.disk.as_ref(), args.begin_empty).await?;
+    let dir = empty_metadata_guard.check_directory(directory, env.disk.as_ref(), args.begin_empty).await?;
     let config = FilerConfig {
         address: port.address.clone(),
         bootstrap_check: empty_metadata_guard.bootstrap_check(),
@@ -232,7 +264,6 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     if let Some(group) = filer.group() {
         endpoint.add(Role::Filer, group.clone());
     }
-    directory.mark_started(env.disk.as_ref())?;
     let peers = Peers::new(Some(signer.clone()));
     let replicas = Arc::new(ReplicaReader::new(masters.clone(), peers.clone()));
     filer.merge(replicas.clone(), args.merge_every);
@@ -255,19 +286,24 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     tracing::info!(address, "filer started");
     let registration_deps = RegistrationDeps { disk: env.disk, clock: env.clock, random: env.random, signer };
     let registration = tokio::spawn(administrator.register(filer.clone(), registration_deps));
-    let port_exited = serving.exited();
-    let failure = async {
+    let (watched, leaving, port_exited) = (filer.clone(), filer.clone(), serving.exited());
+    let failure = async move {
         tokio::select! {
             cause = port_exited => cause,
-            () = filer.stopped() => "the filer's Raft log has stopped",
+            () = watched.stopped() => "the filer's Raft log has stopped",
         }
     };
-    run_member_until_shutdown(env.stop, filer.group(), failure, filer.hand_over(), async {
-        registration.abort();
-        serving.stop().await;
-        if let Err(error) = filer.shutdown().await {
-            tracing::error!(%error, "filer shutdown failed; the next start will recover");
-        }
+    Ok(Running {
+        role: Role::Filer,
+        group: filer.group().cloned(),
+        failure: failure.boxed_local().shared(),
+        hand_over: Box::pin(async move { leaving.hand_over().await }),
+        shutdown: Box::pin(async move {
+            registration.abort();
+            serving.stop().await;
+            if let Err(error) = filer.shutdown().await {
+                tracing::error!(%error, "filer shutdown failed; the next start will recover");
+            }
+        }),
     })
-    .await
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
+use futures::FutureExt;
 use hay_client::group::{Members, filers, masters};
 use hay_client::{FilerClient, MasterClient, Peers, VolumeClient};
 use hay_common::address::parse_listen_address;
@@ -13,7 +14,7 @@ use hay_common::disk::{DirLock, Disk};
 use hay_common::units::parse_size;
 use hay_filer::TokenHash;
 use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners, READ_CACHE_BYTES};
-use hay_proto::rpc::Role;
+use hay_proto::rpc::{Peer, Role, direct_volume};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -22,16 +23,18 @@ use super::cors::CorsFlags;
 use super::flags::{OidcFlags, ProcessFlags};
 use super::https::HttpsFlags;
 use super::master_key::MasterKeyFlags;
-use super::operations;
+use super::operations::{self, Ready};
 use super::proxies::ProxyFlags;
 use super::records::RecordFlags;
 use super::restored_filer::RestoredFiler;
+use super::running::Running;
 use super::s3::S3Flags;
-use super::start::{Environment, run as run_role, run_until_shutdown};
+use super::start::{Environment, run as run_role};
 use crate::directory::SPILL_SUBDIR;
 use crate::flags::{CompressFlag, list_address, list_item};
 use crate::open_files;
-use crate::tiers::WeightFlags;
+use crate::signals::ShutdownSignals;
+use crate::tiers::{VolumeServers, WeightFlags};
 
 /// Flags of `hay gateway`.
 #[derive(Debug, Clone, clap::Args)]
@@ -116,29 +119,72 @@ pub struct GatewayArgs {
 /// Runs a gateway until it receives a stop signal.
 pub fn run(args: GatewayArgs) -> anyhow::Result<()> {
     let flags = args.process.clone();
-    run_role(&flags, Role::Gateway, |env| serve(args, env))
+    run_role(&flags, Role::Gateway, |env, stop| serve(args, env, stop))
 }
 
-async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
+async fn serve(args: GatewayArgs, env: Environment, stop: ShutdownSignals) -> anyhow::Result<()> {
+    let listener = TcpListener::bind(args.http)
+        .await
+        .with_context(|| format!("cannot listen on {}; choose another address with --http", args.http))?;
+    let token = TokenHash(env.key.seeds().first_tokens().stored);
+    let Started { running, ready, traffic, greeting } = start(&args, &env, listener, token, None).await?;
+    let for_traffic = Some(operations::Purpose::Traffic(traffic));
+    operations::serve_with_check(&args.process, "gateway", env.metrics, ready, for_traffic).await?;
+    greeting.print();
+    running.until_shutdown(stop).await
+}
+
+/// The result of [`start`].
+pub(crate) struct Started {
+    pub running: Running,
+    pub ready: Ready,
+    /// Whether a load balancer should send requests here.
+    pub traffic: Ready,
+    pub greeting: Greeting,
+}
+
+/// The lines from which users and scripts learn that a gateway listens, and where.
+pub(crate) struct Greeting(String);
+
+impl Greeting {
+    pub fn new(https: &HttpsFlags, http: SocketAddr, s3: Option<SocketAddr>) -> Self {
+        let s3 = s3.map(|address| format!("S3 API on {}\n", https.url(address)));
+        Self(format!("listening on {}\n{}", https.url(http), s3.unwrap_or_default()))
+    }
+
+    pub fn print(&self) {
+        let mut out = std::io::stdout();
+        // Keep running even if the parent process has closed stdout.
+        let _ = out.write_all(self.0.as_bytes()).and_then(|()| out.flush());
+    }
+}
+
+/// Serves HTTP on `listener`. `token` is the administrator's token for the initial keys and buckets. `local` has the
+/// volume servers of this process, which the gateway calls directly.
+pub(crate) async fn start(
+    args: &GatewayArgs,
+    env: &Environment,
+    listener: TcpListener,
+    token: TokenHash,
+    local: Option<&VolumeServers>,
+) -> anyhow::Result<Started> {
     let (oidc, master_keys) = (args.oidc.config()?, args.master_key.keys()?);
     let initial_setup = args.restored_dir.is_none().then(|| args.s3.initial_setup()).transpose()?;
     let certificate = args.https.certificate(&env.clock)?;
     let (tenant_weights, backups) = (args.weights.by_tenant()?, args.backups.schedule()?);
     let master_members = Members::from_addresses(&args.masters).context("--masters")?;
-    let listener = TcpListener::bind(args.http)
-        .await
-        .with_context(|| format!("cannot listen on {}; choose another address with --http", args.http))?;
     let listeners = Listeners { http: listener, s3: args.s3.listen().await? };
     // The spill directory is emptied at startup, so no other gateway may use it.
-    let _spill_lock =
+    let spill_lock =
         args.spill_dir.as_deref().map(|dir| lock_spill_dir(env.disk.as_ref(), dir)).transpose()?;
-    let mut credentials = env.credentials(Role::Gateway, env.new_node());
+    let caller = Peer { role: Role::Gateway, node: env.new_node() };
+    let mut credentials = env.credentials(caller.role, caller.node);
     let (clock, random) = (env.clock.clone(), env.random.clone());
     let (filer_client, restored) = match &args.restored_dir {
         Some(dir) => {
             credentials = credentials.read_only();
-            let restored = RestoredFiler::start(dir, &env).await?;
-            (restored.client(&env), Some(restored))
+            let restored = RestoredFiler::start(dir, env).await?;
+            (restored.client(env), Some(restored))
         }
         None => {
             let members = Members::from_addresses(&args.filers).context("--filers")?;
@@ -151,10 +197,18 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         clock.clone(),
         random.clone(),
     );
+    let peers = Peers::new(Some(credentials));
+    if let Some(volumes) = local {
+        for slot in volumes.slots() {
+            peers.register(&slot.address, direct_volume(slot.clone(), env.guard.clone(), caller));
+        }
+        // Promotion from the other tiers relies on all reads of a needle reaching one replica.
+        peers.prefer(volumes.hot_addresses());
+    }
     let deps = GatewayDeps {
         filer: filer_client,
         master: master_client.clone(),
-        volumes: VolumeClient::new(Peers::new(Some(credentials))),
+        volumes: VolumeClient::new(peers),
         disk: env.disk.clone(),
         clock,
         random,
@@ -164,9 +218,9 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         ready: Vec::new(),
     };
     if let Some(setup) = initial_setup {
-        setup.apply(&deps, TokenHash(env.key.seeds().first_tokens().stored)).await?;
+        setup.apply(&deps, token).await?;
     }
-    let (metrics, memory) = (env.metrics, crate::process::memory_limit());
+    let memory = crate::process::memory_limit();
     let mut config = GatewayConfig {
         certificate,
         allow_insecure_http: args.process.insecure_no_tls,
@@ -194,30 +248,23 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     let gateway = Gateway::start(config, deps, listeners, CancellationToken::new())
         .await
         .context("cannot start the gateway")?;
-    let ready = master_client.clone();
-    let for_traffic = Some(operations::Purpose::Traffic(gateway.traffic_check()));
-    operations::serve_with_check(
-        &args.process,
-        "gateway",
-        metrics,
-        Arc::new(move || ready.ready()),
-        for_traffic,
-    )
-    .await?;
-    let mut out = std::io::stdout();
-    // Keep running even if the parent process has closed stdout.
-    let _ = writeln!(out, "listening on {}", args.https.url(gateway.address())).and_then(|()| out.flush());
-    if let Some(address) = gateway.s3_address() {
-        let _ = writeln!(out, "S3 API on {}", args.https.url(address)).and_then(|()| out.flush());
-    }
-    run_until_shutdown(env.stop, std::future::pending(), async {
-        gateway.shutdown().await;
-        master_client.shutdown().await;
-        if let Some(restored) = restored {
-            restored.shutdown().await;
-        }
-    })
-    .await
+    let (watched, traffic) = (master_client.clone(), gateway.traffic_check());
+    let greeting = Greeting::new(&args.https, gateway.address(), gateway.s3_address());
+    let running = Running {
+        role: Role::Gateway,
+        group: None,
+        failure: std::future::pending().boxed_local().shared(),
+        // The requests in flight may need the other roles of the process.
+        hand_over: Box::pin(gateway.shutdown()),
+        shutdown: Box::pin(async move {
+            master_client.shutdown().await;
+            if let Some(restored) = restored {
+                restored.shutdown().await;
+            }
+            drop(spill_lock);
+        }),
+    };
+    Ok(Started { running, ready: Arc::new(move || watched.ready()), traffic, greeting })
 }
 
 fn lock_spill_dir(disk: &dyn Disk, dir: &Path) -> anyhow::Result<Box<dyn DirLock>> {

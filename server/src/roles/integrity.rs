@@ -12,6 +12,7 @@ use hay_consensus::{
 };
 use hay_proto::rpc::Unavailable;
 use parking_lot::Mutex;
+use tonic::service::Routes;
 
 use super::listen::Port;
 use super::operations::Ready;
@@ -38,7 +39,7 @@ impl IntegrityFlags {
 }
 
 /// The startup of a master or filer, which may wait indefinitely.
-pub(super) struct Startup<T> {
+pub(crate) struct Startup<T> {
     /// `master` or `filer`.
     role: &'static str,
     pub wait_reason: Arc<Mutex<Option<String>>>,
@@ -71,7 +72,7 @@ impl<T: Send + Sync + 'static> Startup<T> {
 
     /// Calls `open`. If it fails with `damage` and the member has a group, waits until the member may rejoin, and
     /// calls it again. Meanwhile `port` refuses calls, so that callers try the other members.
-    pub async fn open<E: std::error::Error + Send + Sync + 'static>(
+    pub(super) async fn open<E: std::error::Error + Send + Sync + 'static>(
         self: &Arc<Self>,
         env: &Environment,
         port: &Port,
@@ -108,7 +109,7 @@ impl<T: Send + Sync + 'static> Startup<T> {
         let unavailable = Unavailable { guard: env.guard.clone(), reason: Arc::new(move || this.reason()) };
         let refusing = async {
             tokio::time::sleep(MEMBER_OPEN_GRACE).await;
-            port.refuse_calls(unavailable).await
+            port.refuse_calls(Routes::default(), unavailable).await
         };
         tokio::select! {
             opened = opening => opened,

@@ -11,6 +11,7 @@ use hay_proto::rpc::transport::{self, check_address};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::transport::server::Router;
 
 use super::connection::Connection;
@@ -83,9 +84,9 @@ impl Port {
         Ok(Self { listener, ip, tls: tls.clone(), address })
     }
 
-    /// Answers all calls with `unavailable` until the future is dropped, which closes the connections but leaves
-    /// the port bound. Resolves only on a failure.
-    pub async fn refuse_calls(&self, unavailable: Unavailable) -> anyhow::Error {
+    /// Answers all calls outside `routes` with `unavailable` until the future is dropped, which closes the connections
+    /// but leaves the port bound. Resolves only on a failure.
+    pub async fn refuse_calls(&self, routes: Routes, unavailable: Unavailable) -> anyhow::Error {
         let duplicate = self.listener.as_fd().try_clone_to_owned();
         let listener = match duplicate.and_then(|socket| TcpListener::from_std(socket.into())) {
             Ok(listener) => listener,
@@ -95,8 +96,8 @@ impl Port {
         let _stop_on_drop = stop.clone().drop_guard();
         let (address, tls) = (self.address.clone(), self.tls.clone());
         let incoming = Connection::incoming(listener, self.ip, address, tls, stop.clone(), stop.clone());
-        match transport::server().serve_with_incoming_shutdown(unavailable, incoming, stop.cancelled()).await
-        {
+        let routes = Routes::from(routes.into_axum_router().fallback_service(unavailable));
+        match transport::server().serve_with_incoming_shutdown(routes, incoming, stop.cancelled()).await {
             Ok(()) => anyhow::anyhow!("the gRPC server has stopped"),
             Err(error) => anyhow::anyhow!("the gRPC server failed: {error}"),
         }

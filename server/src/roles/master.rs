@@ -1,14 +1,13 @@
 //! `hay master`.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use anyhow::Context;
+use futures::FutureExt;
 use hay_common::address::parse_listen_address;
-use hay_common::limits::REPLICAS_MAX;
 use hay_consensus::{GrpcTransport, RaftEndpoint};
-use hay_master::{
-    Master, MasterConfig, MasterCore, MasterDeps, MasterNetwork, REDUCED_REPLICAS_MIN, StartError,
-};
+use hay_master::{Master, MasterConfig, MasterCore, MasterDeps, MasterNetwork, StartError};
 use hay_proto::rpc::{Role, serve_master, serve_raft, transport};
 
 use super::flags::{ProcessFlags, ServiceFlags};
@@ -17,9 +16,11 @@ use super::integrity::{IntegrityFlags, Membership, Startup};
 use super::listen::Port;
 use super::operations;
 use super::reachable::once_reachable;
-use super::start::{Environment, run as run_role, run_member_until_shutdown};
+use super::running::Running;
+use super::start::{Environment, run as run_role};
 use crate::directory::DataDirectory;
-use crate::flags::{list_address, replica_count};
+use crate::flags::{list_address, reduced_replica_count, replica_count};
+use crate::signals::ShutdownSignals;
 use crate::tiers::TieringFlags;
 
 /// Flags of `hay master`.
@@ -50,10 +51,13 @@ pub struct MasterArgs {
     /// `hay volume set-replicas N --all` overrides this flag until its value changes
     #[arg(long, value_name = "N", env = "HAY_REPLICAS", value_parser = replica_count())]
     pub replicas: Option<u8>,
+    /// The replica count of a new cluster without --replicas, if it is not 1.
+    #[arg(skip)]
+    pub initial_replicas: Option<u8>,
     /// Keep writing while hosts are down: new volumes may start with as few as N replicas, on separate hosts, and
     /// repair adds the others later. At least 2, and at most --replicas [default: writes need all replicas]
     #[arg(long, value_name = "N", env = "HAY_REPLICAS_MIN")]
-    #[arg(value_parser = replica_count().range(i64::from(REDUCED_REPLICAS_MIN)..=REPLICAS_MAX as i64))]
+    #[arg(value_parser = reduced_replica_count())]
     pub replicas_min: Option<u8>,
     /// Protection of the metadata from corruption.
     #[command(flatten)]
@@ -72,35 +76,31 @@ pub struct MasterArgs {
     pub tiering: TieringFlags,
 }
 
+impl MasterArgs {
+    /// Validates the settings that clap cannot.
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        if let Some((replicas_min, replicas)) = self.replicas_min.zip(self.replicas) {
+            anyhow::ensure!(
+                replicas_min <= replicas,
+                "--replicas-min {replicas_min} exceeds --replicas {replicas}; lower it, or omit it"
+            );
+        }
+        self.tiering.policy().map(drop)
+    }
+}
+
 /// Runs a master until it receives a stop signal.
 pub fn run(args: MasterArgs) -> anyhow::Result<()> {
     let flags = args.process.clone();
-    run_role(&flags, Role::Master, |env| serve(args, env))
+    run_role(&flags, Role::Master, |env, stop| serve(args, env, stop))
 }
 
-async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
-    if let Some((replicas_min, replicas)) = args.replicas_min.zip(args.replicas) {
-        anyhow::ensure!(
-            replicas_min <= replicas,
-            "--replicas-min {replicas_min} exceeds --replicas {replicas}; lower it, or omit it"
-        );
-    }
-    let tiering = args.tiering.policy()?;
+async fn serve(args: MasterArgs, env: Environment, stop: ShutdownSignals) -> anyhow::Result<()> {
+    args.check()?;
     let port = Port::bind(args.listen, args.service.advertise.as_deref(), &env.tls).await?;
-    let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
-    let config = MasterConfig {
-        address: port.address.clone(),
-        durability: args.service.durability.into(),
-        replicas: args.replicas,
-        replicas_min: args.replicas_min,
-        policy: args.healing.policy(),
-        tiering,
-        integrity: args.integrity.config(),
-        ..MasterConfig::standalone(directory.role_dir(env.disk.as_ref(), "master")?)
-    };
-    let peers = &args.peers;
+    let directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
     anyhow::ensure!(
-        peers.is_empty() || peers.contains(&port.address),
+        args.peers.is_empty() || args.peers.contains(&port.address),
         "--peers must name this master too, as {}, its advertised address",
         port.address
     );
@@ -108,6 +108,31 @@ async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
     let startup = Startup::new("master");
     let ready = once_reachable(&port.address, startup.readiness(MasterCore::check_health));
     operations::serve(&args.process, "master", env.metrics.clone(), ready).await?;
+    let running = start(&args, &env, &directory, port, &startup).await?;
+    directory.mark_started(env.disk.as_ref())?;
+    running.until_shutdown(stop).await
+}
+
+/// Opens the master, and serves it on `port`.
+pub(crate) async fn start(
+    args: &MasterArgs,
+    env: &Environment,
+    directory: &DataDirectory,
+    port: Port,
+    startup: &Arc<Startup<MasterCore>>,
+) -> anyhow::Result<Running> {
+    let config = MasterConfig {
+        address: port.address.clone(),
+        durability: args.service.durability.into(),
+        replicas: args.replicas,
+        initial_replicas: args.initial_replicas,
+        replicas_min: args.replicas_min,
+        policy: args.healing.policy(),
+        tiering: args.tiering.policy()?,
+        integrity: args.integrity.config(),
+        ..MasterConfig::standalone(directory.member_dir(env.disk.as_ref(), "master")?)
+    };
+    let peers = &args.peers;
     let transport = GrpcTransport::shared(env.credentials(Role::Master, env.new_node()));
     let open = || {
         let deps = MasterDeps { disk: env.disk.clone(), clock: env.clock.clone(), key: env.key.clone() };
@@ -120,30 +145,34 @@ async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
     };
     let membership =
         Membership { role_dir: &config.dir, raft_dir: &config.dir, peers, transport: transport.clone() };
-    let master = Box::pin(startup.open(&env, &port, membership, open, StartError::damage));
+    let master = Box::pin(startup.open(env, &port, membership, open, StartError::damage));
     let master = master.await.context("cannot start the master")?;
     let endpoint = RaftEndpoint::new();
     endpoint.add(Role::Master, master.group().clone());
-    directory.mark_started(env.disk.as_ref())?;
     let watched = startup.started.get_or_init(|| master.clone()).group().clone();
     crate::gauges::watch_group("master", move || watched.status());
     let address = port.address.clone();
     let services = transport::server()
         .add_service(serve_master(master.clone(), env.guard.clone()))
-        .add_service(serve_raft(endpoint, env.guard));
+        .add_service(serve_raft(endpoint, env.guard.clone()));
     let serving = port.serve(services);
     tracing::info!(address, "master started");
     let group = master.group().clone();
-    let port_exited = serving.exited();
-    let failure = async {
+    let (watched, leaving, port_exited) = (group.clone(), group.clone(), serving.exited());
+    let failure = async move {
         tokio::select! {
             cause = port_exited => cause,
-            () = group.wait_stopped() => "the master's Raft log has stopped",
+            () = watched.wait_stopped() => "the master's Raft log has stopped",
         }
     };
-    run_member_until_shutdown(env.stop, Some(&group), failure, group.hand_over(), async {
-        master.shutdown().await;
-        serving.stop().await;
+    Ok(Running {
+        role: Role::Master,
+        group: Some(group),
+        failure: failure.boxed_local().shared(),
+        hand_over: Box::pin(async move { leaving.hand_over().await }),
+        shutdown: Box::pin(async move {
+            master.shutdown().await;
+            serving.stop().await;
+        }),
     })
-    .await
 }

@@ -1,21 +1,22 @@
 //! Runs each role as a separate process: `hay master`, `hay volume-server`, `hay filer` and `hay gateway`.
 //! The processes communicate by gRPC. Each role's directory has the same layout as under `hay server`.
+//! `hay server --peers` calls the `start` functions of all four in one process.
 
 mod administrator;
 mod backups;
 mod connection;
 mod cors;
 mod database;
-mod filer;
-mod flags;
-mod gateway;
-mod healing;
+pub(crate) mod filer;
+pub(crate) mod flags;
+pub(crate) mod gateway;
+pub(crate) mod healing;
 mod https;
 mod initial;
-mod integrity;
+pub(crate) mod integrity;
 mod internal_tls;
 pub(crate) mod listen;
-mod master;
+pub(crate) mod master;
 mod master_key;
 mod offsite;
 pub(crate) mod operations;
@@ -23,10 +24,11 @@ mod proxies;
 mod reachable;
 mod records;
 mod restored_filer;
+pub(crate) mod running;
 mod s3;
 mod settings;
-mod start;
-mod volume_server;
+pub(crate) mod start;
+pub(crate) mod volume_server;
 
 pub use backups::BackupFlags;
 pub use cors::CorsFlags;

@@ -1,16 +1,14 @@
-//! Startup and shutdown steps shared by all role processes.
+//! Startup steps shared by all role processes.
 
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
-use futures::FutureExt;
 use hay_common::clock::{SharedClock, SystemClock};
 use hay_common::disk::{RealDisk, SharedDisk};
 use hay_common::ids::NodeId;
 use hay_common::random::{SharedRandom, SystemRandom};
-use hay_consensus::Group;
 use hay_gateway::RenderMetrics;
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::tls::InternalTls;
@@ -18,11 +16,11 @@ use hay_proto::rpc::{Credentials, Guard, Peer, Role};
 
 use super::flags::ProcessFlags;
 use crate::process;
-use crate::restart::{restart, wait_damaged};
 use crate::secret_file::check_private;
 use crate::signals::ShutdownSignals;
 
-/// The process-wide dependencies of a role.
+/// The dependencies of a role.
+#[derive(Clone)]
 pub struct Environment {
     pub disk: SharedDisk,
     pub clock: SharedClock,
@@ -31,12 +29,29 @@ pub struct Environment {
     pub key: Arc<ClusterKey>,
     /// Authenticates and authorises incoming calls.
     pub guard: Arc<Guard>,
+    /// Has the role's certificate.
     pub tls: Arc<InternalTls>,
     pub metrics: RenderMetrics,
-    pub stop: ShutdownSignals,
 }
 
 impl Environment {
+    /// Loads the cluster key and installs the metrics recorder, so a process calls this once.
+    pub async fn load(flags: &ProcessFlags, role: Role, clock: SharedClock) -> anyhow::Result<Self> {
+        let disk: SharedDisk = RealDisk::shared();
+        let random = SystemRandom::shared().context("cannot read random bytes from the system")?;
+        let key = Arc::new(load_key(&disk, &flags.cluster_key).await?);
+        let guard = Arc::new(Guard::new(&key, clock.clone()));
+        let metrics = crate::recorder::install()?;
+        crate::rotation::report_step(&key);
+        let tls = start_tls(flags, role, &key, &clock)?;
+        Ok(Self { disk, clock, random, key, guard, tls, metrics })
+    }
+
+    /// The environment of a further role in the same process.
+    pub fn with_role(&self, flags: &ProcessFlags, role: Role) -> anyhow::Result<Self> {
+        Ok(Self { tls: start_tls(flags, role, &self.key, &self.clock)?, ..self.clone() })
+    }
+
     /// Returns the credentials with which this process calls others as `role` and `node`.
     pub fn credentials(&self, role: Role, node: NodeId) -> Credentials {
         Credentials::new(self.key.clone(), Peer { role, node }, self.clock.clone()).with_tls(self.tls.clone())
@@ -48,8 +63,23 @@ impl Environment {
     }
 }
 
+fn start_tls(
+    flags: &ProcessFlags,
+    role: Role,
+    key: &Arc<ClusterKey>,
+    clock: &SharedClock,
+) -> anyhow::Result<Arc<InternalTls>> {
+    let tls = InternalTls::new(flags.tls.settings(flags.insecure_no_tls)?, key, role, clock.clone())?;
+    tokio::spawn(tls.clone().watch());
+    Ok(tls)
+}
+
 /// Creates the runtime and environment, and runs `serve` to completion.
-pub fn run<F>(flags: &ProcessFlags, role: Role, serve: impl FnOnce(Environment) -> F) -> anyhow::Result<()>
+pub fn run<F>(
+    flags: &ProcessFlags,
+    role: Role,
+    serve: impl FnOnce(Environment, ShutdownSignals) -> F,
+) -> anyhow::Result<()>
 where
     F: Future<Output = anyhow::Result<()>>,
 {
@@ -61,7 +91,7 @@ pub fn run_with_disks<F>(
     flags: &ProcessFlags,
     role: Role,
     disks: usize,
-    serve: impl FnOnce(Environment) -> F,
+    serve: impl FnOnce(Environment, ShutdownSignals) -> F,
 ) -> anyhow::Result<()>
 where
     F: Future<Output = anyhow::Result<()>>,
@@ -76,16 +106,8 @@ where
     process::run(&role.to_string(), &flags.traces, flags.log_format, workers, disks, async {
         let clock = SystemClock::shared();
         let stop = ShutdownSignals::listen(clock.clone()).context("cannot install signal handlers")?;
-        let disk: SharedDisk = RealDisk::shared();
-        let random = SystemRandom::shared().context("cannot read random bytes from the system")?;
-        let key = Arc::new(load_key(&disk, &flags.cluster_key).await?);
-        let guard = Arc::new(Guard::new(&key, clock.clone()));
-        let metrics = crate::recorder::install()?;
-        crate::rotation::report_step(&key);
-        let tls = InternalTls::new(flags.tls.settings(flags.insecure_no_tls)?, &key, role, clock.clone())?;
-        tokio::spawn(tls.clone().watch());
-        let during_startup = stop.during_startup()?;
-        during_startup.run(serve(Environment { disk, clock, random, key, guard, tls, metrics, stop })).await
+        let env = Environment::load(flags, role, clock).await?;
+        stop.during_startup()?.run(serve(env, stop)).await
     })
 }
 
@@ -104,36 +126,4 @@ async fn load_key(disk: &SharedDisk, path: &Path) -> anyhow::Result<ClusterKey> 
         })
     })
     .await?
-}
-
-/// Waits for a stop signal, then runs `shutdown`. A second signal aborts it. Fails if `failure` resolves
-/// first, with the description of an essential component that has stopped.
-pub async fn run_until_shutdown(
-    stop: ShutdownSignals,
-    failure: impl Future<Output = &'static str>,
-    shutdown: impl Future<Output = ()>,
-) -> anyhow::Result<()> {
-    run_member_until_shutdown(stop, None, failure, std::future::ready(()), shutdown).await
-}
-
-/// Like [`run_until_shutdown`], with `hand_over` before `shutdown`. Restarts the process if `group` is damaged,
-/// in which case the group has handed over by itself.
-pub async fn run_member_until_shutdown(
-    mut stop: ShutdownSignals,
-    group: Option<&Group>,
-    failure: impl Future<Output = &'static str>,
-    hand_over: impl Future<Output = ()>,
-    shutdown: impl Future<Output = ()>,
-) -> anyhow::Result<()> {
-    let signal = tokio::select! {
-        biased;
-        signal = stop.wait() => signal,
-        damage = wait_damaged(group) => return restart(&damage, &mut stop, shutdown).await,
-        cause = failure => anyhow::bail!("{cause}; check the log, then restart the process to recover"),
-    };
-    tracing::info!(signal, "shutting down");
-    tokio::select! {
-        () = hand_over.then(|()| shutdown) => Ok(()),
-        signal = stop.wait() => anyhow::bail!("received {signal} again and aborted the shutdown; the next start will recover"),
-    }
 }

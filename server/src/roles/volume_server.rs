@@ -18,12 +18,14 @@ use hay_volume_server::store::StoreConfig;
 
 use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
 use super::listen::{Port, Serving};
-use super::operations;
+use super::operations::{self, Ready};
 use super::reachable::once_reachable;
-use super::start::{Environment, run_until_shutdown, run_with_disks};
+use super::running::Running;
+use super::start::{Environment, run_with_disks};
 use crate::directory::DataDirectory;
 use crate::flags::{IndexFlag, list_address};
 use crate::limits::DIRECTORY_PORT_STEP;
+use crate::signals::ShutdownSignals;
 use crate::tiers::{
     FailureDomain, Layout, Purpose, ServerConnections, ServerSlot, SharedConfig, TIERING, TIERS, TierFlags,
     Tiers, VolumeServers, machine_name, parse_host,
@@ -102,6 +104,12 @@ pub struct VolumeServerArgs {
     /// Address to listen on for reads of erasure-coded volumes [default: a free port on the --listen interface]
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, env = "HAY_CODED_LISTEN", help_heading = TIERS)]
     pub coded_listen: Option<SocketAddr>,
+    /// The address of the first directory that is being drained, if it is not a free port.
+    #[arg(skip)]
+    pub draining_listen: Option<SocketAddr>,
+    /// Whether other roles run in this process.
+    #[arg(skip)]
+    pub shares_process: bool,
     /// With any value but `off`, this server accepts shards of erasure-coded volumes. The masters' --erasure
     /// sets the scheme
     #[arg(long, value_name = "off|auto|K+M", default_value = "off", env = "HAY_ERASURE", help_heading = TIERING)]
@@ -163,49 +171,78 @@ impl VolumeServerArgs {
 /// Runs a volume server until it receives a stop signal.
 pub fn run(args: VolumeServerArgs) -> anyhow::Result<()> {
     let (flags, tiers) = (args.process.clone(), args.resolved_tiers()?);
-    run_with_disks(&flags, Role::VolumeServer, tiers.disks(), |env| serve(args, tiers, env))
+    run_with_disks(&flags, Role::VolumeServer, tiers.disks(), |env, stop| serve(args, tiers, env, stop))
 }
 
-async fn serve(args: VolumeServerArgs, tiers: Tiers, env: Environment) -> anyhow::Result<()> {
+async fn serve(
+    args: VolumeServerArgs,
+    tiers: Tiers,
+    env: Environment,
+    stop: ShutdownSignals,
+) -> anyhow::Result<()> {
     Members::from_addresses(&args.masters).context("--masters")?;
-    // Bind first, so that a server that cannot listen leaves its data untouched. The ports are in the order
-    // of the layout's directories: hot, warm, cold, coded and then those that are being drained.
-    let port = Port::bind(args.listen, args.service.advertise.as_deref(), &env.tls).await?;
-    let address = port.address.clone();
-    let mut ports = vec![port];
+    // Bind first, so that a server that cannot listen leaves its data untouched.
+    let ports = bind(&args, &env).await?;
+    let directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
+    let Started { running, volumes, ready_to_read } = start(&args, &tiers, &env, &directory, ports).await?;
+    let can_read = ready_to_read.clone();
+    let ready = Arc::new(move || can_read().and_then(|()| volumes.ready()));
+    let for_reads = Some(operations::Purpose::Reads(ready_to_read));
+    operations::serve_with_check(&args.process, "volume server", env.metrics, ready, for_reads).await?;
+    running.until_shutdown(stop).await
+}
+
+/// Binds the ports of the configured directories, in the layout's order: hot, warm, cold and coded.
+pub(crate) async fn bind(args: &VolumeServerArgs, env: &Environment) -> anyhow::Result<Vec<Port>> {
+    let mut ports = vec![Port::bind(args.listen, args.service.advertise.as_deref(), &env.tls).await?];
     for position in 1..args.tiers.hot_dir.len() {
-        ports.push(args.additional_port(Some(args.listen), position, "--listen", &env).await?);
+        ports.push(args.additional_port(Some(args.listen), position, "--listen", env).await?);
     }
     for position in 0..args.tiers.warm_dir.len() {
-        ports.push(args.additional_port(args.warm_listen, position, "--warm-listen", &env).await?);
+        ports.push(args.additional_port(args.warm_listen, position, "--warm-listen", env).await?);
     }
     if args.tiers.cold_url.is_some() {
-        ports.push(args.additional_port(args.cold_listen, 0, "--cold-listen", &env).await?);
+        ports.push(args.additional_port(args.cold_listen, 0, "--cold-listen", env).await?);
     }
     if args.erasure != Erasure::Off {
-        ports.push(args.additional_port(args.coded_listen, 0, "--coded-listen", &env).await?);
+        ports.push(args.additional_port(args.coded_listen, 0, "--coded-listen", env).await?);
     }
-    let shared = shared_config(&args, &env)?;
-    let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
-    let layout = Layout::prepare(&tiers, &directory, &shared).await?;
+    Ok(ports)
+}
+
+/// The result of [`start`].
+pub(crate) struct Started {
+    pub running: Running,
+    pub volumes: VolumeServers,
+    pub ready_to_read: Ready,
+}
+
+/// Opens the directories, and serves them on `ports`, which come from [`bind`].
+pub(crate) async fn start(
+    args: &VolumeServerArgs,
+    tiers: &Tiers,
+    env: &Environment,
+    directory: &DataDirectory,
+    mut ports: Vec<Port>,
+) -> anyhow::Result<Started> {
+    let shared = shared_config(args, env)?;
+    let layout = Layout::prepare(tiers, directory, &shared).await?;
+    let mut draining = 0..;
     for unconfigured in layout.directories().iter().skip(ports.len()) {
-        let (listen, flag) = match unconfigured.purpose {
-            Purpose::Coded => (args.coded_listen, "--coded-listen"),
-            _ => (None, "--listen"),
+        let (listen, position, flag) = match unconfigured.purpose {
+            Purpose::Coded => (args.coded_listen, 0, "--coded-listen"),
+            _ => (args.draining_listen, draining.next().unwrap_or_default(), "--listen"),
         };
-        ports.push(args.additional_port(listen, 0, flag, &env).await?);
+        ports.push(args.additional_port(listen, position, flag, env).await?);
     }
     let slots: Vec<_> = ports.iter().map(|port| ServerSlot::new(port.address.clone())).collect();
     let all_connections =
-        slots.iter().map(|slot| connections(slot, &slots, &args, &env)).collect::<anyhow::Result<_>>()?;
+        slots.iter().map(|slot| connections(slot, &slots, args, env)).collect::<anyhow::Result<_>>()?;
     let volumes = VolumeServers::start(layout, &shared, all_connections).await?;
     directory.mark_started(env.disk.as_ref())?;
-    let (for_reads, for_writes) = (volumes.clone(), volumes.clone());
-    let ready_to_read = once_reachable(&address, Arc::new(move || for_reads.ready_to_read()));
-    let can_read = ready_to_read.clone();
-    let ready = Arc::new(move || can_read().and_then(|()| for_writes.ready()));
-    let for_reads = Some(operations::Purpose::Reads(ready_to_read));
-    operations::serve_with_check(&args.process, "volume server", env.metrics, ready, for_reads).await?;
+    let address = slots.first().map_or("", |slot| &slot.address);
+    let for_reads = volumes.clone();
+    let ready_to_read = once_reachable(address, Arc::new(move || for_reads.ready_to_read()));
     let mut serving = Vec::new();
     for (port, slot) in ports.into_iter().zip(volumes.slots()) {
         let service = serve_volume(slot.clone(), env.guard.clone());
@@ -215,17 +252,24 @@ async fn serve(args: VolumeServerArgs, tiers: Tiers, env: Environment) -> anyhow
         }
     }
     let ports = select_all(serving.iter().map(|port| port.exited().boxed()));
-    let failure = async {
+    let (watched, stopping) = (volumes.clone(), volumes.clone());
+    let failure = async move {
         tokio::select! {
             (cause, ..) = ports => cause,
-            () = volumes.exited() => "a volume server task has stopped unexpectedly",
+            () = watched.exited() => "a volume server task has stopped unexpectedly",
         }
     };
-    run_until_shutdown(env.stop, failure, async {
-        join_all(serving.into_iter().map(Serving::stop)).await;
-        volumes.shutdown().await;
-    })
-    .await
+    let running = Running {
+        role: Role::VolumeServer,
+        group: None,
+        failure: failure.boxed_local().shared(),
+        hand_over: Box::pin(std::future::ready(())),
+        shutdown: Box::pin(async move {
+            join_all(serving.into_iter().map(Serving::stop)).await;
+            stopping.shutdown().await;
+        }),
+    };
+    Ok(Started { running, volumes, ready_to_read })
 }
 
 fn shared_config(args: &VolumeServerArgs, env: &Environment) -> anyhow::Result<SharedConfig> {
@@ -245,6 +289,7 @@ fn shared_config(args: &VolumeServerArgs, env: &Environment) -> anyhow::Result<S
         free_space_reserve: args.storage.free_space_reserve,
         machine: args.host.clone().map_or_else(machine_name, Ok)?,
         failure_domain: args.failure_domain,
+        outlives_disks: args.shares_process,
         rack: args.rack.clone(),
         zone: args.zone.clone(),
         disk: env.disk.clone(),

@@ -9,6 +9,7 @@ use hay_common::limits::SNAPSHOT_EVERY_ENTRIES;
 use hay_common::tiers::Tier;
 use hay_common::units::{parse_duration, parse_mebibytes, parse_positive_mebibytes, parse_rate, parse_size};
 
+use super::cluster_flags::ClusterFlags;
 use crate::flags::{
     CompressFlag, DurabilityFlag, EngineFlag, IndexFlag, LayoutFlag, LogFormatFlag, list_item,
     parse_stage_max, replica_count,
@@ -29,6 +30,10 @@ Examples:
   hay server --config tiers.yaml
   hay server --hot-dir /ssd/hay --hot-max-size 100GB --warm-dir /hdd/hay
   hay server --hot-dir /disk1 --hot-dir /disk2 --hot-dir /disk3 --replicas 2
+
+Three machines that tolerate the failure of one, with the same command and key on each:
+  hay server --dir /srv/haystore --cluster-key /etc/haystore/cluster.key \\
+      --http 0.0.0.0:8080 --peers 10.0.0.1,10.0.0.2,10.0.0.3
 
 The first start creates the tenant `default` and writes the server URL and an administrator's token to
 DIR/credentials.toml. Other commands find this file automatically if DIR is ./data; otherwise, set
@@ -67,8 +72,8 @@ pub struct Args {
     /// The S3 API.
     #[command(flatten)]
     pub s3: S3Flags,
-    /// Number of replicas for new volumes, each in another directory of its tier. If omitted, the store keeps its
-    /// current setting, initially 1. The metadata in --dir is not replicated
+    /// Number of replicas for new volumes. If omitted, the store keeps its current setting, initially 1, or 2 with
+    /// --peers. A single server puts each in another directory of its tier, and does not replicate the metadata
     #[arg(long, value_name = "N", value_parser = replica_count())]
     pub replicas: Option<u8>,
     /// When to acknowledge writes: `sync` waits for the disk, `async` may lose the last few seconds on power
@@ -182,6 +187,9 @@ pub struct Args {
     /// The off-site copy.
     #[command(flatten)]
     pub offsite: Box<OffsiteFlags>,
+    /// The other machines of a cluster.
+    #[command(flatten)]
+    pub cluster: Box<ClusterFlags>,
     /// Set by `hay offsite open`. The store then refuses writes, expires no files and fetches no contents.
     #[arg(skip)]
     pub is_past_state: bool,
@@ -193,5 +201,25 @@ impl Args {
         let tiers = self.tiers.resolve(dir, Tier::Hot, self.tiering.erasure.unwrap_or_default())?;
         tiers.check_fit(self.replicas.unwrap_or(1).into())?;
         Ok(tiers)
+    }
+
+    pub(super) fn worker_threads(&self) -> usize {
+        if self.workers == 0 { crate::process::cores() } else { self.workers }
+    }
+
+    /// Explains why `--http` cannot be bound.
+    pub(super) fn bind_error(&self, error: &std::io::Error) -> anyhow::Error {
+        let advice = match self.started_by.as_deref() {
+            Some(command) => {
+                format!(
+                    "choose another address with `{command} HTTP=127.0.0.1:9000` (the server's flag is --http)"
+                )
+            }
+            None => "choose another address, such as --http 127.0.0.1:9000".to_owned(),
+        };
+        match error.kind() {
+            std::io::ErrorKind::AddrInUse => anyhow::anyhow!("{} is in use; {advice}", self.http),
+            _ => anyhow::anyhow!("cannot listen on {}: {error}; {advice}", self.http),
+        }
     }
 }

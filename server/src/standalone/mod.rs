@@ -1,13 +1,16 @@
 //! `hay server`, which runs all roles in one process.
+//!
+//! A single server connects its roles by direct calls. With `--peers`, the process is a [`machine`] of a cluster.
 
 mod args;
+mod cluster_flags;
+mod machine;
 mod offline;
 mod read_ports;
 mod roles;
 mod surviving;
 mod volumes;
 
-use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -20,6 +23,7 @@ use tokio::net::TcpListener;
 
 use crate::directory::{Credentials, DataDirectory};
 use crate::restart::restart;
+use crate::roles::gateway::Greeting;
 use crate::roles::operations;
 use crate::tiers::Tiers;
 use crate::{process, signals};
@@ -33,15 +37,19 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     // Validate these flags before touching the data directory.
     args.oidc.config()?;
     args.master_key.keys()?;
-    let tiers = args.resolved_tiers(&args.dir)?;
-    check_mounted(&args.dir, &tiers)?;
     args.tiering.policy()?;
     args.weights.by_tenant()?;
     args.backups.schedule()?;
     if !args.is_past_state {
         args.s3.initial_setup()?;
     }
-    let workers = if args.workers == 0 { process::cores() } else { args.workers };
+    if !args.cluster.peers.is_empty() {
+        return machine::run(&args);
+    }
+    args.cluster.check_unused()?;
+    let tiers = args.resolved_tiers(&args.dir)?;
+    check_mounted(&args.dir, &tiers)?;
+    let workers = args.worker_threads();
     process::run("server", &args.traces.clone(), args.log_format, workers, tiers.disks(), serve(args))
 }
 
@@ -73,7 +81,7 @@ async fn serve_until(
     mut stop: signals::ShutdownSignals,
 ) -> anyhow::Result<()> {
     // Bind first, so that a server that cannot listen leaves its data untouched.
-    let listener = TcpListener::bind(args.http).await.map_err(|error| bind_error(&args, &error))?;
+    let listener = TcpListener::bind(args.http).await.map_err(|error| args.bind_error(&error))?;
     let s3_listener = args.s3.listen().await?;
     let s3_address = s3_listener.as_ref().map(TcpListener::local_addr).transpose()?;
     let address = listener.local_addr().context("the HTTP listener has no address")?;
@@ -85,7 +93,12 @@ async fn serve_until(
 
     let disk: SharedDisk = RealDisk::shared();
     let random = SystemRandom::shared().context("cannot read random bytes from the system")?;
-    let mut directory = DataDirectory::open(disk.as_ref(), &args.dir)?;
+    let directory = DataDirectory::open(disk.as_ref(), &args.dir)?;
+    anyhow::ensure!(
+        !directory.is_joined(),
+        "{} belongs to a machine of a cluster, and does not hold the whole store; start it with its --peers",
+        args.dir.display()
+    );
     directory.end_standby()?;
     let key_path = directory.join("cluster.key");
     let key = match ClusterKey::load(disk.as_ref(), &key_path)? {
@@ -116,12 +129,7 @@ async fn serve_until(
         operations::serve_on(listener, "server", metrics, ready, Some(roles.traffic_check()));
     }
 
-    let mut out = std::io::stdout();
-    // Keep running even if the parent process has closed stdout.
-    let _ = writeln!(out, "listening on {}", args.https.url(address)).and_then(|()| out.flush());
-    if let Some(address) = s3_address {
-        let _ = writeln!(out, "S3 API on {}", args.https.url(address)).and_then(|()| out.flush());
-    }
+    Greeting::new(&args.https, address, s3_address).print();
     let signal = tokio::select! {
         biased;
         signal = stop.wait() => signal,
@@ -132,20 +140,5 @@ async fn serve_until(
     tokio::select! {
         () = roles.shutdown() => Ok(()),
         signal = stop.wait() => anyhow::bail!("received {signal} again and aborted the shutdown; the next start will recover"),
-    }
-}
-
-fn bind_error(args: &Args, error: &std::io::Error) -> anyhow::Error {
-    let advice = match args.started_by.as_deref() {
-        Some(command) => {
-            format!(
-                "choose another address with `{command} HTTP=127.0.0.1:9000` (the server's flag is --http)"
-            )
-        }
-        None => "choose another address, such as --http 127.0.0.1:9000".to_owned(),
-    };
-    match error.kind() {
-        std::io::ErrorKind::AddrInUse => anyhow::anyhow!("{} is in use; {advice}", args.http),
-        _ => anyhow::anyhow!("cannot listen on {}: {error}; {advice}", args.http),
     }
 }

@@ -50,6 +50,11 @@ impl OfflineStore {
         );
         let disk: SharedDisk = RealDisk::shared();
         let directory = DataDirectory::open(disk.as_ref(), dir)?;
+        anyhow::ensure!(
+            !directory.is_joined(),
+            "{} belongs to a machine of a cluster; start the cluster, and use --masters",
+            dir.display()
+        );
         let key = ClusterKey::load(disk.as_ref(), &directory.join("cluster.key"))?;
         let key =
             Arc::new(key.with_context(|| {

@@ -287,7 +287,7 @@ pub(super) async fn start_master(
         replicas: args.replicas.or((!directory.is_multi_disk()).then_some(1)),
         tiering,
         integrity: args.integrity.config(),
-        policy: Policy { is_standalone: true, ..Policy::default() },
+        policy: Policy { is_standalone: true, ..args.cluster.healing.policy() },
         ..MasterConfig::standalone(directory.role_dir(env.disk.as_ref(), "master")?)
     };
     let deps = MasterDeps { disk: env.disk.clone(), clock: env.clock.clone(), key: env.key.clone() };

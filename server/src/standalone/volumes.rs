@@ -33,6 +33,7 @@ pub(super) fn shared_config(args: &Args, env: &Environment) -> SharedConfig {
         free_space_reserve: args.free_space_reserve,
         machine: String::new(),
         failure_domain: FailureDomain::Disk,
+        outlives_disks: false,
         rack: String::new(),
         zone: String::new(),
         disk: env.disk.clone(),

@@ -58,6 +58,8 @@ pub(crate) struct SharedConfig {
     /// The machine's name. Empty in `hay server`.
     pub machine: String,
     pub failure_domain: FailureDomain,
+    /// Whether the process still has work if all of its tier directories fail, as a machine of a cluster does.
+    pub outlives_disks: bool,
     pub rack: String,
     pub zone: String,
     pub disk: SharedDisk,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use hay_client::Peers;
 use hay_common::ids::NodeId;
+use hay_common::tiers::Tier;
 use hay_proto::rpc::DynMaster;
 use hay_volume_server::store::is_read_only;
 use hay_volume_server::{Promoted, TierRole, VolumeServer};
@@ -105,6 +106,9 @@ impl VolumeServers {
                 wait_for_masters(&server).await?;
             }
         }
+        if self.process.shared.outlives_disks {
+            return Ok(());
+        }
         self.any_directory(|_| Ok(()))
             .map_err(|reasons| anyhow::anyhow!("no directory can hold volumes: {reasons}"))
     }
@@ -112,6 +116,12 @@ impl VolumeServers {
     /// In the order of [`Layout::directories`].
     pub fn slots(&self) -> &[Arc<ServerSlot>] {
         &self.process.slots
+    }
+
+    /// The addresses of the hot tier's directories.
+    pub fn hot_addresses(&self) -> Vec<String> {
+        let hot = self.directories().filter(|(directory, _)| directory.tier == Tier::Hot);
+        hot.map(|(_, slot)| slot.address.clone()).collect()
     }
 
     fn directories(&self) -> impl Iterator<Item = (&PlannedDirectory, &Arc<ServerSlot>)> {

@@ -145,10 +145,12 @@ impl Supervisor {
         }
     }
 
-    /// A process's only disk stays in service, so that whatever is still readable can be read. The cold tier's
-    /// index has its own recovery procedure.
+    /// A process's only disk stays in service, so that whatever is still readable can be read, unless its failure
+    /// would stop other roles. The cold tier's index has its own recovery procedure.
     fn is_probed(&self) -> bool {
-        self.process.layout.disks() > 1 && self.directory.purpose != Purpose::Stubs
+        let Process { layout, shared, .. } = self.process.as_ref();
+        let may_fail = layout.disks() > 1 || (shared.outlives_disks && layout.is_automatic);
+        may_fail && self.directory.purpose != Purpose::Stubs
     }
 
     fn mark_failed(&mut self, reason: &str) {

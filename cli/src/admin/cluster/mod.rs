@@ -4,6 +4,7 @@ mod adopt;
 mod drain;
 mod first_token;
 mod health;
+mod machines;
 mod maintenance_window;
 mod members;
 mod new_key;
@@ -21,6 +22,7 @@ use hay_http_client::MemberKind;
 
 use self::adopt::AdoptArgs;
 use self::drain::DrainArgs;
+use self::machines::{GrowArgs, RemoveMachineArgs, ReplaceMachineArgs};
 use self::maintenance_window::WindowArgs;
 use self::members::{add_member, cluster_members, move_leader, remove_member};
 use self::rotate_key::RotateKeyArgs;
@@ -45,6 +47,12 @@ requests fail or some data is unreadable. `hay wait --healthy` waits for repairs
         after_help = "Examples:\n  hay cluster members\n  hay cluster members --json | jq '.masters[] | select(.voter)'"
     )]
     Members,
+    /// Give the machines that have joined their votes, and spread all data over machines
+    Grow(GrowArgs),
+    /// Put a new or wiped machine in the place of another
+    ReplaceMachine(ReplaceMachineArgs),
+    /// Move all data off a machine, and remove it from the cluster
+    RemoveMachine(RemoveMachineArgs),
     /// Promote a non-voting master to a voter
     #[command(after_help = "\
 Examples:
@@ -219,7 +227,7 @@ Example:
   export HAY_TOKEN=$(hay cluster first-token ./cluster.key)
 
 The filers register this token at their first start, and it is valid until it is revoked. It changes
-when the key is rotated. `hay server` generates a random token instead.")]
+when the key is rotated. A store that began as a single `hay server` has a random token instead.")]
     FirstToken {
         /// Cluster key file
         file: PathBuf,
@@ -241,6 +249,9 @@ pub async fn run(command: ClusterCommand, global: &Global) -> Result<Exit, Comma
     match command {
         ClusterCommand::Status => status::cluster_status(context()?).await,
         ClusterCommand::Members => cluster_members(context()?).await,
+        ClusterCommand::Grow(args) => machines::grow(args, context()?).await,
+        ClusterCommand::ReplaceMachine(args) => machines::replace(args, context()?).await,
+        ClusterCommand::RemoveMachine(args) => machines::remove(args, context()?).await,
         ClusterCommand::AddMaster { master, dry_run } => {
             add_member(MemberKind::Master, &master, dry_run, context()?).await
         }

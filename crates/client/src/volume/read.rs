@@ -96,7 +96,9 @@ impl VolumeClient {
     }
 
     async fn read_from(&self, address: &str, range: NeedleRange) -> Result<Bytes, Failure> {
-        grpc::volume::read_whole(&self.peers.volume(address)?, range, self.weight).await
+        let data = grpc::volume::read_whole(&self.peers.volume(address)?, range, self.weight).await?;
+        self.peers.count_read(address, data.len());
+        Ok(data)
     }
 
     /// Returns the tier that a read of the needle would touch now, without reading it or counting as a read.
@@ -265,6 +267,7 @@ impl StreamingRead {
         };
         let call = async { parts.next().await.unwrap_or_else(|| Err(interrupted(range.volume))) };
         let part = self.client.with_failover_timeout(&address, self.order.is_empty(), call).await?;
+        self.client.peers.count_read(&address, part.len());
         self.open = Some((address, parts));
         Ok(part)
     }

@@ -5,6 +5,7 @@ pub(crate) mod change_members;
 mod hand_over;
 mod integrity;
 pub(crate) mod member_scrub;
+pub(crate) mod newcomer;
 mod receive;
 pub(crate) mod rejoin;
 mod retry;

@@ -135,12 +135,13 @@ impl Receiver {
                 let semaphore =
                     if request.entries.is_empty() { &self.permits.others } else { &self.permits.appends };
                 let permit = Permits::acquire(semaphore, Rejection::Backlogged)?;
-                let raft = self.raft.clone();
+                let (raft, committed) = (self.raft.clone(), request.leader_commit.map(|id| id.index));
                 let work = async move { raft.append_entries(request).await };
                 let response = run_to_completion((guard, permit), work).await?;
                 let response = response.map_err(|e| Rejection::Stopped(e.to_string()))?;
                 if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
                     self.members.election.hears_leader.store(true, Ordering::Relaxed);
+                    *self.members.election.leader_commit.lock() = committed;
                 }
                 Ok(wire::encode(&response)?)
             }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use hay_common::cluster::GroupMember;
 use hay_common::ids::MemberId;
-use hay_common::limits::HEARTBEAT_DISCONNECT_GRACE;
+use hay_common::limits::{HEARTBEAT_DISCONNECT_GRACE, RAFT_PROMOTE_LAG_MAX};
 
 use super::Group;
 use crate::machine::Position;
@@ -156,6 +156,32 @@ impl Group {
                 syncs: log.counters.syncs.load(Ordering::Relaxed),
                 log_bytes: log.counters.bytes.load(Ordering::Relaxed),
             },
+        }
+    }
+
+    /// Succeeds if this member leads, or votes and has applied nearly all that the leader has committed. The group
+    /// can then spare another member.
+    ///
+    /// # Errors
+    /// Returns a human-readable reason.
+    pub fn check_caught_up(&self) -> Result<(), String> {
+        let (status, role) = (self.status(), self.name());
+        if status.leading {
+            return Ok(());
+        }
+        let committed = *self.inner.network.election.leader_commit.lock();
+        let Some(committed) = committed.filter(|_| status.has_other_leader()) else {
+            return Err(status.problem().unwrap_or_else(|| status.no_leader_reason(role)));
+        };
+        let lag = committed.saturating_sub(status.applied.map_or(0, |position| position.index));
+        if lag > RAFT_PROMOTE_LAG_MAX {
+            return Err(format!("this {role} is {lag} log entries behind"));
+        }
+        match status.members.iter().any(|member| member.id == status.member && member.voter) {
+            true => Ok(()),
+            false => Err(format!(
+                "this {role} does not vote yet; run `hay cluster grow` or `hay cluster replace-machine`"
+            )),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::StreamExt;
 use hay_common::error::{ErrorCode, Failure};
 use hay_proto::rpc::{BoxStream, Peer, Role, to_status};
@@ -13,6 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::convert::{decode_envelope, decode_error, decode_part, encode_ack, encode_error};
 use crate::group::Group;
+use crate::group::newcomer::{NEWCOMERS, Newcomer};
 use crate::transport::CallKind;
 
 /// Routes incoming Raft calls to the groups of this process. Serve it with `hay_proto::rpc::serve_raft`,
@@ -20,12 +22,19 @@ use crate::transport::CallKind;
 #[derive(Default)]
 pub struct RaftEndpoint {
     groups: RwLock<HashMap<String, (Role, Group)>>,
+    /// The role that may ask a [`Newcomer`] for its description, and the reply.
+    newcomer: Option<(Role, Bytes)>,
 }
 
 impl RaftEndpoint {
     /// Creates an endpoint with no groups.
     pub fn new() -> Arc<Self> {
         Arc::default()
+    }
+
+    /// Creates an endpoint that only describes `newcomer` to peers with `role`.
+    pub fn of_newcomer(role: Role, newcomer: &Newcomer) -> Arc<Self> {
+        Arc::new(Self { groups: RwLock::default(), newcomer: Some((role, newcomer.describe())) })
     }
 
     /// Registers `group` under its name. Only peers with `role` may send it messages.
@@ -63,6 +72,13 @@ impl RaftEndpoint {
     ) -> Result<Response<v1::RaftReply>, Status> {
         let peer = request.extensions().get::<Peer>().copied();
         let envelope = decode_envelope(request.into_inner())?;
+        if let Some((role, description)) = &self.newcomer
+            && kind == CallKind::Describe
+            && envelope.group == NEWCOMERS
+            && peer.is_some_and(|peer| peer.role == *role)
+        {
+            return Ok(Response::new(v1::RaftReply { body: description.clone() }));
+        }
         let group = self.group(&envelope.group, peer.as_ref())?;
         let response = group.receive(kind, envelope).await;
         let body = response.map_err(|rejection| to_status(rejection.into()))?;

@@ -16,6 +16,8 @@ pub(crate) struct ElectionFlags {
     pub(crate) is_stopping: AtomicBool,
     /// Whether a leader has called within the election timeout.
     pub(crate) hears_leader: AtomicBool,
+    /// The index of the last committed entry, as the leader last reported it. `None` until a leader has called.
+    pub(crate) leader_commit: Mutex<Option<u64>>,
     /// Whether other voters would lead better, as the probes show.
     pub(crate) is_sick: AtomicBool,
     /// The sync latency that every voter has at least.

@@ -39,7 +39,9 @@ pub(crate) fn survival_json(
     }
     risks.extend_from_slice(&volumes.risks);
     warnings.extend(volumes.risks.iter().filter(|_| !is_single).cloned());
-    (api::Survival::new(risks, is_single), warnings)
+    let mut survival = api::Survival::new(risks, is_single);
+    survival.exposed_volumes = volumes.exposed_volumes;
+    (survival, warnings)
 }
 
 fn machine(member: &GroupMember) -> &str {
@@ -147,6 +149,7 @@ mod tests {
     fn risks_are_warnings_unless_the_store_is_meant_for_one_machine() {
         let summary = |machines, volume_risks: &[&str], masters, filers| {
             let volumes = VolumeSurvival {
+                exposed_volumes: 0,
                 machines,
                 risks: volume_risks.iter().map(|risk| (*risk).to_owned()).collect(),
             };
@@ -158,7 +161,7 @@ mod tests {
         assert_eq!(summary(2, &[], "a:1", "a:2"), (false, 2, 2));
         assert_eq!(summary(1, &["one replica"], "", ""), (false, 3, 0));
         assert_eq!(summary(1, &["one replica"], "a:1", "a:2 a:3?"), (false, 3, 1));
-        let volumes = VolumeSurvival { machines: 1, risks: Vec::new() };
+        let volumes = VolumeSurvival { machines: 1, ..VolumeSurvival::default() };
         let warnings = |address| survival_json(&volumes, &group("a:1"), &group("a:2"), &[address]).1.len();
         assert_eq!((warnings("a:3"), warnings("b:3")), (0, 2));
     }

@@ -26,7 +26,11 @@ pub fn survival(view: &View<'_>, health: &HealthTracker) -> VolumeSurvival {
             remedy(view, exposure)
         )
     });
-    VolumeSurvival { machines: machines.len() as u32, risks: unreadable.chain(write_risk(view)).collect() }
+    VolumeSurvival {
+        machines: machines.len() as u32,
+        exposed_volumes: health.exposed().map(|(_, volumes)| volumes.len() as u32).sum(),
+        risks: unreadable.chain(write_risk(view)).collect(),
+    }
 }
 
 fn cause(exposure: Exposure) -> &'static str {

@@ -21,7 +21,7 @@ async fn run(base: &Path, name: &str, flags: &str) -> Result<(), String> {
     let flags = flags.replace('@', base.to_str().unwrap());
     let args: Args = parsed(&format!("--path-index-mode memory --free-space-reserve 0 {flags}")).unwrap();
     let (disk, random) = (RealDisk::shared(), SystemRandom::shared().unwrap());
-    let mut directory = DataDirectory::open(&RealDisk, &base.join(name)).unwrap();
+    let directory = DataDirectory::open(&RealDisk, &base.join(name)).unwrap();
     let key = ClusterKey::load_or_create(&RealDisk, &directory.join("cluster.key"), random.as_ref()).unwrap();
     let metrics = Arc::new(String::new);
     let env = Environment { disk, clock: SystemClock::shared(), random, key: Arc::new(key), metrics };

@@ -1,0 +1,82 @@
+//! A machine's first contact with its peers, before it changes its directory.
+
+use std::sync::Arc;
+
+use hay_consensus::{Group, GrpcTransport, Newcomer, RaftEndpoint};
+use hay_proto::rpc::{Role, Unavailable, serve_raft};
+use tonic::service::Routes;
+
+use super::readiness::Readiness;
+use super::settings::Settings;
+use crate::directory::DataDirectory;
+use crate::limits::JOIN_POLL_INTERVAL;
+use crate::machine_address::PortOffset;
+use crate::roles::listen::Port;
+use crate::roles::start::Environment;
+
+/// Refuses to leave a member unused. Its group would lack a voter, or a single server's files would seem lost.
+pub(super) fn check_listed(settings: &Settings<'_>, directory: &DataDirectory) -> anyhow::Result<()> {
+    let has_member = ["master", "filer"].iter().any(|role| directory.join(role).exists());
+    anyhow::ensure!(
+        settings.is_peer() || !has_member,
+        "{} holds metadata, but this machine, {}, is not in --peers; list it, or give its listed address with \
+         --advertise. After `hay cluster remove-machine`, a machine joins with an empty directory",
+        directory.path().display(),
+        settings.address
+    );
+    Ok(())
+}
+
+/// Waits until a machine that has not joined may start. `env` is the master's, and so is `port`.
+pub(super) async fn meet_peers(
+    settings: &Settings<'_>,
+    env: &Environment,
+    directory: &DataDirectory,
+    port: Option<&Port>,
+    readiness: &Readiness,
+) -> anyhow::Result<()> {
+    let disk = env.disk.as_ref();
+    // An earlier start may have ended just after its master got a group.
+    if directory.is_joined() || Newcomer::has_group(disk, &directory.join("master"))? {
+        return Ok(());
+    }
+    let has_state = settings.is_peer() && !directory.is_new();
+    if has_state {
+        directory.role_dir(disk, "master")?;
+        if !settings.args.begin_empty && settings.args.path_index_mode.embedded().is_some() {
+            directory.role_dir(disk, "filer")?;
+        }
+    }
+    let newcomer = Newcomer {
+        group: "master".to_owned(),
+        cluster: env.key.cluster(),
+        address: settings.address.to_string(),
+        peers: settings.peers(PortOffset::Master).into_iter().collect(),
+        has_state,
+        transport: GrpcTransport::shared(env.credentials(Role::Master, env.new_node())),
+        random: env.random.clone(),
+    };
+    let answering = async {
+        let Some(port) = port else { return std::future::pending().await };
+        let routes =
+            Routes::new(serve_raft(RaftEndpoint::of_newcomer(Role::Master, &newcomer), env.guard.clone()));
+        let reason = Arc::new(|| "the machine has not joined the cluster yet".to_owned());
+        port.refuse_calls(routes, Unavailable { guard: env.guard.clone(), reason }).await
+    };
+    tokio::select! {
+        met = newcomer.meet_peers(|reason| readiness.set_join_wait(Some(reason))) => {
+            met.map_err(|reason| anyhow::anyhow!("{reason}. Nothing was changed"))?;
+        }
+        error = answering => return Err(error),
+    }
+    readiness.set_join_wait(None);
+    Ok(())
+}
+
+/// Waits until the machine's master has a group. Two stores with data can both pass [`meet_peers`] if they start
+/// at the same moment. Only one gets a group, and the other must not offer its volumes to that one's masters.
+pub(super) async fn wait_for_group(master: &Group) {
+    while master.status().group_id.is_none() {
+        tokio::time::sleep(JOIN_POLL_INTERVAL).await;
+    }
+}

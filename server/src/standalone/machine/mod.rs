@@ -1,0 +1,215 @@
+//! `hay server --peers`: one *machine* of a cluster, which runs the separate [roles](crate::roles) in one process.
+//!
+//! The roles call masters and filers by gRPC, as separate processes do, and share the directory's lock, the metrics and
+//! the memory limit. They start concurrently, so that a member which waits for its group delays no other role.
+
+mod join;
+mod locate;
+mod readiness;
+mod settings;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use futures::channel::mpsc;
+use futures::{FutureExt, StreamExt, stream};
+use hay_common::clock::SystemClock;
+use hay_filer::TokenHash;
+use hay_proto::rpc::Role;
+use tokio::net::TcpSocket;
+
+use self::readiness::Readiness;
+use self::settings::Settings;
+use super::args::Args;
+use crate::directory::{Credentials, DataDirectory, free_space_reserve};
+use crate::limits::HTTP_BACKLOG;
+use crate::process;
+use crate::roles::flags::ServiceFlags;
+use crate::roles::listen::Port;
+use crate::roles::operations::{self, Purpose};
+use crate::roles::running::{Running, supervise};
+use crate::roles::start::Environment;
+use crate::roles::{FilerArgs, filer, gateway, master, volume_server};
+use crate::signals::ShutdownSignals;
+use crate::tiers::Tiers;
+
+/// Runs the machine until the process receives a stop signal.
+pub(super) fn run(args: &Args) -> anyhow::Result<()> {
+    ensure!(
+        args.listen.is_none(),
+        "--listen cannot be combined with --peers; remove it. A machine's masters already answer at their addresses \
+         in --peers"
+    );
+    let address = locate::own_address(&args.cluster.peers, args.cluster.advertise.as_ref())?;
+    let settings = Settings { args, listen_ip: locate::listen_ip(&address), address };
+    settings.master().check()?;
+    let tiers = settings.volume_server().resolved_tiers()?;
+    process::run("server", &args.traces, args.log_format, args.worker_threads(), tiers.disks(), async {
+        let clock = SystemClock::shared();
+        let stop = ShutdownSignals::listen(clock.clone()).context("cannot install signal handlers")?;
+        let env = Environment::load(&settings.process(), Role::Master, clock).await?;
+        stop.during_startup()?.run(Box::pin(serve(&settings, &tiers, &env, stop))).await
+    })
+}
+
+/// What the roles of a machine share.
+struct Machine<'a> {
+    settings: &'a Settings<'a>,
+    /// The master's environment.
+    env: &'a Environment,
+    directory: DataDirectory,
+    readiness: Arc<Readiness>,
+    /// Takes each role that has started.
+    started: mpsc::UnboundedSender<anyhow::Result<Running>>,
+}
+
+async fn serve(
+    settings: &Settings<'_>,
+    tiers: &Tiers,
+    env: &Environment,
+    stop: ShutdownSignals,
+) -> anyhow::Result<()> {
+    let (args, is_peer) = (settings.args, settings.is_peer());
+    let roles: &[&str] = if is_peer {
+        &["master", "volume server", "filer", "gateway"]
+    } else {
+        &["volume server", "gateway"]
+    };
+    tracing::info!(address = %settings.address, roles = roles.join(", "), "machine starting");
+    roles.iter().for_each(|role| crate::gauges::publish_role(role));
+
+    // Try the ports first, so that a machine that cannot listen leaves its data untouched. Those that are not served
+    // yet are closed again, so that callers fail over at once.
+    let http = reserve(args.http).map_err(|error| args.bind_error(&error))?;
+    let filer_args = settings.filer(args.https.client_settings(http.local_addr()?, &env.clock)?);
+    filer_args.check(env)?;
+    drop(args.s3.listen().await?);
+    drop(volume_server::bind(&settings.volume_server(), env).await.context(PORTS_HINT)?);
+    let mut master_port = None;
+    if is_peer {
+        drop(bind(filer_args.listen, &filer_args.service, env).await?);
+        let master_args = settings.master();
+        master_port = Some(bind(master_args.listen, &master_args.service, env).await?);
+    }
+    let readiness = Readiness::new(is_peer);
+    if let Some(address) = args.operations {
+        let (for_roles, for_traffic) = (readiness.clone(), readiness.clone());
+        let ready = Arc::new(move || for_roles.check_roles());
+        let traffic = Purpose::Traffic(Arc::new(move || for_traffic.check_traffic()));
+        operations::serve_on(
+            operations::bind(address).await?,
+            "server",
+            env.metrics.clone(),
+            ready,
+            Some(traffic),
+        );
+    }
+
+    let directory = DataDirectory::open(env.disk.as_ref(), &args.dir)?;
+    join::check_listed(settings, &directory)?;
+    join::meet_peers(settings, env, &directory, master_port.as_ref(), &readiness).await?;
+    directory.end_standby()?;
+    crate::rotation::check_key(env.disk.as_ref(), &directory, &env.key)?;
+
+    let (started, roles) = mpsc::unbounded();
+    let machine = Machine { settings, env, directory, readiness, started };
+    let starting = machine.start(master_port, &filer_args, tiers, http);
+    let failure = starting.into_stream().filter_map(async |result| result.err().map(Err));
+    supervise(stream::select(roles, failure), stop).await
+}
+
+/// The roles' own errors name flags that `hay server` does not have.
+const PORTS_HINT: &str = "the machine's ports follow from its address in --peers or --advertise";
+
+async fn bind(listen: SocketAddr, service: &ServiceFlags, env: &Environment) -> anyhow::Result<Port> {
+    Port::bind(listen, service.advertise.as_deref(), &env.tls).await.context(PORTS_HINT)
+}
+
+/// Binds `address` without listening.
+fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    Ok(socket)
+}
+
+impl Machine<'_> {
+    async fn start(
+        &self,
+        mut master_port: Option<Port>,
+        filer_args: &FilerArgs,
+        tiers: &Tiers,
+        http: TcpSocket,
+    ) -> anyhow::Result<()> {
+        if !self.directory.is_joined() {
+            self.start_master(master_port.take()).await?;
+            if let Some(master) = self.readiness.master.started.get() {
+                join::wait_for_group(master.group()).await;
+            }
+            self.directory.mark_joined(self.env.disk.as_ref())?;
+        }
+        tokio::try_join!(
+            self.start_master(master_port),
+            self.start_filer(filer_args),
+            self.start_storage(tiers, http)
+        )?;
+        Ok(())
+    }
+
+    fn add(&self, running: Running) {
+        // The receiver outlives this machine's startup.
+        let _ = self.started.unbounded_send(Ok(running));
+    }
+
+    async fn start_master(&self, port: Option<Port>) -> anyhow::Result<()> {
+        let Some(port) = port else { return Ok(()) };
+        let args = self.settings.master();
+        self.add(
+            Box::pin(master::start(&args, self.env, &self.directory, port, &self.readiness.master)).await?,
+        );
+        Ok(())
+    }
+
+    async fn start_filer(&self, args: &FilerArgs) -> anyhow::Result<()> {
+        if !self.settings.is_peer() {
+            return Ok(());
+        }
+        let env = self.env.with_role(&args.process, Role::Filer)?;
+        let port = bind(args.listen, &args.service, &env).await?;
+        self.add(Box::pin(filer::start(args, env, &self.directory, port, &self.readiness.filer)).await?);
+        Ok(())
+    }
+
+    /// Starts the volume servers, and then the gateway, which calls them directly.
+    async fn start_storage(&self, tiers: &Tiers, http: TcpSocket) -> anyhow::Result<()> {
+        let args = self.settings.volume_server();
+        let env = self.env.with_role(&args.process, Role::VolumeServer)?;
+        let ports = volume_server::bind(&args, &env).await.context(PORTS_HINT)?;
+        let storage = Box::pin(volume_server::start(&args, tiers, &env, &self.directory, ports)).await?;
+        self.add(storage.running);
+        self.readiness.volumes.get_or_init(|| storage.ready_to_read);
+
+        let env = self.env.with_role(&args.process, Role::Gateway)?;
+        let reserve_bytes =
+            free_space_reserve(env.disk.as_ref(), self.directory.path(), args.storage.free_space_reserve)?;
+        let args = self.settings.gateway(reserve_bytes);
+        let listener = http.listen(HTTP_BACKLOG).map_err(|error| self.settings.args.bind_error(&error))?;
+        let token = self.administrator_token();
+        let gateway = Box::pin(gateway::start(&args, &env, listener, token, Some(&storage.volumes))).await?;
+        self.add(gateway.running);
+        self.readiness.gateway.get_or_init(|| gateway.ready);
+        self.readiness.traffic.get_or_init(|| gateway.traffic);
+        gateway.greeting.print();
+        Ok(())
+    }
+
+    /// A grown store has a random token in its credentials file. A new cluster's token derives from the key.
+    fn administrator_token(&self) -> TokenHash {
+        let Environment { disk, key, .. } = self.env;
+        let credentials =
+            Credentials::load(disk.as_ref(), &self.directory.join("credentials.toml")).ok().flatten();
+        TokenHash(credentials.map_or(key.seeds().first_tokens().stored, |found| found.stored_hash(key)))
+    }
+}
