@@ -24,11 +24,17 @@ PROBE_BYTES = 64
 VOLUME_FILES = {"hay": "volume/**/*", "weed": "*.dat"}
 
 
-def require_replicas(machines: Iterable[Path], pattern: str, probe: bytes, replicas: int) -> None:
-    """Exactly `replicas` of the machines' directories must have `probe` in a file that matches `pattern`."""
-    holders = [each.name for each in machines if any(_contains(file, probe) for file in each.glob(pattern))]
-    if len(holders) != replicas:
-        raise BenchError(f"a file should have {replicas} replicas, but is on {holders or 'no machine'}")
+def require_replicas(machines: list[Path], pattern: str, probes: list[bytes], replicas: int) -> None:
+    """Counts the machines that have each probe in a file that matches `pattern`. The least count must be `replicas`.
+
+    Some may be higher, because a hedged append leaves an orphan needle in a second volume.
+    """
+    counts = [
+        sum(any(_contains(file, probe) for file in machine.glob(pattern)) for machine in machines)
+        for probe in probes
+    ]
+    if min(counts) != replicas:
+        raise BenchError(f"each file should have {replicas} replicas, but the sampled ones have {counts}")
 
 
 def _contains(path: Path, probe: bytes) -> bool:
@@ -56,7 +62,7 @@ def parse_replica_read_bytes(metrics: bytes) -> tuple[int, int]:
 
 
 class MachinesStore(Store):
-    # One large file for each machine. The earlier rows have warmed the same servers.
+    # Three large files. The earlier rows have warmed the same servers, and the page cache is filled directly.
     warm_up_bytes_max = MACHINES * 16 * MIB
 
     def __init__(
@@ -94,6 +100,12 @@ class MachinesStore(Store):
             self._check_redundancy(range(self.files) or range(FIRST_WRITE, self.next_write), row.size_bytes)
             self.is_redundancy_checked = True
 
+    def read_evenly(self, size_bytes: int, connections: int) -> None:
+        settings = {"files": self.files, "size": size_bytes}
+        count = min(self.files, self.warm_up_bytes_max // size_bytes)
+        for machine in self.endpoint.machines:
+            wrk.run_counted(machine, "get.lua", connections, count, settings)
+
     def run_slice(self, row: Row, seconds: int, seed: int) -> tuple[wrk.Summary, range]:
         before = sum(self.replica_read_bytes())
         summary, numbers = super().run_slice(row, seconds, seed)
@@ -120,17 +132,16 @@ class MachinesStore(Store):
 
     def _check_redundancy(self, numbers: range, size_bytes: int) -> None:
         root, replicas = self.group.directory, self.system.replicas
-        for number in random.sample(numbers, min(CHECKED_FILES, len(numbers))):
-            if not replicas:
-                require_shards(
-                    root.glob("data-*"), self.endpoint.prefix[1:] + contents.path(number), size_bytes
-                )
-                continue
-            probe = contents.content(self.pool, number, size_bytes)[-contents.STAMP_INTERVAL_BYTES :][
-                :PROBE_BYTES
-            ]
-            machines, pattern = sorted(root.glob("machine-*/")), VOLUME_FILES[self.system.program]
+        sample = random.sample(numbers, min(CHECKED_FILES, len(numbers)))
+        if replicas:
+            files = (contents.content(self.pool, number, size_bytes) for number in sample)
+            probes = [file[-contents.STAMP_INTERVAL_BYTES :][:PROBE_BYTES] for file in files]
+            machines, pattern = list(root.glob("machine-*/")), VOLUME_FILES[self.system.program]
             # Haystore moves a staged file to a volume in the background.
-            self.group.wait_for(partial(require_replicas, machines, pattern, probe, replicas))
-        found = f"{replicas} replicas" if replicas else "a shard on each machine"
-        progress(f"  {self.label}: the sampled files have {found}")
+            self.group.wait_for(partial(require_replicas, machines, pattern, probes, replicas))
+            progress(f"  {self.label}: the sampled files have {replicas} replicas")
+        else:
+            for number in sample:
+                name = self.endpoint.prefix.removeprefix("/") + contents.path(number)
+                require_shards(root.glob("data-*"), name, size_bytes)
+            progress(f"  {self.label}: the sampled files have a shard on each machine")

@@ -83,10 +83,9 @@ class Store:
             self.next_write += count
 
     def read_evenly(self, size_bytes: int, connections: int) -> None:
-        """Reads up to `WARM_UP_READS_MAX` of the files once at each machine, and checks their sizes."""
+        """Reads up to `WARM_UP_READS_MAX` of the files once, and checks their sizes."""
         settings = {"files": self.files, "size": size_bytes}
-        for machine in self.endpoint.machines:
-            wrk.run_counted(machine, "get.lua", connections, min(self.files, WARM_UP_READS_MAX), settings)
+        wrk.run_counted(self.endpoint, "get.lua", connections, min(self.files, WARM_UP_READS_MAX), settings)
 
     def run_slice(self, row: Row, seconds: int, seed: int) -> tuple[wrk.Summary, range]:
         """Returns wrk's figures, and the numbers of files that can be verified afterwards."""

@@ -32,10 +32,16 @@ class Redundancy(unittest.TestCase):
             self.write(machine, name, b"before probe after")
         self.write(2, "empty.dat", b"")
         self.write(2, "other.dat", b"other")
-        require_replicas(self.machines, "*.dat", b"probe", 2)
+        require_replicas(self.machines, "*.dat", [b"probe"], 2)
         for replicas in 1, 3:
-            with self.assertRaisesRegex(BenchError, r"is on \['machine-0', 'machine-1'\]"):
-                require_replicas(self.machines, "*.dat", b"probe", replicas)
+            with self.assertRaisesRegex(BenchError, r"have \[2\]"):
+                require_replicas(self.machines, "*.dat", [b"probe"], replicas)
+
+    def test_one_file_may_have_more_replicas_but_none_fewer(self) -> None:
+        for machine, content in enumerate([b"once twice thrice", b"twice thrice", b"thrice"]):
+            self.write(machine, "1.dat", content)
+        require_replicas(self.machines, "*.dat", [b"twice", b"thrice"], 2)
+        self.assertRaises(BenchError, require_replicas, self.machines, "*.dat", [b"twice", b"once"], 2)
 
     def test_every_drive_needs_a_shard_of_half_the_object(self) -> None:
         for machine in 0, 1:
