@@ -39,7 +39,7 @@ class Release:
         self.logs = cluster.directory / "logs"
         self.certificate = self.logs / f"{namespace}.crt" if https else None
         self.server_name = f"gateway.{namespace}.svc"
-        self.admin_pod = "server-0" if preset == "single" else "filer-0"
+        self.admin_pod = "filer-0" if preset == "ha" else "server-0"
 
     def run(self, *argv: str) -> str:
         result = subprocess.run(

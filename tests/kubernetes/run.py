@@ -16,7 +16,7 @@ from scenarios import SCENARIOS, Context, report
 
 NAMES = [scenario.__name__ for scenario in SCENARIOS]
 # These scenarios do not need the main release.
-STANDALONE = {"single_pod", "csi"}
+STANDALONE = {"single_pod", "machines", "grow", "csi"}
 
 
 def run_scenarios(arguments: argparse.Namespace) -> None:

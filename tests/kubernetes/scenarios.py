@@ -250,8 +250,8 @@ def reinstall(context: Context) -> None:
 
 
 @contextmanager
-def other_release(context: Context, namespace: str, preset: str) -> Iterator[Context]:
-    release = Release(context.release.cluster, namespace, preset, context.release.image_tag, https=False)
+def other_release(context: Context, namespace: str, preset: str, https: bool = False) -> Iterator[Context]:
+    release = Release(context.release.cluster, namespace, preset, context.release.image_tag, https)
     other = Context(release, Ledger())
     release.create_namespace()
     try:
@@ -271,6 +271,58 @@ def single_pod(context: Context) -> None:
         assert_no_failures(load)
         single.release.kubectl("delete", "pod", "server-0")
         single.release.wait_until_healthy()
+
+
+def machines(context: Context) -> None:
+    """Three pods that each run all roles serve every request during a drain and a rolling restart."""
+    with other_release(context, "machines", "cluster", https=True) as other:
+        release = other.release
+        release.install("server.zones.readNodeLabels=true")
+        servers = release.get("cluster/status")["nodes"]
+        assert {server["host"] for server in servers} == {pod["spec"]["nodeName"] for pod in release.pods()}, servers
+        assert sorted(server["zone"] for server in servers) == ["zone-a", "zone-b", "zone-c"], servers
+        assert count_secrets_in_traffic(other) == (0, 0)
+        drain(other)
+        # The drain also evicted pods of the main release, if that is installed.
+        context.release.wait_for_rollout()
+
+        old_pods = {pod["metadata"]["uid"] for pod in release.pods()}
+        with other.load() as load:
+            release.kubectl("rollout", "restart", "statefulset/server")
+            release.wait_until_healthy()
+            release.take_backup()
+        report(f"rolling restart: {load}")
+        assert_no_failures(load)
+        assert not old_pods & {pod["metadata"]["uid"] for pod in release.pods()}
+        assert_survives_any_node(release)
+
+
+def grow(context: Context) -> None:
+    """Follows the guide from the single pod to three machines, which keep its files and keys."""
+    with other_release(context, "grow", "single") as other:
+        release = other.release
+        release.install(files=[provisioning.prepare(release)])
+        provisioning.wait_for_job(release)
+        with other.load():
+            wait_for("some writes", lambda: len(other.ledger.files) > 50)
+        release.upgrade("mode=machines", "server.replicas=3", "allowMembershipChange=true")
+        release.kubectl("delete", "pod", "server-0")
+        for condition in ("create", "condition=Ready"):
+            release.kubectl("wait", f"--for={condition}", "pod/server-0", f"--timeout={TIMEOUT_SECONDS}s")
+        release.hay("cluster", "grow")
+        release.upgrade("allowMembershipChange=false")
+        release.wait_until_healthy()
+        assert_survives_any_node(release)
+        provisioning.verify(release)
+
+
+def assert_survives_any_node(release: Release) -> None:
+    status = release.get("cluster/status")
+    for group in ("masters", "filers"):
+        assert [member["voter"] for member in status[group]] == [True] * 3, status[group]
+    hosts = {server["node"]: server["host"] for server in status["nodes"]}
+    volumes = release.get("volumes")["volumes"]
+    assert {len({hosts[member["node"]] for member in volume["members"]}) for volume in volumes} == {2}, volumes
 
 
 def external_services(context: Context) -> None:
@@ -328,6 +380,8 @@ SCENARIOS = [
     restore,
     reinstall,
     single_pod,
+    machines,
+    grow,
     external_services,
     csi,
 ]
