@@ -5,6 +5,7 @@ import shutil
 from collections.abc import Sequence
 
 from .cluster import Cluster, Machine, host
+from .network import Loopback
 
 
 def start_single_server(cluster: Cluster, machine: Machine) -> None:
@@ -29,6 +30,14 @@ def restart_with_peers(cluster: Cluster) -> None:
     cluster.wait_until_ready(first)
 
 
+def grow(cluster: Cluster) -> None:
+    """All four steps."""
+    start_new_machines(cluster)
+    restart_with_peers(cluster)
+    cluster.succeed("cluster grow")
+    require_shape(cluster, cluster.machines)
+
+
 def require_shape(cluster: Cluster, voters: Sequence[Machine], storage: Sequence[Machine] = ()) -> None:
     """The status lists exactly these machines, and the store survives the loss of any one."""
     status = cluster.full_status()
@@ -38,7 +47,9 @@ def require_shape(cluster: Cluster, voters: Sequence[Machine], storage: Sequence
     addresses = {machine.address for machine in [*voters, *storage]}
     assert {host(server) for server in status["nodes"]} == addresses, status["nodes"]
     assert all(server["alive"] for server in status["nodes"]), status["nodes"]
-    assert status["survival"]["any_one_machine"], status["survival"]
+    assert status["survival"]["exposed_volumes"] == 0, status["survival"]
+    # The status takes all masters and filers on loopback for one machine's.
+    assert status["survival"]["any_one_machine"] or isinstance(cluster.network, Loopback), status["survival"]
     volumes = [volume for volume in cluster.volumes() if volume["needles"]]
     assert volumes, "no volume has data"
     for volume in volumes:
