@@ -34,6 +34,8 @@ pub const CLUSTER_REPLICAS: u8 = 2;
 pub const PEER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which a new machine checks whether its master has a group.
 pub const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval at which a machine that is the only voter checks that no peer has a store of its own.
+pub const OTHER_STORE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Connections that wait for a machine's gateway to accept them. tokio's listeners have as many.
 pub const HTTP_BACKLOG: u32 = 1_024;
 

@@ -55,19 +55,16 @@ impl MachineAddress {
         }
     }
 
-    /// Whether one of the machine's directories would listen at `address`.
-    pub fn has_volume_address(&self, address: &str) -> bool {
+    /// If one of the machine's directories would listen at `address`, returns its position among those of its kind.
+    pub fn directory_position(&self, address: &str) -> Option<usize> {
         use PortOffset::{Coded, Cold, Draining, Hot, Warm};
-        let Some(port) = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok()) else {
-            return false;
+        let port: u16 = address.rsplit_once(':')?.1.parse().ok()?;
+        let position = |first| {
+            let distance = usize::from(port.checked_sub(self.port(first))?);
+            (distance % DIRECTORY_PORT_STEP == 0).then_some(distance / DIRECTORY_PORT_STEP)
         };
-        let is_in_series = |first| {
-            let distance = port.checked_sub(self.port(first)).map(usize::from);
-            distance.is_some_and(|ports| {
-                ports % DIRECTORY_PORT_STEP == 0 && ports / DIRECTORY_PORT_STEP < TIER_DIRECTORIES_MAX
-            })
-        };
-        address == self.with_port(port) && [Hot, Warm, Cold, Coded, Draining].into_iter().any(is_in_series)
+        let position = [Hot, Warm, Cold, Coded, Draining].into_iter().find_map(position)?;
+        (position < TIER_DIRECTORIES_MAX && address == self.with_port(port)).then_some(position)
     }
 }
 
@@ -135,14 +132,14 @@ mod tests {
     fn volume_addresses_follow_from_the_port() {
         let machine: MachineAddress = "a".parse().unwrap();
         for (address, expected) in [
-            ("a:7002", true),
-            ("a:7204", true),
-            ("a:7003", false),
-            ("a:7102", false),
-            ("b:7002", false),
-            ("a:6802", false),
+            ("a:7002", Some(0)),
+            ("a:7204", Some(1)),
+            ("a:7003", None),
+            ("a:7102", None),
+            ("b:7002", None),
+            ("a:6802", None),
         ] {
-            assert_eq!(machine.has_volume_address(address), expected, "{address}");
+            assert_eq!(machine.directory_position(address), expected, "{address}");
         }
     }
 }

@@ -28,7 +28,7 @@ pub enum StartError {
         source: io::Error,
     },
     /// The directory belongs to another cluster, group or member.
-    #[error("{path} belongs to {found}, not to {expected}; start this server with its own directory", path = path.display())]
+    #[error("{path} belongs to {found}, not to {expected}; start this server with its own directory and cluster key", path = path.display())]
     Foreign {
         /// The identity file.
         path: PathBuf,

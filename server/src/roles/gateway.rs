@@ -11,6 +11,7 @@ use hay_client::group::{Members, filers, masters};
 use hay_client::{FilerClient, MasterClient, Peers, VolumeClient};
 use hay_common::address::parse_listen_address;
 use hay_common::disk::{DirLock, Disk};
+use hay_common::error::Remedy;
 use hay_common::units::parse_size;
 use hay_filer::TokenHash;
 use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners, READ_CACHE_BYTES};
@@ -218,7 +219,13 @@ pub(crate) async fn start(
         ready: Vec::new(),
     };
     if let Some(setup) = initial_setup {
-        setup.apply(&deps, token).await?;
+        while let Err(failure) = setup.apply(&deps, token).await {
+            // The filers' quorum may need the other roles of this process, so a long outage must not stop it.
+            if local.is_none() || !matches!(failure.code.remedy(), Remedy::RetryLater | Remedy::Refresh) {
+                return Err(failure.into());
+            }
+            tracing::warn!(%failure, "initial setup still waits for the filers");
+        }
     }
     let memory = crate::process::memory_limit();
     let mut config = GatewayConfig {

@@ -10,7 +10,7 @@ use crate::tiers::parse_host;
 
 const HEADING: &str = "Cluster";
 
-/// These read no variables, because a single server must ignore those that are set for the separate roles.
+/// The flags that a single server refuses read no variables, because those may be set for the separate roles.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ClusterFlags {
     /// Run as one machine of a cluster. List the 3 or 5 machines that hold the metadata, the same on each; any other

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use hay_master::MasterCore;
-use hay_proto::rpc::tls::{InternalTls, TlsSettings};
+use hay_proto::rpc::tls::InternalTls;
 use hay_proto::rpc::{Guard, ReadOnly, Role, serve_master, serve_volume, transport};
 
 use super::roles::Environment;
+use crate::roles::InternalTlsFlags;
 use crate::roles::listen::{Port, Serving};
 use crate::tiers::VolumeServers;
 
@@ -23,6 +24,7 @@ impl ReadPorts {
     /// Binds `listen` for the master. The volume servers get free ports, which readers learn from the master.
     pub async fn bind(
         listen: Option<SocketAddr>,
+        tls: &InternalTlsFlags,
         volume_servers: usize,
         env: &Environment,
     ) -> anyhow::Result<Self> {
@@ -32,7 +34,7 @@ impl ReadPorts {
             "--listen needs one address of this machine, not {listen}"
         );
         let bind = async |address, role| {
-            let tls = InternalTls::new(TlsSettings::default(), &env.key, role, env.clock.clone())?;
+            let tls = InternalTls::new(tls.settings(false)?, &env.key, role, env.clock.clone())?;
             tokio::spawn(tls.clone().watch());
             Port::bind(address, None, &tls).await
         };

@@ -83,7 +83,7 @@ impl Roles {
             && !args.begin_empty
             && disk.file_len(&directory.join("filer/raft"))?.is_none();
         let layout = Layout::prepare(&tiers, directory, &shared).await?;
-        let ports = ReadPorts::bind(args.listen, layout.directories().len(), &env).await?;
+        let ports = ReadPorts::bind(args.listen, &args.cluster.tls, layout.directories().len(), &env).await?;
         let master = start_master(args, args.tiering.policy()?, directory, &env).await?;
         let volumes = volumes::start(layout, &shared, &guard, &master, &ports).await?;
         let read_ports = ports.serve(&master, &volumes, &guard);

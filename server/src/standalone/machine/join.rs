@@ -9,7 +9,7 @@ use tonic::service::Routes;
 use super::readiness::Readiness;
 use super::settings::Settings;
 use crate::directory::DataDirectory;
-use crate::limits::JOIN_POLL_INTERVAL;
+use crate::limits::{JOIN_POLL_INTERVAL, OTHER_STORE_CHECK_INTERVAL};
 use crate::machine_address::PortOffset;
 use crate::roles::listen::Port;
 use crate::roles::start::Environment;
@@ -27,6 +27,45 @@ pub(super) fn check_listed(settings: &Settings<'_>, directory: &DataDirectory) -
     Ok(())
 }
 
+fn newcomer(settings: &Settings<'_>, env: &Environment) -> Newcomer {
+    Newcomer {
+        group: "master".to_owned(),
+        cluster: env.key.cluster(),
+        address: settings.address.to_string(),
+        peers: settings.peers(PortOffset::Master).into_iter().collect(),
+        has_state: false,
+        transport: GrpcTransport::shared(env.credentials(Role::Master, env.new_node())),
+        random: env.random.clone(),
+    }
+}
+
+/// Fails if this machine began as a single server, and a peer belongs to another store with the same key. That store's
+/// masters would accept this machine's volumes, whose ids collide with their own.
+async fn check_only_store(
+    settings: &Settings<'_>,
+    env: &Environment,
+    directory: &DataDirectory,
+) -> anyhow::Result<()> {
+    match Newcomer::own_group(env.disk.as_ref(), &directory.join("master")) {
+        Some(own) => newcomer(settings, env).check_only_group(own).await.map_err(anyhow::Error::msg),
+        None => Ok(()),
+    }
+}
+
+/// Repeats that check until the store has grown, because a peer may have been unreachable so far.
+pub(super) async fn watch_for_other_store(
+    settings: &Settings<'_>,
+    env: &Environment,
+    directory: &DataDirectory,
+    master: &Group,
+) -> anyhow::Result<()> {
+    while master.status().members.iter().filter(|member| member.voter).count() == 1 {
+        tokio::time::sleep(OTHER_STORE_CHECK_INTERVAL).await;
+        check_only_store(settings, env, directory).await?;
+    }
+    Ok(())
+}
+
 /// Waits until a machine that has not joined may start. `env` is the master's, and so is `port`.
 pub(super) async fn meet_peers(
     settings: &Settings<'_>,
@@ -36,6 +75,7 @@ pub(super) async fn meet_peers(
     readiness: &Readiness,
 ) -> anyhow::Result<()> {
     let disk = env.disk.as_ref();
+    check_only_store(settings, env, directory).await?;
     // An earlier start may have ended just after its master got a group.
     if directory.is_joined() || Newcomer::has_group(disk, &directory.join("master"))? {
         return Ok(());
@@ -47,15 +87,7 @@ pub(super) async fn meet_peers(
             directory.role_dir(disk, "filer")?;
         }
     }
-    let newcomer = Newcomer {
-        group: "master".to_owned(),
-        cluster: env.key.cluster(),
-        address: settings.address.to_string(),
-        peers: settings.peers(PortOffset::Master).into_iter().collect(),
-        has_state,
-        transport: GrpcTransport::shared(env.credentials(Role::Master, env.new_node())),
-        random: env.random.clone(),
-    };
+    let newcomer = Newcomer { has_state, ..newcomer(settings, env) };
     let answering = async {
         let Some(port) = port else { return std::future::pending().await };
         let routes =
@@ -74,7 +106,7 @@ pub(super) async fn meet_peers(
 }
 
 /// Waits until the machine's master has a group. Two stores with data can both pass [`meet_peers`] if they start
-/// at the same moment. Only one gets a group, and the other must not offer its volumes to that one's masters.
+/// at the same moment. The bootstrap then gives only one a group, and the other must not offer its volumes to that one's masters.
 pub(super) async fn wait_for_group(master: &Group) {
     while master.status().group_id.is_none() {
         tokio::time::sleep(JOIN_POLL_INTERVAL).await;

@@ -155,7 +155,8 @@ impl Machine<'_> {
             self.start_filer(filer_args),
             self.start_storage(tiers, http)
         )?;
-        Ok(())
+        let Some(master) = self.readiness.master.started.get() else { return Ok(()) };
+        join::watch_for_other_store(self.settings, self.env, &self.directory, master.group()).await
     }
 
     fn add(&self, running: Running) {

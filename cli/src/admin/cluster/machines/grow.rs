@@ -13,7 +13,7 @@ use hay_server::CLUSTER_REPLICAS;
 use hay_server::flags::replica_count;
 use serde_json::json;
 
-use super::plan::{Change, Obstacle};
+use super::plan::{Change, Obstacle, groups};
 use super::steps::{self, Progress};
 use crate::admin::follow::Remaining;
 use crate::support::display::{print, text};
@@ -53,9 +53,11 @@ pub async fn grow(args: GrowArgs, context: Context) -> Result<Exit, CommandError
         let started = format!("spreading all volumes over machines; {}", left(&copies));
         risks = steps::run("copying", &started, &context, async || spread(replicas, &context).await).await?;
     }
+    let voters = context.client.cluster_status().await?.masters.map_or(0, |masters| masters.len());
     let document = json!({
         "dry_run": args.dry_run,
         "members": changes.iter().map(Change::json).collect::<Vec<_>>(),
+        "voters": voters,
         "replicas": replicas,
         "volumes": copies.volumes,
         "copy_bytes": copies.copy_bytes,
@@ -71,7 +73,9 @@ pub async fn grow(args: GrowArgs, context: Context) -> Result<Exit, CommandError
             );
         }
         match risks.as_slice() {
-            [] => format!("the store has {replicas} replicas, and survives the failure of any one machine"),
+            [] => format!(
+                "the store has {voters} voters and {replicas} replicas, and survives the failure of any one machine"
+            ),
             risks => format!("all volumes are spread over machines, but {}", text(risks.join("; "))),
         }
     })
@@ -94,13 +98,18 @@ async fn plan(
     let status = context.client.cluster_status().await?;
     let present = status.replicas.and_then(|count| u8::try_from(count).ok()).unwrap_or_default();
     let replicas = replicas.unwrap_or(present.max(CLUSTER_REPLICAS));
-    let changes = match steps::plan_members(&status, &|group| group.grow())
-        .and_then(|changes| check_hosts(&status).map(|()| changes))
-    {
-        Ok(changes) => changes,
-        Err(obstacle) => return Ok(Progress::Blocked(obstacle)),
-    };
+    let changes =
+        match check_machines(&status).and_then(|()| steps::plan_members(&status, &|group| group.grow())) {
+            Ok(changes) => changes,
+            Err(obstacle) => return Ok(Progress::Blocked(obstacle)),
+        };
     let copies = context.client.set_replicas(None, replicas, true).await?;
+    // A move leaves a surplus replica for a while, which cannot be told from one that a higher count keeps.
+    if copies.freed_bytes > 0 && status.maintenance.is_some_and(|maintenance| maintenance.surplus_volumes > 0)
+    {
+        let summary = "the masters are deleting surplus replicas".to_owned();
+        return Ok(Progress::Advancing(Remaining { summary, ..Remaining::default() }));
+    }
     if replicas < present || copies.freed_bytes > 0 {
         return Ok(Progress::Blocked(Obstacle::Permanent(format!(
             "some volumes have more than {replicas} replicas, and this command deletes none; raise --replicas, or first run \
@@ -110,7 +119,16 @@ async fn plan(
     Ok(Progress::Done((changes, copies)))
 }
 
-fn check_hosts(status: &ClusterStatus) -> Result<(), Obstacle> {
+fn check_machines(status: &ClusterStatus) -> Result<(), Obstacle> {
+    if let [masters, filers] = groups(status)?.as_slice()
+        && masters.members.len() != filers.members.len()
+    {
+        return Err(Obstacle::Temporary(format!(
+            "{} masters have joined, but {} filers; check the new machines' logs",
+            masters.members.len(),
+            filers.members.len()
+        )));
+    }
     let running = status.nodes.iter().flatten().filter(|server| server.alive == Some(true));
     if running.map(|server| &server.host).collect::<BTreeSet<_>>().len() > 1 {
         return Ok(());
@@ -124,7 +142,13 @@ async fn spread(replicas: u8, context: &Context) -> Result<Progress<Vec<String>>
     let client = &context.client;
     let pending = client.set_replicas(None, replicas, true).await?;
     let overview = client.cluster_overview().await?;
-    let repair = overview.report.status.maintenance.unwrap_or_default().repair;
+    let status = overview.report.status;
+    // An unreadable volume does not count as exposed.
+    if status.degraded {
+        let text = "some data is unreadable; bring back the machines that `hay cluster status` names";
+        return Ok(Progress::Blocked(Obstacle::Temporary(text.to_owned())));
+    }
+    let repair = status.maintenance.unwrap_or_default().repair;
     if pending.volumes > 0 {
         return Ok(match repair.problem {
             Some(problem) if repair.running == 0 => Progress::Blocked(Obstacle::Temporary(text(problem))),

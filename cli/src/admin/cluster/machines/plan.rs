@@ -96,10 +96,9 @@ impl Group<'_> {
         self.members.iter().filter(|member| member.address == address).collect()
     }
 
-    /// Promotes all running non-voters, if that gives an odd number of voters that tolerates a failure.
+    /// Promotes all non-voters, if that gives an odd number of voters that tolerates a failure.
     pub fn grow(&self) -> Result<Vec<Change>, Obstacle> {
-        let learners: Vec<_> =
-            self.members.iter().filter(|member| !member.voter && member.problem.is_none()).collect();
+        let learners: Vec<_> = self.members.iter().filter(|member| !member.voter).collect();
         let mut voters = self.members.iter().filter(|member| member.voter);
         if let Some(wiped) =
             voters.find(|voter| learners.iter().any(|learner| learner.address == voter.address))
@@ -110,7 +109,13 @@ impl Group<'_> {
                 text(&wiped.address)
             )));
         }
-        let count = self.voters() + learners.len();
+        if let Some(silent) = learners.iter().find(|learner| learner.problem.is_some()) {
+            let (kind, address) = (self.kind.name(), text(&silent.address));
+            return Err(Obstacle::Temporary(format!(
+                "the new {kind} at {address} does not answer; start its machine, or run `hay cluster remove-machine` for it"
+            )));
+        }
+        let count = self.members.len();
         if count < VOTERS_MIN || count % 2 == 0 {
             return Err(Obstacle::Temporary(format!(
                 "the {}s would have {count} of 3 or 5 voters; start the other machines of --peers, and check their logs",
@@ -163,12 +168,34 @@ impl Group<'_> {
 /// The volume servers that are registered at a machine's addresses.
 pub fn servers_on<'a>(status: &'a ClusterStatus, machine: &MachineAddress) -> Vec<&'a VolumeServer> {
     let all = || status.nodes.iter().flatten();
-    // Machines that share an IP address can have ports in each other's series.
-    let first = machine.of(PortOffset::Hot);
-    let hosts: Vec<&str> =
-        all().filter(|server| server.address == first).map(|server| server.host.as_str()).collect();
-    let is_on_host = |server: &VolumeServer| hosts.is_empty() || hosts.contains(&server.host.as_str());
-    all().filter(|server| machine.has_volume_address(&server.address) && is_on_host(server)).collect()
+    let masters = status.masters.iter().flatten().filter_map(|master| master.address.parse().ok());
+    let addresses: Vec<&str> = all().map(|server| server.address.as_str()).collect();
+    let own = addresses_on(machine, &masters.collect::<Vec<_>>(), &addresses);
+    all().filter(|server| own.contains(&server.address.as_str())).collect()
+}
+
+/// The `addresses` of volume servers that belong to `machine`.
+fn addresses_on<'a>(
+    machine: &MachineAddress,
+    masters: &[MachineAddress],
+    addresses: &[&'a str],
+) -> Vec<&'a str> {
+    let neighbours: Vec<_> =
+        masters.iter().filter(|other| other.host() == machine.host() && *other != machine).collect();
+    let mut own: Vec<_> = addresses
+        .iter()
+        .filter_map(|address| Some((machine.directory_position(address)?, *address)))
+        .collect();
+    // Machines that share an IP address can have ports in each other's series. A series then ends at its first gap,
+    // and where another machine's begins.
+    if !neighbours.is_empty() {
+        own.retain(|(_, address)| {
+            neighbours.iter().all(|other| other.directory_position(address) != Some(0))
+        });
+        let gap = (0..).find(|gap| own.iter().all(|(position, _)| position != gap));
+        own.retain(|(position, _)| Some(*position) < gap);
+    }
+    own.into_iter().map(|(_, address)| address).collect()
 }
 
 #[cfg(test)]
@@ -199,6 +226,18 @@ mod tests {
     }
 
     #[test]
+    fn machines_on_one_address_keep_their_own_servers() {
+        let own = |masters: &str, addresses: &str| {
+            let masters: Vec<_> = masters.split(' ').map(|master| master.parse().unwrap()).collect();
+            addresses_on(&"a".parse().unwrap(), &masters, &addresses.split(' ').collect::<Vec<_>>()).join(" ")
+        };
+        assert_eq!(own("a b c", "a:7002 a:7402 a:7004 b:7002"), "a:7002 a:7402 a:7004");
+        assert_eq!(own("a a:8001 a:9001", "a:7002 a:7202 a:8002 a:8202 a:10002"), "a:7002 a:7202");
+        assert_eq!(own("a a:7201 a:7401", "a:7002 a:7202 a:7402"), "a:7002");
+        assert_eq!(own("a:8001 a:9001", "a:8002 a:9002 a:10002"), "");
+    }
+
+    #[test]
     fn growth_ends_with_an_odd_number_of_voters() {
         for (members, expected) in [
             ("a+", "wait"),
@@ -206,7 +245,8 @@ mod tests {
             ("a+ b- c-!", "wait"),
             ("a+ b- c-", "promote 1;promote 2;"),
             ("a+ b+ c-", "promote 2;"),
-            ("a+ b+ c+ d-!", ""),
+            ("a+ b+ c+ d-! e-!", "wait"),
+            ("a+ b+ c+", ""),
             ("a+ b+ c+ d-", "wait"),
             ("a+ b+ c+! c- d-", "refuse"),
         ] {

@@ -1,6 +1,8 @@
 //! `hay cluster replace-machine` and `hay cluster remove-machine`, which both retire a machine's members and volume
 //! servers.
 
+use std::cmp::Reverse;
+
 use clap::Args;
 use hay_api::{ClusterStatus, VolumeServer};
 use hay_command::{CommandError, Context, Exit};
@@ -85,7 +87,10 @@ impl Retirement {
             steps::run("joining", "checking the machines", context, async || self.plan().await).await?;
         let mut running = Vec::new();
         if !dry_run {
-            let question = format!("{}\nContinue?", self.describe(&plan));
+            if yes {
+                context.out.note(self.describe(&plan, "will"));
+            }
+            let question = format!("{}\nContinue?", self.describe(&plan, "will"));
             confirm(
                 yes,
                 &question,
@@ -94,7 +99,9 @@ impl Retirement {
             )?;
             plan.changes = steps::change_members(context, |group| self.changes(group)).await?;
             let started = format!("moving the data of {old} to the other machines");
-            running = steps::run("moving", &started, context, async || self.empty_servers().await).await?;
+            running =
+                steps::run("moving", &started, context, async || self.empty_servers(&plan.servers).await)
+                    .await?;
         }
         let document = json!({
             "dry_run": dry_run,
@@ -105,7 +112,7 @@ impl Retirement {
             "still_running": running,
         });
         print(context.out, &document, |_| match (dry_run, self.is_in_place(), running.is_empty()) {
-            (true, ..) => self.describe(&plan),
+            (true, ..) => self.describe(&plan, "would"),
             (false, true, _) => format!("machine {old} is a full member again"),
             (false, false, true) => {
                 format!("machine {old} is removed; drop it from the other machines' --peers")
@@ -168,8 +175,11 @@ impl Retirement {
 
     fn plan_from(&self, status: &ClusterStatus) -> Result<Plan, Obstacle> {
         let groups = groups(status)?;
-        let has_members = groups.iter().any(|group| !group.remove(&self.old).is_empty());
-        if !has_members && servers_on(status, &self.old).is_empty() {
+        let members = |machine| groups.iter().flat_map(move |group| group.remove(machine));
+        let is_known = members(&self.old).next().is_some() || !servers_on(status, &self.old).is_empty();
+        // A finished replacement can be repeated. After a mistyped address, the successor would not vote.
+        let is_replaced = self.new.as_ref().is_some_and(|new| members(new).any(|change| change.member.voter));
+        if !is_known && !is_replaced {
             let text = format!(
                 "the cluster has no machine {}, or has already removed it; see `hay cluster status`",
                 self.old
@@ -197,11 +207,11 @@ impl Retirement {
         }
     }
 
-    fn describe(&self, plan: &Plan) -> String {
-        let members = plan.changes.iter().map(|change| format!("would {}", change.describe()));
+    fn describe(&self, plan: &Plan, verb: &str) -> String {
+        let members = plan.changes.iter().map(|change| format!("{verb} {}", change.describe()));
         let servers = plan.servers.iter().map(|server| {
             let volumes = pluralize(server.volumes.unwrap_or_default().into(), "volume", "volumes");
-            format!("would retire volume server {}, which holds {volumes}", text(&server.address))
+            format!("{verb} retire volume server {}, which holds {volumes}", text(&server.address))
         });
         let mut lines: Vec<String> = members.chain(servers).collect();
         if lines.is_empty() {
@@ -215,22 +225,27 @@ impl Retirement {
 
     /// Drains the running servers, and repairs the volumes of the others and then unregisters them. Returns the
     /// addresses of the empty servers that still run.
-    async fn empty_servers(&self) -> Result<Progress<Vec<String>>, ApiError> {
+    async fn empty_servers(&self, servers: &[VolumeServer]) -> Result<Progress<Vec<String>>, ApiError> {
         let client = &self.context.client;
         let status = client.cluster_status().await?;
         if let Err(obstacle) = groups(&status) {
             return Ok(Progress::Blocked(obstacle));
         }
         let (mut remaining, mut volumes, mut running) = (Remaining::default(), 0, Vec::new());
-        let mut has_lost_replicas = false;
-        for server in self.servers(&status) {
+        let (mut has_lost_replicas, mut is_moving) = (false, false);
+        let is_planned = |server: &&VolumeServer| servers.iter().any(|planned| planned.node == server.node);
+        // The first directory is unregistered last, because a repeated command finds the others through it.
+        let mut registered: Vec<_> = status.nodes.iter().flatten().filter(is_planned).collect();
+        registered.sort_by_key(|server| Reverse(self.old.directory_position(&server.address)));
+        for server in registered {
             let id = server.node.to_string();
             let drain = client.drain(&id, false, false).await?;
             volumes += u64::from(drain.volumes);
             remaining.bytes += drain.bytes;
+            is_moving |= drain.volumes > 0 && drain.problem.is_none();
             remaining.problem = remaining.problem.or(drain.problem);
             match (server.alive == Some(false), drain.volumes) {
-                (true, 0) => drop(client.forget_server(&id, false).await?),
+                (true, 0) if !has_lost_replicas => drop(client.forget_server(&id, false).await?),
                 (true, _) => has_lost_replicas = true,
                 (false, _) => running.push(server.address.clone()),
             }
@@ -242,16 +257,14 @@ impl Retirement {
             format!("{} ({}) left", pluralize(volumes, "volume", "volumes"), format_bytes(remaining.bytes));
         if has_lost_replicas {
             self.start_repairs().await?;
-            if status.maintenance.is_some_and(|maintenance| maintenance.repair.running > 0) {
-                remaining.problem = None;
-            } else if let Some(problem) = remaining.problem {
-                return Ok(Progress::Blocked(Obstacle::Temporary(text(format!(
-                    "{}: {problem}",
-                    remaining.summary
-                )))));
-            }
         }
-        Ok(Progress::Advancing(remaining))
+        let is_repairing = status.maintenance.is_some_and(|maintenance| maintenance.repair.running > 0);
+        Ok(match remaining.problem.take().filter(|_| !is_moving && !is_repairing) {
+            Some(problem) => {
+                Progress::Blocked(Obstacle::Temporary(text(format!("{}: {problem}", remaining.summary))))
+            }
+            None => Progress::Advancing(remaining),
+        })
     }
 
     /// Automatic repair would first wait for the server's return.

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::storage::group_id::GroupId;
+
 /// What a newcomer reports of itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Introduction {
@@ -21,6 +23,7 @@ pub(super) enum Answer {
     /// The peer has passed these checks. Without a log, it still waits for its group.
     Member {
         has_log: bool,
+        group_id: Option<GroupId>,
     },
 }
 
@@ -33,7 +36,7 @@ pub(super) enum Decision {
 
 /// `answers` has each of the newcomer's other peers, by address.
 pub(super) fn decide(address: &str, own: &Introduction, answers: &[(&str, Answer)]) -> Decision {
-    let has_group = answers.iter().any(|(_, answer)| matches!(answer, Answer::Member { has_log: true }));
+    let has_group = answers.iter().any(|(_, answer)| matches!(answer, Answer::Member { has_log: true, .. }));
     if has_group && !own.has_state {
         return Decision::Start;
     }
@@ -71,13 +74,10 @@ fn conflict(own: &Introduction, is_listed: bool, peer: &str, answer: &Answer) ->
             "{peer} has a different cluster key, or rejects this machine's certificate ({cause}); give all machines \
              the same key file. Two stores that both have data cannot be merged"
         )),
-        Answer::Member { has_log: true } | Answer::Newcomer(Introduction { has_state: true, .. })
+        Answer::Member { has_log: true, .. } | Answer::Newcomer(Introduction { has_state: true, .. })
             if own.has_state =>
         {
-            Some(format!(
-                "this machine and {peer} both have a store with data, and two stores cannot be merged; start one \
-                 of them with an empty directory, and copy its files with `hay sync`"
-            ))
+            Some(two_stores(peer))
         }
         Answer::Newcomer(other) if is_listed && other.peers != own.peers => Some(format!(
             "{peer} has --peers {}, but this machine has {}; give all machines the same list",
@@ -86,6 +86,13 @@ fn conflict(own: &Introduction, is_listed: bool, peer: &str, answer: &Answer) ->
         )),
         _ => None,
     }
+}
+
+pub(super) fn two_stores(peer: &str) -> String {
+    format!(
+        "this machine and {peer} both have a store with data, and two stores cannot be merged; move the directory of \
+         one of them away, and start that machine empty"
+    )
 }
 
 fn bad_count(own: &Introduction) -> Option<String> {
@@ -116,7 +123,7 @@ mod tests {
         let other_key = || Answer::OtherKey("unknown CA".to_owned());
         let empty = |peers| Answer::Newcomer(newcomer(peers, false));
         let full = || Answer::Newcomer(newcomer("abc", true));
-        let member = |has_log| Answer::Member { has_log };
+        let member = |has_log| Answer::Member { has_log, group_id: None };
         for (peers, has_state, [b, c], expected) in [
             ("abc", false, [empty("abc"), empty("abc")], "Start"),
             ("abc", false, [empty("abc"), silent()], "Wait(\"c does not respond"),

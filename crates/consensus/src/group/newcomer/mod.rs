@@ -17,10 +17,10 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{ClusterId, MemberId};
 use hay_common::random::SharedRandom;
 
-use self::decide::{Answer, Decision, Introduction, decide};
+use self::decide::{Answer, Decision, Introduction, decide, two_stores};
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, BOOTSTRAP_POLL_INTERVAL, NEWCOMER_REFUSAL_DELAY};
 use crate::network::wire::{self, PeerState};
-use crate::storage::group_id::RECORD_FILE;
+use crate::storage::group_id::{GroupId, RECORD_FILE, read_record};
 use crate::storage::open::random_member_id;
 use crate::transport::{CallKind, Envelope, SharedTransport, TransportError};
 
@@ -49,6 +49,23 @@ impl Newcomer {
         Ok(disk.file_len(&dir.join(RECORD_FILE))?.is_some())
     }
 
+    /// The group of the member in `dir`, if that member started it alone. Damage is left for its start to find. Blocks.
+    pub fn own_group(disk: &dyn Disk, dir: &Path) -> Option<GroupId> {
+        read_record(disk, dir).ok()?.filter(|record| record.members.len() == 1).map(|record| record.id)
+    }
+
+    /// A server with state does not wait for its peers, so two that cannot reach each other both start a group.
+    ///
+    /// # Errors
+    /// Describes a peer that belongs to another group than `own`.
+    pub async fn check_only_group(&self, own: GroupId) -> Result<(), String> {
+        let is_other = |answer: &Answer| matches!(answer, Answer::Member { has_log: true, group_id: Some(id) } if *id != own);
+        match self.ask_all().await.into_iter().find(|(_, answer)| is_other(answer)) {
+            Some((peer, _)) => Err(two_stores(peer)),
+            None => Ok(()),
+        }
+    }
+
     fn introduction(&self) -> Introduction {
         Introduction { peers: self.peers.clone(), has_state: self.has_state }
     }
@@ -66,9 +83,7 @@ impl Newcomer {
     pub async fn meet_peers(&self, mut report: impl FnMut(String)) -> Result<(), String> {
         let own = self.introduction();
         loop {
-            let others = self.peers.iter().filter(|peer| **peer != self.address);
-            let answers = join_all(others.map(async |peer| (peer.as_str(), self.ask(peer).await))).await;
-            match decide(&self.address, &own, &answers) {
+            match decide(&self.address, &own, &self.ask_all().await) {
                 Decision::Start => return Ok(()),
                 Decision::Wait(reason) => report(reason),
                 Decision::Refuse(reason) => {
@@ -80,14 +95,18 @@ impl Newcomer {
         }
     }
 
+    async fn ask_all(&self) -> Vec<(&str, Answer)> {
+        let others = self.peers.iter().filter(|peer| **peer != self.address);
+        join_all(others.map(async |peer| (peer.as_str(), self.ask(peer).await))).await
+    }
+
     async fn ask(&self, address: &str) -> Answer {
         let from = random_member_id(self.random.as_ref());
         let replies =
             tokio::join!(self.call(from, address, &self.group), self.call(from, address, NEWCOMERS));
         let answer = match replies {
-            (Ok(reply), _) => {
-                wire::decode(&reply).map(|state: PeerState| Answer::Member { has_log: state.has_log })
-            }
+            (Ok(reply), _) => wire::decode(&reply)
+                .map(|PeerState { has_log, group_id, .. }| Answer::Member { has_log, group_id }),
             (_, Ok(reply)) => wire::decode(&reply).map(Answer::Newcomer),
             (Err(TransportError::Refused(failure)), _) if failure.code == ErrorCode::CredentialRefused => {
                 Ok(Answer::OtherKey(failure.message))
