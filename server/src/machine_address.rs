@@ -43,6 +43,10 @@ impl MachineAddress {
         self.port + offset as u16
     }
 
+    pub(crate) fn shares_ports(&self, other: &Self) -> bool {
+        self.host == other.host && self.port.abs_diff(other.port) <= PortOffset::Draining as u16
+    }
+
     /// `HOST:PORT` of one of the machine's services.
     pub fn of(&self, offset: PortOffset) -> String {
         self.with_port(self.port(offset))

@@ -211,7 +211,7 @@ fn next_steps(role: Role) -> Vec<String> {
     let mut lines = vec![format!(
         "this {name} is now the only member of its group; start it as usual. Never restart another member with \
          its old directory. With an empty directory, it joins as a non-voter; promote it with `hay cluster \
-         add-{name}`"
+         add-{name}`, or for machines with `hay cluster grow`"
     )];
     lines.push(match role {
         Role::Master => {

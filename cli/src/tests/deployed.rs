@@ -21,7 +21,7 @@ fn parse(words: &[String]) -> Result<Cli, String> {
 
 #[test]
 fn deployed_settings_parse() {
-    for role in ["master", "volume-server", "filer", "gateway"] {
+    for role in ["server", "master", "volume-server", "filer", "gateway"] {
         let file = deploy().join(role).with_extension("toml").display().to_string();
         let parsed = parse(&["hay", role, "--config", &file].map(str::to_owned));
         assert!(parsed.is_ok(), "{file}: {}", parsed.unwrap_err());

@@ -97,7 +97,7 @@ fn group_risk(role: &str, members: &[GroupMember]) -> Option<String> {
         true => {
             format!("{cause}; run {role}s on three machines, and promote them with `hay cluster add-{role}`")
         }
-        false => format!("{cause}; run {}", commands.join(" and ")),
+        false => format!("{cause}; run {}, or for machines `hay cluster grow`", commands.join(" and ")),
     })
 }
 

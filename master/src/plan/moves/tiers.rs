@@ -18,6 +18,7 @@ use crate::plan::facts::replicas::reports;
 use crate::plan::facts::shards::{shard_bytes, tolerated_failures};
 use crate::plan::facts::space::{available_bytes, bytes_in_tier, data_bytes, pressured, usage};
 use crate::plan::facts::tiers::{Level, is_in_tier, misplaced_members};
+use crate::plan::placement::shards::is_weaker_than;
 use crate::plan::view::View;
 use crate::state::{Goal, TierLabel, Volume};
 
@@ -191,11 +192,10 @@ impl<'a> Candidate<'a> {
         !self.volume.members.iter().all(|member| belongs(member.node))
     }
 
-    /// Whether a coded volume has lost too many shards, or its replica count now promises more than its shards.
+    /// Whether a coded volume has lost too many shards, or its replica count now promises more than its shards or indexes.
     fn must_be_decoded(&self, view: &View<'_>) -> bool {
         view.state.stripe(self.id).filter(|_| self.tier == Level::Coded).is_some_and(|stripe| {
-            tolerated_failures(view, self.id).is_none()
-                || stripe.scheme.parity() + 1 < usize::from(stripe.replicas)
+            tolerated_failures(view, self.id).is_none() || is_weaker_than(view, stripe, stripe.replicas)
         })
     }
 

@@ -124,6 +124,13 @@ pub fn index_count(view: &View<'_>, scheme: Scheme) -> u8 {
     count_hosts(servers.map(|(_, info)| info)).clamp(1, scheme.parity() + 1) as u8
 }
 
+/// Whether `replicas` replicas tolerate more failed hosts than a coded volume does, so that it must be decoded. A volume
+/// keeps the index count that it was coded with, which is 1 on a single server.
+pub fn is_weaker_than(view: &View<'_>, stripe: &Stripe, replicas: u8) -> bool {
+    stripe.scheme.parity() + 1 < usize::from(replicas)
+        || (stripe.indexes < replicas && stripe.indexes < index_count(view, stripe.scheme))
+}
+
 impl<'a> Holders<'a> {
     /// The servers for new stripes: the warm ones, or the hot ones if none is warm.
     pub fn of(view: &View<'a>) -> Self {

@@ -16,6 +16,7 @@ use crate::plan::facts::tiers::is_in_tier;
 use crate::plan::moves::progress::{awaits_bucket_check, copy_blocker};
 use crate::plan::placement::capacity::{Capacity, Shortfall};
 use crate::plan::placement::new_volumes::domains;
+use crate::plan::placement::shards::is_weaker_than;
 use crate::plan::repair::automatic::is_expendable;
 use crate::plan::view::View;
 use crate::state::{Command, TierLabel, Volume};
@@ -46,8 +47,8 @@ pub fn plan_count(view: &View<'_>, ids: Option<&[VolumeId]>, replicas: u8) -> Re
     for (&id, volume) in all.chain(named) {
         let (present, wanted) = (volume.replicas().count(), usize::from(replicas));
         if let Some(stripe) = view.state.stripe(id).filter(|_| volume.class.tier == TierLabel::Coded) {
-            // The count applies when the volume is decoded, which it is if its shards tolerate fewer failures.
-            let is_decoded = stripe.scheme.parity() + 1 < wanted;
+            // The count applies when the volume is decoded, which it is if it tolerates fewer failures.
+            let is_decoded = is_weaker_than(view, stripe, replicas);
             change.to_set.extend((stripe.replicas != replicas).then_some(id));
             change.pending += usize::from(is_decoded || stripe.replicas != replicas);
             if is_decoded {

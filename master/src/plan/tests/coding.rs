@@ -170,6 +170,16 @@ fn replicas_stay_until_every_shard_is_intact() {
 }
 
 #[test]
+fn volume_with_fewer_indexes_than_replicas_is_decoded() {
+    let mut world = World::coding(3, 2, "2+1");
+    let volume = world.code();
+    let pending = |world: &World| crate::plan::plan_count(&world.view(), Some(&[volume]), 2).unwrap().pending;
+    assert_eq!(pending(&world), 0);
+    world.state.coding.stripes.get_mut(&volume).unwrap().indexes = 1;
+    assert_eq!(pending(&world), 1);
+}
+
+#[test]
 fn decoding_restores_the_replica_count_and_deletes_only_known_shards() {
     for replicas in 1..=3 {
         let mut world = World::coding(6, replicas, "4+2");

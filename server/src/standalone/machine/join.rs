@@ -27,6 +27,20 @@ pub(super) fn check_listed(settings: &Settings<'_>, directory: &DataDirectory) -
     Ok(())
 }
 
+/// Refuses another cluster's key. Each role would too, but only after the others had begun to open their files.
+pub(super) fn check_cluster(env: &Environment, directory: &DataDirectory) -> anyhow::Result<()> {
+    let recorded = Newcomer::recorded_cluster(env.disk.as_ref(), &directory.join("master"));
+    match recorded.filter(|recorded| *recorded != env.key.cluster()) {
+        Some(recorded) => anyhow::bail!(
+            "{} belongs to cluster {recorded}, but the cluster key is that of {}; start it with its own key. To join \
+             another cluster, a machine needs an empty directory",
+            directory.path().display(),
+            env.key.cluster()
+        ),
+        None => Ok(()),
+    }
+}
+
 fn newcomer(settings: &Settings<'_>, env: &Environment) -> Newcomer {
     Newcomer {
         group: "master".to_owned(),

@@ -48,6 +48,13 @@ pub(super) fn own_address(
             "--peers lists {peer} twice; remove one"
         );
     }
+    for machine in peers.iter().chain(advertise) {
+        if let Some(other) = peers.iter().find(|other| *other != machine && other.shares_ports(machine)) {
+            bail!(
+                "{machine} and {other} would share ports, because a machine also uses the next six; move one of them"
+            );
+        }
+    }
     if let Some(address) = advertise {
         return Ok(address.clone());
     }
@@ -61,12 +68,14 @@ pub(super) fn own_address(
         }
         (None, _) => {}
     }
-    if let Some((unknown, _)) = all().find(|(_, routes)| routes.is_empty()) {
-        bail!(
-            "{unknown} in --peers has no known address or no route, so it may be this machine; correct it, or give this \
-             machine's address with --advertise"
-        );
-    }
+    let unknown: Vec<_> =
+        all().filter(|(_, routes)| routes.is_empty()).map(|(peer, _)| peer.to_string()).collect();
+    ensure!(
+        unknown.is_empty(),
+        "cannot find this machine in --peers, because there is no known address or no route for {}; check DNS, or give \
+         this machine's address with --advertise",
+        unknown.join(", ")
+    );
     let (peer, route) =
         all().find_map(|(peer, routes)| Some((peer, routes.first()?))).context("--peers is empty")?;
     Ok(peer.with_ip(route.source))
@@ -117,5 +126,6 @@ mod tests {
         assert_eq!(own("127.0.0.1,127.0.0.2", Some("127.0.0.2")), "127.0.0.2:7001");
         assert!(own("127.0.0.1,127.0.0.2", None).contains("choose one with --advertise"));
         assert!(own("a,A:7001", Some("a")).contains("twice"));
+        assert!(own("a,a:7002", Some("a")).contains("share ports"));
     }
 }

@@ -108,6 +108,7 @@ async fn serve(
     }
 
     let directory = DataDirectory::open(env.disk.as_ref(), &args.dir)?;
+    join::check_cluster(env, &directory)?;
     join::check_listed(settings, &directory)?;
     join::meet_peers(settings, env, &directory, master_port.as_ref(), &readiness).await?;
     directory.end_standby()?;

@@ -2,6 +2,7 @@
 //! servers.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use clap::Args;
 use hay_api::{ClusterStatus, VolumeServer};
@@ -98,10 +99,12 @@ impl Retirement {
                 "nothing was changed",
             )?;
             plan.changes = steps::change_members(context, |group| self.changes(group)).await?;
+            let mut volumes = 0;
             let started = format!("moving the data of {old} to the other machines");
-            running =
-                steps::run("moving", &started, context, async || self.empty_servers(&plan.servers).await)
-                    .await?;
+            running = steps::run("moving", &started, context, async || {
+                self.empty_servers(&plan.servers, &mut volumes).await
+            })
+            .await?;
         }
         let document = json!({
             "dry_run": dry_run,
@@ -111,17 +114,32 @@ impl Retirement {
             "voters": plan.voters,
             "still_running": running,
         });
-        print(context.out, &document, |_| match (dry_run, self.is_in_place(), running.is_empty()) {
-            (true, ..) => self.describe(&plan, "would"),
-            (false, true, _) => format!("machine {old} is a full member again"),
-            (false, false, true) => {
-                format!("machine {old} is removed; drop it from the other machines' --peers")
-            }
-            (false, false, false) => format!(
-                "machine {old} holds no data and has no vote; stop it, and drop it from the other machines' --peers\n\
-                 The status lists its empty volume servers until `hay cluster remove-machine {old}` finds them stopped."
-            ),
+        print(context.out, &document, |_| match dry_run {
+            true => self.describe(&plan, "would"),
+            false => self.conclusion(&plan, &running),
         })
+    }
+
+    /// `running` has the machine's volume servers that still run.
+    fn conclusion(&self, plan: &Plan, running: &[String]) -> String {
+        let old = &self.old;
+        if self.is_in_place() {
+            return format!("machine {old} is a full member again");
+        }
+        let mut lines =
+            vec![format!("machine {old} is removed; start it again only with an empty directory")];
+        if !running.is_empty() {
+            lines.push(format!(
+                "Stop it now. `hay cluster remove-machine {old}` then unregisters its empty volume servers."
+            ));
+        }
+        if !plan.changes.is_empty() {
+            lines.push(match &self.new {
+                Some(new) => format!("Put {new} in its place in the other machines' --peers."),
+                None => "Drop it from the other machines' --peers.".to_owned(),
+            });
+        }
+        lines.join("\n")
     }
 
     fn is_in_place(&self) -> bool {
@@ -160,7 +178,10 @@ impl Retirement {
             }
             // An address stands for all directories of its process.
             let first = self.old.of(PortOffset::Hot);
-            if !self.is_in_place() && plan.servers.iter().any(|server| server.address == first) {
+            let is_running = |server: &VolumeServer| server.address == first && server.alive == Some(true);
+            // The first drain needs an answer from every master, so it may become possible only after the removals.
+            let all_answer = status.masters.iter().flatten().all(|master| master.problem.is_none());
+            if !self.is_in_place() && all_answer && plan.servers.iter().any(is_running) {
                 client.drain(&first, false, true).await?;
             }
             Ok::<_, ApiError>(())
@@ -198,6 +219,19 @@ impl Retirement {
             plan.voters = plan.voters.min(group.voters() + promoted - removed);
             plan.changes.extend(changes);
         }
+        let is_staying =
+            |server: &&VolumeServer| plan.servers.iter().all(|leaving| leaving.node != server.node);
+        let hosts: BTreeSet<_> =
+            status.nodes.iter().flatten().filter(is_staying).map(|server| &server.host).collect();
+        if let Some(replicas) =
+            status.replicas.filter(|count| self.new.is_none() && hosts.len() < *count as usize)
+        {
+            return Err(Obstacle::Permanent(format!(
+                "volumes have {replicas} replicas, but only {} would remain; add a machine, or first lower the count with \
+                 `hay volume set-replicas`",
+                pluralize(hosts.len() as u64, "host", "hosts")
+            )));
+        }
         let is_running = |new| servers_on(status, new).iter().any(|server| server.alive == Some(true));
         match self.new.as_ref().filter(|new| !is_running(new)) {
             Some(new) => Err(Obstacle::Temporary(format!(
@@ -225,7 +259,11 @@ impl Retirement {
 
     /// Drains the running servers, and repairs the volumes of the others and then unregisters them. Returns the
     /// addresses of the empty servers that still run.
-    async fn empty_servers(&self, servers: &[VolumeServer]) -> Result<Progress<Vec<String>>, ApiError> {
+    async fn empty_servers(
+        &self,
+        servers: &[VolumeServer],
+        previous_volumes: &mut u64,
+    ) -> Result<Progress<Vec<String>>, ApiError> {
         let client = &self.context.client;
         let status = client.cluster_status().await?;
         if let Err(obstacle) = groups(&status) {
@@ -239,27 +277,36 @@ impl Retirement {
         registered.sort_by_key(|server| Reverse(self.old.directory_position(&server.address)));
         for server in registered {
             let id = server.node.to_string();
-            let drain = client.drain(&id, false, false).await?;
-            volumes += u64::from(drain.volumes);
-            remaining.bytes += drain.bytes;
-            is_moving |= drain.volumes > 0 && drain.problem.is_none();
-            remaining.problem = remaining.problem.or(drain.problem);
-            match (server.alive == Some(false), drain.volumes) {
-                (true, 0) if !has_lost_replicas => drop(client.forget_server(&id, false).await?),
-                (true, _) => has_lost_replicas = true,
-                (false, _) => running.push(server.address.clone()),
+            let held = server.volumes.unwrap_or_default() + server.shards.unwrap_or_default();
+            if server.alive != Some(false) {
+                let drain = client.drain(&id, false, false).await?;
+                volumes += u64::from(drain.volumes);
+                remaining.bytes += drain.bytes;
+                is_moving |= drain.volumes > 0 && drain.problem.is_none();
+                remaining.problem = remaining.problem.or(drain.problem);
+                running.push(server.address.clone());
+            } else if held > 0 {
+                volumes += u64::from(held);
+                has_lost_replicas = true;
+            } else if !has_lost_replicas {
+                client.forget_server(&id, false).await?;
             }
         }
         if volumes == 0 {
             return Ok(Progress::Done(running));
         }
-        remaining.summary =
-            format!("{} ({}) left", pluralize(volumes, "volume", "volumes"), format_bytes(remaining.bytes));
+        let repair = status.maintenance.unwrap_or_default().repair;
         if has_lost_replicas {
             self.start_repairs().await?;
+            remaining.bytes += repair.remaining_bytes;
+            let unknown = || "the lost replicas are not being repaired; see `hay cluster status`".to_owned();
+            remaining.problem = remaining.problem.or(repair.problem).or_else(|| Some(unknown()));
         }
-        let is_repairing = status.maintenance.is_some_and(|maintenance| maintenance.repair.running > 0);
-        Ok(match remaining.problem.take().filter(|_| !is_moving && !is_repairing) {
+        remaining.summary =
+            format!("{} ({}) left", pluralize(volumes, "volume", "volumes"), format_bytes(remaining.bytes));
+        // Small repairs can begin and end between two polls.
+        let has_advanced = std::mem::replace(previous_volumes, volumes) != volumes;
+        Ok(match remaining.problem.take().filter(|_| !is_moving && !has_advanced && repair.running == 0) {
             Some(problem) => {
                 Progress::Blocked(Obstacle::Temporary(text(format!("{}: {problem}", remaining.summary))))
             }

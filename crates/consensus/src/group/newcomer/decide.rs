@@ -51,7 +51,8 @@ pub(super) fn decide(address: &str, own: &Introduction, answers: &[(&str, Answer
     }
     if !is_listed {
         return Decision::Wait(format!(
-            "none of the peers runs a cluster yet, and this machine, {address}, is not one of them"
+            "none of the peers runs a cluster yet, and this machine, {address}, is not one of them; if it should \
+             be, restart it with --advertise"
         ));
     }
     if answers.iter().any(|(_, answer)| matches!(answer, Answer::Member { .. })) {

@@ -21,6 +21,7 @@ use self::decide::{Answer, Decision, Introduction, decide, two_stores};
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, BOOTSTRAP_POLL_INTERVAL, NEWCOMER_REFUSAL_DELAY};
 use crate::network::wire::{self, PeerState};
 use crate::storage::group_id::{GroupId, RECORD_FILE, read_record};
+use crate::storage::identity;
 use crate::storage::open::random_member_id;
 use crate::transport::{CallKind, Envelope, SharedTransport, TransportError};
 
@@ -47,6 +48,11 @@ impl Newcomer {
     /// Fails if the directory is unreadable.
     pub fn has_group(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
         Ok(disk.file_len(&dir.join(RECORD_FILE))?.is_some())
+    }
+
+    /// The cluster of the member in `dir`, if it has one. Damage is left for its start to find. Blocks.
+    pub fn recorded_cluster(disk: &dyn Disk, dir: &Path) -> Option<ClusterId> {
+        identity::cluster(disk, dir).ok()?
     }
 
     /// The group of the member in `dir`, if that member started it alone. Damage is left for its start to find. Blocks.
