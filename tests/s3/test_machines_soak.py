@@ -75,6 +75,24 @@ def test_a_machine_with_members_is_removed(new):
     require_service_without(new, stock, kept[0])
 
 
+def test_a_store_stops_when_it_meets_one_that_it_had_missed(new):
+    """Each starts with peers while the other is down, so both get a group."""
+    first, second, _ = new.machines
+    growth.start_single_server(new, first)
+    new.stop(first)
+    shutil.copy(first.key_file, second.key_file)
+    growth.start_single_server(new, second)
+    new.stop(second)
+    new.start(first, peers=new.machines)
+    new.wait_until_ready(first)
+    new.stop(first)
+    new.start(second, peers=new.machines)
+    new.wait_until_ready(second)
+    new.start(first, peers=new.machines)
+    new.require_exit(first, 1)
+    assert "two stores cannot be merged" in first.log()
+
+
 def test_growth_separates_replicas_on_two_disks_of_one_machine(new):
     first = new.machines[0]
     first.flags = f"--hot-dir {first.disk(1)} --hot-dir {first.disk(2)} --replicas 2"
@@ -85,9 +103,26 @@ def test_growth_separates_replicas_on_two_disks_of_one_machine(new):
     require_service_without(new, stock, first)
 
 
-def test_the_status_gives_the_cause_when_the_only_data_disk_fails(new):
+def test_coded_volumes_outlive_the_first_machine_of_a_grown_store(new):
+    """A single server codes across its disks, and keeps only one index."""
+    for machine in new.machines:
+        disks = " ".join(f"--hot-dir {machine.disk(number)}" for number in (1, 2, 3))
+        machine.flags = f"{disks} --erasure 2+1 --check-every 1s"
+    first = new.machines[0]
+    growth.start_single_server(new, first)
+    stock = Stock(new, [300_000])
+    stock.write()
+    for volume in eventually(lambda: {volume["id"] for volume in new.volumes() if volume["needles"]}):
+        new.succeed(f"volume move {volume} --to coded --wait")
+    growth.grow(new)
+    require_service_without(new, stock, first)
+
+
+def test_readiness_gives_the_cause_when_the_only_data_disk_fails(new):
     machine = new.machines[0]
     machine.flags = f"--hot-dir {machine.disk(1)}"
     new.bootstrap()
     machine.disk(1).rename(machine.disk(2))
-    eventually(lambda: any(str(machine.disk(1)) in line for line in new.status(machine).lines))
+    url = f"{machine.operations_url}/readyz"
+    eventually(lambda: str(machine.disk(1)) in requests.get(url, timeout=10).text)
+    eventually(lambda: machine.address in new.status(machine).dead_volume_servers)
