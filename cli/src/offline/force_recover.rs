@@ -236,12 +236,15 @@ mod tests {
     #[test]
     fn directory_must_hold_one_master_or_filer() {
         let dir = tempfile::tempdir().unwrap();
-        let error = |dir: &Path| Role::detect(dir).unwrap_err().message;
+        let error = |dir: &Path| Role::detect(dir, None).unwrap_err().message;
         assert!(error(dir.path()).contains("no master"));
         std::fs::create_dir(dir.path().join("master")).unwrap();
-        assert_eq!(Role::detect(dir.path()), Ok(Role::Master));
+        assert_eq!(Role::detect(dir.path(), None), Ok(Role::Master));
         std::fs::create_dir(dir.path().join("filer")).unwrap();
         assert!(error(dir.path()).contains("standalone server"));
+        std::fs::write(dir.path().join("joined"), "").unwrap();
+        assert!(error(dir.path()).contains("--role"));
+        assert_eq!(Role::detect(dir.path(), Some(Role::Filer)), Ok(Role::Filer));
     }
 
     #[tokio::test]

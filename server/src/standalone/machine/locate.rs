@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::sync::mpsc;
-use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
+use hay_common::clock::Clock;
 
 use crate::limits::PEER_LOOKUP_TIMEOUT;
 use crate::machine_address::MachineAddress;
@@ -41,6 +41,7 @@ impl Route {
 pub(super) fn own_address(
     peers: &[MachineAddress],
     advertise: Option<&MachineAddress>,
+    clock: &dyn Clock,
 ) -> anyhow::Result<MachineAddress> {
     for (position, peer) in peers.iter().enumerate() {
         ensure!(
@@ -58,7 +59,7 @@ pub(super) fn own_address(
     if let Some(address) = advertise {
         return Ok(address.clone());
     }
-    let routes = find_routes(peers);
+    let routes = find_routes(peers, clock);
     let all = || peers.iter().zip(&routes);
     let mut local = all().filter(|(_, routes)| routes.iter().any(|route| route.is_local()));
     match (local.next(), local.next()) {
@@ -82,7 +83,7 @@ pub(super) fn own_address(
 }
 
 /// The routes to each peer. Each lookup has a thread, because the resolver cannot be interrupted.
-fn find_routes(peers: &[MachineAddress]) -> Vec<Vec<Route>> {
+fn find_routes(peers: &[MachineAddress], clock: &dyn Clock) -> Vec<Vec<Route>> {
     let start_lookup = |peer: &MachineAddress| {
         let (address, (sender, found)) = (peer.to_string(), mpsc::channel());
         std::thread::spawn(move || {
@@ -91,9 +92,8 @@ fn find_routes(peers: &[MachineAddress]) -> Vec<Vec<Route>> {
         found
     };
     let lookups: Vec<_> = peers.iter().map(start_lookup).collect();
-    let started = Instant::now();
-    let wait =
-        |found: mpsc::Receiver<_>| found.recv_timeout(PEER_LOOKUP_TIMEOUT.saturating_sub(started.elapsed()));
+    let deadline = clock.monotonic() + PEER_LOOKUP_TIMEOUT;
+    let wait = |found: mpsc::Receiver<_>| found.recv_timeout(deadline.saturating_sub(clock.monotonic()));
     lookups.into_iter().map(|found| wait(found).unwrap_or_default()).collect()
 }
 
@@ -119,7 +119,11 @@ mod tests {
     fn own_entry_must_be_unique() {
         let own = |peers: &str, advertise: Option<&str>| {
             let peers: Vec<_> = peers.split(',').map(|peer| peer.parse().unwrap()).collect();
-            let found = own_address(&peers, advertise.map(|text| text.parse().unwrap()).as_ref());
+            let found = own_address(
+                &peers,
+                advertise.map(|text| text.parse().unwrap()).as_ref(),
+                hay_common::clock::ManualClock::at(0).as_ref(),
+            );
             found.map_or_else(|error| error.to_string(), |address| address.to_string())
         };
         assert_eq!(own("127.0.0.2:8001", None), "127.0.0.2:8001");

@@ -42,12 +42,12 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
         "--listen cannot be combined with --peers; remove it. A machine's masters already answer at their addresses \
          in --peers"
     );
-    let address = locate::own_address(&args.cluster.peers, args.cluster.advertise.as_ref())?;
+    let clock = SystemClock::shared();
+    let address = locate::own_address(&args.cluster.peers, args.cluster.advertise.as_ref(), clock.as_ref())?;
     let settings = Settings { args, listen_ip: locate::listen_ip(&address), address };
     settings.master().check()?;
     let tiers = settings.volume_server().resolved_tiers()?;
     process::run("server", &args.traces, args.log_format, args.worker_threads(), tiers.disks(), async {
-        let clock = SystemClock::shared();
         let stop = ShutdownSignals::listen(clock.clone()).context("cannot install signal handlers")?;
         let env = Environment::load(&settings.process(), Role::Master, clock).await?;
         stop.during_startup()?.run(Box::pin(serve(&settings, &tiers, &env, stop))).await

@@ -116,7 +116,7 @@ impl Group<'_> {
             )));
         }
         let count = self.members.len();
-        if count < VOTERS_MIN || count % 2 == 0 {
+        if count < VOTERS_MIN || count.is_multiple_of(2) {
             return Err(Obstacle::Temporary(format!(
                 "the {}s would have {count} of 3 or 5 voters; start the other machines of --peers, and check their logs",
                 self.kind.name()
@@ -156,7 +156,7 @@ impl Group<'_> {
                 Ok(changes)
             }
             // An interrupted replacement has left one voter too many.
-            Some(_) if old == new || self.voters() % 2 == 0 => Ok(changes),
+            Some(_) if old == new || self.voters().is_multiple_of(2) => Ok(changes),
             Some(_) => Err(Obstacle::Permanent(format!(
                 "{new} already votes, so it cannot take the place of {old}; name a new machine, or run `hay cluster \
                  remove-machine {old}`"
