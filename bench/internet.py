@@ -39,7 +39,7 @@ def seconds_max(load: Load) -> int:
 def disk_bytes_needed(load: Load) -> int:
     """A generous estimate for one system, including the servers' free-space reserves."""
     uploaded = load.uploads * (HEAD_START_BYTES_MAX + load.rate_bytes_per_s * seconds_max(load))
-    return uploaded + load.probe_seconds * 300 * MIB + 4 * GIB
+    return uploaded + load.probe_seconds * 100 * MIB + 4 * GIB
 
 
 def require_unfinished_transfers(load: Load) -> None:

@@ -14,8 +14,9 @@ class Load:
     uploads: int = 300
     rate_bytes_per_s: int = 100_000
     ramp_seconds_max: int = 20
-    # The length of the measurement on the idle store, and again under load.
-    probe_seconds: int = 10
+    # The length of the measurement on the idle store, and again under load. It gives each small request over a
+    # thousand samples, and spans Linux's periodic write-back.
+    probe_seconds: int = 60
     timeout_seconds: int = 10
 
     @property

@@ -40,6 +40,9 @@ def cells(system: SystemResult) -> dict[str, str]:
         column[f"{title}, median"] = _latency(system.idle[title], loaded, 50)
         column[f"{title}, p99"] = _latency(system.idle[title], loaded, 99)
     column["Failed requests under load"] = _failures(system.loaded)
+    small_put = "4 KiB PUT"
+    if small_put in system.loaded:
+        column["4 KiB PUTs timed"] = f"{system.idle[small_put].count:,} → {system.loaded[small_put].count:,}"
     column["Requests of the rarest kind"] = " → ".join(
         f"{min(samples.count for samples in phase.values()):,}" for phase in (system.idle, system.loaded)
     )

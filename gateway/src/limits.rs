@@ -267,6 +267,8 @@ pub const SPILL_BYTES_MAX: usize = 64 << 30;
 pub const SPILL_UNCONDITIONAL_BYTES: usize = 1 << 30;
 /// Concurrent spill writes.
 pub const SPILL_WRITES_MAX: usize = 4;
+/// The least that a slow client's spill file gives to the disk at once. Less would cost a hard disk too many seeks.
+pub const SPILL_WRITE_BACK_BYTES: usize = 256 * KIB;
 /// Smaller buffers are not spilled while larger ones are available.
 pub const SPILL_PREFERRED_BYTES_MIN: usize = 8 * KIB;
 /// Size of a body's first buffer after a spill, so that one that stalls again holds little memory.

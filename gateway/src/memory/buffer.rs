@@ -151,8 +151,11 @@ impl ChunkBuffer {
         let memory_guard = self.allocation.memory_guard();
         let total_bytes = self.allocation.total_spilled_bytes();
         let written = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
             let written = spill_dir.append(&mut spilled, &tail, total_bytes);
+            // Only a slow client has a turn. A fast one's file is deleted before it needs to reach the disk.
+            if let (Some(_turn), Some(file)) = (turn, &mut spilled) {
+                file.write_back();
+            }
             (tail, spilled, written, memory_guard)
         });
         let (tail, spilled, written, _memory_guard) = written.await.map_err(|_| BufferError::SpillLost)?;

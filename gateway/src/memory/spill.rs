@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use hay_common::disk::{DiskFile, OpenMode, SharedDisk, read_exact_at};
 use hay_common::limits::KIB;
 
-use crate::limits::{SPILL_HEADROOM_BYTES, SPILL_UNCONDITIONAL_BYTES};
+use crate::limits::{SPILL_HEADROOM_BYTES, SPILL_UNCONDITIONAL_BYTES, SPILL_WRITE_BACK_BYTES};
 use cipher::{Piece, SpillCipher};
 use closer::Closer;
 
@@ -91,7 +91,8 @@ impl SpillDir {
             None => {
                 let (handle, closer) = (Some(self.create_unlinked()?), Arc::clone(&self.closer));
                 let cipher = Arc::clone(&self.cipher);
-                let mut new = SpillFile { handle, bytes: 0, pieces: Vec::new(), cipher, closer };
+                let mut new =
+                    SpillFile { handle, bytes: 0, written_back: 0, pieces: Vec::new(), cipher, closer };
                 new.append(bytes)?;
                 *file = Some(new);
             }
@@ -144,6 +145,8 @@ pub(crate) struct SpillFile {
     /// `None` only during [`Drop`], which must hand over the last reference.
     handle: Option<Arc<dyn DiskFile>>,
     bytes: usize,
+    /// The bytes whose write-back has been started.
+    written_back: usize,
     /// The encrypted pieces, in file order.
     pieces: Vec<Piece>,
     cipher: Arc<SpillCipher>,
@@ -166,6 +169,17 @@ impl SpillFile {
         self.bytes = end;
         self.pieces.extend(pieces);
         Ok(())
+    }
+
+    /// Starts the write-back of the new bytes, once they are worth a seek. The kernel would otherwise write the files
+    /// of all slow clients at once, and every sync on that disk would wait behind them. Blocks briefly.
+    pub(crate) fn write_back(&mut self) {
+        if let Ok(handle) = self.handle()
+            && self.bytes - self.written_back >= SPILL_WRITE_BACK_BYTES
+        {
+            handle.start_write_back(self.written_back as u64, self.bytes as u64);
+            self.written_back = self.bytes;
+        }
     }
 
     /// Size in bytes.

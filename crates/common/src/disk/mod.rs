@@ -119,6 +119,9 @@ pub trait DiskFile: Send + Sync {
     ) -> io::Result<()> {
         self.write_all_at(parts, offset)
     }
+    /// Starts writing `from..to` to the disk, without waiting for it. This is only a hint, and makes nothing durable.
+    #[track_caller]
+    fn start_write_back(&self, _from: u64, _to: u64) {}
     /// Calls `fdatasync`. After an error the file's unsynced content is unknown, so a failed sync must never
     /// be retried.
     #[track_caller]

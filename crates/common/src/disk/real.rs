@@ -235,6 +235,13 @@ impl DiskFile for RealFile {
         }
     }
 
+    /// Linux starts the write-back of dirty pages that are declared unneeded, and keeps them cached.
+    fn start_write_back(&self, from: u64, to: u64) {
+        if let Some(len) = std::num::NonZeroU64::new(to.saturating_sub(from)) {
+            let _ = rustix::fs::fadvise(&self.file, from, Some(len), rustix::fs::Advice::DontNeed);
+        }
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
     }

@@ -291,6 +291,22 @@ async fn slow_sender_keeps_only_a_small_buffer_once_it_has_been_spilled() {
     assert!(buffer.finish().await.unwrap().0 == sent);
 }
 
+#[tokio::test]
+async fn only_a_slow_senders_spill_file_is_written_back_early() {
+    for is_slow in [false, true] {
+        let tight_budget = tight_budget();
+        let mut buffer = ChunkBuffer::new(&tight_budget.memory);
+        buffer.set_lagging(is_slow);
+        for length in [crate::limits::SPILL_WRITE_BACK_BYTES, 1, SMALL_BODY_BYTES_MAX] {
+            buffer.fill_from(&mut Bytes::from(vec![0; length]), 2 * CHUNK, None).await.unwrap();
+            if length > SMALL_BODY_BYTES_MAX {
+                buffer.spill().await.unwrap();
+            }
+        }
+        assert_eq!(tight_budget.disk.written_back() > 0, is_slow);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn turns_to_spill_are_shared_fairly() {
     let tight_budget = tight_budget();

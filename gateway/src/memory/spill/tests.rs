@@ -23,14 +23,19 @@ pub(crate) enum Fault {
 
 /// The real disk, with one fault at a time.
 #[derive(Clone)]
-pub(crate) struct FaultyDisk(Arc<Mutex<Fault>>, ClosingThreads);
+pub(crate) struct FaultyDisk(Arc<Mutex<Fault>>, ClosingThreads, Arc<AtomicU64>);
 
 /// The threads that closed a file.
 type ClosingThreads = Arc<Mutex<Vec<std::thread::ThreadId>>>;
 
 impl FaultyDisk {
     pub(crate) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Fault::None)), ClosingThreads::default())
+        Self(Arc::new(Mutex::new(Fault::None)), ClosingThreads::default(), Arc::default())
+    }
+
+    /// The bytes whose write-back has been started.
+    pub(crate) fn written_back(&self) -> u64 {
+        self.2.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set(&self, fault: Fault) {
@@ -109,6 +114,9 @@ impl DiskFile for FaultyFile {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.1.write_all_at(parts, offset)
+    }
+    fn start_write_back(&self, from: u64, to: u64) {
+        self.0.2.fetch_add(to - from, Ordering::Relaxed);
     }
     fn sync_data(&self) -> io::Result<()> {
         self.1.sync_data()
