@@ -112,7 +112,8 @@ def test_coded_volumes_outlive_the_first_machine_of_a_grown_store(new):
     growth.start_single_server(new, first)
     stock = Stock(new, [300_000])
     stock.write()
-    for volume in eventually(lambda: {volume["id"] for volume in new.volumes() if volume["needles"]}):
+    used = eventually(lambda: {volume["id"] for volume in new.volumes() if volume["needles"]})
+    for volume in used:
         new.succeed(f"volume move {volume} --to coded --wait")
     growth.grow(new)
     require_service_without(new, stock, first)

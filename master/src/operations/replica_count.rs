@@ -138,12 +138,13 @@ impl MasterCore {
     /// Records this master's configured replica count if it differs from the cluster's, unless an operator has
     /// overridden that very count.
     pub(crate) async fn configure(&self) -> Result<(), ChangeError> {
-        let (before, overridden, is_new) = {
+        let (before, overridden, is_new, initial) = {
             let state = self.shared.state.read();
-            (state.configuration.replicas, state.maintenance.overridden_replicas, state.last_volume == 0)
+            let (before, overridden) = (state.configuration.replicas, state.maintenance.overridden_replicas);
+            let is_unused = state.last_volume == 0 && overridden.is_none();
+            let initial = self.initial_replicas.filter(|initial| is_unused && *initial > before);
+            (before, overridden, state.nodes.is_empty() || initial.is_some(), initial)
         };
-        let initial =
-            self.initial_replicas.filter(|initial| is_new && overridden.is_none() && *initial > before);
         if let Some(flag) = self.replicas.filter(|flag| Some(*flag) == overridden && *flag != before) {
             tracing::info!(
                 flag,
