@@ -416,3 +416,10 @@ pub const ACTIVITY_GATEWAYS_MAX: usize = 256;
 pub const ACTIVITY_REPORT_TTL: Duration = Duration::from_secs(6);
 /// How long the status warns after a gateway that trusts no proxy has reported a forwarded request.
 pub const FORWARDING_REPORT_TTL: Duration = Duration::from_secs(15 * 60);
+
+/// The buckets whose sizes a filer remembers.
+pub const BUCKET_SIZES_CACHED_MAX: usize = 100_000;
+/// The buckets that a filer measures at one time.
+pub const BUCKET_SCANS_MAX: usize = 4_096;
+/// How long a list of buckets waits for their sizes.
+pub const BUCKET_SIZE_WAIT: Duration = Duration::from_secs(2);

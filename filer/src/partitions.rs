@@ -15,7 +15,8 @@ pub(crate) const REFERENCE_RELEASE: Partition = Partition(15);
 pub(crate) const CHARGING: Partition = Partition(7);
 
 /// The families from which jobs take tenants' work, each with the offset of the tenant in its keys.
-const WORK_FAMILIES: [(Family, usize); 5] = [
+const WORK_FAMILIES: [(Family, usize); 6] = [
+    (Family::QuotaScan, 1),
     (Family::PendingRenames, 1),
     (Family::LeafDedup, 1),
     (Family::BucketLifecycle, 1),
@@ -28,6 +29,7 @@ pub(crate) fn partition_of(op: &Op) -> Option<Partition> {
     match op {
         Op::MoveEntries { tenant, .. }
         | Op::SweepSaved { tenant, .. }
+        | Op::CountQuota { tenant, .. }
         | Op::DedupLeaf { tenant, .. }
         | Op::ExpireFeed { tenant, .. } => Some(Partition::of_tenant(*tenant)),
         Op::Lifecycle(expiry) => Some(Partition::of_tenant(expiry.tenant)),

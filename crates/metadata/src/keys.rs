@@ -6,6 +6,7 @@ use hay_common::ids::{KeyId, PrincipalId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::caller::TokenHash;
+use crate::s3::SessionPolicy;
 
 /// What a principal may do in its tenant's tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +32,13 @@ pub struct NewKey {
     pub secret: NewSecret,
     /// When the key expires, in ms since the Unix epoch.
     pub ends_ms: Option<u64>,
+}
+
+/// A policy that narrows the access of a key, with the text that it was parsed from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyPolicy {
+    pub text: String,
+    pub policy: SessionPolicy,
 }
 
 /// A new secret of an API key. The secret is the bearer token that clients present.

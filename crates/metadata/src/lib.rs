@@ -8,6 +8,7 @@ pub mod action;
 pub mod activity;
 pub mod audit;
 pub mod backups;
+pub mod buckets;
 pub mod caller;
 pub mod events;
 pub mod feed;

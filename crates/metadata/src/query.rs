@@ -8,6 +8,7 @@ use hay_common::staged::StagedData;
 use serde::{Deserialize, Serialize};
 
 use crate::activity::{ActivityRow, ClusterActivity, Sender};
+use crate::buckets::{BucketSummaries, BucketsQuery, DirectoryQuota};
 use crate::events::{TargetInfo, TreeRules};
 use crate::feed::{HistoryPage, HistoryQuery, NamedActor};
 use crate::keys::{KeyState, KeyUse};
@@ -136,6 +137,18 @@ pub enum MetadataQuery {
         query: PublicLinkQuery,
         idle_ms_max: Option<u64>,
     },
+    Buckets(BucketsQuery),
+    /// The quota of the directory with this path, which ends in a slash. Needs read access to it.
+    DirectoryQuota(String),
+    /// Like `DirectoryQuota`, but also finds the quota of a parent, if the caller may read that parent.
+    EnclosingQuota(String),
+    /// The names of a tenant's keys that have a policy. Needs its manager or an administrator.
+    KeysWithPolicies(TenantId),
+    /// The text of a key's policy. Needs the same.
+    KeyPolicy {
+        tenant: TenantId,
+        name: String,
+    },
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -181,6 +194,11 @@ pub enum MetadataReply {
     BucketBehindProxy(Option<String>),
     Review(ReviewReply),
     LinksWithBindings(PublicLinkPage, Vec<(LinkTerms, LinkBinding)>),
+    Buckets(BucketSummaries),
+    DirectoryQuota(Option<DirectoryQuota>),
+    EnclosingQuota(Option<DirectoryQuota>),
+    KeysWithPolicies(Vec<String>),
+    KeyPolicy(Option<String>),
 }
 
 /// How a gateway chooses the filer for a request.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::caller::{Idempotency, TokenHash};
 use crate::events::EventChange;
-use crate::keys::{Access, NewKey, NewSecret};
+use crate::keys::{Access, KeyPolicy, NewKey, NewSecret};
 use crate::namespaces::ChangeNamespace;
 use crate::policies::{SetChunking, SetEncryption};
 use crate::presigned::LinkCreators;
@@ -100,6 +100,10 @@ pub enum Change {
     SetLinkPolicy { tenant: TenantId, creators: Option<LinkCreators>, lifetime_s_max: Option<u64> },
     /// Disables a key with all its secrets, or enables it again.
     SetKeyDisabled { tenant: TenantId, name: String, is_disabled: bool },
+    /// Creates a key that only signs S3 requests, within a policy. With an `access_key_id`, the key is imported.
+    MakeKeyWithPolicy { key: NewKey, access_key_id: Option<String>, policy: Box<KeyPolicy> },
+    /// Sets or removes the quota of a directory, whose path ends in a slash.
+    SetDirectoryQuota { tenant: TenantId, path: String, limit_bytes: Option<u64> },
 }
 
 impl Change {
@@ -109,6 +113,7 @@ impl Change {
             Self::CreateTenant { .. }
             | Self::CreateKey { .. }
             | Self::MakeKey(_)
+            | Self::MakeKeyWithPolicy { .. }
             | Self::ImportKey { .. }
             | Self::CreateInitialBucket { .. } => true,
             Self::Principals { change, .. } => change.grows(),
@@ -130,6 +135,7 @@ impl Change {
             | Self::SetQuotaCount { .. }
             | Self::AuditDirectory { .. }
             | Self::SetLinkPolicy { .. }
+            | Self::SetDirectoryQuota { .. }
             | Self::SetQuota { .. } => false,
         }
     }

@@ -406,3 +406,16 @@ pub const GRANT_SCOPE_SCANNED_MAX: usize = 4_000;
 pub const GRANT_SCOPE_CHECKED_MAX: usize = 1_000;
 /// The work of one page of all grants while it searches for renamed entries, in small rows.
 pub const GRANTS_PAGE_COST_MAX: usize = 100_000;
+
+/// The text of a key's policy, as for a bucket's.
+pub const KEY_POLICY_BYTES_MAX: usize = 20 * KIB;
+/// How far an object's original time may be ahead, as for the time of a signature.
+pub const ORIGINAL_TIME_LEAD_MAX: Duration = Duration::from_secs(15 * 60);
+/// The depth of a directory with a quota. Each level costs the tenant's writes one lookup.
+pub const QUOTA_DEPTH_MAX: u16 = 8;
+/// The rows that one command reads for a quota's first count.
+pub const QUOTA_SCAN_ROWS_MAX: u32 = 2_000;
+/// The rows that one query reads to measure a bucket.
+pub const SIZE_SCAN_ROWS_MAX: usize = 10_000;
+/// The buckets in one page of summaries.
+pub const BUCKET_SUMMARIES_MAX: usize = 200;

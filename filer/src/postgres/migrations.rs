@@ -33,6 +33,7 @@ const MIGRATIONS: &[Migration] = &[
         partitioned: &["object_versions", "multipart_uploads", "multipart_parts"],
     },
     Migration { sql: include_str!("migrations/0006_saved.sql"), partitioned: &["saved_entries"] },
+    Migration { sql: include_str!("migrations/0007_directory_quotas.sql"), partitioned: &[] },
 ];
 
 /// Number of partitions per partitioned table.

@@ -26,6 +26,7 @@ use super::reader::Reader;
 use super::state::activity::ActivityReports;
 use super::state::audit::AuditState;
 use super::state::backup_export::BackupExport;
+use super::state::bucket_sizes::BucketSizes;
 use super::state::command_gate::CommandGate;
 use super::state::feed_waiters::FeedWaiters;
 use super::state::free_space::FreeSpaceReserve;
@@ -81,6 +82,7 @@ pub(crate) struct Core {
     pub staging: Staging,
     pub offsite: OffsiteState,
     pub hint_queue: HintQueue,
+    pub bucket_sizes: BucketSizes,
     pub loss_audit: LossAudit,
 }
 

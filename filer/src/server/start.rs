@@ -18,6 +18,7 @@ use super::config::{FilerConfig, FilerDeps, FilerNetwork};
 use super::core::Core;
 use super::filer::Filer;
 use super::jobs::backup_exporter::BackupExporter;
+use super::jobs::bucket_sizes::SizeScanner;
 use super::jobs::charging::ChargingJob;
 use super::jobs::collector::{Collector, CollectorConfig};
 use super::jobs::denial_writer::DenialWriter;
@@ -31,6 +32,7 @@ use super::jobs::losses::{FaultPoller, LossAuditor};
 use super::jobs::manifest_dedup::ManifestDedup;
 use super::jobs::merger::Merger;
 use super::jobs::packer::{Packer, PackerConfig};
+use super::jobs::quota_counter::QuotaCounter;
 use super::jobs::rename_mover::RenameMover;
 use super::jobs::saved_sets::SavedSets;
 use super::jobs::ticker::Ticker;
@@ -39,6 +41,7 @@ use super::requests::audit::reads::record_queued_reads;
 use super::requests::state_version::query_version;
 use super::state::audit::AuditState;
 use super::state::backup_export::remove_leftovers;
+use super::state::bucket_sizes::BucketSizes;
 use super::state::command_gate::CommandGate;
 use super::state::feed_waiters::FeedWaiters;
 use super::state::free_space::FreeSpaceReserve;
@@ -235,6 +238,7 @@ impl Filer {
             staging: Staging::default(),
             offsite: OffsiteState::new(config.offsite.clone()),
             hint_queue: HintQueue::default(),
+            bucket_sizes: BucketSizes::new(),
             loss_audit: LossAudit::default(),
         });
         let (blocking_core, dir) = (core.clone(), config.dir.clone());
@@ -257,6 +261,8 @@ impl Filer {
         self.start_job(Ticker::new(core()));
         self.start_job(Drainer::new(core()));
         self.start_job(RenameMover::new(core()));
+        self.start_job(QuotaCounter::new(core()));
+        self.start_job(SizeScanner(core()));
         self.start_job(SavedSets::new(core(), self.config.applies_lifecycle));
         self.start_job(ManifestDedup::new(core()));
         self.start_job(HintRefresher::new(core()));

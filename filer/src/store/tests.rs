@@ -259,6 +259,15 @@ fn trash_and_snapshots_on_all_engines() {
 }
 
 #[test]
+fn directory_quotas_on_all_engines() {
+    for (seed, mode) in (0..).zip(PathIndexMode::ALL) {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = TestStore::open_in(mode, &dir.path().join("filer"));
+        hay_namespace::model::quota_suite::run_quota_history(&mut store, seed, 200);
+    }
+}
+
+#[test]
 fn chunking_policies_on_all_engines() {
     for mode in PathIndexMode::ALL {
         let dir = tempfile::tempdir().unwrap();

@@ -69,6 +69,22 @@ impl RequestContext {
         ConditionKey::ExistingObjectTag("administered".to_owned())
     }
 
+    /// Likewise, the key that marks a request from a gateway that refuses unsigned requests. Such a request does not
+    /// need the bucket's public name.
+    pub fn signed_only() -> ConditionKey {
+        ConditionKey::ExistingObjectTag("signed-only".to_owned())
+    }
+
+    /// The fields of [`ConditionKey::OriginalTime`].
+    pub fn original_time(&self) -> Option<(u64, TokenHash)> {
+        self.values.iter().find_map(|(key, _)| match *key {
+            ConditionKey::OriginalTime { modified_ms, administrator } => {
+                Some((modified_ms, TokenHash(administrator)))
+            }
+            _ => None,
+        })
+    }
+
     /// The tenant that a request with the key [`Self::administered`] names.
     pub fn administered_tenant(&self) -> Option<&str> {
         self.expected_owner.as_deref().filter(|_| self.has(&Self::administered()))

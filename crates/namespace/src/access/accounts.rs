@@ -7,6 +7,7 @@ use hay_metadata::principals::PrincipalRef;
 
 use crate::command::{Context, TokenHash};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, read, refuse};
+use crate::schema::key_policies;
 use crate::schema::keys::{self, Key};
 use crate::schema::principals::{IdentityRow, identities, principal, principal_name};
 use crate::schema::tenants::{OldSecret, access_key};
@@ -70,6 +71,7 @@ pub(crate) fn identity_key(row: &IdentityRow) -> KeyRow {
         previous: vec![OldSecret { token: row.sign_in_token(), id: None, ends_ms: u64::MAX }],
         is_disabled: false,
         last_used_ms: None,
+        policy: None,
     }
 }
 
@@ -198,6 +200,10 @@ pub(crate) fn remove_secret(context: &mut Context<'_, '_>, token: &TokenHash, id
 /// Removes a key and invalidates all its secrets.
 pub(crate) fn remove_key(context: &mut Context<'_, '_>, key: Key, row: &KeyRow) {
     row.secrets().for_each(|(token, id)| remove_secret(context, token, id));
+    if let Some(id) = row.policy {
+        context.batch.remove(key_policies::policy(id));
+        context.batch.remove(key_policies::text(id));
+    }
     context.batch.remove(key);
 }
 

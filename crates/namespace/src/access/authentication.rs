@@ -13,8 +13,18 @@ use crate::schema::values::{Access, TokenRow};
 ///
 /// # Errors
 /// `unauthenticated` if the token is unknown or has expired; `forbidden` if its tenant is suspended or its
-/// user or key is disabled.
+/// user or key is disabled, or if the key has a policy, which only S3 requests evaluate.
 pub fn authenticate(rows: &dyn Rows, token: &TokenHash) -> OpResult<TokenRow> {
+    let auth = authenticate_signer(rows, token)?;
+    if auth.policy.is_some() {
+        let text = "the key has a policy, so it only signs S3 requests; use a key without a policy";
+        return refuse(ErrorCode::Forbidden, text);
+    }
+    Ok(auth)
+}
+
+/// Like [`authenticate`], but admits a key that has a policy. The caller must apply that policy, or grant nothing.
+pub(crate) fn authenticate_signer(rows: &dyn Rows, token: &TokenHash) -> OpResult<TokenRow> {
     let Some(auth) = token_row(rows, token)? else {
         return refuse(
             ErrorCode::Unauthenticated,

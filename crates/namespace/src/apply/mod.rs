@@ -6,20 +6,22 @@ mod sweep;
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{PrincipalId, TenantId};
 
-use crate::access::authentication::require_write;
+use crate::access::authentication::{authenticate_signer, require_write};
 use crate::access::buckets::{self, Denials};
 use crate::access::invitation::{check_not_reserved, destination};
 use crate::access::{audit, permissions};
 use crate::command::{
     Action, Audited, Bootstrap, Bootstrapped, ClientCommand, Context, Details, Op, Proposal, Reply,
+    client_command,
 };
+use crate::contents::directory_quota::counter;
 use crate::contents::{backup, encryption, gc, leaves, losses, manifest, merge, references, stored_backup};
 use crate::features::principals::sign_in::Request;
 use crate::features::principals::{credentials, sign_in};
 use crate::features::session::{self, Admission};
 use crate::features::{
-    charging, compose, events, leases, links, offsite, presigned, public_links, refused, review, shares,
-    staging, tenants, undo, uploads,
+    charging, compose, directory_quotas, events, leases, links, offsite, presigned, public_links, refused,
+    review, shares, staging, tenants, undo, uploads,
 };
 use crate::rows::log_state::{next_log_time, supported_log_row};
 use crate::rows::{Batch, OpResult, Refusal, RenameOverlay, RowsError, refuse};
@@ -47,6 +49,7 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
     let mut context = Context {
         batch,
         wall_ms,
+        original_ms: None,
         log_ms,
         version,
         ship_epoch,
@@ -67,7 +70,7 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
     let reply = match proposal.op {
         // These rows are the tree itself, not changes to it.
         Op::Load { .. } => reply,
-        _ => reply.and_then(|reply| saved::capture::preserve_changed(&mut context).map(|()| reply)),
+        _ => reply.and_then(|reply| finish(&mut context, proposal).map(|()| reply)),
     };
     match &reply {
         Ok(_) => {
@@ -79,6 +82,15 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
         Err(_) => context.batch.rollback(),
     }
     reply
+}
+
+/// Updates what depends on the rows that a command has changed.
+fn finish(context: &mut Context<'_, '_>, proposal: &Proposal) -> Result<(), RowsError> {
+    // A client's command was counted while it could still be refused.
+    if client_command(proposal).is_none() {
+        counter::update(context)?;
+    }
+    saved::capture::preserve_changed(context)
 }
 
 fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> {
@@ -149,6 +161,7 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
         Op::KeyMaintenance(result) => encryption::apply_key_maintenance(context, result),
         Op::ReencryptSecrets(secrets) => tenants::store_reencrypted(context, secrets),
         Op::RecordKeyUses(uses) => tenants::key_state::record_uses(context, uses),
+        Op::CountQuota { tenant, rows } => directory_quotas::count(context, *tenant, *rows),
         Op::DedupLeaf { tenant, manifest } => leaves::dedup_leaf(context, *tenant, *manifest),
         Op::Lifecycle(request) => {
             context.actor = Actor::Lifecycle;
@@ -224,7 +237,11 @@ fn run_client_command(
     command: &ClientCommand,
     tree: Option<TenantId>,
 ) -> Result<Result<Answer, Failure>, RowsError> {
-    let answer = run_or_rollback(context, |c| apply_client_command(c, command, tree))?;
+    let answer = run_or_rollback(context, |context| {
+        let answer = apply_client_command(context, command, tree)?;
+        counter::enforce(context)?;
+        Ok(answer)
+    })?;
     // `SequencePassed` means that the sequence number is too old to tell whether the command was applied.
     if let Err(refused) = &answer
         && refused.code != ErrorCode::SequencePassed
@@ -289,7 +306,14 @@ fn apply_client_command(
     if let (Action::S3(request), None) = (&command.action, tree) {
         return s3::apply(context, command, request);
     }
-    let requester = permissions::identify(context.batch, context.caller(command.token, tree))?;
+    let requester = match (&command.action, tree) {
+        // A session makes its requests with the key's token, so it inherits the key's policy.
+        (Action::RecordSession(_), None) => {
+            let auth = authenticate_signer(context.batch, &command.token)?;
+            permissions::Requester::in_tree(auth, auth.tenant)
+        }
+        _ => permissions::identify(context.batch, context.caller(command.token, tree))?,
+    };
     let auth = requester.auth;
     let overlay = RenameOverlay::load(context.batch, auth.tenant)?;
     context.batch.set_overlay(overlay);

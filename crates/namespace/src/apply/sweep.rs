@@ -5,7 +5,7 @@ use hay_common::ids::{ManifestId, SessionId, TenantId};
 
 use crate::access::{audit, permissions};
 use crate::command::{Context, Reply, queue};
-use crate::contents::{backup, manifest, references, stored_backup};
+use crate::contents::{backup, directory_quota, manifest, references, stored_backup};
 use crate::features::{charging, leases, principals, public_links, shared_namespaces, shares, uploads};
 use crate::limits::{DELETE_BATCH_MAX, DRAIN_BATCH_MAX, EXPIRE_BATCH_MAX};
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, first, last_entries};
@@ -186,6 +186,9 @@ pub(crate) fn clear_tenants(context: &mut Context<'_, '_>) -> Result<Reply, Rows
     }
     if done == 0 && context.version >= s3::SINCE {
         done = s3::clear(context, tenant, DELETE_BATCH_MAX)?;
+    }
+    if done == 0 {
+        done = directory_quota::clear(context, tenant, DELETE_BATCH_MAX)?;
     }
     if done == 0 {
         done = uploads::clear(context, tenant, DELETE_BATCH_MAX)?;

@@ -24,6 +24,8 @@ pub(crate) struct Context<'c, 'b> {
     pub batch: &'c mut Batch<'b>,
     /// The proposer's wall-clock time.
     pub wall_ms: u64,
+    /// When another store wrote the version that the command creates.
+    pub original_ms: Option<u64>,
     /// The log time: a replicated clock that never decreases, in ms since the Unix epoch.
     pub log_ms: u64,
     /// The active state-machine version. A change in behaviour applies only from the version that
@@ -81,6 +83,11 @@ impl Context<'_, '_> {
         self.counters = None;
         self.deferred_releases.clear();
         self.batch.rollback();
+    }
+
+    /// The modification time of the versions that the command creates.
+    pub fn modified_ms(&self) -> u64 {
+        self.original_ms.unwrap_or(self.wall_ms)
     }
 
     /// The timestamp shown to users: the proposer's clock, but never before the log time. It is capped, so that

@@ -237,6 +237,8 @@ pub enum Op {
     ThroughLink(Box<Op>),
     /// Stores when keys were last used. See [`crate::features::tenants::key_state::SINCE`].
     RecordKeyUses(Vec<KeyUse>),
+    /// Continues the first count of a directory's quota. See [`crate::schema::directory_quotas::SINCE`].
+    CountQuota { tenant: TenantId, rows: u32 },
 }
 
 /// What the gateway knows about a native command besides its action.

@@ -5,6 +5,7 @@
 pub mod backup;
 pub mod chunking;
 pub mod cross_tenant;
+pub(crate) mod directory_quota;
 pub mod distinct;
 pub(crate) mod duplicates;
 pub mod encryption;

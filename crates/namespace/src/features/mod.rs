@@ -3,6 +3,7 @@
 pub mod charging;
 pub mod compose;
 pub mod denials;
+pub mod directory_quotas;
 pub mod events;
 pub mod leases;
 pub mod links;

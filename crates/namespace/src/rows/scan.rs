@@ -40,7 +40,7 @@ impl Budget {
         rows: &dyn Rows,
         range: Range<Key>,
         from: Key,
-        select: impl Fn(&[u8], &[u8]) -> Result<Option<T>, RowsError>,
+        mut select: impl FnMut(&[u8], &[u8]) -> Result<Option<T>, RowsError>,
     ) -> Result<Scan<T>, RowsError> {
         let (range, mut result) = (range.start.max(from)..range.end, Scan::End);
         if range.is_empty() {
@@ -57,6 +57,25 @@ impl Budget {
         })?;
         Ok(result)
     }
+}
+
+/// Visits the rows of ascending `ranges` from the key `start` on, until `cost_max` is spent. Returns the key at which
+/// to resume, or `None` at the end.
+pub(crate) fn ranges(
+    rows: &dyn Rows,
+    ranges: impl IntoIterator<Item = Range<Key>>,
+    start: &Key,
+    cost_max: usize,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), RowsError>,
+) -> Result<Option<Key>, RowsError> {
+    let budget = Budget::new(cost_max);
+    for range in ranges {
+        let select_none = |key: &[u8], value: &[u8]| visit(key, value).map(|()| None::<()>);
+        if let Scan::Paused(next) = budget.find(rows, range, start.clone(), select_none)? {
+            return Ok(Some(next));
+        }
+    }
+    Ok(None)
 }
 
 /// The first key after `key`.

@@ -3,14 +3,13 @@
 use hay_common::audit::{Action, Chain, Event, Stream};
 use hay_common::date::rfc3339;
 use hay_metadata::s3::{
-    Acl, AclGrantee, AclPermission, CopyObject, CreateUpload, MultipartWrite, ObjectSettings, ObjectUpdate,
-    Ownership, PutObject, Retention, RetentionMode, RetentionPeriod, S3Write, Setting, VersionId, Versioning,
+    Acl, AclGrantee, AclPermission, CopyObject, CreateUpload, MultipartWrite, ObjectUpdate, Ownership,
+    PutObject, Retention, RetentionMode, RetentionPeriod, S3Write, Setting, VersionId, Versioning,
 };
-use sha2::{Digest, Sha256};
 
 use super::AGREEMENT_SINCE;
 use super::settings::action_for;
-use crate::access::audit::{attribute_to, describe_write, new_event, record_bounded};
+use crate::access::audit::{attribute_to, describe_policy, describe_write, new_event, record_bounded};
 use crate::access::buckets::Bucket;
 use crate::command::Context;
 use crate::limits::{AUDIT_CROSS_TENANT_KEPT_MAX, AUDIT_DETAIL_BYTES_MAX, AUDIT_PERMISSIONS_KEPT_MAX};
@@ -25,10 +24,10 @@ pub(super) fn record(
     let (key, change, access) = match write {
         S3Write::SetBucket(setting) => return record_setting(context, bucket, setting),
         S3Write::PutObject(PutObject { object, .. }) | S3Write::CopyObject(CopyObject { object, .. }) => {
-            (&object.key, Some("stored"), initial_acl(&object.settings))
+            (&object.key, Some("stored"), initial_acl(context, bucket, &object.key, &object.settings.acl)?)
         }
         S3Write::Multipart(MultipartWrite::Create(CreateUpload { upload, settings, .. })) => {
-            (&upload.key, None, initial_acl(settings))
+            (&upload.key, None, initial_acl(context, bucket, &upload.key, &settings.acl)?)
         }
         S3Write::Multipart(
             MultipartWrite::Complete(complete) | MultipartWrite::CompleteRechunked(complete, _),
@@ -87,12 +86,7 @@ pub(super) fn record_setting(
         Setting::Versioning(Versioning::Enabled) | Setting::Encryption(true) => "enabled".to_owned(),
         Setting::Versioning(_) => "suspended".to_owned(),
         Setting::Acl(acl) => describe_acl(acl),
-        Setting::Policy(Some(document)) => {
-            // The hash comes first, because a long text is truncated.
-            let hash = Sha256::digest(&document.text).into_iter().map(|byte| format!("{byte:02x}"));
-            let words: Vec<_> = document.text.split_whitespace().collect();
-            format!("sha256={} {}", hash.collect::<String>(), words.join(" "))
-        }
+        Setting::Policy(Some(document)) => describe_policy(&document.text),
         Setting::PublicAccessBlock(Some(block)) => format!(
             "BlockPublicAcls={} IgnorePublicAcls={} BlockPublicPolicy={} RestrictPublicBuckets={}",
             block.block_public_acls,
@@ -142,8 +136,14 @@ fn append(
     record_bounded(context, Chain { stream, ..chain }, event, kept_max)
 }
 
-fn initial_acl(settings: &ObjectSettings) -> Option<String> {
-    (!settings.acl.is_private()).then(|| format!("PutObjectAcl: {}", describe_acl(&settings.acl)))
+fn initial_acl(
+    context: &Context<'_, '_>,
+    bucket: &Bucket,
+    key: &str,
+    acl: &Acl,
+) -> Result<Option<String>, RowsError> {
+    let is_stored = !acl.is_private() && !bucket.drops_acl(context.batch, acl, key)?;
+    Ok(is_stored.then(|| format!("PutObjectAcl: {}", describe_acl(acl))))
 }
 
 fn describe_update(update: &ObjectUpdate) -> Option<String> {

@@ -9,16 +9,21 @@ use crate::limits::{BUCKETS_LISTED_MAX, BUCKETS_SCANNED_MAX};
 use crate::rows::{OpResult, Order, Refusal, Rows, RowsError, TreeView, Walk};
 use crate::schema::keys;
 use crate::schema::shared_namespaces::MOUNT_DIRECTORY;
-use crate::schema::values::{EntryRow, Row};
+use crate::schema::values::{EntryRow, Row, TokenRow};
 
 /// Lists the buckets that start with `prefix` and follow `after`. A restricted caller sees those that it may list.
+/// As on MinIO, a key whose policy lacks `s3:ListAllMyBuckets` sees those that the policy names. `scope` only
+/// describes the request.
 pub(super) fn list(
     rows: &dyn Rows,
-    caller: Caller,
+    scope: &Bucket,
     prefix: &str,
     after: &str,
     limit: u32,
 ) -> OpResult<BucketPage> {
+    let key_lists_all = scope.check_bucket_list(rows)?;
+    // `scope` applies the key's policy, because only it has the request's values for conditions.
+    let caller = (scope.token(), TokenRow { policy: None, ..scope.auth() });
     if caller.0 == ANONYMOUS {
         return Ok(BucketPage { owner: "anonymous".to_owned(), buckets: Vec::new(), next: None });
     }
@@ -48,6 +53,9 @@ pub(super) fn list(
     let limit = (limit as usize).clamp(1, BUCKETS_LISTED_MAX);
     let mut page = BucketPage { owner: name_of(rows, tenant)?, buckets: Vec::new(), next: None };
     for (name, created_ms, is_link) in candidates {
+        if !key_lists_all && !scope.key_reveals(rows, &name)? {
+            continue;
+        }
         if (is_link || caller.1.is_ordinary_user()) && !may_list(rows, caller, &name)? {
             continue;
         }
@@ -57,11 +65,15 @@ pub(super) fn list(
         }
         page.buckets.push((name, created_ms));
     }
+    if !key_lists_all && page.buckets.is_empty() {
+        return S3Code::AccessDenied
+            .fail("the key's policy does not allow s3:ListAllMyBuckets on the resource *");
+    }
     Ok(page)
 }
 
 /// Visits the entries of the directory with this key whose names start with `prefix`, until `budget` is used up.
-fn children(
+pub(super) fn children(
     tree: &TreeView<'_>,
     directory: keys::Key,
     prefix: &str,

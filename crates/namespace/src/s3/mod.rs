@@ -5,14 +5,18 @@
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, KeyId, TenantId};
-use hay_metadata::s3::{S3Action, S3Code, S3Command, S3Query, S3Read, S3Reply, S3Write, Written};
+use hay_metadata::s3::{
+    ObjectUpdate, RequestContext, S3Action, S3Code, S3Command, S3Query, S3Read, S3Reply, S3Write, Written,
+};
 
 use self::lookup::look_up;
+use crate::access::authentication::authenticate;
 use crate::access::buckets::{Bucket, scope};
 use crate::command::{Caller, ClientCommand, Context, TokenHash};
 use crate::features::session::{self, Admission};
+use crate::limits::ORIGINAL_TIME_LEAD_MAX;
 use crate::rows::entry_cache::EntryCache;
-use crate::rows::{OpResult, RenameOverlay, Rows, RowsError, TreeView, read, refuse};
+use crate::rows::{OpResult, RenameOverlay, Rows, RowsError, TreeView, read, refuse, unless_refused};
 use crate::schema::values::{AccessKeyRow, Answer, access_key};
 use crate::tree::versioning::history;
 
@@ -29,7 +33,9 @@ mod objects;
 pub mod prefetch;
 mod rules;
 mod settings;
+pub mod sizes;
 mod store;
+pub mod summaries;
 mod transfer;
 
 pub use host::QueryHost;
@@ -37,7 +43,7 @@ pub use store::bucket_testing_connections;
 pub use transfer::admit_staged;
 
 pub use crate::schema::s3::{AGREEMENT_SINCE, SINCE};
-pub use crate::schema::values::ADMINISTERED_BUCKETS_SINCE;
+pub use crate::schema::values::{ADMINISTERED_BUCKETS_SINCE, MIGRATION_SINCE};
 
 /// Applies an S3 command at most once.
 pub(crate) fn apply(
@@ -73,14 +79,37 @@ pub(crate) fn apply(
             }
             let overlay = RenameOverlay::load(context.batch, bucket.tenant)?;
             context.batch.set_overlay(overlay);
-            let written = bucket.requester().redact(apply_write(context, &bucket, write))?;
-            audit::record(context, &bucket, write)?;
-            written
+            context.original_ms = original_time(context, &request.context)?;
+            apply_and_audit(context, &bucket, write)?
         }
     };
     let answer = Answer::S3(written);
     session::record(context, command, &caller, &mut admitted, answer)?;
     Ok(answer)
+}
+
+/// Returns the modification time that an administrator has stated for the new version.
+fn original_time(context: &Context<'_, '_>, request: &RequestContext) -> OpResult<Option<u64>> {
+    let Some((modified_ms, token)) = request.original_time() else { return Ok(None) };
+    if !unless_refused(authenticate(context.batch, &token))?.is_some_and(|auth| auth.administrator) {
+        return S3Code::AccessDenied.fail("setting an object's original time needs an administrator's token");
+    }
+    if modified_ms > context.expiry_after(ORIGINAL_TIME_LEAD_MAX) {
+        return S3Code::InvalidArgument
+            .fail("the object's original time is in the future; check both stores' clocks");
+    }
+    Ok(Some(modified_ms))
+}
+
+fn apply_and_audit(context: &mut Context<'_, '_>, bucket: &Bucket, write: &S3Write) -> OpResult<Written> {
+    if let S3Write::UpdateObject(object, ObjectUpdate::Acl(acl)) = write
+        && let Some(unchanged) = objects::confirm_acl(context, bucket, object, acl)?
+    {
+        return Ok(unchanged);
+    }
+    let written = bucket.requester().redact(apply_write(context, bucket, write))?;
+    audit::record(context, bucket, write)?;
+    Ok(written)
 }
 
 fn apply_write(context: &mut Context<'_, '_>, bucket: &Bucket, write: &S3Write) -> OpResult<Written> {
@@ -137,10 +166,9 @@ pub fn query(
     match &request.op {
         S3Read::AccessKey(id) => secret_of(rows, *id),
         S3Read::ListBuckets { prefix, after, limit } => {
-            Bucket::new(rows, caller()?, "", EntryId::from_random(0))
-                .for_request(&request.context)
-                .check_bucket_list(rows)?;
-            Ok(bucket_list::list(rows, caller()?, prefix, after, *limit)?.into())
+            let scope =
+                Bucket::new(rows, caller()?, "", EntryId::from_random(0)).for_request(&request.context);
+            Ok(bucket_list::list(rows, &scope, prefix, after, *limit)?.into())
         }
         S3Read::StoreSettings => Ok(store::report(rows, &caller()?.1)?.into()),
         S3Read::AccessRules { tree, path } => {

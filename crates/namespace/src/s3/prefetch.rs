@@ -11,6 +11,7 @@ use hay_metadata::s3::{ObjectData, PutPart, S3Action, S3Read, S3Write, UploadRef
 
 use crate::access::buckets::{Bucket, scope};
 use crate::command::TokenHash;
+use crate::contents::directory_quota;
 use crate::rows::{OpResult, Order, Refusal, Rows, RowsError, TreeView, Visit, add_path_keys, read};
 use crate::schema::chunking;
 use crate::schema::keys::{self, Key};
@@ -65,6 +66,7 @@ pub fn locate(rows: &dyn Rows, token: &TokenHash, name: &str) -> OpResult<Bucket
     let rows = RecordingRows { rows, keys: RefCell::default(), has_scanned: Cell::new(false) };
     let bucket = Bucket::find(&rows, (*token, scope::identify(&rows, token)?), name, None)?;
     bucket.allows(&TreeView::new(&rows, bucket.tenant)?, S3Action::ListBucket, None, None)?;
+    directory_quota::covering(&rows, bucket.tenant, &bucket.directory)?;
     let mut keys = rows.keys.into_inner();
     keys.sort_unstable();
     keys.dedup();

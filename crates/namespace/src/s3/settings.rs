@@ -2,12 +2,12 @@
 
 use hay_common::ids::TenantId;
 use hay_metadata::s3::{
-    Acl, BucketSetting, CorsRule, Ownership, Policy, PolicyDocument, S3Action, S3Code, S3Query, Setting,
-    SettingKind, Versioning,
+    Acl, BucketSetting, CorsRule, Ownership, Policy, PolicyDocument, RequestContext, S3Action, S3Code,
+    S3Query, Setting, SettingKind, Versioning,
 };
 use hay_metadata::undo::Address;
 
-use super::AGREEMENT_SINCE;
+use super::{AGREEMENT_SINCE, MIGRATION_SINCE};
 use crate::access::buckets::scope::Caller;
 use crate::access::buckets::{Bucket, Route, claimant, settings_at};
 use crate::command::Context;
@@ -100,7 +100,16 @@ pub(super) fn set(
             settings.has_policy = write(context, bucket, policy.map(|policy| PolicyRow { policy }))?;
         }
     }
-    store(context, bucket, settings)
+    let settings = store(context, bucket, settings)?;
+    let is_public_grant = match setting {
+        Setting::Acl(acl) => acl.admits_anonymous(),
+        Setting::Policy(_) => settings.has_anonymous_policy,
+        _ => false,
+    };
+    if is_public_grant {
+        bucket.require_name(context, &settings)?;
+    }
+    Ok(settings)
 }
 
 /// Checks that the other settings permit a change.
@@ -245,10 +254,28 @@ fn cors_of(rows: &dyn Rows, bucket: &Bucket) -> Result<Vec<CorsRule>, RowsError>
 impl Bucket {
     /// Claims the bucket's public name if an object gets an ACL that allows unsigned requests.
     pub fn claim_if_public(&self, context: &mut Context<'_, '_>, acl: &Acl) -> OpResult<()> {
-        if acl.admits_anonymous() && !self.settings.has_anonymous_objects {
-            store(context, self, BucketSettings { has_anonymous_objects: true, ..self.settings.clone() })?;
+        if !acl.admits_anonymous() {
+            return Ok(());
         }
-        Ok(())
+        let settings = BucketSettings { has_anonymous_objects: true, ..self.settings.clone() };
+        if !self.settings.has_anonymous_objects {
+            store(context, self, settings.clone())?;
+        }
+        self.require_name(context, &settings)
+    }
+
+    /// Refuses a public grant if the gateway's unsigned requests would reach another tenant's bucket. Before
+    /// [`MIGRATION_SINCE`], [`store`] refuses it for every gateway.
+    fn require_name(&self, context: &mut Context<'_, '_>, settings: &BucketSettings) -> OpResult<()> {
+        if context.version < MIGRATION_SINCE || claim_name(context, self.tenant, &self.name, settings)? {
+            return Ok(());
+        }
+        let signed_only = RequestContext::signed_only();
+        if self.values.iter().any(|(key, _)| *key == signed_only) {
+            Ok(())
+        } else {
+            name_is_taken(&self.name)
+        }
     }
 }
 
@@ -264,7 +291,12 @@ pub(super) fn store(
         return Err(target.denial().into());
     };
     match (target.settings.has_public_name(), settings.has_public_name()) {
-        (_, true) if context.version >= AGREEMENT_SINCE => claim_name(context, tenant, name, &settings)?,
+        (_, true) if context.version >= AGREEMENT_SINCE => {
+            let is_taken = !claim_name(context, tenant, name, &settings)?;
+            if is_taken && context.version < MIGRATION_SINCE {
+                return name_is_taken(name);
+            }
+        }
         (false, true) if claimant(context.batch, name)?.is_some() => return name_is_taken(name),
         (false, true) => context.batch.put(public_name(name), &PublicNameRow { tenant }),
         (true, false) => release_name(context, tenant, name)?,
@@ -288,26 +320,27 @@ pub(super) fn store(
 }
 
 /// Claims a public name. A bucket that only has CORS rules gets it if it is free, and yields it to one that
-/// admits unsigned requests, so CORS rules never make another tenant's request fail.
+/// admits unsigned requests, so CORS rules never make another tenant's request fail. Returns false if this bucket
+/// and the name's holder both admit them.
 fn claim_name(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     name: &str,
     settings: &BucketSettings,
-) -> OpResult<()> {
+) -> Result<bool, RowsError> {
     if let Some(holder) = claimant(context.batch, name)? {
         if holder == tenant || !settings.admits_anonymous() {
-            return Ok(());
+            return Ok(true);
         }
         // The holder's overlay is not needed, because a bucket with settings cannot be renamed.
         if settings_at(context.batch, holder, Address::parse(&format!("{name}/")).original)?
             .is_none_or(|held| held.admits_anonymous())
         {
-            return name_is_taken(name);
+            return Ok(false);
         }
     }
     context.batch.put(public_name(name), &PublicNameRow { tenant });
-    Ok(())
+    Ok(true)
 }
 
 fn name_is_taken<T>(name: &str) -> OpResult<T> {

@@ -20,7 +20,7 @@ use super::{multipart, objects};
 use crate::access::buckets::Bucket;
 use crate::command::{Context, TokenHash};
 use crate::contents::encryption::{self, query as encryption_query};
-use crate::contents::{chunking, cross_tenant, manifest, quota, references};
+use crate::contents::{chunking, cross_tenant, directory_quota, manifest, quota, references};
 use crate::features::refused;
 use crate::rows::{OpResult, Refusal, Rows, TreeView, entry_at, refuse};
 use crate::schema::keys;
@@ -72,6 +72,8 @@ pub(super) fn check_write(
     let checked = object.map(|object| objects::check_new_object(rows, bucket, object)).transpose()?;
     let transfer = Transfer::authorize(rows, bucket, target)?;
     let chunking = chunking::policy_for(rows, bucket.tenant, &transfer.path, size)?;
+    let replaced = checked.as_ref().and_then(|checked| checked.replaced());
+    directory_quota::admit(rows, bucket.tenant, &transfer.path, replaced, size)?;
     let usage_after = match checked {
         Some(checked) => checked.admit(rows, bucket.tenant, (size, chunking))?,
         None => usage_with(rows, bucket, 0, size.unwrap_or_default())?,
@@ -133,6 +135,7 @@ pub(super) fn find_owned(
     check_refused_limit(rows, bucket, usage_with(rows, bucket, freed, incoming.bytes)?)?;
     let exists = |hash: &ContentHash| -> OpResult<_> {
         let exists = !bucket.is_restricted()
+            && !bucket.is_narrowed()
             && (references::live_reference(rows, tenant, hash)?.is_some()
                 || (across_tenants && cross_tenant::find_shareable_copy(rows, hash)?.is_some()));
         Ok((*hash, exists))

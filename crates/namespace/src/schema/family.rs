@@ -276,4 +276,14 @@ pub enum Family {
     LastSignIn = 0xc8,
     /// {tenant}{user}{credential} → the groups of an external token.
     Credential = 0xc9,
+
+    // ---- policies of keys: see [`super::key_policies`] ----
+    /// {the key's first access key id}{kind} → its policy, or the policy's text.
+    KeyPolicy = 0xca,
+
+    // ---- quotas of directories: see [`super::directory_quotas`] ----
+    /// {tenant}{top-level directory id}{path below it} → the limit and the counter.
+    DirectoryQuota = 0xcc,
+    /// {tenant}{top-level directory id}{path below it} → empty: the existing data is still being counted.
+    QuotaScan = 0xcd,
 }

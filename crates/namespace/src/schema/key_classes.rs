@@ -9,7 +9,8 @@ pub fn is_cached_for_readers(key: &[u8]) -> bool {
     match key {
         [first, ..] if *first == Family::Entry as u8 => is_directory(key),
         [first, ..] => {
-            const CACHED: [Family; 9] = [
+            const CACHED: [Family; 10] = [
+                Family::KeyPolicy,
                 Family::AuditedDirectories,
                 Family::Bucket,
                 Family::Token,
@@ -64,7 +65,9 @@ pub fn is_hot(key: &[u8]) -> bool {
     match key {
         [first, ..] if *first == Family::Entry as u8 => is_directory(key),
         [first, ..] => {
-            const HOT: [Family; 11] = [
+            const HOT: [Family; 13] = [
+                Family::DirectoryQuota,
+                Family::KeyPolicy,
                 Family::Bucket,
                 Family::LogTime,
                 Family::Counters,

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use hay_common::identity::Identity;
-use hay_common::ids::{PrincipalId, TenantId};
+use hay_common::ids::{KeyId, PrincipalId, TenantId};
 use hay_metadata::caller::TokenHash;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -131,6 +131,9 @@ pub struct TokenRow {
     /// Whether the key itself is disabled.
     #[serde(skip)]
     pub is_key_disabled: bool,
+    /// Set if the key has a policy: see [`super::key_policies`].
+    #[serde(skip)]
+    pub policy: Option<KeyId>,
 }
 
 impl TokenRow {
@@ -147,6 +150,7 @@ impl TokenRow {
             is_disabled: false,
             credential: None,
             is_key_disabled: false,
+            policy: None,
         }
     }
 
@@ -164,7 +168,7 @@ impl TokenRow {
 
 impl Row for TokenRow {
     const NAME: &'static str = "token";
-    const VERSION: u8 = 4;
+    const VERSION: u8 = 5;
     hot_row!(Token);
 
     /// A row without the newer fields is still encoded as version 1, so that older filers in the same group
@@ -174,7 +178,9 @@ impl Row for TokenRow {
         if *self == (Self { administrator, ..Self::new(principal, tenant, access) }) {
             return encode_fields(1, &(principal, tenant, administrator, access), 0);
         }
-        if self.is_key_disabled {
+        if self.policy.is_some() {
+            encode_fields(5, &(self, is_disabled, credential, self.is_key_disabled, self.policy), 0)
+        } else if self.is_key_disabled {
             encode_fields(4, &(self, is_disabled, credential, self.is_key_disabled), 0)
         } else if is_disabled || credential.is_some() {
             encode_fields(3, &(self, is_disabled, credential), 0)
@@ -199,6 +205,11 @@ impl Row for TokenRow {
             Some((4, rest)) => {
                 let (row, is_disabled, credential, is_key_disabled) = decode_fields(Self::NAME, rest)?;
                 Ok(Self { is_disabled, credential, is_key_disabled, ..row })
+            }
+            Some((5, rest)) => {
+                let (row, is_disabled, credential, is_key_disabled, policy) =
+                    decode_fields(Self::NAME, rest)?;
+                Ok(Self { is_disabled, credential, is_key_disabled, policy, ..row })
             }
             _ => decode_current(bytes),
         }

@@ -79,8 +79,14 @@
 /// Version 22 adds the rules of [`SAFEGUARDS_SINCE`].
 ///
 /// Version 23 refuses new copies in a wholly abandoned volume ([`crate::fences::SINCE`]).
-pub const STATE_VERSION: u8 = 23;
+///
+/// Version 24 adds the quotas of directories ([`super::directory_quotas::SINCE`]), the policies of keys
+/// ([`super::key_policies::SINCE`]), and the rules of [`MIGRATION_SINCE`].
+pub const STATE_VERSION: u8 = 24;
 
+/// First state-machine version that stores an object's original time, accepts an editor's redundant ACL, and needs
+/// a bucket's public name only for gateways that serve unsigned requests.
+pub const MIGRATION_SINCE: u8 = 24;
 /// First state-machine version with public links that are bound to a directory, links that await acceptance, a trash
 /// for deletes through links, limits on a principal's leases, disabled keys, and the time of a key's last use.
 pub const SAFEGUARDS_SINCE: u8 = 22;

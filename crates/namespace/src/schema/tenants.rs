@@ -7,10 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::hot_rows::hot_row;
 use super::keys::{Family, Key, key};
-use super::values::{
-    Access, DecodeRowError, Meter, Row, decode_current, decode_extended, decode_fields, encode_extended,
-    encode_fields,
-};
+use super::values::{Access, DecodeRowError, Meter, Row, decode_current, decode_fields, encode_fields};
 
 pub use hay_metadata::keys::EncryptedSecret;
 pub use hay_metadata::tenants::{Quota, RateLimits};
@@ -41,6 +38,9 @@ pub struct TenantRow {
     /// Whether the tenant has a row of [`super::keys::audited_directories`].
     #[serde(skip)]
     pub is_audited: bool,
+    /// An upper bound on the depth of its directories that have a quota, or 0 if none has.
+    #[serde(skip)]
+    pub quota_depth_max: u16,
 }
 
 impl TenantRow {
@@ -59,6 +59,7 @@ impl TenantRow {
             is_capturing: false,
             limits: RateLimits::default(),
             is_audited: false,
+            quota_depth_max: 0,
         }
     }
 }
@@ -90,13 +91,14 @@ impl TenantRow {
             is_capturing: false,
             limits: RateLimits::default(),
             is_audited: false,
+            quota_depth_max: 0,
         }
     }
 }
 
 impl Row for TenantRow {
     const NAME: &'static str = "tenant";
-    const VERSION: u8 = 8;
+    const VERSION: u8 = 9;
     hot_row!(Tenant);
 
     /// Uses the oldest version that can hold the row, so that older filers in the same group write identical
@@ -115,12 +117,13 @@ impl Row for TenantRow {
             is_capturing,
             limits,
             is_audited,
+            quota_depth_max,
         } = self;
         let v2_fields = (name, created_ms, has_pending_renames, path_bytes_max, path_depth_max);
         let encoded = match (suspended_ms, is_encrypted, has_bucket_settings) {
-            _ if *is_audited || *limits != RateLimits::default() => {
-                return encode_extended(self, is_audited.then_some(true));
-            }
+            _ if *quota_depth_max > 0 => return encode_fields(9, &(self, is_audited, quota_depth_max), 0),
+            _ if *is_audited => return encode_fields(8, &(self, is_audited), 0),
+            _ if *limits != RateLimits::default() => return encode_fields(7, self, 0),
             _ if trash_keep_ms.is_some() || *is_capturing => {
                 let v5_fields = (v2_fields, suspended_ms, is_encrypted, has_bucket_settings);
                 postcard::to_extend(&(v5_fields, trash_keep_ms, is_capturing), vec![6])
@@ -180,7 +183,16 @@ impl Row for TenantRow {
                 }
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
-            _ => decode_extended(bytes).map(|(row, is_audited)| Self { is_audited, ..row }),
+            Some((7, rest)) => decode_fields(Self::NAME, rest),
+            Some((8, rest)) => {
+                let (row, is_audited) = decode_fields(Self::NAME, rest)?;
+                Ok(Self { is_audited, ..row })
+            }
+            Some((9, rest)) => {
+                let (row, is_audited, quota_depth_max) = decode_fields(Self::NAME, rest)?;
+                Ok(Self { is_audited, quota_depth_max, ..row })
+            }
+            _ => decode_current(bytes),
         }
     }
 }
@@ -228,6 +240,9 @@ pub struct KeyRow {
     /// See [`hay_metadata::keys::KEY_USE_PRECISION_MS`].
     #[serde(skip)]
     pub last_used_ms: Option<u64>,
+    /// As in the token's row.
+    #[serde(skip)]
+    pub policy: Option<KeyId>,
 }
 
 /// A secret that was replaced by a rotation.
@@ -448,18 +463,22 @@ impl Row for UsageRow {
 
 impl Row for KeyRow {
     const NAME: &'static str = "tenant-key";
-    const VERSION: u8 = 3;
+    const VERSION: u8 = 4;
 
     /// A row without the newer fields is still encoded as version 1, so that older filers in the same group
     /// write identical bytes.
     fn encode(&self) -> Vec<u8> {
         let Self { token, principal, administrator, access, created_ms, is_disabled, last_used_ms, .. } =
             *self;
-        let added = (is_disabled || last_used_ms.is_some()).then_some((is_disabled, last_used_ms));
-        if added.is_none() && self.id.is_none() && self.ends_ms.is_none() && self.previous.is_empty() {
-            return encode_fields(1, &(token, principal, administrator, access, created_ms), 0);
+        if self.policy.is_some() {
+            encode_fields(4, &(self, is_disabled, last_used_ms, self.policy), 0)
+        } else if is_disabled || last_used_ms.is_some() {
+            encode_fields(3, &(self, is_disabled, last_used_ms), 0)
+        } else if self.id.is_some() || self.ends_ms.is_some() || !self.previous.is_empty() {
+            encode_fields(2, self, 0)
+        } else {
+            encode_fields(1, &(token, principal, administrator, access, created_ms), 0)
         }
-        encode_extended(self, added)
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
@@ -477,13 +496,20 @@ impl Row for KeyRow {
                     previous: Vec::new(),
                     is_disabled: false,
                     last_used_ms: None,
+                    policy: None,
                 }),
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
-            _ => {
-                let (row, (is_disabled, last_used_ms)) = decode_extended(bytes)?;
+            Some((2, rest)) => decode_fields(Self::NAME, rest),
+            Some((3, rest)) => {
+                let (row, is_disabled, last_used_ms) = decode_fields(Self::NAME, rest)?;
                 Ok(Self { is_disabled, last_used_ms, ..row })
             }
+            Some((4, rest)) => {
+                let (row, is_disabled, last_used_ms, policy) = decode_fields(Self::NAME, rest)?;
+                Ok(Self { is_disabled, last_used_ms, policy, ..row })
+            }
+            _ => decode_current(bytes),
         }
     }
 }

@@ -24,6 +24,7 @@ mod charging;
 mod chunking;
 mod compose;
 mod denials;
+mod directory_quotas;
 mod encryption;
 mod feed;
 mod fences;

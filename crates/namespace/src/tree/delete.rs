@@ -11,7 +11,7 @@ use crate::access::membership::check_removable;
 use crate::access::permissions::queue_grant_removal;
 use crate::command::{Context, Delete};
 use crate::contents::manifest::drop_content;
-use crate::contents::{chunking, encryption};
+use crate::contents::{chunking, directory_quota, encryption};
 use crate::limits::DELETE_BATCH_MAX;
 use crate::rows::{OpResult, RowsError, entry_at, has_marker, last_entries, refuse};
 use crate::schema::keys::{self, Key};
@@ -128,6 +128,7 @@ pub(crate) fn remove_all(
             Content::Directory => {
                 directories += 1;
                 buckets::on_delete(context, tenant, keys::entry_path(&key), &entry)?;
+                directory_quota::remove(context, tenant, keys::entry_path(&key))?;
                 deleted_directories.push(keys::entry_path(&key).to_vec());
             }
             Content::Empty

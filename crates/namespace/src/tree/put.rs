@@ -240,8 +240,14 @@ pub(crate) fn store_entry(
     }
     let old_size = replaced.as_ref().map_or(0, |row| row.content.size());
     let logical_bytes = quota::total_bytes_after(context, tenant, old_size, content.size())?;
-    let mut row =
-        EntryRow { id, version, delete_marker: false, content, modified_ms: context.wall_ms, attributes };
+    let mut row = EntryRow {
+        id,
+        version,
+        delete_marker: false,
+        content,
+        modified_ms: context.modified_ms(),
+        attributes,
+    };
     if let Some(settings) = settings.filter(|_| !row.is_placeholder()) {
         apply_default_retention(context, settings, &mut row)?;
         check_not_imported(context, path, &row)?;

@@ -8,7 +8,7 @@ use hay_metadata::undo::SavedKind;
 
 use crate::access::membership::check_removable;
 use crate::command::{Context, Rename};
-use crate::contents::{chunking, encryption, quota};
+use crate::contents::{chunking, directory_quota, encryption, quota};
 use crate::limits::{PENDING_RENAMES_MAX, RENAME_BATCH_BYTES_MAX, RENAME_CHECKED_MAX};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, entry_at, last_entries, refuse};
 use crate::schema::keys::{self, Key};
@@ -55,6 +55,10 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
     };
     check_names(from, to)?;
     check_renamable(from.as_str(), &existing)?;
+    if from.is_directory() {
+        directory_quota::check_renamable(context.batch, tenant, from.as_str())?;
+        directory_quota::check_renamable(context.batch, tenant, to.as_str())?;
+    }
     check_rename(context, tenant, from.as_str(), to.as_str(), &existing)?;
     check_removable(context.batch, tenant, from, &existing)?;
     match to.is_directory() {
@@ -201,6 +205,7 @@ fn begin_pending_rename(
     to: EntryPath<'_>,
 ) -> OpResult<()> {
     let (from, to) = (from.as_str(), to.as_str());
+    directory_quota::check_large_rename(context.batch, tenant, from, to)?;
     let mut pending_row = pending(context.batch, tenant)?;
     let overlap = |a: &str, b: &str| a.starts_with(b) || b.starts_with(a);
     let overlaps =

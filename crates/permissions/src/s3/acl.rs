@@ -24,6 +24,19 @@ impl Acl {
         self.grants().iter().any(|grant| grant.grantee == AclGrantee::AllUsers)
     }
 
+    /// Whether the list names a user.
+    pub fn names_accounts(&self) -> bool {
+        self.grants().iter().any(|grant| matches!(grant.grantee, AclGrantee::Account { .. }))
+    }
+
+    /// Whether the list has the effect of `public-read` or `authenticated-read`.
+    pub fn is_public_read(&self) -> bool {
+        let mut to_others = self.grants().iter().filter(|grant| grant.grantee != AclGrantee::Owner);
+        self.is_public()
+            && !self.names_accounts()
+            && to_others.all(|grant| grant.permission == AclPermission::Read)
+    }
+
     /// Whether the list names only the owner.
     pub fn is_private(&self) -> bool {
         self.grants().iter().all(|grant| grant.grantee == AclGrantee::Owner)

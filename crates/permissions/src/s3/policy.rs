@@ -137,6 +137,27 @@ impl Policy {
         self.for_everyone().next().is_some()
     }
 
+    /// Whether a statement lets every unsigned request read the object `key`. Denials are ignored, because they
+    /// override an ACL too.
+    pub fn publishes(&self, key: &str) -> bool {
+        // Such a condition has the same result for all unsigned requests.
+        let tests_caller = |condition: &Condition| {
+            matches!(condition.key, ConditionKey::PrincipalArn | ConditionKey::UserName)
+        };
+        let unconditional =
+            self.for_everyone().filter(|statement| statement.conditions.iter().all(tests_caller));
+        let policy = Self { bucket: self.bucket.clone(), statements: unconditional.cloned().collect() };
+        let request = Request {
+            requester: Requester::default(),
+            action: S3Action::GetObject,
+            key: Some(key),
+            values: &[],
+            object_tags: &[],
+            now_ms: 0,
+        };
+        policy.effect(&request) == Some(Effect::Allow)
+    }
+
     /// Whether evaluation reads [`Requester::user_name`] or [`Requester::arn`].
     pub fn needs_names(&self) -> bool {
         self.statements.iter().any(Statement::needs_names)

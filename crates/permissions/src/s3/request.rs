@@ -111,6 +111,12 @@ pub enum ConditionKey {
     /// No condition tests this. It carries a session's policy to the filer, because the encoding of the rest of a
     /// request is frozen. An older filer cannot decode it, and so never ignores it.
     Session(SessionPolicy),
+    /// Likewise, the time at which another store wrote the new version. `administrator` is the hash of an
+    /// administrator's token, because an old time lets lifecycle rules delete at once.
+    OriginalTime {
+        modified_ms: u64,
+        administrator: [u8; 32],
+    },
 }
 
 /// The caller of a request. The default is the caller of an unsigned request.

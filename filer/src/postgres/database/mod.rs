@@ -210,6 +210,7 @@ impl Postgres {
             // These affect only one tenant, so they need only that tenant's lock.
             Op::MoveEntries { tenant, .. }
             | Op::SweepSaved { tenant, .. }
+            | Op::CountQuota { tenant, .. }
             | Op::AdvanceWebhook { tenant, .. }
             | Op::TokenSignIn { tenant, .. }
             | Op::DedupLeaf { tenant, .. }

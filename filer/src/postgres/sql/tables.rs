@@ -98,7 +98,7 @@ static METADATA: Table = shared_table("metadata");
 /// cause false conflicts, because PostgreSQL tracks reads by index page.
 static QUEUES: Table = shared_table("queues");
 
-static DEDICATED_TABLES: [Table; 26] = [
+static DEDICATED_TABLES: [Table; 27] = [
     // Each counter has its own column. See [`super::counters`].
     family_table("counters", Family::Counters, column("key", Kind::Key), None),
     Table {
@@ -178,6 +178,7 @@ static DEDICATED_TABLES: [Table; 26] = [
     family_table("saved_states", Family::SavedState, TENANT, None),
     family_table("saved_sets", Family::SavedSet, TENANT, Some(column("place", Kind::Rest))),
     family_table("saved_entries", Family::SavedEntry, TENANT, Some(column("place", Kind::Rest))),
+    family_table("directory_quotas", Family::DirectoryQuota, TENANT, Some(column("place", Kind::Rest))),
 ];
 
 fn usage_columns(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {

@@ -105,6 +105,7 @@ fn random_suites(database: NewDatabase<'_>) {
     if hay_simulated_disk::is_soak_run() {
         sharing_history::run_sharing_history(&mut filer(), 200, 80);
         undo_suite::run_undo_history(&mut filer(), 2, 60);
+        quota_suite::run_quota_history(&mut filer(), 2, 150);
         upload_history::UploadHistory::new(&mut filer(), 200).run(100);
         leaf_suite::run_leaf_history(&mut filer(), 400, 12);
     }

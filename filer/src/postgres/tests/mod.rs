@@ -219,6 +219,12 @@ fn trash_and_snapshots_on_postgres() {
 }
 
 #[test]
+fn directory_quotas_on_postgres() {
+    let mode = RunMode { is_citus: false, concurrent: true, batched: true };
+    hay_namespace::model::quota_suite::run_quota_history(&mut TestEngine::new(mode), 2, 150);
+}
+
+#[test]
 fn chunking_policies_on_postgres() {
     for is_citus in [false, true] {
         chunking_suite::check_chunking(&mut TestEngine::new(RunMode {

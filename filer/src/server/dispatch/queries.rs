@@ -8,6 +8,7 @@ use hay_metadata::presigned::{LinkTerms, PublicLinkPage, PublicLinkQuery};
 use hay_metadata::query::{MetadataQuery, MetadataReply, Route};
 use hay_namespace::audited;
 use hay_namespace::command::denials::Attempt;
+use hay_namespace::directory_quotas::{enclosing_quota, quota_of};
 use hay_namespace::events::query::{rules, targets};
 use hay_namespace::feed::history::history;
 use hay_namespace::leases::check_write;
@@ -21,7 +22,7 @@ use hay_namespace::savings::queued_bytes;
 use hay_namespace::shared_with_me;
 use hay_namespace::tenants::rate_limits::{bucket_owner, caller_tenant, tenant_states};
 use hay_namespace::tenants::senders::{anonymous_caller, keyed_caller, named_caller, visible_tenant};
-use hay_namespace::tenants::{key_state, was_created};
+use hay_namespace::tenants::{key_policy, key_state, was_created};
 use hay_namespace::undo::query::{attributed_saved, deleted, former_grants, saved, versions};
 
 use crate::server::backend::Backend;
@@ -184,6 +185,28 @@ impl Core {
             MetadataQuery::KeyStates(tenant) => {
                 let list = move |rows: &dyn Rows| key_state::list(rows, &caller.token, tenant);
                 self.admin_read(caller.token, Effort::Large, list).await.map(MetadataReply::KeyStates)
+            }
+            MetadataQuery::KeysWithPolicies(tenant) => {
+                let list = move |rows: &dyn Rows| key_policy::names(rows, &caller.token, tenant);
+                self.admin_read(caller.token, Effort::Large, list).await.map(MetadataReply::KeysWithPolicies)
+            }
+            MetadataQuery::KeyPolicy { tenant, name } => {
+                let read = move |rows: &dyn Rows| key_policy::text(rows, &caller.token, tenant, &name);
+                self.admin_read(caller.token, Effort::Small, read).await.map(MetadataReply::KeyPolicy)
+            }
+            MetadataQuery::Buckets(query) => {
+                self.list_buckets(caller, query).await.map(MetadataReply::Buckets)
+            }
+            MetadataQuery::DirectoryQuota(path) => {
+                let read =
+                    move |rows: &dyn Rows| quota_of(rows, caller, &path).map(MetadataReply::DirectoryQuota);
+                self.read_as(caller, Attempt::READ, Effort::Small, read).await
+            }
+            MetadataQuery::EnclosingQuota(path) => {
+                let read = move |rows: &dyn Rows| {
+                    enclosing_quota(rows, caller, &path).map(MetadataReply::EnclosingQuota)
+                };
+                self.read_as(caller, Attempt::READ, Effort::Small, read).await
             }
             MetadataQuery::ReportKeyUses(uses) => self.record_key_uses(uses).await,
             MetadataQuery::ReportForwarding => self.note_forwarding().await,

@@ -1,6 +1,7 @@
 //! The filer's background jobs. Each implements [`hay_jobs::Job`] and appears in `hay job list`.
 
 pub(super) mod backup_exporter;
+pub(super) mod bucket_sizes;
 pub(super) mod charging;
 pub(super) mod collector;
 pub(super) mod denial_writer;
@@ -16,6 +17,7 @@ pub(super) mod manifest_dedup;
 pub(super) mod merge_backoff;
 pub(super) mod merger;
 pub(super) mod packer;
+pub(super) mod quota_counter;
 mod reencryption;
 pub(super) mod rename_mover;
 mod report;

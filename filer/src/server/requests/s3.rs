@@ -119,6 +119,9 @@ impl Core {
         if command.context.session().is_some() {
             Box::pin(self.require_version(hay_namespace::principals::credentials::SINCE)).await?;
         }
+        if command.context.original_time().is_some() {
+            Box::pin(self.require_version(s3::MIGRATION_SINCE)).await?;
+        }
         if command.context.administered_tenant().is_some() {
             Box::pin(self.require_version(s3::ADMINISTERED_BUCKETS_SINCE)).await?;
         }

@@ -6,13 +6,14 @@ use hay_common::ids::{BackupId, EntryId, TenantId};
 use hay_metadata::files::PutStaged;
 use hay_metadata::permissions::{PermissionChange, SetPermission};
 use hay_metadata::uploads::{CompleteRechunked, CompleteUpload, UploadOp};
+use sha2::{Digest, Sha256};
 
 use super::{CROSS_TENANT_SINCE, CROSS_TENANT_WRITES_SINCE, SINCE, record_bounded};
 use crate::command::denials::{Attempt, Denial, DenialLog, Target};
 use crate::command::{
     Action as ClientAction, AuditedRead, ClientCommand, Context, CrossTenantRead, Reply, TokenHash,
 };
-use crate::limits::{AUDIT_CROSS_TENANT_KEPT_MAX, AUDIT_SHARES_KEPT_MAX};
+use crate::limits::{AUDIT_CROSS_TENANT_KEPT_MAX, AUDIT_DETAIL_BYTES_MAX, AUDIT_SHARES_KEPT_MAX};
 use crate::rows::RowsError;
 use crate::schema::keys;
 use crate::schema::values::{Answer, TenantRow, TokenRow};
@@ -314,4 +315,13 @@ fn denied_object(context: &Context<'_, '_>, target: &Target, path: &str) -> Resu
         },
         Target::Various => String::new(),
     })
+}
+
+/// Describes a policy. The hash comes first, because a long text is truncated.
+pub(crate) fn describe_policy(text: &str) -> String {
+    let hash: String = Sha256::digest(text).into_iter().map(|byte| format!("{byte:02x}")).collect();
+    let words: Vec<_> = text.split_whitespace().collect();
+    let mut description = format!("sha256={hash} {}", words.join(" "));
+    description.truncate(description.floor_char_boundary(AUDIT_DETAIL_BYTES_MAX));
+    description
 }

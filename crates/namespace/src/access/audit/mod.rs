@@ -21,7 +21,7 @@ pub(crate) mod names;
 pub mod query;
 
 pub(crate) use events::{
-    administrator_event, attribute_to, backup_event, describe_write, foreign_caller_tenant,
+    administrator_event, attribute_to, backup_event, describe_policy, describe_write, foreign_caller_tenant,
     in_permissions_stream, new_event, permission_event, record_denials, record_legacy_denials, record_read,
     record_reads, record_share, record_write,
 };

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 
 use hay_common::error::Failure;
 use hay_metadata::s3::{
-    Acl, AclGrantee, ConditionKey, Controls, Member, NamedPrincipal, Policy, Request, Requester, S3Action,
-    S3Code, Test, Versioning, decide,
+    ConditionKey, Controls, Member, NamedPrincipal, Policy, Request, Requester, S3Action, S3Code, Test,
+    Versioning, decide,
 };
 
 use super::scope::{Bucket, Route, is_granted};
@@ -14,7 +14,6 @@ use super::snapshot::Placement;
 use crate::access::accounts::{find_tenant, is_user_key};
 use crate::access::invitation::check_not_reserved;
 use crate::access::permissions::RequiredAccess;
-use crate::limits::ACL_GRANTS_MAX;
 use crate::rows::{OpResult, Refusal, Rows, RowsError, entry_at, read};
 use crate::schema::keys;
 use crate::schema::path::EntryPath;
@@ -176,6 +175,11 @@ impl Bucket {
         self.has_native_right(rows, Right::Configure, Subject::Current, key, self.now_ms(rows)?)
     }
 
+    /// Whether the caller may write a key without the help of a policy or ACL.
+    pub(crate) fn is_editor(&self, rows: &dyn Rows, key: &str) -> Result<bool, RowsError> {
+        self.has_native_right(rows, Right::Write, Subject::Current, key, self.now_ms(rows)?)
+    }
+
     /// Checks that the caller may give a new object its ACL or tags. As in S3, a `WRITE` grant in the bucket's ACL
     /// includes this.
     pub fn authorize_initial(&self, rows: &dyn Rows, action: S3Action, key: &str) -> OpResult<()> {
@@ -205,6 +209,10 @@ impl Bucket {
         if !self.is_restricted() && self.policy.is_none() {
             return Ok(true);
         }
+        // Libraries read an object's ACL to build its URL. Only owners may learn the names of users from it.
+        let reads_plain_acl = matches!(action, S3Action::GetObjectAcl | S3Action::GetObjectVersionAcl)
+            && object.is_none_or(|object| !object.acl.names_accounts());
+        let right = if reads_plain_acl { Right::Write } else { right };
         let has_native_right =
             self.has_native_right(rows, right, subject, key.unwrap_or_default(), self.now_ms(rows)?)?;
         if placement == Placement::Elsewhere && !has_native_right {
@@ -248,14 +256,14 @@ impl Bucket {
         let right = Right::of(action);
         // Every step of an upload sees the tags of the object that it replaces.
         let replaced = match key
-            .filter(|_| action == S3Action::PutObject && (self.policy.is_some() || self.session.is_some()))
+            .filter(|_| action == S3Action::PutObject && (self.policy.is_some() || self.is_narrowed()))
         {
             Some(key) => entry_at(rows, self.tenant, &self.unchecked_path(key))?,
             None => None,
         };
         let object = object.or(replaced.as_ref().and_then(EntryRow::object));
         let needs_names = !self.is_anonymous()
-            && (self.policy.as_ref().is_some_and(Policy::needs_names) || self.session_needs_names());
+            && (self.policy.as_ref().is_some_and(Policy::needs_names) || self.session_needs_names(rows)?);
         let (user_name, arn) = if needs_names { self.caller_names(rows)? } else { (None, None) };
         let second_arn = if needs_names { self.second_arn(rows)? } else { None };
         let controls = Controls {
@@ -370,50 +378,6 @@ impl Bucket {
         Ok(())
     }
 
-    /// Checks an ACL against the bucket's settings, and returns it with its accounts resolved. For a new object
-    /// with the key `new_key`, also checks that the caller may grant access to others.
-    pub fn check_acl(&self, rows: &dyn Rows, acl: &Acl, new_key: Option<&str>) -> OpResult<Acl> {
-        if acl.grants().len() > ACL_GRANTS_MAX {
-            return S3Code::MalformedACLError
-                .fail(format!("an ACL can have at most {ACL_GRANTS_MAX} grants"));
-        }
-        let mut acl = acl.clone();
-        if acl.is_private() {
-            return Ok(acl);
-        }
-        let owner = self.owner_name(rows)?;
-        for grant in acl.0.iter_mut().flatten() {
-            if matches!(&grant.grantee, AclGrantee::Account { id, .. } if *id == owner) {
-                grant.grantee = AclGrantee::Owner;
-            }
-        }
-        if acl.is_private() {
-            return Ok(acl);
-        }
-        // Authorise first, so that other callers cannot probe for the names of users.
-        if let Some(key) = new_key {
-            self.authorize_initial(rows, S3Action::PutObjectAcl, key)?;
-        }
-        if self.settings.ignores_acls() || self.route == Route::Mount {
-            return S3Code::AccessControlListNotSupported
-                .fail(format!("bucket {:?} does not allow ACLs", self.name));
-        }
-        if acl.is_public() && self.settings.block.is_some_and(|block| block.block_public_acls) {
-            return S3Code::AccessDenied.fail("the bucket's public access block forbids public ACLs");
-        }
-        for grant in acl.0.iter_mut().flatten() {
-            let AclGrantee::Account { id, principal } = &mut grant.grantee else { continue };
-            let user = id.split_once('/').filter(|(tenant, _)| *tenant == owner);
-            *principal = user.map_or(Ok(None), |(_, user)| self.user_id(rows, user))?;
-            if principal.is_none() {
-                return S3Code::InvalidArgument.fail(format!(
-                    "grantee {id:?} is not a user of the bucket's tenant; write it as \"{owner}/USER\""
-                ));
-            }
-        }
-        Ok(acl)
-    }
-
     /// Fills in the id of a principal that a policy names. An unknown tenant is accepted like any other, so the
     /// result does not reveal which tenants exist.
     pub(crate) fn resolve_principal(&self, rows: &dyn Rows, named: &mut NamedPrincipal) -> OpResult<()> {
@@ -435,7 +399,7 @@ impl Bucket {
         Ok(())
     }
 
-    fn user_id(&self, rows: &dyn Rows, name: &str) -> Result<Option<u128>, RowsError> {
+    pub(super) fn user_id(&self, rows: &dyn Rows, name: &str) -> Result<Option<u128>, RowsError> {
         let row: Option<PrincipalNameRow> = read(rows, &principal_name(self.tenant, false, name))?;
         Ok(row.map(|row| row.principal.0.as_u128()))
     }

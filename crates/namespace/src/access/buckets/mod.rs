@@ -2,6 +2,7 @@
 //!
 //! A *bucket* is a top-level directory, a top-level link, or the mount of a shared namespace.
 
+mod acl;
 mod authorize;
 mod denials;
 mod names;

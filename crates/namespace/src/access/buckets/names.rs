@@ -43,7 +43,7 @@ impl Bucket {
         }
         let (_, caller) = &self.caller;
         let is_tested = self.policy.as_ref().is_some_and(|policy| policy.arn_conditions().next().is_some());
-        if !(is_tested || self.session_needs_names()) || !is_agreement_active(rows)? {
+        if !(is_tested || self.session_needs_names(rows)?) || !is_agreement_active(rows)? {
             return Ok(None);
         }
         let member = if caller.user.is_some() {

@@ -17,7 +17,7 @@ use hay_metadata::undo::{Address, Source, split_bucket};
 
 use super::{claimant, settings_of};
 use crate::access::accounts::{find_tenant, is_active, name_of};
-use crate::access::authentication::authenticate;
+use crate::access::authentication::authenticate_signer;
 use crate::access::permissions::{Requester, RequiredAccess};
 use crate::command::{Context, TokenHash};
 use crate::rows::log_state::log_time;
@@ -55,7 +55,7 @@ pub(crate) fn identify(rows: &dyn Rows, token: &TokenHash) -> OpResult<TokenRow>
     if *token == ANONYMOUS {
         Ok(TokenRow { user: Some(Role::Member), ..no_principal(NO_TENANT) })
     } else {
-        authenticate(rows, token)
+        authenticate_signer(rows, token)
     }
 }
 
@@ -104,6 +104,8 @@ pub(crate) struct Bucket {
     pub(crate) snapshot: Option<Snapshot>,
     /// The policy of the caller's temporary credentials.
     pub(crate) session: Option<Arc<SessionPolicy>>,
+    /// The policy of the caller's key, once it has been read.
+    pub(super) key_policy: std::sync::OnceLock<Arc<SessionPolicy>>,
     pub(crate) route: Route,
     pub(crate) caller: Caller,
     /// Kept because a [`TreeView`] has no clock.
@@ -198,6 +200,7 @@ impl Bucket {
             policy: None,
             snapshot: None,
             session: None,
+            key_policy: std::sync::OnceLock::new(),
             route: Route::Own,
             caller,
             clock_ms: rows.clock_ms(),

@@ -1,12 +1,13 @@
-//! Applies the policy of temporary credentials. It sees buckets and keys as the request names them.
+//! Applies the policies of keys and temporary credentials. They see buckets and keys as the request names them.
 
 use std::sync::Arc;
 
-use hay_metadata::s3::{ConditionKey, Request, RequestContext, S3Action, S3Code};
+use hay_metadata::s3::{ConditionKey, Request, RequestContext, S3Action, S3Code, SessionPolicy};
 
 use super::Bucket;
 use crate::rows::refusal::OpResult;
-use crate::rows::{Rows, RowsError};
+use crate::rows::{Rows, RowsError, read};
+use crate::schema::key_policies;
 use crate::schema::s3::objects::ObjectAttributes;
 
 impl Bucket {
@@ -22,11 +23,32 @@ impl Bucket {
         self
     }
 
-    pub(super) fn session_needs_names(&self) -> bool {
-        self.session.as_ref().is_some_and(|session| session.needs_names())
+    /// The policy of the caller's key. It is found through the token's row, so no gateway can omit it.
+    fn key_policy(&self, rows: &dyn Rows) -> Result<Option<&SessionPolicy>, RowsError> {
+        let Some(id) = self.caller.1.policy else { return Ok(None) };
+        if let Some(known) = self.key_policy.get() {
+            return Ok(Some(known));
+        }
+        let policy = read(rows, &key_policies::policy(id))?
+            .ok_or_else(|| RowsError::Contradiction(format!("the policy of access key {id} is missing")))?;
+        Ok(Some(self.key_policy.get_or_init(|| Arc::new(policy))))
     }
 
-    /// True for a caller without a session policy.
+    /// The policies that narrow the caller's access. Each must allow a request.
+    fn narrowing_policies(&self, rows: &dyn Rows) -> Result<Vec<&SessionPolicy>, RowsError> {
+        Ok(self.key_policy(rows)?.into_iter().chain(self.session.as_deref()).collect())
+    }
+
+    /// Whether the caller's key or session has a policy.
+    pub(crate) fn is_narrowed(&self) -> bool {
+        self.session.is_some() || self.caller.1.policy.is_some()
+    }
+
+    pub(super) fn session_needs_names(&self, rows: &dyn Rows) -> Result<bool, RowsError> {
+        Ok(self.narrowing_policies(rows)?.iter().any(|policy| policy.needs_names()))
+    }
+
+    /// Whether the policies of the caller's key and session allow an action. True if there are none.
     pub(crate) fn session_allows(
         &self,
         rows: &dyn Rows,
@@ -34,25 +56,39 @@ impl Bucket {
         key: Option<&str>,
         object: Option<&ObjectAttributes>,
     ) -> Result<bool, RowsError> {
-        let Some(session) = &self.session else { return Ok(true) };
+        if !self.is_narrowed() {
+            return Ok(true);
+        }
+        let policies = self.narrowing_policies(rows)?;
+        let snapshot = self.snapshot.as_ref().map(|snapshot| snapshot.name.as_str());
         self.with_request(rows, action, key, object, |_, request| {
             let request = Request { key: request.key.and(key), values: &self.values, ..*request };
-            session.allows(
-                &self.name,
-                self.snapshot.as_ref().map(|snapshot| snapshot.name.as_str()),
-                &request,
-            )
+            policies.iter().all(|policy| policy.allows(&self.name, snapshot, &request))
         })
     }
 
-    /// Checks that the session may list the caller's buckets. `self` only describes the request.
-    pub(crate) fn check_bucket_list(&self, rows: &dyn Rows) -> OpResult<()> {
-        let Some(session) = &self.session else { return Ok(()) };
-        if self.with_request(rows, S3Action::GetBucketLocation, None, None, |_, request| {
-            session.allows_bucket_list(request)
-        })? {
-            return Ok(());
+    /// Checks that the session may list the caller's buckets, and returns whether the key may list all of them.
+    /// `self` only describes the request.
+    pub(crate) fn check_bucket_list(&self, rows: &dyn Rows) -> OpResult<bool> {
+        let allows = |policy: Option<&SessionPolicy>| {
+            let Some(policy) = policy else { return Ok(true) };
+            self.with_request(rows, S3Action::GetBucketLocation, None, None, |_, request| {
+                policy.allows_bucket_list(request)
+            })
+        };
+        if !allows(self.session.as_deref())? {
+            return S3Code::AccessDenied
+                .fail("the session's policy does not allow s3:ListAllMyBuckets on the resource *");
         }
-        S3Code::AccessDenied.fail("the session's policy does not allow s3:ListAllMyBuckets on the resource *")
+        Ok(allows(self.key_policy(rows)?)?)
+    }
+
+    /// Whether the key's policy lets it find out that the bucket `name` exists. `self` only describes the request.
+    pub(crate) fn key_reveals(&self, rows: &dyn Rows, name: &str) -> Result<bool, RowsError> {
+        let Some(policy) = self.key_policy(rows)? else { return Ok(true) };
+        self.with_request(rows, S3Action::GetBucketLocation, None, None, |_, locate| {
+            let list = Request { action: S3Action::ListBucket, ..*locate };
+            policy.allows(name, None, locate) || policy.allows(name, None, &list)
+        })
     }
 }

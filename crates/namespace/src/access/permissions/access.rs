@@ -225,7 +225,7 @@ impl Requester {
     pub fn redact<T>(&self, result: OpResult<T>) -> OpResult<T> {
         let text = match &result {
             Err(Refusal::Failure(Failure { code: ErrorCode::QuotaExceeded, .. })) => {
-                "the write would exceed the quota of the target tenant or shared namespace"
+                "the write would exceed the quota of the target bucket, directory, tenant or shared namespace"
             }
             Err(Refusal::Failure(Failure { code: ErrorCode::Overloaded, .. })) => {
                 "a directory rename is in progress in the target tree; try again shortly"

@@ -8,9 +8,9 @@ use hay_metadata::s3::{S3Action, Versioning};
 use crate::access::authentication::require_write;
 use crate::access::buckets::Denials;
 use crate::access::permissions::{RequiredAccess, identify};
-use crate::contents::quota;
+use crate::contents::{directory_quota, quota};
 use crate::limits::{SPARE_BYTES, SPARE_OBJECTS};
-use crate::rows::{OpResult, Rows, TreeView, entry_at, read};
+use crate::rows::{OpResult, Rows, TreeView, entry_at, read, unless_refused};
 use crate::schema::keys;
 use crate::schema::path::EntryPath;
 use crate::schema::values::{TenantRow, UsageRow};
@@ -32,10 +32,11 @@ pub fn check_write(rows: &dyn Rows, caller: Caller, check: &WriteCheck) -> OpRes
     let has_trash =
         read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| row.trash_keep_ms.is_some());
     let keeps_old = keeps_versions || (has_trash && !check.is_append);
-    let freed = entry_at(&tree, tenant, &check.path)?.filter(|old| old.is_placeholder() || !keeps_old);
+    let existing = entry_at(&tree, tenant, &check.path)?;
+    let freed = existing.as_ref().filter(|old| old.is_placeholder() || !keeps_old);
     // The chunks of a large file count before its commit frees the old ones.
-    let freed_bytes =
-        freed.as_ref().filter(|_| check.size <= CHUNK_BYTES_MAX as u64).map_or(0, |old| old.content.size());
+    let is_small = check.size <= CHUNK_BYTES_MAX as u64;
+    let freed_bytes = freed.filter(|_| is_small).map_or(0, |old| old.content.size());
     let bytes = check.size.saturating_sub(check.uploaded_bytes).saturating_add(check.other_bytes);
     let before = quota::usage(rows, tenant)?;
     let after = UsageRow {
@@ -43,6 +44,12 @@ pub fn check_write(rows: &dyn Rows, caller: Caller, check: &WriteCheck) -> OpRes
         ..quota::with_upload(before, freed_bytes, bytes)
     };
     requester.redact(quota::check_hard_limits(&before, &after))?;
-    let has_spare = quota::fits(rows, tenant, bytes.saturating_add(SPARE_BYTES), SPARE_OBJECTS)?;
+    // A directory's quota counts neither the trash, nor the chunks that an append reuses.
+    let replaced = existing.as_ref().filter(|_| !keeps_versions && (is_small || check.is_append));
+    directory_quota::admit(&tree, tenant, &check.path, replaced, Some(bytes))?;
+    let with_spare = bytes.saturating_add(SPARE_BYTES);
+    let has_spare = quota::fits(rows, tenant, with_spare, SPARE_OBJECTS)?
+        && unless_refused(directory_quota::admit(&tree, tenant, &check.path, None, Some(with_spare)))?
+            .is_some();
     Ok(WriteProspect { spare_bytes: if has_spare { SPARE_BYTES } else { 0 }, keeps_versions })
 }

@@ -47,8 +47,16 @@ pub(crate) fn authorize_change(rows: &dyn Rows, auth: &TokenRow, change: &Change
         Change::Namespace(_) | Change::Events(_) | Change::SetLinkPolicy { .. } => {
             return require_write(auth);
         }
-        Change::AuditDirectory { tenant, .. } if *tenant == auth.tenant => return require_write(auth),
-        Change::MakeKey(key) if key.user.is_some() && auth.manages(key.tenant) => return Ok(()),
+        Change::AuditDirectory { tenant, .. } | Change::SetDirectoryQuota { tenant, .. }
+            if *tenant == auth.tenant =>
+        {
+            return require_write(auth);
+        }
+        Change::MakeKey(key) | Change::MakeKeyWithPolicy { key, access_key_id: None, .. }
+            if key.user.is_some() && auth.manages(key.tenant) =>
+        {
+            return Ok(());
+        }
         Change::RevokeKey { tenant, name }
         | Change::RotateKey { tenant, name, .. }
         | Change::SetKeyDisabled { tenant, name, .. }

@@ -21,7 +21,7 @@ use crate::contents::gc::{Garbage, garbage};
 use crate::contents::imports::check_import_readable;
 use crate::contents::references::{self, live_reference};
 use crate::contents::staged::staging_totals;
-use crate::contents::{chunking, encryption, quota};
+use crate::contents::{chunking, directory_quota, encryption, quota};
 use crate::features::leases::handles::readable_entry;
 use crate::features::refused::check_refused_limit;
 use crate::features::session::{IdempotencyState, is_answered, lookup_idempotency, previous_put_answer};
@@ -193,6 +193,7 @@ pub fn check_put<'k>(
     let target_state = (target.existing.as_ref(), target.missing.len());
     // A retry needs no more quota if its first attempt was applied.
     if !is_key_used {
+        directory_quota::admit(&tree, tenant, &request.path, target.existing.as_ref(), size)?;
         let usage_after =
             requester.redact(quota::admit(rows, tenant, target_state.0, target_state.1, size, chunking))?;
         if size != Some(0) {

@@ -9,9 +9,9 @@ use hay_permissions::s3::Known;
 use serde::{Deserialize, Serialize};
 
 use super::outsiders::SHARE_CONDITION;
-use super::readers::{user_row, with_role};
+use super::readers::{user_row, with_role, within_key_policy};
 use crate::access::accounts::{existing_tenant, find_principal, find_tenant};
-use crate::access::authentication::authenticate;
+use crate::access::authentication::authenticate_signer;
 use crate::access::buckets::{Prospect, native_prospect, s3_prospect};
 use crate::access::permissions::{Requester, RequiredAccess, authorize_full};
 use crate::command::{Caller, TokenHash};
@@ -55,7 +55,7 @@ pub(super) fn page(
     };
     // Growing a `Vec` cannot fail, and postcard supports all of these types.
     let next = next.map(|position| postcard::to_extend(&position, Vec::new()).unwrap_or_default());
-    Ok(ReviewReply::Access { items: page.items, next })
+    Ok(ReviewReply::Access { items: within_key_policy(page.items, &auth), next })
 }
 
 /// Returns `None` for a principal that is disabled or has expired.
@@ -66,7 +66,7 @@ fn find(rows: &dyn Rows, tenant: TenantId, name: &str) -> OpResult<Option<TokenR
             Ok(user_row(tenant, id, &row))
         }
         Some(("key", key)) => match read::<KeyRow>(rows, &keys::tenant_key(tenant, key))? {
-            Some(row) => Ok(unless_refused(authenticate(rows, &row.token))?),
+            Some(row) => Ok(unless_refused(authenticate_signer(rows, &row.token))?),
             None => refuse(ErrorCode::NotFound, format!("the tenant has no key {key:?}; see `hay key list`")),
         },
         _ => refuse(

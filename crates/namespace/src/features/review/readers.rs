@@ -13,7 +13,7 @@ use hay_permissions::{Relation, Subject};
 
 use super::target::Target;
 use crate::access::accounts::{is_active, name_of, principal_by_id};
-use crate::access::authentication::authenticate;
+use crate::access::authentication::authenticate_signer;
 use crate::access::buckets::{Prospect, s3_prospect};
 use crate::access::grant_list::StoredGrant;
 use crate::access::membership::is_shared_namespace;
@@ -74,7 +74,7 @@ fn principal_of(
 ) -> Result<Option<(String, TokenRow)>, RowsError> {
     if key.first() == Some(&(Family::TenantKey as u8)) {
         let name = format!("key:{}", String::from_utf8_lossy(keys::tenant_key_name(key)));
-        let auth = unless_refused(authenticate(rows, &KeyRow::decode(value)?.token))?;
+        let auth = unless_refused(authenticate_signer(rows, &KeyRow::decode(value)?.token))?;
         return Ok(auth.filter(|auth| auth.user.is_none()).map(|auth| (name, auth)));
     }
     let row = PrincipalRow::decode(value)?;
@@ -104,6 +104,14 @@ pub(super) fn with_role(item: AccessItem, auth: &TokenRow) -> AccessItem {
     AccessItem { via: Some(role.to_owned()), relation, expires_ms: auth.ends_ms, ..item }
 }
 
+/// Marks the items of a key that has a policy. The policy is not evaluated, so they are an upper bound.
+pub(super) fn within_key_policy(mut items: Vec<AccessItem>, auth: &TokenRow) -> Vec<AccessItem> {
+    for item in items.iter_mut().filter(|_| auth.policy.is_some()) {
+        item.condition = Some("at most the S3 requests that the key's policy allows".to_owned());
+    }
+    items
+}
+
 /// Adds the number of the user's credentials that were checked to `examined`.
 fn of_principal(
     target: &Target<'_>,
@@ -112,7 +120,7 @@ fn of_principal(
     examined: &mut usize,
 ) -> OpResult<Vec<AccessItem>> {
     if let Some(items) = native(target, reader, auth)? {
-        return Ok(items);
+        return Ok(within_key_policy(items, &auth));
     }
     let mut items = Vec::new();
     if auth.tenant == target.tenant && target.admits(&Requester::in_tree(auth, target.tenant))? {
@@ -126,7 +134,7 @@ fn of_principal(
     for (_, credential) in scan::<CredentialRow>(target.rows, b"", &range, CREDENTIALS_PER_USER_MAX)?.rows {
         *examined += 1;
         if credential.until_ms > target.now_ms
-            && let Some(auth) = unless_refused(authenticate(target.rows, &credential.token))?
+            && let Some(auth) = unless_refused(authenticate_signer(target.rows, &credential.token))?
             && let Some(found) = native(target, reader, auth)?
         {
             let condition = "only with an earlier token that names the group";

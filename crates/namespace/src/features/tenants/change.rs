@@ -15,13 +15,13 @@ use crate::access::audit::{self, INACTIVE_MOUNTS_SINCE, attribute_to, in_permiss
 use crate::command::{Context, TokenHash};
 use crate::contents::{chunking, distinct, encryption};
 use crate::features::leases::holders::end_revoked;
-use crate::features::{charging, events, principals, public_links, shared_namespaces};
+use crate::features::{charging, directory_quotas, events, principals, public_links, shared_namespaces};
 use crate::limits::AUDIT_PERMISSIONS_KEPT_MAX;
 use crate::rows::{OpResult, RowsError};
-use crate::schema::keys;
 use crate::schema::public_links::TERMS_SINCE;
 use crate::schema::shared_namespaces::{SharedNamespaceRow, member as member_key, namespace_key};
 use crate::schema::values::{Answer, DISTINCT_QUOTA_SINCE, KeyRow, TenantRow, TokenRow};
+use crate::schema::{key_policies, keys};
 use crate::tree::audited;
 
 pub use hay_metadata::tenants::{Administer, Change};
@@ -59,6 +59,8 @@ pub fn required_version(change: &Change) -> u8 {
         Change::ImportKey { .. } | Change::CreateInitialBucket { .. } => imported::SINCE,
         Change::ReplaceSecret { .. } => imported::REPLACEMENT_SINCE,
         Change::SetKeyDisabled { .. } => key_state::SINCE,
+        Change::MakeKeyWithPolicy { .. } => key_policies::SINCE,
+        Change::SetDirectoryQuota { .. } => directory_quotas::SINCE,
     }
 }
 
@@ -113,8 +115,15 @@ fn apply(
             Ok(Answer::Key { id: principal })
         }
         // `MakeKey` is the newer form of `CreateKey`: its secret has an access key id and an encrypted copy.
-        Change::MakeKey(request) => secrets::create_rotatable(context, request),
-        Change::ImportKey { key, access_key_id } => imported::import_key(context, key, access_key_id),
+        Change::MakeKey(request) => secrets::create_rotatable(context, request, None),
+        Change::ImportKey { key, access_key_id } => imported::import_key(context, key, access_key_id, None),
+        Change::MakeKeyWithPolicy { key, access_key_id, policy } => match access_key_id {
+            Some(id) => imported::import_key(context, key, id, Some(policy)),
+            None => secrets::create_rotatable(context, key, Some(policy)),
+        },
+        Change::SetDirectoryQuota { tenant, path, limit_bytes } => {
+            directory_quotas::set(context, auth, *tenant, path, *limit_bytes)
+        }
         Change::ReplaceSecret { tenant, name, user, secret } => {
             imported::replace_secret(context, *tenant, name, user.as_deref(), secret)
         }
@@ -174,6 +183,7 @@ pub fn is_valid_answer(change: &Change, answer: &Answer) -> bool {
             matches!(answer, Answer::Key { .. })
         }
         Change::MakeKey(_)
+        | Change::MakeKeyWithPolicy { .. }
         | Change::ImportKey { .. }
         | Change::ReplaceSecret { .. }
         | Change::RotateKey { .. } => {
@@ -184,6 +194,7 @@ pub fn is_valid_answer(change: &Change, answer: &Answer) -> bool {
         | Change::RevokeKey { .. }
         | Change::SetQuota { .. }
         | Change::SetQuotaCount { .. }
+        | Change::SetDirectoryQuota { .. }
         | Change::SetKeyDisabled { .. }
         | Change::SetRateLimits { .. }
         | Change::AuditDirectory { .. }
@@ -224,9 +235,11 @@ fn change_event(
             let detail = format!("principal {principal} may {}", describe_access(*access));
             (tenant, Event { detail, ..new_event(Action::CreateKey, name.clone()) })
         }
-        Change::MakeKey(key) | Change::ImportKey { key, .. } => {
+        Change::MakeKey(key) | Change::ImportKey { key, .. } | Change::MakeKeyWithPolicy { key, .. } => {
             let NewKey { tenant, name, user, principal, access, secret, .. } = key;
-            let id = if let Change::ImportKey { access_key_id, .. } = change {
+            let id = if let Change::ImportKey { access_key_id, .. }
+            | Change::MakeKeyWithPolicy { access_key_id: Some(access_key_id), .. } = change
+            {
                 format!("{access_key_id} (imported)")
             } else {
                 is_manager_action = user.is_some();
@@ -236,7 +249,10 @@ fn change_event(
                 Some(user) => format!("user {user}"),
                 None => format!("principal {principal}"),
             };
-            let detail = format!("{holder} may {}, access key {id}", describe_access(*access));
+            let mut detail = format!("{holder} may {}, access key {id}", describe_access(*access));
+            if let Change::MakeKeyWithPolicy { policy, .. } = change {
+                detail = format!("{detail}, policy {}", audit::describe_policy(&policy.text));
+            }
             (tenant, Event { detail, ..new_event(Action::CreateKey, name.clone()) })
         }
         Change::ReplaceSecret { tenant, name, secret, .. } => {
@@ -317,6 +333,11 @@ fn change_event(
             is_manager_action = true;
             let detail = public_links::policy::describe(*creators, *lifetime_s_max);
             (tenant, Event { detail, ..new_event(Action::ConfigureBucket, String::new()) })
+        }
+        Change::SetDirectoryQuota { tenant, path, limit_bytes } => {
+            is_manager_action = true;
+            let detail = describe_quota(&Quota { hard_bytes: *limit_bytes, ..Quota::default() });
+            (tenant, Event { detail, ..new_event(Action::SetQuota, path.clone()) })
         }
         Change::SetCharging { mode } => (&CLUSTER, new_event(Action::SetCharging, mode.to_string())),
         Change::SetQuotaCount { tenant, is_distinct } => {

@@ -4,7 +4,7 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, KeyId, TenantId};
 use hay_common::limits::SEGMENT_BYTES_MAX;
-use hay_metadata::keys::{NewKey, NewSecret};
+use hay_metadata::keys::{KeyPolicy, NewKey, NewSecret};
 use hay_metadata::tenants::InitialItem;
 
 use super::secrets;
@@ -22,7 +22,12 @@ pub(super) const SINCE: u8 = 13;
 /// First state-machine version that replaces an imported key's secret.
 pub(super) const REPLACEMENT_SINCE: u8 = 20;
 
-pub(super) fn import_key(context: &mut Context<'_, '_>, key: &NewKey, id_text: &str) -> OpResult<Answer> {
+pub(super) fn import_key(
+    context: &mut Context<'_, '_>,
+    key: &NewKey,
+    id_text: &str,
+    policy: Option<&KeyPolicy>,
+) -> OpResult<Answer> {
     if id_text.len() > SEGMENT_BYTES_MAX {
         return refuse(ErrorCode::TooLarge, format!("the access key id exceeds {SEGMENT_BYTES_MAX} bytes"));
     }
@@ -35,7 +40,7 @@ pub(super) fn import_key(context: &mut Context<'_, '_>, key: &NewKey, id_text: &
         return refuse(ErrorCode::AlreadyExists, text);
     }
     context.batch.put(used, &UsedNameRow { name: id_text.to_owned() });
-    secrets::create_rotatable(context, key)
+    secrets::create_rotatable(context, key, policy)
 }
 
 /// Returns an id as its importer wrote it, or `None` if it was never imported.

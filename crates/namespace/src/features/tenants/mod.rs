@@ -18,6 +18,7 @@ use crate::tree::buckets::check_tenant_deletable;
 
 mod change;
 mod imported;
+pub mod key_policy;
 pub mod key_state;
 mod lifecycle;
 pub mod query;

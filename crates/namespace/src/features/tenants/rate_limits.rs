@@ -11,7 +11,7 @@ use hay_metadata::s3::is_bucket_name;
 use hay_metadata::tenants::{CallerTenant, RateLimits, TENANT_STATES_MAX, TenantState};
 
 use crate::access::accounts::existing_tenant;
-use crate::access::authentication::authenticate;
+use crate::access::authentication::authenticate_signer;
 use crate::access::buckets::claimant;
 use crate::command::{Context, TokenHash};
 use crate::limits::{RATE_LIMIT_BYTES_PER_S, RATE_LIMIT_REQUESTS_PER_S};
@@ -74,7 +74,7 @@ pub fn tenant_states(rows: &dyn Rows, tenants: &[TenantId]) -> OpResult<Vec<Tena
 /// # Errors
 /// Only if rows cannot be read.
 pub fn caller_tenant(rows: &dyn Rows, token: &TokenHash) -> OpResult<Option<CallerTenant>> {
-    let row = match authenticate(rows, token) {
+    let row = match authenticate_signer(rows, token) {
         Err(Refusal::Failure(_)) => return Ok(None),
         row => row?,
     };

@@ -7,8 +7,10 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::{KeyId, TenantId};
 use hay_common::limits::KEYS_PER_TENANT_MAX;
+use hay_metadata::keys::KeyPolicy;
 use hay_metadata::principals::PrincipalRef;
 
+use super::key_policy;
 use crate::access::accounts::{
     check_name, existing_tenant, find_principal, is_disabled, remove_key, remove_secret,
 };
@@ -22,7 +24,11 @@ use crate::schema::values::{AccessKeyRow, Answer, KeyRow, OldSecret, PrincipalKi
 pub use hay_metadata::keys::{NewKey, NewSecret};
 
 /// Creates a key whose secret can be rotated.
-pub(super) fn create_rotatable(context: &mut Context<'_, '_>, request: &NewKey) -> OpResult<Answer> {
+pub(super) fn create_rotatable(
+    context: &mut Context<'_, '_>,
+    request: &NewKey,
+    policy: Option<&KeyPolicy>,
+) -> OpResult<Answer> {
     let NewKey { tenant, name, user, principal, access, secret, ends_ms } = request;
     if ends_ms.is_some_and(|end| end <= context.timestamp_ms()) {
         return refuse(ErrorCode::InvalidArgument, "the key's expiry must be in the future");
@@ -36,7 +42,8 @@ pub(super) fn create_rotatable(context: &mut Context<'_, '_>, request: &NewKey) 
     };
     let (tenant, access, ends_ms) = (*tenant, *access, *ends_ms);
     let is_disabled = is_disabled(context.batch, tenant, principal)?;
-    let row = TokenRow { user, ends_ms, is_disabled, ..TokenRow::new(principal, tenant, access) };
+    let policy = policy.map(|policy| key_policy::store(context, secret.id, policy)).transpose()?;
+    let row = TokenRow { user, ends_ms, is_disabled, policy, ..TokenRow::new(principal, tenant, access) };
     create(context, name, secret.token, Some(secret.id), &row)?;
     store_encrypted(context, secret)?;
     Ok(Answer::Secret { id: secret.id })
@@ -114,6 +121,7 @@ pub(super) fn write_key_row(
         previous: Vec::new(),
         is_disabled: false,
         last_used_ms: None,
+        policy: row.policy,
     };
     context.batch.put(keys::tenant_key(tenant, name), &key);
 }

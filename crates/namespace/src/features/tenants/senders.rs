@@ -9,14 +9,14 @@ use super::key_state;
 use super::rate_limits::{bucket_owner, caller_tenant, state_of};
 use crate::access::accounts::name_of;
 use crate::access::audit::names::KeyNames;
-use crate::access::authentication::{authenticate, require_tenant_access};
+use crate::access::authentication::{authenticate, authenticate_signer, require_tenant_access};
 use crate::command::TokenHash;
 use crate::rows::{OpResult, Rows};
 
 /// Like [`caller_tenant`], with names.
 pub fn named_caller(rows: &dyn Rows, token: &TokenHash) -> OpResult<Option<(CallerTenant, Sender)>> {
     let Some(tenant) = caller_tenant(rows, token)? else { return Ok(None) };
-    let id = authenticate(rows, token)?.principal;
+    let id = authenticate_signer(rows, token)?.principal;
     let name = KeyNames::default().principal(rows, tenant.id, id)?;
     let sender = sender(rows, tenant.id, name.unwrap_or_else(|| id.to_string()))?;
     Ok(Some((tenant, sender)))
@@ -25,7 +25,7 @@ pub fn named_caller(rows: &dyn Rows, token: &TokenHash) -> OpResult<Option<(Call
 /// Like [`named_caller`], with the caller's key.
 pub fn keyed_caller(rows: &dyn Rows, token: &TokenHash) -> OpResult<MetadataReply> {
     let Some(named) = named_caller(rows, token)? else { return Ok(MetadataReply::KeyedCaller(None, None)) };
-    let auth = authenticate(rows, token)?;
+    let auth = authenticate_signer(rows, token)?;
     // A credential comes from an external identity, which has no key.
     let key = if auth.credential.is_some() { None } else { key_state::find(rows, auth.tenant, token)? };
     Ok(MetadataReply::KeyedCaller(Some(named), key))

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::command::Context;
 use crate::contents::leaves::row_before;
-use crate::contents::{duplicates, open_uploads, quota, references};
+use crate::contents::{directory_quota, duplicates, open_uploads, quota, references};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, refuse};
 use crate::schema::keys;
 use crate::schema::uploads::{UploadKey, UploadMode, UploadRow};
@@ -87,7 +87,10 @@ pub(super) fn add(
     quota::enforce(context, upload_key.tenant, &usage_before)?;
     store_totals(context, upload_key, chunks, bytes, min_encryption);
     row.replaced += u64::from(replaced_chunks.is_different);
-    let is_changed = replaced_chunks.is_different || row.counted != counted_before;
+    // A directory's quota finds the upload's path in the changed row.
+    let is_changed = replaced_chunks.is_different
+        || row.counted != counted_before
+        || directory_quota::covering(context.batch, upload_key.tenant, &row.file.path)?.is_some();
     renew(context, upload_key, &mut row, is_changed);
     Ok(Answer::Added)
 }

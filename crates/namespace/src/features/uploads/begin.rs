@@ -13,7 +13,7 @@ use hay_common::limits::{
 
 use super::{BeginUpload, chunks_of_piece, store_totals};
 use crate::command::{Context, NewContent, PutFile};
-use crate::contents::{open_uploads, quota};
+use crate::contents::{directory_quota, open_uploads, quota};
 use crate::limits::{UPLOAD_METADATA_BYTES_MAX, UPLOADS_PER_PRINCIPAL_MAX};
 use crate::rows::{OpResult, Order, collect_keys, refuse};
 use crate::schema::tenants::UploadUsage;
@@ -67,6 +67,8 @@ fn admit(context: &Context<'_, '_>, tenant: TenantId, request: &BeginUpload) -> 
         let target = put::check_target(context.batch, tenant, &request.file)?;
         let existing = target.existing.as_ref();
         quota::admit(context.batch, tenant, existing, target.missing.len(), request.size, Chunking::Fixed)?;
+        // The old file counts until the upload is complete.
+        directory_quota::admit(context.batch, tenant, &request.file.path, None, request.size)?;
         return Ok(existing.is_some());
     }
     // A part for later concatenation has no path, so only the concatenation shows whether it adds a file.

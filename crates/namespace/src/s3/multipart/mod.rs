@@ -12,9 +12,9 @@ mod rechunk;
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::{
-    BATCH_CHUNKS_MAX, ConditionKey, CreateUpload, MultipartRead, MultipartReply, MultipartWrite, NewObject,
-    ObjectEncryption, OpenUpload, PartPage, PartSource, S3Action, S3Code, UploadRef, WriteCondition, Written,
-    storage_class,
+    Acl, BATCH_CHUNKS_MAX, ConditionKey, CreateUpload, MultipartRead, MultipartReply, MultipartWrite,
+    NewObject, ObjectEncryption, OpenUpload, PartPage, PartSource, S3Action, S3Code, UploadRef,
+    WriteCondition, Written, storage_class,
 };
 
 use super::{AGREEMENT_SINCE, objects};
@@ -226,6 +226,9 @@ fn create(context: &mut Context<'_, '_>, bucket: &Bucket, request: &CreateUpload
         directory_seed: 0,
     };
     let may_replace = objects::check_new_object(context.batch, bucket, &object)?.replaced().is_some();
+    if bucket.drops_acl(context.batch, &object.settings.acl, &object.key)? {
+        object.settings.acl = Acl::default();
+    }
     if object.key.ends_with('/') {
         let text = "a key that ends in a slash is a folder marker and cannot have data; use another key";
         return S3Code::InvalidArgument.fail(text);

@@ -57,7 +57,7 @@ pub(crate) fn delete(
     if let Some(found) = &found {
         check_condition(&request.condition, key, &found.entry)?;
     }
-    let mut written = Written { modified_ms: context.wall_ms, ..Written::default() };
+    let mut written = Written { modified_ms: context.modified_ms(), ..Written::default() };
     let wants_marker = version.is_none() && versioning != Versioning::Off;
     if wants_marker && (found.is_some() || request.condition == WriteCondition::default()) {
         written.version = Some(hide(context, target, found)?);

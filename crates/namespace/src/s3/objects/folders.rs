@@ -10,6 +10,7 @@ use hay_metadata::s3::{NewObject, S3Code};
 
 use crate::access::buckets::Bucket;
 use crate::command::Context;
+use crate::contents::directory_quota;
 use crate::limits::DELETE_BATCH_MAX;
 use crate::rows::log_state::active_version;
 use crate::rows::{OpResult, Order, Rows, RowsError, entry_at, first, has_marker, last_entries, read};
@@ -151,7 +152,7 @@ pub(super) fn put_marker(
         }
     };
     if let Some(mut entry) = existing {
-        entry.modified_ms = context.wall_ms;
+        entry.modified_ms = context.modified_ms();
         set_marker(&mut entry, attributes);
         append_object_event(
             context,
@@ -258,5 +259,6 @@ fn has_policy(rows: &dyn Rows, tenant: TenantId, directory: &str) -> Result<bool
     let encryption: EncryptionRow = read(rows, &encryption(Some(tenant)))?.unwrap_or_default();
     let chunking: ChunkingRow = read(rows, &chunking(tenant))?.unwrap_or_default();
     Ok(encryption.directories.iter().any(|policy| policy.path == directory)
-        || chunking.directories.iter().any(|policy| policy.path == directory))
+        || chunking.directories.iter().any(|policy| policy.path == directory)
+        || directory_quota::of(rows, tenant, directory)?.is_some())
 }

@@ -14,4 +14,4 @@ pub(crate) use delete::{delete, expire};
 pub(crate) use folders::has_only_folders;
 pub(crate) use put::{NewData, check_new_object, publish, put};
 pub(crate) use read::{chunks, report_damaged};
-pub(crate) use update::update;
+pub(crate) use update::{confirm_acl, update};

@@ -276,7 +276,7 @@ pub(super) fn store(
     Ok(Written {
         version: version.map(VersionId::Id),
         is_delete_marker: false,
-        modified_ms: context.wall_ms,
+        modified_ms: context.modified_ms(),
         is_encrypted: encryption == ObjectEncryption::Server,
     })
 }

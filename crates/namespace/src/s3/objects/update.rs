@@ -1,14 +1,15 @@
 //! Changes the tags, ACL or lock of a version.
 
-use hay_metadata::s3::{ObjectRef, ObjectUpdate, S3Action, S3Code, Versioning, Written};
+use hay_metadata::s3::{Acl, ObjectAspect, ObjectRef, ObjectUpdate, S3Action, S3Code, Versioning, Written};
 
 use super::put::check_tags;
-use super::read::{action_for, find_for};
+use super::read::{action_for, find_for, find_readable};
 use crate::access::buckets::Bucket;
 use crate::command::Context;
-use crate::rows::OpResult;
+use crate::rows::{OpResult, unless_refused};
 use crate::schema::keys;
 use crate::schema::s3::objects::history;
+use crate::schema::values::{EntryRow, MIGRATION_SINCE};
 use crate::tree::versioning::history::Version;
 use crate::tree::versioning::lock;
 
@@ -72,6 +73,44 @@ pub(crate) fn update(
         None => keys::entry(bucket.tenant, path.as_bytes()),
     };
     context.batch.put(row_key, &entry);
+    Ok(written(bucket, &entry))
+}
+
+fn written(bucket: &Bucket, entry: &EntryRow) -> Written {
     let version = (bucket.settings.versioning != Versioning::Off).then(|| entry.version_id());
-    Ok(Written { version, modified_ms: entry.modified_ms, ..Written::default() })
+    Written { version, modified_ms: entry.modified_ms, ..Written::default() }
+}
+
+/// Answers an editor who may not set ACLs: the request succeeds if it would change no access. Returns `None` for
+/// other callers.
+pub(crate) fn confirm_acl(
+    context: &Context<'_, '_>,
+    bucket: &Bucket,
+    object: &ObjectRef,
+    acl: &Acl,
+) -> OpResult<Option<Written>> {
+    let rows = &*context.batch;
+    let key = object.key.as_str();
+    if context.version < MIGRATION_SINCE {
+        return Ok(None);
+    }
+    let found = unless_refused(find_readable(rows, bucket, object, ObjectAspect::Data))?;
+    let Some((_, version)) = found.filter(|(_, version)| !version.entry.delete_marker) else {
+        return Ok(None);
+    };
+    let action = action_for(object, S3Action::PutObjectAcl, S3Action::PutObjectVersionAcl);
+    let is_editor =
+        bucket.is_editor(rows, key)? && bucket.allows(rows, S3Action::PutObject, Some(key), None)?;
+    if !is_editor || bucket.allows_version(rows, action, key, &version.entry, version.is_current())? {
+        return Ok(None);
+    }
+    let stored = version.entry.object().map(|object| object.acl.clone()).unwrap_or_default();
+    let acl = bucket.with_owner_resolved(rows, acl)?;
+    let adds_nothing = acl.is_private() || bucket.is_redundant_acl(rows, &acl, key)?;
+    let is_unchanged = acl == stored || (stored.is_private() && adds_nothing);
+    let (is_denied, _) = bucket.is_denied(rows, action, Some(key), version.entry.object())?;
+    if is_denied || !is_unchanged {
+        return Err(bucket.acl_denial(key).into());
+    }
+    Ok(Some(written(bucket, &version.entry)))
 }

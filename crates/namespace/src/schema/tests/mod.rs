@@ -44,6 +44,7 @@ mod key_layouts;
 mod leases;
 mod offsite;
 mod public_links;
+mod quotas_and_key_policies;
 mod review;
 mod rows;
 mod s3_buckets;

@@ -110,11 +110,13 @@ fn golden_values() {
         previous: Vec::new(),
         is_disabled: false,
         last_used_ms: None,
+        policy: None,
     };
     check(row.clone(), &format!("01{h}10{M}000005"));
     let used = KeyRow { is_disabled: true, last_used_ms: Some(300), ..row.clone() };
     check(used, &format!("03{h}10{M}0000050000000101ac02"));
     let id = Some(sample_id(KeyId::from_random));
+    check(KeyRow { policy: id, ..row.clone() }, &format!("04{h}10{M}00000500000000000110{M}"));
     let old_secrets = vec![OldSecret { token: TokenHash([0xab; 32]), id, ends_ms: 300 }];
     let row = KeyRow { id, ends_ms: Some(7), previous: old_secrets, ..row };
     check(row, &format!("02{h}10{M}0000050110{M}010701{h}0110{M}ac02"));

@@ -63,6 +63,7 @@ mod multipart;
 pub mod namespace_suite;
 mod prediction;
 pub mod principal_suite;
+pub mod quota_suite;
 pub mod s3_suite;
 pub mod sharing_history;
 pub mod undo_suite;
@@ -302,6 +303,7 @@ pub fn check_invariants(engine: &dyn Engine) -> Counters {
     encryption_suite::audit_encryption(&all_rows);
     leaf_suite::audit_leaves(&all_rows);
     distinct::audit_distinct(&all_rows);
+    quota_suite::audit_quotas(&all_rows);
     let entries: Vec<(Vec<u8>, EntryRow)> = rows_of(&all_rows, Family::Entry);
     let mut expected_refs: HashMap<(TenantId, ContentHash), u64> = HashMap::new();
     let mut usage: HashMap<TenantId, UsageRow> = HashMap::new();

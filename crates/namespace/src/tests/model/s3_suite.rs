@@ -17,7 +17,8 @@ const NATIVE_KEYS: [&str; 3] = ["a", "native/e", "native/f"];
 const FOLDERS: [&str; 2] = ["a/", "a/c/"];
 /// The model does not track whether this directory exists.
 const NATIVE_FOLDER: &str = "native/";
-const DIGESTS: Digests = Digests { etag: ETag { digest: [7; 16], parts: 0 }, checksum: None, nonce: None };
+pub(super) const DIGESTS: Digests =
+    Digests { etag: ETag { digest: [7; 16], parts: 0 }, checksum: None, nonce: None };
 
 fn owner() -> TenantId {
     TenantId::from_random(0x53)

@@ -7,9 +7,11 @@ use super::*;
 mod buckets;
 mod edits;
 mod histories;
+mod key_policies;
 mod lifecycle;
 mod multipart;
 mod objects;
+mod sizes;
 mod transfer;
 mod undo;
 

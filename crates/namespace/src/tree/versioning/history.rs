@@ -205,7 +205,7 @@ pub(crate) fn add_marker(
         version,
         delete_marker: true,
         content: Content::Empty,
-        modified_ms: context.wall_ms,
+        modified_ms: context.modified_ms(),
         attributes: Vec::new(),
     };
     let id = marker.version_id();
