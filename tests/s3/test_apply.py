@@ -16,6 +16,7 @@ import pytest
 from harness import Key, fails, native, unique
 from test_access import statement
 from test_access_lifetime import server_with_issuer
+from test_sessions import allow, policy
 from wire import Wire
 
 WRITE = "(?!GET|HEAD|POST imported-keys/check)"
@@ -472,3 +473,53 @@ def test_bad_input_is_refused_with_its_line_before_any_request(admin, text, caus
     admin.run("apply", "bad.yaml", code=2, variables=variables)
     assert admin.stderr.startswith("hay: bad.yaml, line 3: ") and cause in admin.stderr
     assert not re.search("hidden|\x1b", admin.stderr) and admin.exchanges == []
+
+
+def test_a_keys_policy_and_expiry_are_set_once(admin):
+    setup = Setup(admin)
+    text = policy(allow("s3:PutObject", "logs/in/*"))
+    (setup.directory / "key.json").write_text(text)
+    setup.key |= {"policy_file": "key.json", "expires": "2099-12-31"}
+    setup.apply()
+    assert setup.summary["changes"][-1]["new"]["policy"] == json.loads(text)
+    key = Key(admin.key.server, {"name": "app-1", "access_key_id": setup.name, "token": setup.secret})
+    key.s3.put_object(Bucket="logs", Key="in/a")
+    with fails("AccessDenied"):
+        key.s3.put_object(Bucket="logs", Key="out/a")
+    del setup.key["policy_file"]
+    assert setup.apply() == []
+    setup.key |= {"policy": json.dumps(json.loads(text), indent=3), "expires": "2100-01-01T01:00:00+01:00"}
+    assert setup.apply() == []
+    for change, cause, code in [
+        ({"policy": "none"}, "the policy of key app-1 cannot change", 1),
+        ({"policy": policy(allow("s3:*", "*"))}, "the policy of key app-1 cannot change", 1),
+        ({"expires": "2098-01-01"}, "the expiry of key app-1 cannot change", 1),
+        ({"policy": "{}"}, "invalid key policy", 2),
+        ({"expires": "7d"}, "2030-12-31", 2),
+    ]:
+        setup.tenant["keys"]["app-1"] = setup.key | change
+        setup.refuses(cause, code)
+
+
+def test_a_policy_is_not_ignored_for_an_existing_key(applied):
+    applied.key["policy"] = policy(allow("s3:GetObject", "*"))
+    applied.refuses("the policy of key app-1 cannot change")
+
+
+def test_bucket_quota_and_root_grants(applied):
+    applied.tenant["buckets"]["small"] = {"quota": "1kB"}
+    applied.tenant["grants"] = {"user:ann": "editor"}
+    assert len(applied.apply()) == 3
+    assert applied.apply("--prune") == []
+    put = partial(applied.new_key("desk", "ann").s3.put_object, Bucket="small")
+    put(Key="fits", Body=bytes(1000))
+    with fails("QuotaExceeded"):
+        put(Key="more", Body=b"x")
+    applied.tenant["buckets"]["small"] = {"quota": "none"}
+    assert applied.apply() == ["remove quota of bucket small"]
+    put(Key="more", Body=b"x")
+    applied.tenant["grants"] = {}
+    del applied.tenant["keys"]
+    assert applied.apply("--prune") == ["remove grant of editor to user:ann on the root"]
+    with fails("AccessDenied"):
+        put(Key="last")

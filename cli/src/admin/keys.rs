@@ -10,9 +10,12 @@ use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::disk::{OpenMode, RealDisk};
 use hay_common::limits::ISSUED_TOKEN_TTL_MAX;
+use hay_common::text_file;
 use hay_common::units::parse_duration;
 use hay_gateway::{AccessKey, Ambiguous};
 use hay_http_client::ApiError;
+use hay_s3::documents::policy::session::parse_for_key;
+use hay_s3::limits::POLICY_BYTES_MAX;
 use hay_server::directory::Credentials;
 use serde::Serialize;
 use serde_json::json;
@@ -40,11 +43,24 @@ pub struct NewKeyFlags {
     /// 2026-12-31T18:00:00Z
     #[arg(long, value_name = "WHEN")]
     pub expires: Option<String>,
+    /// File with an IAM policy in JSON that narrows the key's access; the key then signs only S3 requests, and
+    /// the policy cannot change
+    #[arg(long, value_name = "FILE")]
+    policy: Option<PathBuf>,
 }
 
 impl NewKeyFlags {
+    fn read_policy(&self) -> Result<Option<String>, CommandError> {
+        let Some(path) = &self.policy else { return Ok(None) };
+        let unusable = |cause: String| CommandError::usage(format!("--policy {}: {cause}", path.display()));
+        let policy = text_file::read_path(path, POLICY_BYTES_MAX as u64)
+            .map_err(|error| unusable(error.to_string()))?;
+        parse_for_key(&policy).map_err(|failure| unusable(failure.message))?;
+        Ok(Some(policy))
+    }
+
     fn request(self) -> api::CreateKeyRequest {
-        let Self { tenant, name, user, read_only, expires } = self;
+        let Self { tenant, name, user, read_only, expires, policy: _ } = self;
         let access = if read_only { api::Access::Read } else { api::Access::Write };
         api::CreateKeyRequest { tenant: Some(tenant), name, access, user, expires_at: expires }
     }
@@ -54,7 +70,9 @@ impl NewKeyFlags {
 #[derive(Debug, Clone, Subcommand)]
 pub enum KeyCommand {
     /// List a tenant's keys, with their last use to within about an hour
-    #[command(after_help = "Example:\n  hay key list acme")]
+    #[command(
+        after_help = "Example:\n  hay key list acme\n\nWith --json, the list includes the text of each key's policy."
+    )]
     List {
         /// Tenant name; a manager may omit it
         tenant: String,
@@ -66,6 +84,7 @@ Examples:
   hay --credentials acme.toml ls /
   hay key create acme backup --read-only --expires 2026-12-31
   hay key create acme ann-laptop --user ann --save ann.toml
+  hay key create acme uploader --policy uploads-only.json
   HAY_TOKEN=$(hay key create acme job-17) hay put result.csv /results/17.csv
 
 If the token is lost, `hay key rotate` issues a new one. A tenant key has access to the tenant's tree and
@@ -95,7 +114,7 @@ even if its key is revoked, so correct a wrong secret with --replace.")]
         file: PathBuf,
         /// Replace the secret of the imported key that has this name, user and id. Its sessions and presigned
         /// URLs end, and it can never have the old secret again
-        #[arg(long, conflicts_with_all = ["read_only", "expires"])]
+        #[arg(long, conflicts_with_all = ["read_only", "expires", "policy"])]
         replace: bool,
     },
     /// Generate and print a new secret for a key; the old one stays valid for an overlap period
@@ -187,7 +206,10 @@ pub async fn run(mut command: KeyCommand, context: Context) -> Result<Exit, Comm
     }
     match command {
         KeyCommand::List { tenant } => list(&tenant, context).await,
-        KeyCommand::Create { key, save } => create(&key.request(), save.as_deref(), context).await,
+        KeyCommand::Create { key, save } => {
+            let policy = key.read_policy()?;
+            create(&key.request(), policy.as_deref(), save.as_deref(), context).await
+        }
         KeyCommand::Import { key, file, replace: false } => import(key, &file, context).await,
         KeyCommand::Import { key, file, replace: true } => replace_secret(key, &file, context).await,
         KeyCommand::Rotate { tenant, name, overlap, save } => {
@@ -211,12 +233,38 @@ fn access_level(key: &api::Key) -> String {
     if key.administrator { "administrator".to_owned() } else { variant_name(key.access) }
 }
 
+#[derive(Serialize)]
+struct ListedKey<'a> {
+    #[serde(flatten)]
+    state: &'a api::KeyState,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policy: Option<String>,
+}
+
 /// Lists a tenant's keys.
 async fn list(tenant: &str, context: Context) -> Result<Exit, CommandError> {
     let keys = all_keys(tenant, &context).await?;
-    print(context.out, &json!({ "keys": keys }), |_| {
-        let titles =
-            ["NAME", "USER", "ACCESS", "CREATED", "EXPIRES", "ID", "S3 ACCESS KEY ID", "STATE", "LAST USED"];
+    let mut listed = Vec::new();
+    for state in keys.iter().filter(|_| context.out.json()) {
+        let policy = match state.has_policy {
+            true => context.client.key_policy(tenant, &state.key.name).await?.policy,
+            false => None,
+        };
+        listed.push(ListedKey { state, policy });
+    }
+    print(context.out, &json!({ "keys": listed }), |_| {
+        let titles = [
+            "NAME",
+            "USER",
+            "ACCESS",
+            "CREATED",
+            "EXPIRES",
+            "ID",
+            "S3 ACCESS KEY ID",
+            "STATE",
+            "LAST USED",
+            "POLICY",
+        ];
         table_of(titles, &keys, |state| {
             let key = &state.key;
             let (user, expires) = (optional(key.user.as_ref()), optional(key.expires_at.as_ref()));
@@ -231,6 +279,7 @@ async fn list(tenant: &str, context: Context) -> Result<Exit, CommandError> {
                 access_key_id,
                 state_name(state.disabled).to_owned(),
                 optional(state.last_used.as_ref()),
+                optional(state.has_policy.then_some("yes")),
             ]
         })
     })
@@ -252,17 +301,21 @@ async fn set_disabled(
 /// Creates a key and prints its token or saves it to a file.
 async fn create(
     request: &api::CreateKeyRequest,
+    policy: Option<&str>,
     save: Option<&Path>,
     context: Context,
 ) -> Result<Exit, CommandError> {
     check_writable(save)?;
-    let created = context.client.create_key(request).await;
+    let created = context.client.create_key_with_policy(request, policy).await;
     let created =
         created.map_err(|error| suggest_user(error, request.tenant.as_deref(), request.user.as_deref()))?;
     let (tenant, name) = (request.tenant.as_deref().unwrap_or_default(), request.name.as_str());
     let recovery_hint = format!(
         "the key was created but its token was not saved; revoke it with `hay key revoke {tenant} {name}`"
     );
+    if policy.is_some() && !context.out.json() {
+        context.out.note("hay: this key has a policy, so it signs only S3 requests");
+    }
     deliver_token(&created, &created.token, tenant, name, save, &recovery_hint, &context)
 }
 
@@ -282,9 +335,10 @@ async fn replace_secret(key: NewKeyFlags, file: &Path, context: Context) -> Resu
 }
 
 async fn import(key: NewKeyFlags, file: &Path, context: Context) -> Result<Exit, CommandError> {
+    let policy = key.read_policy()?;
     let request = import_request(&key, file)?;
     let message = format!("imported {} as key {} of tenant {}", request.access_key_id, key.name, key.tenant);
-    let imported = context.client.import_key(&request).await;
+    let imported = context.client.import_key_with_policy(&request, policy.as_deref()).await;
     let imported =
         imported.map_err(|error| suggest_user(error, request.tenant.as_deref(), request.user.as_deref()))?;
     print(context.out, &imported, |_| message.clone())
@@ -458,12 +512,12 @@ mod tests {
         let gateway = MockGateway::start([new_secret()]).await;
         let body = json!({ "tenant": "acme", "name": "ci", "access": "read" });
         let request = parse(body.clone());
-        assert_eq!(create(&request, Some(&file), gateway.context()).await, Ok(Exit::Ok));
+        assert_eq!(create(&request, None, Some(&file), gateway.context()).await, Ok(Exit::Ok));
         let saved = Credentials::load(RealDisk::shared().as_ref(), &file).unwrap().unwrap();
         assert_eq!((saved.server.as_str(), saved.token.as_str()), (gateway.client.server(), "hay_secret"));
         assert_eq!(gateway.body(0), body);
         // The second call sends no request and leaves the file unchanged.
-        assert!(create(&request, Some(&file), gateway.context()).await.is_err());
+        assert!(create(&request, None, Some(&file), gateway.context()).await.is_err());
         assert_eq!(gateway.requests().len(), 1);
     }
 

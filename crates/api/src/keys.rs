@@ -71,6 +71,52 @@ pub struct ImportKeyRequest {
     pub secret_access_key: String,
 }
 
+/// Creates a key that signs only the S3 requests that a policy allows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct CreateKeyWithPolicyRequest {
+    pub key: CreateKeyRequest,
+    /// An IAM policy without principals, as JSON text of at most 20 KiB. It cannot change later.
+    pub policy: String,
+}
+
+impl CreateKeyWithPolicyRequest {
+    pub fn new(key: CreateKeyRequest, policy: String) -> Self {
+        Self { key, policy }
+    }
+}
+
+/// Imports a key that signs only the S3 requests that a policy allows.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ImportKeyWithPolicyRequest {
+    pub key: ImportKeyRequest,
+    /// An IAM policy without principals, as JSON text of at most 20 KiB. It cannot change later.
+    pub policy: String,
+}
+
+impl ImportKeyWithPolicyRequest {
+    pub fn new(key: ImportKeyRequest, policy: String) -> Self {
+        Self { key, policy }
+    }
+}
+
+/// The policy that narrows a key's access.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct KeyPolicy {
+    /// The JSON text, or null if the key has no policy.
+    pub policy: Option<String>,
+}
+
+impl KeyPolicy {
+    pub fn new(policy: Option<String>) -> Self {
+        Self { policy }
+    }
+}
+
 /// A key whose secret signs S3 requests, but is not a bearer token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ImportedKey {
@@ -196,11 +242,14 @@ pub struct KeyState {
     pub disabled: bool,
     /// When the key was last used, or null if no use is recorded. The real time can be about an hour later.
     pub last_used: Option<Timestamp>,
+    /// Whether a policy narrows the key's access. Such a key signs only S3 requests.
+    #[serde(default)]
+    pub has_policy: bool,
 }
 
 impl From<Key> for KeyState {
     fn from(key: Key) -> Self {
-        Self { key, disabled: false, last_used: None }
+        Self { key, disabled: false, last_used: None, has_policy: false }
     }
 }
 

@@ -10,6 +10,8 @@ use super::error::ApiError;
 use super::routes;
 use crate::remote::encode_query;
 
+const POLICY_KEYS: &str = "/api/nfs/policy-keys";
+
 fn key_page(tenant: &str, after: &str) -> String {
     format!("{}?tenant={}&after={}", routes::KEYS, encode_query(tenant), encode_query(after))
 }
@@ -143,6 +145,34 @@ impl Client {
     /// Creates a key with an existing S3 access key ID and secret.
     pub async fn import_key(&self, request: &api::ImportKeyRequest) -> Result<api::ImportedKey, ApiError> {
         self.mutate_with(Method::POST, routes::IMPORTED_KEYS, request).await
+    }
+
+    /// Like [`Client::create_key`]. With a policy, the key signs only the S3 requests that it allows.
+    pub async fn create_key_with_policy(
+        &self,
+        key: &api::CreateKeyRequest,
+        policy: Option<&str>,
+    ) -> Result<api::CreatedKey, ApiError> {
+        let Some(policy) = policy else { return self.create_key(key).await };
+        let request = api::CreateKeyWithPolicyRequest::new(key.clone(), policy.to_owned());
+        self.mutate_with(Method::POST, POLICY_KEYS, &request).await
+    }
+
+    /// Like [`Client::import_key`]. With a policy, the key signs only the S3 requests that it allows.
+    pub async fn import_key_with_policy(
+        &self,
+        key: &api::ImportKeyRequest,
+        policy: Option<&str>,
+    ) -> Result<api::ImportedKey, ApiError> {
+        let Some(policy) = policy else { return self.import_key(key).await };
+        let request = api::ImportKeyWithPolicyRequest::new(key.clone(), policy.to_owned());
+        self.mutate_with(Method::POST, &format!("{POLICY_KEYS}/import"), &request).await
+    }
+
+    /// Returns the policy that narrows a key's access.
+    pub async fn key_policy(&self, tenant: &str, name: &str) -> Result<api::KeyPolicy, ApiError> {
+        let route = format!("{}/{}/policy?tenant={}", routes::KEYS, encode_query(name), encode_query(tenant));
+        self.json(Method::GET, &route).await
     }
 
     /// Tells whether a key has been imported, and with this secret. Changes nothing.

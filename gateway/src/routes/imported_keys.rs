@@ -11,7 +11,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::KEYS_PER_TENANT_MAX;
 use http::StatusCode;
 
-use super::keys::{key_fingerprint, new_key};
+use super::keys::{KeyBody, key_fingerprint, new_key, parse_policy};
 use super::table::{AccessLevel, HttpRequest, Operation, handler};
 use super::tenants::managed_tenant;
 use crate::app::App;
@@ -25,10 +25,17 @@ use crate::operations::fingerprint::Fingerprint;
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::post("/api/nfs/imported-keys", "importKey", AccessLevel::Administrator)
-            .handler(handler!(call => import(call.app, &call.caller, call.request)))
+            .handler(handler!(call => import(call.app, &call.caller, call.request, KeyBody::Plain)))
             .json_body::<api::ImportKeyRequest>()
             .json_response::<api::ImportedKey>(201)
             .summary("Creates a key with an existing access key ID and secret, which only sign S3 requests.")
+            .idempotent()
+            .errors([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
+        Operation::post("/api/nfs/policy-keys/import", "importKeyWithPolicy", AccessLevel::Administrator)
+            .handler(handler!(call => import(call.app, &call.caller, call.request, KeyBody::WithPolicy)))
+            .json_body::<api::ImportKeyWithPolicyRequest>()
+            .json_response::<api::ImportedKey>(201)
+            .summary("Imports a key that signs only the S3 requests that a policy allows.")
             .idempotent()
             .errors([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
         Operation::post("/api/nfs/imported-keys/check", "checkImport", AccessLevel::Administrator)
@@ -46,23 +53,39 @@ pub(super) fn operations() -> Vec<Operation> {
     ]
 }
 
-async fn import(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
+async fn import(
+    app: &Arc<App>,
+    caller: &Authenticated,
+    request: HttpRequest,
+    body: KeyBody,
+) -> Result<Reply, HttpError> {
     let identity = app.administrator(caller).await?;
     caller.require_api_key()?;
     let idempotency_key = idempotency::key(&request.head.headers)?;
+    let (request, policy) = match body {
+        KeyBody::Plain => (json::read(request.body).await?, None),
+        KeyBody::WithPolicy => {
+            let api::ImportKeyWithPolicyRequest { key, policy, .. } = json::read(request.body).await?;
+            (key, Some(parse_policy(policy)?))
+        }
+    };
     let api::ImportKeyRequest { tenant, name, access, user, expires_at, access_key_id, secret_access_key } =
-        json::read(request.body).await?;
+        request;
     let imported = AccessKey { id: access_key_id.clone(), secret: secret_access_key };
     let secret = imported.encrypt(&app.deps.key, app.deps.random.as_ref())?;
     let request = api::CreateKeyRequest { tenant, name, access, user, expires_at };
     let key = new_key(app, caller, &identity, &request, secret).await?;
-    let fingerprint =
-        key_fingerprint(Fingerprint::new("import key"), &key).with(&key.secret.token.0).finish();
+    let fingerprint = key_fingerprint(Fingerprint::new("import key"), &key, policy.as_deref())
+        .with(&key.secret.token.0)
+        .finish();
     let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
     let (tenant, expires_at) = (key.tenant, key.ends_ms.map(api::Timestamp::from_unix_ms));
     let api::CreateKeyRequest { name, user, .. } = request;
     tracing::info!(by = %identity.principal.id, %tenant, name, "key import requested");
-    let change = Change::ImportKey { key, access_key_id: imported.id };
+    let change = match policy {
+        Some(policy) => Change::MakeKeyWithPolicy { key, access_key_id: Some(imported.id), policy },
+        None => Change::ImportKey { key, access_key_id: imported.id },
+    };
     app.deps.filer.administer(token(caller), change, idempotency_key).await?;
     let imported = api::ImportedKey { tenant, name, user, access, expires_at, access_key_id };
     Ok(reply::json(StatusCode::CREATED, &imported))

@@ -1,17 +1,19 @@
 //! Routes for API keys and temporary tokens. Administrators manage all keys; managers manage their users'
 //! keys.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
 use hay_client::filer::{
-    Access, Change, EncryptedSecret, Idempotency, KeyInfo, KeyQuery, NewKey, NewSecret, TokenHash, Whoami,
+    Access, Change, EncryptedSecret, Idempotency, KeyInfo, KeyPolicy, KeyQuery, NewKey, NewSecret, TokenHash,
+    Whoami,
 };
-use hay_common::error::ErrorCode;
+use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{KeyId, PrincipalId};
 use hay_common::limits::{ISSUED_TOKEN_TTL_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
+use hay_s3::documents::policy::session::parse_for_key;
 use http::StatusCode;
 use http::request::Parts;
 use sha2::{Digest, Sha256};
@@ -29,6 +31,14 @@ use crate::message::request::{idempotency, path};
 use crate::message::{json, reply};
 use crate::operations::fingerprint::Fingerprint;
 
+/// The body of a request for a new key. A policy has routes of its own, because an older gateway would ignore a
+/// new field of a gRPC message, and create an unlimited key.
+#[derive(Clone, Copy)]
+pub(super) enum KeyBody {
+    Plain,
+    WithPolicy,
+}
+
 pub(super) fn access_json(access: Access) -> api::Access {
     if access == Access::Read { api::Access::Read } else { api::Access::Write }
 }
@@ -43,7 +53,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .query([TENANT, AFTER, LIMIT])
             .errors([ErrorCode::NotFound]),
         Operation::post("/api/nfs/keys", "createKey", AccessLevel::Manager)
-            .handler(handler!(call => create(call.app, &call.caller, call.request)))
+            .handler(handler!(call => create(call.app, &call.caller, call.request, KeyBody::Plain)))
             .json_body::<api::CreateKeyRequest>()
             .json_response::<api::CreatedKey>(201)
             .summary(
@@ -52,6 +62,19 @@ pub(super) fn operations() -> Vec<Operation> {
             )
             .idempotent()
             .errors([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
+        Operation::post("/api/nfs/policy-keys", "createKeyWithPolicy", AccessLevel::Manager)
+            .handler(handler!(call => create(call.app, &call.caller, call.request, KeyBody::WithPolicy)))
+            .json_body::<api::CreateKeyWithPolicyRequest>()
+            .json_response::<api::CreatedKey>(201)
+            .summary("Creates a key that signs only the S3 requests that a policy allows.")
+            .idempotent()
+            .errors([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
+        Operation::get("/api/nfs/keys/{name}/policy", "getKeyPolicy", AccessLevel::Manager)
+            .handler(handler!(call => get_policy(call)))
+            .json_response::<api::KeyPolicy>(200)
+            .summary("Returns the policy that narrows a key's access.")
+            .query([TENANT])
+            .errors([ErrorCode::NotFound]),
         Operation::post("/api/nfs/keys/{name}/rotate", "rotateKey", AccessLevel::Manager)
             .handler(handler!(call => rotate(call.app, &call.caller, call.params.0, call.request)))
             .json_body::<api::RotateKeyRequest>()
@@ -112,8 +135,11 @@ pub(super) async fn list(
     let next = keys.last().filter(|_| more).map(|last| last.name.clone());
     let states = app.deps.filer.key_states(token(caller), tenant).await?;
     let states: HashMap<_, _> = states.iter().map(|state| (state.name.as_str(), state)).collect();
+    let with_policies = app.deps.filer.keys_with_policies(token(caller), tenant).await?;
+    let with_policies: HashSet<_> = with_policies.into_iter().collect();
     let with_state = |key: &KeyInfo| {
         let mut json = api::KeyState::from(key_json(key));
+        json.has_policy = with_policies.contains(&key.name);
         if let Some(state) = states.get(key.name.as_str()) {
             json.disabled = state.is_disabled;
             json.last_used = state.last_used_ms.map(api::Timestamp::from_unix_ms);
@@ -122,6 +148,20 @@ pub(super) async fn list(
     };
     let keys = keys.iter().map(with_state).collect();
     Ok(reply::json(StatusCode::OK, &api::KeyStatePage::new(tenant, keys, next)))
+}
+
+async fn get_policy(call: Call<'_>) -> Result<Reply, HttpError> {
+    let Call { app, caller, params, request } = call;
+    let identity = app.manager(&caller).await?;
+    let name = path::decode(params.0)?.into_owned();
+    let query = Query::parse(request.head.uri.query())?;
+    let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
+    let policy = app.deps.filer.key_policy(token(&caller), tenant, name).await?;
+    Ok(reply::json(StatusCode::OK, &api::KeyPolicy::new(policy)))
+}
+
+pub(super) fn parse_policy(text: String) -> Result<Box<KeyPolicy>, Failure> {
+    Ok(Box::new(KeyPolicy { policy: parse_for_key(&text)?, text }))
 }
 
 fn key_json(key: &KeyInfo) -> api::Key {
@@ -178,19 +218,30 @@ pub(super) async fn create(
     app: &Arc<App>,
     caller: &Authenticated,
     request: HttpRequest,
+    body: KeyBody,
 ) -> Result<Reply, HttpError> {
     let identity = app.manager(caller).await?;
     caller.require_api_key()?;
     let idempotency_key = idempotency::key(&request.head.headers)?;
-    let request: api::CreateKeyRequest = json::read(request.body).await?;
+    let (request, policy) = match body {
+        KeyBody::Plain => (json::read(request.body).await?, None),
+        KeyBody::WithPolicy => {
+            let api::CreateKeyWithPolicyRequest { key, policy, .. } = json::read(request.body).await?;
+            (key, Some(parse_policy(policy)?))
+        }
+    };
     let (token_text, secret) = generate_secret(app);
     let key = new_key(app, caller, &identity, &request, secret).await?;
     let api::CreateKeyRequest { name, access, user, .. } = request;
     let NewKey { tenant, principal, ends_ms, secret: NewSecret { id, .. }, .. } = key;
-    let fingerprint = key_fingerprint(Fingerprint::new("create key"), &key).finish();
+    let fingerprint = key_fingerprint(Fingerprint::new("create key"), &key, policy.as_deref()).finish();
     let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
     tracing::info!(by = %identity.principal.id, %tenant, name, read_only = access == api::Access::Read, "key creation requested");
-    let created = app.deps.filer.administer(token(caller), Change::MakeKey(key), idempotency_key).await?;
+    let change = match policy {
+        Some(policy) => Change::MakeKeyWithPolicy { key, access_key_id: None, policy },
+        None => Change::MakeKey(key),
+    };
+    let created = app.deps.filer.administer(token(caller), change, idempotency_key).await?;
     reject_replay(created, id, &name)?;
     let created = api::CreatedKey {
         id: user.is_none().then_some(principal),
@@ -227,7 +278,15 @@ pub(super) async fn new_key(
     })
 }
 
-pub(super) fn key_fingerprint(operation: Fingerprint, key: &NewKey) -> Fingerprint {
+pub(super) fn key_fingerprint(
+    operation: Fingerprint,
+    key: &NewKey,
+    policy: Option<&KeyPolicy>,
+) -> Fingerprint {
+    let operation = match policy {
+        Some(policy) => operation.with(policy.text.as_bytes()),
+        None => operation,
+    };
     operation
         .with(key.tenant.as_bytes())
         .with(key.name.as_bytes())

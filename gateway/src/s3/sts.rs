@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_client::filer::s3::S3Code;
-use hay_client::filer::{Action, IssuedSession, TokenHash, Whoami, is_from_older_filer};
+use hay_client::filer::{Action, IssuedSession, Signer, TokenHash, is_from_older_filer};
 use hay_common::error::{ErrorCode, Failure};
 use hay_proto::rpc::request_id;
 use hay_s3::address::Address;
@@ -57,10 +57,10 @@ async fn handle(app: &Arc<App>, head: &Parts, body: RequestBody) -> Result<Reply
         Call::GetCallerIdentity => {
             let caller = signer(app, head, &form).await?;
             admit(app, &caller).await?;
-            let identity = app.whoami(&caller).await?;
+            let identity = app.deps.filer.signer(token(&caller)).await?;
             Ok(result("GetCallerIdentity", |xml| {
                 xml.field("Arn", arn(&identity));
-                xml.field("UserId", identity.principal.id);
+                xml.field("UserId", &identity.id);
                 xml.field("Account", &identity.tenant_name);
             }))
         }
@@ -100,7 +100,7 @@ async fn admit(app: &App, caller: &Authenticated) -> Result<(), Failure> {
 }
 
 /// The ARN by which bucket policies know a caller.
-fn arn(identity: &Whoami) -> String {
+fn arn(identity: &Signer) -> String {
     match &identity.user {
         Some(user) => format!("arn:aws:iam::{}:user/{user}", identity.tenant_name),
         None => format!("arn:aws:iam::{}:root", identity.tenant_name),
@@ -119,7 +119,7 @@ struct Session {
     record: IssuedSession,
     token: String,
     secret: String,
-    owner: Whoami,
+    owner: Signer,
 }
 
 impl Session {
@@ -130,7 +130,7 @@ impl Session {
         expires_ms: u64,
     ) -> Result<Self, Failure> {
         admit(app, caller).await?;
-        let owner = app.whoami(caller).await?;
+        let owner = app.deps.filer.signer(token(caller)).await?;
         if request.tenant.is_some_and(|tenant| tenant != owner.tenant_name) {
             return S3Code::AccessDenied
                 .fail(format!("the caller's tenant is {:?}; correct RoleArn", owner.tenant_name));
@@ -166,7 +166,7 @@ impl Session {
         });
         xml.element("AssumedRoleUser", |xml| {
             xml.field("Arn", arn(&self.owner));
-            xml.field("AssumedRoleId", format_args!("{}:{}", self.owner.principal.id, self.record.name));
+            xml.field("AssumedRoleId", format_args!("{}:{}", self.owner.id, self.record.name));
         });
     }
 }

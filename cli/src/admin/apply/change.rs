@@ -54,11 +54,12 @@ pub enum Change {
     CreateGroup { name: String },
     AddMember { group: String, member: String },
     RemoveMember { group: String, member: String },
-    ImportKey(api::ImportKeyRequest),
+    ImportKey { key: api::ImportKeyRequest, policy: Option<String> },
     RevokeKey { name: String, user: String },
     DisableKey { name: String, user: String },
     EnableKey { name: String },
     CreateBucket,
+    SetBucketQuota { limit_bytes: Option<u64> },
     SetBucket(BucketSetting),
     SetRule(api::SetWebhookRuleRequest),
     Grant { to: String, permission: String },
@@ -117,11 +118,15 @@ impl Step {
             Change::CreateGroup { name } => (Create, format!("group {name}")),
             Change::AddMember { group, member } => (Create, format!("member {member} of group {group}")),
             Change::RemoveMember { group, member } => (Remove, format!("member {member} of group {group}")),
-            Change::ImportKey(key) => (Create, format!("key {}", key.name)),
+            Change::ImportKey { key, .. } => (Create, format!("key {}", key.name)),
             Change::RevokeKey { name, .. } => (Remove, format!("key {name}")),
             Change::DisableKey { name, .. } => (Set, format!("key {name} to disabled")),
             Change::EnableKey { name } => (Set, format!("key {name} to enabled")),
             Change::CreateBucket => (Create, place),
+            Change::SetBucketQuota { limit_bytes: None } => (Remove, format!("quota of {place}")),
+            Change::SetBucketQuota { limit_bytes: Some(bytes) } => {
+                (Set, format!("quota of {place} to {}", format_like_limit(*bytes, *bytes)))
+            }
             Change::SetBucket(BucketSetting { name, document, .. }) => {
                 (if document.is_some() { Set } else { Remove }, format!("{name} of {place}"))
             }

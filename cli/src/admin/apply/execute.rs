@@ -6,6 +6,7 @@ use hay_common::error::ErrorCode::{self, AlreadyExists, NotFound};
 use hay_http_client::{ApiError, Client, Grantee};
 
 use super::change::{Change, Step, directory};
+use super::document::is_same_policy;
 
 pub async fn execute(client: &Client, step: &Step) -> Result<(), CommandError> {
     let tenant = step.tenant.as_deref().unwrap_or_default();
@@ -40,13 +41,14 @@ pub async fn execute(client: &Client, step: &Step) -> Result<(), CommandError> {
         Change::RemoveMember { group, member } => {
             accept(NotFound, client.remove_group_member(tenant, group, member).await)
         }
-        Change::ImportKey(key) => import(client, key).await,
+        Change::ImportKey { key, policy } => import(client, tenant, key, policy.as_deref()).await,
         Change::RevokeKey { name, .. } => accept(NotFound, client.revoke_key(tenant, name).await),
         Change::DisableKey { name, .. } | Change::EnableKey { name } => {
             let is_disabled = matches!(step.change, Change::DisableKey { .. });
             client.set_key_disabled(tenant, name, is_disabled).await
         }
         Change::CreateBucket => client.make_directory(path).await,
+        Change::SetBucketQuota { limit_bytes } => client.set_directory_quota(path, *limit_bytes).await,
         Change::SetBucket(setting) => {
             let document = setting.document.as_deref();
             client.set_bucket_setting(tenant, bucket.unwrap_or_default(), &setting.name, document).await
@@ -71,9 +73,16 @@ fn accept<T>(code: ErrorCode, result: Result<T, ApiError>) -> Result<(), ApiErro
     }
 }
 
-async fn import(client: &Client, key: &api::ImportKeyRequest) -> Result<(), ApiError> {
-    let Err(error) = client.import_key(key).await else { return Ok(()) };
+async fn import(
+    client: &Client,
+    tenant: &str,
+    key: &api::ImportKeyRequest,
+    policy: Option<&str>,
+) -> Result<(), ApiError> {
+    let Err(error) = client.import_key_with_policy(key, policy).await else { return Ok(()) };
     let is_imported = error.code() == Some(AlreadyExists)
-        && client.check_import(key).await?.state == api::ImportState::SameSecret;
+        && client.check_import(key).await?.state == api::ImportState::SameSecret
+        && (policy.is_none()
+            || is_same_policy(policy, client.key_policy(tenant, &key.name).await?.policy.as_deref()));
     if is_imported { Ok(()) } else { Err(error) }
 }

@@ -118,7 +118,9 @@ impl Reader<'_> {
 
     async fn buckets(&mut self) -> Result<(), CommandError> {
         let Self { client, tenant, wanted, .. } = *self;
-        self.grants(None, NEVER_PRUNED).await?;
+        if wanted.grants.is_none() {
+            self.grants(None, "the file omits the tenant's `grants`").await?;
+        }
         let root = directory(tenant, None)?;
         let listing = all_pages(async |after: &str| {
             let recursive = false;

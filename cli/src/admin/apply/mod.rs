@@ -18,10 +18,11 @@ use hay_common::text::escape_controls;
 use hay_common::text_file;
 use hay_common::units::pluralize;
 use hay_gateway::AccessKey;
+use hay_http_client::Client;
 use hay_server::roles::tree;
 use serde_json::json;
 
-use self::change::Step;
+use self::change::{Change, Step};
 use self::document::{Document, Inputs};
 use self::plan::{Options, Plan};
 use self::state::State;
@@ -73,6 +74,57 @@ pub async fn run(args: ApplyArgs, global: &Global) -> Result<Exit, CommandError>
         state::read_rule_users(&context.client, &document, &mut state).await?;
     }
     let mut plan = plan::plan(&document, &state, options);
+    check_refusals(&plan)?;
+    if options.reports_kept() {
+        let inventory = Box::pin(kept::read(&context.client, &document, &state)).await?;
+        plan.kept.extend(inventory.kept);
+        plan.warnings.extend(inventory.warnings);
+    }
+    for (done, step) in plan.steps.iter().enumerate() {
+        if !args.dry_run {
+            execute_step(&context.client, step, done, plan.steps.len()).await?;
+        }
+        if !context.out.json() {
+            context.out.line(values::to_text(step, &state))?;
+        }
+    }
+    report(&plan, &state, args.dry_run, context.out)
+}
+
+/// Applies the document of a migration without printing, and returns the warnings. Only the keys' policies
+/// narrow its grants, so it refuses to grant anything to a user who has other keys.
+pub async fn apply_file(path: &Path, client: &Client, dry_run: bool) -> Result<Vec<String>, CommandError> {
+    let document = load(path)?;
+    let state = state::read(client, &document).await?;
+    let mut plan = plan::plan(&document, &state, Options { prune: false, disable_unlisted: false });
+    for unlisted in &plan.unlisted {
+        let Change::RevokeKey { name, user } = &unlisted.change else { continue };
+        let grantee = format!("user:{user}");
+        if plan.steps.iter().any(|step| matches!(&step.change, Change::Grant { to, .. } if *to == grantee)) {
+            plan.refusals.push(format!(
+                "user {user} already exists, and its key {name} would gain access; revoke the key, or use another tenant"
+            ));
+        }
+    }
+    check_refusals(&plan)?;
+    if !dry_run {
+        for (done, step) in plan.steps.iter().enumerate() {
+            execute_step(client, step, done, plan.steps.len()).await?;
+        }
+    }
+    Ok(plan.warnings)
+}
+
+/// Checks that a document can import this key. The error does not quote the secret.
+pub fn check_key(id: &str, secret: &str) -> Result<(), String> {
+    let key = AccessKey { id: id.to_owned(), secret: secret.to_owned() };
+    if key.is_ambiguous() {
+        return Err("a comment or quotes would become part of the secret; remove them".to_owned());
+    }
+    key.check().map_err(|failure| failure.message)
+}
+
+fn check_refusals(plan: &Plan) -> Result<(), CommandError> {
     if !plan.refusals.is_empty() {
         let causes: Vec<_> = plan.refusals.iter().map(|cause| escape_controls(cause)).collect();
         return Err(CommandError {
@@ -81,22 +133,12 @@ pub async fn run(args: ApplyArgs, global: &Global) -> Result<Exit, CommandError>
             message: format!("{}\nnothing was changed", causes.join("\n")),
         });
     }
-    if options.reports_kept() {
-        let inventory = Box::pin(kept::read(&context.client, &document, &state)).await?;
-        plan.kept.extend(inventory.kept);
-        plan.warnings.extend(inventory.warnings);
-    }
-    for (done, step) in plan.steps.iter().enumerate() {
-        if !args.dry_run {
-            execute::execute(&context.client, step).await.map_err(|error| {
-                error.about(&format!("after {done} of {} changes, cannot {step}", plan.steps.len()))
-            })?;
-        }
-        if !context.out.json() {
-            context.out.line(values::to_text(step, &state))?;
-        }
-    }
-    report(&plan, &state, args.dry_run, context.out)
+    Ok(())
+}
+
+async fn execute_step(client: &Client, step: &Step, done: usize, total: usize) -> Result<(), CommandError> {
+    let result = execute::execute(client, step).await;
+    result.map_err(|error| error.about(&format!("after {done} of {total} changes, cannot {step}")))
 }
 
 fn report(plan: &Plan, state: &State, dry_run: bool, out: Output) -> Result<Exit, CommandError> {
@@ -164,10 +206,6 @@ impl Inputs for LocalInputs<'_> {
     }
 
     fn check_key(&self, id: &str, secret: &str) -> Result<(), String> {
-        let key = AccessKey { id: id.to_owned(), secret: secret.to_owned() };
-        if key.is_ambiguous() {
-            return Err("a comment or quotes would become part of the secret; remove them".to_owned());
-        }
-        key.check().map_err(|failure| failure.message)
+        check_key(id, secret)
     }
 }

@@ -47,6 +47,10 @@ pub struct TenantState {
     pub groups: ByName<BTreeSet<String>>,
     pub keys: Vec<api::Key>,
     pub disabled_keys: BTreeSet<String>,
+    /// The policies of the keys for which the document names one.
+    pub key_policies: ByName<String>,
+    /// The grants on the root, if the document names them.
+    pub grants: Vec<api::Grant>,
     /// Only those that exist.
     pub buckets: ByName<BucketState>,
 }
@@ -67,6 +71,7 @@ pub struct PolicyState {
 #[derive(Default)]
 pub struct BucketState {
     pub policies: PolicyState,
+    pub quota_bytes: Option<u64>,
     pub grants: Vec<api::Grant>,
     /// The grants that the bucket inherits.
     pub root_grants: Vec<api::Grant>,
@@ -134,7 +139,8 @@ fn buckets(document: &Document) -> impl Iterator<Item = &Bucket> {
 }
 
 async fn unknown_tenants(client: &Client, document: &Document) -> Result<BTreeSet<String>, CommandError> {
-    let grantees = buckets(document).flat_map(|bucket| &bucket.grants).flat_map(ByName::keys);
+    let on_roots = document.tenants.values().flat_map(|tenant| &tenant.grants);
+    let grantees = buckets(document).flat_map(|bucket| &bucket.grants).chain(on_roots).flat_map(ByName::keys);
     let mut names: BTreeSet<_> = grantees.filter_map(|to| to.strip_prefix("tenant:")).collect();
     names.retain(|name| !document.tenants.contains_key(*name));
     let mut unknown = BTreeSet::new();
@@ -199,6 +205,10 @@ impl Reader<'_> {
             state.links =
                 Links { creators: Some(policy.creators), lifetime_s_max: Some(policy.max_lifetime) };
         }
+        if wanted.grants.is_some() {
+            state.grants = client.permissions(Some(&root), "").await?.permissions;
+            state.grants.retain(|grant| grant.path == root.as_str());
+        }
         state.policies = self.policies(&root, &wanted.policies).await?;
         if caller.administrator || caller.manager || !wanted.users.is_empty() || !wanted.groups.is_empty() {
             self.principals(wanted, &mut state).await?;
@@ -225,10 +235,20 @@ impl Reader<'_> {
             }
             state.users.insert(user.name, user.role);
         }
-        let keys =
-            all_pages(async |after| client.keys(tenant, after).await.map(|page| (page.keys, page.next)));
-        state.keys = keys.await?;
-        state.disabled_keys.extend(client.disabled_keys(tenant).await?);
+        let keys = all_pages(async |after| {
+            client.key_states(tenant, after).await.map(|page| (page.keys, page.next))
+        });
+        for api::KeyState { key, disabled, has_policy, .. } in keys.await? {
+            if disabled {
+                state.disabled_keys.insert(key.name.clone());
+            }
+            let listed = wanted.keys.as_ref().and_then(|keys| keys.get(&key.name));
+            if has_policy && listed.is_some_and(|listed| listed.policy.is_some()) {
+                let policy = client.key_policy(tenant, &key.name).await?.policy;
+                state.key_policies.extend(policy.map(|text| (key.name.clone(), text)));
+            }
+            state.keys.push(key);
+        }
         let groups =
             all_pages(async |after| client.groups(tenant, after).await.map(|page| (page.groups, page.next)));
         for api::Group { name, .. } in groups.await? {
@@ -276,7 +296,11 @@ impl Reader<'_> {
         }
         let policies = self.policies(&path, &wanted.policies).await?;
         let settings = self.settings(name, wanted).await?;
-        Ok(Some(BucketState { policies, grants, root_grants, settings, webhooks }))
+        let quota_bytes = match wanted.quota_bytes {
+            Some(_) => self.client.directory_quota(&path).await?.map(|quota| quota.limit_bytes),
+            None => None,
+        };
+        Ok(Some(BucketState { policies, quota_bytes, grants, root_grants, settings, webhooks }))
     }
 
     async fn settings(&self, bucket: &str, wanted: &Bucket) -> Result<Vec<BucketSetting>, CommandError> {

@@ -40,6 +40,7 @@ fn old_and_new(step: &Step, state: &State) -> (Value, Value) {
     let tenant = step.tenant.as_ref().and_then(|name| state.tenants.get(name)).unwrap_or(&new_tenant);
     let bucket = step.bucket.as_ref().and_then(|name| tenant.buckets.get(name)).unwrap_or(&new_bucket);
     let policies = if step.bucket.is_some() { &bucket.policies } else { &tenant.policies };
+    let grants = if step.bucket.is_some() { &bucket.grants } else { &tenant.grants };
     match &step.change {
         Change::CreateTenant => (Value::Null, json!(step.tenant)),
         Change::SetTarget { name, request } => {
@@ -66,12 +67,13 @@ fn old_and_new(step: &Step, state: &State) -> (Value, Value) {
         Change::CreateGroup { name } => (Value::Null, json!(name)),
         Change::AddMember { member, .. } => (Value::Null, json!(member)),
         Change::RemoveMember { member, .. } => (json!(member), Value::Null),
-        Change::ImportKey(key) => (Value::Null, json!({ "user": key.user, "access": key.access })),
+        Change::ImportKey { key, policy } => (Value::Null, new_key(key, policy.as_deref())),
         Change::RevokeKey { name, user } => {
             let access = tenant.keys.iter().find(|key| key.name == *name).map(|key| key.access);
             (json!({ "user": user, "access": access }), Value::Null)
         }
         Change::CreateBucket => (Value::Null, json!(step.bucket)),
+        Change::SetBucketQuota { limit_bytes } => (json!(bucket.quota_bytes), json!(limit_bytes)),
         Change::SetBucket(wanted) => {
             let old = match bucket.settings.iter().find(|stored| stored.kind == wanted.kind) {
                 Some(stored) => setting(&stored.value, stored.document.as_deref()),
@@ -84,12 +86,23 @@ fn old_and_new(step: &Step, state: &State) -> (Value, Value) {
         }
         Change::Grant { to, permission } => {
             // Such a grant expires, and the step makes it permanent.
-            let mut held = bucket.grants.iter().filter(|held| held.to == *to && held.principal.is_none());
+            let mut held = grants.iter().filter(|held| held.to == *to && held.principal.is_none());
             let replaced = held.find(|held| held.permission == *permission);
             (replaced.map_or(Value::Null, grant), json!(permission))
         }
         Change::Revoke(revoked) => (grant(revoked), Value::Null),
     }
+}
+
+fn new_key(key: &api::ImportKeyRequest, policy: Option<&str>) -> Value {
+    let mut fields = vec![("user", json!(key.user)), ("access", json!(key.access))];
+    fields.extend(key.expires_at.as_ref().map(|end| ("expires", json!(end))));
+    fields.extend(policy.map(|text| ("policy", policy_json(text))));
+    Value::from_iter(fields)
+}
+
+fn policy_json(text: &str) -> Value {
+    text.trim_start_matches('\u{feff}').parse().unwrap_or_default()
 }
 
 /// Does not round, so that two different periods never look the same.
@@ -115,9 +128,7 @@ fn setting(value: &Setting, document: Option<&str>) -> Value {
         Setting::Versioning(Versioning::Off) => json!("off"),
         Setting::Versioning(Versioning::Enabled) => json!("enabled"),
         Setting::Versioning(Versioning::Suspended) => json!("suspended"),
-        Setting::Policy(_) => document
-            .and_then(|text| text.trim_start_matches('\u{feff}').parse::<Value>().ok())
-            .unwrap_or_default(),
+        Setting::Policy(_) => document.map(policy_json).unwrap_or_default(),
         _ => from_setting(value).unwrap_or_default(),
     }
 }

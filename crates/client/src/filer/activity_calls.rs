@@ -1,6 +1,6 @@
 //! The filer calls that tell who does what, and who did.
 
-use hay_common::error::Failure;
+use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
 
 use super::activity::{ActivityRow, ClusterActivity, Sender};
@@ -8,10 +8,43 @@ use super::s3::ANONYMOUS;
 use super::undo_calls::wrong_reply;
 use super::{
     Caller, CallerTenant, DirectoryPolicy, FilerClient, HistoryPage, HistoryQuery, KeyState, KeyUse,
-    MetadataQuery, MetadataReply,
+    MetadataQuery, MetadataReply, Whoami, is_from_older_filer,
 };
 
+/// The owner of the key or identity that signed an S3 request.
+pub struct Signer {
+    pub tenant: TenantId,
+    pub tenant_name: String,
+    pub user: Option<String>,
+    /// The principal's id. For a key with a policy, it is `user:NAME` or `key:NAME`.
+    pub id: String,
+}
+
 impl FilerClient {
+    /// Like [`Self::whoami`], which refuses a key with a policy because it guards the native API.
+    pub async fn signer(&self, caller: Caller) -> Result<Signer, Failure> {
+        let refusal = match self.whoami(caller).await {
+            Ok(Whoami { principal, tenant_name, user, .. }) => {
+                return Ok(Signer {
+                    tenant: principal.tenant,
+                    tenant_name,
+                    user,
+                    id: principal.id.to_string(),
+                });
+            }
+            Err(failure) if failure.code == ErrorCode::Forbidden => failure,
+            Err(failure) => return Err(failure),
+        };
+        match self.named_caller(caller, None).await {
+            Ok(Some((tenant, Sender { tenant_name: Some(tenant_name), caller: Some(id), .. }))) => {
+                let user = id.strip_prefix("user:").map(str::to_owned);
+                Ok(Signer { tenant: tenant.id, tenant_name, user, id })
+            }
+            Err(failure) if !is_from_older_filer(&failure) => Err(failure),
+            _ => Err(refusal),
+        }
+    }
+
     /// See [`MetadataQuery::NamedCaller`].
     pub async fn named_caller(
         &self,
@@ -52,6 +85,28 @@ impl FilerClient {
             Some(MetadataReply::KeyStates(states)) => Ok(states),
             Some(_) => Err(wrong_reply()),
             None => Ok(Vec::new()),
+        }
+    }
+
+    /// The names of a tenant's keys that have a policy. An older filer has none.
+    pub async fn keys_with_policies(&self, caller: Caller, tenant: TenantId) -> Result<Vec<String>, Failure> {
+        match self.query_if_known(caller, &MetadataQuery::KeysWithPolicies(tenant)).await? {
+            Some(MetadataReply::KeysWithPolicies(names)) => Ok(names),
+            Some(_) => Err(wrong_reply()),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// The text of a key's policy.
+    pub async fn key_policy(
+        &self,
+        caller: Caller,
+        tenant: TenantId,
+        name: String,
+    ) -> Result<Option<String>, Failure> {
+        match self.query(caller, &MetadataQuery::KeyPolicy { tenant, name }).await? {
+            MetadataReply::KeyPolicy(text) => Ok(text),
+            _ => Err(wrong_reply()),
         }
     }
 

@@ -43,10 +43,10 @@ impl ReadPath {
             return weight;
         }
         // Boxed, so that this rare call does not enlarge the future of every read.
-        let lookup = Box::pin(self.deps.filer.whoami(Caller::new(TokenHash(token_hash), None)));
+        let lookup = Box::pin(self.deps.filer.signer(Caller::new(TokenHash(token_hash), None)));
         let (weight, lifetime) = match tokio::time::timeout(WEIGHT_LOOKUP_TIMEOUT, lookup).await {
             Ok(Ok(identity)) => {
-                (weights.for_tenant(identity.principal.tenant, &identity.tenant_name), WEIGHT_CACHE_TTL)
+                (weights.for_tenant(identity.tenant, &identity.tenant_name), WEIGHT_CACHE_TTL)
             }
             Ok(Err(_)) | Err(_) => (0, WEIGHT_LOOKUP_TIMEOUT),
         };

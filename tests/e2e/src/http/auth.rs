@@ -33,6 +33,8 @@ const PROTECTED_ROUTES: &[(&str, &str)] = &[
     ("POST", "/api/nfs/keys/any/rotate"),
     ("POST", "/api/nfs/keys/any/disable"),
     ("POST", "/api/nfs/keys/any/enable"),
+    ("GET", "/api/nfs/keys/any/policy"),
+    ("POST", "/api/nfs/policy-keys"),
     ("POST", "/api/nfs/tokens"),
     ("GET", "/api/nfs/users"),
     ("PUT", "/api/nfs/users/any"),

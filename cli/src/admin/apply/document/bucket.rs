@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use hay_api as api;
+use hay_common::units::parse_size;
 use hay_metadata::s3::{PolicyDocument, S3Code, Setting, SettingKind, Versioning, is_bucket_name};
 use hay_s3::documents::{json, parse_setting, unset, write_setting};
 use http::HeaderMap;
 
-use super::fields::{Fields, Parsed, has_prefix, list, problem, text, value, variant};
+use super::fields::{Fields, Parsed, has_prefix, list, problem, text, unless, variant};
 use super::tree::Entry;
 use super::{ByName, Inputs, Policies};
 
@@ -26,6 +27,8 @@ const DOCUMENTS: [(&str, SettingKind); 5] = [
 
 pub struct Bucket {
     pub policies: Policies,
+    /// `Some(None)` removes the quota.
+    pub quota_bytes: Option<Option<u64>>,
     /// The permission of each grantee.
     pub grants: Option<ByName<String>>,
     /// In the order in which they are applied.
@@ -58,19 +61,15 @@ pub(super) fn parse(entry: &Entry, inputs: &dyn Inputs) -> Parsed<Bucket> {
         return Err(problem(entry, rule));
     }
     let documents = DOCUMENTS.map(|document| format!("{0} {0}_file", document.0)).join(" ");
-    let fields = Fields::of(entry, &format!("grants versioning encryption chunking webhooks {documents}"))?;
+    let fields =
+        Fields::of(entry, &format!("grants quota versioning encryption chunking webhooks {documents}"))?;
     let mut settings = Vec::from_iter(fields.optional("versioning", versioning)?);
     for (field, kind) in DOCUMENTS {
-        let (source, document) = match (fields.get(field), fields.get(&format!("{field}_file"))) {
-            (None, None) => continue,
-            (Some(inline), None) => (inline, Some(text(inline)?).filter(|text| text != "none")),
-            (None, Some(file)) => (file, Some(value(file, |path| inputs.file(path))?)),
-            (Some(_), Some(file)) => return Err(problem(file, format!("`{field}` is set too; remove one"))),
-        };
-        settings.push(setting(field, kind, &entry.key, document).map_err(|cause| problem(source, cause))?);
+        settings.extend(fields.inline_or_file(field, inputs, |text| setting(field, kind, &entry.key, text))?);
     }
     Ok(Bucket {
         policies: fields.policies()?,
+        quota_bytes: fields.optional("quota", |entry| unless(entry, "none", parse_size))?,
         grants: fields.optional_by_name("grants", grant)?,
         settings,
         webhooks: fields.by_name("webhooks", rule)?,
@@ -121,7 +120,7 @@ fn versioning(entry: &Entry) -> Parsed<BucketSetting> {
     })
 }
 
-fn grant(entry: &Entry) -> Parsed<String> {
+pub(super) fn grant(entry: &Entry) -> Parsed<String> {
     if entry.key != "everybody" && !has_prefix(&entry.key, &["user:", "group:", "tenant:"]) {
         return Err(problem(entry, "write the grantee as user:NAME, group:NAME, tenant:NAME or everybody"));
     }

@@ -7,7 +7,7 @@ use hay_common::ids::TenantId;
 use hay_common::limits::SEGMENT_BYTES_MAX;
 
 use super::tree::{Entry, Problem, Value};
-use super::{ByName, Policies};
+use super::{ByName, Inputs, Policies};
 
 pub type Parsed<T> = Result<T, Problem>;
 
@@ -60,6 +60,23 @@ impl<'a> Fields<'a> {
         read: impl FnMut(&Entry) -> Parsed<T>,
     ) -> Parsed<Option<ByName<T>>> {
         self.optional(name, |_| self.by_name(name, read))
+    }
+
+    /// Reads the text of the field `name`, or of the file that `name_file` names. `read` gets `None` for the word
+    /// `none`.
+    pub fn inline_or_file<T>(
+        &self,
+        name: &str,
+        inputs: &dyn Inputs,
+        read: impl FnOnce(Option<String>) -> Result<T, String>,
+    ) -> Parsed<Option<T>> {
+        let (source, document) = match (self.get(name), self.get(&format!("{name}_file"))) {
+            (None, None) => return Ok(None),
+            (Some(inline), None) => (inline, Some(text(inline)?).filter(|text| text != "none")),
+            (None, Some(file)) => (file, Some(value(file, |path| inputs.file(path))?)),
+            (Some(_), Some(file)) => return Err(problem(file, format!("`{name}` is set too; remove one"))),
+        };
+        read(document).map(Some).map_err(|cause| problem(source, cause))
     }
 
     pub fn policies(&self) -> Parsed<Policies> {

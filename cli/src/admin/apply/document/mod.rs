@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hay_api as api;
 use hay_common::chunking::Chunking;
 use hay_common::encryption::Encryption;
+use hay_s3::documents::policy::session::parse_for_key;
 
 pub use self::bucket::{Bucket, BucketSetting, PERMISSIONS, Rule, parse_comparable};
 pub use self::parse::parse;
@@ -50,6 +51,8 @@ pub struct Tenant {
     /// The members of each group, as `user:NAME` or `group:NAME`.
     pub groups: ByName<Option<BTreeSet<String>>>,
     pub keys: Option<ByName<Key>>,
+    /// The permission of each grantee on the root, which covers every bucket.
+    pub grants: Option<ByName<String>>,
     pub buckets: ByName<Bucket>,
 }
 
@@ -98,6 +101,9 @@ pub struct Key {
     pub id: String,
     pub secret: String,
     pub access: Option<api::Access>,
+    pub expires_at: Option<api::Timestamp>,
+    /// The policy's text. `Some(None)` requires that the key has none.
+    pub policy: Option<Option<String>>,
 }
 
 impl Key {
@@ -107,9 +113,14 @@ impl Key {
             name: name.to_owned(),
             access: self.access.unwrap_or(api::Access::Write),
             user: Some(self.user.clone()),
-            expires_at: None,
+            expires_at: self.expires_at.as_ref().map(ToString::to_string),
             access_key_id: self.id.clone(),
             secret_access_key: self.secret.clone(),
         }
     }
+}
+
+/// Compares the policies of two keys, apart from their spelling.
+pub fn is_same_policy(one: Option<&str>, other: Option<&str>) -> bool {
+    one.map(parse_for_key) == other.map(parse_for_key)
 }

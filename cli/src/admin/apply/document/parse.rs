@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use hay_api::Timestamp;
 use hay_common::units::{has_unit, parse_seconds, parse_size};
+use hay_s3::documents::policy::session::parse_for_key;
+use hay_s3::time::parse_iso8601;
 
 use super::fields::{Fields, Parsed, has_prefix, list, problem, text, unless, value, variant};
 use super::tree::{Entry, Value, from_yaml};
@@ -34,7 +37,7 @@ fn target(entry: &Entry) -> Parsed<Target> {
 
 /// `id_lines` has the line of each access key id so far.
 fn tenant(entry: &Entry, inputs: &dyn Inputs, id_lines: &mut ByName<usize>) -> Parsed<Tenant> {
-    let fields = Fields::of(entry, "quota trash links encryption chunking users groups keys buckets")?;
+    let fields = Fields::of(entry, "quota trash links encryption chunking users groups keys grants buckets")?;
     Ok(Tenant {
         quota: fields.optional("quota", quota)?,
         trash_s: fields.optional("trash", trash)?,
@@ -44,6 +47,7 @@ fn tenant(entry: &Entry, inputs: &dyn Inputs, id_lines: &mut ByName<usize>) -> P
         has_users_field: fields.get("users").is_some(),
         groups: fields.by_name("groups", group)?,
         keys: fields.optional_by_name("keys", |entry| key(entry, inputs, id_lines))?,
+        grants: fields.optional_by_name("grants", bucket::grant)?,
         buckets: fields.by_name("buckets", |entry| bucket::parse(entry, inputs))?,
     })
 }
@@ -95,7 +99,7 @@ fn group(entry: &Entry) -> Parsed<Option<BTreeSet<String>>> {
 }
 
 fn key(entry: &Entry, inputs: &dyn Inputs, id_lines: &mut ByName<usize>) -> Parsed<Key> {
-    let fields = Fields::of(entry, "user id access secret_file secret_env")?;
+    let fields = Fields::of(entry, "user id access secret_file secret_env expires policy policy_file")?;
     let id = fields.optional("id", text)?.unwrap_or_else(|| entry.key.clone());
     if let Some(line) = id_lines.insert(id.clone(), entry.line) {
         return Err(problem(entry, format!("the key on line {line} has the same id; set another `id`")));
@@ -107,5 +111,26 @@ fn key(entry: &Entry, inputs: &dyn Inputs, id_lines: &mut ByName<usize>) -> Pars
     };
     let secret = secret.trim_end_matches(['\r', '\n']).to_owned();
     inputs.check_key(&id, &secret).map_err(|cause| problem(entry, cause))?;
-    Ok(Key { user: fields.required("user", text)?, id, secret, access: fields.optional("access", variant)? })
+    Ok(Key {
+        user: fields.required("user", text)?,
+        id,
+        secret,
+        access: fields.optional("access", variant)?,
+        expires_at: fields.optional("expires", |entry| value(entry, expiry))?,
+        policy: fields.inline_or_file("policy", inputs, key_policy)?,
+    })
+}
+
+/// A date means the end of that day in UTC. A duration is refused, because it would differ at each run.
+fn expiry(text: &str) -> Result<Timestamp, &'static str> {
+    let end_of_day = || Some(parse_iso8601(&format!("{text}T23:59:59.999Z"))? + 1);
+    let end_ms = parse_iso8601(text).or_else(end_of_day);
+    end_ms.map(Timestamp::from_unix_ms).ok_or("expected a form such as 2030-12-31 or 2030-12-31T18:00:00Z")
+}
+
+fn key_policy(text: Option<String>) -> Result<Option<String>, String> {
+    if let Some(text) = &text {
+        parse_for_key(text).map_err(|failure| failure.message)?;
+    }
+    Ok(text)
 }

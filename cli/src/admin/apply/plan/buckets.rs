@@ -21,38 +21,42 @@ impl Planner<'_> {
             changed(wanted.policies.encryption, current.policies.encryption).map(Change::SetEncryption),
         );
         self.configure(changed(wanted.policies.chunking, current.policies.chunking).map(Change::SetChunking));
+        let quota = changed(wanted.quota_bytes, current.quota_bytes);
+        self.configure(quota.map(|limit_bytes| Change::SetBucketQuota { limit_bytes }));
         for (rule_name, rule) in &wanted.webhooks {
             self.webhook(rule_name, rule, current);
         }
         self.settings(wanted, current);
         if let Some(grants) = &wanted.grants {
-            for (to, permission) in grants {
-                self.grant(to, permission, current);
+            self.grants(grants, &current.grants);
+            if self.options.prune && self.wanted.grants.is_none() {
+                for api::Grant { to, permission, .. } in &current.root_grants {
+                    self.warn(format!("{to} also has {permission} on the root, which covers every bucket"));
+                }
             }
-            self.unlisted_grants(name, grants, current);
         }
     }
 
-    fn unlisted_grants(&mut self, name: &str, listed: &ByName<String>, bucket: &BucketState) {
+    /// Plans the grants on the current bucket, or else on the root.
+    pub(super) fn grants(&mut self, listed: &ByName<String>, current: &[api::Grant]) {
+        for (to, permission) in listed {
+            self.grant(to, permission, current);
+        }
+        let place = describe_place(self.bucket);
         let is_unlisted = |grant: &&api::Grant| grant.principal.is_some() || !listed.contains_key(&grant.to);
-        for grant in bucket.grants.iter().filter(is_unlisted) {
+        for grant in current.iter().filter(is_unlisted) {
             // A member may own the bucket through a group, and cannot list the groups.
             let may_be_needed = self.current.hides_principals && grant.permission == "owner";
             if !may_be_needed {
                 self.unlisted(Change::Revoke(grant.clone()));
                 continue;
             }
-            self.keep(describe_grant(grant, &describe_place(Some(name))), "this command may depend on it");
+            self.keep(describe_grant(grant, &place), "this command may depend on it");
             if self.options.prune {
                 self.warn(format!(
-                    "grant of owner to {} on bucket {name} is kept, because this command may depend on it",
+                    "grant of owner to {} on {place} is kept, because this command may depend on it",
                     grant.to
                 ));
-            }
-        }
-        if self.options.prune {
-            for api::Grant { to, permission, .. } in &bucket.root_grants {
-                self.warn(format!("{to} also has {permission} on the root, which covers every bucket"));
             }
         }
     }
@@ -129,13 +133,13 @@ impl Planner<'_> {
     }
 
     /// Leaves the grantee with exactly this permission. It keeps the access that both the old and the new one give.
-    fn grant(&mut self, to: &str, permission: &str, bucket: &BucketState) {
+    fn grant(&mut self, to: &str, permission: &str, current: &[api::Grant]) {
         if to.strip_prefix("tenant:") == Some(self.tenant) {
             self.refuse(format!("{to} is the bucket's own tenant; grant to a user or group"));
         }
         let rank = |permission: &str| PERMISSIONS.iter().position(|name| *name == permission);
         let is_stronger = |grant: &api::Grant| rank(&grant.permission) > rank(permission);
-        let held = || bucket.grants.iter().filter(|grant| grant.to == to && grant.principal.is_none());
+        let held = || current.iter().filter(|grant| grant.to == to && grant.principal.is_none());
         let permanent = || held().filter(|grant| grant.expires_at.is_none());
         if !permanent().any(|grant| grant.permission == permission) {
             self.require(to);

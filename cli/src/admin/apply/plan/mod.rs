@@ -145,6 +145,9 @@ impl Planner<'_> {
             self.bucket(name, bucket);
         }
         self.bucket = None;
+        if let Some(grants) = &wanted.grants {
+            self.grants(grants, &current.grants);
+        }
         self.configure(encryption.map(Change::SetEncryption));
     }
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use hay_api::{ImportState, Role};
+use hay_api::{self as api, ImportState, Role};
 
 use super::{Planner, changed};
 use crate::admin::apply::change::{Change, Phase};
-use crate::admin::apply::document::Key;
+use crate::admin::apply::document::{Key, is_same_policy};
 
 const ROTATE: &str = "add a key with a new name and id, and prune this one later";
 
@@ -76,15 +76,16 @@ impl Planner<'_> {
             }
             ImportState::Absent => {
                 self.require(&format!("user:{}", wanted.user));
-                self.add(Phase::Keys, Change::ImportKey(wanted.request(self.tenant, name)));
+                let key = wanted.request(self.tenant, name);
+                self.add(Phase::Keys, Change::ImportKey { key, policy: wanted.policy.clone().flatten() });
             }
-            ImportState::SameSecret if existing.is_some_and(|key| changed(wanted.access, key.access).is_some()) => {
-                self.refuse(format!("the access of key {name} cannot change; {ROTATE}"));
+            ImportState::SameSecret => {
+                if let Some(field) = existing.and_then(|key| self.changed_field(wanted, key)) {
+                    self.refuse(format!("the {field} of key {name} cannot change; {ROTATE}"));
+                } else if current.disabled_keys.contains(name) {
+                    self.enable("key", name, Change::EnableKey { name: name.to_owned() });
+                }
             }
-            ImportState::SameSecret if current.disabled_keys.contains(name) => {
-                self.enable("key", name, Change::EnableKey { name: name.to_owned() });
-            }
-            ImportState::SameSecret => {}
             ImportState::DifferentSecret => self.refuse(format!(
                 "key {name} has another secret, which still works; {ROTATE}, or use `hay key import --replace`"
             )),
@@ -96,6 +97,20 @@ impl Planner<'_> {
                 "the id of key {name} belongs to another tenant, user or key; check whether one was renamed, or \
                  choose another id"
             )),
+        }
+    }
+
+    /// Names a field in which the document differs from the stored key.
+    fn changed_field(&self, wanted: &Key, stored: &api::Key) -> Option<&'static str> {
+        let stored_policy = self.current.key_policies.get(&stored.name).map(String::as_str);
+        if changed(wanted.access, stored.access).is_some() {
+            Some("access")
+        } else if wanted.expires_at.is_some() && wanted.expires_at != stored.expires_at {
+            Some("expiry")
+        } else if wanted.policy.as_ref().is_some_and(|text| !is_same_policy(text.as_deref(), stored_policy)) {
+            Some("policy")
+        } else {
+            None
         }
     }
 

@@ -18,12 +18,18 @@ const UNUSED_ACTIONS: &str = "\
     PutReplicationConfiguration ReplicateDelete ReplicateObject ReplicateTags RestoreObject TagResource \
     UntagResource";
 
+/// MinIO's own actions, which have no effect either.
+const MINIO_ACTIONS: &str = "\
+    ForceDeleteBucket HeadBucket ListenBucketNotification ListenNotification PutObjectFanOut \
+    ResetBucketReplicationState";
+
 /// Parses an action, which must match at least one that S3 has.
 pub(super) fn parse(text: &str) -> Result<Pattern, Failure> {
     let lower = text.to_ascii_lowercase();
     let name = if lower == "*" { Some("*") } else { lower.strip_prefix("s3:") };
     let is_known = |pattern: &Pattern| {
-        let mut names = S3Action::ALL.iter().map(|action| action.name()).chain(UNUSED_ACTIONS.split(' '));
+        let unused = UNUSED_ACTIONS.split(' ').chain(MINIO_ACTIONS.split(' '));
+        let mut names = S3Action::ALL.iter().map(|action| action.name()).chain(unused);
         names.any(|name| pattern.matches(&name.to_ascii_lowercase()))
     };
     let pattern = name.map(|name| Pattern(name.to_owned())).filter(is_known);

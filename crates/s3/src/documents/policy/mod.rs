@@ -53,9 +53,10 @@ fn each_statement<T>(
     if has_repeated_name(&json, text) {
         return Err(malformed("a JSON object in the policy has the same name twice; merge the two values"));
     }
-    let root = object(&json, "the policy", &["Version", "Id", "Statement"])?;
+    // MinIO writes `ID`, and an empty version for a policy that had none. Variables work there in every policy.
+    let root = object(&json, "the policy", &["Version", "Id", "ID", "Statement"])?;
     let has_variables = match root.get("Version").map(Value::as_str) {
-        Some(Some("2012-10-17")) => true,
+        Some(Some("2012-10-17" | "")) => true,
         Some(Some("2008-10-17")) | None => false,
         Some(_) => return Err(malformed("Version must be 2012-10-17 or 2008-10-17")),
     };

@@ -1,11 +1,11 @@
-//! The JSON form of a session policy. It names no principals, and may name any bucket.
+//! The JSON form of a session's or key's policy. It names no principals, and may name any bucket.
 
-use hay_common::error::Failure;
+use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::s3::{Effect, Pattern, Principal, S3Code, Selection, SessionPolicy, Statement};
 use serde_json::Value;
 
 use super::{actions, conditions, each_statement, each_text, effect, malformed, object, pattern, selection};
-use crate::limits::SESSION_POLICY_BYTES_MAX;
+use crate::limits::{POLICY_BYTES_MAX, SESSION_POLICY_BYTES_MAX};
 
 const ELEMENTS: [&str; 7] = ["Sid", "Effect", "Action", "NotAction", "Resource", "NotResource", "Condition"];
 /// Their actions and resources can allow nothing here. An unknown service may be a misspelt `s3`, and is refused.
@@ -32,14 +32,36 @@ pub fn parse(text: &str) -> Result<SessionPolicy, Failure> {
     if text.len() > SESSION_POLICY_BYTES_MAX {
         return code.fail(format!("the session policy is longer than {SESSION_POLICY_BYTES_MAX} bytes; remove white space, or merge statements"));
     }
-    let statements = each_statement(text.trim_start_matches('\u{feff}'), statement);
-    let statements = statements.map_err(|failure| code.failure(S3Code::of(&failure).1))?;
+    statements(text).map_err(|failure| code.failure(S3Code::of(&failure).1))
+}
+
+/// Parses a key's policy. It may be longer than a session's, because no request carries it.
+///
+/// # Errors
+/// `invalid_argument`, also for a policy that allows nothing, since it could not be corrected later.
+pub fn parse_for_key(text: &str) -> Result<SessionPolicy, Failure> {
+    let invalid =
+        |cause: &str| Failure::new(ErrorCode::InvalidArgument, format!("invalid key policy: {cause}"));
+    if text.len() > POLICY_BYTES_MAX {
+        return Err(invalid(&format!(
+            "it is longer than {POLICY_BYTES_MAX} bytes; remove white space, or merge statements"
+        )));
+    }
+    let policy = statements(text).map_err(|failure| invalid(S3Code::of(&failure).1))?;
+    if policy.0.iter().all(|statement| statement.effect == Effect::Deny) {
+        return Err(invalid("it allows no S3 action; add an Allow statement"));
+    }
+    Ok(policy)
+}
+
+fn statements(text: &str) -> Result<SessionPolicy, Failure> {
+    let statements = each_statement(text.trim_start_matches('\u{feff}'), statement)?;
     Ok(SessionPolicy(statements.into_iter().flatten().collect()))
 }
 
 /// Returns `None` for a statement about other services.
 fn statement(json: &Value, has_variables: bool) -> Result<Option<Statement>, Failure> {
-    let fields = object(json, "a session policy's statement", &ELEMENTS)?;
+    let fields = object(json, "a statement", &ELEMENTS)?;
     let effect = effect(fields)?;
     let actions = selection(fields, "Action", |json| items_of_s3(json, "Action", actions::parse))?;
     if actions.items.is_empty() && !actions.is_negated {
