@@ -17,7 +17,7 @@ TARGET_DIR = $(or $(CARGO_TARGET_DIR),target)
 INTEROP = HAY_COCKROACH='$(CURDIR)/.cache/cockroach/bin/cockroach' HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
 
 .NOTPARALLEL:
-.PHONY: help run cluster build build-quick build-static install package package-arm64 image check test test-all test-rest test-interop test-faults test-kubernetes test-upgrade release-check soak soak-e2e soak-crates soak-volumes soak-clients fuzz bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
+.PHONY: help run cluster build build-quick build-static install package package-arm64 image image-minio check test test-all test-rest test-interop test-faults test-kubernetes test-upgrade release-check soak soak-e2e soak-crates soak-volumes soak-clients fuzz bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
 
 help: ## List the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## /  make \1\t/p' Makefile | expand -t 22
@@ -55,6 +55,9 @@ package-arm64: setup-tests setup-interop $(if $(HAY_BINARY),,build-quick) ## Cro
 
 image: ## Build the container image from source, with podman, buildah or docker
 	@sh scripts/image.sh --tag '$(IMAGE)'
+
+image-minio: ## Build the variant of the image that replaces MinIO's
+	@sh scripts/image.sh --variant minio --tag '$(IMAGE)-minio'
 
 check: ## Test and lint one crate with few seeds: make check P=filer [T=FILTER]
 	@sh scripts/check.sh '$(P)' '$(T)'
@@ -135,7 +138,7 @@ lint: lint-scripts ## Run rustfmt, clippy, shellcheck, ruff and mypy
 	$(CARGO) clippy --workspace --features hay-e2e/interop --all-targets -- -D warnings
 
 lint-scripts: setup-tests
-	shellcheck .ci/run scripts/*.sh tests/kubernetes/cluster/*.sh deploy/debian/post* deploy/debian/prerm
+	shellcheck .ci/run scripts/*.sh tests/kubernetes/cluster/*.sh deploy/debian/post* deploy/debian/prerm deploy/minio/*
 	rustfmt --check scripts/*.rs
 	clippy-driver --edition 2024 -Dwarnings --emit=metadata --out-dir '$(TARGET_DIR)' scripts/can_listen.rs
 	.cache/python/bin/ruff check --no-cache --quiet tests bench scripts clients

@@ -6,7 +6,8 @@ source=$(cd "$(dirname "$0")/.." && pwd)
 cache=${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}
 
 usage() {
-    echo "usage: $0 [--binary FILE] [--base IMAGE|debootstrap] [--tag NAME] [--archive FILE] [--size-max MB]" >&2
+    echo "usage: $0 [--variant standard|minio] [--binary FILE] [--base IMAGE|debootstrap]" \
+        "[--tag NAME] [--archive FILE] [--size-max MB]" >&2
     exit 2
 }
 
@@ -15,10 +16,11 @@ fail() {
     exit 1
 }
 
-binary="" base="" tag=haystore archive="" size_mb_max=150
+variant=standard binary="" base="" tag="" archive="" size_mb_max=""
 while [ $# -gt 0 ]; do
     [ $# -ge 2 ] || usage
     case $1 in
+        --variant) variant=$2 ;;
         --binary) binary=$2 ;;
         --base) base=$2 ;;
         --tag) tag=$2 ;;
@@ -28,7 +30,13 @@ while [ $# -gt 0 ]; do
     esac
     shift 2
 done
-case $size_mb_max in '' | *[!0-9]*) usage ;; esac
+case $variant in
+    standard) suffix="" packages=ca-certificates size_mb_max=${size_mb_max:-150} ;;
+    minio) suffix=-minio packages=ca-certificates,curl size_mb_max=${size_mb_max:-175} ;;
+    *) usage ;;
+esac
+tag=${tag:-haystore$suffix}
+case $size_mb_max in *[!0-9]*) usage ;; esac
 [ -z "$binary" ] || [ -x "$binary" ] || fail "--binary $binary is not an executable file; 'make build' writes target/release/hay"
 [ -z "$binary" ] || sh "$source/scripts/check-portable.sh" "$binary"
 [ -z "$archive" ] || [ -d "$(dirname "$archive")" ] || fail "the directory of --archive $archive does not exist"
@@ -38,14 +46,14 @@ work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
 trap 'exit 130' INT TERM
 
-# bootstrap TAR: writes the equivalent of debian:12-slim, with CA certificates, from apt's Debian mirror.
+# bootstrap TAR: writes the equivalent of debian:12-slim, with the variant's packages, from apt's Debian mirror.
 bootstrap() {
     # shellcheck disable=SC2016 # apt expands the field.
     mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1)
     [ -n "$mirror" ] || fail "apt knows no Debian mirror; run 'apt-get update'"
     echo "Building a Debian base once into $1: about 2 minutes."
     root=$work/root
-    debootstrap --variant=minbase --include=ca-certificates bookworm "$root" "$mirror" >"$work/log" 2>&1 \
+    debootstrap --variant=minbase --include="$packages" bookworm "$root" "$mirror" >"$work/log" 2>&1 \
         || { tail -n 20 "$work/log" >&2; fail "debootstrap failed"; }
     (
         cd "$root"
@@ -72,11 +80,12 @@ if [ "$base" = debootstrap ]; then
     mkdir -p "$cache"
     exec 9>"$cache/containers.lock"
     flock 9
-    [ -f "$cache/debian-12.tar" ] || bootstrap "$cache/debian-12.tar"
-    base=localhost/haystore-base:$(stat -c %Y "$cache/debian-12.tar")
+    base_tar=$cache/debian-12$suffix.tar
+    [ -f "$base_tar" ] || bootstrap "$base_tar"
+    base=localhost/haystore-base:$(stat -c %Y "$base_tar")$suffix
     if ! engine inspect --type image "$base" >/dev/null 2>&1; then
         container=$(engine from scratch)
-        engine add --quiet "$container" "$cache/debian-12.tar" / >/dev/null
+        engine add --quiet "$container" "$base_tar" / >/dev/null
         engine config --env PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin "$container"
         engine commit --quiet --rm "$container" "$base" >/dev/null
     fi
@@ -94,6 +103,7 @@ if [ -n "$binary" ]; then
     context=$work/context
     install -D -s "$binary" "$context/hay"
     install -m 644 "$source/LICENSE" "$context/LICENSE"
+    install -D -t "$context/deploy/minio" "$source"/deploy/minio/*
     (cd "$source" && python3 -B -m scripts.notices) >"$context/THIRD-PARTY-NOTICES"
     # `hay 0.1.0 (137d3f9a1b2c)`
     description=$("$context/hay" --version)
@@ -105,7 +115,7 @@ else
     version=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$source/Cargo.toml" | head -n 1)
     commit=${HAY_COMMIT:-$(git -C "$source" rev-parse --short=12 HEAD 2>/dev/null || echo unknown)}
 fi
-engine build --file "$source/Containerfile" --tag "$tag" \
+engine build --file "$source/Containerfile" --tag "$tag" --build-arg "VARIANT=$variant" \
     --build-arg "HAY_VERSION=$version" --build-arg "HAY_COMMIT=$commit" "$@" "$context"
 
 # The archive holds the uncompressed layers, so it has the size of the image.

@@ -1,11 +1,11 @@
 // The frame around the views: navigation, the signed-in identity and the connection banner.
 
-import { Button, Icon, Name } from './components/basics.js';
+import { Button, Icon, Name, Notice } from './components/basics.js';
 import { Empty, Failure } from './components/states.js';
-import { call, isConnected, signOut } from './lib/api.js';
+import { call, isConnected, messageOf, signOut } from './lib/api.js';
 import { html, useEffect, useErrorBoundary, useRef, useState, useStore } from './lib/preact.js';
 import { linkTo, route } from './lib/router.js';
-import { managesTenant, me } from './lib/session.js';
+import { managesTenant, me, session } from './lib/session.js';
 import { theme, toggleTheme } from './lib/theme.js';
 import { Activity } from './views/activity.js';
 import { Audit } from './views/audit.js';
@@ -114,6 +114,7 @@ export const Shell = () => {
   const [isMenuOpen, setMenuOpen] = useState(false);
   const main = useRef(/** @type {HTMLElement | null} */ (null));
   const views = VIEWS.filter(({ isShown }) => isShown());
+  const warning = session.value?.warning;
   const home = isAdministrator() ? 'overview' : 'files';
   const current = views.find(({ id }) => id === (view || home));
 
@@ -155,6 +156,7 @@ export const Shell = () => {
     <div class="content">
       ${!connected && banner}
       <main ref=${main} tabindex="-1">
+        ${warning && html`<${Notice} tone="warn">${messageOf(warning)}<//>`}
         <${Boundary} key=${current?.id}>${current ? html`<${current.view} path=${path} />` : missing}<//>
       </main>
     </div>

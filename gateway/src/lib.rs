@@ -45,13 +45,14 @@ pub use config::RecordConfig;
 pub use config::backups::{BackupSchedule, BackupScheduleError};
 pub use config::cors::{CorsOrigin, ParseCorsOriginError};
 pub use config::proxies::{ParseTrustedProxyError, TrustedProxy};
-pub use config::{GatewayConfig, GatewayDeps, ReadyCheck, RenderMetrics, S3Config};
+pub use config::{DropInConfig, GatewayConfig, GatewayDeps, ReadyCheck, RenderMetrics, S3Config};
 pub use encryption::{
     BackupDecryptor, LocalKeys, LocalKeysError, MasterKeys, VaultConfig, VaultError, VaultKeys,
 };
 pub use hay_s3::key_file::Ambiguous;
 pub use identity::access_keys::AccessKey;
 pub use identity::oidc::{Algorithm, OidcConfig, OidcConfigError, OidcRule, ParseAlgorithmError, SsoClient};
+pub use identity::root_key::RootKey;
 pub use limits::READ_CACHE_BYTES;
 pub use outbound::{CaBundle, CaBundleError};
 pub use routes::openapi::openapi;

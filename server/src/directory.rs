@@ -34,6 +34,8 @@ pub(crate) const FIRST_TENANT: &str = "default";
 pub(crate) const SPILL_SUBDIR: &str = "aside";
 /// The subdirectory in which the metadata of the off-site copy is rebuilt.
 pub const STANDBY_SUBDIR: &str = "standby";
+/// The subdirectory that MinIO creates on each of its drives.
+pub(crate) const MINIO_SUBDIR: &str = ".minio.sys";
 /// The file that marks a machine of a cluster.
 const JOINED_FILE: &str = "joined";
 /// The format version of a directory that never had tiers.
@@ -57,6 +59,12 @@ pub enum DirectoryError {
         "{} is not empty and is not a Haystore data directory; choose an empty or new directory with --dir (nothing was changed)", .0.display()
     )]
     Foreign(PathBuf),
+    /// The directory belongs to MinIO.
+    #[error(
+        "{} holds MinIO's files, which Haystore cannot read; start on an empty directory, and copy the data from the \
+         running MinIO with `hay migrate`, as docs/migration.md describes (nothing was changed)", .0.display()
+    )]
+    Minio(PathBuf),
     /// The directory holds metadata that no server can use yet.
     #[error("{0} holds a standby or an unfinished restore; run `hay offsite restore --dir {0}` first")]
     Standby(PathBuf),
@@ -104,6 +112,11 @@ impl DataDirectory {
     pub fn open(disk: &dyn Disk, path: &Path) -> Result<Self, DirectoryError> {
         let io = |source| DirectoryError::Io { path: path.to_owned(), source };
         disk.create_dir_all(path).map_err(io)?;
+        if disk.file_len(&path.join(MINIO_SUBDIR)).map_err(io)?.is_some()
+            && read_format(disk, path)?.is_none()
+        {
+            return Err(DirectoryError::Minio(path.to_owned()));
+        }
         let lock = disk.lock(&path.join("lock")).map_err(|e| match e.kind() {
             io::ErrorKind::WouldBlock => DirectoryError::InUse(path.to_owned()),
             _ => io(e),

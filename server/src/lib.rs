@@ -2,11 +2,13 @@
 //!
 //! [`standalone`] is `hay server`, which runs all services in one process, alone or with peers. [`roles`] runs each service as a
 //! process of its own. [`tiers`] runs the volume servers of either, one for each tier directory.
+//! [`drop_in`] starts `hay server` from MinIO's command line.
 
 pub mod allocator;
 mod ballast;
 pub mod build_profile;
 pub mod directory;
+pub mod drop_in;
 mod empty_metadata;
 pub mod flags;
 mod gauges;

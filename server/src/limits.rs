@@ -117,3 +117,10 @@ pub const DIRECTORY_FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Size limit for the file with the PostgreSQL URL, which has one line.
 pub const POSTGRES_URL_FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// The shortest root user in the drop-in mode, as in MinIO.
+pub(crate) const ROOT_USER_BYTES_MIN: usize = 3;
+/// The shortest root password in the drop-in mode, as in MinIO.
+pub(crate) const ROOT_PASSWORD_BYTES_MIN: usize = 8;
+/// The entries that the drop-in mode examines in its data directory, and below each subdirectory.
+pub(crate) const DROP_IN_ENTRIES_MAX: usize = 10_000;

@@ -168,7 +168,7 @@ export async function send(route, options = {}) {
   const { body, signal, token = owner && (await tokenOf(owner)) } = options;
   if (!token) throw SIGNED_OUT;
   const url = urlOf(template, options);
-  const headers = new Headers({ ...options.headers, Authorization: `Bearer ${token}` });
+  const headers = new Headers({ Authorization: `Bearer ${token}`, ...options.headers });
   const isFile = body instanceof Blob;
   if (body !== undefined && !isFile) headers.set('Content-Type', 'application/json');
   const timeout = new AbortController();

@@ -4,7 +4,12 @@ import { load, save } from './storage.js';
 import { Store } from './store.js';
 
 /** @typedef {{ ticket: string | null, dueMs: number, expiresMs: number }} Renewal Times are by this browser's clock. */
-/** @typedef {{ token: string, renewal?: Renewal }} Credentials Those from single sign-on are renewed in place. */
+/**
+ * @typedef {object} Credentials Those from single sign-on are renewed in place.
+ * @property {string} token
+ * @property {Renewal} [renewal]
+ * @property {string | null} [warning] Shown above every view.
+ */
 /** @typedef {Credentials & { me: Api.Whoami }} Session */
 
 export const session = new Store(/** @type {Session | null} */ (null));
@@ -26,7 +31,8 @@ export function credentialsOf({ token, ticket = null, expires_in: seconds }) {
 /** @returns {Credentials | null} */
 export function savedCredentials() {
   const [token, renewal] = [load('sessionStorage', 'token'), load('sessionStorage', 'renewal')];
-  return token ? { token, renewal: renewal ? JSON.parse(renewal) : undefined } : null;
+  const warning = load('sessionStorage', 'warning');
+  return token ? { token, warning, renewal: renewal ? JSON.parse(renewal) : undefined } : null;
 }
 
 /**
@@ -35,6 +41,7 @@ export function savedCredentials() {
  */
 export function saveCredentials(credentials) {
   save('sessionStorage', 'token', credentials?.token ?? null);
+  save('sessionStorage', 'warning', credentials?.warning ?? null);
   save('sessionStorage', 'renewal', credentials?.renewal ? JSON.stringify(credentials.renewal) : null);
 }
 
@@ -45,7 +52,10 @@ export function saveCredentials(credentials) {
 export function startSession(next) {
   // The upload page takes over the console's token.
   const saved = savedCredentials();
-  if (saved?.token === next.token) next.renewal ??= saved.renewal;
+  if (saved?.token === next.token) {
+    next.renewal ??= saved.renewal;
+    next.warning ??= saved.warning;
+  }
   saveCredentials(next);
   signOutReason.set('');
   session.set(next);

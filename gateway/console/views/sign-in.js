@@ -42,6 +42,17 @@ async function signInWithToken(text) {
 }
 
 /**
+ * @param {FormData} form MinIO's root user and password.
+ * @returns {Promise<void>}
+ */
+async function signInAsRoot(form) {
+  const pair = ['user', 'password'].map((name) => String(form.get(name)).trim()).join(':');
+  const headers = { Authorization: `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(pair)))}` };
+  const { token, warning } = await call('POST root-sign-in', { token: ANONYMOUS, headers });
+  if (await signIn({ token, warning })) throw new Error(REJECTED);
+}
+
+/**
  * Continues after a redirect from the issuer, or a reload.
  * @param {(user: Unknown) => void} onUnknownUser
  * @returns {Promise<void>}
@@ -68,11 +79,36 @@ const UnknownUser = ({ subject, refusal }) => html`
   <${Toasts} />
 `;
 
+/** @type {(props: { hasSso: boolean }) => View} */
+const TokenHelp = ({ hasSso }) => html`
+  <section class="muted">
+    <h2>Where is the first token?</h2>
+    <p>
+      A server's first start writes the administrator's token to <code>./data/credentials.toml</code>. In a cluster,
+      this file is in a filer's data directory.
+    </p>
+    <p>With the cluster key, as on Kubernetes, run <code>hay cluster first-token cluster.key</code></p>
+    ${!hasSso && html`<p>Other users get a token from their administrator.</p>`}
+  </section>
+`;
+
+/** @type {() => View} */
+const RootHelp = () => html`
+  <section class="muted">
+    <h2>Which credentials?</h2>
+    <p><code>MINIO_ROOT_USER</code> and <code>MINIO_ROOT_PASSWORD</code> give access to the buckets.</p>
+    <p>To manage users and keys, use the token in the data directory's <code>.haystore/credentials.toml</code>.</p>
+  </section>
+`;
+
 /** @type {() => View} */
 export const SignIn = () => {
   const reason = useStore(signOutReason);
   const [isLoading, setLoading] = useState(true);
   const [hasSso, setHasSso] = useState(false);
+  const [hasRoot, setHasRoot] = useState(false);
+  const [prefersToken, setPrefersToken] = useState(false);
+  const asRoot = hasRoot && !prefersToken;
   const [unknown, setUnknown] = useState(/** @type {Unknown | null} */ (null));
   const [state, setState] = useState({ busy: '', error: '' });
   const input = useRef(/** @type {HTMLInputElement | null} */ (null));
@@ -85,16 +121,32 @@ export const SignIn = () => {
   useEffect(() => {
     document.title = 'Sign in · Haystore';
     const status = call('GET sso', { token: ANONYMOUS }).then(({ issuer }) => setHasSso(Boolean(issuer)));
-    Promise.allSettled([status, attempt('', resume(setUnknown))]).then(() => setLoading(false));
+    const root = call('GET root-sign-in', { token: ANONYMOUS }).then(({ enabled }) => setHasRoot(enabled));
+    Promise.allSettled([status, root, attempt('', resume(setUnknown))]).then(() => setLoading(false));
   }, []);
-  useEffect(() => (document.getElementById('sso') ?? input.current)?.focus(), [isLoading]);
+  useEffect(() => (document.getElementById('sso') ?? input.current)?.focus(), [isLoading, asRoot]);
   if (isLoading) return html`<main class="sign-in"><${Loading} /></main>`;
 
   /** @type {(event: Event) => void} */
   const submit = (event) => {
     event.preventDefault();
-    attempt('token', signInWithToken(input.current?.value ?? ''));
+    const form = new FormData(/** @type {HTMLFormElement} */ (event.currentTarget));
+    attempt('token', asRoot ? signInAsRoot(form) : signInWithToken(String(form.get('token'))));
   };
+  const tokenField = html`
+    <${Field} label="Token" hint="It is kept in this tab until you sign out or close the tab.">
+      <input ref=${input} name="token" type="password" required autocomplete="current-password" />
+    <//>
+  `;
+  const rootFields = html`
+    <${Field} label="User"><input ref=${input} name="user" required autocomplete="username" autocapitalize="none" /><//>
+    <${Field} label="Password"><input name="password" type="password" required autocomplete="current-password" /><//>
+  `;
+  const otherMethod = html`
+    <${Button} kind="quiet" onClick=${() => setPrefersToken(asRoot)}
+      >${asRoot ? 'Use a token' : 'Use the root password'}<//
+    >
+  `;
   const sso = html`
     <${Button} id="sso" kind="primary" aria-busy=${state.busy === 'sso'} onClick=${() => attempt('sso', startSso())}
       >Sign in with single sign-on<//
@@ -108,21 +160,11 @@ export const SignIn = () => {
         <h1>Sign in</h1>
         ${reason && !state.error && html`<${Notice} tone="warn">${reason}<//>`}
         ${state.error && html`<${Notice} tone="bad"><${Name} text=${state.error} wrap /><//>`}
-        ${unknown && html`<${UnknownUser} ...${unknown} />`} ${hasSso && sso}
-        <${Field} label="Token" hint="It is kept in this tab until you sign out or close the tab.">
-          <input ref=${input} name="token" type="password" required autocomplete="current-password" />
-        <//>
+        ${unknown && html`<${UnknownUser} ...${unknown} />`} ${hasSso && sso} ${asRoot ? rootFields : tokenField}
         <${Button} type="submit" kind=${hasSso ? undefined : 'primary'} aria-busy=${state.busy === 'token'}>Sign in<//>
+        ${hasRoot && otherMethod}
       </form>
-      <section class="muted">
-        <h2>Where is the first token?</h2>
-        <p>
-          A server's first start writes the administrator's token to <code>./data/credentials.toml</code>. In a cluster,
-          this file is in a filer's data directory.
-        </p>
-        <p>With the cluster key, as on Kubernetes, run <code>hay cluster first-token cluster.key</code></p>
-        ${!hasSso && html`<p>Other users get a token from their administrator.</p>`}
-      </section>
+      ${hasRoot ? html`<${RootHelp} />` : html`<${TokenHelp} hasSso=${hasSso} />`}
     </main>
   `;
 };

@@ -70,6 +70,10 @@ impl AccessKey {
         Err(Failure::new(ErrorCode::InvalidArgument, text))
     }
 
+    pub(crate) fn is_weak(&self) -> bool {
+        self.weakness().is_some()
+    }
+
     fn weakness(&self) -> Option<&'static str> {
         let chars: Vec<char> = self.secret.chars().collect();
         let (lower_case, min) = (self.secret.to_ascii_lowercase(), *IMPORTED_SECRET_CHARS.start());

@@ -6,6 +6,8 @@
 //! revocation takes effect with its commit. A temporary token acts as the key it was issued for (see
 //! [`crate::identity::tokens`]). An external issuer's token acts as the user with that identity (see [`crate::identity::oidc`]).
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use hay_client::filer::leases::WriteOptions;
 use hay_client::filer::{Caller, Connection, SignedIn, TokenHash};
 use hay_common::clock::Clock;
@@ -246,6 +248,21 @@ pub(crate) fn bearer_token(headers: &HeaderMap) -> Result<&str, Failure> {
         return Err(unauthenticated("the scheme of the Authorization header is not Bearer"));
     }
     Ok(token)
+}
+
+/// Returns the user and password of HTTP Basic authentication.
+pub(crate) fn basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
+    let (scheme, encoded) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return None;
+    }
+    let credentials = match String::from_utf8(STANDARD.decode(encoded.trim()).ok()?) {
+        Ok(text) => text,
+        // Some clients, such as Python's `requests`, send Latin-1.
+        Err(error) => error.into_bytes().into_iter().map(char::from).collect(),
+    };
+    let (user, password) = credentials.split_once(':')?;
+    Some((user.to_owned(), password.to_owned()))
 }
 
 fn unauthenticated(reason: &str) -> Failure {

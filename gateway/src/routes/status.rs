@@ -16,6 +16,7 @@ use crate::admission::{Limit, Overload};
 use crate::app::App;
 use crate::app::space::Totals;
 use crate::identity::auth::{Authenticated, token};
+use crate::identity::root_key::RootKey;
 use crate::jobs::backup_schedule::{backup_status, restore_warning};
 use crate::jobs::key_health::unusable_keys;
 use crate::limits::STATUS_TIMEOUT;
@@ -139,6 +140,9 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     }
     if s3.is_ok_and(|report| report.needs_decision) {
         warnings.get_or_insert_default().push(s3_settings::UNDECIDED_WARNING.to_owned());
+    }
+    if let Some(warning) = app.config.s3.root_key.as_ref().and_then(RootKey::warning) {
+        warnings.get_or_insert_default().push(warning.to_owned());
     }
     if let Ok(Some(bucket)) = bucket_behind_proxy {
         warnings.get_or_insert_default().push(untrusted_proxy_warning(&bucket));

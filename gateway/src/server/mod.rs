@@ -4,6 +4,7 @@ pub(crate) mod accept;
 pub(crate) mod connection_limit;
 pub(crate) mod initial;
 pub(crate) mod request_id;
+mod root_key;
 pub(crate) mod service;
 pub(crate) mod stall;
 pub(crate) mod start;

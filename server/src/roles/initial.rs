@@ -27,7 +27,7 @@ pub struct InitialFlags {
     /// revoked key
     #[arg(id = "initial_buckets", long = "initial-buckets", value_name = "NAME,…", value_delimiter = ',')]
     #[arg(env = "HAY_INITIAL_BUCKETS")]
-    buckets: Vec<String>,
+    pub(super) buckets: Vec<String>,
 }
 
 impl std::fmt::Debug for InitialFlags {

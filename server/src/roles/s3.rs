@@ -51,6 +51,10 @@ impl S3Flags {
             .with_context(|| format!("cannot listen on {address}; choose another address with --s3"))
     }
 
+    pub(crate) fn add_initial_buckets(&mut self, names: Vec<String>) {
+        self.initial.buckets.extend(names);
+    }
+
     /// The keys and buckets to create.
     pub fn initial_setup(&self) -> anyhow::Result<InitialSetup> {
         let setup = self.initial.setup()?;
@@ -68,7 +72,7 @@ impl S3Flags {
             allow_anonymous: self.s3_anonymous,
             keep_alive_after: self.s3_keep_alive_after,
             public_url: self.s3_public_url.clone(),
-            port: None,
+            ..S3Config::default()
         }
     }
 }

@@ -10,6 +10,7 @@ use hay_common::tiers::Tier;
 use hay_common::units::{parse_duration, parse_mebibytes, parse_positive_mebibytes, parse_rate, parse_size};
 
 use super::cluster_flags::ClusterFlags;
+use super::drop_in_settings::DropInSettings;
 use crate::flags::{
     CompressFlag, DurabilityFlag, EngineFlag, IndexFlag, LayoutFlag, LogFormatFlag, list_item,
     parse_stage_max, replica_count,
@@ -193,6 +194,9 @@ pub struct Args {
     /// Set by `hay offsite open`. The store then refuses writes, expires no files and fetches no contents.
     #[arg(skip)]
     pub is_past_state: bool,
+    /// Set in the drop-in mode for MinIO.
+    #[arg(skip)]
+    pub drop_in: Option<Box<DropInSettings>>,
 }
 
 impl Args {
@@ -215,6 +219,7 @@ impl Args {
                     "choose another address with `{command} HTTP=127.0.0.1:9000` (the server's flag is --http)"
                 )
             }
+            None if self.drop_in.is_some() => "choose another address with --console-address".to_owned(),
             None => "choose another address, such as --http 127.0.0.1:9000".to_owned(),
         };
         match error.kind() {

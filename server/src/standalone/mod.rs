@@ -4,6 +4,7 @@
 
 mod args;
 mod cluster_flags;
+mod drop_in_settings;
 mod machine;
 mod offline;
 mod read_ports;
@@ -29,6 +30,7 @@ use crate::tiers::Tiers;
 use crate::{process, signals};
 
 pub use args::Args;
+pub use drop_in_settings::DropInSettings;
 pub use offline::OfflineStore;
 pub use roles::{Environment, Roles};
 

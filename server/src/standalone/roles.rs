@@ -10,7 +10,7 @@ use hay_common::ids::NodeId;
 use hay_common::random::SharedRandom;
 use hay_common::tiers::TieringPolicy;
 use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, PackerConfig, TokenHash};
-use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners, ReadyCheck};
+use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners, ReadyCheck, S3Config};
 use hay_master::plan::Policy;
 use hay_master::{Master, MasterConfig, MasterCore, MasterDeps};
 use hay_proto::rpc::credential::ClusterKey;
@@ -189,9 +189,7 @@ impl Roles {
             metrics: env.metrics,
             ready: ready_checks(&master, &volumes, &filer),
         };
-        if !args.is_past_state && filer.group_status().integrity.damage.is_none() {
-            args.s3.initial_setup()?.apply(&deps, token).await?;
-        }
+        let s3 = prepare_s3(args, &filer, &deps, token).await?;
         // `--http` defaults to loopback, so any other address is an explicit choice.
         let config = GatewayConfig {
             certificate: args.https.certificate(&deps.clock)?,
@@ -210,7 +208,7 @@ impl Roles {
             backups: args.backups.schedule()?,
             tenant_weights: args.weights.by_tenant()?,
             default_weight: args.weights.default_weight,
-            s3: args.s3.config(),
+            s3,
             ..GatewayConfig::within(crate::process::memory_limit())
         };
         let gateway = Gateway::start(config, deps, listeners, CancellationToken::new())
@@ -274,6 +272,28 @@ impl Roles {
         self.volumes.shutdown().await;
         self.master.shutdown().await;
     }
+}
+
+/// Creates the configured keys and buckets, and returns the settings of the S3 API. Damaged metadata must not stop
+/// the start, because only a running filer can recover.
+async fn prepare_s3(
+    args: &Args,
+    filer: &Filer,
+    deps: &GatewayDeps,
+    token: TokenHash,
+) -> anyhow::Result<S3Config> {
+    let is_damaged = || filer.group_status().integrity.damage.is_some();
+    if !args.is_past_state && !is_damaged() {
+        args.s3.initial_setup()?.apply(deps, token).await?;
+    }
+    let mut config = args.s3.config();
+    if let Some(drop_in) = &args.drop_in {
+        match drop_in.apply(&mut config, deps, token).await {
+            Err(error) if is_damaged() => tracing::warn!(%error, "root credentials are not usable"),
+            applied => applied?,
+        }
+    }
+    Ok(config)
 }
 
 pub(super) async fn start_master(

@@ -1,17 +1,15 @@
 //! Admits the visitors of a public link that may have a password (docs/design/sharing.md).
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use hay_client::filer::{LinkTerms, SecretHash};
 use hay_common::error::{ErrorCode, Failure};
 use hay_fair::Owner;
-use http::header::{ACCEPT_LANGUAGE, AUTHORIZATION, COOKIE, SET_COOKIE, USER_AGENT, WWW_AUTHENTICATE};
+use http::header::{ACCEPT_LANGUAGE, COOKIE, SET_COOKIE, USER_AGENT, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue};
 use unicode_normalization::UnicodeNormalization;
 
 use crate::admission::current_owner;
 use crate::app::App;
-use crate::identity::auth::{Authenticated, token};
+use crate::identity::auth::{Authenticated, basic_credentials, token};
 use crate::identity::presigned::Grant;
 use crate::limits::LINK_UNLOCK_TTL;
 use crate::message::reply::{HttpError, Reply};
@@ -118,17 +116,8 @@ fn new_cookie(app: &App, caller: &Authenticated, grant: &Grant, headers: &Header
 
 /// Returns the password of HTTP Basic authentication. The user name is ignored.
 fn basic_password(headers: &HeaderMap) -> Option<String> {
-    let (scheme, encoded) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    if !scheme.eq_ignore_ascii_case("basic") {
-        return None;
-    }
-    let credentials = match String::from_utf8(STANDARD.decode(encoded.trim()).ok()?) {
-        Ok(text) => text,
-        // Some clients, such as Python's `requests`, send Latin-1.
-        Err(error) => error.into_bytes().into_iter().map(char::from).collect(),
-    };
-    let (_, password) = credentials.split_once(':')?;
-    (!password.is_empty()).then(|| password.to_owned())
+    let (_, password) = basic_credentials(headers)?;
+    (!password.is_empty()).then_some(password)
 }
 
 /// Programs such as wget send a password only after a challenge. A browser would answer that with its own dialog.

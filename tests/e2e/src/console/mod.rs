@@ -3,6 +3,7 @@
 mod activity;
 mod bad_input;
 mod buckets;
+mod drop_in;
 mod files;
 mod people;
 mod photos;

@@ -1,0 +1,84 @@
+//! Provides the stored key of the root credentials, before the gateway serves its first request.
+
+use hay_client::filer::{Access, Caller, Change, KeyQuery, NewKey, TokenHash};
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{KeyId, PrincipalId};
+use hay_common::limits::KEYS_PER_TENANT_MAX;
+
+use crate::config::GatewayDeps;
+use crate::identity::access_keys::{AccessKey, fetch};
+use crate::identity::root_key::{RootKey, digest};
+
+/// The key's name in the administrator's tenant.
+const KEY_NAME: &str = "minio-root";
+
+impl RootKey {
+    /// Creates the stored key if it is missing. If the credentials have changed, rotates it, which ends the sessions
+    /// and URLs that the old ones obtained.
+    ///
+    /// # Errors
+    /// Fails if the filer is unavailable, or refuses the token.
+    pub async fn register(
+        credentials: AccessKey,
+        deps: &GatewayDeps,
+        administrator: TokenHash,
+    ) -> Result<Self, Failure> {
+        let token = stored_token(&credentials, deps, Caller::from(&administrator)).await.map_err(explain)?;
+        let key = Self { credentials, token };
+        if let Some(warning) = key.warning() {
+            tracing::warn!("{warning}");
+        }
+        Ok(key)
+    }
+}
+
+async fn stored_token(
+    credentials: &AccessKey,
+    deps: &GatewayDeps,
+    caller: Caller,
+) -> Result<TokenHash, Failure> {
+    let tenant = deps.filer.whoami(caller).await?.principal.tenant;
+    let query = KeyQuery { tenant, after: String::new(), limit: KEYS_PER_TENANT_MAX };
+    let (keys, _) = deps.filer.tenant_keys(caller, query).await?;
+    let existing = keys.iter().find(|key| key.name == KEY_NAME);
+    // The stored secret ends with this, which shows whether the credentials have changed.
+    let suffix = hex::encode(digest(credentials));
+    if let Some(id) = existing.and_then(|key| key.id)
+        && let Some(stored) = fetch(&deps.filer, &deps.key, id).await?
+        && stored.secret.ends_with(suffix.as_bytes())
+    {
+        return Ok(TokenHash(stored.token_hash));
+    }
+    let replacement = AccessKey {
+        id: KeyId::from_random(deps.random.u128()).to_string(),
+        secret: format!("{:032x}{suffix}", deps.random.u128()),
+    };
+    let secret = replacement.encrypt(&deps.key, deps.random.as_ref())?;
+    let token = secret.token;
+    let name = KEY_NAME.to_owned();
+    let change = match existing {
+        Some(_) => Change::RotateKey { tenant, name, secret, overlap_ms: 0 },
+        None => Change::MakeKey(NewKey {
+            tenant,
+            name,
+            user: None,
+            principal: PrincipalId::from_random(deps.random.u128()),
+            access: Access::Write,
+            secret,
+            ends_ms: None,
+        }),
+    };
+    deps.filer.administer(caller, change, None).await?;
+    tracing::info!(key = KEY_NAME, "root credentials registered");
+    Ok(token)
+}
+
+fn explain(failure: Failure) -> Failure {
+    let cause = match failure.code {
+        ErrorCode::Unauthenticated => {
+            "the token in credentials.toml is no longer valid; write an administrator's token into that file"
+        }
+        _ => &failure.message,
+    };
+    Failure::new(failure.code, format!("cannot register the root credentials as key {KEY_NAME}: {cause}"))
+}
