@@ -10,7 +10,7 @@
 //! 1. `limits`, `support`, `flags`: what several commands share.
 //! 2. `files`, `mount`, `csi`, `offline`, `profiles`, `sso`: the commands for files, mounts, stopped stores and
 //!    sign-in.
-//! 3. `admin`, `offsite`, `undo`: the commands for administration and recovery.
+//! 3. `admin`, `migrate`, `offsite`, `undo`: the commands for administration, migration and recovery.
 //! 4. `syntax`, `run`: parses the command line, and calls its command.
 
 mod admin;
@@ -18,6 +18,7 @@ mod csi;
 mod files;
 mod flags;
 mod limits;
+mod migrate;
 mod mount;
 mod offline;
 mod offsite;

@@ -1,110 +1,271 @@
-"""Runs the commands of docs/migration.md against a real MinIO."""
+"""`hay migrate` from a real MinIO."""
 
+import base64
 import gzip
+import itertools
+import json
 import os
-import re
+import random
 import secrets
 import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 import pytest
-from bench.processes import Group
-from bench.servers import minio_s3
+import requests
+from bench.processes import Group, free_address
 
-from harness import MIB, Key, client, fails
-from servers import ROOT, hay_binary
+from harness import MIB, Tenant, client, fails, unique
+from migration import Migration, Proxy, contents, notes, put_parts, set_versioning
+from servers import ROOT
 
 pytestmark = pytest.mark.interop
 
-SECRETS = {name: secrets.token_hex(16) + "/+$" for name in ("ann", "bob", "gone", "ann-backup")}
-SECRETS["weak"] = "12345678"
+BUCKETS = ["locked", "paused", "plain", "versioned"]
 HEADERS = {"ContentType": "image/x-cat", "CacheControl": "max-age=60", "ContentDisposition": "inline"}
+HEADERS |= {"ContentLanguage": "fr", "Expires": datetime(2040, 1, 1, tzinfo=UTC)}
 OBJECTS = {
-    "ann/cat.jpg": {"Body": b"cat", "Metadata": {"camera": "x100"}, **HEADERS},
+    "ann/cat.jpg": {"Body": b"cat", "Metadata": {"camera": "x100  s"}, **HEADERS},
     "ann/ünï + 100%.txt": {"Body": b"odd", "Tagging": "colour=red&size=very%20large"},
+    "ann.txt": {"Body": b"sorts before the folder", "StorageClass": "REDUCED_REDUNDANCY"},
+    "ann/": {"Body": b""},
+    "folder/": {"Body": b""},
+    "control\x01\t\n": {"Body": b"control"},
     "empty": {"Body": b""},
-    # rclone's own escape character.
-    "a\u201bb": {"Body": b"raw"},
     "page.html": {"Body": gzip.compress(b"page"), "ContentEncoding": "gzip"},
+    "sse-s3": {"Body": b"secret", "ServerSideEncryption": "AES256"},
 }
 
 
 @pytest.fixture
-def server(new_server):
-    with new_server(https=False, anonymous=False) as server:
-        yield server
+def minio(server, tmp_path_factory):
+    group, address = Group(tmp_path_factory.mktemp("minio") / "server"), free_address()
+    root = SimpleNamespace(access_key_id="root", token=secrets.token_hex(16), url=f"http://{address}")
+    settings = {"MINIO_ROOT_USER": "root", "MINIO_ROOT_PASSWORD": root.token}
+    settings |= {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MINIO_CALLHOME_ENABLE": "off"}
+    settings |= {"MINIO_KMS_SECRET_KEY": f"main:{base64.b64encode(os.urandom(32)).decode()}"}
 
+    def mc(*arguments):
+        environment = {"HOME": str(group.directory), "PATH": os.environ["PATH"]}
+        environment["MC_HOST_old"] = f"http://root:{root.token}@{address}"
+        subprocess.run([ROOT / ".cache/mc/bin/mc", *arguments], env=environment, check=True, timeout=120)
 
-@pytest.fixture
-def minio(tmp_path_factory):
-    group = Group(tmp_path_factory.mktemp("minio") / "server")
+    def is_ready():
+        requests.get(f"{root.url}/minio/health/cluster", timeout=10).raise_for_status()
+        return True
+
     try:
-        yield minio_s3(group, ROOT / ".cache/minio/bin/minio")
+        command = [ROOT / ".cache/minio/bin/minio", "server", "--quiet", "--address", address, "data"]
+        group.start("minio", command, environment=settings)
+        group.wait_for(is_ready)
+        root.mc, root.s3 = mc, client(server, root, root.url, request_checksum_calculation="when_required")
+        yield root
     finally:
         group.remove()
 
 
-def test_the_guide_moves_objects_metadata_keys_and_access(server, minio, tmp_path):
-    home = tmp_path / "home"
-    old_url, (old_id, old_secret) = f"http://{minio.address}", minio.s3_key
-    (home / "bin").mkdir(parents=True)
-    (home / "bin/hay").symlink_to(hay_binary())
-    for program in ("mc/bin/mc", "rclone/bin/rclone", "awscli/bin/aws"):
-        (home / "bin" / os.path.basename(program)).symlink_to(ROOT / ".cache" / program)
-    environment = {"PATH": f"{home}/bin:{os.environ['PATH']}", "HOME": str(home), "LC_ALL": "C.UTF-8"}
-    environment |= {"HAY_SERVER": server.native_url, "HAY_TOKEN": server.admin_token}
-    environment |= {"OLD_URL": old_url, "OLD_ID": old_id, "OLD_SECRET": old_secret}
-    environment |= {"NEW_URL": server.s3_url, "AWS_EC2_METADATA_DISABLED": "true"}
+@pytest.fixture
+def migration(minio, tenant, tmp_path):
+    with Migration(Proxy(minio.url), minio, tenant, tmp_path) as migration:
+        yield migration
 
-    def bash(lines):
-        command = ["bash", "-euo", "pipefail", "-c", "\n".join(lines)]
-        options = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True}
-        result = subprocess.run(command, cwd=tmp_path, env=environment, check=False, **options)
-        assert result.returncode == 0, result.stdout + result.stderr
-        return result.stdout
 
-    old = client(server, SimpleNamespace(access_key_id=old_id, token=old_secret), old_url)
-    old.create_bucket(Bucket="photos")
-    for key, fields in OBJECTS.items():
-        old.put_object(Bucket="photos", Key=key, **fields)
-    (home / "video").write_bytes(os.urandom(9 * MIB))
-    old.upload_file(home / "video", "photos", "video")
-    bash(
-        [
-            'mc alias set old "$OLD_URL" "$OLD_ID" "$OLD_SECRET"',
-            *(f"mc admin user add old {name} '{SECRETS[name]}'" for name in ("ann", "bob", "gone", "weak")),
-            "mc admin user disable old gone",
-            f"mc admin user svcacct add old ann --access-key ann-backup --secret-key '{SECRETS['ann-backup']}'",
-        ]
-    )
+def fill(minio):
+    old = minio.s3
+    for bucket in BUCKETS:
+        old.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=bucket == "locked")
+        old.put_object(Bucket=bucket, Key="history", Body=b"null version")
+        if bucket != "plain":
+            set_versioning(old, bucket)
+        old.put_object(Bucket=bucket, Key="history", Body=b"second", Tagging="age=old")
+        old.delete_object(Bucket=bucket, Key="history")
+        old.put_object(Bucket=bucket, Key="history", Body=b"third")
+    for bucket, (key, fields) in itertools.product(["plain", "versioned"], OBJECTS.items()):
+        old.put_object(Bucket=bucket, Key=key, **fields)
+    put_parts(old, "versioned", "video", {1: 5 * MIB + 1, 2: 6 * MIB, 3: 17}, Tagging="a=b", **HEADERS)
+    set_versioning(old, "paused", "Suspended")
+    old.put_object(Bucket="paused", Key="history", Body=b"new null version")
+    minio.mc("retention", "set", "--default", "governance", "2d", "old/locked")
+    until = datetime.now(UTC).replace(microsecond=0) + timedelta(days=3)
+    minio.mc("retention", "set", "compliance", "3d", "old/locked/history")
+    lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": until}
+    old.put_object(Bucket="locked", Key="kept", Body=b"kept", ChecksumAlgorithm="CRC32", **lock)
+    minio.mc("ilm", "rule", "add", "--prefix", "logs/", "--expire-days", "30", "old/plain")
+    minio.mc("quota", "set", "--size", "1GiB", "old/plain")
+    minio.mc("tag", "set", "old/plain", "team=web")
 
-    steps = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/migration.md").read_text(), re.DOTALL)
-    # The old store is still in use after the first copy.
-    late = "echo late | rclone rcat old:photos/late"
-    weak = "sed s/bob/weak/g store.yaml > weak.yaml; hay apply weak.yaml 2> home/refusal || rm weak.yaml"
-    output = bash([*steps[:2], late, *steps[2:4], weak, *steps[4:]])
-    assert "\nann\nann-backup\nbob\nweak\n" in output, "only enabled accounts are listed"
-    assert re.search(r"\bweak\b(?!\.yaml).*secret", (home / "refusal").read_text())
-    assert sorted(tmp_path.iterdir()) == [home, tmp_path / "store.yaml"], "no file with secrets remains"
 
-    keys = {n: Key(server, {"name": n, "access_key_id": n, "token": s}) for n, s in SECRETS.items()}
-    bob = keys["bob"]
-    assert bob.keys("photos") == sorted([*OBJECTS, "late", "video"])
-    for key in bob.keys("photos"):
-        before, after = (s3.get_object(Bucket="photos", Key=key) for s3 in (old, bob.s3))
-        assert before["Body"].read() == after["Body"].read(), key
-        assert before["Metadata"].items() <= after["Metadata"].items(), key
-        assert "mtime" in after["Metadata"]
-        for header in (*HEADERS, "ContentEncoding"):
-            assert before.get(header) == after.get(header), (key, header)
-        before, after = (s3.get_object_tagging(Bucket="photos", Key=key)["TagSet"] for s3 in (old, bob.s3))
-        assert sorted(map(str, before)) == sorted(map(str, after)), key
-    for name in ("ann", "ann-backup"):
-        keys[name].s3.put_object(Bucket="photos", Key="ann/new", Body=b"new")
-        with fails("AccessDenied"):
-            keys[name].get("photos", "video")
-    with fails("AccessDenied"):
-        bob.s3.put_object(Bucket="photos", Key="ann/new", Body=b"other")
-    for name in ("gone", "weak"):
+def write_at_random(old, stopped):
+    choices = random.Random(1)
+    written = []
+    while not stopped.wait(0.02):
+        name = {"Bucket": choices.choice(BUCKETS[1:]), "Key": f"busy/{choices.randrange(8)}"}
+        if len(written) > 30 or (written and choices.random() < 0.2):
+            old.delete_object(**written.pop(choices.randrange(len(written))))
+            continue
+        is_put = choices.random() < 0.75
+        response = old.put_object(**name, Body=choices.randbytes(99)) if is_put else old.delete_object(**name)
+        written.append(name | {"VersionId": response.get("VersionId", "null")})
+
+
+def nth_commit(number):
+    commits = itertools.count(1)
+    return lambda exchange: "x-hay-original-time" in exchange.headers and next(commits) == number
+
+
+def copy_with_kills(migration, server):
+    for number in (1, 4, 7):
+        migration.kill_at(nth_commit(number))
+    migration.kill_at(lambda exchange: "partNumber=2" in exchange.path)
+
+    def restart_target(exchange):
+        if "partNumber=1" in exchange.path:
+            migration.target.hook = exchange.status = None
+            server.kill()
+            server.restart()
+
+    migration.target.hook = restart_target
+    migration.run()
+    assert migration.target.hook is None
+    migration.run()
+
+
+def test_a_busy_minio_is_migrated_despite_kills(new_server, minio, tmp_path):
+    old = minio.s3
+    fill(minio)
+    ann = SimpleNamespace(access_key_id="ann", token=secrets.token_hex(16))
+    minio.mc("admin", "user", "add", "old", "ann", ann.token)
+    minio.mc("admin", "policy", "attach", "old", "readonly", "--user", "ann")
+    with new_server() as server, Migration(Proxy(minio.url), minio, Tenant(server), tmp_path) as migration:
+        new = migration.tenant.s3
+        stopped = threading.Event()
+        with ThreadPoolExecutor() as pool:
+            writer = pool.submit(write_at_random, old, stopped)
+            try:
+                copy_with_kills(migration, server)
+            finally:
+                stopped.set()
+            writer.result()
+        with fails("NoSuchLifecycleConfiguration"):
+            new.get_bucket_lifecycle_configuration(Bucket="plain")
         with fails("InvalidAccessKeyId"):
-            keys[name].s3.list_buckets()
+            client(server, ann).list_buckets()
+        assert "ObjectLockMode" not in new.head_object(Bucket="locked", Key="kept")
+
+        # No listing shows these changes.
+        minio.mc("tag", "set", "--versions", "old/versioned/video", "late=tag")
+        minio.mc("legalhold", "set", "old/locked/kept")
+        old.delete_object_tagging(Bucket="plain", Key="ann/ünï + 100%.txt")
+        before = {bucket: contents(old, bucket) for bucket in BUCKETS}
+        migration.kill_at(lambda exchange: "retention" in exchange.path, "--finish")
+        assert "final step has begun" in migration.refusal()
+        migration.kill_at(
+            lambda exchange: exchange.method == "PUT" and "lifecycle" in exchange.path, "--finish"
+        )
+        report = migration.run("--finish")
+        assert report["finished"]
+        assert "own setting" not in notes(report)
+
+        for bucket in BUCKETS:
+            assert contents(old, bucket) == before[bucket]
+            assert contents(new, bucket) == before[bucket]
+            assert "Uploads" not in new.list_multipart_uploads(Bucket=bucket)
+        assert_equal_settings(old, migration.tenant)
+        assert_map_leads_to_equal_bytes(old, new, migration.state / "versions/versioned.jsonl")
+        assert new.head_object(Bucket="paused", Key="history")["VersionId"] == "null"
+        assert client(server, ann).get_object(Bucket="plain", Key="ann/cat.jpg")["Body"].read() == b"cat"
+        with fails("AccessDenied"):
+            client(server, ann).put_object(Bucket="plain", Key="new", Body=b"")
+        assert not any(ann.token in file.read_text() for file in tmp_path.rglob("*") if file.is_file())
+
+
+def assert_equal_settings(old, tenant):
+    for bucket, call, field in [
+        *((bucket, "get_bucket_versioning", "Status") for bucket in BUCKETS),
+        ("locked", "get_object_lock_configuration", "ObjectLockConfiguration"),
+        ("plain", "get_bucket_lifecycle_configuration", "Rules"),
+        ("plain", "get_bucket_tagging", "TagSet"),
+    ]:
+        assert getattr(tenant.s3, call)(Bucket=bucket).get(field) == getattr(old, call)(Bucket=bucket).get(
+            field
+        )
+    assert tenant.native("GET", "buckets/plain").json()["quota"]["limit_bytes"] == 1 << 30
+
+
+def assert_map_leads_to_equal_bytes(old, new, path):
+    lines = {line["key"]: line["versions"] for line in map(json.loads, path.read_text().splitlines())}
+    for s3, side in ((old, "source"), (new, "target")):
+        ids = [version[side]["id"] for version in lines["history"] if version[side]["etag"]]
+        bodies = [s3.get_object(Bucket="versioned", Key="history", VersionId=id)["Body"].read() for id in ids]
+        assert bodies == [b"null version", b"second", b"third"]
+
+
+def test_encrypted_objects_stay_encrypted_and_changed_etags_are_reported(minio, migration, tenant):
+    old = minio.s3
+    old.create_bucket(Bucket="vault")
+    put_parts(old, "vault", "gaps", {2: 5 * MIB, 7: 9})
+    put_parts(old, "vault", "parts", {1: 5 * MIB, 2: 9}, ServerSideEncryption="AES256")
+    minio.mc("encrypt", "set", "sse-kms", "main", "old/vault")
+    old.put_object(Bucket="vault", Key="kms", Body=b"secret")
+    put_parts(old, "vault", "kms-parts", {1: 5 * MIB, 2: 9})
+    assert "instead of SSE-KMS" in notes(migration.run("--dry-run"))
+    assert "S3 port" in migration.refusal(to=migration.source.url, code=4)
+    migration.run()
+    report = migration.run("--finish")
+    assert report["counts"]["copied_versions"] == 0
+
+    before, after = contents(old, "vault"), contents(tenant.s3, "vault")
+    changed = [key for key in before if before[key][0].pop("ETag") != after[key][0].pop("ETag")]
+    assert before == after
+    assert [1 + note["others"] for note in report["differences"] if "ETag" in note["text"]] == [len(changed)]
+    assert tenant.s3.put_object(Bucket="vault", Key="new", Body=b"new")["ServerSideEncryption"] == "AES256"
+
+
+def test_a_bucket_policy_still_applies_to_unsigned_requests_alone(server, minio, migration, tenant):
+    bucket = unique("web")
+    minio.s3.create_bucket(Bucket=bucket)
+    set_versioning(minio.s3, bucket)
+    for key in ("open", "private/file"):
+        minio.s3.put_object(Bucket=bucket, Key=key, Body=b"page")
+    statements = [
+        {"Effect": effect, "Principal": "*", "Action": action, "Resource": f"arn:aws:s3:::{bucket}{path}"}
+        for effect, action, path in [
+            ("Allow", "s3:*", "/*"),
+            ("Allow", "s3:ListBucket", ""),
+            ("Deny", "s3:GetObject", "/private/*"),
+            ("Deny", ["s3:ListBucket", "s3:ListBucketVersions", "s3:PutObject"], "*"),
+        ]
+    ]
+    minio.s3.put_bucket_policy(
+        Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": statements})
+    )
+    assert "--s3-anonymous" in notes(migration.run("--finish"))
+
+    for url, owner in ((minio.url, minio.s3), (server.s3_url, tenant.s3)):
+        version = owner.head_object(Bucket=bucket, Key="private/file")["VersionId"]
+        paths = ["/open", "/private/file", f"/private/file?versionId={version}", "", "?versions"]
+        responses = [
+            requests.get(f"{url}/{bucket}{path}", verify=server.verify, timeout=60) for path in paths
+        ]
+        assert [response.status_code for response in responses] == [200, 403, 403, 403, 403], url
+    with fails("AccessDenied"):
+        tenant.new_user().get(bucket, "open")
+    assert tenant.file("GET", f"{bucket}/private/file").content == b"page"
+
+
+@pytest.mark.soak
+def test_histories_that_span_pages_and_batches_are_complete(minio, migration, tenant):
+    """Each key has a null version between two others, so that some page ends with one."""
+    old = minio.s3
+    keys = [f"{number % 9}{'/.+ '[number % 4]}{number}" for number in range(1500)]
+    old.create_bucket(Bucket="many")
+    with ThreadPoolExecutor(8) as pool:
+        for status in ("Enabled", "Suspended", "Enabled"):
+            set_versioning(old, "many", status)
+            list(pool.map(lambda key: old.put_object(Bucket="many", Key=key, Body=key.encode()), keys))
+    migration.kill_at(nth_commit(4200))
+    assert migration.run()["counts"]["copied_versions"] <= 300
+    pages = tenant.s3.get_paginator("list_object_versions").paginate(Bucket="many")
+    assert list(pages.search("Versions[].Key")) == sorted(keys * 3)

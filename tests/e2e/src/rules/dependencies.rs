@@ -39,6 +39,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("command", "common http-client"),
     ("mount", "common http-client"),
     ("csi", "common http-client"),
+    ("migrate", "common http-client metadata s3 tls"),
     (
         "server",
         "common blocking bucket offsite tls proto client consensus master volume-server filer gateway",

@@ -11,6 +11,7 @@ use super::{assert_none, sources};
 
 const LAYERED: &[&str] = &[
     "cli/src",
+    "clients/migrate/src",
     "clients/mount/src",
     "crates/consensus/src",
     "crates/namespace/src",

@@ -1,0 +1,123 @@
+//! The last pass, and the final step. Each part of that step can be repeated.
+
+use hay_metadata::s3::SettingKind;
+
+use crate::accounts::{Accounts, ApplyMode};
+use crate::error::Result;
+use crate::key::Depth;
+use crate::locks::copy_locks;
+use crate::pass::pass_all;
+use crate::record::Phase;
+use crate::report::{Event, Note};
+use crate::run::{Reporter, Run};
+use crate::s3::Resource;
+use crate::settings::{Bucket, Document, is_unset};
+use crate::tenant::Tenant;
+
+const STILL_CHANGING: &str = "the source is still changing; stop its writers";
+
+pub(crate) async fn finish(
+    run: Run<'_>,
+    tenant: &mut Tenant,
+    buckets: &[Bucket],
+    accounts: &Accounts<'_>,
+) -> Result<()> {
+    if tenant.record.in_phase(Phase::Finishing).is_empty() {
+        accounts.apply(run, ApplyMode::Check).await?;
+        if let Some(obstacle) = last_pass(run, buckets).await? {
+            run.reporter.report.lock().not_finished_because = Some(obstacle);
+            return Ok(());
+        }
+        for bucket in buckets {
+            tenant.record.set_phase(&bucket.name, &run.source.url, Phase::Finishing);
+        }
+        tenant.save_record().await?;
+    }
+    for bucket in buckets {
+        configure(run, tenant, bucket)
+            .await
+            .map_err(|error| error.about(format!("bucket {}", bucket.name)))?;
+    }
+    (run.environment.notify)(Event::Step("applying accounts and policies"));
+    accounts.apply(run, ApplyMode::Apply).await?;
+    // Policies come last, because a `Deny` also binds the migration.
+    for bucket in buckets {
+        tenant.record.set_phase(&bucket.name, &run.source.url, Phase::Finished);
+        if let Some(policy) = bucket.document(SettingKind::Policy) {
+            add_setting(run, bucket, policy).await?;
+            tenant.save_record().await?;
+        }
+    }
+    tenant.save_record().await?;
+    run.reporter.report.lock().finished = true;
+    Ok(())
+}
+
+/// Returns what stands in the way of the final step.
+async fn last_pass(run: Run<'_>, buckets: &[Bucket]) -> Result<Option<&'static str>> {
+    pass_all(run, buckets, Depth::Attributes).await?;
+    if let Some(obstacle) = obstacle(run) {
+        return Ok(Some(obstacle));
+    }
+    // One more comparison of the listings confirms the copies, and that nothing was written meanwhile.
+    let notify = |event: Event<'_>| run.reporter.forward_progress(event);
+    let reporter = Reporter::new(&notify);
+    pass_all(Run { reporter: &reporter, ..run }, buckets, Depth::Listing).await?;
+    run.reporter.add_work_of(&reporter);
+    let again = reporter.report.into_inner().counts;
+    let has_changed = again.copied_versions + again.removed_versions + again.changing_keys > 0
+        || again.left_out > run.reporter.report.lock().counts.left_out;
+    Ok(obstacle(run).or(has_changed.then_some(STILL_CHANGING)))
+}
+
+fn obstacle(run: Run<'_>) -> Option<&'static str> {
+    let counts = run.reporter.report.lock().counts;
+    if counts.failed > 0 {
+        Some("some copies have failed")
+    } else if counts.changing_keys > 0 {
+        Some(STILL_CHANGING)
+    } else if counts.left_out > 0 && !run.options.allows_incomplete {
+        Some("something was left out; to accept that, add --allow-incomplete")
+    } else {
+        None
+    }
+}
+
+/// The versions are locked before lifecycle rules can delete them.
+async fn configure(run: Run<'_>, tenant: &Tenant, bucket: &Bucket) -> Result<()> {
+    for document in bucket.documents.iter().filter(|document| document.kind != SettingKind::Policy) {
+        add_setting(run, bucket, document).await?;
+        if document.kind == SettingKind::Lock {
+            copy_locks(run, bucket).await?;
+        }
+    }
+    if let Some(limit_bytes) = bucket.quota_bytes
+        && tenant.add_quota(&bucket.name, limit_bytes).await? != limit_bytes
+    {
+        run.reporter.differs(Note::on_bucket(&bucket.name, "the target has another quota, which stays"));
+    }
+    Ok(())
+}
+
+/// Sets a setting, unless the target has its own.
+async fn add_setting(run: Run<'_>, bucket: &Bucket, document: &Document) -> Result<()> {
+    let Document { name, kind, text } = document;
+    let resource = Resource::new(&bucket.name);
+    let differs = |text: String| run.reporter.differs(Note::on_bucket(&bucket.name, text));
+    if let Some(existing) = run.target.reader.setting(&resource, name).await?.filter(|found| !is_unset(found))
+    {
+        if existing != text.as_bytes() {
+            differs(format!("the target has its own setting `{name}`, which stays"));
+        }
+        return Ok(());
+    }
+    // The other settings protect the data, so the step does not end without them.
+    let is_optional = matches!(kind, SettingKind::Notifications | SettingKind::Policy);
+    match run.target.put_document(&resource.subresource(name), text.clone()).await {
+        Err(error) if is_optional && error.status().is_some() && !error.is_fatal() => {
+            differs(format!("the setting `{name}` is not copied: {error}"));
+            Ok(())
+        }
+        result => result.map_err(|error| error.about(format!("cannot set `{name}`"))),
+    }
+}

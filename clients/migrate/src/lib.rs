@@ -1,0 +1,48 @@
+//! Copies buckets and accounts from MinIO or another S3 store into a tenant (docs/design/migration.md).
+//!
+//! A *run* is one call of [`Migration::run`]. A *pass* makes the target's objects equal to the source's. The *version
+//! map* records which copy belongs to which version of the source. The *final step* adds what cannot be undone:
+//! locks, lifecycle rules and keys.
+//!
+//! # Layers
+//!
+//! A module imports only from its own layer and those before it.
+//!
+//! 1. `limits`, `error`, `options`, `report`, `version`: shared types.
+//! 2. `plan`, `attributes`, `settings`, `iam`, `record`: decisions, without I/O.
+//! 3. `s3`, `state`: the S3 client and the state directory.
+//! 4. `source`, `tenant`, `run`: the two stores.
+//! 5. `transfer`, `key`, `pass`, `preview`: copies a version, a key and a bucket.
+//! 6. `locks`, `accounts`, `finish`: the final step.
+//! 7. `migration`: a whole run.
+
+mod accounts;
+mod attributes;
+mod error;
+mod finish;
+mod iam;
+mod key;
+mod limits;
+mod locks;
+mod migration;
+mod options;
+mod pass;
+mod plan;
+mod preview;
+mod record;
+mod report;
+mod run;
+mod s3;
+mod settings;
+mod source;
+mod state;
+mod tenant;
+mod transfer;
+mod version;
+
+pub use accounts::{Applier, ApplyMode};
+pub use error::Error;
+pub use migration::Migration;
+pub use options::{AccountSource, Mode, Options};
+pub use report::{Counts, Event, Note, Report};
+pub use s3::{Endpoint, Environment};

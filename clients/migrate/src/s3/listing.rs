@@ -1,0 +1,194 @@
+//! Lists buckets, and the versions in a bucket key by key.
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+
+use hay_s3::time::parse_iso8601;
+use hay_s3::xml::Element;
+use percent_encoding::percent_decode_str;
+
+use super::reader::Reader;
+use super::request::Resource;
+use crate::attributes::unquoted;
+use crate::error::{Error, Result};
+use crate::limits::{BUCKETS_MAX, KEY_VERSIONS_MAX};
+use crate::version::{History, NULL_ID, Version};
+
+/// The result of ListBuckets.
+#[derive(Debug, Default)]
+pub(crate) struct BucketList {
+    pub owner_id: String,
+    /// The creation time of each bucket.
+    pub created_ms: BTreeMap<String, Option<u64>>,
+}
+
+impl BucketList {
+    pub async fn read(reader: &Reader) -> Result<Self> {
+        let mut list = Self::default();
+        let mut resource = Resource::new("");
+        loop {
+            let page = Element::parse(&reader.document(&resource).await?, "ListAllMyBucketsResult")
+                .map_err(|_| invalid("it is not a list of buckets; check that the URL names the S3 port"))?;
+            if let Some(owner) = page.child("Owner")? {
+                list.owner_id = owner.text_of("ID")?.unwrap_or_default().to_owned();
+            }
+            let count_before = list.created_ms.len();
+            for bucket in page.all("Buckets").flat_map(|buckets| buckets.all("Bucket")) {
+                let created_ms = bucket.text_of("CreationDate")?.and_then(parse_iso8601);
+                list.created_ms.insert(bucket.required("Name")?.text.clone(), created_ms);
+            }
+            let Some(token) = page.text_of("ContinuationToken")?.filter(|token| !token.is_empty()) else {
+                return Ok(list);
+            };
+            if !(count_before + 1..BUCKETS_MAX).contains(&list.created_ms.len()) {
+                return Err(invalid(&format!("the list does not end within {BUCKETS_MAX} buckets")));
+            }
+            resource = Resource::new("").with("continuation-token", token);
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ListingKind {
+    /// ListObjectsV2, because stores without versioning lack ListObjectVersions.
+    Objects,
+    /// ListObjectVersions of a store that lists each key's versions and delete markers in their order.
+    Versions,
+    /// ListObjectVersions of a store that may list the delete markers apart from the versions.
+    SeparatedVersions,
+}
+
+struct Item {
+    key: String,
+    version: Version,
+    is_latest: bool,
+}
+
+/// A listing in progress. It holds one page and one key's versions.
+pub(crate) struct Listing<'r> {
+    reader: &'r Reader,
+    kind: ListingKind,
+    first_page: Resource,
+    next_page: Option<Resource>,
+    items: VecDeque<Item>,
+}
+
+impl<'r> Listing<'r> {
+    pub fn new(reader: &'r Reader, kind: ListingKind, bucket: &str, prefix: &str) -> Self {
+        let resource = match kind {
+            ListingKind::Objects => Resource::new(bucket).with("list-type", "2"),
+            _ => Resource::new(bucket).subresource("versions"),
+        };
+        let first_page = resource.with("encoding-type", "url").with("prefix", prefix);
+        Self { reader, kind, next_page: Some(first_page.clone()), first_page, items: VecDeque::new() }
+    }
+
+    /// Returns the next key without consuming it.
+    pub async fn peek(&mut self) -> Result<Option<&str>> {
+        while self.items.is_empty()
+            && let Some(resource) = self.next_page.take()
+        {
+            self.add_page(&self.reader.document(&resource).await?)?;
+            if self.next_page.as_ref() == Some(&resource) {
+                return Err(invalid("a listing does not advance"));
+            }
+        }
+        Ok(self.items.front().map(|item| item.key.as_str()))
+    }
+
+    /// Returns the versions of `key`, oldest first, if that is the next key.
+    pub async fn take(&mut self, key: &str) -> Result<Vec<Version>> {
+        let mut items = Vec::new();
+        while self.peek().await? == Some(key) {
+            if items.len() == KEY_VERSIONS_MAX {
+                return Err(Error::Refused(format!(
+                    "key {key:?} has more than {KEY_VERSIONS_MAX} versions; delete some"
+                )));
+            }
+            items.extend(self.items.pop_front());
+        }
+        // Listings are merged by key, so one that comes late would look deleted.
+        if let Some(next) = self.peek().await?.filter(|next| *next < key) {
+            return Err(invalid(&format!("the store lists {next:?} after {key:?}, which is not S3's order")));
+        }
+        Ok(oldest_first(items, self.kind))
+    }
+
+    pub async fn next(&mut self) -> Result<Option<History<Version>>> {
+        let Some(key) = self.peek().await?.map(str::to_owned) else { return Ok(None) };
+        Ok(Some(History { versions: self.take(&key).await?, key }))
+    }
+
+    fn add_page(&mut self, document: &[u8]) -> Result<()> {
+        let root = if self.kind == ListingKind::Objects { "ListBucketResult" } else { "ListVersionsResult" };
+        let page = Element::parse(document, root)?;
+        let is_encoded = page.text_of("EncodingType")? == Some("url");
+        let key_of =
+            |element: &Element| if is_encoded { decode(&element.text) } else { Ok(element.text.clone()) };
+        for element in &page.children {
+            if matches!(element.name.as_str(), "Contents" | "Version" | "DeleteMarker") {
+                let key = key_of(element.required("Key")?)?;
+                let is_latest = element.value_of("IsLatest")?.unwrap_or_default();
+                self.items.push_back(Item { key, version: parse_version(element)?, is_latest });
+            }
+        }
+        self.items.make_contiguous().sort_by(|first, second| first.key.cmp(&second.key));
+        if page.value_of("IsTruncated")? != Some(true) {
+            return Ok(());
+        }
+        let resource = match self.kind {
+            ListingKind::Objects => {
+                self.first_page.with("continuation-token", &page.required("NextContinuationToken")?.text)
+            }
+            _ => self.first_page.with("key-marker", &key_of(page.required("NextKeyMarker")?)?),
+        };
+        self.next_page = Some(match page.text_of("NextVersionIdMarker")?.filter(|id| !id.is_empty()) {
+            Some(id) => resource.with("version-id-marker", id),
+            // MinIO sends no marker after a null version, and would skip the key's older versions.
+            None if self.kind != ListingKind::Objects
+                && self.items.back().is_some_and(|last| last.version.id == NULL_ID) =>
+            {
+                resource.with("version-id-marker", NULL_ID)
+            }
+            None => resource,
+        });
+        Ok(())
+    }
+}
+
+fn parse_version(element: &Element) -> Result<Version> {
+    let modified_ms = parse_iso8601(&element.required("LastModified")?.text);
+    let is_object = element.name != "DeleteMarker";
+    Ok(Version {
+        id: element.text_of("VersionId")?.filter(|id| !id.is_empty()).unwrap_or(NULL_ID).to_owned(),
+        modified_ms: modified_ms.ok_or_else(|| invalid("a listing has an invalid LastModified"))?,
+        size: element.value_of("Size")?.filter(|_| is_object).unwrap_or_default(),
+        etag: is_object.then_some(unquoted(element.text_of("ETag")?.unwrap_or_default())),
+    })
+}
+
+fn oldest_first(mut items: Vec<Item>, kind: ListingKind) -> Vec<Version> {
+    // A store starts a key again if the version at the end of a page has been deleted.
+    items.reverse();
+    let mut ids = HashSet::new();
+    items.retain(|item| ids.insert(item.version.id.clone()));
+    if kind == ListingKind::SeparatedVersions {
+        let runs =
+            items.chunk_by(|a, b| a.version.is_delete_marker() == b.version.is_delete_marker()).count();
+        if runs > 1 {
+            items.sort_by_key(|item| item.version.modified_ms);
+        }
+        items.sort_by_key(|item| item.is_latest);
+    }
+    items.into_iter().map(|item| item.version).collect()
+}
+
+fn decode(text: &str) -> Result<String> {
+    let text = text.replace('+', " ");
+    let key =
+        percent_decode_str(&text).decode_utf8().map_err(|_| invalid(&format!("key {text} is not UTF-8")))?;
+    Ok(key.into_owned())
+}
+
+fn invalid(cause: &str) -> Error {
+    Error::InvalidResponse(cause.to_owned())
+}

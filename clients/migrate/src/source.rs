@@ -1,0 +1,148 @@
+//! The store that is migrated. It has only a [`Reader`], so nothing can write to it.
+
+use bytes::Bytes;
+use hay_common::limits::S3_KEY_BYTES_MAX;
+use hay_metadata::s3::{Tags, Versioning};
+use hay_s3::key_file::KeyPair;
+use hay_s3::xml::Element;
+use serde_json::Value;
+
+use crate::attributes::{Attributes, describes};
+use crate::error::{Error, Result};
+use crate::s3::{BucketList, Endpoint, Environment, Listing, ListingKind, Reader, Resource};
+use crate::settings::{Bucket, COPIED, Dialect, UNSUPPORTED, is_unset};
+use crate::version::Version;
+
+/// The owner of every bucket in MinIO. Unlike the header `Server`, it passes through proxies.
+const MINIO_OWNER_ID: &str = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4";
+
+pub(crate) struct Source {
+    pub reader: Reader,
+    pub url: String,
+    pub key_id: String,
+    pub dialect: Dialect,
+    pub buckets: BucketList,
+}
+
+/// Names a version in the source. A store without versioning may refuse even the id `null`.
+pub(crate) fn resource_of(bucket: &Bucket, key: &str, version: &Version) -> Resource {
+    let object = Resource::object(&bucket.name, key);
+    if bucket.versioning == Versioning::Off { object } else { object.version(&version.id) }
+}
+
+impl Source {
+    pub async fn connect(endpoint: Endpoint, key: KeyPair, environment: Environment) -> Result<Self> {
+        let url = endpoint.url().to_owned();
+        let key_id = key.id.clone();
+        let reader = Reader::new("source", endpoint, key, environment)?;
+        let buckets = BucketList::read(&reader).await?;
+        let dialect = if buckets.owner_id == MINIO_OWNER_ID { Dialect::Minio } else { Dialect::Aws };
+        Ok(Self { reader, url, key_id, dialect, buckets })
+    }
+
+    /// Reads a bucket's settings. One that cannot be read is an error, since it may be a lock or encryption.
+    pub async fn bucket(&self, name: &str) -> Result<Bucket> {
+        let resource = Resource::new(name);
+        let read = async |setting| match self.reader.setting(&resource, setting).await {
+            Ok(document) => Ok(document.filter(|document| !is_unset(document))),
+            Err(error) => Err(error.about(format!("cannot read the setting `{setting}` of bucket {name}"))),
+        };
+        let mut bucket = Bucket { name: name.to_owned(), ..Bucket::default() };
+        if let Some(document) = read("versioning").await? {
+            bucket.add_versioning(&document)?;
+        }
+        for (setting, kind) in COPIED {
+            if let Some(document) = read(setting).await? {
+                bucket.add_setting(setting, kind, &document, self.dialect)?;
+            }
+        }
+        for (setting, root) in UNSUPPORTED {
+            if let Ok(Some(document)) = read(setting).await
+                && Element::parse(&document, root).is_ok()
+            {
+                bucket
+                    .differences
+                    .push(format!("the setting `{setting}` is not copied: Haystore does not have it"));
+            }
+        }
+        if self.dialect == Dialect::Minio {
+            match self.quota_bytes(name).await {
+                Ok(bytes) => bucket.quota_bytes = bytes,
+                Err(error) if error.status() == Some(404) => {}
+                Err(error) => {
+                    bucket.differences.push(format!("a quota, if it has one, is not copied: {error}"))
+                }
+            }
+        }
+        Ok(bucket)
+    }
+
+    async fn quota_bytes(&self, bucket: &str) -> Result<Option<u64>> {
+        let resource = Resource::new("minio/admin/v3/get-bucket-quota").with("bucket", bucket);
+        let quota: Value = serde_json::from_slice(&self.reader.document(&resource).await?)
+            .map_err(|error| Error::InvalidResponse(error.to_string()))?;
+        // Older releases have only the second field.
+        Ok(["size", "quota"].iter().filter_map(|field| quota.get(field)?.as_u64()).find(|bytes| *bytes > 0))
+    }
+
+    /// Returns what `mc admin cluster iam export` would write.
+    pub async fn iam_export(&self) -> Result<Bytes> {
+        self.reader.document(&Resource::new("minio/admin/v3/export-iam")).await
+    }
+
+    pub fn list(&self, bucket: &Bucket) -> Listing<'_> {
+        let kind = match bucket.versioning {
+            Versioning::Off => ListingKind::Objects,
+            _ => ListingKind::SeparatedVersions,
+        };
+        Listing::new(&self.reader, kind, &bucket.name, "")
+    }
+
+    /// Reads the attributes of a listed object, and checks that the target can store it.
+    pub async fn attributes(&self, bucket: &Bucket, key: &str, version: &Version) -> Result<Attributes> {
+        if key.len() > S3_KEY_BYTES_MAX || key.contains('\0') {
+            return Err(Error::NotCopyable(format!(
+                "its key has a NUL, or more than {S3_KEY_BYTES_MAX} bytes"
+            )));
+        }
+        if key.ends_with('/') && version.size > 0 {
+            return Err(Error::NotCopyable("its key ends in a slash, but it has data".to_owned()));
+        }
+        let object = resource_of(bucket, key, version);
+        let response = match self.reader.head(&object).await {
+            Ok(response) if describes(&response, version) => response,
+            Ok(_) => return Err(Error::SourceChanged),
+            Err(error) => return Err(self.explain(&object, error).await),
+        };
+        // Other stores may count the tags only in the response to GET.
+        let is_untagged = self.dialect == Dialect::Minio && !response.contains_key("x-amz-tagging-count");
+        let tags = if is_untagged { Tags::new() } else { self.reader.tags(&object).await? };
+        Attributes::parse(&response, tags)
+    }
+
+    async fn explain(&self, object: &Resource, head_error: Error) -> Error {
+        match head_error.status() {
+            Some(404 | 405) => Error::SourceChanged,
+            Some(400 | 403) => match self.reader.read_error(object).await {
+                Some(Error::Response { status: 400, message, .. })
+                    if message.to_lowercase().contains("encrypt") =>
+                {
+                    Error::NotCopyable(
+                        "it is encrypted with a customer's key (SSE-C); copy it with that key".to_owned(),
+                    )
+                }
+                other => other.unwrap_or(head_error),
+            },
+            _ => head_error,
+        }
+    }
+
+    /// Whether an object that is no longer listed can still be read.
+    pub async fn still_has(&self, bucket: &Bucket, key: &str, version: &Version) -> Result<bool> {
+        match self.reader.head(&resource_of(bucket, key, version)).await {
+            Ok(response) => Ok(describes(&response, version)),
+            Err(error) if matches!(error.status(), Some(404 | 405)) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Streams one version from the source to the target, which publishes it only after its bytes are verified.
+//!
+//! Where the source's ETag is not derived from the bytes, a second read takes its place.
+
+use std::ops::Range;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use hay_metadata::s3::{ETag, PART_NUMBER_MAX};
+use hay_s3::checksum::multipart_etag;
+use hay_s3::limits::PUT_BYTES_MAX;
+
+use crate::attributes::{Attributes, content_length};
+use crate::error::{Error, Result};
+use crate::limits::PARTS_IN_FLIGHT;
+use crate::plan::parts;
+use crate::run::Run;
+use crate::s3::{NewVersion, Resource};
+use crate::settings::Bucket;
+use crate::source::resource_of;
+use crate::state::Upload;
+use crate::version::Version;
+
+/// Adds a copy of `original` on top of the target's version `current`, and returns the copy.
+pub(crate) async fn copy(
+    run: Run<'_>,
+    bucket: &Bucket,
+    key: &str,
+    original: &Version,
+    current: Option<&Version>,
+) -> Result<Version> {
+    let current_etag = current.and_then(|current| current.etag.as_deref());
+    let new = NewVersion { object: Resource::object(&bucket.name, key), original, current_etag };
+    if original.is_delete_marker() {
+        return run.target.put_delete_marker(&new).await;
+    }
+    let attributes = run.source.attributes(bucket, key, original).await?;
+    let etag = ETag::parse(&attributes.etag);
+    let transfer = Transfer { run, object: resource_of(bucket, key, original), etag, attributes, new };
+    let has_parts = etag.is_some_and(|etag| etag.parts > 0) && !key.ends_with('/');
+    let copy = match has_parts || original.size > PUT_BYTES_MAX {
+        true => Box::pin(transfer.in_parts(&bucket.name, key)).await?,
+        false => Box::pin(transfer.whole()).await?,
+    };
+    for text in transfer.attributes.differences {
+        run.reporter.object_differs(&bucket.name, key, text);
+    }
+    Ok(copy)
+}
+
+/// Aborts an upload that the migration has started.
+pub(crate) async fn abort(run: Run<'_>, upload: &Upload) -> Result<()> {
+    run.target.abort_upload(&resource_of_upload(upload)).await?;
+    run.state.remove_upload(upload)
+}
+
+fn resource_of_upload(upload: &Upload) -> Resource {
+    Resource::object(&upload.bucket, &upload.key).with("uploadId", &upload.id)
+}
+
+fn corrupt() -> Error {
+    Error::InvalidResponse(
+        "the bytes from the source do not match its ETag or checksum; check the object there".to_owned(),
+    )
+}
+
+struct Transfer<'t> {
+    run: Run<'t>,
+    /// The version in the source.
+    object: Resource,
+    /// `None` if the source's ETag does not have S3's form.
+    etag: Option<ETag>,
+    attributes: Attributes,
+    new: NewVersion<'t>,
+}
+
+impl Transfer<'_> {
+    async fn whole(&self) -> Result<Version> {
+        let range = 0..self.new.original.size;
+        let md5 = match self.etag.filter(|_| !self.attributes.is_encrypted && !range.is_empty()) {
+            Some(etag) => etag.digest,
+            None => self.md5(&range).await?,
+        };
+        let body = self.run.source.reader.stream(&self.object, &self.attributes.etag, &range).await?;
+        let copy = match self.run.target.put_object(&self.new, &self.attributes, md5, body).await {
+            Err(error) if error.code() == "BadDigest" => return Err(corrupt()),
+            result => result?,
+        };
+        self.run.reporter.copied(copy.size);
+        Ok(copy)
+    }
+
+    async fn in_parts(&self, bucket: &str, key: &str) -> Result<Version> {
+        let id = self.run.target.create_upload(&self.new.object, &self.attributes).await?;
+        let upload = Upload { bucket: bucket.to_owned(), key: key.to_owned(), id };
+        self.run.state.add_upload(&upload)?;
+        let result = self.fill(&resource_of_upload(&upload)).await;
+        match &result {
+            Ok(_) => self.run.state.remove_upload(&upload)?,
+            // The next run aborts it.
+            Err(error) if error.is_fatal() => {}
+            Err(_) => abort(self.run, &upload).await?,
+        }
+        result
+    }
+
+    async fn fill(&self, upload: &Resource) -> Result<Version> {
+        let original = self.original_parts().await?;
+        // Some stores give the suffix `-1` to an object for which they have no MD5.
+        let must_match =
+            !self.attributes.is_encrypted && original.as_ref().is_some_and(|parts| parts.len() > 1);
+        let ranges = original.unwrap_or_else(|| parts::even(self.new.original.size));
+        let copies = ranges.iter().zip(1..).map(|(range, number)| self.part(upload, number, range));
+        let etags: Vec<ETag> = stream::iter(copies).buffered(PARTS_IN_FLIGHT).try_collect().await?;
+        if Some(multipart_etag(&etags)) != self.etag {
+            if must_match {
+                return Err(corrupt());
+            }
+            for (range, etag) in ranges.iter().zip(&etags) {
+                if self.md5(range).await? != etag.digest {
+                    return Err(corrupt());
+                }
+            }
+        }
+        self.run.target.complete_upload(&self.new, upload, &etags).await
+    }
+
+    /// Returns `None` if the source does not reveal the parts.
+    async fn original_parts(&self) -> Result<Option<Vec<Range<u64>>>> {
+        let size = self.new.original.size;
+        let count = self.etag.map_or(0, |etag| etag.parts).min(PART_NUMBER_MAX);
+        if count == 1 {
+            return Ok(parts::original(size, &[size]));
+        }
+        let part_size = async |number: u16| {
+            let response =
+                self.run.source.reader.head(&self.object.with("partNumber", &number.to_string())).await;
+            response.map(|headers| content_length(&headers).unwrap_or_default())
+        };
+        match stream::iter(1..=count).map(part_size).buffered(PARTS_IN_FLIGHT).try_collect::<Vec<_>>().await {
+            Ok(sizes) => Ok(parts::original(size, &sizes)),
+            Err(error) if error.status().is_some() => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn part(&self, upload: &Resource, number: usize, range: &Range<u64>) -> Result<ETag> {
+        let size = range.end - range.start;
+        let attempt = async || {
+            let body = self.run.source.reader.stream(&self.object, &self.attributes.etag, range).await?;
+            self.run.target.put_part(upload, number, size, body).await
+        };
+        let mut failures = 0;
+        loop {
+            match attempt().await {
+                Err(error) => self.run.environment.back_off(error, &mut failures).await?,
+                Ok(etag) => {
+                    self.run.reporter.copied(size);
+                    return Ok(etag);
+                }
+            }
+        }
+    }
+
+    async fn md5(&self, range: &Range<u64>) -> Result<[u8; 16]> {
+        let mut failures = 0;
+        loop {
+            match self.run.source.reader.md5(&self.object, &self.attributes.etag, range).await {
+                Err(error) => self.run.environment.back_off(error, &mut failures).await?,
+                digest => return digest,
+            }
+        }
+    }
+}

@@ -1,0 +1,225 @@
+"""`hay migrate` from another tenant: unusual keys, faults, and what it refuses."""
+
+import re
+import threading
+
+import pytest
+
+from harness import MIB, Tenant, unique
+from migration import Migration, Proxy, contents, notes, put_parts, set_versioning
+
+CUSTOMER_KEY = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
+
+
+@pytest.fixture
+def old(server):
+    old = Tenant(server)
+    old.s3.create_bucket(Bucket="data")
+    put(old, "first")
+    return old
+
+
+@pytest.fixture
+def migration(server, old, tenant, tmp_path):
+    with Migration(Proxy(server.s3_url, server.ca_file), old, tenant, tmp_path) as migration:
+        yield migration
+
+
+def put(owner, key, body=b"bytes", **options):
+    return owner.s3.put_object(Bucket="data", Key=key, Body=body, **options)
+
+
+def assert_equal(old, tenant):
+    assert contents(tenant.s3, "data") == contents(old.s3, "data")
+
+
+def test_unusual_keys_and_attributes_are_copied_unchanged(migration, server, old, tenant):
+    for key in ["a//b", "a/../b", "a/./b", "/a", "..", "a", "a/b", "b", "+ %2F?#&", "\x01\t\r\n", "é" * 512]:
+        put(old, key, key.encode(), Tagging="a%20b=c%2Bd", Metadata={"name": "=?UTF-8?B?Wm/Dqw==?="})
+    put(old, "empty/", b"")
+    put(old, "sum", ChecksumAlgorithm="SHA256", StorageClass="STANDARD_IA", ServerSideEncryption="AES256")
+    put_parts(old.s3, "data", "one-part", {1: 10})
+    put_parts(old.s3, "data", "empty-part", {1: 5 * MIB, 2: 0}, ServerSideEncryption="AES256")
+    direct = {"source": server.s3_url, "to": server.s3_url}
+    flags = ["--source-ca-file", server.ca_file] if server.ca_file else []
+    migration.run(*flags, **direct)
+    assert_equal(old, tenant)
+    assert "ChecksumSHA256" in tenant.s3.head_object(Bucket="data", Key="sum", ChecksumMode="ENABLED")
+
+    put(old, "a/", b"")
+    put(old, "empty/inner")
+    for key in ("a/../b", "empty/"):
+        old.s3.delete_object(Bucket="data", Key=key)
+    assert migration.run(*flags, "--finish", **direct)["counts"]["copied_versions"] == 2
+    assert_equal(old, tenant)
+
+
+def test_a_lost_response_adds_no_version(migration, old, tenant):
+    set_versioning(old.s3, "data")
+    put(old, "first")
+    old.s3.delete_object(Bucket="data", Key="first")
+    put_parts(old.s3, "data", "first", {1: 10})
+    seen = set()
+
+    def lose_once(exchange):
+        request = (exchange.method, exchange.path, exchange.headers.get("x-amz-version-id"))
+        if "/first" in exchange.path and "uploads" not in exchange.path and request not in seen:
+            seen.add(request)
+            exchange.status = None
+
+    migration.target.hook = lose_once
+    migration.run()
+    assert {method for method, *_ in seen} == {"PUT", "DELETE", "POST"}
+    assert_equal(old, tenant)
+
+
+def test_a_copy_is_recognised_after_a_kill_and_the_deletion_of_its_original(migration, old, tenant):
+    put(old, "brief")
+    migration.kill_at(lambda exchange: exchange.path == "/data/brief")
+    assert "brief" in tenant.keys("data")
+    old.s3.delete_object(Bucket="data", Key="brief")
+    migration.run()
+    assert_equal(old, tenant)
+
+
+def test_corrupt_bytes_are_never_published(migration, old, tenant):
+    put_parts(old.s3, "data", "parts", {1: 5 * MIB, 2: 9})
+
+    def corrupt(exchange):
+        if exchange.method == "GET" and exchange.status == 206:
+            exchange.body = exchange.body[::-1]
+
+    migration.source.hook = corrupt
+    report = migration.run("--finish", "--allow-incomplete", code=6)
+    assert notes(report, "failed").count("do not match") == 2
+    assert tenant.keys("data") == []
+    assert "Uploads" not in tenant.s3.list_multipart_uploads(Bucket="data")
+
+
+def test_what_others_wrote_is_neither_replaced_nor_deleted(migration, old, tenant):
+    put(old, "deleted")
+    migration.run()
+    for key in ("first", "deleted", "own"):
+        put(tenant, key)
+    put(old, "first", b"newer")
+    put(old, "raced")
+    old.s3.delete_object(Bucket="data", Key="deleted")
+    migration.source.hook = lambda exchange: exchange.path == "/data/raced" and put(tenant, "raced", b"mine")
+    migration.run(code=6)
+    assert tenant.get("data", "raced") == b"mine"
+    for owner in (old, tenant):
+        owner.s3.put_bucket_tagging(Bucket="data", Tagging={"TagSet": [{"Key": "of", "Value": owner.name}]})
+    report = migration.run("--finish", "--allow-incomplete")
+    assert "own setting `tagging`" in notes(report)
+    assert tenant.s3.get_bucket_tagging(Bucket="data")["TagSet"][0]["Value"] == tenant.name
+    assert [tenant.get("data", key) for key in tenant.keys("data")] == [b"bytes"] * 3 + [b"mine"]
+
+
+def test_an_incomplete_or_empty_listing_deletes_nothing(migration, old, tenant):
+    put(old, "second")
+    migration.run()
+
+    def hide_first(exchange):
+        exchange.body = re.sub(rb"<Contents>.*?</Contents>", b"", exchange.body, count=1)
+
+    migration.source.hook = hide_first
+    assert "no longer lists it" in notes(migration.run(code=6), "left_out")
+    migration.source.hook = None
+    for key in old.keys("data"):
+        old.s3.delete_object(Bucket="data", Key=key)
+    assert "--allow-empty" in notes(migration.run("--finish", code=6), "failed")
+    assert tenant.keys("data") == ["first", "second"]
+    migration.run("--allow-empty")
+    assert tenant.keys("data") == []
+    old.s3.delete_bucket(Bucket="data")
+    assert "lists no buckets" in migration.refusal("--finish")
+
+
+def test_customer_encrypted_versions_are_reported_and_uncover_nothing(migration, old, tenant):
+    set_versioning(old.s3, "data")
+    put(old, "middle", **CUSTOMER_KEY)
+    put(old, "middle")
+    migration.run(code=6)
+    put(old, "first", **CUSTOMER_KEY)
+    assert notes(migration.run("--dry-run", code=6), "left_out").count("SSE-C") == 2
+    report = migration.run("--finish", code=6)
+    assert "--allow-incomplete" in report["not_finished_because"]
+    assert report["counts"]["copied_versions"] == 0
+    assert migration.run("--finish", "--allow-incomplete")["finished"]
+    assert tenant.keys("data") == ["middle"]
+
+
+def test_an_encrypted_object_needs_a_master_key(new_server, server, old, tmp_path):
+    put(old, "secret", ServerSideEncryption="AES256")
+    with new_server(master_key=False, postgres=False) as plain:
+        tenant = Tenant(plain)
+        with Migration(Proxy(server.s3_url, server.ca_file), old, tenant, tmp_path) as migration:
+            assert "master key" in notes(migration.run("--finish", "--allow-incomplete", code=6), "failed")
+        assert tenant.keys("data") == ["first"]
+
+
+def test_a_second_run_is_refused_or_stops_the_first(migration, old, tenant):
+    arrived, released = threading.Event(), threading.Event()
+
+    def hold(exchange):
+        if exchange.path == "/data/first" and not arrived.is_set():
+            arrived.set()
+            released.wait(120)
+
+    migration.source.hook = hold
+    first = migration.start()
+    assert arrived.wait(120)
+    assert "in use by another run" in migration.refusal()
+    assert "another state directory" in migration.refusal("--state-dir", "other")
+    migration.run("--state-dir", "other", "--take-over", "--finish")
+    tenant.s3.delete_object(Bucket="data", Key="first")
+    released.set()
+    first.communicate(timeout=120)
+    assert first.returncode == 4
+    assert tenant.keys("data") == []
+
+
+def test_the_final_step_waits_for_the_writers_and_ends_the_migration(migration, old, tenant):
+    migration.source.hook = lambda exchange: exchange.path == "/data/first" and put(old, "late")
+    assert "still changing" in migration.run("--finish", code=6)["not_finished_because"]
+    migration.source.hook = None
+    assert migration.run("--finish")["finished"]
+    tenant.s3.delete_object(Bucket="data", Key="late")
+    for flags in ([], ["--finish"], ["--take-over", "--state-dir", "other"]):
+        assert "is finished" in migration.refusal(*flags)
+    old.s3.create_bucket(Bucket="more")
+    assert migration.run("--bucket", "more", "--finish")["buckets"] == ["more"]
+    assert tenant.keys("data") == ["first"]
+    assert [key["name"] for key in tenant.admin("GET", f"keys?tenant={tenant.name}").json()["keys"]] == [
+        "main"
+    ]
+
+
+def test_a_write_whose_time_was_ignored_is_undone(migration, tenant):
+    migration.target.hook = lambda exchange: exchange.headers.pop("x-hay-original-time", None)
+    assert "upgrade" in migration.refusal()
+    assert tenant.keys("data") == []
+
+
+def test_unsafe_targets_and_sources_are_refused(migration, server, old, tenant):
+    assert "both the source and the target" in migration.refusal(tenant=old.name)
+    assert "S3 port" in migration.refusal(to=server.native_url, code=4)
+    assert "without a key" in migration.refusal(source=migration.source.url + "/data", code=2)
+    tenant.s3.create_bucket(Bucket="data")
+    put(tenant, "own")
+    assert "already has objects" in migration.refusal("--dry-run")
+    tenant.s3.delete_object(Bucket="data", Key="own")
+    migration.run()
+    assert "being migrated from" in migration.refusal(source=migration.target.url)
+    rule = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}
+    tenant.s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": [rule]})
+    assert "lifecycle rules" in migration.refusal()
+
+
+def test_only_a_real_run_creates_the_tenant(migration, tenant, tmp_path):
+    name = unique("new")
+    assert migration.run("--dry-run", tenant=name)["counts"]["source_bytes"] == 5
+    tenant.admin("GET", f"tenants/{name}", expect=404)
+    assert list(tmp_path.iterdir()) == []
+    migration.run(tenant=name)
+    assert tenant.admin("GET", f"files/tenant:{name}/data/first").content == b"bytes"
