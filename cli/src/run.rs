@@ -21,7 +21,7 @@ use crate::flags::UploadCommand;
 use crate::support::environment::{Global, block_on, connect, random, server_exit};
 use crate::syntax::fallback::parse_arguments;
 use crate::syntax::{Cli, Command, with_tidy_help, with_tidy_help_for};
-use crate::{admin, csi, files, mount, offline, offsite, profiles, undo};
+use crate::{admin, csi, files, migrate, mount, offline, offsite, profiles, undo};
 
 /// Runs the command given in the process's arguments.
 pub fn main() -> ExitCode {
@@ -163,6 +163,7 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::Whoami => block_on(admin::whoami::whoami(global.context()?)),
         Command::Usage(args) => block_on(admin::usage::run(args.command, global.context()?)),
         Command::Apply(args) => block_on(admin::apply::run(args, &global)),
+        Command::Migrate(args) => block_on(migrate::run(args, global.context()?)),
         Command::Tenant(command) => block_on(admin::tenants::run(command, global.context()?)),
         Command::Key(command) => block_on(admin::keys::run(command, global.context()?)),
         Command::User(command) => block_on(admin::users::run_user(command, global.context()?)),
@@ -175,6 +176,7 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::Audit(command) => block_on(admin::audit::run(command, global.context()?)),
         Command::Permission(command) => block_on(admin::permissions::run(command, global.context()?)),
         Command::Encryption(command) => block_on(admin::encryption::run(command, &global)),
+        Command::Bucket(command) => block_on(admin::buckets::run(command, global.context()?)),
         Command::S3(command) => block_on(admin::s3::run(command, global.context()?)),
         Command::Webhook(command) => block_on(admin::webhooks::run(command, global.context()?)),
         Command::Chunking(command) => block_on(admin::chunking::run(command, global.context()?)),

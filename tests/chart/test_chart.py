@@ -406,6 +406,12 @@ class Csi(unittest.TestCase):
             result = run(*pod(objects[name])["containers"][0]["command"], "--help")
             self.assertEqual(result.returncode, 0, result.stderr)
 
+    def test_only_a_class_that_opts_in_enforces_sizes(self) -> None:
+        # Kubernetes refuses an upgrade that adds a parameter to an existing class.
+        self.assertNotIn("enforceSize", template(HA, CSI))
+        objects = render(HA, CSI, "csi.storageClasses[0].enforceSize=true")
+        self.assertEqual(objects["StorageClass/files"]["parameters"]["enforceSize"], "true")
+
     def test_pod_identity_keeps_the_secret_from_the_nodes(self) -> None:
         self.assertIn("node-publish-secret-name", template(HA, CSI))
         text = template(HA, CSI, OIDC, "csi.storageClasses[0].podIdentity=true")

@@ -12,9 +12,10 @@ from pathlib import Path
 import pytest
 from bench.processes import Group
 
-from harness import unique
-from mounts import needs_root
+from harness import MIB, unique
+from mounts import gives, needs_root
 from servers import ROOT, hay_binary
+from test_access import grant
 
 pytestmark = [pytest.mark.interop, needs_root]
 
@@ -183,6 +184,36 @@ def test_stats_are_those_of_df_and_do_not_wait_for_a_stuck_mount(driver, tenant)
         os.kill(pid, signal.SIGCONT)
 
 
+def test_a_class_can_enforce_the_sizes_of_its_new_claims(driver, tenant):
+    def create(name, size, key=tenant, enforce="true"):
+        fields = {"name": name, "volume_capabilities": [capability()], "parameters": {"enforceSize": enforce}}
+        reply = driver.call(
+            "Controller", "CreateVolume", key, capacity_range={"required_bytes": size}, **fields
+        )
+        return int(reply["volume"].get("capacityBytes", 0))
+
+    assert [create("old", 1, enforce=value) for value in ("false", "True")] == [0, 0]
+    tenant.file("PUT", "volumes/old/file", data=b"beyond its size")
+
+    # This call ends after it has created the directory.
+    editor = tenant.new_user()
+    grant(tenant, "/volumes", editor, "editor")
+    with pytest.raises(CallError, match="cannot set the quota"):
+        create("new", MIB, editor)
+    assert [create("new", MIB), create("new", MIB)] == [MIB, MIB]
+    with pytest.raises(CallError, match="AlreadyExists"):
+        create("new", 2 * MIB)
+
+    driver.publish(editor, "/volumes/new")
+    (driver.target / "file").write_bytes(bytes(MIB))
+    with gives("EDQUOT"):
+        (driver.target / "more").write_bytes(b"x")
+    assert driver.usage("/volumes/new")["BYTES"] == {"unit": "BYTES", "total": str(MIB), "used": str(MIB)}
+    driver.unpublish("/volumes/new")
+    driver.delete(tenant, "/volumes/new")
+    assert create("new", 2 * MIB) == 2 * MIB
+
+
 def test_common_options_are_accepted_and_noexec_is_enforced(driver, tenant):
     volume = driver.create(tenant, "claim", volume_capabilities=[capability("rw", "noexec")])
     driver.publish(tenant, volume, "rw", "noatime", "nosuid", "nodev")
@@ -224,7 +255,9 @@ def test_bad_requests_change_nothing(driver, tenant):
         ("did not create /;", lambda: driver.delete(tenant, "/")),
         ("already holds files", lambda: driver.create(tenant, "own")),
         ("InvalidArgument", lambda: driver.create(tenant, "..")),
-        ("only `parent` exists", lambda: driver.create(tenant, "a", parameters={"path": "/a"})),
+        ("is unknown", lambda: driver.create(tenant, "a", parameters={"path": "/a"})),
+        ("InvalidArgument", lambda: driver.create(tenant, "a", parameters={"enforceSize": "yes"})),
+        ("OutOfRange", lambda: driver.create(tenant, "a", parameters={"enforceSize": "true"})),
         ("volumeMode", lambda: driver.create(tenant, "a", volume_capabilities=[block])),
         ("needs a Secret", lambda: driver.create(None, "a")),
         ("has no token", lambda: driver.publish(None, "/volumes/own")),

@@ -7,6 +7,7 @@ pub mod apply;
 pub mod audit;
 mod background_jobs;
 pub mod backup;
+pub mod buckets;
 pub mod chunking;
 pub mod cluster;
 mod coding;

@@ -1,4 +1,4 @@
-//! The limits of `hay tenant quota` and `hay namespace quota`.
+//! The limits of `hay tenant quota`, `hay bucket quota` and `hay namespace quota`.
 
 use clap::{Args, ValueEnum};
 use hay_api as api;
@@ -8,7 +8,7 @@ use hay_common::units::{UnitError, format_bytes, parse_size};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limit(pub Option<u64>);
 
-fn parse_byte_limit(text: &str) -> Result<Limit, UnitError> {
+pub(super) fn parse_byte_limit(text: &str) -> Result<Limit, UnitError> {
     if text == "none" { Ok(Limit(None)) } else { parse_size(text).map(|bytes| Limit(Some(bytes))) }
 }
 

@@ -197,6 +197,9 @@ The role is `administrator` (of the cluster), `tenant` (a key of the tenant itse
     /// Choose fixed-size or content-defined chunking
     #[command(subcommand)]
     Chunking(admin::chunking::ChunkingCommand),
+    /// Create, list and delete buckets, and set their quotas
+    #[command(subcommand)]
+    Bucket(admin::buckets::BucketCommand),
     /// Manage the S3 settings for all tenants
     #[command(subcommand)]
     S3(admin::s3::S3Command),
@@ -217,6 +220,8 @@ The role is `administrator` (of the cluster), `tenant` (a key of the tenant itse
     Job(admin::jobs::JobCommand),
     /// Set up tenants, users, keys and buckets from a file
     Apply(admin::apply::ApplyArgs),
+    /// Copy buckets and accounts from MinIO or another S3 store
+    Migrate(crate::migrate::MigrateArgs),
     /// Wait until the server is ready
     Wait(admin::wait::WaitArgs),
     /// Benchmark the server against the machine's raw performance

@@ -11,9 +11,9 @@ const GROUPS: [(&str, &str); 8] = [
     ("Sharing", "public-link presign permission shared share import link namespace"),
     ("Signing in", "login logout whoami profile"),
     ("Accounts", "user group key tenant usage audit"),
-    ("Settings", "apply encryption chunking webhook s3"),
+    ("Settings", "apply bucket encryption chunking webhook s3"),
     ("Running servers", "server master volume-server filer gateway csi wait"),
-    ("Maintenance", "cluster top volume tier job offsite fsck lost inspect bench"),
+    ("Maintenance", "cluster top volume tier job offsite migrate fsck lost inspect bench"),
 ];
 
 pub(crate) fn with_grouped_commands(program: Command) -> Command {

@@ -6,11 +6,11 @@ use std::path::Path;
 use hay_common::error::ErrorCode;
 use hay_common::random::SharedRandom;
 use hay_http_client::config::{self, Sources, Token};
-use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Client, Precondition};
 use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status};
 
+use crate::claim::Claim;
 use crate::spec::controller_server::ControllerServer;
 use crate::spec::controller_service_capability::{Rpc, Type, rpc};
 use crate::spec::validate_volume_capabilities_response::Confirmed;
@@ -42,18 +42,41 @@ fn failure(error: ApiError) -> Status {
     Status::new(volume::status_code(error.code()), error.to_string())
 }
 
-fn new_volume_path(request: &spec::CreateVolumeRequest) -> Result<RemotePath, Status> {
-    if request.name.is_empty() || request.name.contains('/') {
-        return Err(Status::invalid_argument("a volume needs a name without a slash"));
+/// Creates the claim's directory, unless an earlier call has. An existing volume never gets a quota.
+async fn create_directory(client: &Client, claim: &Claim) -> Result<(), Status> {
+    let directory = claim.path.as_directory();
+    let name = claim.path.display();
+    client.make_directory(&directory).await.map_err(failure)?;
+    if client.node(&directory).await.map_err(failure)?.attributes.metadata.contains_key(MARKER) {
+        return Ok(());
     }
-    if let Some(name) = request.parameters.keys().find(|name| *name != "parent") {
-        return Err(Status::invalid_argument(format!(
-            "the parameter {name:?} is unknown; only `parent` exists"
-        )));
+    // An empty directory may be that of an interrupted call.
+    if !client.list_nodes(&directory, None).await.map_err(failure)?.nodes.is_empty() {
+        return Err(Status::already_exists(format!("{name} already holds files")));
     }
-    RemotePath::parse(request.parameters.get("parent").map_or("/volumes", String::as_str))
-        .and_then(|parent| parent.join(&request.name))
-        .map_err(|error| Status::invalid_argument(error.to_string()))
+    // The quota precedes the marker, so that an interrupted call leaves no volume without its limit.
+    if let Some(sizes) = &claim.quota_bytes {
+        client.set_directory_quota(&directory, Some(*sizes.start())).await.map_err(|error| {
+            Status::new(volume::status_code(error.code()), format!("cannot set the quota of {name}: {error}"))
+        })?;
+    }
+    let marker = BTreeMap::from([(MARKER.to_owned(), "true".to_owned())]);
+    client.update_metadata(&directory, &marker, Precondition::None).await.map_err(failure)?;
+    tracing::info!(path = %name, "volume created");
+    Ok(())
+}
+
+/// Returns the enforced size of the claim's volume, if it has one.
+async fn capacity_bytes(client: &Client, claim: &Claim) -> Result<Option<i64>, Status> {
+    let Some(sizes) = &claim.quota_bytes else { return Ok(None) };
+    match client.directory_quota(&claim.path).await.map_err(failure)? {
+        Some(quota) if !sizes.contains(&quota.limit_bytes) => Err(Status::already_exists(format!(
+            "{} already exists with a size of {} bytes; create another claim",
+            claim.path.display(),
+            quota.limit_bytes
+        ))),
+        quota => Ok(quota.and_then(|quota| i64::try_from(quota.limit_bytes).ok())),
+    }
 }
 
 #[tonic::async_trait]
@@ -63,7 +86,7 @@ impl spec::controller_server::Controller for Controller {
         request: Request<spec::CreateVolumeRequest>,
     ) -> Result<Response<spec::CreateVolumeResponse>, Status> {
         let request = request.into_inner();
-        let path = new_volume_path(&request)?;
+        let claim = Claim::parse(&request)?;
         if request.volume_capabilities.is_empty() {
             return Err(volume::missing("volume_capabilities"));
         }
@@ -75,19 +98,11 @@ impl spec::controller_server::Controller for Controller {
                 "a claim can have no data source or volume attributes class",
             ));
         }
-        let (client, directory) = (self.client(&request.secrets)?, path.as_directory());
-        client.make_directory(&directory).await.map_err(failure)?;
-        if !client.node(&directory).await.map_err(failure)?.attributes.metadata.contains_key(MARKER) {
-            // An empty directory may be that of an interrupted call.
-            if !client.list_nodes(&directory, None).await.map_err(failure)?.nodes.is_empty() {
-                return Err(Status::already_exists(format!("{} already holds files", path.display())));
-            }
-            let marker = BTreeMap::from([(MARKER.to_owned(), "true".to_owned())]);
-            client.update_metadata(&directory, &marker, Precondition::None).await.map_err(failure)?;
-            tracing::info!(path = %path.display(), "volume created");
-        }
-        // The capacity 0 means "unknown": only tenants have quotas.
-        let created = spec::Volume { volume_id: path.absolute(), ..Default::default() };
+        let client = self.client(&request.secrets)?;
+        create_directory(&client, &claim).await?;
+        // The capacity 0 means "unknown".
+        let capacity_bytes = capacity_bytes(&client, &claim).await?.unwrap_or(0);
+        let created = spec::Volume { volume_id: claim.path.absolute(), capacity_bytes, ..Default::default() };
         Ok(Response::new(spec::CreateVolumeResponse { volume: Some(created) }))
     }
 

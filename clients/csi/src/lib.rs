@@ -3,6 +3,7 @@
 //! The *controller* creates and removes volumes. The *node plugin* is privileged: it mounts `/dev/fuse` and passes
 //! the descriptor to the node's *mounter*, which runs `hay mount` on it. docs/design/mount.md gives the reasons.
 
+mod claim;
 mod controller;
 mod handover;
 mod identity;

@@ -3,7 +3,7 @@
 //! Locks are taken in this order: an inode's `updating`, `updates`, `paths`, an inode's `file`, its `locking`, a feed's
 //! cursor, `leases`, `inodes`, and then `names` or `feeds`.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -80,6 +80,9 @@ pub(crate) struct Feed {
 pub(crate) struct SpareQuota {
     pub bytes: u64,
     pub expires: Duration,
+    /// The first-level directories that were checked. Any other may be a bucket with a full quota. `None` if the
+    /// server could not check at all.
+    pub directories: Option<HashSet<u64>>,
 }
 
 /// A stored directory that is ready to be [mounted](crate::Mount).

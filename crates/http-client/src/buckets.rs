@@ -1,4 +1,4 @@
-//! The settings of buckets. Only an administrator may name another tenant than its own.
+//! Buckets and their settings. Only an administrator may name another tenant than its own.
 
 use hay_api as api;
 use http::Method;
@@ -13,6 +13,18 @@ fn route(tenant: &str, bucket: &str, setting: &str) -> String {
 }
 
 impl Client {
+    /// Returns a page of the buckets of a tenant, by default the caller's. `after` is empty for the first page.
+    pub async fn buckets(&self, tenant: Option<&str>, after: &str) -> Result<api::BucketPage, ApiError> {
+        let tenant = tenant.map(|name| format!("&tenant={}", encode_query(name))).unwrap_or_default();
+        self.json(Method::GET, &format!("{BUCKETS}?after={}{tenant}", encode_query(after))).await
+    }
+
+    /// Returns a bucket of a tenant, by default the caller's.
+    pub async fn bucket(&self, tenant: Option<&str>, name: &str) -> Result<api::Bucket, ApiError> {
+        let name = tenant.map_or_else(|| name.to_owned(), |tenant| format!("{tenant}:{name}"));
+        self.json(Method::GET, &format!("{BUCKETS}/{}", encode_query(&name))).await
+    }
+
     /// Returns `versioning`, `policy`, `lifecycle`, `object-lock`, `notification` or `cors`.
     pub async fn bucket_setting(
         &self,

@@ -252,6 +252,17 @@ pub fn versions(path: &RemotePath, after: &str) -> String {
     format!("/api/nfs/versions/{}?after={}", path.encoded(), encode_query(after))
 }
 
+/// One page of the deleted files below a directory.
+pub fn deleted_files(directory: &RemotePath, after: Option<&str>) -> String {
+    let query = after.map(|after| format!("?after={}", encode_query(after))).unwrap_or_default();
+    format!("/api/nfs/deleted/{}{query}", directory.encoded())
+}
+
+/// A directory's quota.
+pub fn directory_quota(directory: &RemotePath) -> String {
+    at("/api/nfs/directory-quota", directory)
+}
+
 /// Renames a file or directory.
 pub const RENAME: &str = "/api/nfs/rename";
 /// Concatenates files.
@@ -327,7 +338,7 @@ pub fn group_members(group: &str) -> String {
 
 /// Encryption policies.
 pub const ENCRYPTION: &str = "/api/nfs/encryption";
-/// The settings of buckets.
+/// Buckets and their settings.
 pub const BUCKETS: &str = "/api/nfs/buckets";
 /// Webhook targets.
 pub const WEBHOOK_TARGETS: &str = "/api/nfs/webhooks/targets";

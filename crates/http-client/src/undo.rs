@@ -67,6 +67,15 @@ impl Client {
         self.json(Method::GET, &routes::versions(path, after)).await
     }
 
+    /// Returns a page of the deleted files below a directory of a versioned bucket.
+    pub async fn deleted_files(
+        &self,
+        directory: &RemotePath,
+        after: Option<&str>,
+    ) -> Result<api::DeletedFilePage, ApiError> {
+        self.json(Method::GET, &routes::deleted_files(directory, after)).await
+    }
+
     /// Runs an operation to its end, and passes the result of each step to `on_step`.
     ///
     /// # Errors

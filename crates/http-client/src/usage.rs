@@ -1,4 +1,4 @@
-//! Usage reports, charging modes and content references.
+//! Usage reports, directory quotas, charging modes and content references.
 
 use hay_api as api;
 use hay_common::charging::Charging;
@@ -42,7 +42,46 @@ fn space_of(usage: &api::TreeUsage, distinct_bytes: Option<u64>) -> TreeSpace {
     }
 }
 
+/// The space of a directory with a quota. Its free bytes never exceed those of its tree.
+fn space_within(quota: api::DirectoryQuota, tree: TreeSpace) -> TreeSpace {
+    let tree_free = tree.quota_bytes.unwrap_or(u64::MAX).saturating_sub(tree.used_bytes.unwrap_or(0));
+    let reachable = quota.used_bytes.unwrap_or(0).saturating_add(tree_free);
+    TreeSpace { used_bytes: quota.used_bytes, quota_bytes: Some(quota.limit_bytes.min(reachable)), ..tree }
+}
+
 impl Client {
+    /// Returns the quota of a bucket or another directory, if it has one.
+    pub async fn directory_quota(&self, path: &RemotePath) -> Result<Option<api::DirectoryQuota>, ApiError> {
+        let status: api::DirectoryQuotaStatus =
+            self.json(Method::GET, &routes::directory_quota(path)).await?;
+        Ok(status.quota)
+    }
+
+    /// Sets a directory's quota, or with `None` removes it. The server counts existing data in the background.
+    pub async fn set_directory_quota(
+        &self,
+        path: &RemotePath,
+        limit_bytes: Option<u64>,
+    ) -> Result<(), ApiError> {
+        let request = api::SetDirectoryQuotaRequest::new(limit_bytes);
+        self.mutate_with(Method::PUT, &routes::directory_quota(path), &request).await
+    }
+
+    /// Like [`Client::space`], but limited by a visible quota on or above the directory.
+    pub async fn directory_space(&self, path: &RemotePath) -> Result<TreeSpace, ApiError> {
+        let tree = self.space(path).await?;
+        if path.is_root() {
+            return Ok(tree);
+        }
+        let route = format!("{}&enclosing=true", routes::directory_quota(path));
+        match self.json::<api::DirectoryQuotaStatus>(Method::GET, &route).await {
+            Ok(status) => Ok(status.quota.map_or(tree, |quota| space_within(quota, tree))),
+            Err(error) if error.is_transient() => Err(error),
+            // An older gateway lacks the route, and a snapshot has no quota.
+            Err(_) => Ok(tree),
+        }
+    }
+
     /// Returns the space of the tree that contains `path`. Ordinary users see only its quota, and other
     /// tenants nothing.
     pub async fn space(&self, path: &RemotePath) -> Result<TreeSpace, ApiError> {

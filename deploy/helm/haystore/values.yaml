@@ -199,7 +199,8 @@ csi:
   # Changing it ends all mounts.
   namespace: kube-system
   # Each has `name` and `secretName`: a Secret in the release's namespace with the entry `token`. Optional are
-  # `parent` (/volumes), `reclaimPolicy` (Delete), `mountOptions` and `podIdentity` (false).
+  # `parent` (/volumes), `reclaimPolicy` (Delete), `mountOptions`, `podIdentity` (false) and `enforceSize` (false),
+  # which gives each new claim a quota of its size.
   storageClasses: []
   # The CA certificate of gateway.tls as PEM, unless that is publicly trusted.
   caCertificate: ""

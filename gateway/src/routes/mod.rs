@@ -10,6 +10,7 @@ mod backups;
 mod batch;
 mod batch_copy;
 mod batch_write;
+mod bucket_list;
 mod buckets;
 pub(crate) mod changes;
 mod chunking;
@@ -18,6 +19,7 @@ mod compose;
 mod consistency;
 pub(crate) mod console;
 mod delta;
+mod directory_quota;
 mod encryption;
 mod endpoints;
 mod entries;
@@ -47,6 +49,7 @@ mod read;
 mod remove;
 mod rename;
 mod review;
+mod root_sign_in;
 mod s3_settings;
 mod share_recipients;
 mod shared_with_me;
@@ -114,7 +117,9 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Files", changes::operations()),
         ("Files", history::operations()),
         ("Open files", open_files::operations()),
+        ("Buckets", bucket_list::operations()),
         ("Buckets", buckets::operations()),
+        ("Buckets", directory_quota::operations()),
         ("Undo", undo::operations()),
         ("Webhooks", webhooks::operations()),
         ("The caller", admin::caller_operations()),
@@ -151,6 +156,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("The upload page", page::operations()),
         ("The web console", console::operations()),
         ("Single sign-on", sso::operations()),
+        ("Drop-in mode", root_sign_in::operations()),
     ])
 });
 
@@ -171,9 +177,10 @@ pub(crate) async fn answer(
     let result = match found {
         // Health checks and the web pages' files need no permit, since they matter most under load.
         Some(found) if found.route.is_public(app.config.metrics_open) => {
-            let HttpRequest { head, body } = request;
+            let HttpRequest { mut head, body } = request;
             // Dropping the body returns it to `unread_body`, which then drains what the client still sends.
             drop(body);
+            head.extensions.insert(connection);
             dispatch_public(app, found.route, &head).await
         }
         found => match admit(app, admission, found, &mut request).await {
@@ -351,7 +358,8 @@ mod tests {
         };
         let page = ["/ui/upload", "/ui/upload.css", "/ui/upload.js", "/ui/tus.min.js", "/ui/presigned.js"];
         let sso = ["/api/nfs/sso", "/api/nfs/sso/start", "/api/nfs/sso/token", "/api/nfs/sso/logout"];
-        let pages = [&page[..], &["/ui/", "/ui/console/{*file}"], &sso].concat();
+        let pages =
+            [&page[..], &["/ui/", "/ui/console/{*file}"], &sso, &["/api/nfs/root-sign-in"; 2]].concat();
         assert_eq!(public_paths(false), [&["/healthz", "/readyz"][..], &pages].concat());
         assert_eq!(public_paths(true), [&["/healthz", "/readyz", "/metrics"][..], &pages].concat());
     }

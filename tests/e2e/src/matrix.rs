@@ -99,6 +99,9 @@ const SAMPLES: &[(&str, &str)] = &[
     ("access_key_id", "matrix-CALLER"),
     ("secret_access_key", "Hs5dW1uJ0gKe6AoP3yNf"),
     ("importKey.user", "matrix-none"),
+    ("createKeyWithPolicy.user", "matrix-none"),
+    ("importKeyWithPolicy.user", "matrix-none"),
+    ("policy", r#"{"Statement": {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}}"#),
     ("createNamespace.path", "/shared/matrix-CALLER"),
     ("createVolumes.class", "none"),
     ("emptyTrash.path", "nothing/here"),
@@ -114,6 +117,8 @@ const SAMPLES: &[(&str, &str)] = &[
     ("item", "4000000000"),
     ("idempotency_key", "matrix-none"),
     ("bucket", "common"),
+    ("getDirectoryQuota.path", "tenant:matrix-a/common"),
+    ("setDirectoryQuota.path", "nothing/here"),
     ("setting", "notification"),
     ("document", "<NotificationConfiguration/>"),
     ("createSnapshot.path", "tenant:matrix-a/common"),
@@ -345,7 +350,7 @@ fn expected_outcome(call: &Call<'_>, caller: usize) -> Outcome {
     // As in S3, a bucket's name is looked up in the caller's own tenant, whose users may know that it exists.
     match (call.path.contains("{bucket}"), CALLERS[caller]) {
         (true, "admin") => return E404,
-        (true, "user") => return E403,
+        (true, "user") if call.id != "getBucket" => return E403,
         _ => {}
     }
     // A batch copies only within the caller's own tree.

@@ -22,6 +22,13 @@ impl Inodes {
         self.ancestry(number).find(|(_, inode)| inode.target.is_some()).map_or(ROOT, |(top, _)| top)
     }
 
+    /// The directory directly below [`Self::top`] that contains a file, such as its bucket, or else the top.
+    pub fn first_level_directory(&self, file: u64) -> u64 {
+        let top = self.top(file);
+        let below_top = self.ancestry(file).map(|(number, _)| number).take_while(|number| *number != top);
+        below_top.skip(1).last().unwrap_or(top)
+    }
+
     /// The last known path. A directory's ends in a slash.
     pub fn location(&self, root: &RemotePath, number: u64) -> Result<RemotePath> {
         self.location_from(root, number, |inode| inode.moved.as_ref())

@@ -527,7 +527,7 @@ impl AsyncFilesystem for Fuse {
     }
 
     async fn statfs(&self, context: &RequestContext, _: INodeNo) -> Result<StatfsResponse> {
-        let request = self.fs.server.call(|| self.fs.client().space(&self.fs.options.root));
+        let request = self.fs.server.call(|| self.fs.client().directory_space(&self.fs.options.root));
         let space = self.fs.killable(context, Box::pin(request)).await?;
         let used = space.used_bytes.unwrap_or(0);
         let total = space.quota_bytes.unwrap_or(used.saturating_add(UNLIMITED_BYTES));

@@ -1,5 +1,7 @@
 //! Checks the quota before a `write` succeeds, because many programs ignore the errors of `close`.
 
+use std::collections::HashSet;
+
 use fuser::Errno;
 use hay_http_client::api::WriteCheckRequest;
 
@@ -22,7 +24,9 @@ impl FileSystem {
             return Ok(());
         }
         let top = self.top(number);
+        let directory = self.inodes.lock().first_level_directory(number);
         if let Some(spare) = self.spare_quota.lock().get_mut(&top).filter(|spare| spare.expires > self.now())
+            && spare.directories.as_ref().is_none_or(|checked| checked.contains(&directory))
             && let Some(left) = spare.bytes.checked_sub(size - file.changes.claimed_size)
         {
             spare.bytes = left;
@@ -64,19 +68,36 @@ impl FileSystem {
             uploaded_bytes: local.map_or(0, |draft| draft.uploaded_bytes()),
             append,
         };
+        let directory = self.inodes.lock().first_level_directory(number);
+        let unchecked = |time| SpareQuota { bytes: u64::MAX, expires: self.now() + time, directories: None };
         let spare = match self.server.attempt(self.client().check_write(&request)).await {
-            Ok(result) => SpareQuota { bytes: result.spare_bytes, expires: self.now() + SPARE_TTL },
+            Ok(result) => SpareQuota {
+                bytes: result.spare_bytes,
+                expires: self.now() + SPARE_TTL,
+                directories: Some(HashSet::from([directory])),
+            },
             Err(errno @ (Errno::EDQUOT | Errno::EACCES)) => return Err(errno),
             // Programs continue during an outage, and their commits are deferred.
-            Err(Errno::EIO) => SpareQuota { bytes: u64::MAX, expires: self.now() + UNCHECKED_TIME },
-            Err(_) => SpareQuota { bytes: u64::MAX, expires: self.now() + SPARE_TTL },
+            Err(Errno::EIO) => unchecked(UNCHECKED_TIME),
+            Err(_) => unchecked(SPARE_TTL),
         };
-        let top = self.top(number);
-        let mut trees = self.spare_quota.lock();
-        trees.retain(|_, spare| spare.expires > self.now());
-        trees.insert(top, spare);
+        self.record_spare(self.top(number), spare);
         file.changes.claimed_size = size;
         Ok(())
+    }
+
+    fn record_spare(&self, top: u64, new: SpareQuota) {
+        let mut trees = self.spare_quota.lock();
+        trees.retain(|_, spare| spare.expires > self.now());
+        // A further directory shares the tree's allowance, so that alternating writes need no more checks.
+        if let Some(SpareQuota { bytes, directories: Some(checked), .. }) = trees.get_mut(&top)
+            && let Some(further) = new.directories.as_ref().filter(|further| further.is_disjoint(checked))
+        {
+            checked.extend(further);
+            *bytes = new.bytes.min(*bytes);
+        } else {
+            trees.insert(top, new);
+        }
     }
 
     /// What the other drafts in the tree will add. Those that stream count on the server, except for a chunk.

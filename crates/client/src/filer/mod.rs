@@ -3,6 +3,7 @@
 //! The request and reply types are those of `hay_metadata`, re-exported here.
 
 mod activity_calls;
+mod bucket_calls;
 mod commands;
 mod loss_calls;
 mod maintenance;
@@ -31,10 +32,12 @@ use tonic::{Code, Request, Response, Status};
 use crate::grpc::into_reply;
 use session::SessionPool;
 
+pub use activity_calls::*;
 pub use hay_metadata::action::*;
 pub use hay_metadata::activity;
 pub use hay_metadata::audit::*;
 pub use hay_metadata::backups::*;
+pub use hay_metadata::buckets;
 pub use hay_metadata::caller::*;
 pub use hay_metadata::events;
 pub use hay_metadata::feed::*;

@@ -18,6 +18,9 @@ mountOptions: {{ toJson . }}
 {{- end }}
 parameters:
   parent: {{ .parent | default "/volumes" | quote }}
+  {{- if .enforceSize }}
+  enforceSize: "true"
+  {{- end }}
   {{- range empty .podIdentity | ternary (list "provisioner" "node-publish") (list "provisioner") }}
   csi.storage.k8s.io/{{ . }}-secret-name: {{ quote $class.secretName }}
   csi.storage.k8s.io/{{ . }}-secret-namespace: {{ $namespace }}

@@ -10,6 +10,7 @@ import { html } from '../../lib/preact.js';
 import { linkTo } from '../../lib/router.js';
 import { managesTenant, me } from '../../lib/session.js';
 import { AuditingDialog, canSetAuditing } from '../account/audited-folders.js';
+import { bucketBytes, bucketSummary } from '../bucket/summary.js';
 import { Preview } from '../preview.js';
 import { ShareDialog } from '../share-dialog.js';
 import { CopyDialog } from './copy-dialog.js';
@@ -27,6 +28,8 @@ import { bucketItems, traitBadges } from './traits.js';
  * @property {boolean} canRemove The server rejects deletes and renames whose path passes through a link.
  * @property {string} [target] The folder's real path, if it is reached through a link.
  */
+
+/** @typedef {Api.Entry & { bucket?: Api.Bucket }} Row */
 
 /**
  * @typedef {object} List
@@ -74,9 +77,10 @@ export const entryLink = (entry, siblings) => {
   return { href: linkTo('files', contentPath(entry)), onClick: open };
 };
 
-/** @type {(entry: Api.Entry, list: List) => View} */
+/** @type {(entry: Row, list: List) => View} */
 export const nameCell = (entry, { shown, isSearch, accessOf }) => {
   const [isFile, parent] = [entry.type === 'file', parentOf(pathOf(entry))];
+  const summary = bucketSummary(pathOf(entry), entry.bucket);
   return html`
     <div class=${isFolder(entry) ? 'entry folder' : 'entry'}>
       <${Icon} name=${iconOf(entry)} />
@@ -92,6 +96,7 @@ export const nameCell = (entry, { shown, isSearch, accessOf }) => {
           ><a href=${linkTo('files', parent)}><${Name} text=${parent} /></a
         ></small>`}
         ${entry.target && html`<small><${Name} text=${`/${entry.target}`} /></small>`} ${detailsLine(entry)}
+        ${summary && html`<small>${summary}</small>`}
       </div>
     </div>
   `;
@@ -132,13 +137,14 @@ export const menuCell = (entry, { folder, shown, accessOf }) => {
   return html`<${Menu} label="Actions for ${visible(entry.name)}" items=${items} />`;
 };
 
-/** @type {import('../../components/table.js').Column<Api.Entry>[]} */
+/** @type {import('../../components/table.js').Column<Row>[]} */
 export const DETAIL_COLUMNS = [
   {
     title: 'Size',
     kind: 'number',
     width: '7rem',
-    cell: ({ type, size }) => html`<span class="muted">${formatBytes(type === 'file' ? size : null)}</span>`,
+    cell: ({ type, size, bucket }) =>
+      html`<span class="muted">${formatBytes(type === 'file' ? size : bucketBytes(bucket))}</span>`,
   },
   {
     title: 'Modified',

@@ -11,6 +11,7 @@ import { pathOf } from '../../lib/paths.js';
 import { html, useLayoutEffect, useMemo, useState, useStore } from '../../lib/preact.js';
 import { useQuery, useSettled } from '../../lib/query.js';
 import { linkTo } from '../../lib/router.js';
+import { bucketBytes, bucketSummary, useBuckets } from '../bucket/summary.js';
 import { ShareDialog } from '../share-dialog.js';
 import { READ_ONLY, loadAccess, useMatchAccess } from './access.js';
 import { Breadcrumbs, titleOf } from './breadcrumbs.js';
@@ -83,6 +84,9 @@ const SelectionBar = ({ selected, canRemove, clear }) => {
   `;
 };
 
+/** @type {(entry: Api.Entry, bucket?: Api.Bucket) => import('./columns.js').Row} */
+const withBucket = (entry, bucket) => (bucket ? { ...entry, bucket, size: bucketBytes(bucket) ?? 0 } : entry);
+
 /** @type {(props: { path: string }) => View} */
 export const Folder = ({ path }) => {
   const [filter, setFilter] = useState('');
@@ -91,10 +95,15 @@ export const Folder = ({ path }) => {
   const roots = isClosed ? reachable.items.map((item) => item.path) : [path];
   const search = useSearch(path, roots, name);
   const { data, error, isComplete } = name ? search : listing;
-  const shown = useMemo(() => (data && isComplete ? sorted(data, order) : data), [data, isComplete, order]);
+  const isTreeRoot = /^\/(tenant:[^/]+\/)?$/.test(path);
+  const buckets = useBuckets(path, isTreeRoot && !isClosed);
+  const shown = useMemo(() => {
+    const rows = data?.map((entry) => withBucket(entry, buckets?.get(pathOf(entry))));
+    return rows && isComplete ? sorted(rows, order) : rows;
+  }, [data, buckets, isComplete, order]);
   const { isGrid, layoutSwitch } = useLayout(data ?? []);
   const localPages = useLocalPages({ data: shown, error }, [name, order]);
-  const pages = name || isComplete ? localPages : listing;
+  const pages = name || isComplete ? localPages : { ...listing, data: shown };
   const { data: known } = useQuery(
     async (signal) => (isClosed ? undefined : loadAccess(path, signal)),
     [path, isClosed],
@@ -117,7 +126,7 @@ export const Folder = ({ path }) => {
   const canRemove = origins.size === 1 && selected.every((entry) => accessOf(entry).canRemove);
   useLayoutEffect(() => scrollTo(0, 0), [pages.number]);
 
-  const isTreeRoot = /^\/(tenant:[^/]+\/)?$/.test(path);
+  const ownBucket = useBuckets(path, Boolean(traits(path)?.bucket) && !target)?.get(path);
   const share = () => openDialog(html`<${ShareDialog} path=${target ?? path} />`);
   const newFolder = () => openDialog(html`<${NewFolderDialog} parent=${path} />`);
   const actions = html`
@@ -152,7 +161,11 @@ export const Folder = ({ path }) => {
   const list = pagedTable(pages, options, isGrid ? grid : undefined);
   const substitute = isClosed ? html`<${Reachable} reachable=${reachable} empty=${unavailable} />` : unavailable;
   return html`
-    <${Page} title=${html`<${Name} text=${titleOf(path)} />`} actions=${known && actions}>
+    <${Page}
+      title=${html`<${Name} text=${titleOf(path)} />`}
+      description=${bucketSummary(path, ownBucket)}
+      actions=${known && actions}
+    >
       ${target &&
       html`<${Notice}>
         A link leads to this folder, which is stored at${' '}

@@ -1,0 +1,96 @@
+//! Routes that list buckets with their sizes.
+
+use hay_api as api;
+use hay_client::filer::buckets::{BucketSize, BucketSummaries, BucketSummary, BucketsQuery};
+use hay_client::filer::s3::Versioning;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
+use http::StatusCode;
+
+use super::table::{AFTER, AccessLevel, Call, LIMIT, Operation, TENANT, handler};
+use super::{directory_quota, tree};
+use crate::app::App;
+use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::{self, HttpError, Reply};
+use crate::message::request::path;
+use crate::message::request::query::Query;
+
+pub(super) fn operations() -> Vec<Operation> {
+    vec![
+        Operation::get("/api/nfs/buckets", "listBuckets", AccessLevel::Authenticated)
+            .handler(handler!(call => list(call)))
+            .json_response::<api::BucketPage>(200)
+            .summary("Lists the buckets that the caller may list, without links and shared namespaces.")
+            .query([TENANT, AFTER, LIMIT])
+            .errors([ErrorCode::NotFound]),
+        Operation::get("/api/nfs/buckets/{bucket}", "getBucket", AccessLevel::Viewer)
+            .handler(handler!(call => show(call)))
+            .json_response::<api::Bucket>(200)
+            .summary("Returns a bucket's size, quota and versioning, and whether it is public."),
+    ]
+}
+
+async fn list(call: Call<'_>) -> Result<Reply, HttpError> {
+    let query = Query::parse(call.query())?;
+    let limit = u32::try_from(query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?).unwrap_or(u32::MAX);
+    let after = query.text("after").unwrap_or_default().to_owned();
+    let wanted = BucketsQuery { name: None, after, limit };
+    let page = fetch(call.app, call.caller, query.text("tenant"), wanted).await?;
+    let buckets = page.buckets.into_iter().map(to_json).collect();
+    Ok(reply::json(StatusCode::OK, &api::BucketPage::new(buckets, page.next)))
+}
+
+async fn show(call: Call<'_>) -> Result<Reply, HttpError> {
+    let name = path::decode(call.params.0)?;
+    let (tenant, bucket) = match name.rsplit_once(':') {
+        Some((tenant, bucket)) => (Some(tenant), bucket),
+        None => (None, &*name),
+    };
+    let wanted = BucketsQuery { name: Some(bucket.to_owned()), after: String::new(), limit: 1 };
+    let Some(found) = fetch(call.app, call.caller, tenant, wanted).await?.buckets.pop() else {
+        let message = format!("bucket {name:?} not found; `hay bucket list` shows the buckets");
+        return Err(HttpError::new(ErrorCode::NotFound, message));
+    };
+    Ok(reply::json(StatusCode::OK, &to_json(found)))
+}
+
+async fn fetch(
+    app: &App,
+    caller: Authenticated,
+    tenant: Option<&str>,
+    query: BucketsQuery,
+) -> Result<BucketSummaries, Failure> {
+    let identity = app.whoami(&caller).await?;
+    let is_own = |name: &str| name == identity.tenant_name || name == identity.principal.tenant.to_string();
+    let caller = match tenant.filter(|name| !is_own(name)) {
+        Some(name) => caller.in_tree(tree::find_tenant(app, &caller, name).await?.usage.tenant),
+        None => caller,
+    };
+    app.deps.filer.buckets(token(&caller), query).await
+}
+
+fn to_json(summary: BucketSummary) -> api::Bucket {
+    let created = api::Timestamp::from_unix_ms(summary.created_ms);
+    let mut bucket = api::Bucket::new(summary.name, created, versioning_json(summary.versioning));
+    bucket.public = summary.is_public;
+    bucket.size = summary.size.map(size_json);
+    bucket.quota = summary.quota.map(directory_quota::to_json);
+    bucket
+}
+
+pub(super) fn versioning_json(versioning: Versioning) -> api::Versioning {
+    match versioning {
+        Versioning::Off => api::Versioning::Off,
+        Versioning::Enabled => api::Versioning::Enabled,
+        Versioning::Suspended => api::Versioning::Suspended,
+    }
+}
+
+fn size_json(scanned: BucketSize) -> api::BucketSize {
+    let bytes = scanned.bytes.saturating_add(scanned.noncurrent_bytes);
+    let measured = api::Timestamp::from_unix_ms(scanned.measured_ms);
+    let mut size = api::BucketSize::new(bytes, scanned.objects, measured);
+    size.noncurrent_bytes = scanned.noncurrent_bytes;
+    size.noncurrent_versions = scanned.noncurrent_versions;
+    size
+}
