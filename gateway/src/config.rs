@@ -25,6 +25,7 @@ use hay_tls::ReloadingCertificate;
 use crate::admission::Capacities;
 use crate::encryption::MasterKeys;
 use crate::identity::oidc::OidcConfig;
+use crate::identity::root_key::RootKey;
 use crate::limits::{
     BODY_BYTES_PER_S_MIN, BODY_EVICT_AFTER_IDLE, BODY_MEMORY_TIMEOUT, BODY_PRESSURE_BYTES_PER_S,
     BODY_PRESSURE_WINDOW, BODY_RATE_WINDOW, BODY_SPILL_AFTER_IDLE, CHUNK_BUDGET_CODEC_PERCENT,
@@ -268,4 +269,15 @@ pub struct S3Config {
     pub public_url: Option<String>,
     /// The listening port. The gateway sets it when it starts.
     pub port: Option<u16>,
+    /// Set in the drop-in mode for MinIO, in which ACLs are accepted and not stored.
+    pub drop_in: Option<DropInConfig>,
+    /// MinIO's root credentials, in the drop-in mode.
+    pub root_key: Option<RootKey>,
+}
+
+/// Settings of the drop-in mode for MinIO.
+#[derive(Debug, Clone)]
+pub struct DropInConfig {
+    /// The origins that may use a bucket without CORS rules. `*` and `?` are wildcards.
+    pub cors_origins: Vec<String>,
 }

@@ -96,6 +96,13 @@ def test_versions_expire_unless_they_are_recent_or_locked(tenant, s3):
     wait_for(lambda: versions(s3, bucket), (newest, []))
 
 
+def test_rule_without_days_keeps_a_number_of_versions(s3, bucket):
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    ids = [s3.put_object(Bucket=bucket, Key="a")["VersionId"] for _ in range(5)]
+    set_rules(s3, bucket, {"NoncurrentVersionExpiration": {"NewerNoncurrentVersions": 2}})
+    wait_for(lambda: versions(s3, bucket), (ids[:1:-1], []))
+
+
 def test_delete_marker_expires_once_it_is_the_only_version(s3, bucket):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     hidden = s3.put_object(Bucket=bucket, Key="hides")["VersionId"]

@@ -14,14 +14,15 @@ from servers import ROOT
 
 # What an operation needs.
 NOTHING, READ, WRITE, INSPECT, CONFIGURE = "nothing", "read", "write", "inspect", "configure"
-ALL = {NOTHING, READ, WRITE, INSPECT, CONFIGURE}
+READ_ACL = "read an object's ACL"
+ALL = {NOTHING, READ, WRITE, READ_ACL, INSPECT, CONFIGURE}
 RIGHTS = {
     "tenant key": ALL,
     "manager": ALL,
     "owner": ALL,
-    "editor": {NOTHING, READ, WRITE},
+    "editor": {NOTHING, READ, WRITE, READ_ACL},
     "viewer": {NOTHING, READ},
-    "read-only key": {NOTHING, READ, INSPECT},
+    "read-only key": {NOTHING, READ, READ_ACL, INSPECT},
     "user without grants": {NOTHING},
     "other tenant": {NOTHING},
     "revoked key": set(),
@@ -55,8 +56,10 @@ def operations(bucket):
         yield name, READ, KEY
     yield "GetObjectAttributes", READ, KEY | {"ObjectAttributes": ["ETag"]}
     yield "DeleteObjectTagging", WRITE, KEY
-    yield "PutObjectAcl", CONFIGURE, KEY | {"ACL": "private"}
-    yield "GetObjectAcl", INSPECT, KEY
+    yield "PutObjectAcl", WRITE, KEY | {"ACL": "private"}
+    for acl in "authenticated-read", "private":
+        yield "PutObjectAcl", CONFIGURE, KEY | {"ACL": acl}
+    yield "GetObjectAcl", READ_ACL, KEY
     for last in "AbortMultipartUpload", "CompleteMultipartUpload":
         created = yield "CreateMultipartUpload", WRITE, KEY
         upload = KEY | {"UploadId": created["UploadId"]}

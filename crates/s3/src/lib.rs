@@ -9,6 +9,7 @@ pub mod form;
 pub mod headers;
 pub mod key_file;
 pub mod limits;
+pub mod minio;
 pub mod operation;
 pub mod params;
 pub mod signature;

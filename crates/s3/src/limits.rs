@@ -78,6 +78,12 @@ pub const DELETE_KEY_BYTES_MAX: usize = 1024;
 pub const DELETE_VERSION_BYTES_MAX: usize = 128;
 /// Maximum number of keys of one batch that are being deleted at once.
 pub const DELETE_KEYS_IN_FLIGHT: usize = 64;
+
+/// Maximum number of keys on a page of a listing that includes their metadata.
+pub const METADATA_LISTING_KEYS_MAX: u32 = 100;
+
+/// Maximum number of keys of such a page that are being looked up at once.
+pub const METADATA_LOOKUPS_IN_FLIGHT: usize = 16;
 /// How often a copy is attempted if its source is replaced meanwhile.
 pub const COPY_ATTEMPTS_MAX: u32 = 5;
 /// Maximum size of a session policy. Every request of the session carries it.

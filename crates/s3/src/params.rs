@@ -17,14 +17,22 @@ impl Params {
     /// Parses a query string. A `+` stands for a space. A repeated name is refused, because the signature and
     /// the operation could otherwise disagree about its value.
     pub fn parse(query: &str) -> Result<Self, Failure> {
+        Self::parse_where(query, |_, _| true)
+    }
+
+    /// Like [`Params::parse`], but skips a parameter unless `is_relevant` accepts its name and its encoded value.
+    pub(crate) fn parse_where(query: &str, is_relevant: fn(&str, &str) -> bool) -> Result<Self, Failure> {
         let mut params = Self::default();
-        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let (name, value) = (decode(name)?, decode(value)?);
-            if params.0.len() == QUERY_PARAMS_MAX {
+        for (index, pair) in query.split('&').filter(|pair| !pair.is_empty()).enumerate() {
+            if index == QUERY_PARAMS_MAX {
                 return S3Code::InvalidArgument
                     .fail(format_args!("the limit is {QUERY_PARAMS_MAX} query parameters"));
             }
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            if !is_relevant(&percent_decode_str(name).decode_utf8_lossy(), value) {
+                continue;
+            }
+            let (name, value) = (decode(name)?, decode(value)?);
             if params.get(&name).is_some_and(|earlier| earlier != value) {
                 return S3Code::InvalidArgument
                     .fail(format_args!("the query parameter {name:?} has two values"));

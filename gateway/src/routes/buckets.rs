@@ -4,7 +4,7 @@
 use hay_api as api;
 use hay_client::filer::s3::{
     BucketRequest, BucketSetting, ConditionKey, EntryTraits, RequestContext, S3Code, S3Read, S3Write,
-    SettingKind, TraitsQuery, Versioning,
+    SettingKind, TraitsQuery,
 };
 use hay_client::filer::{Connection, MetadataQuery, MetadataReply};
 use hay_common::error::{ErrorCode, Failure};
@@ -75,6 +75,10 @@ async fn addressed(
             (ConditionKey::SourceIp, peer.to_string()),
         ];
     }
+    // A gateway without an S3 port does not know whether the others serve unsigned requests.
+    if app.config.s3.port.is_some() && !app.config.s3.allow_anonymous {
+        context.values.push((RequestContext::signed_only(), String::new()));
+    }
     let name = path::decode(bucket)?;
     let (tenant, bucket) = name.rsplit_once(':').unwrap_or((&own_tenant, &name));
     if tenant != own_tenant {
@@ -126,11 +130,7 @@ async fn traits(call: Call<'_>) -> Result<Reply, HttpError> {
     let to_json = |traits: EntryTraits| api::Traits {
         bucket: traits.is_bucket,
         shared: traits.is_shared,
-        versioning: match traits.versioning {
-            Versioning::Off => api::Versioning::Off,
-            Versioning::Enabled => api::Versioning::Enabled,
-            Versioning::Suspended => api::Versioning::Suspended,
-        },
+        versioning: super::bucket_list::versioning_json(traits.versioning),
         may_read_versions: traits.may_read_versions,
         may_read_settings: traits.may_read_settings,
     };

@@ -99,6 +99,9 @@ pub(super) async fn unverified_caller(app: &App, id: &str) -> Result<Authenticat
 }
 
 async fn fetch_secret(app: &App, id: &str) -> Result<StoredSecret, Failure> {
+    if let Some(secret) = app.config.s3.root_key.as_ref().and_then(|root| root.secret_of(id)) {
+        return Ok(secret);
+    }
     // The request has not been admitted yet.
     let _permit = app.admission.request_permit().await?;
     let stored = match fetch(&app.deps.filer, &app.deps.key, key_id(id)).await {

@@ -8,18 +8,21 @@
 //! | has a presigned URL | the bucket of the tenant whose key the URL names |
 //! | is signed in a header or a form | no bucket; the request itself is checked against its own |
 //! | is unsigned | the bucket that has claimed the name, which is also the one that it will reach |
+//!
+//! In the drop-in mode, a bucket without rules has MinIO's default rule.
 
 use hay_client::filer::s3::{CorsRule, ErrorFields, S3Code, S3Read};
 use hay_common::error::{ErrorCode, Failure};
-use hay_s3::documents::cors::find_rule;
+use hay_s3::documents::cors::{default_rule, find_rule};
 use hay_s3::limits::CORS_REQUEST_HEADERS_MAX;
 use hay_s3::signature::{presigning_key, presigning_session};
 use http::header::{ACCESS_CONTROL_REQUEST_HEADERS, AUTHORIZATION, VARY};
-use http::{HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::auth::unverified_caller;
 use super::request::S3Request;
 use super::response::set_header;
+use crate::config::S3Config;
 use crate::identity::auth::Authenticated;
 use crate::message::reply::{Reply, empty};
 
@@ -107,11 +110,39 @@ pub(super) async fn add_headers(request: &S3Request, form_signer: Option<Authent
 
 /// Returns the rules of the bucket that `caller`, or else the request's own caller, reaches under this name.
 async fn rules(request: &S3Request, caller: Option<Authenticated>) -> Result<Vec<CorsRule>, Failure> {
-    match caller {
-        _ if request.bucket.is_empty() => Ok(Vec::new()),
-        Some(caller) => S3Request { caller, ..request.clone() }.query(S3Read::CorsRules).await,
-        None => request.query(S3Read::CorsRules).await,
+    let stored = match caller {
+        _ if request.bucket.is_empty() => Vec::new(),
+        Some(caller) => S3Request { caller, ..request.clone() }.query(S3Read::CorsRules).await?,
+        None => request.query(S3Read::CorsRules).await?,
+    };
+    if stored.is_empty() { default_rules(request) } else { Ok(stored) }
+}
+
+/// Returns the rules that apply to a bucket without any.
+fn default_rules(request: &S3Request) -> Result<Vec<CorsRule>, Failure> {
+    let origin = request.header("origin")?.unwrap_or_default();
+    Ok(request
+        .app
+        .config
+        .s3
+        .drop_in
+        .iter()
+        .map(|config| default_rule(&config.cors_origins, origin))
+        .collect())
+}
+
+/// Applies the drop-in mode's default rule to a response that comes from no bucket, such as the refusal of an
+/// expired URL.
+pub(super) fn with_default_headers(config: &S3Config, request: &HeaderMap, mut reply: Reply) -> Reply {
+    let Some(drop_in) = &config.drop_in else { return reply };
+    if let Ok(Some(origin)) = hay_s3::headers::text(request, "origin") {
+        let rule = default_rule(&drop_in.cors_origins, origin);
+        if !rule.allowed_origins.is_empty() {
+            allow(&mut reply, &rule, origin);
+        }
     }
+    vary(&mut reply);
+    reply
 }
 
 /// An invalid key gets the same answer as a bucket without rules.
@@ -121,7 +152,7 @@ async fn rules_for_key(request: &S3Request, id: &str) -> Result<Vec<CorsRule>, F
         let caller = match presigning_session(&request.params) {
             Some(token) => match app.credentials.s3_sessions.caller(id, token, app.deps.clock.wall_ms()) {
                 Ok((caller, _)) => caller,
-                Err(_) => return Ok(Vec::new()),
+                Err(_) => return default_rules(request),
             },
             None => unverified_caller(app, id).await?,
         };
@@ -129,7 +160,7 @@ async fn rules_for_key(request: &S3Request, id: &str) -> Result<Vec<CorsRule>, F
     };
     match found.await {
         Err(failure) if matches!(failure.code, ErrorCode::Unauthenticated | ErrorCode::Forbidden) => {
-            Ok(Vec::new())
+            default_rules(request)
         }
         found => found,
     }
@@ -151,7 +182,7 @@ fn allow(reply: &mut Reply, rule: &CorsRule, origin: &str) {
     }
 }
 
-fn vary(reply: &mut Reply) {
+pub(super) fn vary(reply: &mut Reply) {
     let names = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
     reply.headers_mut().append(VARY, HeaderValue::from_static(names));
 }

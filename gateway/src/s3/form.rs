@@ -12,6 +12,7 @@ use hay_s3::checksum::Declared;
 use hay_s3::documents::tags;
 use hay_s3::form::{Form, FormDecoder, FormEvent, PostPolicy};
 use hay_s3::limits::{FORM_FIELDS_MS_MAX, OBJECT_TAGS_MAX};
+use hay_s3::operation::Operation;
 use hay_s3::signature::Claim;
 use hay_s3::xml::XmlWriter;
 use http::header::{HOST, REFERER};
@@ -74,6 +75,7 @@ pub(super) async fn post_object(
     }
     hay_s3::operation::check_headers(&request.headers)?;
     request.derive_context()?;
+    request.prepare_access_change(Operation::PostObject);
     let mut declared = Declared::from_headers(&request.headers)?;
     declared.algorithm = declared.algorithm.or(hay_s3::checksum::algorithm_from_headers(&request.headers)?);
     let object =
@@ -133,8 +135,7 @@ impl FormReader {
 /// Converts a `Tagging` document to the header, where policy conditions see it too.
 fn tagging_header(document: &str) -> Result<HeaderValue, Failure> {
     let tags = tags::parse(document.as_bytes(), OBJECT_TAGS_MAX)?;
-    let text = form_urlencoded::Serializer::new(String::new()).extend_pairs(tags).finish();
-    text.try_into().map_err(|_| S3Code::InvalidTag.failure("the form's tags are not valid"))
+    tags::to_header(&tags).try_into().map_err(|_| S3Code::InvalidTag.failure("the form's tags are not valid"))
 }
 
 /// Turns the reply to the equivalent PUT into the one that the form asks for.

@@ -1,7 +1,9 @@
 //! Reads and sets the tags, ACL, retention and legal hold of an object.
 
 use hay_client::filer::ChunkRange;
-use hay_client::filer::s3::{ObjectAspect, ObjectLookup, ObjectQuery, ObjectUpdate, S3Code, S3Read, S3Write};
+use hay_client::filer::s3::{
+    Acl, ObjectAspect, ObjectLookup, ObjectQuery, ObjectUpdate, S3Code, S3Read, S3Write,
+};
 use hay_common::error::Failure;
 use hay_s3::documents::{acl, lock, tags};
 use hay_s3::limits::OBJECT_TAGS_MAX;
@@ -59,6 +61,7 @@ pub(super) async fn put(
             request.set_stored_tags(&tags);
             ObjectUpdate::PutTags(tags)
         }
+        ObjectSetting::Acl if request.app.config.s3.drop_in.is_some() => ObjectUpdate::Acl(Acl::default()),
         ObjectSetting::Acl => ObjectUpdate::Acl(acl::from_request(&request.headers, document)?),
         ObjectSetting::Retention => ObjectUpdate::Retention {
             retention: lock::parse_retention(document)?,

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use hay_client::filer::s3::{
     BucketRequest, ConditionKey, ObjectRef, RequestContext, S3Code, S3Read, S3Reply, S3Write, SessionPolicy,
-    VersionId, Written,
+    SettingKind, VersionId, Written,
 };
 use hay_client::filer::{Connection, Ticket, TokenHash};
 use hay_common::error::{ErrorCode, Failure};
 use hay_s3::address::ESCAPED_IN_PATH;
+use hay_s3::documents::acl;
 use hay_s3::limits::CONDITION_BYTES_MAX;
+use hay_s3::operation::{ObjectSetting, Operation};
 use hay_s3::params::Params;
 use http::{HeaderMap, Method};
 use percent_encoding::utf8_percent_encode;
@@ -95,6 +97,27 @@ impl S3Request {
         }
         self.context = RequestContext { values, expected_owner };
         self.check_context_size()
+    }
+
+    /// Applies the gateway's settings to the access that a request grants. It follows
+    /// [`S3Request::derive_context`], so that a policy still sees the ACL that was sent.
+    pub(super) fn prepare_access_change(&mut self, operation: Operation) {
+        let config = &self.app.config.s3;
+        // MinIO ignores these headers. A stored ACL would publish what was private there.
+        if config.drop_in.is_some() && operation != Operation::PutSetting(SettingKind::Acl) {
+            acl::remove_headers(&mut self.headers);
+        }
+        let may_claim_name = match operation {
+            Operation::CreateBucket
+            | Operation::PutSetting(_)
+            | Operation::DeleteSetting(_)
+            | Operation::PutObjectSetting(ObjectSetting::Acl)
+            | Operation::CompleteMultipartUpload => true,
+            _ => self.headers.keys().any(acl::is_header),
+        };
+        if may_claim_name && !config.allow_anonymous {
+            self.context.values.push((RequestContext::signed_only(), String::new()));
+        }
     }
 
     /// Bounds what each command repeats. A long value is refused, because a shortened one could avoid a Deny.

@@ -6,8 +6,8 @@ use hay_client::filer::Connection;
 use hay_client::filer::s3::{RequestContext, S3Code};
 use hay_common::error::Failure;
 use hay_s3::address::Address;
-use hay_s3::operation::Operation;
-use hay_s3::params::Params;
+use hay_s3::minio;
+use hay_s3::operation::{Operation, parse_query};
 use http::header::{HOST, ORIGIN};
 use http::request::Parts;
 use http::{Method, Request, StatusCode};
@@ -16,7 +16,7 @@ use http_body::Body;
 use super::auth::{Identity, authenticate};
 use super::payload::Payload;
 use super::request::S3Request;
-use super::{buckets, cors, dispatch, form, response, sts};
+use super::{buckets, cors, dispatch, form, health, original_time, response, sts};
 use crate::admission::notes::OperationName;
 use crate::admission::{Admission, Api, RequestKind, Subject};
 use crate::app::App;
@@ -26,7 +26,6 @@ use crate::message::backlog::ClientBody;
 use crate::message::head::check_head;
 use crate::message::reply::{HttpError, Reply};
 use crate::message::unread::RequestBody;
-use crate::routes::health;
 
 /// Answers any request on the S3 port.
 pub(crate) async fn answer(
@@ -60,26 +59,33 @@ async fn admit(
 ) -> Result<Reply, Failure> {
     let host = head.uri.host().or_else(|| head.headers.get(HOST)?.to_str().ok());
     let address = Address::parse(host.unwrap_or_default(), head.uri.path(), &app.config.s3.domains)?;
-    // No bucket's name has an underscore. Health checks need no permit, since they matter most under load.
-    if matches!(head.method, Method::GET | Method::HEAD) && !address.is_virtual_host {
-        match head.uri.path() {
-            "/_healthz" => return Ok(health::health()),
-            "/_readyz" => return Ok(Box::pin(health::ready(app, head.uri.query())).await),
-            _ => {}
-        }
-    }
     if address.is_virtual_host {
         admission.notes.lock().host_bucket = Some(address.bucket.clone());
     }
-    let params = Params::parse(head.uri.query().unwrap_or_default())?;
+    let is_admin_address = minio::is_admin_address(&address);
+    if is_admin_address && minio::is_admin_client(&head.headers) {
+        return Err(minio::admin_refusal());
+    }
+    let params = parse_query(&head.method, &address, head.uri.query().unwrap_or_default())?;
+    let without_bucket =
+        |head: &Parts, reply| Ok(cors::with_default_headers(&app.config.s3, &head.headers, reply));
+    if let Some(check) = health::requested(&head, &address, &params) {
+        return without_bucket(&head, Box::pin(health::answer(app, check, head.uri.query())).await?);
+    }
     if sts::is_call(&head.method, &address, &params) {
         admission.notes.lock().operation = Some(OperationName::Native("STS"));
-        return Ok(Box::pin(sts::answer(app, &head, body)).await);
+        return without_bucket(&head, Box::pin(sts::answer(app, &head, body)).await);
+    }
+    if app.config.s3.drop_in.is_some() {
+        minio::remove_unsigned_acl(&params, &mut head.headers);
     }
     let identity = match head.method {
         // A browser sends a preflight request to the signed URL, but with another method.
         Method::OPTIONS => Identity::anonymous(),
-        _ => authenticate(app, &mut head, &address).await?,
+        _ => match authenticate(app, &mut head, &address).await {
+            Ok(identity) => identity,
+            Err(failure) => return without_bucket(&head, response::error(&failure)),
+        },
     };
     // HTTP/2 has no `Host`, from which the reply to a POST builds the object's URL.
     if let Some(authority) = head.uri.authority().filter(|_| head.method == Method::POST) {
@@ -113,6 +119,9 @@ async fn admit(
         .admit(admission, Api::S3, subject(&request).filter(|_| !is_unknown), kind, has_body)
         .await?;
     request.derive_context()?;
+    if let Ok(operation) = operation {
+        request.prepare_access_change(operation);
+    }
     let request = Arc::new(request);
     // Rare paths are boxed, because a future is as large as its largest state and gets moved.
     if request.method == Method::OPTIONS {
@@ -120,13 +129,25 @@ async fn admit(
     }
     let (is_head_bucket, mut form_signer) = (matches!(operation, Ok(Operation::HeadBucket)), None);
     let handled = async { handle(&request, operation?, payload?, &mut form_signer).await };
-    let mut reply = handled.await.unwrap_or_else(|failure| response::error(&request.describe(failure)));
+    let mut reply = handled.await.unwrap_or_else(|failure| match S3Code::of(&failure).0 {
+        // Other clients of MinIO's admin API look like S3 clients.
+        S3Code::NoSuchBucket | S3Code::NotImplemented | S3Code::MethodNotAllowed if is_admin_address => {
+            response::error(&minio::admin_refusal())
+        }
+        _ => response::error(&request.describe(failure)),
+    });
+    if let Some(time) = request.headers.get(original_time::HEADER) {
+        reply.headers_mut().insert(original_time::HEADER, time.clone());
+    }
     // SDKs find a bucket's region with an unsigned request, and read it from the refusal.
     if is_head_bucket && reply.status() == StatusCode::FORBIDDEN {
         buckets::set_region(&mut reply);
     }
     if request.headers.contains_key(ORIGIN) {
         Box::pin(cors::add_headers(&request, form_signer, &mut reply)).await;
+    } else if app.config.s3.drop_in.is_some() {
+        // A browser must not answer a script's request from the response that it has cached for an `img`.
+        cors::vary(&mut reply);
     }
     app.charge_response(admission, &request.method, &mut reply)?;
     Ok(reply)
@@ -138,6 +159,11 @@ async fn handle(
     payload: Payload,
     form_signer: &mut Option<Authenticated>,
 ) -> Result<Reply, Failure> {
+    let dated = match request.headers.contains_key(original_time::HEADER) {
+        true => Some(Arc::new(Box::pin(original_time::add_to(request, operation)).await?)),
+        false => None,
+    };
+    let request = dated.as_ref().unwrap_or(request);
     if matches!(operation, Operation::PostObject) {
         // A form carries its signature in its body.
         return Box::pin(form::post_object(request, payload, form_signer)).await;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use hay_client::filer::Connection;
+use hay_s3::minio::HealthCheck;
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, TRAILER};
 use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Version};
 use tracing::Instrument;
@@ -79,7 +80,9 @@ pub(crate) async fn serve(
         method: request.method().clone(),
         uri: uri.clone(),
         route: operation.map(|operation| operation.path),
-        is_routine: label == RouteLabel::Operations || matches!(path, "/_healthz" | "/_readyz"),
+        is_routine: label == RouteLabel::Operations
+            || matches!(path, "/_healthz" | "/_readyz")
+            || HealthCheck::at(path).is_some(),
     };
     let recording = Recording::begin(app.records.clone(), admission.clone(), arrival, request.headers());
     let context = recording.context().with_attachment(admission.clone());

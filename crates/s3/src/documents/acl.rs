@@ -2,7 +2,7 @@
 
 use hay_common::error::Failure;
 use hay_metadata::s3::{Acl, AclGrant, AclGrantee, AclPermission, S3Code};
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 
 use crate::headers::text;
 use crate::limits::{ACL_GRANTS_MAX, SETTING_ID_BYTES_MAX};
@@ -41,6 +41,19 @@ pub fn from_request(headers: &HeaderMap, body: &[u8]) -> Result<Acl, Failure> {
             _ => failure,
         }),
         _ => S3Code::InvalidRequest.fail("send the ACL either in headers or in the body"),
+    }
+}
+
+/// Whether a header sets an ACL.
+pub fn is_header(name: &HeaderName) -> bool {
+    name == "x-amz-acl" || name.as_str().starts_with("x-amz-grant-")
+}
+
+/// Removes the headers that set an ACL.
+pub fn remove_headers(headers: &mut HeaderMap) {
+    headers.remove("x-amz-acl");
+    for (.., header) in PERMISSIONS {
+        headers.remove(header);
     }
 }
 

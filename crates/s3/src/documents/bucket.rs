@@ -35,7 +35,10 @@ pub fn parse_create(headers: &HeaderMap, body: &[u8], entry_id: EntryId) -> Resu
 
 pub(super) fn parse_versioning(body: &[u8]) -> Result<Versioning, Failure> {
     let root = Element::parse(body, "VersioningConfiguration")?;
-    root.only(&["Status", "MfaDelete", "MFADelete"])?;
+    root.only(&["Status", "MfaDelete", "MFADelete", "ExcludedPrefixes", "ExcludeFolders"])?;
+    if root.all("ExcludedPrefixes").next().is_some() || root.value_of("ExcludeFolders")? == Some(true) {
+        return unsupported("excluding prefixes or folders from versioning");
+    }
     match (root.text_of("MfaDelete")?.or(root.text_of("MFADelete")?), root.text_of("Status")?) {
         (Some("Enabled"), _) => unsupported("MFA delete"),
         (None | Some("Disabled"), Some("Enabled")) => Ok(Versioning::Enabled),

@@ -1,12 +1,24 @@
 //! CORS rules, and the choice of the rule for a request.
 
 use hay_common::error::Failure;
-use hay_metadata::s3::{CorsRule, S3Code};
+use hay_metadata::s3::{CorsRule, Pattern, S3Code};
 
 use crate::limits::{CORS_BYTES_MAX, CORS_RULES_MAX, RULE_ID_CHARS_MAX};
 use crate::xml::{Element, XmlWriter, malformed};
 
 const METHODS: [&str; 5] = ["GET", "PUT", "HEAD", "POST", "DELETE"];
+/// A browser ignores the wildcard if the request has credentials.
+const EXPOSED_BY_DEFAULT: [&str; 9] = [
+    "Accept-Ranges",
+    "Content-Disposition",
+    "Content-Encoding",
+    "Content-Range",
+    "Date",
+    "ETag",
+    "Retry-After",
+    "X-Amz-Bucket-Region",
+    "*",
+];
 
 pub(super) fn parse(body: &[u8]) -> Result<Vec<CorsRule>, Failure> {
     if body.len() > CORS_BYTES_MAX {
@@ -71,6 +83,22 @@ pub(super) fn write(rules: &[CorsRule]) -> String {
             });
         }
     })
+}
+
+/// Returns the rule that MinIO applies to a request from `origin`. It allows everything if one of `patterns`
+/// matches the origin, and otherwise nothing.
+pub fn default_rule(patterns: &[String], origin: &str) -> CorsRule {
+    let lower_case = origin.to_ascii_lowercase();
+    if !patterns.iter().any(|pattern| Pattern(pattern.to_ascii_lowercase()).matches(&lower_case)) {
+        return CorsRule::default();
+    }
+    CorsRule {
+        allowed_origins: vec![origin.to_owned()],
+        allowed_methods: METHODS.map(str::to_owned).into(),
+        allowed_headers: vec!["*".to_owned()],
+        expose_headers: EXPOSED_BY_DEFAULT.map(str::to_owned).into(),
+        ..CorsRule::default()
+    }
 }
 
 /// Returns the first rule that allows the origin, the method and all the headers.

@@ -21,6 +21,7 @@ const DAY_MS: u64 = 86_400_000;
 const ABORT: &str = "AbortIncompleteMultipartUpload";
 const NONCURRENT: &str = "NoncurrentVersionExpiration";
 const DELETE_MARKER: &str = "ExpiredObjectDeleteMarker";
+const ALL_VERSIONS: &str = "ExpiredObjectAllVersions";
 const GREATER: &str = "ObjectSizeGreaterThan";
 const LESS: &str = "ObjectSizeLessThan";
 const SHORTEST: FilterSpelling = FilterSpelling { has_needless_and: false, has_empty_prefix: false };
@@ -49,7 +50,9 @@ pub(super) fn parse(headers: &HeaderMap, body: &[u8]) -> Result<Setting, Failure
         }
     };
     // SDKs differ in the name of the root element.
-    let root = Element::parse_any(body)?;
+    let mut root = Element::parse_any(body)?;
+    // MinIO's exports have the time of the last change.
+    root.children.retain(|child| child.name != "ExpiryUpdatedAt");
     if !(1..=LIFECYCLE_RULES_MAX).contains(&root.only(&["Rule"])?.children.len()) {
         return Err(malformed(format_args!(
             "a lifecycle configuration has 1 to {LIFECYCLE_RULES_MAX} rules"
@@ -92,6 +95,11 @@ fn parse_rule(element: &Element) -> Result<LifecycleRule, Failure> {
         transition.text_of("Date")?.map(midnight).transpose()?;
         return unsupported("a lifecycle transition");
     }
+    if element.child("DelMarkerExpiration")?.is_some() {
+        return unsupported(format_args!(
+            "MinIO's DelMarkerExpiration (use {NONCURRENT} and {DELETE_MARKER})"
+        ));
+    }
     if has_misplaced_content(element) {
         return Err(malformed("a rule has text where elements belong, or elements inside a Prefix"));
     }
@@ -109,11 +117,9 @@ fn parse_rule(element: &Element) -> Result<LifecycleRule, Failure> {
                 LifecycleFilter { prefix: prefix.to_owned(), is_bare_prefix: true, ..Default::default() }
             }
             (None, Some(filter)) => parse_filter(filter)?,
-            _ => {
-                return Err(malformed(
-                    "a rule needs either Filter or Prefix; an empty Filter selects all objects",
-                ));
-            }
+            // As in MinIO, such a rule selects all objects. Its Python SDK cannot read an empty Filter.
+            (None, None) => LifecycleFilter { is_bare_prefix: true, ..Default::default() },
+            (Some(_), Some(_)) => return Err(malformed("a rule cannot have both Filter and Prefix")),
         },
         expiration: element.child("Expiration")?.map(parse_expiration).transpose()?,
         noncurrent: element.child(NONCURRENT)?.map(parse_noncurrent).transpose()?,
@@ -180,7 +186,10 @@ fn parse_filter(element: &Element) -> Result<LifecycleFilter, Failure> {
 }
 
 fn parse_expiration(element: &Element) -> Result<Expiration, Failure> {
-    element.only(&["Days", "Date", DELETE_MARKER])?;
+    element.only(&["Days", "Date", DELETE_MARKER, ALL_VERSIONS])?;
+    if element.value_of(ALL_VERSIONS)? == Some(true) {
+        return unsupported(format_args!("MinIO's {ALL_VERSIONS} (use {NONCURRENT})"));
+    }
     match (element.child("Days")?, element.text_of("Date")?, element.value_of(DELETE_MARKER)?) {
         (Some(_), None, None | Some(false)) => days(element, "Days").map(Expiration::Days),
         (None, Some(date), None | Some(false)) => midnight(date).map(Expiration::Date),
@@ -196,7 +205,12 @@ fn parse_noncurrent(element: &Element) -> Result<NoncurrentExpiration, Failure> 
         return S3Code::InvalidArgument
             .fail(format_args!("NewerNoncurrentVersions must be from 1 to {NEWER_VERSIONS_MAX}"));
     }
-    Ok(NoncurrentExpiration { days: days(element, "NoncurrentDays")?, newer_versions })
+    let days = match (element.child("NoncurrentDays")?, newer_versions) {
+        // MinIO lets a rule keep a number of versions, whatever their age.
+        (None, Some(_)) => 0,
+        _ => days(element, "NoncurrentDays")?,
+    };
+    Ok(NoncurrentExpiration { days, newer_versions })
 }
 
 fn days(element: &Element, name: &str) -> Result<u32, Failure> {
@@ -234,7 +248,7 @@ fn write_rule(xml: &mut XmlWriter, rule: &LifecycleRule, spelling: FilterSpellin
     }
     if let Some(noncurrent) = rule.noncurrent {
         xml.element(NONCURRENT, |xml| {
-            xml.field("NoncurrentDays", noncurrent.days);
+            xml.optional("NoncurrentDays", Some(noncurrent.days).filter(|days| *days > 0));
             xml.optional("NewerNoncurrentVersions", noncurrent.newer_versions);
         });
     }

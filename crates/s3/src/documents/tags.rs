@@ -74,3 +74,8 @@ pub(super) fn write_elements(xml: &mut XmlWriter, tags: &Tags) {
         });
     }
 }
+
+/// Encodes tags as in the header `x-amz-tagging`.
+pub fn to_header(tags: &[(String, String)]) -> String {
+    form_urlencoded::Serializer::new(String::new()).extend_pairs(tags).finish()
+}

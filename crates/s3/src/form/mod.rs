@@ -32,10 +32,12 @@ impl Form {
     /// Returns the fields that stand for headers of a PUT, as those headers.
     ///
     /// # Errors
-    /// Returns `InvalidArgument` for a field that is not a valid header of a PUT.
+    /// Returns `InvalidArgument` for a field that is not a valid header of a PUT, and `NotImplemented` for one of
+    /// MinIO's extensions.
     pub fn to_headers(&self) -> Result<HeaderMap, Failure> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.0 {
+            crate::minio::check_header(name, value.as_bytes())?;
             let header = match name.as_str() {
                 "acl" => "x-amz-acl",
                 "x-amz-algorithm" | "x-amz-credential" | "x-amz-date" | "x-amz-signature" => continue,

@@ -1,7 +1,9 @@
 //! The response headers that describe an object. No stored value makes a response fail.
 
 use hay_common::error::Failure;
-use hay_metadata::s3::{ETag, FoundObject, ObjectEncryption, ObjectInfo, S3Code, StoredHeader, VersionId};
+use hay_metadata::s3::{
+    ETag, FoundObject, ObjectEncryption, ObjectInfo, ObjectSettings, S3Code, StoredHeader, VersionId,
+};
 use http::header::{ACCEPT_RANGES, CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -80,11 +82,8 @@ pub fn put_validators(headers: &mut HeaderMap, info: &ObjectInfo) {
     }
 }
 
-/// Adds the headers of GetObject and HeadObject that do not depend on the request.
-pub fn put_object(headers: &mut HeaderMap, object: &FoundObject) {
-    let (info, settings) = (&object.info, &object.info.settings);
-    put_validators(headers, info);
-    headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+/// Adds the content type, the stored headers and the user metadata.
+pub fn put_stored(headers: &mut HeaderMap, settings: &ObjectSettings) {
     let content_type = settings.content_type.as_deref().filter(|value| !value.trim().is_empty());
     let content_type = content_type.and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok());
     headers.insert(CONTENT_TYPE, content_type.unwrap_or(HeaderValue::from_static("binary/octet-stream")));
@@ -92,6 +91,14 @@ pub fn put_object(headers: &mut HeaderMap, object: &FoundObject) {
         put_text(headers, name_of(*header), value);
     }
     put_user_metadata(headers, &settings.user_metadata);
+}
+
+/// Adds the headers of GetObject and HeadObject that do not depend on the request.
+pub fn put_object(headers: &mut HeaderMap, object: &FoundObject) {
+    let (info, settings) = (&object.info, &object.info.settings);
+    put_validators(headers, info);
+    headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    put_stored(headers, settings);
     if !object.info.settings.tags.is_empty() {
         headers.insert("x-amz-tagging-count", object.tag_count.into());
     }

@@ -3,6 +3,7 @@
 //! Verification has two steps, because the secret must be fetched in between. [`Claim::from_request`] checks
 //! everything that needs no secret and names the access key. [`Claim::verify`] then checks the signature.
 
+mod sign;
 mod streaming;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -13,7 +14,7 @@ use std::borrow::Cow;
 
 use hay_common::error::Failure;
 use hay_metadata::s3::{ErrorFields, S3Code};
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use ring::hmac;
@@ -25,11 +26,15 @@ use crate::limits::CLOCK_SKEW_MS_MAX;
 use crate::params::Params;
 use crate::time::iso8601_seconds;
 
+pub use sign::sign;
 pub use streaming::{BodySigning, ChunkSigner};
 pub use v4::SigningKey;
 
 const AMZ_PREFIX: &str = "x-amz-";
 const SESSION_TOKEN: &str = "x-amz-security-token";
+/// Headers that only describe an object. Version 2 signs them neither as headers nor as parameters.
+const DESCRIPTIVE_HEADERS: [HeaderName; 4] =
+    [CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE];
 
 /// A signature that has not been verified yet.
 pub struct Claim {
@@ -48,8 +53,8 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Reads a request's signature, or returns `None` if it has none. The `x-amz-*` parameters of a presigned
-    /// URL are copied into the headers. `host_bucket` is the bucket of a virtual-host request.
+    /// Reads a request's signature, or returns `None` if it has none. The parameters of a presigned URL that
+    /// stand for headers are copied into the headers. `host_bucket` is the bucket of a virtual-host request.
     ///
     /// # Errors
     /// Fails if the signature is malformed, is not valid at `now_ms`, or leaves out an `x-amz-*` header.
@@ -71,14 +76,11 @@ impl Claim {
                 Some(("AWS", fields)) => v2::from_header(head, &query, host_bucket, fields, now_ms)?,
                 other => return Err(unsupported_scheme(other.unwrap_or_default().0)),
             },
-            (None, _, true, false) => {
-                let claim = v4::from_url(head, &query, now_ms)?;
-                query.copy_to_headers(&mut head.headers)?;
-                claim
-            }
+            (None, _, true, false) => v4::from_url(head, &query, now_ms)?,
             (None, _, false, true) => {
                 // Version 2 signs these parameters only as headers.
                 query.copy_to_headers(&mut head.headers)?;
+                query.fill_missing(&mut head.headers, &DESCRIPTIVE_HEADERS)?;
                 v2::from_url(head, &query, host_bucket, now_ms)?
             }
             _ => return S3Code::InvalidArgument.fail("the request has several signatures; send only one"),
@@ -173,6 +175,26 @@ struct Query<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
 impl Query<'_> {
     fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(found, _)| found == name).map(|(_, value)| value.as_ref())
+    }
+
+    /// The value of the parameter that stands for a header.
+    fn header(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_ref())
+    }
+
+    /// Takes each of these headers from the URL, unless the request has it.
+    fn fill_missing(&self, headers: &mut HeaderMap, names: &[HeaderName]) -> Result<(), Failure> {
+        for name in names {
+            if let Some(value) = self.header(name.as_str())
+                && !headers.contains_key(name)
+            {
+                let invalid =
+                    || S3Code::InvalidArgument.failure(format!("parameter {name:?} is not a valid header"));
+                let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
+                headers.try_insert(name, value).map_err(|_| invalid())?;
+            }
+        }
+        Ok(())
     }
 
     /// Turns the `x-amz-*` parameters into headers, except those of the signature itself.

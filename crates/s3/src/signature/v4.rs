@@ -4,15 +4,17 @@ use std::borrow::Cow;
 
 use hay_common::error::Failure;
 use hay_metadata::s3::S3Code;
-use http::HeaderValue;
-use http::header::{DATE, HOST};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, DATE, HOST};
 use http::request::Parts;
+use http::{HeaderName, HeaderValue};
 use percent_encoding::{percent_decode_str, percent_encode};
 use ring::hmac;
 use sha2::{Digest, Sha256};
 
 use super::streaming::{CONTENT_SHA256, SIGNED_CHUNKS, UNSIGNED_PAYLOAD};
-use super::{AMZ_PREFIX, Claim, Query, check_skew, expired, unsupported_scheme, valid_too_long};
+use super::{
+    AMZ_PREFIX, Claim, DESCRIPTIVE_HEADERS, Query, check_skew, expired, unsupported_scheme, valid_too_long,
+};
 use crate::address::{ESCAPED, ESCAPED_IN_PATH};
 use crate::form::Form;
 use crate::headers::text_of;
@@ -84,7 +86,7 @@ pub(super) fn from_header(
         .claim(head, query)
 }
 
-pub(super) fn from_url(head: &Parts, query: &Query, now_ms: u64) -> Result<Claim, Failure> {
+pub(super) fn from_url(head: &mut Parts, query: &Query, now_ms: u64) -> Result<Claim, Failure> {
     let malformed = S3Code::AuthorizationQueryParametersError;
     let field = |name| query.get(name).ok_or_else(|| malformed.failure(format!("the URL has no {name}")));
     match field("X-Amz-Algorithm")? {
@@ -109,12 +111,17 @@ pub(super) fn from_url(head: &Parts, query: &Query, now_ms: u64) -> Result<Claim
     }
     let sent_hash =
         query.get("X-Amz-Content-Sha256").or_else(|| head.headers.get(CONTENT_SHA256).map(text_of));
+    let payload_hash = sent_hash.unwrap_or(UNSIGNED_PAYLOAD).to_owned();
+    // Some SDKs list a header as signed, but put its value only into the URL.
+    query.copy_to_headers(&mut head.headers)?;
+    query.fill_missing(&mut head.headers, &DESCRIPTIVE_HEADERS)?;
+    query.fill_missing(&mut head.headers, &[CONTENT_TYPE, HeaderName::from_static("content-md5")])?;
     let fields = Fields {
         credential: field("X-Amz-Credential")?,
         signed_headers: field("X-Amz-SignedHeaders")?,
         signature: field("X-Amz-Signature")?,
         timestamp,
-        payload_hash: sent_hash.unwrap_or(UNSIGNED_PAYLOAD),
+        payload_hash: &payload_hash,
         service: "s3",
         malformed,
     };
@@ -168,7 +175,7 @@ impl Fields<'_> {
     }
 
     fn canonical_request_after_path(&self, head: &Parts, query: &Query) -> Result<Vec<u8>, Failure> {
-        self.check_signed_headers(head)?;
+        self.check_signed_headers(head, query)?;
         let mut text = Vec::with_capacity(512);
         text.push(b'\n');
         let escape = |text: &str| percent_encode(text.as_bytes(), ESCAPED).to_string();
@@ -200,8 +207,8 @@ impl Fields<'_> {
     }
 
     /// Refuses an unsigned `x-amz-*` header, with which the holder of a presigned PUT could turn it into a
-    /// copy or make the object public.
-    fn check_signed_headers(&self, head: &Parts) -> Result<(), Failure> {
+    /// copy or make the object public. A header that repeats a parameter of a presigned URL is signed with it.
+    fn check_signed_headers(&self, head: &Parts, query: &Query) -> Result<(), Failure> {
         let mut signed: Vec<&str> = self.signed_headers.split(';').collect();
         signed.sort_unstable();
         // A repeated name would multiply the size of the canonical request.
@@ -212,6 +219,13 @@ impl Fields<'_> {
         // The payload's hash has its own line in the canonical request.
         let sent = head.headers.keys().map(|name| name.as_str());
         let required = sent.filter(|name| name.starts_with(AMZ_PREFIX) && *name != CONTENT_SHA256);
+        let is_presigned = !head.headers.contains_key(AUTHORIZATION);
+        let repeats_url = |name: &str| {
+            query
+                .header(name)
+                .is_some_and(|value| head.headers.get_all(name).iter().all(|sent| sent == value))
+        };
+        let required = required.filter(|name| !(is_presigned && repeats_url(name)));
         match required.chain(["host"]).find(|name| signed.binary_search(name).is_err()) {
             Some(name) => {
                 S3Code::AccessDenied.fail(format!("header {name} is not signed; sign or remove it"))

@@ -1,6 +1,9 @@
 //! Reads, sets and removes the settings of a bucket.
 
-use hay_client::filer::s3::{BucketSetting, S3Read, S3Write, SettingKind, WriteTarget};
+use hay_client::filer::s3::{
+    Acl, AclGrant, AclGrantee, AclPermission, BucketSetting, S3Code, S3Read, S3Write, Setting, SettingKind,
+    WriteTarget,
+};
 use hay_common::error::Failure;
 use hay_s3::documents::lifecycle::{MINIMUM_SIZE_HEADER, minimum_size};
 use hay_s3::documents::{parse_setting, unset, write_setting};
@@ -35,7 +38,10 @@ pub(crate) async fn put_setting(
     kind: SettingKind,
     document: &[u8],
 ) -> Result<Reply, Failure> {
-    let setting = parse_setting(kind, &request.bucket, &request.headers, document)?;
+    let setting = match parse_setting(kind, &request.bucket, &request.headers, document)? {
+        Setting::Acl(acl) if request.app.config.s3.drop_in.is_some() => drop_acl(&acl)?,
+        setting => setting,
+    };
     if kind == SettingKind::Encryption {
         // The default also applies to native writes, which cannot create the tenant's secret.
         ensure_secret(request, WriteTarget { key: String::new(), upload: None, wants_encryption: true })
@@ -44,10 +50,23 @@ pub(crate) async fn put_setting(
     let minimum_size = minimum_size(&setting);
     request.commit(S3Write::SetBucket(setting)).await?;
     let status = match kind {
-        SettingKind::Policy | SettingKind::Tags => StatusCode::NO_CONTENT,
+        SettingKind::Policy => StatusCode::NO_CONTENT,
+        // Also for tags, where MinIO's SDK for JavaScript takes 204 for an error.
         _ => StatusCode::OK,
     };
     Ok(with_minimum_size(empty(status), minimum_size))
+}
+
+/// MinIO stores no ACL for a bucket, and accepts only one that looks private.
+fn drop_acl(acl: &Acl) -> Result<Setting, Failure> {
+    match acl.0.as_deref() {
+        None
+        | Some([AclGrant { grantee: AclGrantee::Account { .. }, permission: AclPermission::FullControl }]) => {
+            Ok(unset(SettingKind::Acl))
+        }
+        Some(_) => S3Code::NotImplemented
+            .fail("a bucket's ACL must be private in the drop-in mode, as in MinIO; use a bucket policy"),
+    }
 }
 
 pub(crate) async fn delete_setting(request: &S3Request, kind: SettingKind) -> Result<Reply, Failure> {

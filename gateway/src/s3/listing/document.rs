@@ -2,13 +2,15 @@
 
 use std::fmt::{self, Display};
 
-use hay_client::filer::s3::{KeyRange, Listed, ListedObject, ListingReply, S3Code};
+use hay_client::filer::s3::{KeyRange, Listed, ListedObject, ListingReply, ObjectSettings, S3Code};
 use hay_common::error::Failure;
 use hay_s3::address::ESCAPED_IN_PATH;
 use hay_s3::params::Params;
 use hay_s3::time::iso8601;
 use hay_s3::xml::XmlWriter;
 use percent_encoding::utf8_percent_encode;
+
+use super::metadata;
 
 /// The size of a typical item in the document, without its key.
 const ITEM_BYTES: usize = 320;
@@ -48,6 +50,8 @@ pub(super) struct Document<'d> {
     pub encoding: KeyEncoding,
     /// Whether objects are listed with their owner.
     pub has_owner: bool,
+    /// See [`metadata::of_page`].
+    pub metadata: &'d [Option<ObjectSettings>],
 }
 
 impl Document<'_> {
@@ -63,8 +67,8 @@ impl Document<'_> {
             );
             xml.optional("EncodingType", encoding.is_url.then_some("url"));
             xml.field("IsTruncated", page.next.is_some());
-            for (key, item) in page.items() {
-                self.item(xml, key, item);
+            for (index, (key, item)) in page.items().enumerate() {
+                self.item(xml, key, item, self.metadata.get(index).and_then(Option::as_ref));
             }
             // Some parsers require repeated elements to be adjacent.
             for (prefix, _) in page.items().filter(|(_, item)| matches!(item, Listed::CommonPrefix)) {
@@ -73,20 +77,20 @@ impl Document<'_> {
         })
     }
 
-    fn item(&self, xml: &mut XmlWriter, key: &str, item: &Listed) {
+    fn item(&self, xml: &mut XmlWriter, key: &str, item: &Listed, settings: Option<&ObjectSettings>) {
         let key = self.encoding.apply(key);
         let (item, class) = item.split_class();
         match item {
             Listed::CommonPrefix | Listed::InClass(..) => {}
             Listed::Object(object) => xml.element("Contents", |xml| {
                 xml.field("Key", key);
-                self.object(xml, object, class);
+                self.object(xml, object, class, settings);
             }),
             Listed::Version { id, is_latest, object } => xml.element("Version", |xml| {
                 xml.field("Key", key);
                 xml.field("VersionId", id);
                 xml.field("IsLatest", is_latest);
-                self.object(xml, object, class);
+                self.object(xml, object, class, settings);
             }),
             Listed::DeleteMarker { id, is_latest, modified_ms } => xml.element("DeleteMarker", |xml| {
                 xml.field("Key", key);
@@ -106,7 +110,13 @@ impl Document<'_> {
         }
     }
 
-    fn object(&self, xml: &mut XmlWriter, object: &ListedObject, class: &str) {
+    fn object(
+        &self,
+        xml: &mut XmlWriter,
+        object: &ListedObject,
+        class: &str,
+        settings: Option<&ObjectSettings>,
+    ) {
         xml.field("LastModified", iso8601(object.modified_ms));
         match object.etag {
             Some(etag) => xml.field("ETag", format_args!("\"{etag}\"")),
@@ -118,6 +128,9 @@ impl Document<'_> {
             account(xml, "Owner", &self.page.owner);
         }
         xml.field("StorageClass", class);
+        if let Some(settings) = settings {
+            metadata::write(xml, settings);
+        }
     }
 }
 

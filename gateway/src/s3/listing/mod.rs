@@ -1,6 +1,7 @@
 //! ListObjects, ListObjectsV2, ListObjectVersions and ListMultipartUploads.
 
 mod document;
+mod metadata;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -18,7 +19,7 @@ pub(super) async fn list_objects(request: &S3Request) -> Result<Reply, Failure> 
     let params = &request.params;
     let (range, encoding) = (key_range(params, "marker", "max-keys")?, KeyEncoding::parse(params)?);
     let page: ListingReply = request.query(S3Read::Listing(ListingRead::Objects(range.clone()))).await?;
-    let document = Document { page: &page, range: &range, encoding, has_owner: true };
+    let document = Document { page: &page, range: &range, encoding, has_owner: true, metadata: &[] };
     Ok(response::xml(document.write("ListBucketResult", |xml| {
         xml.field("Name", &request.bucket);
         xml.field("Prefix", encoding.apply(&range.prefix));
@@ -38,9 +39,11 @@ pub(super) async fn list_objects_v2(request: &S3Request) -> Result<Reply, Failur
         let after = URL_SAFE_NO_PAD.decode(token).ok().and_then(|bytes| String::from_utf8(bytes).ok());
         range.after = after.ok_or_else(|| not_from_previous_page("continuation-token"))?;
     }
+    metadata::limit_page(params, &mut range);
     let page: ListingReply = request.query(S3Read::Listing(ListingRead::Objects(range.clone()))).await?;
     let has_owner = params.get("fetch-owner").is_some_and(|value| value.eq_ignore_ascii_case("true"));
-    let document = Document { page: &page, range: &range, encoding, has_owner };
+    let metadata = &metadata::of_page(request, &page).await?;
+    let document = Document { page: &page, range: &range, encoding, has_owner, metadata };
     Ok(response::xml(document.write("ListBucketResult", |xml| {
         xml.field("Name", &request.bucket);
         xml.field("Prefix", encoding.apply(&range.prefix));
@@ -54,7 +57,8 @@ pub(super) async fn list_objects_v2(request: &S3Request) -> Result<Reply, Failur
 
 pub(super) async fn list_versions(request: &S3Request) -> Result<Reply, Failure> {
     let params = &request.params;
-    let (range, encoding) = (key_range(params, "key-marker", "max-keys")?, KeyEncoding::parse(params)?);
+    let (mut range, encoding) = (key_range(params, "key-marker", "max-keys")?, KeyEncoding::parse(params)?);
+    metadata::limit_page(params, &mut range);
     let marker = given(params, "version-id-marker");
     if marker.is_some() && range.after.is_empty() {
         return S3Code::InvalidArgument.fail("version-id-marker requires key-marker");
@@ -62,7 +66,8 @@ pub(super) async fn list_versions(request: &S3Request) -> Result<Reply, Failure>
     let parse = |text| VersionId::parse(text).ok_or_else(|| not_from_previous_page("version-id-marker"));
     let read = ListingRead::Versions(range.clone(), marker.map(parse).transpose()?);
     let page: ListingReply = request.query(S3Read::Listing(read)).await?;
-    let document = Document { page: &page, range: &range, encoding, has_owner: true };
+    let metadata = &metadata::of_page(request, &page).await?;
+    let document = Document { page: &page, range: &range, encoding, has_owner: true, metadata };
     Ok(response::xml(document.write("ListVersionsResult", |xml| {
         xml.field("Name", &request.bucket);
         xml.field("Prefix", encoding.apply(&range.prefix));
@@ -84,7 +89,7 @@ pub(super) async fn list_uploads(request: &S3Request) -> Result<Reply, Failure> 
     let parse = |text: &str| text.parse::<UploadId>().map_err(|_| not_from_previous_page("upload-id-marker"));
     let read = ListingRead::Uploads(range.clone(), marker.map(parse).transpose()?);
     let page: ListingReply = request.query(S3Read::Listing(read)).await?;
-    let document = Document { page: &page, range: &range, encoding, has_owner: true };
+    let document = Document { page: &page, range: &range, encoding, has_owner: true, metadata: &[] };
     Ok(response::xml(document.write("ListMultipartUploadsResult", |xml| {
         xml.field("Bucket", &request.bucket);
         xml.field("Prefix", encoding.apply(&range.prefix));

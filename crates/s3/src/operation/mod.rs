@@ -1,13 +1,19 @@
 //! Decides which operation a request is. A request that asks for anything unknown is refused, because it
 //! would otherwise be taken for the plain operation with the same method.
 
+mod query;
+
 use hay_common::error::Failure;
 use hay_metadata::s3::{ErrorFields, S3Code, STANDARD_CLASS, SettingKind};
 use http::{HeaderMap, Method};
 
+use self::query::{BUCKET_SETTINGS, OBJECT_SETTINGS, find, selector};
 use crate::address::Address;
 use crate::headers::text_of;
+use crate::minio;
 use crate::params::Params;
+
+pub use query::parse_query;
 
 /// A supported operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,58 +59,12 @@ pub enum ObjectSetting {
     LegalHold,
 }
 
-const BUCKET_SETTINGS: [(&str, SettingKind); 11] = [
-    ("versioning", SettingKind::Versioning),
-    ("tagging", SettingKind::Tags),
-    ("acl", SettingKind::Acl),
-    ("policy", SettingKind::Policy),
-    ("publicAccessBlock", SettingKind::PublicAccessBlock),
-    ("ownershipControls", SettingKind::Ownership),
-    ("cors", SettingKind::Cors),
-    ("lifecycle", SettingKind::Lifecycle),
-    ("object-lock", SettingKind::Lock),
-    ("encryption", SettingKind::Encryption),
-    ("notification", SettingKind::Notifications),
-];
-
-const OBJECT_SETTINGS: [(&str, ObjectSetting); 4] = [
-    ("tagging", ObjectSetting::Tags),
-    ("acl", ObjectSetting::Acl),
-    ("retention", ObjectSetting::Retention),
-    ("legal-hold", ObjectSetting::LegalHold),
-];
-
-/// Parameters that modify an operation, as opposed to selecting one. They may have an empty value.
-const MODIFIERS: [&str; 21] = [
-    "AWSAccessKeyId",
-    "Expires",
-    "Signature",
-    "bucket-region",
-    "continuation-token",
-    "delimiter",
-    "encoding-type",
-    "fetch-owner",
-    "key-marker",
-    "marker",
-    "max-buckets",
-    "max-keys",
-    "max-parts",
-    "max-uploads",
-    "part-number-marker",
-    "partNumber",
-    "prefix",
-    "start-after",
-    "upload-id-marker",
-    "version-id-marker",
-    "versionId",
-];
-
 /// Headers that promise something that Haystore does not provide.
 const UNSUPPORTED_HEADERS: [&str; 4] =
     ["x-amz-mfa", "x-amz-rename-source", "x-amz-website-redirect-location", "x-amz-write-offset-bytes"];
 
 /// The storage classes that an object can have. They are only labels.
-const STORAGE_CLASSES: [&str; 6] =
+pub const STORAGE_CLASSES: [&str; 6] =
     [STANDARD_CLASS, "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR"];
 /// The storage classes whose objects must be restored before a read.
 const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
@@ -121,7 +81,8 @@ impl Operation {
         headers: &HeaderMap,
     ) -> Result<Self, Failure> {
         check_headers(headers)?;
-        let selector = selector(method, params)?;
+        minio::check_headers(headers, address)?;
+        let selector = selector(method, params, headers)?;
         let operation = match (address.bucket.is_empty(), address.key.is_empty()) {
             (true, _) => (method == Method::GET && selector.is_empty()).then_some(Self::ListBuckets),
             (false, true) => on_bucket(method.as_str(), selector),
@@ -146,38 +107,6 @@ impl Operation {
     pub fn is_upload(self) -> bool {
         matches!(self, Self::PutObject | Self::UploadPart | Self::PostObject)
     }
-}
-
-/// Returns the name of the parameter that selects the operation, or an empty string.
-fn selector<'p>(method: &Method, params: &'p Params) -> Result<&'p str, Failure> {
-    let mut found = "";
-    for (name, value) in params.iter() {
-        let has_prefix =
-            |prefix: &str| name.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix));
-        // Signature Version 2 moves the `Content-*` headers of a presigned request into its query.
-        let is_modifier =
-            MODIFIERS.contains(&name) || ["x-", "response-", "content-"].into_iter().any(has_prefix);
-        // S3 ignores what browsers and proxies add to the URL of a read.
-        let is_ignored = method.is_safe() && !value.is_empty() && !is_known_selector(name);
-        if is_modifier || is_ignored || name == found {
-            continue;
-        }
-        if !found.is_empty() {
-            return unsupported(format_args!("the query parameter {found:?} together with {name:?}"));
-        }
-        found = name;
-    }
-    Ok(found)
-}
-
-fn is_known_selector(name: &str) -> bool {
-    ["uploadId", "list-type", "uploads", "versions", "location", "policyStatus", "attributes"].contains(&name)
-        || find(&BUCKET_SETTINGS, name).is_some()
-        || find(&OBJECT_SETTINGS, name).is_some()
-}
-
-fn find<T: Copy>(table: &[(&str, T)], name: &str) -> Option<T> {
-    table.iter().find_map(|(other, value)| (*other == name).then_some(*value))
 }
 
 fn on_bucket(method: &str, selector: &str) -> Option<Operation> {
@@ -257,8 +186,10 @@ mod tests {
     fn route(request: &str) -> Result<Operation, S3Code> {
         let (method, target) = request.split_once(' ').unwrap();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let (address, params) = (Address::parse("h", path, &[]).unwrap(), Params::parse(query).unwrap());
-        let operation = Operation::of(&method.parse().unwrap(), &address, &params, &HeaderMap::new());
+        let method = method.parse().unwrap();
+        let address = Address::parse("h", path, &[]).unwrap();
+        let operation = parse_query(&method, &address, query)
+            .and_then(|params| Operation::of(&method, &address, &params, &HeaderMap::new()));
         operation.map_err(|failure| S3Code::of(&failure).0)
     }
 
@@ -273,6 +204,9 @@ mod tests {
             "DELETE /b/k?acl",
             "POST /b/k?select&select-type=2",
             "GET /b?acl&policy",
+            "GET /b?future",
+            "GET /b/k?torrent=1",
+            "GET /?events=a&events=b&suffix=",
         ] {
             assert_eq!(route(request), Err(S3Code::NotImplemented), "{request}");
         }
