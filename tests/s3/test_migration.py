@@ -1,4 +1,4 @@
-"""`hay migrate` from a real MinIO."""
+"""`hay migrate` from a real MinIO, and from SeaweedFS."""
 
 import base64
 import gzip
@@ -16,6 +16,7 @@ from types import SimpleNamespace
 import pytest
 import requests
 from bench.processes import Group, free_address
+from bench.servers import seaweedfs_s3
 
 from harness import MIB, Tenant, client, fails, unique
 from migration import Migration, Proxy, contents, notes, put_parts, set_versioning
@@ -241,6 +242,11 @@ def test_a_bucket_policy_still_applies_to_unsigned_requests_alone(server, minio,
     minio.s3.put_bucket_policy(
         Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": statements})
     )
+    app = SimpleNamespace(access_key_id=unique("app"), token=secrets.token_hex(16))
+    minio.mc("admin", "user", "add", "old", app.access_key_id, app.token)
+    minio.mc("admin", "policy", "attach", "old", "readwrite", "--user", app.access_key_id)
+    minio.s3.create_bucket(Bucket=f"{bucket}-assets")
+    minio.mc("anonymous", "set", "download", f"old/{bucket}-assets")
     assert "--s3-anonymous" in notes(migration.run("--finish"))
 
     for url, owner in ((minio.url, minio.s3), (server.s3_url, tenant.s3)):
@@ -253,6 +259,7 @@ def test_a_bucket_policy_still_applies_to_unsigned_requests_alone(server, minio,
     with fails("AccessDenied"):
         tenant.new_user().get(bucket, "open")
     assert tenant.file("GET", f"{bucket}/private/file").content == b"page"
+    client(server, app).put_object(Bucket=f"{bucket}-assets", Key="logo", Body=b"logo", ACL="public-read")
 
 
 @pytest.mark.soak
@@ -269,3 +276,48 @@ def test_histories_that_span_pages_and_batches_are_complete(minio, migration, te
     assert migration.run()["counts"]["copied_versions"] <= 300
     pages = tenant.s3.get_paginator("list_object_versions").paginate(Bucket="many")
     assert list(pages.search("Versions[].Key")) == sorted(keys * 3)
+
+
+@pytest.mark.soak
+def test_seaweedfs_is_migrated_although_it_lists_by_directory(server, tenant, tmp_path):
+    group = Group(tmp_path / "weed")
+    try:
+        weed = seaweedfs_s3(group, ROOT / ".cache/seaweedfs/bin/weed")
+        key, url = (
+            SimpleNamespace(access_key_id=weed.s3_key[0], token=weed.s3_key[1]),
+            f"http://{weed.address}",
+        )
+        old = client(server, key, url, request_checksum_calculation="when_required")
+        for bucket in ("many", "versioned"):
+            old.create_bucket(Bucket=bucket)
+        names = ["a.txt", *(f"a/{number}" for number in range(1010))]
+        for name in names:
+            old.put_object(Bucket="many", Key=name, Body=b"listed")
+        set_versioning(old, "versioned")
+        put_parts(old, "versioned", "video", {1: 5 * MIB + 1, 2: 9 * MIB, 3: 7}, **HEADERS)
+        old.delete_object(Bucket="versioned", Key="video")
+        old.put_object(Bucket="versioned", Key="video", Body=b"short", Tagging="a=b")
+        with Migration(Proxy(url), key, tenant, tmp_path) as migration:
+            migration.run("--dry-run")
+            migration.run()
+            set_versioning(old, "many")
+            assert "many/a.txt: the source's list of versions lacked it" in notes(migration.run("--finish"))
+        pages = tenant.s3.get_paginator("list_objects_v2").paginate(Bucket="many")
+        assert list(pages.search("Contents[].Key")) == sorted(names)
+        assert contents(tenant.s3, "versioned") == contents(old, "versioned")
+    finally:
+        group.remove()
+
+
+def test_the_key_and_the_accounts_can_come_from_files(minio, migration, tmp_path):
+    minio.s3.create_bucket(Bucket="data")
+    minio.mc("admin", "user", "add", "old", "exported", secrets.token_hex(16))
+    minio.mc("admin", "cluster", "iam", "export", "--output", tmp_path / "iam.zip", "old")
+    minio.mc("admin", "user", "remove", "old", "exported")
+    (tmp_path / "key").write_text(f"\ufeffroot:{minio.token}\r\n")
+    migration.environment["HAY_SOURCE_SECRET_ACCESS_KEY"] = secrets.token_hex(16)
+    assert "SignatureDoesNotMatch" in migration.refusal("--dry-run", code=4)
+    flags = ["--dry-run", "--source-key-file", "key"]
+    assert "key exported" in notes(migration.run(*flags, "--iam-export", "iam.zip"))
+    assert "--no-accounts" in migration.refusal(*flags, "--iam-export", "key")
+    assert "accounts: they are not copied" in notes(migration.run(*flags, "--no-accounts"))

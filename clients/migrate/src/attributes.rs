@@ -71,6 +71,9 @@ impl Attributes {
             let is_copied = COPIED_HEADERS.contains(&name.as_str())
                 || name.as_str().starts_with("x-amz-meta-")
                 || name == STORAGE_CLASS && STORAGE_CLASSES.iter().any(|class| value == class);
+            if name.as_str().starts_with("x-amz-meta-") && !value.as_bytes().is_ascii() {
+                differences.push("its user metadata beyond ASCII is returned encoded by RFC 2047, as on AWS");
+            }
             if is_copied {
                 copied.append(name, value.clone());
                 continue;
@@ -83,6 +86,8 @@ impl Attributes {
                 _ => None,
             });
         }
+        differences.sort_unstable();
+        differences.dedup();
         let mut stored =
             headers::object_settings(&copied).map_err(|failure| Error::NotCopyable(message_of(&failure)))?;
         // The target returns this type for an object without one.

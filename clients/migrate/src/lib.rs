@@ -12,7 +12,7 @@
 //! 2. `plan`, `attributes`, `settings`, `iam`, `record`: decisions, without I/O.
 //! 3. `s3`, `state`: the S3 client and the state directory.
 //! 4. `source`, `tenant`, `run`: the two stores.
-//! 5. `transfer`, `key`, `pass`, `preview`: copies a version, a key and a bucket.
+//! 5. `transfer`, `key`, `merge`, `pass`, `preview`: copies a version, a key and a bucket.
 //! 6. `locks`, `accounts`, `finish`: the final step.
 //! 7. `migration`: a whole run.
 
@@ -24,6 +24,7 @@ mod iam;
 mod key;
 mod limits;
 mod locks;
+mod merge;
 mod migration;
 mod options;
 mod pass;

@@ -12,6 +12,10 @@ pub const BUCKETS_MAX: usize = 10_000;
 pub const KEY_VERSIONS_MAX: usize = 100_000;
 /// A batch ends with the key that takes it to this many listed or recorded versions.
 pub const BATCH_VERSIONS: usize = 4_000;
+/// A listing is sorted in pieces of about this many versions.
+pub const SORT_VERSIONS: usize = 100_000;
+/// Maximum number of such pieces that are merged at once.
+pub const SORT_FILES_MAX: usize = 256;
 /// Maximum number of parts of one object that are copied at once.
 pub const PARTS_IN_FLIGHT: usize = 4;
 /// Maximum number of keys that a report names as failed, and as left out. It counts the others.

@@ -1,4 +1,4 @@
-//! A pass over one bucket. It merges the two listings and the version map by key, one batch at a time.
+//! A pass over one bucket, one batch of keys at a time.
 
 use futures::{StreamExt, stream};
 use hay_metadata::s3::{Setting, Versioning};
@@ -6,13 +6,14 @@ use hay_s3::documents::write_setting;
 
 use crate::error::{Error, Result};
 use crate::key::{Depth, Updater};
-use crate::limits::{BATCH_VERSIONS, CONSECUTIVE_FAILURES_MAX};
+use crate::limits::CONSECUTIVE_FAILURES_MAX;
+use crate::merge::Merge;
 use crate::plan::KeyState;
 use crate::report::{Event, Note};
 use crate::run::{Reporter, Run};
-use crate::s3::{Listing, ListingKind, Resource};
+use crate::s3::Resource;
 use crate::settings::Bucket;
-use crate::state::{MapReader, MapWriter};
+use crate::state::MapWriter;
 use crate::version::{History, Mapping};
 
 /// Makes the objects of the buckets equal to the source's.
@@ -59,12 +60,8 @@ async fn scan(updater: Updater<'_>) -> Result<()> {
         let document = write_setting(&Setting::Versioning(versioning), "")?;
         run.target.put_document(&Resource::new(&bucket.name).subresource("versioning"), document).await?;
     }
-    let mut keys = Keys {
-        source: run.source.list(bucket),
-        target: Listing::new(&run.target.reader, ListingKind::Versions, &bucket.name, ""),
-        map: MapReader::open(&run.state.map_path(&bucket.name))?,
-    };
-    if keys.map.peek().is_some() && keys.source.peek().await?.is_none() && !run.options.allows_empty {
+    let mut keys = Merge::open(run, bucket).await?;
+    if keys.has_source_become_empty().await? && !run.options.allows_empty {
         let text = "the source now lists nothing, and the copies stay; to delete them, add --allow-empty";
         run.reporter.failed(Note::on_bucket(&bucket.name, text));
         return Ok(());
@@ -114,27 +111,4 @@ async fn update_batch(updater: Updater<'_>, batch: &mut [KeyState]) -> Result<()
         }
     }
     Ok(())
-}
-
-struct Keys<'k> {
-    source: Listing<'k>,
-    target: Listing<'k>,
-    map: MapReader,
-}
-
-impl Keys<'_> {
-    async fn next_batch(&mut self) -> Result<Vec<KeyState>> {
-        let mut batch = Vec::new();
-        let mut versions = 0;
-        while versions < BATCH_VERSIONS {
-            let candidates = [self.source.peek().await?, self.target.peek().await?, self.map.peek()];
-            let Some(key) = candidates.into_iter().flatten().min().map(str::to_owned) else { break };
-            let source = self.source.take(&key).await?;
-            let target = self.target.take(&key).await?;
-            let mappings = self.map.take(&key)?;
-            versions += source.len().max(target.len()).max(mappings.len());
-            batch.push(KeyState { key, source, target, mappings });
-        }
-        Ok(batch)
-    }
 }

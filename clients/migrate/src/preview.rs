@@ -19,7 +19,7 @@ pub(crate) async fn preview(
     options: &Options,
     reporter: &Reporter<'_>,
 ) -> Result<()> {
-    let histories = stream::try_unfold(source.list(bucket), |mut listing: Listing<'_>| async move {
+    let histories = stream::try_unfold(source.list(bucket, ""), |mut listing: Listing<'_>| async move {
         Ok::<_, Error>(listing.next().await?.map(|history| (history, listing)))
     });
     let mut count = 0;

@@ -90,12 +90,12 @@ impl Source {
         self.reader.document(&Resource::new("minio/admin/v3/export-iam")).await
     }
 
-    pub fn list(&self, bucket: &Bucket) -> Listing<'_> {
+    pub fn list(&self, bucket: &Bucket, prefix: &str) -> Listing<'_> {
         let kind = match bucket.versioning {
             Versioning::Off => ListingKind::Objects,
             _ => ListingKind::SeparatedVersions,
         };
-        Listing::new(&self.reader, kind, &bucket.name, "")
+        Listing::new(&self.reader, kind, &bucket.name, prefix)
     }
 
     /// Reads the attributes of a listed object, and checks that the target can store it.
@@ -123,7 +123,7 @@ impl Source {
     async fn explain(&self, object: &Resource, head_error: Error) -> Error {
         match head_error.status() {
             Some(404 | 405) => Error::SourceChanged,
-            Some(400 | 403) => match self.reader.read_error(object).await {
+            Some(400 | 403) => match self.reader.head_by_get(object).await.err() {
                 Some(Error::Response { status: 400, message, .. })
                     if message.to_lowercase().contains("encrypt") =>
                 {

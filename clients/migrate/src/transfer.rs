@@ -131,16 +131,23 @@ impl Transfer<'_> {
         if count == 1 {
             return Ok(parts::original(size, &[size]));
         }
-        let part_size = async |number: u16| {
-            let response =
-                self.run.source.reader.head(&self.object.with("partNumber", &number.to_string())).await;
-            response.map(|headers| content_length(&headers).unwrap_or_default())
-        };
+        let part_size = |number| self.part_size(number);
         match stream::iter(1..=count).map(part_size).buffered(PARTS_IN_FLIGHT).try_collect::<Vec<_>>().await {
             Ok(sizes) => Ok(parts::original(size, &sizes)),
-            Err(error) if error.status().is_some() => Ok(None),
+            Err(error) if error.status().is_some() && !error.is_transient() => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    async fn part_size(&self, number: u16) -> Result<u64> {
+        let reader = &self.run.source.reader;
+        let part = self.object.with("partNumber", &number.to_string());
+        let mut size = content_length(&reader.head(&part).await?);
+        // SeaweedFS ignores the number in a HEAD request.
+        if size == Some(self.new.original.size) {
+            size = content_length(&reader.head_by_get(&part).await?);
+        }
+        Ok(size.unwrap_or_default())
     }
 
     async fn part(&self, upload: &Resource, number: usize, range: &Range<u64>) -> Result<ETag> {

@@ -1,6 +1,7 @@
 //! Lists buckets, and the versions in a bucket key by key.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::path::Path;
 
 use hay_s3::time::parse_iso8601;
 use hay_s3::xml::Element;
@@ -8,9 +9,10 @@ use percent_encoding::percent_decode_str;
 
 use super::reader::Reader;
 use super::request::Resource;
+use super::sorter::{Item, Sorter};
 use crate::attributes::unquoted;
 use crate::error::{Error, Result};
-use crate::limits::{BUCKETS_MAX, KEY_VERSIONS_MAX};
+use crate::limits::{BUCKETS_MAX, KEY_VERSIONS_MAX, SORT_VERSIONS};
 use crate::version::{History, NULL_ID, Version};
 
 /// The result of ListBuckets.
@@ -57,12 +59,6 @@ pub(crate) enum ListingKind {
     SeparatedVersions,
 }
 
-struct Item {
-    key: String,
-    version: Version,
-    is_latest: bool,
-}
-
 /// A listing in progress. It holds one page and one key's versions.
 pub(crate) struct Listing<'r> {
     reader: &'r Reader,
@@ -70,6 +66,7 @@ pub(crate) struct Listing<'r> {
     first_page: Resource,
     next_page: Option<Resource>,
     items: VecDeque<Item>,
+    sorter: Option<Sorter>,
 }
 
 impl<'r> Listing<'r> {
@@ -79,24 +76,63 @@ impl<'r> Listing<'r> {
             _ => Resource::new(bucket).subresource("versions"),
         };
         let first_page = resource.with("encoding-type", "url").with("prefix", prefix);
-        Self { reader, kind, next_page: Some(first_page.clone()), first_page, items: VecDeque::new() }
+        Self {
+            reader,
+            kind,
+            next_page: Some(first_page.clone()),
+            first_page,
+            items: VecDeque::new(),
+            sorter: None,
+        }
+    }
+
+    /// Reads the whole listing into temporary files. `progress` gets the number of versions read.
+    pub async fn sort(&mut self, directory: &Path, progress: impl Fn(u64)) -> Result<()> {
+        let mut sorter = Sorter::new(directory);
+        let mut count = 0;
+        while let Some(page) = self.next_page.take() {
+            self.read_page(page).await?;
+            progress((count + self.items.len()) as u64);
+            if self.items.len() >= SORT_VERSIONS || self.next_page.is_none() {
+                count += self.items.len();
+                sorter.add(std::mem::take(&mut self.items).into())?;
+            }
+        }
+        self.sorter = Some(sorter);
+        Ok(())
     }
 
     /// Returns the next key without consuming it.
     pub async fn peek(&mut self) -> Result<Option<&str>> {
-        while self.items.is_empty()
-            && let Some(resource) = self.next_page.take()
-        {
-            self.add_page(&self.reader.document(&resource).await?)?;
-            if self.next_page.as_ref() == Some(&resource) {
-                return Err(invalid("a listing does not advance"));
-            }
+        if let Some(sorter) = self.sorter.as_mut().filter(|_| self.items.is_empty()) {
+            self.items.extend(sorter.next()?);
+        }
+        while let Some(page) = self.next_page.take_if(|_| self.items.is_empty()) {
+            self.read_page(page).await?;
+            self.items.make_contiguous().sort_by(|first, second| first.key.cmp(&second.key));
         }
         Ok(self.items.front().map(|item| item.key.as_str()))
     }
 
     /// Returns the versions of `key`, oldest first, if that is the next key.
     pub async fn take(&mut self, key: &str) -> Result<Vec<Version>> {
+        let versions = self.versions_of(key).await?;
+        // Listings are merged by key, so one that comes late would look deleted.
+        match self.peek().await?.filter(|next| *next < key) {
+            Some(next) => {
+                Err(invalid(&format!("the store lists {next:?} after {key:?}, which is not S3's order")))
+            }
+            None => Ok(versions),
+        }
+    }
+
+    /// Returns the next key, in whatever order the store has.
+    pub async fn next(&mut self) -> Result<Option<History<Version>>> {
+        let Some(key) = self.peek().await?.map(str::to_owned) else { return Ok(None) };
+        Ok(Some(History { versions: self.versions_of(&key).await?, key }))
+    }
+
+    async fn versions_of(&mut self, key: &str) -> Result<Vec<Version>> {
         let mut items = Vec::new();
         while self.peek().await? == Some(key) {
             if items.len() == KEY_VERSIONS_MAX {
@@ -106,16 +142,12 @@ impl<'r> Listing<'r> {
             }
             items.extend(self.items.pop_front());
         }
-        // Listings are merged by key, so one that comes late would look deleted.
-        if let Some(next) = self.peek().await?.filter(|next| *next < key) {
-            return Err(invalid(&format!("the store lists {next:?} after {key:?}, which is not S3's order")));
-        }
         Ok(oldest_first(items, self.kind))
     }
 
-    pub async fn next(&mut self) -> Result<Option<History<Version>>> {
-        let Some(key) = self.peek().await?.map(str::to_owned) else { return Ok(None) };
-        Ok(Some(History { versions: self.take(&key).await?, key }))
+    async fn read_page(&mut self, page: Resource) -> Result<()> {
+        self.add_page(&self.reader.document(&page).await?)?;
+        if self.next_page == Some(page) { Err(invalid("a listing does not advance")) } else { Ok(()) }
     }
 
     fn add_page(&mut self, document: &[u8]) -> Result<()> {
@@ -131,7 +163,6 @@ impl<'r> Listing<'r> {
                 self.items.push_back(Item { key, version: parse_version(element)?, is_latest });
             }
         }
-        self.items.make_contiguous().sort_by(|first, second| first.key.cmp(&second.key));
         if page.value_of("IsTruncated")? != Some(true) {
             return Ok(());
         }

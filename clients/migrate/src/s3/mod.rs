@@ -3,6 +3,7 @@
 mod listing;
 mod reader;
 mod request;
+mod sorter;
 mod transport;
 mod writer;
 

@@ -50,9 +50,15 @@ impl Reader {
         Ok(self.transport.call(Method::HEAD, object, headers, Bytes::new()).await?.into_parts().0.headers)
     }
 
-    /// Returns the error of a GET request, which unlike that of HEAD has a message.
-    pub async fn read_error(&self, object: &Resource) -> Option<Error> {
-        self.transport.send(Method::GET, object, HeaderMap::new(), empty_body()).await.err()
+    /// Like [`Reader::head`], with one GET request whose body is dropped. Its error has a message.
+    pub async fn head_by_get(&self, object: &Resource) -> Result<HeaderMap> {
+        Ok(self
+            .transport
+            .send(Method::GET, object, HeaderMap::new(), empty_body())
+            .await?
+            .into_parts()
+            .0
+            .headers)
     }
 
     pub async fn tags(&self, object: &Resource) -> Result<Tags> {

@@ -184,6 +184,12 @@ impl Transport {
                 Ok(Err(error)) if error.is_connect() => {
                     return Err(Error::Unreachable { store: self.store.clone(), cause: root_cause(&error) });
                 }
+                Ok(Err(error)) if is_from_body(&error) => {
+                    return Err(Error::Interrupted {
+                        store: "the source".to_owned(),
+                        cause: root_cause(&error),
+                    });
+                }
                 Ok(Err(error)) => return Err(self.interrupted(&error)),
                 Err(_) if has_progressed.swap(false, Ordering::Relaxed) => {}
                 Err(elapsed) => return Err(self.interrupted(&elapsed)),
@@ -255,6 +261,11 @@ impl Transport {
             message: format!("{:.500}", field("Detail").or(field("Message")).unwrap_or("it gave no reason")),
         }
     }
+}
+
+/// Whether the request's own body has failed. Only a body that is streamed from the source can.
+fn is_from_body(error: &dyn std::error::Error) -> bool {
+    error.source().and_then(|cause| cause.downcast_ref()).is_some_and(hyper::Error::is_user)
 }
 
 fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {

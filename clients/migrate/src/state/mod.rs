@@ -88,6 +88,10 @@ impl StateDir {
         Ok(directory)
     }
 
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
     pub fn id(&self) -> &str {
         &self.id
     }
