@@ -46,7 +46,6 @@ impl Process {
     }
 
     /// The value of a flag. A change takes effect at the next start.
-    #[cfg(feature = "interop")]
     pub fn value_of(&mut self, flag: &str) -> &mut String {
         self.args.iter_mut().skip_while(|arg| *arg != flag).nth(1).expect("the process has the flag")
     }
