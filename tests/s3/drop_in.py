@@ -51,5 +51,8 @@ class DropIn(Server):
         self.admin_token = self.group.wait_for(self._ready_token)
 
     def _ready_token(self):
-        requests.get(f"{self.native_url}/readyz", verify=self.verify, timeout=10).raise_for_status()
+        ready = requests.get(f"{self.native_url}/readyz", verify=self.verify, timeout=10)
+        # A full store serves reads, but never becomes ready.
+        if "is full" not in ready.text:
+            ready.raise_for_status()
         return tomllib.loads((self.directory / "data/.haystore/credentials.toml").read_text())["token"]

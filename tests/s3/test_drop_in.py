@@ -96,7 +96,7 @@ def test_mc_script_checks_health_and_creates_buckets(store):
         return run(store.directory, ROOT / "deploy/minio/mc", *words, **variables)
 
     assert "is ready" in mc("ready", "local", MC_HOST_local=store.s3_url).stdout
-    assert mc("alias", "set", "new", store.s3_url, *WEAK.values()).returncode == 0
+    assert mc("alias", "set", "new", store.s3_url, *WEAK.values(), "--api", "S3v4").returncode == 0
     assert mc("mb", "new/first", "new/second").returncode == 0
     assert mc("mb", "--ignore-existing", "new/first").returncode == 0
     with_credentials = store.s3_url.replace("//", f"//{':'.join(WEAK.values())}@")
@@ -173,6 +173,14 @@ def test_burst_of_wrong_passwords_is_refused(tmp_path):
         attempts = [pool.submit(sign_in, server, password="mistyped") for _ in range(40)]
         assert any("too many passwords" in attempt.result().text for attempt in as_completed(attempts))
         assert server.root.s3.list_buckets()["Buckets"] == []
+
+
+def test_root_credentials_still_read_below_the_free_space_reserve(tmp_path):
+    with DropIn(tmp_path / "server", prepare="mkdir -p data/logs") as server:
+        server.root.s3.put_object(Bucket="logs", Key="a", Body=b"kept")
+        server.restart_with(HAY_FREE_SPACE_RESERVE="1000TB")
+        assert server.root.get("logs", "a") == b"kept"
+        assert "is full" in server.root.request("PUT", "/logs/b", b"more").text
 
 
 def test_certificate_in_the_home_directory_turns_on_https(tmp_path):

@@ -10,7 +10,7 @@ use super::variables::Variables;
 const FILES: [(&str, &str); 4] = [
     ("/run/secrets/secret_key", "from-a-secret\r\n"),
     ("/run/secrets/kms_master_key", "name:key"),
-    ("/root/.minio/certs/public.crt", ""),
+    ("/srv/.minio/certs/public.crt", ""),
     ("/env", "# A comment\r\n\r\nexport MINIO_VOLUMES=\"/mnt\"\r\nMINIO_ROOT_PASSWORD='a=b c#d,e'\r\n"),
 ];
 
@@ -35,10 +35,10 @@ fn addresses_and_certificates_become_flags() {
         ("MINIO_ADDRESS=:9001 minio server /data", "--s3=:9001 --http=:0"),
         ("MINIO_ADDRESS=:1 MINIO_CONSOLE_ADDRESS=:2 minio server /data --address :3", "--s3=:3 --http=:2"),
         ("MINIO_BROWSER=Off minio server /data --console-address :2", "--s3=:9000 --http=127.0.0.1:2"),
-        ("HOME=/root minio server -S /empty /data --json", "--s3=:9000 --http=:9001 --log-format=json"),
+        ("HOME=/srv minio server -S /empty /data --json", "--s3=:9000 --http=:9001 --log-format=json"),
         (
-            "HOME=/root minio server /data",
-            "--s3=:9000 --http=:9001 --tls-cert=/root/.minio/certs/public.crt --tls-key=/root/.minio/certs/private.key",
+            "HOME=/srv minio server /data",
+            "--s3=:9000 --http=:9001 --tls-cert=/srv/.minio/certs/public.crt --tls-key=/srv/.minio/certs/private.key",
         ),
     ] {
         assert_eq!(

@@ -13,6 +13,14 @@ use crate::standalone::DropInSettings;
 /// MinIO's user and password if neither is set.
 const DEFAULT_CREDENTIAL: &str = "minioadmin";
 
+/// Variables whose value a flag takes unchanged.
+const PLAIN_VARIABLES: [(&str, &str); 3] = [
+    ("MINIO_DOMAIN", "--s3-domains"),
+    ("MINIO_SERVER_URL", "--s3-public-url"),
+    // A small tmpfs has less space than the default reserve.
+    ("HAY_FREE_SPACE_RESERVE", "--free-space-reserve"),
+];
+
 #[derive(Debug)]
 pub(super) struct Translation {
     /// MinIO's data directory.
@@ -31,8 +39,9 @@ pub(super) fn translate(
     let mut flags = vec!["--s3-anonymous".to_owned()];
     flags.extend(address_flags(command_line, &mut variables)?);
     flags.extend(certificate_flags(command_line, &mut variables, read)?);
-    flags.extend(variables.take("MINIO_DOMAIN").map(|domains| format!("--s3-domains={domains}")));
-    flags.extend(variables.take("MINIO_SERVER_URL").map(|url| format!("--s3-public-url={url}")));
+    for (name, flag) in PLAIN_VARIABLES {
+        flags.extend(variables.take(name).map(|value| format!("{flag}={value}")));
+    }
     flags.extend(command_line.json.then(|| "--log-format=json".to_owned()));
     let origins = variables.take("MINIO_API_CORS_ALLOW_ORIGIN").unwrap_or_else(|| "*".to_owned());
     let settings = DropInSettings {

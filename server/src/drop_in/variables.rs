@@ -9,6 +9,9 @@ use anyhow::{Context, bail, ensure};
 /// Returns a file's text, or `None` if it does not exist.
 pub(super) type ReadFile<'a> = &'a dyn Fn(&Path) -> anyhow::Result<Option<String>>;
 
+/// What the translation reads besides MinIO's variables.
+const OTHER_NAMES: [&str; 2] = ["HOME", "HAY_FREE_SPACE_RESERVE"];
+
 /// Each variable that names a file, and the variable that the file replaces.
 const SECRET_FILES: [(&str, &str); 5] = [
     ("MINIO_ACCESS_KEY_FILE", "MINIO_ROOT_USER"),
@@ -26,14 +29,16 @@ const OPTIONAL_FILES: [&str; 4] = ["access_key", "secret_key", "kms_master_key",
 pub(super) struct Variables(BTreeMap<String, String>);
 
 impl Variables {
-    /// Collects `HOME` and MinIO's variables. Files override the environment.
+    /// Collects the variables. Files override the environment.
     pub(super) fn load(
         environment: impl IntoIterator<Item = (OsString, OsString)>,
         read: ReadFile<'_>,
     ) -> anyhow::Result<Self> {
         let mut variables = Self(BTreeMap::new());
         for (name, value) in environment {
-            if let Some(name) = name.to_str().filter(|name| name.starts_with("MINIO_") || *name == "HOME") {
+            if let Some(name) =
+                name.to_str().filter(|name| name.starts_with("MINIO_") || OTHER_NAMES.contains(name))
+            {
                 let value = value.to_str().with_context(|| format!("{name} is not UTF-8; correct it"))?;
                 variables.set(name, value);
             }
