@@ -9,10 +9,13 @@ import pytest
 from harness import MIB, Tenant, fails
 from mounts import gives
 from test_access import grant, link
+from test_key_policies import limited
 from test_lifecycle import wait_for
 from test_multipart import Upload, outcome
 from test_native import set_versioning
 from test_open_files import enable_trash, make_encrypted, trash
+from test_rechunking import appended_bytes
+from test_sessions import allow
 from test_undo import hay
 
 DATA = os.urandom(600)
@@ -299,3 +302,45 @@ def test_a_mount_shows_the_quota_and_fails_the_write(tenant, bucket, new_mount):
     (whole_tree / "unlimited").write_bytes(DATA)
     with (whole_tree / bucket / "third").open("wb", buffering=0) as file, gives("EDQUOT"):
         file.write(b"x")
+
+
+def test_a_mount_does_not_charge_other_directories_to_a_bucket(tenant, bucket, mount):
+    set_quota(tenant, bucket, MIB)
+    with (mount / "other").open("wb", buffering=0) as other:
+        other.write(bytes(2 * MIB))
+        (mount / bucket / "small").write_bytes(DATA)
+    assert used(tenant, bucket) == len(DATA)
+
+
+def test_a_full_bucket_stores_nothing_of_a_refused_write(tenant, bucket):
+    set_versioning(tenant.s3, bucket, "Enabled")
+    tenant.file("PUT", f"{bucket}/file", data=os.urandom(MIB))
+    set_quota(tenant, bucket, MIB)
+    before = appended_bytes(tenant.server)
+    tenant.file("PUT", f"{bucket}/file", data=os.urandom(MIB), expect=413)
+    tenant.file("PUT", f"{bucket}/streamed", data=iter([os.urandom(MIB)]), expect=413)
+    assert appended_bytes(tenant.server) - before < MIB
+
+
+def test_a_part_can_be_sent_again_at_the_limit(tenant, bucket):
+    set_quota(tenant, bucket, len(DATA))
+    upload = Upload(tenant.s3, bucket)
+    upload.part(1, DATA)
+    upload.part(1, DATA)
+    with fails("QuotaExceeded"):
+        upload.part(2, b"x")
+    assert used(tenant, bucket) == len(DATA)
+
+
+def test_an_application_cannot_delete_its_quota(tenant, bucket):
+    application = limited(tenant, allow("s3:*", bucket, f"{bucket}/*")).s3
+    application.put_object(Bucket=bucket, Key="folder/")
+    set_quota(tenant, f"{bucket}/folder", 5)
+    application.delete_object(Bucket=bucket, Key="folder/")
+    assert quota(tenant, f"{bucket}/folder")["limit_bytes"] == 5
+
+    set_quota(tenant, f"{bucket}/folder", None)
+    set_quota(tenant, bucket, 5)
+    with fails("AccessDenied"):
+        application.delete_bucket(Bucket=bucket)
+    tenant.s3.delete_bucket(Bucket=bucket)

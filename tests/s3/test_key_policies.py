@@ -127,6 +127,7 @@ def test_bucket_list_shows_what_the_policy_opens(tenant, bucket, key):
     other = tenant.new_bucket()
     assert names(limited(tenant, allow("s3:ListBucket", bucket))) == [bucket]
     assert names(limited(tenant, allow("s3:ListAllMyBuckets", "*"))) == sorted([bucket, other])
+    assert key.s3.list_buckets(Prefix="none")["Buckets"] == []
     with fails("AccessDenied"):
         key.s3.list_buckets()
 

@@ -4,6 +4,7 @@ mod change;
 mod difference;
 mod document;
 mod execute;
+mod existing;
 mod kept;
 mod plan;
 mod state;
@@ -22,7 +23,7 @@ use hay_http_client::Client;
 use hay_server::roles::tree;
 use serde_json::json;
 
-use self::change::{Change, Step};
+use self::change::Step;
 use self::document::{Document, Inputs};
 use self::plan::{Options, Plan};
 use self::state::State;
@@ -91,21 +92,12 @@ pub async fn run(args: ApplyArgs, global: &Global) -> Result<Exit, CommandError>
     report(&plan, &state, args.dry_run, context.out)
 }
 
-/// Applies the document of a migration without printing, and returns the warnings. Only the keys' policies
-/// narrow its grants, so it refuses to grant anything to a user who has other keys.
+/// Applies the document of a migration without printing, and returns the warnings.
 pub async fn apply_file(path: &Path, client: &Client, dry_run: bool) -> Result<Vec<String>, CommandError> {
     let document = load(path)?;
     let state = state::read(client, &document).await?;
     let mut plan = plan::plan(&document, &state, Options { prune: false, disable_unlisted: false });
-    for unlisted in &plan.unlisted {
-        let Change::RevokeKey { name, user } = &unlisted.change else { continue };
-        let grantee = format!("user:{user}");
-        if plan.steps.iter().any(|step| matches!(&step.change, Change::Grant { to, .. } if *to == grantee)) {
-            plan.refusals.push(format!(
-                "user {user} already exists, and its key {name} would gain access; revoke the key, or use another tenant"
-            ));
-        }
-    }
+    plan.refusals.extend(existing::refusals(client, &plan, &state).await?);
     check_refusals(&plan)?;
     if !dry_run {
         for (done, step) in plan.steps.iter().enumerate() {

@@ -11,6 +11,14 @@ use crate::file_system::SpareQuota;
 use crate::limits::{CHUNK_BYTES, CLAIM_AHEAD_BYTES_MAX, INLINE_APPEND_BYTES_MAX, SPARE_TTL, UNCHECKED_TIME};
 use crate::server::Result;
 
+/// The other drafts that a check includes. The server counts them against every quota of the path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Others {
+    InTree,
+    /// Those in the same first-level directory.
+    InDirectory,
+}
+
 impl FileSystem {
     /// Fails unless the draft may have `size` bytes.
     pub(crate) async fn claim_quota(
@@ -34,7 +42,7 @@ impl FileSystem {
             return Ok(());
         }
         let ahead = size.saturating_sub(file.stored_size()).min(CLAIM_AHEAD_BYTES_MAX);
-        match Box::pin(self.ask(number, file, size + ahead, appends)).await {
+        match Box::pin(self.ask(number, file, size + ahead, appends, Others::InTree)).await {
             Err(Errno::EDQUOT) => {}
             result => return result,
         }
@@ -44,10 +52,26 @@ impl FileSystem {
             Ok(()) => draft.settle(),
             Err(_) => draft.rewind().await,
         }
-        Box::pin(self.ask(number, file, size, appends)).await
+        let result = Box::pin(self.ask(number, file, size, appends, Others::InTree)).await;
+        if result == Err(Errno::EDQUOT) && Box::pin(self.has_own_quota(directory)).await {
+            return Box::pin(self.ask(number, file, size, appends, Others::InDirectory)).await;
+        }
+        result
     }
 
-    async fn ask(&self, number: u64, file: &mut OpenFile, size: u64, append: bool) -> Result<()> {
+    async fn has_own_quota(&self, directory: u64) -> bool {
+        let Ok(path) = self.real_path(directory) else { return false };
+        self.server.attempt(self.client().directory_quota(&path)).await.is_ok_and(|quota| quota.is_some())
+    }
+
+    async fn ask(
+        &self,
+        number: u64,
+        file: &mut OpenFile,
+        size: u64,
+        append: bool,
+        others: Others,
+    ) -> Result<()> {
         // Only a draft that the spill file has in full can do without its upload at the commit.
         let local = file
             .draft
@@ -64,7 +88,7 @@ impl FileSystem {
         let request = WriteCheckRequest {
             path: self.real_path(number)?.absolute(),
             size,
-            other_bytes: self.growth_of_others(number) + in_upload,
+            other_bytes: self.growth_of_others(number, others) + in_upload,
             uploaded_bytes: local.map_or(0, |draft| draft.uploaded_bytes()),
             append,
         };
@@ -100,12 +124,14 @@ impl FileSystem {
         }
     }
 
-    /// What the other drafts in the tree will add. Those that stream count on the server, except for a chunk.
-    fn growth_of_others(&self, number: u64) -> u64 {
+    /// What the other drafts will add. Those that stream count on the server, except for a chunk.
+    fn growth_of_others(&self, number: u64, scope: Others) -> u64 {
         let inodes = self.inodes.lock();
         let top = inodes.top(number);
         let others = inodes.open.iter().filter(|other| **other != number && inodes.top(**other) == top);
+        let directory = inodes.first_level_directory(number);
         let drafts = others
+            .filter(|other| scope == Others::InTree || inodes.first_level_directory(**other) == directory)
             .filter_map(|other| inodes.get(*other).ok())
             .filter(|inode| inode.is_dirty && !inode.is_removed);
         drafts

@@ -11,7 +11,7 @@ use crate::access::authentication::require_write;
 use crate::access::permissions::{Requester, RequiredAccess, identify};
 use crate::command::{Caller, Context, TokenHash};
 use crate::contents::quota::{bytes, check_hard_limits, usage, with_upload};
-use crate::contents::{manifest, references};
+use crate::contents::{directory_quota, manifest, references};
 use crate::limits::REFUSED_BYTES_MIN;
 use crate::rows::log_state::log_time;
 use crate::rows::{OpResult, Rows, RowsError, TreeView, entry_at, read, refuse};
@@ -126,6 +126,9 @@ pub fn check_incoming(
     )?;
     require_write(&requester.auth)?;
     let tenant = requester.auth.tenant;
+    if let Some(path) = path {
+        directory_quota::admit_put(&TreeView::new(rows, tenant)?, tenant, path, Some(incoming.bytes))?;
+    }
     let usage_before = usage(rows, tenant)?;
     let replaced_bytes = match path.filter(|_| incoming.replaces && usage_before.quota.hard_bytes.is_some()) {
         Some(path) => {

@@ -65,7 +65,7 @@ pub(super) fn list(
         }
         page.buckets.push((name, created_ms));
     }
-    if !key_lists_all && page.buckets.is_empty() {
+    if !key_lists_all && page.buckets.is_empty() && prefix.is_empty() && after.is_empty() {
         return S3Code::AccessDenied
             .fail("the key's policy does not allow s3:ListAllMyBuckets on the resource *");
     }

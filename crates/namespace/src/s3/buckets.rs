@@ -9,6 +9,7 @@ use super::{audit, objects, settings};
 use crate::access::buckets::scope::{Caller, check_new_name};
 use crate::access::buckets::{Bucket, Route, settings_of};
 use crate::command::{Condition, Context, Delete, MakeDirectory};
+use crate::contents::directory_quota;
 use crate::rows::{OpResult, Refusal, RenameOverlay, entry_at};
 use crate::tree::directory::make_directory;
 
@@ -74,6 +75,15 @@ pub(super) fn delete(context: &mut Context<'_, '_>, bucket: &Bucket) -> OpResult
     if bucket.route == Route::Mount {
         return S3Code::AccessDenied
             .fail("this bucket is a shared namespace; use `hay namespace leave` or `delete`");
+    }
+    // A key that is confined to this bucket could create it again without the quota.
+    if bucket.is_narrowed()
+        && directory_quota::within(context.batch, bucket.tenant, &bucket.directory)?.is_some()
+    {
+        return S3Code::AccessDenied.fail(format!(
+            "bucket {:?} has a quota, so a key or session with a policy cannot delete it; ask a manager",
+            bucket.name
+        ));
     }
     let request = Delete {
         path: bucket.directory.clone(),

@@ -55,6 +55,16 @@ impl Transfer {
         Ok(Self { required: required_mode(rows, bucket, &path, wants_encryption)?, path, upload })
     }
 
+    /// The early check of `size` bytes. A part's number is unknown here, so it may be a retry that replaces one.
+    fn check_directory_quota(&self, rows: &dyn Rows, bucket: &Bucket, size: u64) -> OpResult<()> {
+        match &self.upload {
+            Some(upload) => {
+                directory_quota::admit(rows, bucket.tenant, &self.path, None, size.checked_sub(upload.bytes))
+            }
+            None => directory_quota::admit_put(rows, bucket.tenant, &self.path, Some(size)),
+        }
+    }
+
     /// Whether the data must be encrypted with a secret that the tenant does not have yet.
     fn needs_secret(&self, rows: &dyn Rows, bucket: &Bucket) -> OpResult<bool> {
         Ok(self.required == Encryption::Tenant && !encryption::has_own_secret(rows, bucket.tenant)?)
@@ -72,8 +82,7 @@ pub(super) fn check_write(
     let checked = object.map(|object| objects::check_new_object(rows, bucket, object)).transpose()?;
     let transfer = Transfer::authorize(rows, bucket, target)?;
     let chunking = chunking::policy_for(rows, bucket.tenant, &transfer.path, size)?;
-    let replaced = checked.as_ref().and_then(|checked| checked.replaced());
-    directory_quota::admit(rows, bucket.tenant, &transfer.path, replaced, size)?;
+    transfer.check_directory_quota(rows, bucket, size.unwrap_or_default())?;
     let usage_after = match checked {
         Some(checked) => checked.admit(rows, bucket.tenant, (size, chunking))?,
         None => usage_with(rows, bucket, 0, size.unwrap_or_default())?,
@@ -126,6 +135,7 @@ pub(super) fn find_owned(
     if transfer.needs_secret(rows, bucket)? {
         return encryption::policy_changed();
     }
+    transfer.check_directory_quota(rows, bucket, incoming.bytes)?;
     let may_free = incoming.replaces
         && transfer.upload.is_none()
         && bucket.settings.versioning != Versioning::Enabled

@@ -4,9 +4,14 @@ pub(crate) mod counter;
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
+use hay_metadata::s3::Versioning;
+use hay_metadata::undo::Address;
 
+use crate::access::buckets::settings_at;
 use crate::command::Context;
-use crate::rows::{OpResult, Order, Rows, RowsError, collect_keys, first, read, refuse};
+use crate::rows::{
+    OpResult, Order, Rows, RowsError, collect_keys, entry_at, first, read, refuse, unless_refused,
+};
 use crate::schema::directory_quotas::{QuotaRow, in_family, quota, quotas};
 use crate::schema::keys::{self, Family, ID_BYTES, Key};
 use crate::schema::values::{EntryRow, Row, TenantRow};
@@ -89,12 +94,22 @@ pub(crate) fn admit(
     }
 }
 
-/// The message omits the usage, because a writer need not have the right to list the directory.
+/// Like [`admit`], for `size` bytes that replace the file at `path`, unless its bucket keeps that as a version.
+pub(crate) fn admit_put(rows: &dyn Rows, tenant: TenantId, path: &str, size: Option<u64>) -> OpResult<()> {
+    if unless_refused(admit(rows, tenant, path, None, size))?.is_some() {
+        return Ok(());
+    }
+    let settings = settings_at(rows, tenant, Address::parse(path).original)?.unwrap_or_default();
+    let replaced = entry_at(rows, tenant, path)?.filter(|_| settings.versioning != Versioning::Enabled);
+    admit(rows, tenant, path, replaced.as_ref(), size)
+}
+
+/// The message has no numbers, because a writer may be from another tenant, or lack the right to list the directory.
 fn exceeded<T>(row: &QuotaRow) -> OpResult<T> {
     let text = format!(
-        "the write would exceed the quota of {} bytes on /{}; delete files or old versions there, abort its open \
+        "the write would exceed the quota of /{}; delete files or old versions there, abort its open \
          uploads, or ask for a higher quota",
-        row.limit_bytes, row.path
+        row.path
     );
     refuse(ErrorCode::QuotaExceeded, text)
 }

@@ -193,7 +193,7 @@ pub fn check_put<'k>(
     let target_state = (target.existing.as_ref(), target.missing.len());
     // A retry needs no more quota if its first attempt was applied.
     if !is_key_used {
-        directory_quota::admit(&tree, tenant, &request.path, target.existing.as_ref(), size)?;
+        directory_quota::admit_put(&tree, tenant, &request.path, size)?;
         let usage_after =
             requester.redact(quota::admit(rows, tenant, target_state.0, target_state.1, size, chunking))?;
         if size != Some(0) {

@@ -166,7 +166,7 @@ pub(super) fn put_marker(
     Ok(())
 }
 
-/// Removes a folder marker. A directory that has entries or a public link becomes implicit.
+/// Removes a folder marker. A directory that has entries, a public link or a quota becomes implicit.
 pub(super) fn delete_marker(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -174,6 +174,7 @@ pub(super) fn delete_marker(
     mut entry: EntryRow,
 ) -> Result<(), RowsError> {
     if entry.bound_until_ms() <= context.log_ms
+        && directory_quota::of(context.batch, tenant, path)?.is_none()
         && is_empty(context.batch, tenant, path, gap_after(tenant, path))?
     {
         return remove_entry(context, tenant, path, entry, Some(ObjectEvent::deleted(None)));
