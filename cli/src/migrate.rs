@@ -33,9 +33,9 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Examples:
-  hay migrate https://minio.example.com --to https://s3.example.com --tenant acme --dry-run
-  hay migrate https://minio.example.com --to https://s3.example.com --tenant acme
-  hay migrate https://minio.example.com --to https://s3.example.com --tenant acme --finish
+  hay migrate https://old:9000 --to https://new:9000 --tenant acme --dry-run
+  hay migrate https://old:9000 --to https://new:9000 --tenant acme
+  hay migrate https://old:9000 --to https://new:9000 --tenant acme --finish
 
 Administrators only. The source's key comes from HAY_SOURCE_ACCESS_KEY_ID and HAY_SOURCE_SECRET_ACCESS_KEY, or from
 --source-key-file. The source is only read, and can stay in use until --finish. If a run is interrupted, run it

@@ -6,7 +6,9 @@ import itertools
 import json
 import os
 import random
+import re
 import secrets
+import shutil
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -18,9 +20,10 @@ import requests
 from bench.processes import Group, free_address
 from bench.servers import seaweedfs_s3
 
+from drop_in import DropIn
 from harness import MIB, Tenant, client, fails, unique
 from migration import Migration, Proxy, contents, notes, put_parts, set_versioning
-from servers import ROOT
+from servers import ROOT, hay_binary
 
 pytestmark = pytest.mark.interop
 
@@ -62,6 +65,7 @@ def minio(server, tmp_path_factory):
         group.start("minio", command, environment=settings)
         group.wait_for(is_ready)
         root.mc, root.s3 = mc, client(server, root, root.url, request_checksum_calculation="when_required")
+        root.drive = group.directory / "data"
         yield root
     finally:
         group.remove()
@@ -168,6 +172,7 @@ def test_a_busy_minio_is_migrated_despite_kills(new_server, minio, tmp_path):
         report = migration.run("--finish")
         assert report["finished"]
         assert "own setting" not in notes(report)
+        assert "quotas: a migrated key cannot delete" in notes(report)
 
         for bucket in BUCKETS:
             assert contents(old, bucket) == before[bucket]
@@ -201,6 +206,45 @@ def assert_map_leads_to_equal_bytes(old, new, path):
         ids = [version[side]["id"] for version in lines["history"] if version[side]["etag"]]
         bodies = [s3.get_object(Bucket="versioned", Key="history", VersionId=id)["Body"].read() for id in ids]
         assert bodies == [b"null version", b"second", b"third"]
+
+
+def test_the_guide_moves_a_minio_into_the_drop_in_mode(minio, tmp_path):
+    old = minio.s3
+    old.create_bucket(Bucket="photos")
+    set_versioning(old, "photos")
+    ids = {
+        key: old.put_object(Bucket="photos", Key=key, Body=key.encode())["VersionId"]
+        for key in ("a", "a.txt", "a/b")
+    }
+    minio.mc("anonymous", "set", "download", "old/photos")
+    app = SimpleNamespace(access_key_id="app", token=secrets.token_hex(16))
+    minio.mc("admin", "user", "add", "old", "app", app.token)
+    minio.mc("admin", "policy", "attach", "old", "readwrite", "--user", "app")
+    (tmp_path / "hay").symlink_to(hay_binary())
+    with DropIn(tmp_path / "server", MINIO_ROOT_USER="root", MINIO_ROOT_PASSWORD=minio.token) as server:
+        guide = (ROOT / "docs/migration.md").read_text().replace("acme", "default")
+        guide = guide.replace("https://minio.example.com", minio.url)
+        guide = guide.replace("https://s3.example.com", server.s3_url)
+        environment = {"HAY_SERVER": server.native_url, "HAY_TOKEN": server.admin_token}
+        environment["PATH"] = f"{tmp_path}:{os.environ['PATH']}"
+
+        def run(pattern, directory=tmp_path):
+            script = re.search(pattern, guide, re.DOTALL)[1]
+            assert "https://" not in script
+            options = {"cwd": directory, "env": environment, "input": f"{minio.token}\n", "text": True}
+            return subprocess.check_output(["bash", "-ec", script], timeout=240, **options)
+
+        assert "Versions" not in old.list_object_versions(Bucket="photos", Prefix="a/")
+        assert run("    (find .*?)\n\n", minio.drive) == "photos/a/b/\n"
+        old.delete_object(Bucket="photos", Key="a", VersionId=ids["a"])
+        assert "\nfinished:" in run("```sh\n(.*?)```")
+
+        new = server.root.s3
+        assert contents(new, "photos") == contents(old, "photos")
+        new_id = new.head_object(Bucket="photos", Key="a/b")["VersionId"]
+        assert f'"a/b","{ids["a/b"]}","{new_id}"' in run("    (jq .*?)\n")
+        client(server, app).put_object(Bucket="photos", Key="new", Body=b"new", ACL="public-read")
+        assert requests.get(f"{server.s3_url}/photos/new", timeout=60).content == b"new"
 
 
 def test_encrypted_objects_stay_encrypted_and_changed_etags_are_reported(minio, migration, tenant):
@@ -312,6 +356,7 @@ def test_seaweedfs_is_migrated_although_it_lists_by_directory(server, tenant, tm
 def test_the_key_and_the_accounts_can_come_from_files(minio, migration, tmp_path):
     minio.s3.create_bucket(Bucket="data")
     minio.mc("admin", "user", "add", "old", "exported", secrets.token_hex(16))
+    minio.mc("admin", "user", "svcacct", "add", "old", "root")
     minio.mc("admin", "cluster", "iam", "export", "--output", tmp_path / "iam.zip", "old")
     minio.mc("admin", "user", "remove", "old", "exported")
     (tmp_path / "key").write_text(f"\ufeffroot:{minio.token}\r\n")
@@ -321,3 +366,14 @@ def test_the_key_and_the_accounts_can_come_from_files(minio, migration, tmp_path
     assert "key exported" in notes(migration.run(*flags, "--iam-export", "iam.zip"))
     assert "--no-accounts" in migration.refusal(*flags, "--iam-export", "key")
     assert "accounts: they are not copied" in notes(migration.run(*flags, "--no-accounts"))
+
+    # An export without expiries, as older releases write it, and then with the guide's correction.
+    shutil.unpack_archive(tmp_path / "iam.zip", tmp_path / "iam")
+    path = tmp_path / "iam/iam-assets/svcaccts.json"
+    [(name, account)] = json.loads(path.read_text()).items()
+    del account["expiration"]
+    for added in ({}, {"expiration": "1970-01-01T00:00:00Z"}):
+        path.write_text(json.dumps({name: account | added}))
+        archive = shutil.make_archive(str(tmp_path / "edited"), "zip", tmp_path / "iam")
+        is_left_out = f"key {name}: left out" in notes(migration.run(*flags, "--iam-export", archive))
+        assert is_left_out == (not added)

@@ -21,6 +21,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from harness import REGION, client, error_code, native
+from issuer import Issuer
 from servers import ROOT, hay_binary
 from test_sessions import allow, deny, listing, policy
 
@@ -100,6 +101,9 @@ LEFT_OUT = {
     "off-child": "disabled",
     "agent-child": "aws:UserAgent",
 }
+# Each migrated key takes about 200 requests, so only the soak test has them all.
+MAIN_KEYS = {"ann", "shop", "guarded", "member", "off", "former", "agent", "ann-wide", "expiring", "shop-off"}
+ALL_KEYS = {*USERS, *SERVICE_ACCOUNTS}
 # For a request that only MinIO allows, the report must have this text about the key or about all keys.
 REPORTED_LOSSES = {
     "put with tags": "s3:PutObjectTagging",
@@ -289,26 +293,38 @@ class Move:
         return left_out
 
 
+@pytest.fixture(scope="module")
+def issuer(tmp_path_factory):
+    with Issuer(tmp_path_factory.mktemp("issuer")) as issuer:
+        yield issuer
+        issuer.shutdown()
+
+
 @pytest.fixture
-def move(new_server, tmp_path):
+def move(new_server, issuer, tmp_path):
     group = Group(tmp_path / "minio")
     try:
-        with new_server(https=False) as server:
+        with new_server(*issuer.flags, https=False) as server:
             yield Move(server, minio_s3(group, ROOT / ".cache/minio/bin/minio"), tmp_path)
     finally:
         group.remove()
 
 
-def test_no_key_gains_access_or_loses_any_unreported(move):
+@pytest.mark.parametrize(
+    "names", [MAIN_KEYS, pytest.param(ALL_KEYS, marks=pytest.mark.soak)], ids=["main", "all"]
+)
+def test_no_key_gains_access_or_loses_any_unreported(move, names):
     for name, statements in POLICIES.items():
         move.mc("policy create", name, move.policy_file(statements))
     for name, policies in USERS.items():
-        move.add_user(name, *policies.split())
+        if name in names:
+            move.add_user(name, *policies.split())
     for name, (attached, members) in GROUPS.items():
         move.mc("group add", name, *members)
         move.mc("policy attach", attached, "--group", name)
     for name, (parent, statements) in SERVICE_ACCOUNTS.items():
-        move.add_account(name, parent, statements)
+        if name in names:
+            move.add_account(name, parent, statements)
     move.mc("user disable", "off")
     move.mc("group disable", "closed")
     move.mc("user svcacct disable", "shop-off")
@@ -320,10 +336,10 @@ def test_no_key_gains_access_or_loses_any_unreported(move):
     move.old.prepare("PUT", "logs?policy", policy(*public))
 
     left_out = move.finish_and_compare()
-    assert left_out.keys() == LEFT_OUT.keys()
-    for name, cause in LEFT_OUT.items():
-        assert cause in left_out[name]
-        if "disabled" in cause:
+    assert left_out.keys() == LEFT_OUT.keys() & names
+    for name, report in left_out.items():
+        assert LEFT_OUT[name] in report
+        if "disabled" in LEFT_OUT[name]:
             assert move.old.send((name, move.secrets[name]), "GET", "photos/ann/old").status_code == 403
     keys = move.admin("GET", "keys", params={"tenant": "acme"}).json()["keys"]
     assert {key["name"]: key["expires_at"] for key in keys if key["expires_at"]} == {
@@ -336,15 +352,18 @@ def test_no_key_gains_access_or_loses_any_unreported(move):
     assert [bucket["Name"] for bucket in buckets] == ["photos"]
 
 
-def test_existing_user_of_the_same_name_gains_nothing(move):
+def test_existing_user_of_the_same_name_gains_nothing(move, issuer):
     move.add_user("ann", "readwrite")
     move.admin("POST", "tenants", json={"name": "acme"})
     move.admin("POST", "users", json={"tenant": "acme", "name": "ann"})
     key = move.admin(
         "POST", "keys", json={"tenant": "acme", "name": "desk", "user": "ann", "access": "write"}
     )
+    identity = {"issuer": issuer.url, "subject": "7"}
+    move.admin("POST", "users/ann/identities?tenant=acme", json=identity)
     refused = move.migrate("--finish", code=1)
-    assert "desk would gain access" in refused.stdout + refused.stderr
+    for credential in ("desk", "OpenID Connect identity"):
+        assert f"{credential} would gain access" in refused.stdout + refused.stderr
     assert client(move.server, SimpleNamespace(**key.json())).list_buckets()["Buckets"] == []
 
 

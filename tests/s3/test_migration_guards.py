@@ -1,6 +1,7 @@
 """`hay migrate` from another tenant: unusual keys, faults, and what it refuses."""
 
 import re
+import shutil
 import threading
 
 import pytest
@@ -68,7 +69,7 @@ def test_a_lost_response_adds_no_version(migration, old, tenant):
             exchange.status = None
 
     migration.target.hook = lose_once
-    migration.run()
+    assert "deleted keys" in notes(migration.run())
     assert {method for method, *_ in seen} == {"PUT", "DELETE", "POST"}
     assert_equal(old, tenant)
 
@@ -124,6 +125,9 @@ def test_an_incomplete_or_empty_listing_deletes_nothing(migration, old, tenant):
 
     migration.source.hook = hide_first
     assert "no longer lists it" in notes(migration.run(code=6), "left_out")
+    put(old, "first", b"replaced")
+    assert migration.run()["counts"]["changing_keys"] == 1
+    assert "no longer lists it" in notes(migration.run("--finish", code=6), "left_out")
     migration.source.hook = None
     for key in old.keys("data"):
         old.s3.delete_object(Bucket="data", Key=key)
@@ -193,6 +197,36 @@ def test_the_final_step_waits_for_the_writers_and_ends_the_migration(migration, 
     assert [key["name"] for key in tenant.admin("GET", f"keys?tenant={tenant.name}").json()["keys"]] == [
         "main"
     ]
+
+
+@pytest.mark.parametrize("loss", ["lost", "outdated"])
+def test_the_final_step_locks_every_copy_without_its_version_map(migration, old, tenant, loss):
+    old.s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    migration.run()
+    for hold in ("ON", "OFF", "ON"):
+        old.s3.put_object(Bucket="locked", Key="kept", Body=b"same", ObjectLockLegalHoldStatus=hold)
+    migration.kill_at(lambda exchange: "legal-hold" in exchange.path, "--finish")
+    if loss == "lost":
+        shutil.rmtree(migration.state)
+    else:
+        (migration.state / "versions/locked.jsonl").write_text("")
+    assert migration.run("--finish", "--take-over")["finished"]
+    assert [version["is_held"] for version in contents(tenant.s3, "locked")["kept"]] == [True, False, True]
+
+
+def test_an_edited_record_revokes_no_other_key(migration, tenant):
+    tenant.file("PUT", ".hay-migrate.json", json={"state_dir": "", "keys": ["main"], "buckets": {}})
+    migration.run()
+    assert tenant.keys("data") == ["first"]
+
+
+def test_a_store_that_accepts_any_key_receives_no_write(migration, tenant):
+    def change_owner(exchange):
+        exchange.body = exchange.body.replace(tenant.name.encode(), b"anonymous")
+
+    migration.target.hook = change_owner
+    assert "another store" in migration.refusal()
+    assert migration.target.methods == {"GET"}
 
 
 def test_a_write_whose_time_was_ignored_is_undone(migration, tenant):

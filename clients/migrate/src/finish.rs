@@ -88,7 +88,7 @@ async fn configure(run: Run<'_>, tenant: &Tenant, bucket: &Bucket) -> Result<()>
     for document in bucket.documents.iter().filter(|document| document.kind != SettingKind::Policy) {
         add_setting(run, bucket, document).await?;
         if document.kind == SettingKind::Lock {
-            copy_locks(run, bucket).await?;
+            Box::pin(copy_locks(run, bucket)).await?;
         }
     }
     if let Some(limit_bytes) = bucket.quota_bytes

@@ -3,8 +3,9 @@
 use hay_metadata::s3::{Tags, Versioning};
 use hay_s3::documents::tags;
 
-use crate::attributes::{Attributes, ETAG_CHANGES};
+use crate::attributes::{Attributes, ETAG_CHANGES, describes};
 use crate::error::{Error, Result};
+use crate::options::Mode;
 use crate::plan::{KeyState, Plan};
 use crate::report::Note;
 use crate::run::Run;
@@ -86,10 +87,16 @@ impl Updater<'_> {
             return Ok(());
         }
         for version in state.unlisted().into_iter().filter(|version| !version.is_delete_marker()) {
-            if self.run.source.still_has(self.bucket, &state.key, version).await? {
-                let cause = "the source has the object, but no longer lists it; its copy stays";
-                return Err(Error::NotCopyable(cause.to_owned()));
+            let Some(response) = self.run.source.find(self.bucket, &state.key, version).await? else {
+                continue;
+            };
+            // While there are writers, another object under this key was probably created after the listing.
+            if !describes(&response, version) && self.run.options.mode != Mode::Finish {
+                return Err(Error::SourceChanged);
             }
+            let cause =
+                "the source has the object, but no longer lists it; its copy stays, and may be outdated";
+            return Err(Error::NotCopyable(cause.to_owned()));
         }
         Ok(())
     }

@@ -4,42 +4,47 @@ use futures::{TryStreamExt, stream};
 use hay_s3::documents::lock;
 
 use crate::error::{Error, Result};
+use crate::merge::Merge;
+use crate::plan::KeyState;
 use crate::run::Run;
 use crate::s3::Resource;
 use crate::settings::{Bucket, is_unset};
 use crate::source::resource_of;
-use crate::state::MapReader;
-use crate::version::Mapping;
+use crate::version::Version;
 
+/// The copies are found by listing them, because the version map may be lost or restored from an earlier run.
 pub(crate) async fn copy_locks(run: Run<'_>, bucket: &Bucket) -> Result<()> {
-    let path = run.state.map_path(&bucket.name);
-    if !path.exists() {
-        return Err(Error::Refused(format!(
-            "its locks cannot be copied without {}; restore that file",
-            path.display()
-        )));
-    }
-    let mut map = MapReader::open(&path)?;
+    let mut keys = Merge::open(run, bucket).await?;
     let mut count = 0;
-    let lines = stream::iter(std::iter::from_fn(|| map.next().transpose()));
-    let copies = lines.try_for_each_concurrent(run.options.jobs.get(), |line| {
-        count += 1;
+    loop {
         run.reporter.step("locking", &bucket.name, count);
-        async move {
-            // A folder marker has no versions to lock.
-            for mapping in line.versions.iter().filter(|_| !line.key.ends_with('/')) {
-                let result = copy_lock(run, bucket, &line.key, mapping).await;
-                result.map_err(|error| error.about(format!("cannot lock {:?}", line.key)))?;
-            }
-            Ok(())
+        let batch = keys.next_batch().await?;
+        if batch.is_empty() {
+            return Ok(());
         }
-    });
-    copies.await
+        // A folder marker has no versions to lock.
+        let objects = stream::iter(batch.iter().filter(|state| !state.key.ends_with('/')).map(Ok));
+        objects.try_for_each_concurrent(run.options.jobs.get(), |state| lock_key(run, bucket, state)).await?;
+        count += batch.len() as u64;
+    }
 }
 
-async fn copy_lock(run: Run<'_>, bucket: &Bucket, key: &str, mapping: &Mapping) -> Result<()> {
-    let Some(copy) = mapping.target.as_ref().filter(|copy| !copy.is_delete_marker()) else { return Ok(()) };
-    let original = resource_of(bucket, key, &mapping.source);
+async fn lock_key(run: Run<'_>, bucket: &Bucket, state: &KeyState) -> Result<()> {
+    for (original, copy) in state.copies().into_iter().filter(|(_, copy)| !copy.is_delete_marker()) {
+        let result = copy_lock(run, bucket, &state.key, original, copy).await;
+        result.map_err(|error| error.about(format!("cannot lock {:?}", state.key)))?;
+    }
+    Ok(())
+}
+
+async fn copy_lock(
+    run: Run<'_>,
+    bucket: &Bucket,
+    key: &str,
+    original: &Version,
+    copy: &Version,
+) -> Result<()> {
+    let original = resource_of(bucket, key, original);
     let copy = Resource::object(&bucket.name, key).version(&copy.id);
     // HEAD would omit the locks silently if the source's key may not read them.
     let read = async |name| {

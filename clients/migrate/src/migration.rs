@@ -124,7 +124,8 @@ impl Migration<'_> {
         let key = tenant.replace_key().await?;
         let result = async {
             let token = self.client.target().token.clone();
-            let target = Writer::connect(self.target.clone(), key, token, environment.clone()).await?;
+            let target =
+                Writer::connect(self.target.clone(), &tenant.name, key, token, environment.clone()).await?;
             let run = Run {
                 options,
                 environment,
@@ -160,16 +161,26 @@ fn report_general_differences(dialect: Dialect, buckets: &[Bucket], reporter: &R
     let differs = |subject: &str, text: &str| reporter.differs(Note::new(subject.to_owned(), text));
     if buckets.iter().any(|bucket| bucket.versioning != Versioning::Off) {
         differs("version ids", "they change; the state directory has a map for each bucket");
+        if dialect != Dialect::Minio {
+            differs(
+                "deleted keys",
+                "their versions are copied only if the source lists them; SeaweedFS omits some",
+            );
+        }
     }
     if buckets.iter().any(|bucket| bucket.document(SettingKind::Encryption).is_some()) {
         differs("default encryption", "the target needs a master key");
+    }
+    if buckets.iter().any(|bucket| bucket.quota_bytes.is_some()) {
+        differs("quotas", "a migrated key cannot delete a bucket that has one");
     }
     match dialect {
         Dialect::Minio => {
             differs("object keys", "MinIO drops their leading slashes, but here /a and a are two objects");
             differs(
                 "hidden objects",
-                "MinIO lists no a/b while it has an object a, so such an a/b is not copied",
+                "MinIO lists no a/b while it has an object a, so such an a/b is not copied; to find them, \
+                 see docs/migration.md#objects-that-the-source-does-not-list",
             );
             differs("CORS", "outside the drop-in mode, browsers need CORS rules on each bucket");
             differs("ACLs", "outside the drop-in mode, those that applications send from now on take effect");

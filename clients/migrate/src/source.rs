@@ -5,6 +5,7 @@ use hay_common::limits::S3_KEY_BYTES_MAX;
 use hay_metadata::s3::{Tags, Versioning};
 use hay_s3::key_file::KeyPair;
 use hay_s3::xml::Element;
+use http::HeaderMap;
 use serde_json::Value;
 
 use crate::attributes::{Attributes, describes};
@@ -137,11 +138,11 @@ impl Source {
         }
     }
 
-    /// Whether an object that is no longer listed can still be read.
-    pub async fn still_has(&self, bucket: &Bucket, key: &str, version: &Version) -> Result<bool> {
+    /// Returns the headers of an object that is no longer listed, if it can still be read.
+    pub async fn find(&self, bucket: &Bucket, key: &str, version: &Version) -> Result<Option<HeaderMap>> {
         match self.reader.head(&resource_of(bucket, key, version)).await {
-            Ok(response) => Ok(describes(&response, version)),
-            Err(error) if matches!(error.status(), Some(404 | 405)) => Ok(false),
+            Ok(response) => Ok(Some(response)),
+            Err(error) if matches!(error.status(), Some(404 | 405)) => Ok(None),
             Err(error) => Err(error),
         }
     }

@@ -16,10 +16,11 @@ use crate::s3::BucketList;
 use crate::settings::is_unset;
 
 const RECORD_FILE: &str = ".hay-migrate.json";
+const KEY_PREFIX: &str = "hay-migrate-";
 
 pub(crate) struct Tenant {
     client: Client,
-    name: String,
+    pub name: String,
     /// `None` until the tenant exists.
     id: Option<TenantId>,
     pub record: Record,
@@ -42,10 +43,11 @@ impl Tenant {
                 "only an administrator can write original times; use an administrator's token".to_owned(),
             ));
         }
+        let existing = found(client.tenant(name).await)?;
         let mut tenant = Self {
             client: client.clone(),
-            name: name.to_owned(),
-            id: found(client.tenant(name).await)?.map(|tenant| tenant.id),
+            id: existing.as_ref().map(|tenant| tenant.id),
+            name: existing.map_or_else(|| name.to_owned(), |tenant| tenant.usage.name),
             record: Record::default(),
             is_unchanged: Precondition::Absent,
         };
@@ -89,7 +91,7 @@ impl Tenant {
 
     /// Creates the run's key, and revokes those of earlier runs. That stops such a run, and its requests in flight.
     pub async fn replace_key(&mut self) -> Result<KeyPair> {
-        let name = format!("hay-migrate-{:016x}", self.client.random().u64());
+        let name = format!("{KEY_PREFIX}{:016x}", self.client.random().u64());
         let earlier = self.record.keys.clone();
         self.record.keys.push(name.clone());
         self.save_record().await?;
@@ -103,7 +105,8 @@ impl Tenant {
     }
 
     pub async fn revoke(&self, keys: &[String]) -> Result<()> {
-        for name in keys {
+        // The tenant's users may be able to edit the record, but not to revoke keys.
+        for name in keys.iter().filter(|name| name.starts_with(KEY_PREFIX)) {
             found(self.client.revoke_key(&self.name, name).await)?;
         }
         Ok(())

@@ -109,9 +109,10 @@ fn own_policy(account: &ServiceAccount) -> Result<Option<&Value>, String> {
 
 /// MinIO writes the year 1 or 1970 for an account that does not expire.
 fn expiry_ms(account: &ServiceAccount) -> Result<Option<u64>, String> {
-    let end_ms = match &account.expiration {
-        Some(text) => Some(parse_iso8601(text).ok_or_else(|| format!("its expiry {text:?} is invalid"))?),
-        None => account.claims.get("exp").and_then(Value::as_u64).map(|end_s| end_s.saturating_mul(1_000)),
-    };
-    Ok(end_ms.filter(|end_ms| *end_ms > 0))
+    // Older releases enforce an expiry without exporting it.
+    let text = account.expiration.as_ref().ok_or(
+        "the export does not show whether it expires; upgrade MinIO, or see docs/migration.md#users-and-keys",
+    )?;
+    let end_ms = parse_iso8601(text).ok_or_else(|| format!("its expiry {text:?} is invalid"))?;
+    Ok((end_ms > 0).then_some(end_ms))
 }

@@ -204,11 +204,6 @@ impl Translator<'_> {
             "root key",
             "left out: it is not in the export; if applications use it, run `hay key import`",
         );
-        if export.service_accounts.values().any(|account| account.expiration.is_none()) {
-            let text =
-                "this release of MinIO exports no expiry, so they may never expire here; upgrade it first";
-            self.note("service accounts", text);
-        }
         if !self.document.keys.is_empty() {
             for text in COMMON_NOTES {
                 self.note("all keys", text);

@@ -45,6 +45,7 @@ fn accounts_without_known_access_are_reported_and_left_out() {
     let account = |field: &str, value: Value| {
         let mut account = json!({ "parent": "root", "secretKey": "s", "status": "on" });
         account["claims"] = json!({ "sa-policy": "inherited-policy" });
+        account["expiration"] = json!("1970-01-01T00:00:00Z");
         account[field] = value;
         account
     };
@@ -53,6 +54,7 @@ fn accounts_without_known_access_are_reported_and_left_out() {
         "expired": account("expiration", json!("1970-01-01T00:00:01Z")),
         "ldap": account("claims", json!({ "sa-policy": "inherited-policy", "ldapUser": "uid=bob" })),
         "oidc": account("claims", json!({ "sa-policy": "inherited-policy", "sub": "7" })),
+        "old": account("expiration", Value::Null),
         "orphan": account("parent", json!("former-root")),
         "unknown": account("claims", json!({ "sa-policy": "embedded-policy" })),
         "../up": account("status", json!("on")),
@@ -66,11 +68,11 @@ fn accounts_without_known_access_are_reported_and_left_out() {
     };
     let translation = translate_export(&export(&accounts).unwrap(), &context);
     assert_eq!(translation.secrets, [("secrets/1-good".to_owned(), "s".to_owned())]);
-    assert!(translation.notes.iter().any(|note| note.text.contains("exports no expiry")));
+    assert!(translation.notes.iter().any(|note| note.text.contains("whether it expires")));
     let left_out = translation.notes.iter().filter(|note| note.text.starts_with("left out"));
     assert_eq!(
         left_out.map(|note| note.subject.trim_start_matches("key ")).collect::<Vec<_>>().join(", "),
-        "ann, ../up, expired, ldap, oidc, orphan, unknown, user uid=bob, group cn=staff, root key"
+        "ann, ../up, expired, ldap, oidc, old, orphan, unknown, user uid=bob, group cn=staff, root key"
     );
 }
 

@@ -79,9 +79,7 @@ impl KeyState {
 
     /// A version can be added only on top, so all that follow a missing one are copied again.
     pub fn plan(&self) -> Plan {
-        let recorded =
-            self.mappings.iter().filter_map(|mapping| Some((mapping.target.as_ref()?, &mapping.source)));
-        let originals: HashMap<_, _> = recorded.collect();
+        let originals = self.recorded_originals();
         let is_copy_of = |copy: &Version, version: &Version| match originals.get(copy) {
             Some(original) => *original == version,
             None => copy.fingerprint() == version.fingerprint() && copy.etag == version.etag,
@@ -96,6 +94,24 @@ impl KeyState {
         }
         plan.copy.extend(wanted.cloned());
         plan
+    }
+
+    /// Pairs each original with its copy. Where the map lacks a copy, fingerprints and their order decide.
+    pub fn copies(&self) -> Vec<(&Version, &Version)> {
+        let recorded = self.recorded_originals();
+        let mut listed: HashMap<_, Vec<_>> = HashMap::new();
+        for version in self.source.iter().rev() {
+            listed.entry(version.fingerprint()).or_default().push(version);
+        }
+        let pairs = self.target.iter().filter_map(|copy| {
+            let oldest = listed.get_mut(&copy.fingerprint()).and_then(Vec::pop);
+            Some((recorded.get(copy).copied().or(oldest)?, copy))
+        });
+        pairs.collect()
+    }
+
+    fn recorded_originals(&self) -> HashMap<&Version, &Version> {
+        self.mappings.iter().filter_map(|mapping| Some((mapping.target.as_ref()?, &mapping.source))).collect()
     }
 
     /// The mapped versions that the source has stopped listing.

@@ -37,18 +37,23 @@ pub(crate) struct NewVersion<'v> {
 }
 
 impl Writer {
-    /// Checks that the endpoint knows `key`, so that no other store receives a write or the administrator's token.
+    /// Checks that the endpoint knows `key` as a key of `tenant`, so that no other store receives a write or the
+    /// administrator's token.
     pub async fn connect(
         endpoint: Endpoint,
+        tenant: &str,
         key: KeyPair,
         administrator: Token,
         environment: Environment,
     ) -> Result<Self> {
         let reader_key = KeyPair { id: key.id.clone(), secret: key.secret.clone() };
         let reader = Reader::new("target", endpoint.clone(), reader_key, environment.clone())?;
-        BucketList::read(&reader)
-            .await
-            .map_err(|error| error.about("--to must name this server's S3 port".to_owned()))?;
+        let advice = "--to must name this server's S3 port";
+        let buckets = BucketList::read(&reader).await.map_err(|error| error.about(advice.to_owned()))?;
+        // A store without authentication accepts any key.
+        if buckets.owner_id != tenant {
+            return Err(Error::Refused(format!("{} is another store; {advice}", endpoint.url())));
+        }
         let transport = Transport::new("target", endpoint, key, environment)?.known_reachable();
         Ok(Self { reader, transport, administrator })
     }

@@ -33,7 +33,7 @@ impl MapReader {
         self.next.as_ref().map(|line| line.key.as_str())
     }
 
-    pub fn next(&mut self) -> Result<Option<Line>> {
+    fn next(&mut self) -> Result<Option<Line>> {
         let following = self.file.as_mut().map_or(Ok(None), read_line).map_err(at(&self.path))?;
         Ok(std::mem::replace(&mut self.next, following))
     }
