@@ -275,6 +275,15 @@ pub struct S3Config {
     pub root_key: Option<RootKey>,
 }
 
+impl S3Config {
+    /// Turns a key that a request names into the one that is authorised and stored.
+    pub(crate) fn normalize_key(&self, key: &mut String) {
+        if self.drop_in.is_some() {
+            hay_s3::minio::trim_key(key);
+        }
+    }
+}
+
 /// Settings of the drop-in mode for MinIO.
 #[derive(Debug, Clone)]
 pub struct DropInConfig {

@@ -12,6 +12,8 @@ from botocore.credentials import Credentials
 from harness import REGION, error_code
 from test_access import arn, grant, put_policy, statement
 
+MINIO_CLIENT = {"User-Agent": "MinIO (linux; x64) minio-js/8.0.5"}
+
 
 def send(server, method, target, **options):
     url = server.s3_url + target.removeprefix(server.s3_url)
@@ -152,6 +154,13 @@ def test_listing_has_the_metadata_that_the_caller_may_read(tenant, s3, bucket):
     assert listed_metadata(user, bucket, "versions", "Version") == [new, old, *hidden]
 
 
+def test_holder_of_a_version_2_url_cannot_ask_for_metadata(server, tenant, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="a", Metadata={"note": "secret"})
+    url = tenant.client(signature_version="s3").generate_presigned_url("list_objects", {"Bucket": bucket})
+    listing = send(server, "GET", f"{url}&list-type=2&metadata=true").text
+    assert "<Key>a</Key>" in listing and "secret" not in listing
+
+
 def test_listing_with_metadata_has_short_pages(tenant, s3, bucket):
     for number in range(101):
         s3.put_object(Bucket=bucket, Key=f"{number:03}")
@@ -166,12 +175,16 @@ def test_lifecycle_rules_that_minio_exports_are_accepted(tenant, s3, bucket):
         "<NewerNoncurrentVersions>3</NewerNoncurrentVersions></NoncurrentVersionExpiration></Rule>"
         "<ExpiryUpdatedAt>2025-01-01T00:00:00Z</ExpiryUpdatedAt></LifecycleConfiguration>"
     )
-    assert tenant.request("PUT", f"/{bucket}?lifecycle", document.encode()).status_code == 200
+    target = f"/{bucket}?lifecycle"
+    misspelt = document.replace("<ID>", "<Filters><Prefix>a</Prefix></Filters><ID>")
+    assert error_code(tenant.request("PUT", target, misspelt.encode(), MINIO_CLIENT)) == "MalformedXML"
+    assert tenant.request("PUT", target, document.encode(), MINIO_CLIENT).status_code == 200
     [rule] = s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
     assert rule["NoncurrentVersionExpiration"] == {"NewerNoncurrentVersions": 3}
     assert "Filter" not in rule
 
 
-def test_bucket_tags_are_set_with_the_status_that_minios_sdk_expects(s3, bucket):
-    response = s3.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
-    assert response["ResponseMetadata"]["HTTPStatusCode"] == 200
+def test_bucket_tags_are_set_with_the_status_that_the_sdk_expects(tenant, bucket):
+    document = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
+    for headers, status in [(MINIO_CLIENT, 200), ({}, 204)]:
+        assert tenant.request("PUT", f"/{bucket}?tagging", document, headers).status_code == status

@@ -162,6 +162,7 @@ def test_invalid_or_unsupported_documents_store_nothing(tenant, bucket):
         ("lifecycle", lifecycle(""), "InvalidRequest"),
         ("lifecycle", lifecycle(nested("Expiration/Days", 0)), "InvalidArgument"),
         ("lifecycle", lifecycle(nested("Expiration/Date", "2100-01-01T01:00:00Z")), "InvalidArgument"),
+        ("lifecycle", lifecycle(expiry, selector=""), "MalformedXML"),
         ("lifecycle", lifecycle(expiry, selector="<Prefix/><Filter/>"), "MalformedXML"),
         ("lifecycle", lifecycle("<NoncurrentVersionExpiration/>"), "MalformedXML"),
         ("lifecycle", lifecycle(nested("DelMarkerExpiration/Days", 1)), "NotImplemented"),

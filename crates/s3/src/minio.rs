@@ -40,6 +40,18 @@ pub fn is_admin_client(headers: &HeaderMap) -> bool {
     headers.get(USER_AGENT).is_some_and(|agent| text_of(agent).contains("madmin-go"))
 }
 
+/// Whether the request comes from `mc` or one of MinIO's SDKs.
+pub fn is_client(headers: &HeaderMap) -> bool {
+    headers.get(USER_AGENT).is_some_and(|agent| text_of(agent).starts_with("MinIO"))
+}
+
+/// Removes a key's leading slashes, as MinIO does. A key of only slashes stays, because an empty one would address
+/// the bucket.
+pub fn trim_key(key: &mut String) {
+    let start = key.find(|letter| letter != '/').unwrap_or(0);
+    key.drain(..start);
+}
+
 /// The answer to every call of the admin API.
 pub fn admin_refusal() -> Failure {
     S3Code::NotImplemented.failure(

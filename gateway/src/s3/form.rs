@@ -46,6 +46,7 @@ pub(super) async fn post_object(
     };
     let mut request = S3Request::clone(post);
     request.key = form.require("key")?.to_owned();
+    post.app.config.s3.normalize_key(&mut request.key);
     Admission::current().notes.lock().form_key = Some(request.key.clone());
     if request.key.is_empty() {
         return S3Code::InvalidArgument.fail("the form's key is empty");

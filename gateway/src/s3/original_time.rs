@@ -7,10 +7,21 @@ use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
 
 use super::request::S3Request;
+use crate::config::S3Config;
 
 /// In Unix milliseconds. The response repeats it, because an older gateway would ignore it.
 pub(super) const HEADER: &str = "x-hay-original-time";
 const TOKEN_HEADER: &str = "x-hay-administrator-token";
+
+/// Refuses a key that the drop-in mode would change. The other store may have both `/a` and `a`.
+pub(super) fn check_key(config: &S3Config, headers: &HeaderMap, key: &str) -> Result<(), Failure> {
+    if config.drop_in.is_some() && key.starts_with('/') && headers.contains_key(HEADER) {
+        return S3Code::InvalidArgument.fail(
+            "a key cannot keep its leading slash in the drop-in mode; rename the object in the source",
+        );
+    }
+    Ok(())
+}
 
 /// Returns the request with the time in its context. The filer checks that the token is an administrator's.
 pub(super) async fn add_to(request: &S3Request, operation: Operation) -> Result<S3Request, Failure> {

@@ -10,6 +10,7 @@ use hay_client::filer::{Connection, Ticket, TokenHash};
 use hay_common::error::{ErrorCode, Failure};
 use hay_s3::address::ESCAPED_IN_PATH;
 use hay_s3::documents::acl;
+use hay_s3::headers::CopySourceName;
 use hay_s3::limits::CONDITION_BYTES_MAX;
 use hay_s3::operation::{ObjectSetting, Operation};
 use hay_s3::params::Params;
@@ -72,7 +73,7 @@ impl S3Request {
                 values.extend(self.header(name)?.map(|value| (key.clone(), value.to_owned())));
             } else if name == "x-amz-copy-source" {
                 // Decoded and without the version, so that another spelling of the source cannot avoid a Deny.
-                let source = hay_s3::headers::CopySourceName::parse(&self.headers)?;
+                let source = self.copy_source()?;
                 values.push((ConditionKey::CopySource, format!("{}/{}", source.bucket, source.object.key)));
             } else if name == "x-amz-tagging" {
                 let tags = hay_s3::documents::tags::from_header(self.header(name)?.unwrap_or_default())?;
@@ -178,6 +179,13 @@ impl S3Request {
         let version =
             self.params.get("versionId").map(|text| VersionId::parse(text).ok_or_else(|| invalid(text)));
         Ok(ObjectRef { key: self.key.clone(), version: version.transpose()? })
+    }
+
+    /// The object that `x-amz-copy-source` names.
+    pub(super) fn copy_source(&self) -> Result<CopySourceName, Failure> {
+        let mut source = CopySourceName::parse(&self.headers)?;
+        self.app.config.s3.normalize_key(&mut source.object.key);
+        Ok(source)
     }
 
     /// Runs a query on the bucket. `R` is the reply type that the query's comment names.

@@ -58,7 +58,9 @@ async fn admit(
     body: RequestBody,
 ) -> Result<Reply, Failure> {
     let host = head.uri.host().or_else(|| head.headers.get(HOST)?.to_str().ok());
-    let address = Address::parse(host.unwrap_or_default(), head.uri.path(), &app.config.s3.domains)?;
+    let mut address = Address::parse(host.unwrap_or_default(), head.uri.path(), &app.config.s3.domains)?;
+    original_time::check_key(&app.config.s3, &head.headers, &address.key)?;
+    app.config.s3.normalize_key(&mut address.key);
     if address.is_virtual_host {
         admission.notes.lock().host_bucket = Some(address.bucket.clone());
     }

@@ -78,6 +78,19 @@ pub(super) fn parse(headers: &HeaderMap, body: &[u8]) -> Result<Setting, Failure
     })
 }
 
+/// Refuses a rule without a filter. An SDK that drops unknown fields sends one for a misspelt `Filter`, and the rule
+/// would then delete all objects.
+pub fn require_filters(body: &[u8]) -> Result<(), Failure> {
+    for rule in Element::parse_any(body)?.all("Rule") {
+        if rule.child("Filter")?.is_none() && rule.child("Prefix")?.is_none() {
+            return Err(malformed(
+                "a rule needs either Filter or Prefix; an empty Filter selects all objects",
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn spelling_of(rule: &Element, filter: &LifecycleFilter) -> FilterSpelling {
     let Some(element) = rule.all("Filter").next() else { return SHORTEST };
     let and = element.all("And").next();

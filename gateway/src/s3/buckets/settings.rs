@@ -5,7 +5,7 @@ use hay_client::filer::s3::{
     WriteTarget,
 };
 use hay_common::error::Failure;
-use hay_s3::documents::lifecycle::{MINIMUM_SIZE_HEADER, minimum_size};
+use hay_s3::documents::lifecycle::{MINIMUM_SIZE_HEADER, minimum_size, require_filters};
 use hay_s3::documents::{parse_setting, unset, write_setting};
 use hay_s3::xml::XmlWriter;
 use http::StatusCode;
@@ -42,6 +42,9 @@ pub(crate) async fn put_setting(
         Setting::Acl(acl) if request.app.config.s3.drop_in.is_some() => drop_acl(&acl)?,
         setting => setting,
     };
+    if kind == SettingKind::Lifecycle && !expects_minio(request) {
+        require_filters(document)?;
+    }
     if kind == SettingKind::Encryption {
         // The default also applies to native writes, which cannot create the tenant's secret.
         ensure_secret(request, WriteTarget { key: String::new(), upload: None, wants_encryption: true })
@@ -51,10 +54,16 @@ pub(crate) async fn put_setting(
     request.commit(S3Write::SetBucket(setting)).await?;
     let status = match kind {
         SettingKind::Policy => StatusCode::NO_CONTENT,
-        // Also for tags, where MinIO's SDK for JavaScript takes 204 for an error.
+        // MinIO's SDK for JavaScript takes 204 for an error.
+        SettingKind::Tags if !expects_minio(request) => StatusCode::NO_CONTENT,
         _ => StatusCode::OK,
     };
     Ok(with_minimum_size(empty(status), minimum_size))
+}
+
+/// Whether the sender was written for MinIO. It can claim that freely, so no access depends on it.
+fn expects_minio(request: &S3Request) -> bool {
+    request.app.config.s3.drop_in.is_some() || hay_s3::minio::is_client(&request.headers)
 }
 
 /// MinIO stores no ACL for a bucket, and accepts only one that looks private.

@@ -17,8 +17,9 @@ use http::HeaderMap;
 
 use crate::s3::request::S3Request;
 
+/// A version 2 URL does not sign this parameter, so its holder could add it and read more than the listing.
 fn is_requested(params: &Params) -> bool {
-    params.get("metadata") == Some("true")
+    params.get("metadata") == Some("true") && params.get("AWSAccessKeyId").is_none()
 }
 
 /// Shortens the page if each of its objects needs a lookup.

@@ -210,7 +210,7 @@ impl Original {
     async fn find(request: &S3Request, page: ChunkPage) -> Result<Self, Failure> {
         let conditions = ReadConditions::of_copy_source(&request.headers)?;
         let key = CustomerKey::of_copy_source(&request.headers)?;
-        let source = source_of(request, CopySourceName::parse(&request.headers)?);
+        let source = source_of(request, request.copy_source()?);
         let found = match source.look_up(ObjectAspect::Data, page.into(), false).await? {
             ObjectLookup::Found(found) => found,
             ObjectLookup::DeleteMarker { .. } => {

@@ -103,7 +103,10 @@ impl Item {
 }
 
 pub(crate) async fn delete_objects(request: &Arc<S3Request>, document: &[u8]) -> Result<Reply, Failure> {
-    let (items, is_quiet) = parse_batch(document)?;
+    let (mut items, is_quiet) = parse_batch(document)?;
+    for item in &mut items {
+        request.app.config.s3.normalize_key(&mut item.key);
+    }
     let expected_owner = request.context.expected_owner.clone();
     let context = &RequestContext { values: request.caller_values(), expected_owner };
     let checked = &OnceCell::new();
