@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import subprocess
 from concurrent.futures import ThreadPoolExecutor, as_completed
 
@@ -128,6 +129,7 @@ def test_changed_credentials_end_the_old_ones_and_their_sessions(tmp_path):
             aws_secret_access_key=issued["SecretAccessKey"],
             aws_session_token=issued["SessionToken"],
         )
+        (server.directory / "data/logs/added-later").touch()
         server.restart_with()
         native(server, token, "GET", "whoami")
         session.head_bucket(Bucket="logs")
@@ -195,22 +197,25 @@ MINIO = "minio server data --address 127.0.0.1:0"
 
 
 @pytest.mark.parametrize(
-    ("file", "command", "cause"),
+    ("files", "command", "cause"),
     [
         (".minio.sys/format.json", MINIO, "hay migrate"),
         (".minio.sys/format.json", "hay server --dir data --http 127.0.0.1:0", "hay migrate"),
         ("1/.minio.sys/format.json", MINIO, "hay migrate"),
         ("photos/a.jpg/xl.meta", MINIO, "hay migrate"),
+        (".minio.sys/format.json .haystore/format", MINIO, "holds both"),
+        (".gitkeep", f"env MINIO_ROOT_USER='a b' MINIO_ROOT_PASSWORD=password {MINIO}", "no space"),
         ("cluster.key", MINIO, "hay server --dir"),
         (".gitkeep", f"{MINIO} --ftp address=127.0.0.1:0", "--ftp"),
         (".gitkeep", f"env MINIO_KMS_AUTO_ENCRYPTION=on {MINIO}", "encryption.md"),
         (".gitkeep", f"env HAY_INITIAL_KEYS=app:minioadmin {MINIO}", "weak"),
     ],
 )
-def test_refused_start_leaves_the_directory_untouched(tmp_path, file, command, cause):
+def test_refused_start_leaves_the_directory_untouched(tmp_path, files, command, cause):
     data = tmp_path / "data"
-    (data / file).parent.mkdir(parents=True)
-    (data / file).write_text("old")
+    for file in files.split():
+        (data / file).parent.mkdir(parents=True)
+        (data / file).write_text("old")
     for name in ("hay", "minio"):
         (tmp_path / name).symlink_to(hay_binary())
 
@@ -218,6 +223,6 @@ def test_refused_start_leaves_the_directory_untouched(tmp_path, file, command, c
         return {path: path.stat().st_ctime_ns for path in [data, *data.rglob("*")]}
 
     before = times()
-    result = run(tmp_path, *command.split())
+    result = run(tmp_path, *shlex.split(command))
     assert result.returncode != 0 and cause in result.stderr
     assert times() == before

@@ -4,7 +4,7 @@ use std::fs::DirEntry;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use hay_client::filer::s3::is_bucket_name;
 
 use crate::directory::{DirectoryError, MINIO_SUBDIR};
@@ -20,9 +20,16 @@ pub(super) const STORE_SUBDIR: &str = ".haystore";
 pub(super) fn inspect(directory: &Path) -> anyhow::Result<Vec<String>> {
     let subdirectories: Vec<PathBuf> =
         entries(directory)?.iter().map(DirEntry::path).filter(|path| path.is_dir()).collect();
+    let is_new = !directory.join(STORE_SUBDIR).exists();
     // A subdirectory may have been one of MinIO's drives.
     let is_drive = |path: &Path| path.join(MINIO_SUBDIR).exists();
     if is_drive(directory) || subdirectories.iter().any(|path| is_drive(path)) {
+        ensure!(
+            is_new,
+            "{} holds both MinIO's files and Haystore's; move {STORE_SUBDIR} into an empty directory, and start \
+             on that one (nothing was changed)",
+            directory.display()
+        );
         return Err(DirectoryError::Minio(directory.to_owned()).into());
     }
     ensure!(
@@ -30,20 +37,20 @@ pub(super) fn inspect(directory: &Path) -> anyhow::Result<Vec<String>> {
         "{0} holds a store that was not created in the drop-in mode; start it with `hay server --dir {0}`",
         directory.display()
     );
-    let is_new = !directory.join(STORE_SUBDIR).exists();
     let mut buckets = Vec::new();
     for path in &subdirectories {
         let name = path.file_name().and_then(|name| name.to_str());
         let Some(name) = name.filter(|name| is_bucket_name(name)) else { continue };
-        if has_files(path)? {
-            ensure!(
-                !is_new,
+        match has_files(path) {
+            Ok(false) => buckets.push(name.to_owned()),
+            // Directories that were added later, such as a migration's state, must not stop a store.
+            _ if !is_new => {}
+            Ok(true) => bail!(
                 "{} holds files, which would not appear as objects; start on an empty directory, and copy them \
                  with `hay migrate` or `hay put` (nothing was changed)",
                 path.display()
-            );
-        } else {
-            buckets.push(name.to_owned());
+            ),
+            Err(error) => return Err(error),
         }
     }
     Ok(buckets)
