@@ -205,6 +205,7 @@ MINIO = "minio server data --address 127.0.0.1:0"
         ("photos/a.jpg/xl.meta", MINIO, "hay migrate"),
         (".minio.sys/format.json .haystore/format", MINIO, "holds both"),
         (".gitkeep", f"env MINIO_ROOT_USER='a b' MINIO_ROOT_PASSWORD=password {MINIO}", "no space"),
+        (".gitkeep", f"env MINIO_ROOT_USER=a/bc MINIO_ROOT_PASSWORD=password {MINIO}", "slash"),
         ("cluster.key", MINIO, "hay server --dir"),
         (".gitkeep", f"{MINIO} --ftp address=127.0.0.1:0", "--ftp"),
         (".gitkeep", f"env MINIO_KMS_AUTO_ENCRYPTION=on {MINIO}", "encryption.md"),

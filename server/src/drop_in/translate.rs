@@ -121,8 +121,8 @@ fn root_credentials(variables: &mut Variables) -> anyhow::Result<AccessKey> {
         };
         // These characters would end the id in a signature's header.
         ensure!(
-            id.len() >= ROOT_USER_BYTES_MIN && !id.contains([' ', ',', '=']),
-            "{user} needs at least {ROOT_USER_BYTES_MIN} characters, and no space, comma or equals sign"
+            id.len() >= ROOT_USER_BYTES_MIN && !id.contains([' ', '/', ',', '=']),
+            "{user} needs at least {ROOT_USER_BYTES_MIN} characters, and no space, slash, comma or equals sign"
         );
         ensure!(
             secret.len() >= ROOT_PASSWORD_BYTES_MIN,
