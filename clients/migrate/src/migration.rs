@@ -173,6 +173,10 @@ fn report_general_differences(dialect: Dialect, buckets: &[Bucket], reporter: &R
     }
     if buckets.iter().any(|bucket| bucket.quota_bytes.is_some()) {
         differs("quotas", "a migrated key cannot delete a bucket that has one");
+        differs(
+            "quotas",
+            "they are exact here, and a bucket that is already above its quota refuses new data",
+        );
     }
     match dialect {
         Dialect::Minio => {

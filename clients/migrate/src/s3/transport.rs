@@ -254,11 +254,17 @@ impl Transport {
         // MinIO's administration API has the same fields in JSON.
         let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
         let field = |name| xml.text_of(name).ok().flatten().or_else(|| json.get(name)?.as_str());
+        let fallback = match status {
+            StatusCode::PAYLOAD_TOO_LARGE => {
+                "a proxy limits the request's size; raise its limit (nginx: client_max_body_size)"
+            }
+            _ => "it gave no reason",
+        };
         Error::Response {
             store: self.store.clone(),
             status: status.as_u16(),
             code: format!("{:.100}", field("Code").or(status.canonical_reason()).unwrap_or_default()),
-            message: format!("{:.500}", field("Detail").or(field("Message")).unwrap_or("it gave no reason")),
+            message: format!("{:.500}", field("Detail").or(field("Message")).unwrap_or(fallback)),
         }
     }
 }

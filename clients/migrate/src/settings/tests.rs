@@ -40,9 +40,12 @@ fn a_lifecycle_rule_loses_a_transition_but_never_a_filter() {
     };
     let tiered = rule("tiered", "<Prefix>a&amp;b/</Prefix><Transition><Days>1</Days></Transition>");
     let unknown = rule("unknown", "<Filter><Suffix>.log</Suffix></Filter>");
-    let document = format!("<LifecycleConfiguration>{tiered}{unknown}</LifecycleConfiguration>");
+    let all = rule("all", "");
+    let document = format!("<LifecycleConfiguration>{tiered}{unknown}{all}</LifecycleConfiguration>");
     let bucket = translated(SettingKind::Lifecycle, &document, Dialect::Aws);
     let text = &bucket.documents[0].text;
     assert!(text.contains("<Prefix>a&amp;b/</Prefix>") && !text.contains("unknown"), "{text}");
+    assert!(text.contains("<ID>all</ID>"), "{text}");
+    hay_s3::documents::lifecycle::require_filters(text.as_bytes()).unwrap();
     assert_eq!(bucket.differences.len(), 2);
 }

@@ -147,7 +147,7 @@ impl Claim {
         if !matches(&self.string_to_sign) && !self.alternative.as_ref().is_some_and(matches) {
             let failure = S3Code::SignatureDoesNotMatch.failure(
                 "the signature does not match the request; check the secret access key, and that nothing \
-                 changes the request after it is signed",
+                 changes the request after it is signed, such as a proxy that drops headers",
             );
             return Err(failure.with("AWSAccessKeyId", &self.access_key_id));
         }

@@ -454,6 +454,9 @@ impl Bucket {
             Route::Link { is_writable: false } => {
                 "; it is a link, and read-only until a manager runs `hay link --accept`"
             }
+            _ if self.caller.1.policy.is_some() => {
+                "; the key's policy must allow it too, see `hay key list --json`"
+            }
             _ => "",
         };
         S3Code::AccessDenied

@@ -97,7 +97,7 @@ fn selection<T>(
     match (fields.get(name), fields.get(&format!("Not{name}"))) {
         (Some(json), None) => Ok(Selection { items: parse(json)?, is_negated: false }),
         (None, Some(json)) => Ok(Selection { items: parse(json)?, is_negated: true }),
-        _ => Err(malformed(format!("a statement needs either {name} or Not{name}"))),
+        _ => Err(malformed(format!("a statement needs exactly one of {name} and Not{name}"))),
     }
 }
 
