@@ -367,6 +367,19 @@ def test_existing_user_of_the_same_name_gains_nothing(move, issuer):
     assert client(move.server, SimpleNamespace(**key.json())).list_buckets()["Buckets"] == []
 
 
+def test_the_successor_of_a_revoked_key_gains_nothing(move):
+    move.add_user("ann", "readwrite")
+    move.admin("POST", "tenants", json={"name": "acme"})
+    move.admin("POST", "users", json={"tenant": "acme", "name": "ann"})
+    owner = {"tenant": "acme", "user": "ann", "access": "write"}
+    imported = {"name": "ann", "access_key_id": "ann", "secret_access_key": move.secrets["ann"]}
+    move.admin("POST", "imported-keys", json=owner | imported)
+    move.admin("DELETE", "keys/ann?tenant=acme")
+    move.admin("POST", "keys", json=owner | {"name": "desk"})
+    refused = move.migrate("--finish", code=1)
+    assert "desk would gain access" in refused.stdout + refused.stderr
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", range(3))
 def test_random_policies(move, seed):

@@ -7,18 +7,24 @@ use hay_command::CommandError;
 use hay_http_client::Client;
 
 use super::change::Change;
+use super::document::Document;
 use super::plan::Plan;
 use super::state::State;
 
-pub async fn refusals(client: &Client, plan: &Plan, state: &State) -> Result<Vec<String>, CommandError> {
+pub async fn refusals(
+    client: &Client,
+    document: &Document,
+    plan: &Plan,
+    state: &State,
+) -> Result<Vec<String>, CommandError> {
     let mut refusals = Vec::new();
     for (tenant, user) in existing_grantees(plan, state) {
+        let listed = document.tenants.get(tenant).and_then(|wanted| wanted.keys.as_ref());
         let mut credentials = Vec::new();
-        for unlisted in &plan.unlisted {
-            if let Change::RevokeKey { name, user: holder } = &unlisted.change
-                && holder == user
-            {
-                credentials.push(format!("key {name}"));
+        for key in state.tenants.get(tenant).into_iter().flat_map(|current| &current.keys) {
+            let is_listed = listed.is_some_and(|listed| listed.contains_key(&key.name));
+            if key.user.as_deref() == Some(user) && !is_listed {
+                credentials.push(format!("key {}", key.name));
             }
         }
         if !client.identities(tenant, user).await?.identities.is_empty() {

@@ -97,7 +97,7 @@ pub async fn apply_file(path: &Path, client: &Client, dry_run: bool) -> Result<V
     let document = load(path)?;
     let state = state::read(client, &document).await?;
     let mut plan = plan::plan(&document, &state, Options { prune: false, disable_unlisted: false });
-    plan.refusals.extend(existing::refusals(client, &plan, &state).await?);
+    plan.refusals.extend(existing::refusals(client, &document, &plan, &state).await?);
     check_refusals(&plan)?;
     if !dry_run {
         for (done, step) in plan.steps.iter().enumerate() {
