@@ -214,6 +214,14 @@ def test_the_final_step_locks_every_copy_without_its_version_map(migration, old,
     assert [version["is_held"] for version in contents(tenant.s3, "locked")["kept"]] == [True, False, True]
 
 
+def test_the_final_step_stops_at_an_object_that_it_cannot_lock(migration, old, tenant):
+    old.s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    migration.run()
+    tenant.s3.put_object(Bucket="locked", Key="unlisted", Body=b"x")
+    report = migration.run("--finish", code=6)
+    assert not report["finished"] and "gets no lock" in str(report["left_out"])
+
+
 def test_an_edited_record_revokes_no_other_key(migration, tenant):
     tenant.file("PUT", ".hay-migrate.json", json={"state_dir": "", "keys": ["main"], "buckets": {}})
     migration.run()

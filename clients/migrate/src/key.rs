@@ -72,11 +72,15 @@ impl Updater<'_> {
 
     fn report_foreign(&self, state: &KeyState) {
         let reporter = self.run.reporter;
-        if state.mappings.is_empty() {
-            reporter.object_differs(&self.bucket.name, &state.key, "only the target has it, and it stays");
-        } else {
+        if !state.mappings.is_empty() {
             let text = "the target has a version that the migration did not write; delete that version to have the key copied";
             reporter.left_out(Note::on_object(&self.bucket.name, &state.key, text));
+        } else if self.bucket.has_object_lock() {
+            // After a loss of the version map, this can be the copy of a locked object that the source hides.
+            let text = "only the target lists it, so it gets no lock; lock it yourself or delete it";
+            reporter.left_out(Note::on_object(&self.bucket.name, &state.key, text));
+        } else {
+            reporter.object_differs(&self.bucket.name, &state.key, "only the target has it, and it stays");
         }
     }
 

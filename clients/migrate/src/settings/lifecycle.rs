@@ -17,9 +17,9 @@ pub(super) fn translate(document: &[u8], differences: &mut Vec<String>) -> Resul
         for action in rule.children.extract_if(.., |child| MISSING_ACTIONS.contains(&child.name.as_str())) {
             differences.push(format!("lifecycle rule {id:?} loses its {}", action.name));
         }
-        // MinIO applies such a rule to all objects. The target needs an empty filter for that.
+        // MinIO applies such a rule to all objects. Its Python SDK can read an empty prefix, but no empty filter.
         if rule.all("Filter").chain(rule.all("Prefix")).next().is_none() {
-            rule.children.push(Element { name: "Filter".to_owned(), ..Element::default() });
+            rule.children.push(Element { name: "Prefix".to_owned(), ..Element::default() });
         }
         let alone = write(std::slice::from_ref(&rule));
         match parse_setting(SettingKind::Lifecycle, "", &HeaderMap::new(), alone.as_bytes()) {

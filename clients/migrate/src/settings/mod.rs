@@ -56,6 +56,12 @@ pub(crate) struct Bucket {
     pub differences: Vec<String>,
 }
 
+impl Bucket {
+    pub fn has_object_lock(&self) -> bool {
+        self.documents.iter().any(|document| document.kind == SettingKind::Lock)
+    }
+}
+
 /// Whether a document says that its setting is not set.
 pub(crate) fn is_unset(document: &[u8]) -> bool {
     // Some stores ignore a subresource that they do not know, and list the bucket.

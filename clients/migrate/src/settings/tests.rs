@@ -45,7 +45,7 @@ fn a_lifecycle_rule_loses_a_transition_but_never_a_filter() {
     let bucket = translated(SettingKind::Lifecycle, &document, Dialect::Aws);
     let text = &bucket.documents[0].text;
     assert!(text.contains("<Prefix>a&amp;b/</Prefix>") && !text.contains("unknown"), "{text}");
-    assert!(text.contains("<ID>all</ID>"), "{text}");
+    assert!(text.contains("<ID>all</ID>") && !text.contains("<Filter"), "{text}");
     hay_s3::documents::lifecycle::require_filters(text.as_bytes()).unwrap();
     assert_eq!(bucket.differences.len(), 2);
 }
