@@ -323,13 +323,15 @@ def test_a_full_bucket_stores_nothing_of_a_refused_write(tenant, bucket):
 
 
 def test_a_part_can_be_sent_again_at_the_limit(tenant, bucket):
-    set_quota(tenant, bucket, len(DATA))
+    set_quota(tenant, bucket, MIB)
     upload = Upload(tenant.s3, bucket)
-    upload.part(1, DATA)
-    upload.part(1, DATA)
+    upload.part(1, os.urandom(MIB))
+    upload.part(1, os.urandom(MIB))
+    before = appended_bytes(tenant.server)
     with fails("QuotaExceeded"):
-        upload.part(2, b"x")
-    assert used(tenant, bucket) == len(DATA)
+        upload.part(2, os.urandom(MIB))
+    assert used(tenant, bucket) == MIB
+    assert appended_bytes(tenant.server) - before < MIB
 
 
 def test_an_application_cannot_delete_its_quota(tenant, bucket):

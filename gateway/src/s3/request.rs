@@ -93,6 +93,11 @@ impl S3Request {
         if self.method == Method::POST && self.params.iter().next().is_none() {
             values.push((RequestContext::FORM_UPLOAD, String::new()));
         }
+        if self.method == Method::PUT
+            && let Ok(Some(number)) = self.params.number::<u16>("partNumber")
+        {
+            values.push((RequestContext::part_number(), number.to_string()));
+        }
         if self.caller.is_presigned() {
             values.push((RequestContext::presigned(), String::new()));
         }

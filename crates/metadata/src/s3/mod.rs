@@ -75,6 +75,11 @@ impl RequestContext {
         ConditionKey::ExistingObjectTag("signed-only".to_owned())
     }
 
+    /// Likewise, the key whose value is the number of an uploaded part, for the early check of a quota.
+    pub fn part_number() -> ConditionKey {
+        ConditionKey::ExistingObjectTag("part-number".to_owned())
+    }
+
     /// The fields of [`ConditionKey::OriginalTime`].
     pub fn original_time(&self) -> Option<(u64, TokenHash)> {
         self.values.iter().find_map(|(key, _)| match *key {

@@ -11,8 +11,8 @@ use hay_common::limits::RPC_BATCH_ITEMS_MAX;
 use hay_metadata::files::{AddReferences, Discard};
 use hay_metadata::lookup::{IncomingBytes, OwnedContents};
 use hay_metadata::s3::{
-    NewObject, ObjectData, ObjectEncryption, PutObject, S3Action, S3Code, S3Command, S3Write, UploadRef,
-    Versioning, WriteCheck, WriteCondition, WriteTarget, Written,
+    NewObject, ObjectData, ObjectEncryption, PutObject, RequestContext, S3Action, S3Code, S3Command, S3Write,
+    UploadRef, Versioning, WriteCheck, WriteCondition, WriteTarget, Written,
 };
 
 use super::data::required_mode;
@@ -22,9 +22,9 @@ use crate::command::{Context, TokenHash};
 use crate::contents::encryption::{self, query as encryption_query};
 use crate::contents::{chunking, cross_tenant, directory_quota, manifest, quota, references};
 use crate::features::refused;
-use crate::rows::{OpResult, Refusal, Rows, TreeView, entry_at, refuse};
+use crate::rows::{OpResult, Refusal, Rows, TreeView, entry_at, read, refuse, unless_refused};
 use crate::schema::keys;
-use crate::schema::s3::multipart::MultipartRow;
+use crate::schema::s3::multipart::{MultipartRow, PartRow, part};
 use crate::schema::values::{ManifestRow, UsageRow};
 
 /// A [`WriteTarget`] that the caller may write.
@@ -55,14 +55,27 @@ impl Transfer {
         Ok(Self { required: required_mode(rows, bucket, &path, wants_encryption)?, path, upload })
     }
 
-    /// The early check of `size` bytes. A part's number is unknown here, so it may be a retry that replaces one.
-    fn check_directory_quota(&self, rows: &dyn Rows, bucket: &Bucket, size: u64) -> OpResult<()> {
-        match &self.upload {
-            Some(upload) => {
-                directory_quota::admit(rows, bucket.tenant, &self.path, None, size.checked_sub(upload.bytes))
-            }
-            None => directory_quota::admit_put(rows, bucket.tenant, &self.path, Some(size)),
+    /// The early check of `size` bytes. A part may replace the one with its number.
+    fn check_directory_quota(
+        &self,
+        rows: &dyn Rows,
+        bucket: &Bucket,
+        target: &WriteTarget,
+        size: u64,
+    ) -> OpResult<()> {
+        let Some(upload) = target.upload else {
+            return directory_quota::admit_put(rows, bucket.tenant, &self.path, Some(size));
+        };
+        let admit = |growth| directory_quota::admit(rows, bucket.tenant, &self.path, None, growth);
+        if unless_refused(admit(Some(size)))?.is_some() {
+            return Ok(());
         }
+        let number = bucket.values.iter().find(|(key, _)| *key == RequestContext::part_number());
+        let replaced = match number.and_then(|(_, number)| number.parse().ok()) {
+            Some(number) => read::<PartRow>(rows, &part(bucket.tenant, upload, number))?,
+            None => None,
+        };
+        admit(size.checked_sub(replaced.map_or(0, |row| row.content.size())))
     }
 
     /// Whether the data must be encrypted with a secret that the tenant does not have yet.
@@ -82,7 +95,7 @@ pub(super) fn check_write(
     let checked = object.map(|object| objects::check_new_object(rows, bucket, object)).transpose()?;
     let transfer = Transfer::authorize(rows, bucket, target)?;
     let chunking = chunking::policy_for(rows, bucket.tenant, &transfer.path, size)?;
-    transfer.check_directory_quota(rows, bucket, size.unwrap_or_default())?;
+    transfer.check_directory_quota(rows, bucket, target, size.unwrap_or_default())?;
     let usage_after = match checked {
         Some(checked) => checked.admit(rows, bucket.tenant, (size, chunking))?,
         None => usage_with(rows, bucket, 0, size.unwrap_or_default())?,
@@ -135,7 +148,7 @@ pub(super) fn find_owned(
     if transfer.needs_secret(rows, bucket)? {
         return encryption::policy_changed();
     }
-    transfer.check_directory_quota(rows, bucket, incoming.bytes)?;
+    transfer.check_directory_quota(rows, bucket, target, incoming.bytes)?;
     let may_free = incoming.replaces
         && transfer.upload.is_none()
         && bucket.settings.versioning != Versioning::Enabled
