@@ -180,7 +180,10 @@ fn report_general_differences(dialect: Dialect, buckets: &[Bucket], reporter: &R
     }
     match dialect {
         Dialect::Minio => {
-            differs("object keys", "MinIO drops their leading slashes, but here /a and a are two objects");
+            differs(
+                "object keys",
+                "MinIO drops their leading slashes; outside the drop-in mode, /a and a are two objects",
+            );
             differs(
                 "hidden objects",
                 "MinIO lists no a/b while it has an object a, so such an a/b is not copied; to find them, \
