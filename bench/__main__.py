@@ -10,13 +10,15 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from . import chart, fuse, internet, machine, mirror, network, table
+from . import aged, chart, fuse, internet, machine, mirror, network, table
 from .errors import BenchError
 from .internet_results import InternetResult, Load
 from .machine import progress
 from .mirror_sites import MIRRORS, Sites
 from .results import Results, merge
 from .rows import (
+    AGED,
+    AGED_SYSTEMS,
     BASELINE,
     GIB,
     INTERNET,
@@ -45,7 +47,7 @@ CHARTS = {
 
 
 def parse_arguments() -> argparse.Namespace:
-    names = [*SECTIONS, INTERNET, MIRROR, *(row.name for row in ROWS)]
+    names = [*SECTIONS, INTERNET, MIRROR, AGED, *(row.name for row in ROWS)]
     parser = argparse.ArgumentParser(
         prog="python3 -m bench", description="Compares Haystore with other stores under wrk."
     )
@@ -101,8 +103,8 @@ def internet_load(arguments: argparse.Namespace) -> Load:
 
 def plan(
     arguments: argparse.Namespace,
-) -> tuple[list[Row], list[System], list[type[Sites]], dict[str, Path], Results]:
-    """Selects the rows, the internet table's systems and the mirrors, and checks the programs and the disk."""
+) -> tuple[list[Row], list[System], list[type[Sites]], list[System], dict[str, Path], Results]:
+    """Selects the rows, the internet systems, the mirrors and the aged systems, and checks programs and disk."""
     programs = {
         "hay": arguments.hay.resolve(),
         "weed": ROOT / ".cache/seaweedfs/bin/weed",
@@ -114,10 +116,11 @@ def plan(
     }
     if arguments.baseline:
         programs["baseline"] = arguments.baseline.resolve()
-    names = arguments.rows or [*SECTIONS, INTERNET, MIRROR]
+    names = arguments.rows or [*SECTIONS, INTERNET, MIRROR, AGED]
     compared = programs.keys() & {"hay", "baseline"} if arguments.no_peers else set(programs)
     internet_systems = [each for each in INTERNET_SYSTEMS if INTERNET in names and each.program in compared]
     mirrors = [kind for kind in MIRRORS if MIRROR in names and compared.issuperset(kind.program_keys)]
+    aged_systems = [each for each in AGED_SYSTEMS if AGED in names and each.program in compared]
     rows = [
         resolve(row, compared, arguments.scale)
         for row in ROWS
@@ -144,7 +147,7 @@ def plan(
                 )
                 for row in rows
             ]
-    systems = [side.system for row in rows for side in row.sides] + internet_systems
+    systems = [side.system for row in rows for side in row.sides] + internet_systems + aged_systems
     mirror_programs = {key for kind in mirrors for key in kind.program_keys}
     for program in {system.program for system in systems} | mirror_programs:
         machine.version(program, programs[program])
@@ -161,6 +164,8 @@ def plan(
         needed = max(needed, internet.disk_bytes_needed(load))
     if mirrors:
         needed = max(needed, mirror.disk_bytes_needed(mirror.scaled_sizes(arguments.scale)))
+    if aged_systems:
+        needed = max(needed, aged.disk_bytes_needed(aged.scaled_live_set(arguments.scale)))
     if (free := shutil.disk_usage(arguments.dir).free) < needed:
         raise BenchError(
             f"{arguments.dir} has {free / GIB:.0f} GiB free and needs {needed / GIB:.0f}; free space or set --dir"
@@ -168,11 +173,11 @@ def plan(
     setup = machine.describe(arguments.dir, tools, arguments.pairs, arguments.slice, arguments.scale)
     if setup.file_system == "tmpfs":
         raise BenchError(f"{arguments.dir} is in memory, where a sync costs nothing; set --dir to a disk")
-    return rows, internet_systems, mirrors, programs, Results(setup, [])
+    return rows, internet_systems, mirrors, aged_systems, programs, Results(setup, [])
 
 
 def measure(arguments: argparse.Namespace) -> None:
-    rows, internet_systems, mirrors, programs, results = plan(arguments)
+    rows, internet_systems, mirrors, aged_systems, programs, results = plan(arguments)
     output = ROOT / "target/bench" / time.strftime("%Y%m%d-%H%M%S")
     output.mkdir(parents=True)
     progress(f"Results are saved in {output}")
@@ -225,6 +230,13 @@ def measure(arguments: argparse.Namespace) -> None:
                     fail(MIRROR, error)
                 save()
                 runner.keep_only([])
+            for system in aged_systems:
+                try:
+                    results.aged.append(runner.measure_aged(system, arguments.scale))
+                except BenchError as error:
+                    fail(AGED, error)
+                save()
+                runner.keep_only([])
         finally:
             for number in STOP_SIGNALS:
                 signal.signal(number, signal.SIG_IGN)
@@ -268,6 +280,11 @@ def write_docs(results: Results, *, needs_large: bool) -> None:
         write_section(MIRROR, table.render_mirrors(results.setup, results.mirrors))
     else:
         progress(f"The {MIRROR} section is unchanged, because not every mirror was measured")
+    aged_shown = [system for system in results.aged if system.label != BASELINE.label]
+    if len(aged_shown) == sum(system.label != BASELINE.label for system in AGED_SYSTEMS):
+        write_section(AGED, table.render_aged(results.setup, aged_shown))
+    else:
+        progress(f"The {AGED} section is unchanged, because not every system was measured")
 
 
 def write_section(section: str, text: str) -> None:

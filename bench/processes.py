@@ -164,6 +164,17 @@ class Group:
                     ticks += own_ticks
         return ticks / os.sysconf("SC_CLK_TCK")
 
+    def precise_cpu_seconds(self) -> float:
+        """CPU time of the processes without their children. The ticks of `cpu_seconds` are too coarse for idling."""
+        self.require_running()
+        # This is the id that clock_getcpuclockid(3) returns on Linux. Python lacks that function.
+        return sum(time.clock_gettime(~process.child.pid << 3 | 2) for process in self.processes)
+
+    def open_files(self) -> int:
+        """The file descriptors of the processes, including sockets."""
+        self.require_running()
+        return sum(len(os.listdir(f"/proc/{process.child.pid}/fd")) for process in self.processes)
+
     def reset_peak_memory(self) -> None:
         """Lowers each process's peak to its present resident size."""
         for process in self.processes:

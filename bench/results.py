@@ -5,6 +5,7 @@ import math
 from dataclasses import asdict, dataclass, field, replace
 from statistics import mean, median
 
+from .aged_results import AgedResult
 from .errors import BenchError
 from .internet_results import InternetResult
 from .mirror_results import MirrorResult, Sizes
@@ -150,6 +151,7 @@ class Results:
     rows: list[RowResult]
     internet: InternetResult | None = None
     mirrors: list[MirrorResult] = field(default_factory=list)
+    aged: list[AgedResult] = field(default_factory=list)
 
     def to_json(self) -> str:
         return json.dumps(asdict(self), indent=1) + "\n"
@@ -168,8 +170,9 @@ class Results:
             mirrors = [
                 MirrorResult(**(each | {"sizes": Sizes(**each["sizes"])})) for each in data.get("mirrors", [])
             ]
+            aged = [AgedResult.from_dict(each) for each in data.get("aged", [])]
             return Results(
-                Setup(**data["setup"]), [RowResult(**row) for row in data["rows"]], internet, mirrors
+                Setup(**data["setup"]), [RowResult(**row) for row in data["rows"]], internet, mirrors, aged
             )
         except (ValueError, KeyError, TypeError) as error:
             raise BenchError(f"not a results.json of this benchmark: {error!r}") from error
@@ -182,4 +185,6 @@ def merge(runs: list[Results]) -> Results:
     latest = {row.name: row for run in runs for row in run.rows}
     internet = next((run.internet for run in reversed(runs) if run.internet), None)
     mirrors = next((run.mirrors for run in reversed(runs) if run.mirrors), [])
-    return Results(runs[0].setup, [latest[row.name] for row in ROWS if row.name in latest], internet, mirrors)
+    aged = next((run.aged for run in reversed(runs) if run.aged), [])
+    rows = [latest[row.name] for row in ROWS if row.name in latest]
+    return Results(runs[0].setup, rows, internet, mirrors, aged)

@@ -32,6 +32,7 @@ SECTIONS = (
 # Further parts, whose tables are measured as a whole and have no `Row`.
 INTERNET = "internet"
 MIRROR = "mirror"
+AGED = "aged"
 
 # A "busy" row is measured while other clients read large files.
 BUSY_CONNECTIONS = 64
@@ -104,6 +105,7 @@ MINIO_MACHINES = System("MinIO", "minio-machines", "minio")
 LESS_REDUNDANT_MINIO = replace(MINIO_MACHINES, label="MinIO, less redundant: survives only one loss")
 RSYNC = System("rsync", "rsync", "rsync")
 INTERNET_SYSTEMS = HAYSTORE_S3, SEAWEEDFS_S3, MINIO_S3, BASELINE_S3
+AGED_SYSTEMS = INTERNET_SYSTEMS
 
 
 @dataclass(frozen=True)

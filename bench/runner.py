@@ -10,7 +10,8 @@ from contextlib import ExitStack, closing, contextmanager
 from functools import cached_property
 from pathlib import Path
 
-from . import contents, distance, distant_mount, internet, machine, mirror, page_cache
+from . import aged, aged_stores, contents, distance, distant_mount, internet, machine, mirror, page_cache
+from .aged_results import AgedResult
 from .coded_store import CodedStore
 from .copy_store import CopyStore
 from .erasure import CODERS
@@ -24,7 +25,7 @@ from .mount_store import MountStore
 from .processes import Group
 from .python_store import PythonStore
 from .results import RowResult, SideResult, Slice
-from .rows import INTERNET, MEMORY_LIMIT_BYTES, MIRROR, RSYNC, Row, Side, System, disk_bytes_needed
+from .rows import AGED, INTERNET, MEMORY_LIMIT_BYTES, MIRROR, RSYNC, Row, Side, System, disk_bytes_needed
 from .servers import LAUNCHERS, second_tenant
 from .store import Store
 
@@ -185,6 +186,16 @@ class Runner:
             return mirror.measure(
                 kind(self.groups[source], self.groups[target], self.programs), version, sizes
             )
+
+    def measure_aged(self, system: System, scale: float) -> AgedResult:
+        """Starts a new server, which runs until the next `keep_only`."""
+        progress(f"{AGED}: {system.label}")
+        name, program = store_name(Side(system, store=AGED)), self.programs[system.program]
+        with _blaming(system.label):
+            group = self.groups[name] = Group(self.directory / name)
+            store = aged_stores.start(group, system, program)
+            version = machine.version(system.program, program)
+            return aged.measure(store, system.label, version, self.pool, scale)
 
     def keep_only(self, rows: Iterable[Row]) -> None:
         """Removes the servers that none of `rows` uses."""

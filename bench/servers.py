@@ -6,7 +6,7 @@ import secrets
 import shutil
 import signal
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -100,9 +100,9 @@ def haystore_postgres(group: Group, hay: Path) -> Endpoint:
     return _standalone(group, hay, ["--path-index-mode", "postgres"], {"HAY_POSTGRES_URL": url})
 
 
-def haystore_s3(group: Group, hay: Path) -> Endpoint:
+def haystore_s3(group: Group, hay: Path, flags: Sequence[str] = ()) -> Endpoint:
     address = free_address()
-    native = _standalone(group, hay, ["--s3", address], {})
+    native = _standalone(group, hay, ["--s3", address, *flags], {})
     group.addresses["hay"] = native.address
     headers = {"Authorization": native.authorization, "Content-Type": "application/json"}
     key = json.loads(

@@ -2,7 +2,8 @@
 
 import textwrap
 
-from . import internet_table, mirror_results
+from . import aged_results, internet_table, mirror_results
+from .aged_results import AgedResult
 from .errors import BenchError
 from .internet_results import InternetResult
 from .mirror_results import MirrorResult
@@ -108,6 +109,14 @@ def render_mirrors(setup: Setup, mirrors: list[MirrorResult]) -> str:
     return _with_caption(lines, setup, f"One run. {versions}.")
 
 
+def render_aged(setup: Setup, systems: list[AgedResult]) -> str:
+    columns = [aged_results.cells(system) for system in systems]
+    lines = _by_system("Young → aged", [system.label for system in systems], columns)
+    versions = ", ".join(system.version.partition(" (")[0] for system in systems)
+    live = f"{systems[0].live.size_bytes / MIB:,.0f} MiB of live data"
+    return _with_caption(lines, setup, f"One run of {aged_results.ROUNDS} rounds over {live}. {versions}.")
+
+
 def _by_system(heading: str, labels: list[str], columns: list[dict[str, str]]) -> list[str]:
     lines = [f"| {heading} | {' | '.join(labels)} |", "|---|" + "--:|" * len(labels)]
     lines += [f"| {title} | {' | '.join(column[title] for column in columns)} |" for title in columns[0]]
@@ -131,6 +140,8 @@ def render_sections(results: Results) -> str:
         tables.append(render_internet(results.setup, results.internet))
     if results.mirrors:
         tables.append(render_mirrors(results.setup, results.mirrors))
+    if results.aged:
+        tables.append(render_aged(results.setup, results.aged))
     return "\n".join(tables)
 
 

@@ -12,7 +12,7 @@ from unittest.mock import Mock, patch
 from bench import __main__ as command
 from bench.errors import BenchError
 from bench.results import Results
-from bench.rows import GIB, INTERNET, MIRROR, ROWS, SECTIONS
+from bench.rows import AGED, GIB, INTERNET, MIRROR, ROWS, SECTIONS
 from bench.runner import Runner
 
 from .test_report import ROW, SETUP, side
@@ -46,7 +46,7 @@ class Run(unittest.TestCase):
 
     def test_the_page_has_exactly_the_generated_sections(self) -> None:
         marked = re.findall(r"<!-- make bench (\w+): begin", command.PAGE.read_text(encoding="utf-8"))
-        self.assertCountEqual(marked, [*SECTIONS, INTERNET, MIRROR])
+        self.assertCountEqual(marked, [*SECTIONS, INTERNET, MIRROR, AGED])
 
     def test_a_finished_table_is_written_when_a_later_row_fails_or_is_interrupted(self) -> None:
         rows = [row for row in ROWS if row.section in ("python", "copy")]
@@ -55,7 +55,7 @@ class Run(unittest.TestCase):
                 patch("sys.argv", ["bench", "--dir", str(self.directory)]),
                 patch("signal.signal"),
                 patch.object(command, "ROOT", self.directory / str(status)),
-                patch.object(command, "plan", return_value=(rows, [], [], {}, Results(SETUP, []))),
+                patch.object(command, "plan", return_value=(rows, [], [], [], {}, Results(SETUP, []))),
                 patch.object(Runner, "measure", side_effect=[replace(ROW, name=rows[0].name), error]),
                 patch.object(command, "write_section") as write_section,
             ):
