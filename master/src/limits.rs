@@ -102,8 +102,8 @@ pub const STATUS_VOLUMES_MAX: usize = 16;
 pub const HEAL_AFTER: Duration = Duration::from_mins(10);
 /// The same default for a volume that one more failure would lose.
 pub const HEAL_LAST_COPY_AFTER: Duration = Duration::from_mins(2);
-/// Default rate limit of one repair target.
-pub const HEAL_BYTES_PER_S: u64 = 64 << 20;
+/// The status estimates the time left once repairs have run this long.
+pub const REPAIR_ESTIMATE_AFTER: Duration = Duration::from_mins(1);
 /// Replicas and racks examined in one planning step, during which the leader handles no heartbeats.
 pub const HEAL_STEP_WORK: usize = 64 * 1024;
 /// Pause between planning passes, for each volume that the last pass examined. It limits the planner's share

@@ -7,6 +7,10 @@ use hay_common::limits::{KIB, MIB};
 /// The default reserve is this fraction (1/n) of the disk, if that exceeds `FREE_SPACE_RESERVE_BYTES`. Half
 /// of it is for the live data of a volume under compaction, so a full disk has about 2,000 volumes.
 pub const FREE_SPACE_RESERVE_DIVISOR: u64 = 1_400;
+/// A new directory of volumes reserves this fraction (1/n) of its free space, if that is more.
+pub const NEW_RESERVE_DIVISOR: u64 = 40;
+/// The limit of that reserve, which suffices to compact volumes of the largest size.
+pub const NEW_RESERVE_BYTES_MAX: u64 = 50 << 30;
 
 /// How long a stopping role waits for calls in flight before it closes the remaining streams.
 pub const ROLE_STOP_GRACE: Duration = Duration::from_secs(5);

@@ -20,7 +20,7 @@ use hay_common::limits::{
 };
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
-use hay_common::tiers::{ShardId, ShardReport};
+use hay_common::tiers::{ServerTiering, ShardId, ShardReport};
 use hay_proto::rpc::DynMaster;
 use tokio::sync::{mpsc, watch};
 
@@ -311,7 +311,10 @@ impl Heartbeat {
             digest,
             sequence: self.sequence,
             instance: self.instance,
-            tiering: self.replication.tiers.report(),
+            tiering: ServerTiering {
+                scrub_warning: self.maintenance.scrub_warning(),
+                ..self.replication.tiers.report()
+            },
             cleaned: Vec::new(),
         }
     }

@@ -1,5 +1,6 @@
 //! The limits of this crate. Limits that several crates share are in `hay_common::limits`.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use hay_common::limits::{HEARTBEAT_INTERVAL, KIB, MIB, NEEDLE_BYTES_MAX};
@@ -81,10 +82,20 @@ pub const MAINTENANCE_RETRY_DELAY: Duration = Duration::from_secs(60);
 pub const MAINTENANCE_RETRY_DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Bytes read by one compaction step, unless a single needle needs more.
 pub const COMPACT_STEP_BYTES: u64 = 4 * MIB as u64;
+/// A compaction seeks past a range of deleted needles from this size on.
+pub const COMPACT_SKIP_BYTES_MIN: u64 = 64 * KIB as u64;
+/// Such a seek counts as this many bytes towards the size of a step and the rate limit.
+pub const COMPACT_SKIP_COST_BYTES: u64 = 32 * KIB as u64;
+/// The tombstones that a compaction loads to find those ranges, at four bytes each.
+pub const COMPACT_TOMBSTONES_MAX: usize = 1 << 22;
 /// Maximum corrupt locations that a compaction fixes from other replicas. A volume with more needs a repair.
 pub const COMPACT_DAMAGED_MAX: usize = 1_000;
 /// Default interval between scrubs of a volume.
 pub const SCRUB_EVERY: Duration = Duration::from_secs(14 * 24 * 3600);
+/// The status warns of a volume whose last scrub is older than this many intervals.
+pub const SCRUB_LATE_INTERVALS: u32 = 2;
+/// It does not warn before that scrub is this old.
+pub const SCRUB_LATE_AGE_MIN: Duration = Duration::from_hours(1);
 /// A scrub saves its progress after this many bytes.
 pub const SCRUB_SAVE_BYTES: u64 = 64 * MIB as u64;
 
@@ -101,8 +112,12 @@ pub const LIST_PAGE_TIME: Duration = Duration::from_secs(2);
 pub const FILL_BATCH_ITEMS: usize = 64;
 /// Concurrent fills per server. Further ones are skipped until the masters repeat the command.
 pub const CONCURRENT_FILLS_MAX: usize = 1;
-/// The rate limit of a server's fills, unless the masters send another.
+/// The rate that a repair keeps however busy its server is, unless the masters send a limit.
 pub const FILL_BYTES_PER_S: u64 = 64 * MIB as u64;
+/// A repair yields fully to this many requests a second by clients, which is about what a hard disk serves.
+pub const BUSY_REQUESTS_PER_S: u64 = 100;
+/// How often a repair asks its source how busy it is.
+pub const COPY_SOURCE_POLL: Duration = Duration::from_secs(1);
 /// The maximum retry delay of a failed fill. The delay starts at `COMMAND_RESEND_INTERVAL` and doubles.
 pub const FILL_RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of unreadable needles that a fill tracks by name.
@@ -153,8 +168,16 @@ pub const PROMOTED_SEGMENT_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600
 pub const PROMOTIONS_WAITING_MAX: usize = 1_024;
 /// A waiting promotion keeps data up to this size in memory. Larger needles are read again.
 pub const PROMOTION_BUFFERED_BYTES_MAX: usize = 32 * KIB;
-/// Maximum counters in the count-min sketch of reads per needle, of two bytes each.
-pub const SKETCH_COUNTERS_MAX: usize = 1 << 24;
+/// The least and the most needles whose reads are counted for promotion. Each takes eight bytes.
+pub const PROMOTION_HISTORY_NEEDLES: RangeInclusive<usize> = 1 << 17..=1 << 22;
+/// The most evictions that a promoted copy survives on its earlier reads.
+pub const PROMOTED_CREDIT_READS_MAX: u64 = 7;
+/// The needles whose reads a server remembers, to tell repeated reads from a scan.
+pub const HEAT_HISTORY_NEEDLES: usize = 1 << 18;
+/// It remembers a single read for one to two such periods. A nightly backup thus counts as a scan.
+pub const HEAT_HISTORY_PERIOD: Duration = Duration::from_hours(6);
+/// A cold or coded volume is audited again once this fraction (1/n) of its stubs has gone without being measured.
+pub const UNMEASURED_STUBS_DIVISOR: u64 = 16;
 
 /// Maximum number of quarantined tails kept for one offset.
 pub const TORN_FILES_MAX: u32 = 1000;

@@ -141,6 +141,19 @@ impl Replay {
         (is_intact && self.unclassified.is_empty() && self.corrupt_count == 0).then_some(self.at)
     }
 
+    /// Returns the current offset if a record is expected there.
+    pub fn next_record(&self) -> Option<u64> {
+        matches!(self.mode, Mode::Records).then_some(self.at)
+    }
+
+    /// Continues at `offset`, where a record begins or the file ends. The records before it are not applied.
+    pub fn skip_to(&mut self, offset: u64) {
+        (self.at, self.window) = (offset, WINDOW_BYTES);
+        if offset >= self.file_len {
+            self.mode = Mode::End { zeros_from: None };
+        }
+    }
+
     /// Consumes the whole range that [`Replay::next_range`] returned, and applies to `index` the records that
     /// cannot be part of a torn tail.
     pub fn feed(&mut self, window: &[u8], index: &mut dyn IndexWriter) {

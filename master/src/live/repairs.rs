@@ -6,7 +6,8 @@ use std::time::Duration;
 use hay_common::ids::{NodeId, VolumeId};
 
 use crate::limits::{
-    HEAL_ATTEMPTS_MAX, HEAL_CANCELLED_PAUSE, HEAL_RETRY, HEAL_RETRY_MAX, SUPERSEDED_REPLICAS_MAX,
+    HEAL_ATTEMPTS_MAX, HEAL_CANCELLED_PAUSE, HEAL_RETRY, HEAL_RETRY_MAX, REPAIR_ESTIMATE_AFTER,
+    SUPERSEDED_REPLICAS_MAX,
 };
 
 /// What the last planning pass found. Each volume is in one of the three counts.
@@ -33,6 +34,8 @@ pub struct RepairHistory {
     pub summary: RepairSummary,
     /// The bytes of the repairs that have finished since none was running or waiting.
     pub finished_bytes: u64,
+    /// Since when repairs have been running, and the bytes that were done then.
+    pub running_since: Option<(Duration, u64)>,
     /// The servers that moves must not copy to, because repairs are waiting for them.
     pub reserved: BTreeSet<NodeId>,
     attempts: BTreeMap<VolumeId, Attempts>,
@@ -56,6 +59,18 @@ struct Attempts {
 }
 
 impl RepairHistory {
+    pub fn done_bytes(&self) -> u64 {
+        self.finished_bytes + self.summary.copied_bytes
+    }
+
+    /// The time that the remaining repairs need at their rate so far.
+    pub fn time_left(&self, now: Duration) -> Option<Duration> {
+        let (since, bytes_before) = self.running_since?;
+        let elapsed = Some(now.saturating_sub(since)).filter(|elapsed| *elapsed >= REPAIR_ESTIMATE_AFTER)?;
+        let bytes_per_s = self.done_bytes().saturating_sub(bytes_before) / elapsed.as_secs();
+        Some(Duration::from_secs(self.summary.remaining_bytes.checked_div(bytes_per_s)?))
+    }
+
     /// Records the start of an automatic repair, and doubles the time before the volume's next one.
     pub fn record_start(&mut self, volume: VolumeId, fingerprint: u64, now: Duration) {
         let before = self.attempts.get(&volume);
@@ -102,5 +117,20 @@ impl RepairHistory {
     pub fn expire(&mut self, needs_repair: impl Fn(VolumeId) -> bool, now: Duration) {
         self.attempts.retain(|id, last| now < last.started_at + HEAL_RETRY_MAX * 2 || needs_repair(*id));
         self.cancelled.retain(|id, at| now < *at + HEAL_CANCELLED_PAUSE && needs_repair(*id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_left_follows_the_rate_since_the_start() {
+        let summary = RepairSummary { copied_bytes: 700, remaining_bytes: 5_000, ..RepairSummary::default() };
+        let since = Duration::from_secs(10);
+        let history =
+            RepairHistory { summary, running_since: Some((since, 100)), ..RepairHistory::default() };
+        assert_eq!(history.time_left(since + Duration::from_secs(59)), None);
+        assert_eq!(history.time_left(since + Duration::from_mins(1)), Some(Duration::from_secs(500)));
     }
 }

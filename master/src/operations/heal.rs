@@ -89,6 +89,9 @@ impl MasterCore {
         }
         publish_repair_gauges(&summary);
         (history.summary, history.reserved) = (summary, reserved);
+        let is_repairing = history.summary.running > 0 || history.finished_bytes > 0;
+        history.running_since =
+            is_repairing.then(|| history.running_since.unwrap_or((now, history.done_bytes())));
         history.expire(|id| health.is_queued(id), now);
     }
 
@@ -237,7 +240,7 @@ fn progress(view: &View<'_>) -> RepairProgress {
             + summary.held_back
             + volume_count(unsealed)
             + view.live.shards.summary.waiting,
-        done_bytes: history.finished_bytes + summary.copied_bytes,
+        done_bytes: history.done_bytes(),
         remaining_bytes: summary.remaining_bytes,
         starts_in_ms: starts_in.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
         problem: summary.problem.clone().or_else(|| view.live.shards.summary.problem.clone()),

@@ -3,7 +3,7 @@
 use hay_common::cluster::{ClusterStatus, NodeStatus};
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::{Durability, VolumeState};
-use hay_common::units::pluralize;
+use hay_common::units::{format_duration, pluralize};
 use hay_consensus::GroupStatus;
 use parking_lot::MutexGuard;
 
@@ -319,6 +319,7 @@ divergent, incomplete,
         mixed_warning(view).filter(|_| group.leading), retired_shards_warning(view).filter(|_| group.leading),
         dead_empty_servers,
         bucket_warning(view).filter(|_| group.leading),
+        repair_estimate(view).filter(|_| group.leading),
     ];
     let storage_warnings = if group.leading {
         [disk_warnings(view), link_warnings(view), bucket_problems(view), foreign_shard_warnings(view)]
@@ -332,6 +333,12 @@ divergent, incomplete,
         .chain(storage_warnings)
         .chain(stale_replicas.iter().map(|stale_replicas| stale_replicas_warning(view, stale_replicas)))
         .collect()
+}
+
+fn repair_estimate(view: &View<'_>) -> Option<String> {
+    let time_left = view.live.repairs.time_left(view.now).filter(|time| !time.is_zero())?;
+    let time_left = format_duration(time_left.as_secs().saturating_mul(1_000));
+    Some(format!("at their current rate, the repairs need another {time_left}"))
 }
 
 /// Whether a server holds needles in a volume that is not in the map.

@@ -274,7 +274,7 @@ fn plan_backfill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option
         move_options: None,
         salvage: salvage.map(Box::new),
         stripe,
-        bytes_per_s: view.policy.healing.bytes_per_s,
+        bytes_per_s: view.policy.healing.bytes_per_s.unwrap_or(0),
     };
     plan.server_commands.push((target, backfill));
 }

@@ -11,7 +11,7 @@ use hay_common::model::{SizeClass, VolumeState};
 use hay_common::tiers::TieringPolicy;
 
 use crate::limits::{
-    ACTIVE_VOLUMES_PER_CLASS_MAX, HEAL_AFTER, HEAL_BYTES_PER_S, HEAL_LAST_COPY_AFTER, VOLUME_GROW_PERCENT,
+    ACTIVE_VOLUMES_PER_CLASS_MAX, HEAL_AFTER, HEAL_LAST_COPY_AFTER, VOLUME_GROW_PERCENT,
     VOLUMES_PER_DISK_MIN, VOLUMES_PER_DISK_TARGET,
 };
 use crate::live::{LiveNode, LiveState, VolumeReport};
@@ -51,13 +51,14 @@ pub struct HealingPolicy {
     pub after: Option<Duration>,
     /// The same delay for a volume that one more failure would lose.
     pub last_copy_after: Duration,
-    /// The rate limit of each target, also for repairs that an operator starts.
-    pub bytes_per_s: u64,
+    /// The rate limit of each target, also for repairs that an operator starts. Without one, a target uses its idle
+    /// capacity.
+    pub bytes_per_s: Option<u64>,
 }
 
 impl Default for HealingPolicy {
     fn default() -> Self {
-        Self { after: Some(HEAL_AFTER), last_copy_after: HEAL_LAST_COPY_AFTER, bytes_per_s: HEAL_BYTES_PER_S }
+        Self { after: Some(HEAL_AFTER), last_copy_after: HEAL_LAST_COPY_AFTER, bytes_per_s: None }
     }
 }
 

@@ -139,12 +139,17 @@ impl From<v1::IndexSource> for IndexSource {
     }
 }
 
+/// The rate for servers that always need a limit.
+const OLD_REBUILD_BYTES_PER_S: u64 = 64 << 20;
+
 impl From<ShardCommand> for Command {
     fn from(command: ShardCommand) -> Self {
         match command {
             ShardCommand::Rebuild { layout, number, generation, bytes_per_s } => {
                 let (layout, number) = (Some(layout.into()), number.into());
-                Self::RebuildShard(v1::RebuildShard { layout, number, generation, bytes_per_s })
+                let (has_no_limit, bytes_per_s) =
+                    (bytes_per_s.is_none(), bytes_per_s.unwrap_or(OLD_REBUILD_BYTES_PER_S));
+                Self::RebuildShard(v1::RebuildShard { layout, number, generation, bytes_per_s, has_no_limit })
             }
             ShardCommand::Delete { id, generation } => {
                 Self::DeleteShard(v1::DeleteShard { id: Some(id.into()), generation })
@@ -161,7 +166,7 @@ impl TryFrom<v1::RebuildShard> for ShardCommand {
             layout: required("rebuild_shard.layout", rebuild.layout)?.try_into()?,
             number: byte("rebuild_shard.number", rebuild.number)?,
             generation: rebuild.generation,
-            bytes_per_s: rebuild.bytes_per_s,
+            bytes_per_s: (!rebuild.has_no_limit).then_some(rebuild.bytes_per_s),
         })
     }
 }

@@ -73,6 +73,7 @@ impl From<ServerTiering> for v1::ServerTiering {
             read_only_dir: server.read_only_dir,
             device: server.device,
             is_checking_bucket: server.is_checking_bucket,
+            scrub_warning: server.scrub_warning,
             sync_latency_ms: millis(server.syncs.latency),
             sync_pending_ms: millis(server.syncs.pending),
             is_opening: server.disks.is_opening,
@@ -107,6 +108,7 @@ impl TryFrom<v1::ServerTiering> for ServerTiering {
             read_only_dir: server.read_only_dir,
             device: server.device,
             is_checking_bucket: server.is_checking_bucket,
+            scrub_warning: server.scrub_warning,
             syncs: SyncTimes {
                 latency: Duration::from_millis(server.sync_latency_ms),
                 pending: Duration::from_millis(server.sync_pending_ms),

@@ -26,7 +26,8 @@ pub struct HealingFlags {
     /// automatic repair off [default: 10m, or 2m if one more failure would lose data]
     #[arg(long, value_name = "TIME|off", value_parser = parse_heal_after, env = "HAY_HEAL_AFTER", help_heading = HEADING)]
     pub heal_after: Option<HealAfter>,
-    /// Bytes per second that one volume server receives from repairs [default: 64MiB]
+    /// Bytes per second that one volume server receives from repairs [default: what it can take while it is idle, and
+    /// down to 64MiB while it serves clients]
     #[arg(long, value_name = "SIZE", value_parser = parse_rate, env = "HAY_HEAL_RATE", help_heading = HEADING)]
     pub heal_rate: Option<u64>,
     /// Whether volumes move automatically to even out the servers of a tier and to improve placement
@@ -42,7 +43,7 @@ impl HealingFlags {
             healing.after = after;
             healing.last_copy_after = after.unwrap_or(healing.last_copy_after);
         }
-        healing.bytes_per_s = self.heal_rate.unwrap_or(healing.bytes_per_s);
+        healing.bytes_per_s = self.heal_rate;
         Policy { healing, auto_balance: self.balance == BalanceMode::Auto, ..Policy::default() }
     }
 }
@@ -80,7 +81,7 @@ mod tests {
         assert_eq!(policy(""), Ok(Policy::default()));
         let given = policy("--heal-after 1h --heal-rate 1MiB --balance off").unwrap();
         let hour = Duration::from_hours(1);
-        let expected = HealingPolicy { after: Some(hour), last_copy_after: hour, bytes_per_s: 1 << 20 };
+        let expected = HealingPolicy { after: Some(hour), last_copy_after: hour, bytes_per_s: Some(1 << 20) };
         assert_eq!((given.healing, given.auto_balance), (expected, false));
         assert_eq!(policy("--heal-after off").unwrap().healing.after, None);
         for (flags, advice) in

@@ -7,7 +7,7 @@ use anyhow::Context;
 use hay_common::disk::SharedDisk;
 use hay_common::limits::FULL_SIZE_MEMORY_BYTES;
 use hay_volume_server::Promoted;
-use hay_volume_server::store::StoreConfig;
+use hay_volume_server::store::{StoreConfig, recorded_reserve};
 
 use super::SharedConfig;
 use super::config::{CacheSize, new_volume_space_bytes, reserve_bytes};
@@ -16,7 +16,8 @@ use super::plan::{PlannedDirectory, Purpose};
 use crate::directory::free_space_reserve;
 use crate::limited_disk::LimitedDisk;
 use crate::limits::{
-    NEW_VOLUME_SPACE_BYTES_MIN, PROMOTED_BYTES_MIN, PROMOTED_DISK_DIVISOR, ZERO_AHEAD_DIVISOR,
+    NEW_RESERVE_BYTES_MAX, NEW_RESERVE_DIVISOR, NEW_VOLUME_SPACE_BYTES_MIN, PROMOTED_BYTES_MIN,
+    PROMOTED_DISK_DIVISOR, ZERO_AHEAD_DIVISOR,
 };
 
 pub(super) fn limited_disk(
@@ -55,7 +56,7 @@ pub(super) fn store_config(
     }
     config.reserve_bytes = match directory.capacity_bytes {
         Some(capacity_bytes) => reserve_bytes(capacity_bytes, shared.free_space_reserve),
-        None => free_space_reserve(shared.disk.as_ref(), &directory.path, shared.free_space_reserve)?,
+        None => whole_disk_reserve(directory, shared)?,
     };
     let min_free = match directory.purpose {
         Purpose::Stubs | Purpose::Coded => Some(NEW_VOLUME_SPACE_BYTES_MIN),
@@ -66,6 +67,24 @@ pub(super) fn store_config(
         config.zero_ahead_bytes = config.zero_ahead_bytes.min(min_free / ZERO_AHEAD_DIVISOR);
     }
     Ok(config)
+}
+
+/// The reserve of a directory without a size limit. It decides how large volumes become, so a new directory on a large
+/// disk gets more than the general default.
+fn whole_disk_reserve(directory: &PlannedDirectory, shared: &SharedConfig) -> anyhow::Result<u64> {
+    let (disk, path) = (shared.disk.as_ref(), &directory.path);
+    let general = free_space_reserve(disk, path, shared.free_space_reserve)?;
+    if shared.free_space_reserve.is_some() {
+        return Ok(general);
+    }
+    // The free space counts, because other programs may have filled the disk.
+    let suited = (disk.space(path)?.free / NEW_RESERVE_DIVISOR).min(NEW_RESERVE_BYTES_MAX);
+    let for_new = Some(suited).filter(|suited| *suited > general && directory.purpose == Purpose::Volumes);
+    let recorded = recorded_reserve(disk, path, for_new).unwrap_or_else(|error| {
+        tracing::warn!(dir = %path.display(), %error, "cannot use the recorded reserve; using the default");
+        None
+    });
+    Ok(recorded.map_or(general, |recorded| recorded.max(general)))
 }
 
 /// Opens the cache of promoted copies. It is disposable, so an unusable one is replaced.

@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{Cookie, Incarnation, NeedleKey, VolumeId};
+use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 use hay_common::tiers::{BucketUse, StripeId, StripeLayout};
 use hay_needle::STUB_CODEC;
 use hay_needle::erasure::{CodedEntry, CodedStub};
@@ -15,17 +16,19 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 
 use super::{ShardClient, unavailable};
-use crate::limits::{BATCH_CONCURRENT_READS_MAX, FETCH_GAP_BYTES_MAX, SHARD_ROW_BYTES, TIER_READS_BYTES_MAX};
-use crate::store::{Needle, Store, VolumeInfo, rows};
+use crate::limits::{
+    BATCH_CONCURRENT_READS_MAX, BUCKET_AUDIT_EVERY, FETCH_GAP_BYTES_MAX, SHARD_ROW_BYTES,
+    TIER_READS_BYTES_MAX,
+};
+use crate::store::{LiveStubs, Needle, Store, StubTotals, VolumeInfo, rows};
 
 const STUBS_PER_PAGE: usize = 1_024;
 
 /// What the stubs of a volume showed when they were last read.
 #[derive(Clone, Copy)]
 struct Audit {
-    file: Incarnation,
-    needles: u64,
-    live_bytes: u64,
+    live: LiveStubs,
+    at: Duration,
     stripe: Option<StripeId>,
 }
 
@@ -154,30 +157,42 @@ impl Coded {
 
     /// Reads a volume's stubs, and returns the stripe to which they point.
     pub async fn audit(&self, volume: VolumeId) -> Result<Option<StripeId>, Failure> {
-        let Some((file, needles)) = self.store.version(volume) else { return Ok(None) };
-        let (mut audit, mut from) = (Audit { file, needles, live_bytes: 0, stripe: None }, Some(0));
+        let Some(version) = self.store.version(volume) else { return Ok(None) };
+        let (mut audit, mut from) = (
+            Audit { live: LiveStubs::new(version, 0), at: self.client.clock.monotonic(), stripe: None },
+            Some(0),
+        );
         while let Some(at) = from {
             let entries;
             (entries, from) = self.stubs(volume, at).await?;
-            audit.live_bytes += entries.iter().map(|entry| u64::from(entry.stub.length)).sum::<u64>();
+            audit.live.totals.bytes += entries.iter().map(|entry| u64::from(entry.stub.length)).sum::<u64>();
             audit.stripe = audit.stripe.or(entries.first().map(|entry| entry.stub.stripe));
         }
         self.audits.lock().insert(volume, audit);
         Ok(audit.stripe)
     }
 
-    /// Returns the volumes that have changed since their audits, and forgets those that have left.
+    pub fn subtract_stubs(&self, volume: VolumeId, deleted: StubTotals) {
+        if let Some(audit) = self.audits.lock().get_mut(&volume) {
+            audit.live.subtract(deleted);
+        }
+    }
+
+    /// Returns the volumes whose audits are outdated, and forgets those that have left.
     pub(super) fn due_for_audit(&self) -> Vec<VolumeId> {
         let is_present =
             |id: &VolumeId| self.store.state(*id).is_some() || self.store.fill_epoch(*id).is_some();
         self.layouts.write().retain(|id, _| is_present(id));
         let (infos, mut audits) = (self.store.infos(), self.audits.lock());
         audits.retain(|id, _| is_present(id));
+        let now = self.client.clock.monotonic();
+        let is_outdated = |audit: &Audit, info: &VolumeInfo| {
+            let has_unmeasured = audit.live.totals.needles != info.needles;
+            audit.live.is_outdated(info.incarnation, info.needles)
+                || has_unmeasured && now >= audit.at + BUCKET_AUDIT_EVERY
+        };
         let is_due = |info: &&VolumeInfo| {
-            !info.filling
-                && audits
-                    .get(&info.id)
-                    .is_none_or(|audit| (audit.file, audit.needles) != (info.incarnation, info.needles))
+            !info.filling && audits.get(&info.id).is_none_or(|audit| is_outdated(audit, info))
         };
         infos.iter().filter(is_due).map(|info| info.id).collect()
     }
@@ -185,14 +200,12 @@ impl Coded {
     /// Adds the result of the last audit to a volume's report.
     pub fn annotate(&self, info: &mut VolumeInfo) {
         let audit = self.audits.lock().get(&info.id).copied();
-        let Some(audit) =
-            audit.filter(|audit| audit.file == info.incarnation && audit.needles >= info.needles)
-        else {
-            return;
-        };
-        // Each delete counts as one byte until the next audit, so that a compaction sees garbage at once.
-        let live_bytes = audit.live_bytes.saturating_sub(audit.needles - info.needles);
-        let stored_bytes = self.layout(info.id).map_or(0, |layout| layout.data_bytes).max(audit.live_bytes);
+        let is_valid =
+            |audit: &Audit| audit.live.file == info.incarnation && audit.live.totals.needles >= info.needles;
+        let Some(audit) = audit.filter(is_valid) else { return };
+        let live_bytes = audit.live.bytes(info.needles);
+        let stored_bytes =
+            self.layout(info.id).map_or(0, |layout| layout.data_bytes).max(audit.live.totals.bytes);
         info.tiering.bucket = Some(BucketUse { live_bytes, stored_bytes, problem: None });
         info.tiering.stripe = audit.stripe;
     }

@@ -28,6 +28,7 @@ impl VolumeServer {
         };
         let names: Vec<Name> = request.needles.iter().map(name).collect::<Result<_, _>>()?;
         let (volume, replication) = (VolumeId(request.volume), self.replication.clone());
+        let stubs = self.tiers.measure_stubs(volume, &names).await;
         let deleting = self.store.blocking(move || {
             let mut results = Vec::with_capacity(names.len());
             delete(&replication, volume, &names, &mut results);
@@ -36,6 +37,9 @@ impl VolumeServer {
         let (names, results) = deleting.await.map_err(|_| {
             Failure::new(ErrorCode::Internal, "internal error: the thread that deletes needles panicked")
         })?;
+        if results.iter().all(Result::is_ok) {
+            self.tiers.subtract_stubs(volume, stubs);
+        }
         // After a failure or a crash, the caller repeats the request.
         self.tiers.erase_promoted(volume, &names).await.map_err(|cause| {
             let text = format!("cannot erase needles of volume {volume} from the hot tier's cache: {cause}");

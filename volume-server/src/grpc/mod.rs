@@ -108,9 +108,11 @@ impl Volume for VolumeServer {
         &self,
         request: Request<v1::VolumeStatusRequest>,
     ) -> Result<Response<v1::VolumeStatusReply>, Status> {
+        let client_requests = self.replication.tiers.client_requests();
         if let Some(probe) = request.into_inner().probe {
             return Ok(Response::new(v1::VolumeStatusReply {
                 node: self.node().to_wire(),
+                client_requests,
                 probe,
                 ..Default::default()
             }));
@@ -125,6 +127,7 @@ impl Volume for VolumeServer {
         };
         Ok(Response::new(v1::VolumeStatusReply {
             node: self.node().to_wire(),
+            client_requests,
             volumes,
             free_bytes: space.free,
             total_bytes: space.total,

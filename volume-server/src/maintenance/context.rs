@@ -20,6 +20,8 @@ pub(super) struct TaskContext<'a> {
     pub kind: TaskKind,
     /// Whether the task was requested rather than started automatically.
     pub is_requested: bool,
+    /// Whether the task frees space that writers will soon need.
+    pub is_urgent: bool,
 }
 
 impl TaskContext<'_> {
@@ -64,7 +66,13 @@ impl TaskContext<'_> {
             (status.done_bytes, status.total_bytes) = (done_bytes, total_bytes);
         });
         let elapsed = self.now().saturating_sub(started_at);
-        self.progress.throttle(pause_after_step(moved_bytes, elapsed, self.scheduler.bytes_per_s)).await;
+        let pause = match self.is_urgent {
+            // Writers are being refused, or are about to be.
+            true if self.replication().store().is_nearly_full() => Duration::ZERO,
+            true => pause_after_step(moved_bytes, elapsed, 0),
+            false => pause_after_step(moved_bytes, elapsed, self.scheduler.bytes_per_s),
+        };
+        self.progress.throttle(pause).await;
         self.update_status(|status| status.state = TaskState::Busy);
     }
 

@@ -27,7 +27,9 @@ impl MaintenanceJob {
         let scheduler = self.scheduler.as_ref();
         progress.set_detail(format!("{kind} of volume {volume}"));
         let is_requested = scheduler.table.lock().begin(volume, kind);
-        let task = TaskContext { scheduler, progress, volume, kind, is_requested };
+        let store = scheduler.replication.store();
+        let is_urgent = kind == TaskKind::Compact && store.is_garbage_urgent(&store.infos());
+        let task = TaskContext { scheduler, progress, volume, kind, is_requested, is_urgent };
         let outcome = match kind {
             TaskKind::Compact => compact::run(&task).await,
             TaskKind::Scrub => match scrub::run(&task).await.transpose() {

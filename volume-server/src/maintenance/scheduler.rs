@@ -6,15 +6,16 @@ use std::time::Duration;
 use hay_common::clock::SharedClock;
 use hay_common::ids::VolumeId;
 use hay_common::limits::COMMAND_RESEND_INTERVAL;
+use hay_common::units::{format_bytes, format_duration};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::select::{self, Thresholds};
 use super::table::TaskTable;
 use super::task::{TaskError, TaskKind, TaskStatus};
-use crate::limits::{MAINTENANCE_POLL, MAINTENANCE_POLL_WHEN_FULL};
+use crate::limits::{MAINTENANCE_POLL, MAINTENANCE_POLL_WHEN_FULL, SCRUB_LATE_AGE_MIN, SCRUB_LATE_INTERVALS};
 use crate::replicate::Replication;
-use crate::store::StoreConfig;
+use crate::store::{StoreConfig, VolumeInfo};
 
 /// The scheduler of compactions and scrubs on one server.
 pub struct Maintenance {
@@ -26,6 +27,7 @@ pub struct Maintenance {
     pub(super) poll_interval: Duration,
     pub(super) table: Mutex<TaskTable>,
     requested: Notify,
+    scrub_warning: Mutex<Option<String>>,
 }
 
 impl Maintenance {
@@ -47,6 +49,7 @@ impl Maintenance {
             },
             table: Mutex::default(),
             requested: Notify::new(),
+            scrub_warning: Mutex::default(),
         })
     }
 
@@ -85,6 +88,32 @@ impl Maintenance {
     /// Returns the running and waiting tasks, and the last result of each task since startup.
     pub fn status(&self) -> Vec<TaskStatus> {
         self.table.lock().status()
+    }
+
+    /// Describes how far scrubbing has fallen behind, if it has.
+    pub(crate) fn scrub_warning(&self) -> Option<String> {
+        self.scrub_warning.lock().clone()
+    }
+
+    fn describe_late_scrubs(&self, infos: &[VolumeInfo], wall_ms: u64) -> Option<String> {
+        let every = Some(self.thresholds.scrub_every).filter(|every| !every.is_zero())?;
+        let late_after = every.saturating_mul(SCRUB_LATE_INTERVALS).max(SCRUB_LATE_AGE_MIN);
+        let unscrubbed_bytes = |age| -> u64 {
+            let volumes = infos.iter().filter(|info| select::is_unscrubbed_for(info, age, wall_ms));
+            volumes.map(|info| info.size_bytes).sum()
+        };
+        let late_bytes = Some(unscrubbed_bytes(late_after)).filter(|bytes| *bytes > 0)?;
+        let time_left = match unscrubbed_bytes(every).checked_div(self.bytes_per_s) {
+            Some(seconds) => {
+                format!(", and the overdue volumes need at least {}", format_duration((seconds + 1) * 1_000))
+            }
+            None => String::new(),
+        };
+        Some(format!(
+            "{} have not been scrubbed for {}{time_left}; raise --background-rate or --scrub-every",
+            format_bytes(late_bytes),
+            format_duration(late_after.as_millis() as u64)
+        ))
     }
 
     fn request(&self, id: VolumeId, kind: TaskKind) {
@@ -127,6 +156,7 @@ impl Maintenance {
         let labels = &self.replication.store().config().gauge_labels;
         metrics::gauge!("hay_volume_damaged_needles", labels.clone()).set(f64::from(damaged));
         metrics::gauge!("hay_volume_scrub_overdue_volumes", labels.clone()).set(overdue as f64);
+        *self.scrub_warning.lock() = self.describe_late_scrubs(&infos, wall_ms);
         let is_garbage_urgent = self.replication.store().is_garbage_urgent(&infos);
         let thresholds = Thresholds { is_garbage_urgent, ..self.thresholds.clone() };
         let mut table = self.table.lock();

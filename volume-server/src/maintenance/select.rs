@@ -60,10 +60,15 @@ fn compaction(
 
 /// Whether the volume's scrub is overdue.
 pub(super) fn is_scrub_overdue(info: &VolumeInfo, thresholds: &Thresholds, wall_ms: u64) -> bool {
+    is_unscrubbed_for(info, thresholds.scrub_every, wall_ms)
+}
+
+/// Whether the volume has not been scrubbed for `age`. Never true for an age of zero.
+pub(super) fn is_unscrubbed_for(info: &VolumeInfo, age: Duration, wall_ms: u64) -> bool {
     // Use the absolute difference, so that a clock set back cannot prevent scrubs. A file younger than the
     // interval is not due yet.
-    let age = Duration::from_millis(wall_ms.abs_diff(info.scrubbed_ms.max(info.created_ms)));
-    !thresholds.scrub_every.is_zero() && info.needles > 0 && age >= thresholds.scrub_every
+    let since = Duration::from_millis(wall_ms.abs_diff(info.scrubbed_ms.max(info.created_ms)));
+    !age.is_zero() && info.needles > 0 && since >= age
 }
 
 /// Prefers an unfinished scrub, then the volume scrubbed longest ago.

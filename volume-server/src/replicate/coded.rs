@@ -137,10 +137,11 @@ impl Replication {
                 }
                 tokio::spawn(async move {
                     let (shards, client) = (&this.store.shards, &this.tiers.shard_client);
+                    let requests = || this.tiers.client_requests();
                     let result = tokio::select! {
                         biased;
                         () = stopping(&mut stopped) => return,
-                        result = rebuild(shards, client, &layout, number.into(), generation, bytes_per_s) => result,
+                        result = rebuild(shards, client, &layout, number.into(), generation, bytes_per_s, requests) => result,
                     };
                     if let Err(Failure { message, .. }) = result {
                         tracing::warn!(volume = %id.volume, shard = number, error = message, "shard rebuild failed");

@@ -24,6 +24,7 @@ use super::fill_progress::{FillError, FillProgress};
 use super::{Member, Replication};
 use crate::failure;
 use crate::limits::FILL_BATCH_ITEMS;
+use crate::pacing::CopyStep;
 use crate::peers::copy;
 use crate::peers::copy::{ColdNeedleForm, Copied};
 use crate::shutdown::stopping;
@@ -422,6 +423,12 @@ impl Replication {
     ) -> Result<Result<(), Failure>, FillError> {
         let started_at = self.clock.monotonic();
         let FillProgress { volume, epoch, .. } = *progress;
+        if progress.bytes_per_s().is_none()
+            && progress.pacer.take_source_poll(started_at)
+            && let Some(requests) = copy::client_requests(server).await
+        {
+            progress.pacer.record_source(requests);
+        }
         let cold_form = self.cold_form();
         let read = match batch.as_slice() {
             [large] if large.2 as usize > APPEND_UNARY_BYTES_MAX => {
@@ -444,7 +451,7 @@ impl Replication {
         self.store_and_throttle(progress, needles, started_at).await.map(Ok)
     }
 
-    /// Stores the needles read since `started_at`, then sleeps to enforce the fill rate limit.
+    /// Stores the needles read since `started_at`, then sleeps for the rate limit or for clients.
     pub(super) async fn store_and_throttle(
         &self,
         progress: &mut FillProgress,
@@ -459,12 +466,9 @@ impl Replication {
             self.tiers.count_moved(bytes);
         }
         metrics::counter!("hay_volume_fill_bytes_total").increment(bytes);
-        let duration_at_limit =
-            Duration::from_micros(bytes.saturating_mul(1_000_000) / progress.bytes_per_s());
-        tokio::time::sleep(
-            duration_at_limit.saturating_sub(self.clock.monotonic().saturating_sub(started_at)),
-        )
-        .await;
+        let elapsed = self.clock.monotonic().saturating_sub(started_at);
+        let step = CopyStep { bytes, elapsed, bytes_per_s: progress.bytes_per_s() };
+        tokio::time::sleep(progress.pacer.pause(&step, self.tiers.client_requests())).await;
         Ok(())
     }
 

@@ -10,7 +10,8 @@ use hay_common::limits::COMMAND_RESEND_INTERVAL;
 use hay_common::tiers::MoveOptions;
 
 use crate::erasure::Encoding;
-use crate::limits::{FILL_BYTES_PER_S, FILL_RETRY_DELAY_MAX, FILL_UNREADABLE_MAX};
+use crate::limits::{FILL_RETRY_DELAY_MAX, FILL_UNREADABLE_MAX};
+use crate::pacing::CopyPacer;
 use crate::store::{AppendError, DeleteError, Name, StoreError};
 use crate::tiers::{ColdError, Packer};
 
@@ -138,6 +139,7 @@ pub(super) struct FillProgress {
     /// Set if the fill is part of a move.
     pub move_options: Option<MoveOptions>,
     pub repair_bytes_per_s: Option<u64>,
+    pub pacer: CopyPacer,
     pub packer: Packer,
     /// Set while the needles are written to shards.
     pub encoding: Option<Box<Encoding>>,
@@ -157,14 +159,14 @@ impl FillProgress {
             is_full: false,
             move_options: None,
             repair_bytes_per_s: None,
+            pacer: CopyPacer::default(),
             packer: Packer::default(),
             encoding: None,
         }
     }
 
-    pub fn bytes_per_s(&self) -> u64 {
-        let requested = self.move_options.map(|options| options.bytes_per_s).or(self.repair_bytes_per_s);
-        requested.unwrap_or(FILL_BYTES_PER_S).max(1)
+    pub fn bytes_per_s(&self) -> Option<u64> {
+        self.move_options.map(|options| options.bytes_per_s).or(self.repair_bytes_per_s)
     }
 
     /// Clears the failed needles before another pass.

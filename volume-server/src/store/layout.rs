@@ -4,6 +4,7 @@
 //! DIR/lock                  locked while a process uses the directory
 //! DIR/node                  the server id and cluster id
 //! DIR/inventory             the volumes that must exist
+//! DIR/reserve               the default free-space reserve, if the disk was large when the directory was new
 //! DIR/heat                  how much each volume is read, if tiering is automatic
 //! DIR/findings              data that could not be read from the cold tier's bucket
 //! DIR/shard-scrubs          when each shard was last scrubbed

@@ -27,6 +27,7 @@ mod housekeeping;
 mod index;
 mod index_db;
 mod layout;
+mod live_stubs;
 mod lookup;
 mod meters;
 mod names;
@@ -38,6 +39,7 @@ mod read_polling;
 mod rebuild;
 mod recover;
 mod remove;
+mod reserve;
 pub(crate) mod rules;
 mod scrub;
 mod shard_file;
@@ -66,12 +68,14 @@ pub use compact::{CompactionStep, MissingNeedles, Next};
 pub use config::{IndexMode, StoreConfig};
 pub use error::{AppendError, CompactError, DeleteError, ReadError, StoreError};
 pub use fill::FillStart;
+pub(crate) use live_stubs::{LiveStubs, StubTotals};
 pub use names::{Name, Names};
 pub use parts::NeedleParts;
 pub use queue::{AppendResults, NewNeedle};
 pub use read::{Located, Needle};
 pub use read_only::is_read_only;
 pub use recover::BrokenVolume;
+pub use reserve::recorded_reserve;
 pub use scrub::{ScrubPass, ScrubStep};
 pub use shard_file::check_shards;
 pub(crate) use shard_file::rows;
@@ -338,6 +342,7 @@ impl Store {
     /// Appends needles to one volume and returns a result for each, in order. Success means that the needle
     /// is stored with the configured durability.
     pub async fn append(&self, id: VolumeId, needles: Vec<NewNeedle>) -> AppendResults {
+        self.shared.appends.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let count = needles.len();
         let submitted = match self.volume(id) {
             Some(volume) if volume.state.load().filling => Err(AppendError::Filling(id)),

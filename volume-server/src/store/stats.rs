@@ -1,5 +1,7 @@
 //! Statistics about a store's volumes, the memory used by their indexes, and how full and fast its disk is.
 
+use std::sync::atomic::Ordering;
+
 use hay_common::disk::SyncTimes;
 use hay_common::space::{describe_full, is_garbage_urgent};
 use metrics::{Label, gauge};
@@ -27,6 +29,11 @@ pub struct StoreStats {
 }
 
 impl Store {
+    /// The calls of [`Store::append`] since the start. Fills do not count.
+    pub(crate) fn appends(&self) -> u64 {
+        self.shared.appends.load(Ordering::Relaxed)
+    }
+
     /// Whether less free space is left above the reserve than a new volume normally needs.
     pub fn is_nearly_full(&self) -> bool {
         !self.shared.space.has_space_for(self.shared.config.headroom_bytes)

@@ -50,6 +50,7 @@ pub(crate) struct Shared {
     pub metrics: StoreMetrics,
     /// Times the appenders' commits.
     pub syncs: SyncWatch,
+    pub appends: AtomicU64,
     /// The index database, if indexes are on disk.
     pub index_db: Option<Arc<IndexDb>>,
 }
@@ -67,7 +68,21 @@ impl Shared {
         let direct_buffers = Mutex::new(vec![Vec::new(); DIRECT_BUFFERS_MAX]);
         let metrics = StoreMetrics::new();
         let syncs = SyncWatch::new(clock.clone());
-        Self { config, disk, clock, space, polls, reads, buffers, direct_buffers, metrics, syncs, index_db }
+        let appends = AtomicU64::new(0);
+        Self {
+            config,
+            disk,
+            clock,
+            space,
+            polls,
+            reads,
+            buffers,
+            direct_buffers,
+            metrics,
+            syncs,
+            appends,
+            index_db,
+        }
     }
 
     /// Lends `append` the buffers for a direct write of `bytes`, or none if too few are idle.

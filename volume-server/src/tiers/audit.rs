@@ -1,7 +1,5 @@
 //! Checks that the bucket holds the data that a server's stubs point to. An *audit* compares the stubs with the
 //! bucket's listing, which is cheap, and uploads missing indexes. A *verification* reads all data.
-//!
-//! A volume's *version* is its data file's random id (its incarnation) and its needle count.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +14,7 @@ use super::cold::{Cold, ColdError, all_blocks, decode_stub, first_block, runs};
 use super::findings::Damage;
 use super::index::own_objects;
 use crate::limits::{BUCKET_AUDIT_EVERY, BUCKET_REQUESTS_CONCURRENT_MAX};
-use crate::store::ReadError;
+use crate::store::{LiveStubs, ReadError};
 
 /// How much an audit reads besides the listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,12 +29,10 @@ pub(crate) enum Depth {
 /// The result of a volume's last audit.
 #[derive(Default)]
 pub(super) struct Audited {
-    /// The incarnation and needle count at that time, to notice changes.
-    pub version: Option<(Incarnation, u64)>,
+    pub live: Option<LiveStubs>,
     /// The times of the audit and of the last sample, on the monotonic clock.
     pub at: Duration,
     pub sampled_at: Duration,
-    pub live_bytes: u64,
     pub stored_bytes: u64,
     /// Some objects were missing or too short.
     pub has_losses: bool,
@@ -204,10 +200,9 @@ impl Cold {
         let (mut state, at) = (self.state.lock(), self.clock.monotonic());
         let last_sample = state.audited.get(&volume).filter(|_| depth == Depth::Listing);
         let audited = Audited {
-            version,
+            live: version.map(|version| LiveStubs::new(version, found.live_bytes)),
             at,
             sampled_at: last_sample.map_or(at, |last| last.sampled_at),
-            live_bytes: found.live_bytes,
             stored_bytes: own.values().sum(),
             has_losses: first_loss.is_some(),
             is_unknown_to_bucket: own.is_empty()

@@ -1,7 +1,10 @@
 //! The heat of this server's volumes, which is a decaying score of their reads, and the file that keeps it
 //! across restarts.
+//!
+//! Only repeated reads of a needle count, so that a backup or another scan heats nothing.
 
 use std::fmt::Write;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use hashbrown::HashMap;
@@ -10,10 +13,15 @@ use hay_common::model::VolumeState;
 use hay_common::tiers::Heat;
 use parking_lot::{Mutex, RwLock};
 
+use super::NeedleId;
+use super::history::History;
+use crate::limits::{HEAT_HISTORY_NEEDLES, HEAT_HISTORY_PERIOD};
 use crate::store::{Store, VolumeInfo};
 
 const FILE: &str = "heat";
 const HEADER: &str = "haystore heat 1";
+/// Up to this count, a needle has been read only once. The ranges of one pass over it can overlap a little.
+const SINGLE_READ_MAX: u64 = Heat::READ + Heat::READ / 4;
 
 struct Entry {
     /// The score of the reads since the last update.
@@ -32,6 +40,9 @@ impl Entry {
 #[derive(Default)]
 pub(super) struct VolumeHeat {
     entries: RwLock<HashMap<VolumeId, Entry>>,
+    /// Allocated at the first read, so that a server without tiers has none.
+    history: OnceLock<History>,
+    halved_ms: AtomicU64,
     has_changed: AtomicBool,
     saving: Mutex<()>,
 }
@@ -50,9 +61,19 @@ impl VolumeHeat {
         Self { entries: RwLock::new(entries), ..Self::default() }
     }
 
-    pub fn count(&self, volume: VolumeId, score: u64) {
-        if let Some(entry) = self.entries.read().get(&volume) {
+    pub fn count(&self, needle: NeedleId, score: u64) {
+        let history = self.history.get_or_init(|| History::new(HEAT_HISTORY_NEEDLES));
+        if history.add((needle.key, needle.cookie), score) > SINGLE_READ_MAX
+            && let Some(entry) = self.entries.read().get(&needle.volume)
+        {
             entry.pending.fetch_add(score, Ordering::Relaxed);
+        }
+    }
+
+    fn forget_old_reads(&self, now_ms: u64) {
+        if now_ms.abs_diff(self.halved_ms.load(Ordering::Relaxed)) >= HEAT_HISTORY_PERIOD.as_millis() as u64 {
+            self.halved_ms.store(now_ms, Ordering::Relaxed);
+            self.history.get().into_iter().for_each(History::halve);
         }
     }
 
@@ -62,6 +83,7 @@ impl VolumeHeat {
 
     /// Applies the reads and writes since the last call, and puts the result into `infos`.
     pub fn update(&self, infos: &mut [VolumeInfo], now_ms: u64) {
+        self.forget_old_reads(now_ms);
         for info in infos {
             if !self.entries.read().contains_key(&info.id) {
                 let new = || Entry::new(Heat { written_ms: now_ms, ..Heat::default() });
@@ -118,4 +140,29 @@ fn parse(text: &str) -> Option<HashMap<VolumeId, Entry>> {
         Some((VolumeId(id.try_into().ok()?), Entry::new(Heat { score, read_ms, written_ms, moved_ms })))
     };
     lines.map(entry).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use hay_common::ids::{Cookie, NeedleKey};
+
+    use super::*;
+
+    #[test]
+    fn nightly_scan_adds_no_heat_but_a_repeated_read_does() {
+        let (heat, volume) = (VolumeHeat::default(), VolumeId(1));
+        heat.set(volume, Heat::default());
+        let needle = |n: u32| NeedleId { volume, key: NeedleKey(n.into()), cookie: Cookie(n) };
+        let pending = || heat.entries.read()[&volume].pending.load(Ordering::Relaxed);
+        for hour in 0..7 * 24 {
+            heat.update(&mut [], hour * 3_600_000);
+            if hour % 24 == 3 {
+                (0..1_000).for_each(|n| heat.count(needle(n), Heat::READ));
+                (0..64).for_each(|_| heat.count(needle(1_000), Heat::READ / 64 + 1));
+            }
+        }
+        assert_eq!(pending(), 0);
+        (0..3).for_each(|_| heat.count(needle(5_000), Heat::READ));
+        assert_eq!(pending(), 2 * Heat::READ);
+    }
 }

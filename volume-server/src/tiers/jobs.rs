@@ -85,7 +85,7 @@ impl Job for PromotionJob {
         let started_at = clock.monotonic();
         if started_at.saturating_sub(self.decayed_at) >= settings.promote_window {
             self.decayed_at = started_at;
-            self.cache.decay().await;
+            self.cache.decay();
         }
         let bytes = self.cache.promote(batch).await.inspect_err(|_| self.has_failed = true)?;
         let duration_at_limit =

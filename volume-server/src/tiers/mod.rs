@@ -11,15 +11,14 @@
 mod abandon;
 mod audit;
 mod cold;
-mod eviction;
 mod findings;
 mod heat;
+mod history;
 mod index;
 pub(crate) mod jobs;
 mod monitor;
 mod promoted;
 mod restore;
-mod sketch;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,7 +37,7 @@ use metrics::{Counter, counter};
 use parking_lot::Mutex;
 
 use crate::erasure::{Coded, ShardClient};
-use crate::store::{Needle, Span, Store, VolumeInfo};
+use crate::store::{Needle, Span, Store, StubTotals, VolumeInfo};
 pub(crate) use audit::{Depth, Verification};
 pub(crate) use cold::{Cold, ColdError, Packer, decode_stub};
 use heat::VolumeHeat;
@@ -189,7 +188,7 @@ impl Tiers {
         let guard = self.settings.load();
         let Some(settings) = guard.as_deref().filter(|_| weight > 0) else { return };
         let score = score(weight, bytes, length);
-        self.heat.count(id.volume, score);
+        self.heat.count(id, score);
         if let Some(promoted) = self.promoted() {
             promoted.count_miss(id, score, length, settings, || (Arc::downgrade(self), full_needle));
         }
@@ -211,8 +210,39 @@ impl Tiers {
         cold.fetch(id.volume, &[(stub, range)]).await.pop()?.ok()
     }
 
+    /// Measures the data behind those of `names` that are stubs here. Call it before they are deleted.
+    pub async fn measure_stubs(&self, volume: VolumeId, names: &[(NeedleKey, Cookie)]) -> StubTotals {
+        let mut totals = StubTotals::default();
+        for (key, cookie) in names.iter().filter(|_| self.holds_stubs()) {
+            let Ok(stored) = self.store.read(volume, *key, *cookie).await else { continue };
+            let length = match &self.coded {
+                _ if stored.codec != STUB_CODEC => None,
+                Some(_) => CodedStub::decode(&stored.data).map(|stub| stub.length),
+                None => decode_stub(&stored).ok().map(|stub| stub.length),
+            };
+            totals.needles += 1;
+            totals.bytes += u64::from(length.unwrap_or(0));
+        }
+        totals
+    }
+
+    /// Accounts for deleted stubs, which spares their volume an audit.
+    pub fn subtract_stubs(&self, volume: VolumeId, deleted: StubTotals) {
+        if let Some(cold) = &self.cold {
+            cold.subtract_stubs(volume, deleted);
+        }
+        if let Some(coded) = &self.coded {
+            coded.subtract_stubs(volume, deleted);
+        }
+    }
+
     pub fn holds_stubs(&self) -> bool {
         self.cold.is_some() || self.coded.is_some()
+    }
+
+    /// The reads and writes by clients since the start.
+    pub fn client_requests(&self) -> u64 {
+        self.reads.load(Ordering::Relaxed) + self.store.appends()
     }
 
     pub fn count_moved(&self, bytes: u64) {
@@ -267,6 +297,7 @@ impl Tiers {
             read_only_dir: self.store.is_read_only().then(|| self.store.config().dir.display().to_string()),
             device: self.role.device,
             syncs: self.store.sync_times(),
+            scrub_warning: None,
         }
     }
 

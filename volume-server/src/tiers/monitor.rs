@@ -21,7 +21,7 @@ use crate::limits::{
     BUCKET_AUDIT_EVERY, BUCKET_AUDIT_POLL, BUCKET_FIRST_CHECK_TIME, BUCKET_PROBE_EVERY, RECHECK_FAILURES_MAX,
     RECHECK_INTERVAL_MIN,
 };
-use crate::store::VolumeInfo;
+use crate::store::{LiveStubs, StubTotals, VolumeInfo};
 
 /// What a cold-tier server has learnt since startup.
 #[derive(Default)]
@@ -96,13 +96,21 @@ impl Cold {
         let Some(last) = state.audited.get(&volume) else {
             return problem.is_some().then(|| BucketUse { problem, ..BucketUse::default() });
         };
-        // Only an audit tells how large the deleted needles were, but a compaction must know of them at once.
-        let deleted = last.version.map_or(0, |(_, before)| before.saturating_sub(needles));
         Some(BucketUse {
-            live_bytes: last.live_bytes.saturating_sub(deleted),
+            live_bytes: last.live.map_or(0, |live| live.bytes(needles)),
             stored_bytes: last.stored_bytes,
             problem: problem.or_else(|| last.problem.clone()),
         })
+    }
+
+    /// A volume with findings is left to its next audit, because a delete may end one.
+    pub(super) fn subtract_stubs(&self, volume: VolumeId, deleted: StubTotals) {
+        if self.findings.lock().is_new(volume).is_none()
+            && let Some(Audited { live: Some(live), problem: None, .. }) =
+                self.state.lock().audited.get_mut(&volume)
+        {
+            live.subtract(deleted);
+        }
     }
 
     /// Why nothing may be moved to or from the bucket. Finding nothing at all usually means a wrong URL, and
@@ -118,7 +126,8 @@ impl Cold {
             }
             let volumes = self.startup_volumes.iter().filter(|volume| !state.has_left(**volume));
             let audits = volumes.filter_map(|volume| state.audited.get(volume));
-            let mut audits = audits.filter(|last| last.live_bytes > 0).peekable();
+            let mut audits =
+                audits.filter(|last| last.live.is_some_and(|live| live.totals.bytes > 0)).peekable();
             (audits.peek().is_some() && audits.all(|last| last.is_unknown_to_bucket)).then(|| {
                 format!("{EMPTY_BUCKET_PROBLEM}; check storage.tiers.cold.url, or restore the objects")
             })
@@ -238,7 +247,9 @@ impl Cold {
         // Record the attempt, so that unreadable stubs are not scanned continuously.
         let (mut state, at) = (self.state.lock(), self.clock.monotonic());
         let last = state.audited.entry(info.id).or_default();
-        (last.version, last.at, last.sampled_at) = (Some((info.incarnation, info.needles)), at, at);
+        let live_bytes = last.live.map_or(0, |live| live.totals.bytes);
+        last.live = Some(LiveStubs::new((info.incarnation, info.needles), live_bytes));
+        (last.at, last.sampled_at) = (at, at);
         last.problem = Some(error.to_string());
     }
 
@@ -255,7 +266,12 @@ impl Cold {
         // A delete may end a finding, and objects that are back change the sizes.
         let is_back = last.has_losses && is_new.is_none();
         let interval = if is_new.is_some() || is_back { RECHECK_INTERVAL_MIN } else { check_every };
-        let is_needed = last.version != Some((info.incarnation, info.needles))
+        let has_problem = is_new.is_some() || last.problem.is_some();
+        let is_outdated = |live: LiveStubs| {
+            live.is_outdated(info.incarnation, info.needles)
+                || has_problem && live.totals.needles != info.needles
+        };
+        let is_needed = last.live.is_none_or(is_outdated)
             || is_new == Some(true)
             || (is_back || !last.is_indexed) && last.problem.is_none();
         (is_needed && now.saturating_sub(last.at) >= interval).then_some(Depth::Listing)

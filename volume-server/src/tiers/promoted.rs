@@ -1,17 +1,17 @@
 //! The cache of *promoted copies*: hot-tier copies of frequently read needles. The warm and cold servers of one
 //! process share it.
 //!
-//! The cache is a separate store with async durability, whose volumes are called *segments*. The least-read
-//! segment is evicted first, and its most-read needles are appended to a newer one. See docs/design/tiers.md.
+//! The cache is a separate store with async durability, whose volumes are called *segments*. The oldest segment is
+//! evicted first, and those of its needles that have been read are appended to the newest. See docs/design/tiers.md.
 //!
-//! The *sketch* holds approximate read counts by name.
+//! For a needle without a copy, the history counts the reads towards its promotion. For one with a copy, it counts
+//! the needle's *credit*: the reads since its promotion, less one for each eviction that has spared it.
 
 mod erase;
 
 use std::cmp::Reverse;
-use std::collections::hash_map::{Entry, HashMap};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -23,15 +23,15 @@ use hay_common::ids::{ClusterId, Cookie, Epoch, NeedleKey, VolumeId};
 use hay_common::limits::{LIST_NEEDLES_PAGE_MAX, MIB, VOLUME_BYTES_MAX};
 use hay_common::model::{Durability, SizeClass, VolumeState};
 use hay_common::random::SharedRandom;
-use hay_common::tiers::HeatSettings;
+use hay_common::tiers::{Heat, HeatSettings};
 use hay_needle::record_len;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 
-use super::sketch::{COUNT_PER_READ, Sketch};
-use super::{NeedleId, Tiers, eviction};
+use super::history::History;
+use super::{NeedleId, Tiers};
 use crate::limits::{
-    PROMOTED_SEGMENT_AGE_MAX, PROMOTED_SEGMENTS, PROMOTION_BUFFERED_BYTES_MAX, PROMOTIONS_WAITING_MAX,
-    SKETCH_COUNTERS_MAX, TIER_READS_BYTES_MAX,
+    PROMOTED_CREDIT_READS_MAX, PROMOTED_SEGMENT_AGE_MAX, PROMOTED_SEGMENTS, PROMOTION_BUFFERED_BYTES_MAX,
+    PROMOTION_HISTORY_NEEDLES, PROMOTIONS_WAITING_MAX, TIER_READS_BYTES_MAX,
 };
 use crate::store::{
     AppendError, Located, Name, Needle, NewNeedle, ReadError, Span, Store, StoreConfig, StoreError,
@@ -41,8 +41,8 @@ use crate::store::{
 const EPOCH: Epoch = Epoch(1);
 /// Needles appended together, unless they reach a MiB first.
 const BATCH_NEEDLES: usize = 64;
-/// Needles in the sample of a segment.
-const SEGMENT_SAMPLE: usize = 64;
+/// The history has one slot for this many bytes of the cache.
+const BYTES_PER_HISTORY_SLOT: u64 = 1_024;
 
 /// A needle that waits to be promoted.
 pub(super) struct Promotion {
@@ -59,11 +59,9 @@ pub struct Promoted {
     pub(super) capacity_bytes: u64,
     /// The part of the hot tier's `max_size` that is kept for the cache, or 0.
     pub(super) reserved_bytes: u64,
-    sketch: Arc<Sketch>,
-    /// The highest read count that the last eviction dropped for lack of space. A new needle must exceed it.
-    threshold: AtomicU16,
-    /// A sample of the needles of each full segment, used to estimate how much the segment is read.
-    samples: Mutex<HashMap<VolumeId, Vec<Name>>>,
+    history: History,
+    /// The count at which a needle is promoted.
+    admission_count: AtomicU64,
     /// Oldest first.
     segments: ArcSwap<Vec<VolumeId>>,
     queue: mpsc::Sender<Promotion>,
@@ -110,8 +108,8 @@ impl Promoted {
         for id in damaged.map(|info| info.id).chain(store.broken().iter().map(|broken| broken.id)) {
             store.discard(id)?;
         }
-        let counters =
-            usize::try_from(capacity_bytes / 256).unwrap_or(usize::MAX).clamp(1 << 18, SKETCH_COUNTERS_MAX);
+        let slots = usize::try_from(capacity_bytes / BYTES_PER_HISTORY_SLOT).unwrap_or(usize::MAX);
+        let slots = slots.clamp(*PROMOTION_HISTORY_NEEDLES.start(), *PROMOTION_HISTORY_NEEDLES.end());
         let (queue, waiting) = mpsc::channel(PROMOTIONS_WAITING_MAX);
         Ok(Arc::new(Self {
             segments: ArcSwap::from_pointee(store.infos().iter().map(|info| info.id).collect()),
@@ -119,9 +117,8 @@ impl Promoted {
             clock,
             capacity_bytes,
             reserved_bytes,
-            sketch: Arc::new(Sketch::new(counters)),
-            threshold: AtomicU16::new(0),
-            samples: Mutex::default(),
+            history: History::new(slots),
+            admission_count: AtomicU64::new(0),
             queue,
             waiting: Mutex::new(waiting),
             budget: Arc::new(Semaphore::new(TIER_READS_BYTES_MAX)),
@@ -183,8 +180,9 @@ impl Promoted {
     }
 
     pub(super) fn count_hit(&self, id: NeedleId, score: u64) {
-        let (key, cookie) = name_of(id);
-        self.sketch.add(key, cookie, score);
+        let name = name_of(id);
+        self.history
+            .set(name, (self.history.count(name) + score).min(PROMOTED_CREDIT_READS_MAX * Heat::READ));
     }
 
     /// Counts a read of a needle without a copy, and queues the needle if it is now read often enough.
@@ -196,12 +194,10 @@ impl Promoted {
         settings: &HeatSettings,
         source: impl FnOnce() -> (Weak<Tiers>, Option<&'a Needle>),
     ) {
-        let (key, cookie) = name_of(id);
-        let count = self.sketch.add(key, cookie, score);
-        let is_due = settings.promote_reads > 0
-            && u64::from(count) >= u64::from(settings.promote_reads) * u64::from(COUNT_PER_READ)
-            && count > self.threshold.load(Ordering::Relaxed);
-        if is_due
+        let admission_count = u64::from(settings.promote_reads) * Heat::READ;
+        self.admission_count.store(admission_count, Ordering::Relaxed);
+        if admission_count > 0
+            && self.history.add(name_of(id), score) >= admission_count
             && u64::from(length) <= self.capacity_bytes / 8
             && let Ok(slot) = self.queue.try_reserve()
         {
@@ -223,12 +219,9 @@ impl Promoted {
         self.waiting.lock().await.recv_many(batch, BATCH_NEEDLES).await;
     }
 
-    /// Halves the read counts and the admission threshold, so that old reads lose their weight.
-    pub(super) async fn decay(&self) {
-        let sketch = self.sketch.clone();
-        // Halving cannot fail.
-        let _ = self.store.blocking(move || sketch.halve()).await;
-        self.threshold.store(self.threshold.load(Ordering::Relaxed) / 2, Ordering::Relaxed);
+    /// Halves the read counts, so that old reads lose their weight.
+    pub(super) fn decay(&self) {
+        self.history.halve();
     }
 
     pub(super) async fn refresh_space(&self) {
@@ -272,6 +265,7 @@ impl Promoted {
                     };
                     existing.extend((!is_deleted).then_some(needle));
                 }
+                existing.iter().for_each(|needle| self.history.set((needle.key, needle.cookie), 0));
                 self.append(existing).await?;
                 metrics::counter!("hay_tier_promotions_total").increment(count);
             }
@@ -299,33 +293,11 @@ impl Promoted {
             if !is_full && age < PROMOTED_SEGMENT_AGE_MAX {
                 break;
             }
-            let (segment, evicted_count_max) =
-                if is_full { self.least_read(&infos).await? } else { (oldest, 0) };
-            let kept_bytes = self.append_most_read(segment, evicted_count_max).await;
-            self.drop_segment(segment.id).await?;
+            let kept_bytes = self.append_most_read(oldest).await;
+            self.drop_segment(oldest.id).await?;
             written += kept_bytes?;
         }
         Ok(written)
-    }
-
-    /// Chooses the segment to evict and the highest count to drop, which becomes the threshold.
-    async fn least_read<'a>(&self, infos: &'a [VolumeInfo]) -> Result<(&'a VolumeInfo, u16), String> {
-        let mut samples = self.samples.lock().await;
-        samples.retain(|id, _| infos.iter().any(|info| info.id == *id));
-        let mut counts = Vec::new();
-        // The newest segment is still being written.
-        for info in infos.iter().take((infos.len() - 1).max(1)) {
-            if let Entry::Vacant(entry) = samples.entry(info.id) {
-                // A segment that cannot be listed has an empty sample, and is evicted first.
-                let names = self.seal_and_list(info.id).await.unwrap_or_default();
-                entry.insert(names.iter().step_by(names.len() / SEGMENT_SAMPLE + 1).copied().collect());
-            }
-            let sample = samples.get(&info.id).into_iter().flatten();
-            counts.push(sample.map(|name| self.sketch.count(name.0, name.1)).collect());
-        }
-        let (at, threshold) = eviction::choose(&counts);
-        self.threshold.store(threshold, Ordering::Relaxed);
-        Ok((infos.get(at).ok_or("the cache has no segment")?, threshold))
     }
 
     async fn seal_and_list(&self, id: VolumeId) -> Result<Vec<Name>, String> {
@@ -344,22 +316,22 @@ impl Promoted {
         Ok(names)
     }
 
-    /// Appends a segment's needles with a count above `evicted_count_max` to a newer one, up to three
-    /// quarters of its size.
-    async fn append_most_read(&self, segment: &VolumeInfo, evicted_count_max: u16) -> Result<u64, String> {
+    /// Appends a segment's needles that have credit to a newer one, up to three quarters of its size.
+    async fn append_most_read(&self, segment: &VolumeInfo) -> Result<u64, String> {
         let id = segment.id;
         let names = self.seal_and_list(id).await?.into_iter();
-        let mut names: Vec<_> = names.map(|name| (self.sketch.count(name.0, name.1), name)).collect();
-        names.sort_by_key(|(count, _)| Reverse(*count));
+        let mut names: Vec<_> = names.map(|name| (self.history.count((name.0, name.1)), name)).collect();
+        names.sort_by_key(|(credit, _)| Reverse(*credit));
+        let readmission_count = self.admission_count.load(Ordering::Relaxed).saturating_sub(Heat::READ);
         let (mut kept_bytes, mut batch) = (0, Vec::new());
         let mut appending = self.appending.lock().await;
-        for (count, (key, cookie, length)) in names {
-            if count < COUNT_PER_READ
-                || count <= evicted_count_max
-                || kept_bytes + record_len(length) > segment.size_bytes / 4 * 3
-            {
-                break;
+        for (credit, (key, cookie, length)) in names {
+            if credit == 0 || kept_bytes + record_len(length) > segment.size_bytes / 4 * 3 {
+                // The needle has been popular, so one more read soon brings it back.
+                self.history.set((key, cookie), readmission_count);
+                continue;
             }
+            self.history.set((key, cookie), credit.saturating_sub(Heat::READ));
             kept_bytes += record_len(length);
             batch.extend(
                 self.store
@@ -451,7 +423,7 @@ mod tests {
     use hay_common::clock::ManualClock;
     use hay_common::disk::RealDisk;
     use hay_common::random::SeededRandom;
-    use hay_common::tiers::{Heat, TieringPolicy};
+    use hay_common::tiers::TieringPolicy;
     use hay_simulated_disk::{Choices, SimulatedDisk};
 
     use super::*;
@@ -517,7 +489,8 @@ mod tests {
         cache.append(new_needle(key, cookie, needle).into_iter().collect()).await.unwrap();
         // An eviction that is interrupted before it drops the segment.
         let first = VolumeInfo { size_bytes: CAPACITY_BYTES, ..cache.store.infos().remove(0) };
-        cache.append_most_read(&first, 0).await.unwrap();
+        (1..4).for_each(|n| cache.count_hit(id(n), Heat::READ));
+        cache.append_most_read(&first).await.unwrap();
         cache.close().await;
         drop(cache);
         assert_eq!([1, 2, 3, 4].map(on_disk), [2, 2, 2, 1]);
@@ -554,8 +527,13 @@ mod tests {
         read(&cache, 0..100, 50).await;
         read(&cache, 100..200, 1).await;
         assert_eq!(cached(&cache, 100..200).await, 0);
+        (0..100).for_each(|n| cache.count_hit(id(n), 50 * Heat::READ));
         read(&cache, 1_000..2_000, 2).await;
-        read(&cache, 3_000..3_150, 5).await;
-        assert_eq!((cached(&cache, 0..100).await, cached(&cache, 3_000..3_150).await), (100, 150));
+        assert_eq!(cached(&cache, 1_000..1_500).await, 0);
+        read(&cache, 3_000..3_150, 2).await;
+        assert_eq!(cached(&cache, 3_000..3_150).await, 150);
+        assert!(cached(&cache, 0..100).await >= 70, "an eviction spares up to three quarters of a segment");
+        read(&cache, 0..100, 1).await;
+        assert_eq!(cached(&cache, 0..100).await, 100, "one read brings the others back");
     }
 }

@@ -48,6 +48,8 @@ pub struct ServerTiering {
     pub device: Option<u64>,
     /// Zero if the server's release does not measure them.
     pub syncs: crate::disk::SyncTimes,
+    /// How far scrubbing has fallen behind, if it has.
+    pub scrub_warning: Option<String>,
 }
 
 /// What a process knows about its other directories. Each of its servers reports this.

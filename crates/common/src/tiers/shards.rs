@@ -89,8 +89,8 @@ impl ShardReport {
 /// A master's command about a shard. It is repeated until a report shows its effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShardCommand {
-    /// Copy the shard to this server, and reconstruct what cannot be copied.
-    Rebuild { layout: StripeLayout, number: u8, generation: u64, bytes_per_s: u64 },
+    /// Copy the shard to this server, and reconstruct what cannot be copied. Without a rate limit, use idle capacity.
+    Rebuild { layout: StripeLayout, number: u8, generation: u64, bytes_per_s: Option<u64> },
     /// Delete the shard's files, except those of a later generation.
     Delete { id: ShardId, generation: u64 },
 }

@@ -97,5 +97,8 @@ pub fn foreign_shard_warnings(view: &View<'_>) -> Vec<String> {
             comma_list(first_ids())
         ))
     };
-    view.live.nodes().filter_map(|(node, _)| warning(node)).take(STATUS_VOLUMES_MAX).collect()
+    crate::format::first_and_count(
+        view.live.nodes().filter_map(|(node, _)| warning(node)),
+        "servers with foreign shards",
+    )
 }

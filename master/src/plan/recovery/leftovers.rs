@@ -2,6 +2,7 @@
 
 use hay_common::ids::{NodeId, VolumeId};
 
+use crate::format::first_and_count;
 use crate::limits::STATUS_VOLUMES_MAX;
 use crate::live::VolumeReport;
 use crate::plan::facts::stray_files::{is_abandoned_file, is_unknown};
@@ -29,7 +30,7 @@ pub(crate) fn forget_replaced(view: &View<'_>) -> Vec<Command> {
 /// The addresses of dead servers without volumes. Only an operator knows whether they will return.
 pub fn dead_empty_servers(view: &View<'_>) -> Vec<String> {
     let dead_empty_servers = view.state.nodes.iter().filter(|(node, _)| is_dead_and_empty(view, **node));
-    dead_empty_servers.map(|(_, info)| info.address.clone()).take(STATUS_VOLUMES_MAX).collect()
+    first_and_count(dead_empty_servers.map(|(_, info)| info.address.clone()), "servers")
 }
 
 /// The stale replica files on one server, left by repairs that were cancelled or that replaced them.

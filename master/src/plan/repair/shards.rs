@@ -50,7 +50,7 @@ pub fn advance(view: &View<'_>, plan: &mut Plan) {
                 *address = view.state.peer(source).address;
             }
             let bytes_per_s = if is_move {
-                view.tiering().unwrap_or_default().move_bytes_per_s
+                Some(view.tiering().unwrap_or_default().move_bytes_per_s)
             } else {
                 view.policy.healing.bytes_per_s
             };

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use hay_common::ids::NodeId;
 
-use crate::format::comma_list;
-use crate::limits::STATUS_VOLUMES_MAX;
+use crate::format::{comma_list, first_and_count};
 use crate::plan::redistribution::drain::holdings;
 use crate::plan::view::View;
 
@@ -20,13 +19,18 @@ pub fn disk_warnings(view: &View<'_>) -> Vec<String> {
     let read_only = reporting_servers(view).filter_map(|node| read_only_warning(view, node));
     let slow = reporting_servers(view).filter(|node| !view.live.is_disk_hung(*node));
     let slow = slow.filter_map(|node| sync_problem(view, node));
-    failed.chain(read_only).chain(slow).chain(shared_device_warnings(view)).take(STATUS_VOLUMES_MAX).collect()
+    let unscrubbed = reporting_servers(view).filter_map(|node| {
+        let warning = view.live.tiering(node)?.scrub_warning.as_ref()?;
+        Some(format!("volume server {}: {warning}", view.state.peer(node).address))
+    });
+    let all = failed.chain(read_only).chain(slow).chain(shared_device_warnings(view)).chain(unscrubbed);
+    first_and_count(all, "warnings about disks")
 }
 
 /// Describes the servers that report although their disks do not respond.
 pub fn hung_disks(view: &View<'_>) -> Vec<String> {
     let hung = reporting_servers(view).filter(|node| view.live.is_disk_hung(*node));
-    hung.filter_map(|node| sync_problem(view, node)).take(STATUS_VOLUMES_MAX).collect()
+    first_and_count(hung.filter_map(|node| sync_problem(view, node)), "disks that do not respond")
 }
 
 fn sync_problem(view: &View<'_>, node: NodeId) -> Option<String> {
@@ -55,7 +59,7 @@ pub fn link_warnings(view: &View<'_>) -> Vec<String> {
             report.reason
         ))
     };
-    suspected_servers(view).filter_map(warning).take(STATUS_VOLUMES_MAX).collect()
+    first_and_count(suspected_servers(view).filter_map(warning), "servers that cannot be replicated to")
 }
 
 fn reporting_servers(view: &View<'_>) -> impl Iterator<Item = NodeId> {

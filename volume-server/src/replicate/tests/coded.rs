@@ -131,7 +131,8 @@ impl Cluster {
             &self.layout,
             number,
             generation,
-            1 << 30,
+            None,
+            || 0,
         )
         .await
     }

@@ -127,7 +127,9 @@ fn leftover(
     let volume = stem.parse().ok().map(VolumeId).filter(|_| stem.len() >= 8);
     let note = |message: &str| Ok(Some(Finding::note(name, message)));
     match (volume, extension) {
-        (None, "") if ["lock", "node", "inventory", "heat", "findings", "lost+found"].contains(&stem) => {
+        (None, "")
+            if ["lock", "node", "inventory", "reserve", "heat", "findings", "lost+found"].contains(&stem) =>
+        {
             Ok(None)
         }
         (None, _) if index_db::is_index(&text) || text == "shard-scrubs" => Ok(None),

@@ -4,7 +4,7 @@
 //! it is deleted until its state marks it as finished, and replaces the old file from then on. The steps are:
 //!
 //! 1. Read the old file in order and copy the live needles with their original checksums. Corrupt needles
-//!    must come from other replicas.
+//!    must come from other replicas. Long ranges of deleted needles are skipped (`dead.rs`).
 //! 2. Read the new file back and build its index from what was read.
 //! 3. Apply the concurrent deletions to the new file. Then block deletes and state changes, apply the
 //!    remaining deletions, compare the two indexes, publish the new state and switch files (`switch.rs`).
@@ -13,6 +13,7 @@
 //! after the index applied them, at most that many other needles are dropped. Any failure before the new
 //! state is published leaves the old file unchanged.
 
+mod dead;
 mod source;
 mod switch;
 
@@ -33,6 +34,7 @@ use super::recover::{self, Opened};
 use super::rules::{Rule, is_disabled};
 use super::{Store, volume::Volume};
 use crate::limits::COMPACT_STEP_BYTES;
+use dead::DeadOffsets;
 use source::{Source, read_window};
 
 /// A running compaction. A server has at most one.
@@ -103,7 +105,7 @@ impl Store {
             // Wait for the appender, which may still be truncating the file after the seal.
             drop(volume.sealing.lock());
         }
-        let _guard = self.creation.lock();
+        let guard = self.creation.lock();
         let old = self.volume(id).ok_or(StoreError::NoVolume(id))?;
         let state = old.state.load_full();
         if state.sealed.is_none() || state.filling {
@@ -123,9 +125,12 @@ impl Store {
                 return Err(StoreError::Unusable { path: paths.data, reason: broken.reason }.into());
             }
         };
-        let initial_journal_len = old.journal.lock().written().map_or(0, |written| written.end);
+        let journal = old.journal.lock().written();
+        // New volumes must not wait for the journal to be read.
+        drop(guard);
+        let initial_journal_len = journal.as_ref().map_or(0, |written| written.end);
         *current = Some(Compaction {
-            source: Source::new(&old),
+            source: Source::new(&old, DeadOffsets::load(&old, journal)),
             old,
             new,
             is_copied: false,

@@ -12,7 +12,8 @@ use hay_needle::{
 };
 
 use super::MissingNeedles;
-use crate::limits::COMPACT_DAMAGED_MAX;
+use super::dead::DeadOffsets;
+use crate::limits::{COMPACT_DAMAGED_MAX, COMPACT_SKIP_COST_BYTES};
 use crate::store::batch_builder::BatchBuilder;
 use crate::store::error::{At, CompactError};
 use crate::store::names::Name;
@@ -26,6 +27,7 @@ const SECTOR_BYTES: usize = 4096;
 /// The state of the pass over the old file.
 pub(super) struct Source {
     replay: Replay,
+    dead: DeadOffsets,
     end: u64,
     /// The expected offset of the next record.
     at: u64,
@@ -49,10 +51,11 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub fn new(old: &Volume) -> Self {
+    pub fn new(old: &Volume, dead: DeadOffsets) -> Self {
         let (first, end) = (SUPERBLOCK_BYTES as u64, old.content.read().end);
         Self {
             replay: Replay::new(old.seeds, first, end, end),
+            dead,
             end,
             at: first,
             time_ms: 0,
@@ -72,12 +75,15 @@ impl Source {
     }
 
     /// Reads the next window and adds its live needles to `builder`. Returns the bytes read, or `None` at the
-    /// end.
+    /// end. A skipped range counts as [`COMPACT_SKIP_COST_BYTES`].
     pub fn read_next(
         &mut self,
         old: &Volume,
         builder: &mut BatchBuilder,
     ) -> Result<Option<u64>, CompactError> {
+        if self.skip_dead_range(old) {
+            return Ok(Some(COMPACT_SKIP_COST_BYTES));
+        }
         let Some(range) = self.replay.next_range() else {
             self.skip_to(self.end, old)?;
             return Ok(None);
@@ -95,6 +101,18 @@ impl Source {
             self.process_record(old, record, &bytes, builder)?;
         }
         Ok(Some(range.end - range.start))
+    }
+
+    /// Returns whether it has skipped one. Its needles are checked against the tombstones like other omitted ones.
+    fn skip_dead_range(&mut self, old: &Volume) -> bool {
+        let range =
+            self.replay.next_record().filter(|at| *at == self.at).and_then(|at| self.dead.range_at(old, at));
+        let Some(range) = range.filter(|range| range.end <= self.end) else { return false };
+        range.needles.into_iter().for_each(|offset| self.record_omitted(offset));
+        self.time_ms = range.time_ms.unwrap_or(self.time_ms);
+        self.at = range.end;
+        self.replay.skip_to(range.end);
+        true
     }
 
     /// Returns the newest batch time among the needles copied since the last call.

@@ -105,6 +105,24 @@ async fn compaction_reclaims_deleted_needles_and_keeps_the_rest() {
 }
 
 #[tokio::test]
+async fn compaction_does_not_read_large_deleted_needles() {
+    let (_dir, store) = fresh();
+    for key in 0..NEEDLES {
+        put(&store, SMALL, key, if key == 20 { 7 } else { 200_000 }).await.unwrap();
+    }
+    store.seal(SMALL, SEAL_EPOCH).unwrap();
+    wait_until_truncated(&store, SMALL);
+    delete(&store, (0..NEEDLES).filter(|key| *key != 20));
+    store.begin_compaction(SMALL).unwrap();
+    let (mut moved_bytes, size_bytes) = (0, info(&store).size_bytes);
+    while info(&store).size_bytes == size_bytes {
+        moved_bytes += store.compact().unwrap().moved_bytes;
+    }
+    assert!(moved_bytes < size_bytes / 3, "{moved_bytes} of {size_bytes} bytes");
+    assert_holds(&store, SMALL, 20, 7).await;
+}
+
+#[tokio::test]
 async fn deletes_and_seals_during_compaction_persist() {
     for steps in 0.. {
         let (_dir, store) = prepared().await;

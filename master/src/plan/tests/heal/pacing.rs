@@ -139,7 +139,7 @@ fn successive_failures_are_no_mass_failure() {
 fn least_redundant_volumes_go_first_within_the_limits() {
     let mut site = Site::new(10);
     site.world.policy.healing =
-        HealingPolicy { after: Some(Duration::ZERO), last_copy_after: Duration::ZERO, bytes_per_s: 7 };
+        HealingPolicy { after: Some(Duration::ZERO), last_copy_after: Duration::ZERO, bytes_per_s: Some(7) };
     let three: Vec<_> = (0..4).map(|_| site.add_volume(&[0, 2, 4])).collect();
     let two: Vec<_> = (0..4).map(|_| site.add_volume(&[0, 2])).collect();
     site.stopped.insert(0);
