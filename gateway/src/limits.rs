@@ -325,9 +325,11 @@ pub const UPLOAD_MD5_BYTES_MAX: u64 = 2 << 30;
 
 // ---- server-side copy, concatenation and patching ----
 
-/// A smaller chunk where two sources meet is merged with its neighbour, so that many small appends do not
+/// A smaller chunk where two sources meet is merged with its neighbour, so that many small edits do not
 /// fragment a file.
 pub const COMPOSED_CHUNK_BYTES_MIN: usize = MIB;
+/// An append always rewrites a smaller last chunk, which costs less than the rows of another chunk.
+pub const APPENDED_CHUNK_BYTES_MIN: u64 = KIB as u64;
 /// The chunks that a delta may have beyond those that its size allows. Joined uploads can have as many short ones.
 pub const DELTA_SHORT_CHUNKS_MAX: u64 = 256;
 /// Largest JSON body of a concatenation, whose parts may each have a path, a range and an ETag.
@@ -440,6 +442,14 @@ pub const SPACE_RECOUNT_EVERY: Duration = Duration::from_secs(60);
 /// How long the volumes and the metadata must be unchanged before their difference counts as orphans. It covers
 /// a heartbeat and an audit of the bucket.
 pub const SPACE_SETTLE_TIME: Duration = Duration::from_secs(2);
+/// How often a gateway measures the orphans for its metrics.
+pub const ORPHAN_CHECK_INTERVAL: Duration = Duration::from_mins(30);
+/// The status warns of orphans from this size on.
+pub const ORPHAN_WARNING_BYTES_MIN: u64 = 1 << 30;
+/// They must also be this share of the volumes, because the estimate has an error of its own.
+pub const ORPHAN_WARNING_PERCENT_MIN: u64 = 2;
+/// The status warns when the oldest unreferenced copy has waited this much longer than two grace periods.
+pub const COLLECTION_LATE_AFTER: Duration = Duration::from_hours(6);
 /// Longest retention of a backup: ten years.
 pub const BACKUP_RETENTION_S_MAX: usize = 10 * 366 * 24 * 3600;
 /// Shortest interval between scheduled backups.

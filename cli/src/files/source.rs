@@ -75,10 +75,15 @@ pub fn open_regular(path: &Path, follow: bool) -> Result<File, SourceError> {
     if file.metadata()?.is_file() { Ok(file) } else { Err(SourceError::NotAFile) }
 }
 
+/// Opens a regular file and records its length and time. Blocks.
+pub fn open_file(path: &Path, follow: bool) -> Result<OpenFile, SourceError> {
+    let file = open_regular(path, follow)?;
+    Ok(OpenFile { fingerprint: Fingerprint::of(&file.metadata()?), file })
+}
+
 /// Opens a file, and reads it if it is small. Blocks.
 pub fn open(path: &Path, follow: bool) -> Result<Source, SourceError> {
-    let file = open_regular(path, follow)?;
-    let mut open_file = OpenFile { fingerprint: Fingerprint::of(&file.metadata()?), file };
+    let mut open_file = open_file(path, follow)?;
     if open_file.fingerprint.len > IN_MEMORY_BYTES_MAX {
         return Ok(Source::Stream(open_file));
     }

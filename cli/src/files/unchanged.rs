@@ -16,7 +16,7 @@ use super::chunk_list::ChunkList;
 use super::delta::Delta;
 use super::destination::{UploadError, blocking};
 use super::get::expected_content;
-use super::source::{self, Source, SourceError};
+use super::source::{self, SourceError};
 use crate::support::lost;
 
 /// The type with which the server returns a file that has none.
@@ -130,11 +130,10 @@ pub async fn has_content(
 ) -> Result<bool, CommandError> {
     let local = local.to_owned();
     let open = move || {
-        let open_file = match source::open(&local, follow)? {
-            Source::InMemory { hash, .. } => return Ok((hash == stored.etag, None)),
-            Source::Stream(open_file) if open_file.len() != stored.size => return Ok((false, None)),
-            Source::Stream(open_file) => open_file,
-        };
+        let open_file = source::open_file(&local, follow)?;
+        if open_file.len() != stored.size {
+            return Ok((false, None));
+        }
         // Most files of this size are one chunk, which saves the request for the list.
         let is_equal = stored.size <= CHUNK_BYTES_MAX as u64
             && content_hash(&open_file.read_at(0, stored.size as usize)?) == stored.etag;

@@ -20,7 +20,7 @@ use super::store::StoreError;
 use super::uploads::append_body;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::limits::SMALL_BODY_BYTES_MAX;
+use crate::limits::{COMPOSED_CHUNK_BYTES_MIN, SMALL_BODY_BYTES_MAX};
 use crate::memory::chunk::BufferedChunk;
 use crate::operations::complete::ContentHashBuilder;
 use crate::operations::compose::{ByteSource, Segment, Target, build_file, retry_on_conflict, without_md5};
@@ -253,8 +253,10 @@ async fn try_patch(
         }
         Position::At(start, last) => (start, last.saturating_add(1)),
     };
-    let segments = [source.slice(0, start), data.segment(), source.slice(end, entry.size)];
-    let segments: Vec<Segment> = segments.into_iter().filter(|segment| !segment.is_empty()).collect();
+    let segments_after = |head: Segment| -> Vec<Segment> {
+        let segments = [head, data.segment(), source.slice(end, entry.size)];
+        segments.into_iter().filter(|segment| !segment.is_empty()).collect()
+    };
     let mut user_metadata = without_md5(entry.user_metadata);
     // Without the time that a client stored, the file shows the time of this change.
     user_metadata.retain(|(name, _)| name != "mtime");
@@ -266,7 +268,16 @@ async fn try_patch(
         }
         None => target.caller,
     };
-    build_file(app, &Target { caller, put }, &segments, &[version]).await
+    let (target, versions) = (Target { caller, put }, [version]);
+    if position == Position::End {
+        let is_small = entry.size + data.size() <= COMPOSED_CHUNK_BYTES_MIN as u64;
+        match build_file(app, &target, &segments_after(source.extended()), &versions).await {
+            // A file of one chunk needs no quota for the version that it replaces.
+            Err(failure) if failure.code == ErrorCode::QuotaExceeded && is_small => {}
+            result => return result,
+        }
+    }
+    build_file(app, &target, &segments_after(source.slice(0, start)), &versions).await
 }
 
 /// Creates the missing file for an append. If another request creates it first, `source_changed` triggers a

@@ -132,7 +132,6 @@ async fn composed_concurrent_appends_lose_nothing() {
     let mut lines: Vec<String> = log.text().split_inclusive('\n').map(str::to_owned).collect();
     lines.sort();
     assert_eq!(lines, (0..50).map(line).collect::<Vec<_>>());
-    assert_eq!(log.etag(), etag_of(&log.body), "a small appended file is one chunk");
 
     // Bodies too large for memory are stored first, then appended to the file's current content.
     let large = Pattern::new(seed(), 19 << 20).bytes();

@@ -421,3 +421,14 @@ async fn encryption_keeps_internal_calls_bounded() {
         .await;
     }
 }
+
+#[tokio::test]
+async fn encryption_policy_applies_to_an_older_file_at_its_next_append() {
+    let (_dir, key_file) = create_key_file();
+    let server = Server::start_with(options_with_keys(&key_file));
+    let (api, log) = (server.api(), Pattern::new(seed(), 40_000).bytes());
+    api.put("later/log", log.clone()).await.ok();
+    run(&server, &["encryption", "set", "/later", "tenant"]).ok();
+    api.send(Method::PATCH, "/api/nfs/files/later/log?append=true", &[], "more").await.ok();
+    assert!(api.get("later/log").await.ok().body == [&log[..], b"more"].concat());
+}

@@ -241,3 +241,19 @@ async fn quota_allows_idempotent_retries() {
     put("p", 5).await.refused(422, "idempotency_conflict");
     append("c", 3, 2_800_000).await.refused(413, "quota_exceeded");
 }
+
+#[tokio::test]
+async fn quota_admits_an_append_to_a_small_file_that_fits() {
+    let server = shared_server();
+    let api = tenant(&server, "quota-append", &["--bytes", "1000000"]);
+    let mut log = Pattern::new(seed(), 900_000).bytes().to_vec();
+    api.put("log", log.clone()).await.ok();
+    let append =
+        async |body: Vec<u8>| api.send(Method::PATCH, "/api/nfs/files/log?append=true", &[], body).await;
+    for line in [vec![1; 10], vec![2; 2_000]] {
+        append(line.clone()).await.ok();
+        log.extend(line);
+    }
+    append(vec![3; 99_000]).await.refused(413, "quota_exceeded");
+    assert!(api.get("log").await.ok().body == log);
+}

@@ -18,7 +18,9 @@ use tokio::task::JoinHandle;
 use super::source::{ByteSource, ChunkIterator, Segment, SourceRange, read_into, zeros};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::limits::{COMPOSE_PAGE_CONCURRENCY, COMPOSED_CHUNK_BYTES_MIN, DELTA_SHORT_CHUNKS_MAX};
+use crate::limits::{
+    APPENDED_CHUNK_BYTES_MIN, COMPOSE_PAGE_CONCURRENCY, COMPOSED_CHUNK_BYTES_MIN, DELTA_SHORT_CHUNKS_MAX,
+};
 use crate::memory::buffer::ChunkBuffer;
 use crate::memory::chunk::BufferedChunk;
 use crate::operations::resumable::FULL_CHUNK_BYTES;
@@ -41,9 +43,18 @@ pub(crate) struct Target {
 }
 
 /// Whether a source chunk is reused unchanged. A small chunk at a seam, where two segments meet, is merged
-/// with its neighbour, so that repeated small appends do not fragment the file.
+/// with its neighbour, so that repeated edits do not fragment the file.
 fn is_reusable(size: u32, is_whole: bool, is_at_seam: bool) -> bool {
     is_whole && (!is_at_seam || size as usize >= COMPOSED_CHUNK_BYTES_MIN)
+}
+
+/// Whether an append merges a chunk with all that follows it: `old_bytes` of the file, and the `added_bytes`.
+///
+/// Each small chunk at the end stays at least as large as all later ones together. A file thus has about ten of them
+/// at most, and a byte is rewritten only when its chunk doubles.
+fn is_merged_by_append(size: u32, old_bytes: u64, added_bytes: u64) -> bool {
+    let (size, full) = (u64::from(size), COMPOSED_CHUNK_BYTES_MIN as u64);
+    size < full && old_bytes < full && size < (old_bytes + added_bytes).max(APPENDED_CHUNK_BYTES_MIN)
 }
 
 /// A chunk's number and offset in the new file.
@@ -160,17 +171,21 @@ impl ManifestBuilder {
     async fn add_source_range(&mut self, source_range: &SourceRange, is_last: bool) -> Result<(), Failure> {
         let writer = Arc::clone(&self.writer);
         // A file that fits one small chunk needs no manifest.
-        let may_reuse = self.size > COMPOSED_CHUNK_BYTES_MIN as u64
+        let may_reuse = (source_range.is_extended || self.size > COMPOSED_CHUNK_BYTES_MIN as u64)
             && source_range.source.is_in_tree_of(&writer.app, &writer.target.caller).await?;
         let mut chunk_iter = ChunkIterator::begin(&writer.app, source_range).await?;
         while let Some(located) = chunk_iter.next().await? {
-            let is_last_chunk = end_of(&located) >= source_range.end;
+            let bytes_after = source_range.end.saturating_sub(end_of(&located));
             let chunk_slice = source_range.within(located);
             let size = chunk_slice.located.chunk.size;
-            let is_at_seam = self.buffer.is_some() || (is_last_chunk && !is_last);
+            let is_at_seam = self.buffer.is_some() || (bytes_after == 0 && !is_last);
             let is_whole = chunk_slice.end - chunk_slice.start == size;
             let is_kept = match writer.expected_hash {
                 Some(_) => is_whole && self.buffer.is_none(),
+                None if source_range.is_extended => {
+                    let added_bytes = self.size - source_range.end;
+                    may_reuse && self.buffer.is_none() && !is_merged_by_append(size, bytes_after, added_bytes)
+                }
                 None => may_reuse && is_reusable(size, is_whole, is_at_seam),
             };
             if is_kept && may_reuse {
@@ -488,6 +503,23 @@ impl FileWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn appends_cost_a_small_multiple_and_leave_few_chunks() {
+        for line in [100, 3_000, 200_000] {
+            let (mut chunks, mut written, lines) = (Vec::<u64>::new(), 0, (8 << 20) / line);
+            for _ in 0..lines {
+                let is_merged =
+                    |at: &usize| is_merged_by_append(chunks[*at] as u32, chunks[at + 1..].iter().sum(), line);
+                let first = (0..chunks.len()).find(is_merged).unwrap_or(chunks.len());
+                let merged = chunks.drain(first..).sum::<u64>() + line;
+                chunks.push(merged);
+                written += merged;
+                assert!(chunks.iter().filter(|size| **size < COMPOSED_CHUNK_BYTES_MIN as u64).count() <= 11);
+            }
+            assert!(written < 16 * lines * line, "lines of {line} bytes: {written} bytes written");
+        }
+    }
 
     #[test]
     fn only_small_chunks_at_seams_are_rewritten() {

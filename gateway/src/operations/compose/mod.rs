@@ -152,8 +152,9 @@ async fn build_at(
         }
     }
     let mut encryption = Encryption::None;
-    if size > COMPOSED_CHUNK_BYTES_MIN as u64 {
-        // Check the write before any data is copied.
+    let is_append = matches!(segments, [Segment::SourceRange(first), ..] if first.is_extended);
+    if is_append || size > COMPOSED_CHUNK_BYTES_MIN as u64 {
+        // Check the write before any data is copied, and learn which chunks may be reused.
         match filer.begin(caller, &session.ticket(), &target.put, None, Some(size)).await? {
             BeginResult::Finished(put) => return Ok(put),
             BeginResult::Proceed { required_encryption: required, .. } => {

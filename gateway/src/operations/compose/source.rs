@@ -45,6 +45,8 @@ pub(crate) struct SourceRange {
     pub(super) start: u64,
     /// Exclusive.
     pub(super) end: u64,
+    /// The range is a whole file, to which the other segments are appended.
+    pub(super) is_extended: bool,
 }
 
 /// One of the consecutive segments that make up a new file.
@@ -125,7 +127,22 @@ impl ByteSource {
     /// Returns the range `start..end`, clamped to the source's size.
     pub(crate) fn slice(self: &Arc<Self>, start: u64, end: u64) -> Segment {
         let end = end.min(self.size);
-        Segment::SourceRange(SourceRange { source: Arc::clone(self), start: start.min(end), end })
+        Segment::SourceRange(SourceRange {
+            source: Arc::clone(self),
+            start: start.min(end),
+            end,
+            is_extended: false,
+        })
+    }
+
+    /// Returns the whole source as the first segment of an append.
+    pub(crate) fn extended(self: &Arc<Self>) -> Segment {
+        Segment::SourceRange(SourceRange {
+            source: Arc::clone(self),
+            start: 0,
+            end: self.size,
+            is_extended: true,
+        })
     }
 
     /// Returns the whole source as a segment.
