@@ -1,5 +1,6 @@
 //! The limits of this crate. Limits that several crates share are in `hay_common::limits`.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use hay_common::limits::{
@@ -369,6 +370,36 @@ pub const HINT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Retry interval of that job after a failure. No client waits for it.
 pub const HINT_RETRY_DELAY: Duration = Duration::from_secs(10);
 
+/// A sealed volume is sparse if its live bytes are below this fraction (1/n) of the largest new volume.
+pub const SPARSE_VOLUME_DIVISOR: u64 = 8;
+/// The volumes that count as new.
+pub const SPARSE_VOLUME_REFERENCES: usize = 16;
+/// The largest counts as at least this size, which is that of a full volume in a small tier.
+pub const SPARSE_VOLUME_REFERENCE_BYTES_MIN: u64 = 32 << 20;
+/// With more sparse volumes than this, the emptiest are consolidated until half as many are left.
+pub const SPARSE_VOLUMES_MAX: usize = 64;
+/// The bounds of the interval between looks at the volumes, which is otherwise the grace period of garbage.
+pub const CONSOLIDATION_INTERVAL: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_hours(1);
+/// A volume that outlasts its consolidation is examined again after this many intervals.
+pub const CONSOLIDATION_RETRY_INTERVALS: u32 = 48;
+/// Contents that one command of a consolidation moves.
+pub const CONSOLIDATION_BATCH_MAX: usize = 128;
+/// Contents that it copies at once.
+pub const CONSOLIDATION_IN_FLIGHT_MAX: usize = 4;
+/// The pause after such a batch, as a multiple of its duration.
+pub const CONSOLIDATION_PAUSE_FACTOR: u32 = 3;
+/// Consecutive rows of a scan among which deleted rows are counted.
+pub const SCAN_WINDOW_ROWS: usize = 64;
+/// The deleted rows in such a window from which its range is remembered.
+pub const DELETED_ROWS_PER_WINDOW_MIN: u64 = 1_024;
+/// The ranges that are remembered. The cheapest is forgotten first.
+pub const DELETED_RANGES_MAX: usize = 256;
+/// A range is compacted once scans have passed this many deleted rows in it.
+pub const DELETED_ROWS_PASSED_MAX: u64 = 100_000;
+/// How often the filer looks for such a range.
+pub const DELETED_ROWS_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The pause after such a compaction, as a multiple of its duration.
+pub const DELETED_ROWS_PAUSE_FACTOR: u32 = 20;
 /// Passes over the buckets with lifecycle rules in one day, if the passes themselves take no time.
 pub const LIFECYCLE_PASSES_PER_DAY: u32 = 4;
 /// Shortest pause between two such passes, however short a test makes the day.
@@ -391,8 +422,10 @@ pub const OFFSITE_RESCAN_INTERVALS: u32 = 20;
 /// The bytes that the audit of the off-site copy reads in each interval between points, on average. Metadata and
 /// contents each have this budget.
 pub const OFFSITE_AUDIT_BYTES: usize = 512 << 10;
-/// The same for requests.
+/// The same for requests. A larger budget for the contents allows more in proportion.
 pub const OFFSITE_AUDIT_READS: usize = 32;
+/// The status asks for a budget if a pass over the contents takes longer than this.
+pub const OFFSITE_AUDIT_PASS_LONG: Duration = Duration::from_hours(365 * 24);
 /// The pause between two passes of that audit, in intervals between points.
 pub const OFFSITE_AUDIT_PAUSE_INTERVALS: u32 = 10;
 /// How long a stopping filer waits for its last recovery point.

@@ -87,6 +87,8 @@ pub const S3_LIST_SKIPPED_MAX: usize = 10_000;
 pub const LIFECYCLE_BATCH_MAX: usize = 100;
 /// Rows that one step of the lifecycle scan examines.
 pub const LIFECYCLE_SCAN_ROWS_MAX: usize = 1_000;
+/// A bucket with lifecycle rules is scanned at least once in this many days, even if nothing seems to be due.
+pub const LIFECYCLE_SKIPPED_DAYS_MAX: u64 = 30;
 /// Bytes of entries in one listing page, regardless of its limit, so that the page fits in an RPC message.
 pub const LIST_PAGE_BYTES_MAX: usize = 2 * MIB;
 /// Entries that one page of a search examines.
@@ -105,6 +107,12 @@ pub const KEY_PREVIOUS_SECRETS_MAX: usize = 4;
 pub const IDENTITIES_PER_USER_MAX: usize = 8;
 /// Identities of all users of one tenant. The commit that suspends or deletes the tenant changes all of them.
 pub const IDENTITIES_PER_TENANT_MAX: usize = 5_000;
+/// A rule's user may give way to a new one this long after its last credential has expired.
+pub const IDLE_USER_AGE_MIN: Duration = Duration::from_hours(1);
+/// Idle users that one sign-in deletes.
+pub const IDLE_USERS_REMOVED_MAX: usize = 100;
+/// Rows of one kind that it reads. With more, it cannot tell who is idle, and deletes no user.
+pub const IDLE_USER_SCAN_ROWS_MAX: usize = 200_000;
 /// Groups of one tenant. A user may be in all of them, and each request looks up the user's groups.
 pub const GROUPS_PER_TENANT_MAX: usize = 1_000;
 /// Daily usage rows that one command writes when it brings a tenant's usage up to date, one per finished

@@ -14,6 +14,7 @@ use hay_metadata::losses::LossRequest;
 use hay_metadata::policies::PolicyQuery;
 use hay_metadata::uploads::UploadQuery;
 use hay_metadata::usage::UsageQuery;
+use hay_namespace::limits::TENANTS_REPORTED_MAX;
 use hay_namespace::query::ClusterTotals;
 use hay_namespace::schema::values::Answer;
 use hay_proto::convert::{Paged, WireId, array, decode_caller, from_postcard, optional, to_postcard};
@@ -391,10 +392,16 @@ impl Filer {
         let ready = self.ready();
         let counters = totals.counters;
         let report = self.job_report();
+        let coverage = (totals.tenants.len() >= TENANTS_REPORTED_MAX).then(|| {
+            format!("the usage and quota warnings cover only the first {TENANTS_REPORTED_MAX} tenants")
+        });
+        let audit = self.config.offsite.target.as_ref();
+        let audit = audit.and_then(|target| target.audit_warning(counters.copies, counters.copy_bytes));
+        let warnings = [report.expiry_warning(), audit, coverage].into_iter().flatten().collect();
         v1::FilerStatusReply {
             cluster: self.config.cluster.to_wire(),
             raft_term: group.term,
-            metadata_warnings: [group.integrity.warnings, group.faults].concat(),
+            metadata_warnings: [group.integrity.warnings, group.faults, warnings].concat(),
             metadata_scrubbed_ms: group.integrity.last_scrub_ms,
             raft_applied: group.applied.map_or(0, |position| position.index),
             log_time_ms: totals.log_ms,

@@ -7,6 +7,7 @@ use uuid::Uuid;
 use super::connect::Address;
 use super::distributed::{open, sql};
 use super::error::OpenError;
+use super::sql::tables;
 
 /// Advisory lock held during migration, so that filers that start together take turns. See [`super::access::locks`]
 /// for the other locks.
@@ -156,7 +157,34 @@ async fn apply_migrations(client: &Client, is_citus: bool) -> Result<(), OpenErr
         }
         tracing::info!(version, "database schema migrated");
     }
+    if !is_citus
+        && !has_nonatomic_ddl
+        && let Err(error) = client.batch_execute(&vacuum_settings()).await
+    {
+        tracing::warn!(%error, "cannot set the tables' autovacuum parameters; the next start tries again");
+    }
     Ok(())
+}
+
+/// Makes autovacuum remove deleted rows from each table and its indexes once they are 1% of it. With the default of
+/// 20%, a large table keeps millions, which every scan of their range passes. A table that has its own setting keeps it.
+///
+/// This is no numbered migration, because older filers work with it and would refuse a newer schema.
+fn vacuum_settings() -> String {
+    let tables = tables::names().map(|name| format!("to_regclass('{name}')")).collect::<Vec<_>>().join(", ");
+    format!(
+        "DO $$ DECLARE name regclass; BEGIN
+            SET LOCAL lock_timeout = '1s';
+            FOR name IN
+                SELECT oid FROM pg_class LEFT JOIN pg_inherits ON inhrelid = oid
+                WHERE relkind = 'r' AND coalesce(inhparent, oid) IN ({tables})
+                    AND coalesce(reloptions::text, '') NOT LIKE '%autovacuum_vacuum_scale_factor%'
+            LOOP
+                EXECUTE format(
+                    'ALTER TABLE %s SET (autovacuum_vacuum_scale_factor = 0.01, vacuum_index_cleanup = on)', name);
+            END LOOP;
+        END $$"
+    )
 }
 
 impl Migration {
@@ -189,6 +217,24 @@ mod tests {
 
     use super::*;
     use crate::postgres::Address;
+
+    #[tokio::test]
+    async fn tables_are_vacuumed_early_unless_an_operator_chose_otherwise() {
+        let client = Address::parse(&Server::shared().database(), None).unwrap().connect().await.unwrap();
+        let cluster = ClusterId(Uuid::from_u128(1));
+        migrate(&client, cluster, false).await.unwrap();
+        client.batch_execute("ALTER TABLE files_1 SET (autovacuum_vacuum_scale_factor = 0.5)").await.unwrap();
+        migrate(&client, cluster, false).await.unwrap();
+        for (table, factor) in [("files_0", "0.01"), ("feeds", "0.01"), ("files_1", "0.5")] {
+            let options =
+                client.query_one("SELECT reloptions FROM pg_class WHERE relname = $1", &[&table]).await;
+            let options: Vec<String> = options.unwrap().get(0);
+            assert!(
+                options.contains(&format!("autovacuum_vacuum_scale_factor={factor}")),
+                "{table}: {options:?}"
+            );
+        }
+    }
 
     #[tokio::test]
     async fn idempotent_ddl_tolerates_existing_tables() {

@@ -142,6 +142,8 @@ pub struct OffsiteTarget {
     pub every: Duration,
     /// The longest interval between bases.
     pub base_every: Duration,
+    /// The bytes that the audit may read of the contents in a day, if not the default.
+    pub audit_bytes_per_day: Option<u64>,
 }
 
 #[cfg(test)]

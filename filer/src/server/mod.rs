@@ -8,13 +8,14 @@
 //! 2. `state`, `core`: what requests and jobs share, and the basic queries and commands.
 //! 3. `requests`, `merge`: the features of clients, and the merging of copies.
 //! 4. `filer`: the handle that owns the core and the running jobs.
-//! 5. `losses`, `jobs`, `offsite`, `webhooks`: background work.
+//! 5. `losses`, `jobs`, `offsite`, `consolidation`, `webhooks`: background work.
 //! 6. `dispatch`, `admin`: the entry points for clients and administrators.
 //! 7. `start`, `stop`, `offline`: startup, shutdown, and commands on a stopped filer.
 
 pub(crate) mod admin;
 mod backend;
 mod config;
+mod consolidation;
 pub(crate) mod core;
 pub(crate) mod dispatch;
 mod filer;

@@ -21,6 +21,7 @@ use super::jobs::backup_exporter::BackupExporter;
 use super::jobs::bucket_sizes::SizeScanner;
 use super::jobs::charging::ChargingJob;
 use super::jobs::collector::{Collector, CollectorConfig};
+use super::jobs::deleted_rows::DeletedRows;
 use super::jobs::denial_writer::DenialWriter;
 use super::jobs::drainer::Drainer;
 use super::jobs::feed_expiry::FeedExpiry;
@@ -275,6 +276,9 @@ impl Filer {
         self.start_job(ChargingJob::new(core()));
         self.start_job(BackupExporter::new(core(), self.config.dir.clone()));
         self.start_job(FreeSpaceCheck::new(core()));
+        if let Storage::Store(store) = &self.core.reader.rows {
+            self.start_job(DeletedRows { core: core(), store: store.clone() });
+        }
         let (mut stop, recorder) = (self.stop.subscribe(), record_queued_reads(core()));
         self.tasks.lock().push(tokio::spawn(async move {
             tokio::select! {

@@ -66,6 +66,12 @@ impl Reader {
         self.shared.damage.lock().is_some()
     }
 
+    /// Drops the deleted rows that slow scans most, and returns whether there were any. Blocks. A compaction that
+    /// reached corruption would make all writes fail.
+    pub(crate) fn compact_deleted(&self) -> bool {
+        !self.is_damaged() && self.shared.db().compact_deleted()
+    }
+
     /// Returns the watched rows. The writer notifies their watchers after each write.
     pub(crate) fn watches(&self) -> &RowWatches {
         &self.shared.watches

@@ -4,6 +4,7 @@ mod access_cache;
 mod conversions;
 mod corruption;
 mod crashes;
+mod deleted_rows;
 mod entry_cache;
 mod group;
 mod inline_reads;

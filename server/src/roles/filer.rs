@@ -272,6 +272,7 @@ pub(crate) async fn start(
     filer.collect(CollectorConfig { gc_grace: args.gc_grace, ..CollectorConfig::new(needles) });
     let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());
     let needles = Writer::new(lease_client, VolumeClient::new(peers), env.random.clone());
+    filer.consolidate(replicas.clone(), needles.clone(), args.gc_grace);
     filer.ship(replicas, needles.clone());
     filer.deliver_events(env.key.clone());
     filer.reencrypt_secrets(&env.key);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hay_common::clock::SharedClock;
 use hay_common::random::SharedRandom;
-use hay_common::units::parse_duration;
+use hay_common::units::{parse_duration, parse_size};
 use hay_filer::{OffsiteConfig, OffsiteTarget};
 use hay_offsite::{BucketConfig, OffsiteError, OffsiteKey, Repository};
 use hay_proto::rpc::credential::ClusterKey;
@@ -69,6 +69,16 @@ pub struct OffsiteFlags {
     /// or 1h on PostgreSQL]
     #[arg(long, value_name = "TIME", value_parser = parse_interval, env = "HAY_OFFSITE_BASE_EVERY", help_heading = HEADING)]
     pub offsite_base_every: Option<Duration>,
+    /// Bytes of contents that the audit reads back from the bucket in a day, which a provider may bill as egress
+    /// [default: 512KiB in each interval between recovery points, which is 1.4GiB a day]
+    #[arg(long, value_name = "SIZE", value_parser = parse_budget, env = "HAY_OFFSITE_AUDIT_BUDGET", help_heading = HEADING)]
+    pub offsite_audit_budget: Option<u64>,
+}
+
+fn parse_budget(text: &str) -> anyhow::Result<u64> {
+    let bytes = parse_size(text)?;
+    anyhow::ensure!(bytes >= 1 << 20, "use at least 1MiB, and write the unit");
+    Ok(bytes)
 }
 
 fn parse_interval(text: &str) -> anyhow::Result<Duration> {
@@ -94,8 +104,12 @@ impl OffsiteFlags {
             tracing::warn!("no off-site copy is made, because offsite.url is not set");
         }
         let base_every = self.offsite_base_every.unwrap_or(if is_postgres { HOUR } else { 24 * HOUR });
-        let target =
-            repository.map(|repository| OffsiteTarget { repository, every: self.offsite_every, base_every });
+        let target = repository.map(|repository| OffsiteTarget {
+            repository,
+            every: self.offsite_every,
+            base_every,
+            audit_bytes_per_day: self.offsite_audit_budget,
+        });
         Ok(OffsiteConfig { key: Some(offsite_key(key)), target })
     }
 }

@@ -159,6 +159,7 @@ impl Roles {
             if filer.has_unfetched_contents().await == Ok(true) {
                 super::surviving::adopt(&master, &volumes).await;
             }
+            filer.consolidate(replicas.clone(), needles.clone(), args.gc_grace);
             filer.ship(replicas, needles.clone());
             filer.deliver_events(env.key.clone());
             filer.reencrypt_secrets(&env.key);

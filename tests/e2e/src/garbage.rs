@@ -4,13 +4,14 @@
 //! `joined` the duplicate copies that were merged, and `manifests_draining` the deleted manifests whose chunk
 //! references are still being released.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use reqwest::Method;
 use serde_json::Value;
 
 use crate::harness::{
@@ -306,4 +307,55 @@ async fn assert_download(api: &Api, file: Pattern) {
         offset += piece.len() as u64;
     }
     assert_eq!(offset, file.len);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn garbage_of_appends_is_a_small_multiple_of_their_size() {
+    let _permit = cluster_permit().await;
+    let server = Server::start_with(StartOptions::unstaged());
+    let (api, mut log) = (server.api(), Pattern::new(seed(), 400_000).bytes().to_vec());
+    api.put("log", log.clone()).await.ok();
+    for line in Pattern::new(seed() + 1, 20_000).bytes().chunks(200) {
+        api.send(Method::PATCH, "/api/nfs/files/log?append=true", &[], line.to_vec()).await.ok();
+        log.extend(line);
+    }
+    let filer = &api.status().await["filer"];
+    assert!(filer["copy_bytes"].as_u64().unwrap() < 400_000 + 10 * 20_000, "{filer}");
+    assert!(run(&server, &["cat", "/log"], &[]).ok().stdout == log);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn garbage_collection_bounds_the_number_of_sparse_volumes() {
+    let _permit = cluster_permit().await;
+    let (mut server, seed, mut files) = (start(StartOptions::unstaged()), seed(), Files::new());
+    let used = |server: &Server| -> Vec<Value> {
+        volumes(server).into_iter().filter(|volume| volume["needles"] != 0).collect()
+    };
+    let mut sealed = BTreeSet::new();
+    while sealed.len() <= 64 {
+        for len in [300, 300_000, 300, 300_000] {
+            let (path, pattern) =
+                (format!("kept/{}", files.len()), Pattern::new(seed + files.len() as u64, len));
+            server.api().put(&path, pattern.bytes()).await.ok();
+            files.insert(path, pattern);
+        }
+        let open = eventually("the volumes report the files", GC_TIMEOUT, || {
+            let volumes = used(&server);
+            let open =
+                volumes.iter().map(|volume| volume["id"].to_string()).filter(|id| !sealed.contains(id));
+            (sum(&volumes, "needles") >= files.len() as u64)
+                .then(|| open.collect::<Vec<_>>())
+                .ok_or(format!("{volumes:?}"))
+        });
+        run(&server, &["volume", "seal", "--yes"], &open).ok();
+        sealed.extend(open);
+    }
+    eventually("the sparse volumes are emptied", GC_TIMEOUT, || {
+        let volumes = used(&server);
+        let is_done = volumes.len() <= 40 && sum(&volumes, "needles") == files.len() as u64;
+        is_done.then_some(()).ok_or(format!("{} volumes", volumes.len()))
+    });
+    server.restart();
+    assert_intact(&server.api(), files).await;
+    run(&server, &["fsck", "--cluster"], &[]).ok();
 }

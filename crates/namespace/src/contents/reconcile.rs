@@ -15,24 +15,27 @@ pub fn needles_referenced(
     volume: VolumeId,
     needles: &[(NeedleKey, Cookie)],
 ) -> Result<Vec<bool>, RowsError> {
-    needles.iter().map(|(key, cookie)| is_referenced(rows, volume, *key, *cookie)).collect()
+    needles.iter().map(|(key, cookie)| Ok(copy_of_needle(rows, volume, *key, *cookie)?.is_some())).collect()
 }
 
-fn is_referenced(
+/// Returns the copy whose row refers to a needle, with its content's hash.
+pub fn copy_of_needle(
     rows: &dyn Rows,
     volume: VolumeId,
     key: NeedleKey,
     cookie: Cookie,
-) -> Result<bool, RowsError> {
+) -> Result<Option<(ContentHash, Copy)>, RowsError> {
     let location = Location::Volume { volume, cookie };
-    let mut found = false;
-    rows.walk(&keys::copies_of_key(key), Order::Forward, &mut |_, value| {
+    let mut found = None;
+    rows.walk(&keys::copies_of_key(key), Order::Forward, &mut |key, value| {
         let copy = CopyRow::decode(value)?.copy;
-        found = copy.codec.encryption_params().is_none() && copy.location == location;
-        Ok(if found { Walk::Stop } else { Walk::Continue })
+        if copy.codec.encryption_params().is_none() && copy.location == location {
+            found = Some((keys::copy_in(key).ok_or_else(|| RowsError::truncated_key(Family::Copy))?.0, copy));
+        }
+        Ok(if found.is_some() { Walk::Stop } else { Walk::Continue })
     })?;
-    if found {
-        return Ok(true);
+    if found.is_some() {
+        return Ok(found);
     }
     // An encrypted needle's key does not reveal its content hash, so use the needle index.
     let mut copies = Vec::new();
@@ -43,11 +46,11 @@ fn is_referenced(
     })?;
     for (hash, copy) in copies {
         let row = read::<CopyRow>(rows, &keys::copy(&hash, copy))?;
-        if row.is_some_and(|row| row.copy.location == location) {
-            return Ok(true);
+        if let Some(row) = row.filter(|row| row.copy.location == location) {
+            return Ok(Some((hash, row.copy)));
         }
     }
-    Ok(false)
+    Ok(None)
 }
 
 /// Copies, and the last content hash as a cursor (`None` at the end).

@@ -81,8 +81,11 @@
 /// Version 23 refuses new copies in a wholly abandoned volume ([`crate::fences::SINCE`]).
 ///
 /// Version 24 adds the quotas of directories ([`super::directory_quotas::SINCE`]), the policies of keys
-/// ([`super::key_policies::SINCE`]), and the rules of [`MIGRATION_SINCE`].
+/// ([`super::key_policies::SINCE`]), and the rules of [`MIGRATION_SINCE`] and [`DISPLACEMENT_SINCE`].
 pub const STATE_VERSION: u8 = 24;
+
+/// First state-machine version in which expired keys and idle users of rules give way to new ones at a tenant's limits.
+pub const DISPLACEMENT_SINCE: u8 = 24;
 
 /// First state-machine version that stores an object's original time, accepts an editor's redundant ACL, and needs
 /// a bucket's public name only for gateways that serve unsigned requests.

@@ -25,6 +25,7 @@ mod chunking;
 mod compose;
 mod denials;
 mod directory_quotas;
+mod displacement;
 mod encryption;
 mod feed;
 mod fences;

@@ -32,8 +32,7 @@ use hay_namespace::stored_backup::is_retained_part;
 use crate::limits::{CHECK_COPIES_MAX, CHECK_PAUSE_MAX, CHECK_READS_MAX, GC_BATCH_MAX, ORPHAN_AGE};
 use crate::server::core::Core;
 use crate::server::filer::Filer;
-use crate::server::volumes::clients::ReadReplicas;
-use crate::server::volumes::probe::{is_lost, probe};
+use crate::server::volumes::probe::{is_lost, list_needles, probe};
 use crate::store::Effort;
 
 fn no_volume_clients() -> Failure {
@@ -99,7 +98,7 @@ impl Filer {
             let text = format!("volume {volume} is still writable; only sealed volumes can be checked");
             return Err(Failure::new(ErrorCode::PreconditionFailed, text));
         }
-        let page = list(replicas.as_ref(), &info, from.map(|cursor| cursor.0)).await?;
+        let page = list_needles(replicas.as_ref(), &info, from.map(|cursor| cursor.0)).await?;
         let mut checked = VolumeCheck {
             needles: page.needles.len() as u64,
             next: page.next.map(|cursor| CursorText(cursor).to_string()),
@@ -278,23 +277,6 @@ async fn check_metadata_covers(
          --delete-older"
     );
     Err(Failure::new(ErrorCode::PreconditionFailed, text))
-}
-
-/// Lists a page of needles from the first replica that answers.
-async fn list(
-    replicas: &dyn ReadReplicas,
-    volume: &VolumeInfo,
-    from: Option<ListCursor>,
-) -> Result<hay_client::replicas::ListedPage, Failure> {
-    let mut problem =
-        Failure::new(ErrorCode::Unavailable, format!("volume {} has no available replica", volume.id));
-    for member in volume.members.iter().filter(|member| member.alive && !member.filling) {
-        match replicas.list(&member.address, volume.id, from).await {
-            Ok(page) => return Ok(page),
-            Err(failure) => problem = failure,
-        }
-    }
-    Err(problem)
 }
 
 /// Returns the orphans: needles that no metadata refers to and that are too old for any session to commit.

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_common::error::Failure;
+use hay_common::units::format_duration;
 use hay_jobs::{Job, Next, Progress};
 use hay_namespace::command::{Expiry, Op};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{Rows, read};
-use hay_namespace::s3::lifecycle::{Cursor, Step, scan};
+use hay_namespace::s3::lifecycle::{Cursor, DAY, Step, Surveys, scan};
 use hay_namespace::schema::jobs::{self, Partition};
 use hay_namespace::schema::keys::Family;
 
@@ -30,6 +31,9 @@ pub(in crate::server) struct Lifecycle {
     /// The partitions that this pass has finished.
     finished: Vec<Partition>,
     position: Option<Position>,
+    pass_started_at: Option<Duration>,
+    /// Shared only with the running query.
+    surveys: Arc<Surveys>,
 }
 
 struct Position {
@@ -41,7 +45,8 @@ struct Position {
 
 impl Lifecycle {
     pub fn new(core: Arc<Core>, day: Duration) -> Self {
-        Self { assignment: Assignment::watch(&core), core, day, finished: Vec::new(), position: None }
+        let (assignment, surveys) = (Assignment::watch(&core), Arc::default());
+        Self { assignment, core, day, finished: Vec::new(), position: None, pass_started_at: None, surveys }
     }
 
     /// Rules exist only once their state-machine version is active, so the version needs no check.
@@ -57,8 +62,11 @@ impl Lifecycle {
                     |partition: &Partition| held.contains(*partition) && !self.finished.contains(partition);
                 let Some(partition) = Partition::all().find(is_due) else {
                     self.finished.clear();
+                    self.pass_started_at = None;
+                    Arc::make_mut(&mut self.surveys).finish_pass();
                     return Ok(Next::Idle((self.day / LIFECYCLE_PASSES_PER_DAY).max(LIFECYCLE_PAUSE_MIN)));
                 };
+                Arc::make_mut(&mut self.surveys).record(None);
                 let query =
                     move |rows: &dyn Rows| Ok(read::<Cursor>(rows, &jobs::cursor(FAMILY, partition))?);
                 let stored = core.reader.query(Effort::Small, query).await?.unwrap_or_default();
@@ -67,9 +75,11 @@ impl Lifecycle {
         };
         let (partition, cursor, seed) = (position.partition, position.cursor.clone(), core.random.u128());
         let only = Partitions::from_iter([partition]);
-        let query =
-            move |rows: &dyn Rows| scan(&only.filter(rows), &cursor, day_ms, seed).map_err(Refusal::from);
-        let Step { expiry, next } = core.reader.query(Effort::Large, query).await?;
+        let surveys = self.surveys.clone();
+        let query = move |rows: &dyn Rows| {
+            scan(&only.filter(rows), &cursor, &surveys, day_ms, seed).map_err(Refusal::from)
+        };
+        let Step { expiry, next, finding } = core.reader.query(Effort::Large, query).await?;
         if let Some(expiry) = expiry
             && !propose(core, expiry.clone()).await?
         {
@@ -79,6 +89,7 @@ impl Lifecycle {
                     .await?;
             }
         }
+        Arc::make_mut(&mut self.surveys).record(finding);
         let is_finished = next.is_none();
         position.cursor = next.unwrap_or_default();
         if (is_finished || started >= position.stored_at + CHECKPOINT_INTERVAL)
@@ -111,10 +122,19 @@ impl Job for Lifecycle {
     const NAME: &'static str = "s3-lifecycle";
     type Error = Failure;
 
-    async fn run(&mut self, _progress: &Progress) -> Result<Next, Failure> {
+    async fn run(&mut self, progress: &Progress) -> Result<Next, Failure> {
         let held = self.assignment.held();
         if held.is_empty() {
+            self.pass_started_at = None;
             return Ok(STANDBY);
+        }
+        let now = self.core.clock.monotonic();
+        let elapsed = now.saturating_sub(*self.pass_started_at.get_or_insert(now));
+        if elapsed > DAY {
+            // The cluster status shows this job's detail as a warning.
+            let elapsed = format_duration(elapsed.as_secs() * 1_000);
+            progress
+                .set_detail(format!("lifecycle expiry is behind: its pass has been running for {elapsed}"));
         }
         standby_if_deposed(self.step(held).await, RETRY_DELAY)
     }

@@ -4,6 +4,7 @@ pub(super) mod backup_exporter;
 pub(super) mod bucket_sizes;
 pub(super) mod charging;
 pub(super) mod collector;
+pub(super) mod deleted_rows;
 pub(super) mod denial_writer;
 pub(super) mod drainer;
 pub(super) mod feed_expiry;

@@ -2,10 +2,12 @@
 //! runs only a part of the work.
 
 use hay_common::jobs::{BackgroundJob, BackgroundJobState};
+use hay_jobs::Job;
 use hay_metadata::status::MergerStatus;
 use hay_namespace::schema::values::Row;
 use serde::{Deserialize, Serialize};
 
+use super::lifecycle::Lifecycle;
 use crate::server::backend::Backend;
 use crate::server::{Filer, GcStatus};
 
@@ -52,6 +54,11 @@ impl Filer {
 }
 
 impl JobReport {
+    /// Says how far lifecycle expiry has fallen behind, if it has.
+    pub fn expiry_warning(&self) -> Option<String> {
+        self.jobs.iter().find(|job| job.name == Lifecycle::NAME)?.detail.clone()
+    }
+
     fn add(&mut self, address: &str, other: Self) {
         let locate = |text: String| format!("on {address}: {text}");
         for job in other.jobs {

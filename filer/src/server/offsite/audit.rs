@@ -20,7 +20,8 @@ use super::query;
 use super::repair::Repair;
 use super::upload::count_for;
 use crate::limits::{
-    OFFSITE_AUDIT_BYTES, OFFSITE_AUDIT_FAILURES_MAX, OFFSITE_AUDIT_PAUSE_INTERVALS, OFFSITE_AUDIT_READS,
+    OFFSITE_AUDIT_BYTES, OFFSITE_AUDIT_FAILURES_MAX, OFFSITE_AUDIT_PASS_LONG, OFFSITE_AUDIT_PAUSE_INTERVALS,
+    OFFSITE_AUDIT_READS,
 };
 use crate::server::config::OffsiteTarget;
 use crate::server::core::Core;
@@ -28,6 +29,30 @@ use crate::store::Effort;
 
 /// The bytes that one step of a full audit reads. Points are published only between steps.
 const FULL_STEP_BYTES: usize = OBJECTS_IN_FLIGHT_MAX * OBJECT_BYTES;
+
+const DAY_MS: u128 = 24 * 3_600_000;
+
+impl OffsiteTarget {
+    /// The bytes of contents that the audit reads in one interval between points, on average.
+    fn contents_budget(&self) -> usize {
+        let of_day = |bytes: u64| usize::try_from(u128::from(bytes) * self.every.as_millis() / DAY_MS);
+        self.audit_bytes_per_day
+            .map_or(OFFSITE_AUDIT_BYTES, |bytes| of_day(bytes).unwrap_or(usize::MAX).max(1))
+    }
+
+    /// Says how long a pass over the contents takes, if that is long and no operator has chosen the budget.
+    pub(crate) fn audit_warning(&self, copies: u64, bytes: u64) -> Option<String> {
+        let steps = (bytes / OFFSITE_AUDIT_BYTES as u64).max(copies / OFFSITE_AUDIT_READS as u64);
+        let pass_ms = u128::from(steps) * self.every.as_millis();
+        (self.audit_bytes_per_day.is_none() && pass_ms > OFFSITE_AUDIT_PASS_LONG.as_millis()).then(|| {
+            format!(
+                "one audit of the off-site bucket takes {} days; set --offsite-audit-budget to the egress that you \
+                 accept in a day",
+                pass_ms / DAY_MS
+            )
+        })
+    }
+}
 
 /// Sets the pace of one kind of pass.
 #[derive(Default)]
@@ -42,14 +67,25 @@ struct Pace {
 
 impl Pace {
     /// The bytes that a step may begin to read now, if one is due.
-    fn budget(&self, now: Duration) -> Option<usize> {
-        if self.is_full { Some(FULL_STEP_BYTES) } else { (now >= self.due).then_some(OFFSITE_AUDIT_BYTES) }
+    fn budget(&self, now: Duration, interval_bytes: usize) -> Option<usize> {
+        if self.is_full {
+            Some(FULL_STEP_BYTES)
+        } else {
+            (now >= self.due).then_some(interval_bytes.min(FULL_STEP_BYTES))
+        }
     }
 
-    /// An object is read whole, so a step that exceeds its budget delays the next one in proportion.
-    fn record_step(&mut self, started: Duration, every: Duration, bytes: usize) {
-        let intervals = if self.is_full { 1 } else { bytes.div_ceil(OFFSITE_AUDIT_BYTES).max(1) };
-        self.due = started + every.saturating_mul(intervals.try_into().unwrap_or(u32::MAX));
+    /// Delays the next step in proportion to the bytes, because an object is read whole. A step counts as at least the
+    /// default budget, which limits the requests.
+    fn record_step(&mut self, started: Duration, every: Duration, bytes: usize, interval_bytes: usize) {
+        let intervals = if self.is_full {
+            1.0
+        } else {
+            bytes.max(OFFSITE_AUDIT_BYTES.min(interval_bytes)) as f64 / interval_bytes as f64
+        };
+        self.due = started.saturating_add(
+            Duration::try_from_secs_f64(every.as_secs_f64() * intervals).unwrap_or(Duration::MAX),
+        );
     }
 
     fn record_outcome(&mut self, has_failed: bool) {
@@ -58,7 +94,7 @@ impl Pace {
 
     fn record_pass(&mut self, objects: &'static str, every: Duration) {
         metrics::counter!("hay_filer_offsite_audit_passes_total", "objects" => objects).increment(1);
-        self.due += every * OFFSITE_AUDIT_PAUSE_INTERVALS;
+        self.due = self.due.saturating_add(every * OFFSITE_AUDIT_PAUSE_INTERVALS);
         self.is_full = false;
     }
 }
@@ -112,6 +148,12 @@ impl Audit {
         (self.metadata_pace.is_full || self.contents_pace.is_full) && self.problem().is_none()
     }
 
+    /// When the next step over the contents is due, if a large budget allows several in an interval.
+    pub fn early_step(&self, target: &OffsiteTarget) -> Option<Duration> {
+        (target.contents_budget() > OFFSITE_AUDIT_BYTES && self.problem().is_none())
+            .then_some(self.contents_pace.due)
+    }
+
     /// Whether the bucket keeps refusing an object, as it would in a restore.
     pub fn is_stuck(&self) -> bool {
         self.metadata_pace.failures.max(self.contents_pace.failures) >= OFFSITE_AUDIT_FAILURES_MAX
@@ -130,7 +172,7 @@ impl Audit {
         progress: &Progress,
     ) -> Option<Repair> {
         let now = core.clock.monotonic();
-        if let Some(budget) = self.metadata_pace.budget(now) {
+        if let Some(budget) = self.metadata_pace.budget(now, OFFSITE_AUDIT_BYTES) {
             let found = self.read_metadata(target, head, now, budget).await;
             self.metadata_problem = found.as_ref().err().cloned();
             self.metadata_pace.record_outcome(found.is_err());
@@ -138,11 +180,16 @@ impl Audit {
                 return Some(repair);
             }
         }
-        let budget = self.contents_pace.budget(now)?;
+        let budget = self.contents_pace.budget(now, target.contents_budget())?;
         progress.set_detail(format!("auditing the bucket: {} contents examined", self.examined));
         let found = self.read_contents(core, target, now, budget).await;
         self.contents_problem = found.as_ref().err().cloned();
         self.contents_pace.record_outcome(found.is_err());
+        if found.is_err() {
+            // With a small budget, the status would show a passing failure for days.
+            self.contents_pace.due =
+                self.contents_pace.due.min(now + target.every * OFFSITE_AUDIT_PAUSE_INTERVALS);
+        }
         found.ok().flatten()
     }
 
@@ -165,7 +212,7 @@ impl Audit {
                 break;
             }
         }
-        self.metadata_pace.record_step(now, target.every, bytes);
+        self.metadata_pace.record_step(now, target.every, bytes, OFFSITE_AUDIT_BYTES);
         match last_read {
             Ok(Some(_)) => {}
             Ok(None) => {
@@ -198,7 +245,7 @@ impl Audit {
         page.truncate(count);
         page.retain(|(hash, row)| is_shippable(hash, &row.copy) && row.placed(*hash).is_some());
         let bytes = page.iter().map(|(_, row)| row.copy.stored_bytes as usize).sum();
-        self.contents_pace.record_step(now, target.every, bytes);
+        self.contents_pace.record_step(now, target.every, bytes, target.contents_budget());
         let repair = check_contents(&target.repository, &page).await?;
         self.examined += count as u64;
         match next {
@@ -242,18 +289,19 @@ mod tests {
     #[test]
     fn audit_keeps_to_its_budget_on_average_unless_it_was_requested() {
         let every = Duration::from_secs(30);
-        let mut pace = Pace::default();
-        let mut total = 0;
-        for now in (0..160).map(|interval| every * interval) {
-            if pace.budget(now).is_some() {
-                total += OBJECT_BYTES;
-                pace.record_step(now, every, OBJECT_BYTES);
+        for (budget, step_bytes) in [(OFFSITE_AUDIT_BYTES, OBJECT_BYTES), (10 * OBJECT_BYTES, OBJECT_BYTES)] {
+            let (mut pace, mut total) = (Pace::default(), 0);
+            for now in (0..160 * 30).map(Duration::from_secs) {
+                if pace.budget(now, budget).is_some() {
+                    total += step_bytes;
+                    pace.record_step(now, every, step_bytes, budget);
+                }
             }
+            assert_eq!(total, 160 * budget);
+            pace.is_full = true;
+            assert_eq!(pace.budget(Duration::ZERO, budget), Some(FULL_STEP_BYTES));
+            pace.record_pass("contents", every);
+            assert_eq!(pace.budget(every * 160, budget), None);
         }
-        assert_eq!(total, 160 * OFFSITE_AUDIT_BYTES);
-        pace.is_full = true;
-        assert_eq!(pace.budget(Duration::ZERO), Some(FULL_STEP_BYTES));
-        pace.record_pass("contents", every);
-        assert_eq!(pace.budget(every * 160), None);
     }
 }

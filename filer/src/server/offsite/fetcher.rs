@@ -32,7 +32,7 @@ use crate::server::volumes::clients::ReadReplicas;
 use crate::store::Effort;
 
 /// Stores the bytes of `copy` in a new needle, and returns that with a new id.
-pub(super) async fn store_needle(
+pub(in crate::server) async fn store_needle(
     core: &Core,
     writer: &Writer,
     hash: &ContentHash,

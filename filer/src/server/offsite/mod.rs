@@ -4,7 +4,7 @@
 mod audit;
 mod capture;
 mod claim;
-mod fetcher;
+pub(super) mod fetcher;
 mod healer;
 mod hold;
 mod monitor;

@@ -158,7 +158,12 @@ impl Session {
         let has_more_work = self.audit(progress).await;
         let next = scanned?;
         self.state.is_claimed = true;
-        Ok(if has_more_work { Next::Continue } else { next })
+        let can_audit = self.state.head.is_some() && self.state.repair.is_none();
+        Ok(match (next, self.audit.early_step(&self.target).filter(|_| can_audit)) {
+            _ if has_more_work => Next::Continue,
+            (Next::Idle(pause), Some(due)) => Next::Idle(pause.min(due.saturating_sub(self.now()))),
+            _ => next,
+        })
     }
 
     fn now(&self) -> Duration {

@@ -67,7 +67,11 @@ impl Core {
     pub(crate) async fn sign_in(&self, request: Request) -> Result<SignedIn, Failure> {
         let tenant = match self.find_sign_in(request.clone()).await? {
             Found::Current(user) => return Ok(user),
-            Found::Nothing { tenant, is_new_user: true } => self.reserve.check().map(|()| tenant)?,
+            Found::Nothing { tenant, is_new_user: true } => {
+                self.reserve.check()?;
+                self.reader.query(Effort::Large, move |rows| sign_in::check_space(rows, tenant)).await?;
+                tenant
+            }
             // Existing users must be able to read and delete on a full disk.
             Found::Nothing { tenant, .. } | Found::Outdated(tenant, _) => tenant,
         };

@@ -1,7 +1,8 @@
-//! Tests whether a copy can be read, for consistency checks and for the audit of losses.
+//! Lists and reads needles on the first replica that answers, for consistency checks and background jobs.
 
 use bytes::Bytes;
 use hay_client::master::VolumeInfo;
+use hay_client::replicas::{ListCursor, ListedPage};
 use hay_client::volume::NeedleRange;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
@@ -60,4 +61,21 @@ pub(crate) async fn read_copy(
         }
     }
     Err(reported.unwrap_or_else(|| Failure::new(ErrorCode::Unavailable, "the volume has no replicas")))
+}
+
+/// Lists a page of needles from the first replica that answers.
+pub(crate) async fn list_needles(
+    replicas: &dyn ReadReplicas,
+    volume: &VolumeInfo,
+    from: Option<ListCursor>,
+) -> Result<ListedPage, Failure> {
+    let mut problem =
+        Failure::new(ErrorCode::Unavailable, format!("volume {} has no available replica", volume.id));
+    for member in volume.members.iter().filter(|member| member.alive && !member.filling) {
+        match replicas.list(&member.address, volume.id, from).await {
+            Ok(page) => return Ok(page),
+            Err(failure) => problem = failure,
+        }
+    }
+    Err(problem)
 }

@@ -8,6 +8,7 @@
 
 pub(super) mod bulk_load;
 mod damage;
+mod deleted_ranges;
 mod level;
 mod manifest;
 mod memory;
@@ -264,6 +265,16 @@ impl Database {
             Self::RocksDb(db) => db.compact(),
             Self::PerTenant(db) => db.compact(),
             Self::Unopened(cause) => Err(cause.clone().into()),
+        }
+    }
+
+    /// Compacts the range in which scans have passed most deleted rows. Returns false if no range is worth it.
+    pub fn compact_deleted(&self) -> bool {
+        match self {
+            Self::RocksDb(db) => db.compact_deleted(),
+            Self::PerTenant(db) => db.compact_deleted(),
+            // LevelDB samples its scans, and compacts by itself.
+            Self::Memory(_) | Self::LevelDb(_) | Self::Unopened(_) => false,
         }
     }
 

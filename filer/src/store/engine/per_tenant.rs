@@ -19,8 +19,10 @@ use rocksdb::{
     ReadOptions, SnapshotWithThreadMode, WriteBatch,
 };
 
+use super::deleted_ranges::DeletedRanges;
 use super::rocks::{
-    compact, copy_value, options, read_options, rows_error, visit_rows, with_bounds, without_wal,
+    compact, copy_value, options, range_compaction, read_options, rows_error, visit_rows, with_bounds,
+    without_wal,
 };
 use super::types::{Changes, EngineError, ReadMode};
 use crate::limits::{MEMTABLE_BYTES, MEMTABLES_MAX, TENANT_FAMILIES_MAX};
@@ -40,6 +42,7 @@ pub struct PerTenantDb {
     with_family: RwLock<BTreeSet<Id>>,
     /// The options for a tenant's column family.
     options: Options,
+    deleted: DeletedRanges,
 }
 
 fn name_of(tenant: &Id) -> String {
@@ -82,7 +85,8 @@ impl PerTenantDb {
             if dir.join("CURRENT").exists() { DB::list_cf(&default_options, dir)? } else { Vec::new() };
         let with_family = names.iter().filter_map(|name| id_of(name)).collect();
         let db = DB::open_cf_descriptors(&default_options, dir, families(names, &default_options, &options))?;
-        let store = Self { db, with_family: RwLock::new(with_family), options };
+        let store =
+            Self { db, with_family: RwLock::new(with_family), options, deleted: DeletedRanges::default() };
         for tenant in store.tenants() {
             // A crash may have come between deleting a tenant's last row and dropping its column family, or
             // before its first row was durable.
@@ -96,7 +100,7 @@ impl PerTenantDb {
         let with_family = names.iter().filter_map(|name| id_of(name)).collect();
         let db =
             DB::open_cf_descriptors_read_only(&options, dir, families(names, &options, &options), false)?;
-        Ok(Self { db, with_family: RwLock::new(with_family), options })
+        Ok(Self { db, with_family: RwLock::new(with_family), options, deleted: DeletedRanges::default() })
     }
 
     /// Returns the tenants that have a column family, in id order.
@@ -207,6 +211,19 @@ impl PerTenantDb {
         compact(&self.db, tenants.iter().map(name_of).chain([DEFAULT_COLUMN_FAMILY_NAME.to_owned()]))
     }
 
+    /// See [`super::Database::compact_deleted`].
+    pub fn compact_deleted(&self) -> bool {
+        let Some(range) = self.deleted.take_costliest() else { return false };
+        for (column_family, part) in self.latest(ReadMode::Disk).parts(&range) {
+            let part = part.start.max(range.start.clone())..part.end.min(range.end.clone());
+            let column_family = column_family.or_else(|| self.db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME));
+            if let Some(family) = column_family.filter(|_| !part.is_empty()) {
+                self.db.compact_range_cf_opt(&family, Some(part.start), Some(part.end), &range_compaction());
+            }
+        }
+        true
+    }
+
     pub fn copy_to(&self, to: &Path) -> Result<(), rocksdb::Error> {
         Checkpoint::new(&self.db)?.create_checkpoint(to)
     }
@@ -248,7 +265,7 @@ impl PerTenantView<'_> {
                 None => self.store.db.raw_iterator_opt(options),
             };
             let mut is_stopped = false;
-            visit_rows(rows, &part, order, &mut |key, value| {
+            visit_rows(rows, &self.store.deleted, &part, order, &mut |key, value| {
                 let step = visit(key, value)?;
                 // A seek may land in a later part.
                 match (&step, order) {

@@ -17,6 +17,7 @@ use rocksdb::{
     WriteBatch, WriteOptions,
 };
 
+use super::deleted_ranges::{DeletedRanges, ScanWatch};
 use super::types::{Changes, EngineError, ReadMode};
 use crate::limits::{
     MEMTABLE_BYTES, MEMTABLES_MAX, SMALL_MEMTABLE_BYTES_MAX, SMALL_MEMTABLE_BYTES_MIN, SMALL_MEMTABLES_MAX,
@@ -63,6 +64,7 @@ const INSERT_HINT_BY_FAMILY: &str = "memtable_insert_with_hint_prefix_extractor=
 pub struct Rocks {
     db: DB,
     options: Options,
+    deleted: DeletedRanges,
 }
 
 pub(super) fn rows_error(error: rocksdb::Error) -> RowsError {
@@ -165,17 +167,26 @@ impl Rocks {
         let options = options.get_options_from_string(INSERT_HINT_BY_FAMILY)?;
         // Open the default column family by name, because batched lookups need its handle.
         let default_family = ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, options.clone());
-        Ok(Self { db: DB::open_cf_descriptors(&options, dir, [default_family])?, options })
+        Ok(Self {
+            db: DB::open_cf_descriptors(&options, dir, [default_family])?,
+            options,
+            deleted: DeletedRanges::default(),
+        })
     }
 
     pub fn open_read_only(dir: &Path, options: Options) -> Result<Self, rocksdb::Error> {
-        Ok(Self { db: DB::open_for_read_only(&options, dir, false)?, options })
+        Ok(Self {
+            db: DB::open_for_read_only(&options, dir, false)?,
+            options,
+            deleted: DeletedRanges::default(),
+        })
     }
 
     pub fn snapshot_view(&self, read_mode: ReadMode) -> RocksView<'_> {
         let snapshot = self.db.snapshot();
         RocksView {
             db: &self.db,
+            deleted: &self.deleted,
             point_read_options: read_options(Some(&snapshot), read_mode),
             snapshot: Some(snapshot),
             read_mode,
@@ -185,6 +196,7 @@ impl Rocks {
     pub fn latest(&self, read_mode: ReadMode) -> RocksView<'_> {
         RocksView {
             db: &self.db,
+            deleted: &self.deleted,
             point_read_options: read_options(None, read_mode),
             snapshot: None,
             read_mode,
@@ -214,6 +226,13 @@ impl Rocks {
         compact(&self.db, [DEFAULT_COLUMN_FAMILY_NAME.to_owned()])
     }
 
+    /// See [`super::Database::compact_deleted`].
+    pub fn compact_deleted(&self) -> bool {
+        let Some(range) = self.deleted.take_costliest() else { return false };
+        self.db.compact_range_opt(Some(range.start), Some(range.end), &range_compaction());
+        true
+    }
+
     pub fn copy_to(&self, to: &Path) -> Result<(), rocksdb::Error> {
         Checkpoint::new(&self.db)?.create_checkpoint(to)
     }
@@ -224,6 +243,15 @@ impl Rocks {
         remove(&path)?;
         Ok(TableWriter { rocks: self, path, current: None })
     }
+}
+
+/// The options of a compaction that drops the deleted rows of a range. It includes the last level, into which a file
+/// of deletions may have been moved whole.
+pub(super) fn range_compaction() -> CompactOptions {
+    let mut options = CompactOptions::default();
+    options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+    options.set_exclusive_manual_compaction(false);
+    options
 }
 
 /// Flushes and rewrites the column families with these names. The call reports no errors, so success is judged
@@ -291,6 +319,7 @@ impl TableWriter<'_> {
 /// A view of the rows, on a snapshot if one is given.
 pub struct RocksView<'d> {
     db: &'d DB,
+    deleted: &'d DeletedRanges,
     /// Refers to the snapshot, so it must be dropped first.
     point_read_options: ReadOptions,
     snapshot: Option<SnapshotWithThreadMode<'d, DB>>,
@@ -348,14 +377,14 @@ impl RocksView<'_> {
 
     pub fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
         let options = with_bounds(read_options(self.snapshot.as_ref(), self.read_mode), range);
-        visit_rows(self.db.raw_iterator_opt(options), range, order, visit)
+        visit_rows(self.db.raw_iterator_opt(options), self.deleted, range, order, visit)
     }
 
     /// Like [`RocksView::walk`] in key order, but adds nothing to the block cache.
     pub fn walk_uncached(&self, range: &Range<Key>, visit: &mut Visit<'_>) -> Result<(), RowsError> {
         let mut options = with_bounds(read_options(self.snapshot.as_ref(), self.read_mode), range);
         options.fill_cache(false);
-        visit_rows(self.db.raw_iterator_opt(options), range, Order::Forward, visit)
+        visit_rows(self.db.raw_iterator_opt(options), self.deleted, range, Order::Forward, visit)
     }
 }
 
@@ -375,22 +404,32 @@ pub(super) fn with_bounds(mut options: ReadOptions, range: &Range<Key>) -> ReadO
 /// Visits the rows of an iterator that was bounded by [`with_bounds`].
 pub(super) fn visit_rows(
     mut rows: DBRawIteratorWithThreadMode<'_, DB>,
+    deleted: &DeletedRanges,
     range: &Range<Key>,
     order: Order,
     visit: &mut Visit<'_>,
 ) -> Result<(), RowsError> {
-    match order {
-        Order::Forward => rows.seek(&range.start),
-        Order::Reverse => rows.seek_to_last(),
-    }
+    let is_forward = order == Order::Forward;
+    let (first, last) = if is_forward { (&range.start, &range.end) } else { (&range.end, &range.start) };
+    let mut watch = ScanWatch::new(deleted, first, last);
+    watch.count(|| if is_forward { rows.seek(first) } else { rows.seek_to_last() });
     while let Some((key, value)) = rows.item() {
-        match (visit(key, value)?, order) {
-            (Walk::Continue, Order::Forward) => rows.next(),
-            (Walk::Continue, Order::Reverse) => rows.prev(),
-            (Walk::Seek(to), Order::Forward) => rows.seek(&to),
-            (Walk::Seek(to), Order::Reverse) => rows.seek_for_prev(&to),
-            (Walk::Stop, _) => return Ok(()),
+        match visit(key, value)? {
+            Walk::Continue => {
+                watch.reach(key);
+                watch.count(|| if is_forward { rows.next() } else { rows.prev() });
+            }
+            Walk::Seek(to) => {
+                watch.jump(key, to.clone());
+                watch.count(|| if is_forward { rows.seek(&to) } else { rows.seek_for_prev(&to) });
+            }
+            Walk::Stop => {
+                watch.end(Some(key));
+                return Ok(());
+            }
         }
     }
-    rows.status().map_err(rows_error)
+    rows.status().map_err(rows_error)?;
+    watch.end(None);
+    Ok(())
 }

@@ -13,7 +13,7 @@ use crate::tiers::check_bucket_setting;
 const TENANT_WEIGHTS: &str = "tenant_weight";
 
 /// The names of settings in sections, each with the flag that it sets.
-const NESTED_SETTINGS: [(&str, &str); 52] = [
+const NESTED_SETTINGS: [(&str, &str); 53] = [
     ("oidc.issuer", "oidc_issuer"),
     ("oidc.audience", "oidc_audience"),
     ("oidc.algorithms", "oidc_algorithms"),
@@ -34,6 +34,7 @@ const NESTED_SETTINGS: [(&str, &str); 52] = [
     ("offsite.credentials", "offsite_credentials"),
     ("offsite.every", "offsite_every"),
     ("offsite.base_every", "offsite_base_every"),
+    ("offsite.audit_budget", "offsite_audit_budget"),
     ("storage.path_index.mode", "path_index_mode"),
     ("storage.path_index.layout", "path_index_layout"),
     ("storage.path_index.cache_size_mb", "cache_size_mb"),

@@ -1,6 +1,7 @@
 //! Replaces the needles of lost copies with new ones, whose bytes come from the off-site bucket.
 //!
-//! A copy keeps its id, so every file, version and snapshot that refers to it heals at once.
+//! A copy keeps its id, so every file, version and snapshot that refers to it heals at once. The consolidation of sparse
+//! volumes moves sound copies with the same command.
 
 use hay_common::ids::ContentHash;
 use hay_common::model::{Copy, CopyState, Location};

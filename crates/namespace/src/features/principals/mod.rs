@@ -25,6 +25,7 @@ pub use hay_metadata::principals::{PrincipalChange, PrincipalRef};
 
 pub mod credentials;
 pub mod identities;
+mod idle;
 pub mod query;
 pub mod sign_in;
 

@@ -10,10 +10,11 @@ use hay_common::audit::{Action, Event};
 use hay_common::error::ErrorCode;
 use hay_common::identity::Identity;
 use hay_common::ids::{PrincipalId, TenantId};
-use hay_metadata::principals::{RuleMatch, SignIn, SignedIn, TokenSignIn};
+use hay_metadata::principals::{PrincipalRef, RuleMatch, SignIn, SignedIn, TokenSignIn};
 
 use super::credentials::Wanted;
-use super::{create, identities};
+use super::idle::{idle_users, reached_limit};
+use super::{create, delete, identities};
 use crate::access::accounts::{check_name, find_tenant, is_active, name_of};
 use crate::access::audit::{self, attribute_to, in_permissions_stream, new_event};
 use crate::access::authentication::authenticate;
@@ -24,7 +25,9 @@ use crate::rows::{OpResult, Rows, RowsError, read, refuse};
 use crate::schema::credentials::{LastSignInRow, last_sign_in};
 use crate::schema::keys;
 use crate::schema::principals::{IdentityRow, identity, principal, principal_name};
-use crate::schema::values::{Answer, PrincipalKind, PrincipalNameRow, PrincipalRow, Role, TokenRow};
+use crate::schema::values::{
+    Answer, DISPLACEMENT_SINCE, PrincipalKind, PrincipalNameRow, PrincipalRow, Role, TokenRow,
+};
 
 /// First state-machine version with sign-ins.
 pub const SINCE: u8 = 13;
@@ -105,6 +108,7 @@ pub(crate) fn apply(
     let (auth, row) = match user {
         User::Existing(auth, row) => (auth, row),
         User::New { tenant, name, identity } => {
+            make_space(context, tenant)?;
             create(context, tenant, new_user, &name, PrincipalKind::User(Role::Member))?;
             let (auth, row) = identities::insert(context, tenant, new_user, Role::Member, &identity)?;
             let detail =
@@ -134,6 +138,35 @@ pub(crate) fn apply(
         record(context, &auth, Action::RemoveMember, group, member.clone())?;
     }
     Ok(Answer::Done)
+}
+
+/// Checks that a rule can create a user. As a query, it keeps a vain search for idle users out of the log.
+///
+/// # Errors
+/// `too_large`.
+pub fn check_space(rows: &dyn Rows, tenant: TenantId) -> OpResult<()> {
+    match reached_limit(rows, tenant)? {
+        Some(limit) if idle_users(rows, tenant, rows.clock_ms())?.is_empty() => refuse(
+            ErrorCode::TooLarge,
+            format!("a tenant can have at most {limit}, and no idle user was found; delete unused users"),
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Deletes [idle users](super::idle) if the tenant has reached its limit of users or of identities.
+fn make_space(context: &mut Context<'_, '_>, tenant: TenantId) -> OpResult<()> {
+    if context.version < DISPLACEMENT_SINCE || reached_limit(context.batch, tenant)?.is_none() {
+        return Ok(());
+    }
+    for (id, name) in idle_users(context.batch, tenant, context.log_ms)? {
+        delete(context, tenant, &PrincipalRef::User(name.clone()))?;
+        let detail = format!("principal {id}, idle, and removed at the tenant's limit");
+        let (chain, event) =
+            attribute_to(context, None, tenant, Event { detail, ..new_event(Action::DeleteUser, name) });
+        audit::record_bounded(context, in_permissions_stream(chain), event, AUDIT_PERMISSIONS_KEPT_MAX)?;
+    }
+    Ok(())
 }
 
 /// Returns the user, and the groups that the rule gives to the token.

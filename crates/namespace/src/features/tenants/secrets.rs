@@ -4,6 +4,7 @@
 //! secret is a bearer token, identified by its hash. It is also stored encrypted, because verifying a request
 //! signature needs the secret itself. The key that decrypts it is not in the metadata.
 
+use hay_common::audit::{Action, Event};
 use hay_common::error::ErrorCode;
 use hay_common::ids::{KeyId, TenantId};
 use hay_common::limits::KEYS_PER_TENANT_MAX;
@@ -14,12 +15,15 @@ use super::key_policy;
 use crate::access::accounts::{
     check_name, existing_tenant, find_principal, is_disabled, remove_key, remove_secret,
 };
+use crate::access::audit::{attribute_to, in_permissions_stream, new_event, record_bounded};
 use crate::command::{Context, TokenHash};
-use crate::limits::KEY_PREVIOUS_SECRETS_MAX;
-use crate::rows::{OpResult, Order, collect_keys, refuse};
+use crate::limits::{AUDIT_PERMISSIONS_KEPT_MAX, KEY_PREVIOUS_SECRETS_MAX};
+use crate::rows::{OpResult, Order, Rows, Walk, collect_keys, refuse};
 use crate::schema::keys;
 use crate::schema::tenants::access_key;
-use crate::schema::values::{AccessKeyRow, Answer, KeyRow, OldSecret, PrincipalKind, Role, TokenRow};
+use crate::schema::values::{
+    AccessKeyRow, Answer, DISPLACEMENT_SINCE, KeyRow, OldSecret, PrincipalKind, Role, Row, TokenRow,
+};
 
 pub use hay_metadata::keys::{NewKey, NewSecret};
 
@@ -73,6 +77,7 @@ pub(super) fn create(
     let tenant_key_range = keys::tenant_keys(row.tenant);
     if collect_keys(context.batch, &tenant_key_range, Order::Forward, KEYS_PER_TENANT_MAX)?.len()
         >= KEYS_PER_TENANT_MAX
+        && !remove_longest_expired(context, row.tenant)?
     {
         return refuse(
             ErrorCode::TooLarge,
@@ -82,6 +87,27 @@ pub(super) fn create(
     context.batch.put(keys::token(&token), row);
     write_key_row(context, name, token, id, row);
     Ok(())
+}
+
+/// Makes space for one key. Returns false if no key has expired.
+fn remove_longest_expired(context: &mut Context<'_, '_>, tenant: TenantId) -> OpResult<bool> {
+    if context.version < DISPLACEMENT_SINCE {
+        return Ok(false);
+    }
+    let (range, log_ms, mut expired) = (keys::tenant_keys(tenant), context.log_ms, Vec::new());
+    context.batch.walk(&range, Order::Forward, &mut |key, value| {
+        let row = KeyRow::decode(value)?;
+        expired.extend(row.ends_ms.is_some_and(|end| end <= log_ms).then(|| (key.to_vec(), row)));
+        Ok(Walk::Continue)
+    })?;
+    let Some((key, row)) = expired.into_iter().min_by_key(|(_, row)| row.ends_ms) else { return Ok(false) };
+    let name = String::from_utf8_lossy(key.get(range.start.len()..).unwrap_or_default()).into_owned();
+    let detail = format!("principal {}, expired, and removed at the limit of keys", row.principal);
+    let (chain, event) =
+        attribute_to(context, None, tenant, Event { detail, ..new_event(Action::RevokeKey, name) });
+    record_bounded(context, in_permissions_stream(chain), event, AUDIT_PERMISSIONS_KEPT_MAX)?;
+    remove_key(context, key, &row);
+    Ok(true)
 }
 
 fn check_token_unused(context: &Context<'_, '_>, token: &TokenHash) -> OpResult<()> {

@@ -27,7 +27,7 @@ pub(super) struct Expirer {
     day_ms: u64,
     log_ms: u64,
     /// The time that the next tick would set, so a wrong clock cannot expire much.
-    now_ms: u64,
+    pub now_ms: u64,
     has_escapes: bool,
 }
 
@@ -108,6 +108,16 @@ impl Expirer {
                 Ok(due_ms.is_some_and(|ms| ms <= self.now_ms))
             }
         }
+    }
+
+    /// A time before which an object or version does not expire. `None` if no rule can expire it.
+    pub fn earliest(&self, item: &Expired, value: &[u8]) -> Result<Option<u64>, RowsError> {
+        let is_history = match item {
+            Expired::Current(_) => false,
+            Expired::History(..) => true,
+            Expired::Upload(..) => return Ok(None),
+        };
+        Ok(self.schedule().earliest(&self.key_of(item), &EntryRow::decode(value)?, is_history))
     }
 
     /// A lock does not matter here, because a bucket with locks keeps the version behind a delete marker.

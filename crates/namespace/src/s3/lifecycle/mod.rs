@@ -6,6 +6,7 @@
 mod due;
 mod rules;
 pub(crate) mod scan;
+mod surveys;
 
 use self::due::Expirer;
 use super::{SINCE, multipart, objects};
@@ -17,6 +18,7 @@ use crate::schema::values::{EntryRow, Row};
 pub use self::rules::DAY;
 pub(crate) use self::rules::expiry_of;
 pub use self::scan::{Cursor, Step, scan};
+pub use self::surveys::{Finding, Surveys};
 
 /// Applies the command, and returns the number of items removed.
 pub(crate) fn expire(context: &mut Context<'_, '_>, request: &Expiry) -> OpResult<u64> {

@@ -73,6 +73,26 @@ impl<'r> Schedule<'r> {
             .min()
     }
 
+    /// A time before which a version does not expire, whatever happens to its tags and to the key's other versions.
+    pub fn earliest(self, key: &str, version: &EntryRow, is_history: bool) -> Option<u64> {
+        let is_object = !matches!(version.content, Content::Directory | Content::Link | Content::Mount);
+        let may_be_latest = is_object && (!is_history || version.delete_marker);
+        let earliest = |rule: &LifecycleRule| {
+            let as_latest = match rule.expiration.filter(|_| may_be_latest) {
+                Some(Expiration::Days(days)) => Some(self.after_days(version.modified_ms, days)),
+                Some(Expiration::Date(ms)) => Some(ms),
+                Some(Expiration::ExpiredDeleteMarker(is_on)) => (is_on && version.delete_marker).then_some(0),
+                None => None,
+            };
+            let noncurrent = rule.noncurrent.filter(|_| is_history);
+            as_latest
+                .into_iter()
+                .chain(noncurrent.map(|rule| self.after_days(version.modified_ms, rule.days)))
+                .min()
+        };
+        self.for_key(key).filter_map(earliest).min()
+    }
+
     /// When an unfinished upload is aborted.
     pub fn upload(self, key: &str, created_ms: u64) -> Option<u64> {
         self.for_key(key).filter_map(|rule| Some(self.after_days(created_ms, rule.abort_upload_days?))).min()

@@ -1,11 +1,14 @@
 //! Tests of the lifecycle scan and its command.
 
+use std::cell::Cell;
+
 use hay_metadata::undo::{Existing, Source};
 
+use super::objects::CountingRows;
 use super::*;
 use crate::command::{Expired, Expiry};
 use crate::model::undo_suite::{TRASH_ON, restore};
-use crate::s3::lifecycle::{Cursor, scan};
+use crate::s3::lifecycle::{Cursor, Surveys, scan};
 
 const DAY_MS: u64 = 1_000;
 
@@ -22,14 +25,22 @@ fn rule(prefix: &str, days: u32) -> LifecycleRule {
 impl S3World {
     /// Returns the commands of one pass, without applying them.
     fn lifecycle_pass(&self) -> Vec<Expiry> {
+        self.lifecycle_pass_after(&mut Surveys::default()).0
+    }
+
+    /// Also returns the number of rows read.
+    fn lifecycle_pass_after(&self, surveys: &mut Surveys) -> (Vec<Expiry>, usize) {
         let (mut cursor, mut commands) = (Some(Cursor::default()), Vec::new());
+        let rows = CountingRows(&self.world.rows, Cell::new(0));
         while let Some(at) = cursor {
             let seed = self.seed() + ((commands.len() as u128 + 1) << 100);
-            let step = scan(&self.world.rows, &at, DAY_MS, seed).unwrap();
+            let step = scan(&rows, &at, surveys, DAY_MS, seed).unwrap();
+            surveys.record(step.finding);
             commands.extend(step.expiry);
             cursor = step.next;
         }
-        commands
+        surveys.finish_pass();
+        (commands, rows.1.get())
     }
 
     /// Applies commands, and returns the number of items that they removed.
@@ -122,4 +133,50 @@ fn expired_object_is_restored_from_the_trash_with_a_new_age() {
     assert_eq!(s3.trash_sizes(), [101]);
     s3.undo(restore(Source::Trash(1), None, Existing::Refuse));
     assert_eq!(s3.lifecycle_pass(), []);
+}
+
+#[test]
+fn a_bucket_is_scanned_only_when_something_can_be_due() {
+    const DAYS: u32 = 20;
+    const OBJECTS: usize = 40;
+    let (mut s3, mut surveys) = (S3World::new(), Surveys::default());
+    for n in 0..OBJECTS {
+        s3.put(&format!("k{n}"), NewContent::Empty).unwrap();
+    }
+    s3.set(Setting::Lifecycle(vec![rule("", DAYS)])).unwrap();
+    let mut pass = |s3: &S3World| {
+        let (commands, rows) = s3.lifecycle_pass_after(&mut surveys);
+        (commands.iter().map(|command| command.items.len()).sum::<usize>(), rows >= OBJECTS)
+    };
+    assert_eq!([pass(&s3), pass(&s3)], [(0, true), (0, false)]);
+    s3.world.advance(3 * DAY_MS);
+    assert_eq!(pass(&s3), (0, false));
+    s3.put("new", NewContent::Empty).unwrap();
+    assert_eq!([pass(&s3), pass(&s3)], [(0, true), (0, false)]);
+    s3.set(Setting::Lifecycle(vec![rule("", DAYS), rule("k39", 1)])).unwrap();
+    assert_eq!([pass(&s3), pass(&s3)], [(1, true); 2]);
+    s3.set(Setting::Lifecycle(vec![rule("", DAYS)])).unwrap();
+    assert_eq!([pass(&s3), pass(&s3)], [(0, true), (0, false)]);
+    s3.world.advance(u64::from(DAYS - 2) * DAY_MS);
+    assert_eq!(pass(&s3), (OBJECTS, true));
+}
+
+#[test]
+fn versions_expire_oldest_first_across_steps() {
+    let mut s3 = S3World::new();
+    s3.set(Setting::Versioning(Versioning::Enabled)).unwrap();
+    let noncurrent = Some(NoncurrentExpiration { days: 1, newer_versions: None });
+    let rules = ["a", "b"].map(|prefix| LifecycleRule { expiration: None, noncurrent, ..rule(prefix, 1) });
+    s3.set(Setting::Lifecycle(rules.to_vec())).unwrap();
+    for key in ["a", "b"].repeat(56) {
+        s3.put(key, NewContent::Empty).unwrap();
+    }
+    s3.world.advance(3 * DAY_MS);
+    let commands = s3.lifecycle_pass();
+    let items: Vec<&Expired> = commands.iter().flat_map(|command| &command.items).collect();
+    assert!(items.windows(2).all(|pair| match pair {
+        [Expired::History(key, number), Expired::History(next_key, next)] => key != next_key || number < next,
+        _ => false,
+    }));
+    assert_eq!(s3.expire(commands), 110);
 }

@@ -117,7 +117,7 @@ fn random_version_histories_match_model() {
 }
 
 /// Counts the rows that are read.
-struct CountingRows<'r>(&'r MemoryRows, Cell<usize>);
+pub(super) struct CountingRows<'r>(pub &'r MemoryRows, pub Cell<usize>);
 
 impl Rows for CountingRows<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
