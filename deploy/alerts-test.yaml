@@ -314,6 +314,7 @@ tests:
       - {series: 'hay_volume_failed_total', values: 0x59 1x400}
       - {series: 'hay_volume_damaged_needles', values: 0x59 1x400}
       - {series: 'hay_filer_gc_blocked', values: 0x59 1x400}
+      - {series: 'hay_gateway_orphans_excessive', values: 0x59 1x400}
       - {series: 'hay_filer_staged_bytes', values: 1000000x59 40000000x400}
       - {series: 'hay_gateway_master_keys_unusable', values: 0x59 1x400}
       - {series: 'hay_rpc_auth_failures_total', values: 0x59 1+1x400}
@@ -338,6 +339,7 @@ tests:
           - {labels: '{alertname="HaystoreDiskFails"}', value: 1}
           - {labels: '{alertname="HaystoreDamageStays"}', value: 1}
           - {labels: '{alertname="HaystoreRoomDoesNotComeBack"}', value: 1}
+          - {labels: '{alertname="HaystoreOrphansWasteSpace"}', value: 1}
           - {labels: '{alertname="HaystoreSmallFilesWait"}', value: 1}
           - {labels: '{alertname="HaystoreMasterKeyUnusable"}', value: 1}
           - {labels: '{alertname="HaystoreStrangersCall"}', value: 1}

@@ -165,6 +165,8 @@ struct MeterState {
     last: Option<(Reading, SpaceUse)>,
     /// Until this time, the last result is reused.
     next_count: Duration,
+    /// The unrecorded bytes at the last periodic check.
+    unrecorded_before: u64,
 }
 
 impl SpaceMeter {
@@ -184,6 +186,19 @@ impl SpaceMeter {
         let space = reading.totals.account(reading.is_settled() && !is_receiving);
         state.last = Some((reading, space));
         space
+    }
+
+    /// Records a periodic check, and returns [`SpaceMeter::orphan_bytes`] as of that check.
+    pub(crate) fn record_check(&self, space: &SpaceUse) -> u64 {
+        let orphan_bytes = self.orphan_bytes(space);
+        self.0.lock().unrecorded_before = space.orphan_bytes + space.unconfirmed_bytes;
+        orphan_bytes
+    }
+
+    /// The bytes that are orphans for certain, or were unrecorded at the last periodic check too. The totals of a busy
+    /// cluster never settle.
+    pub(crate) fn orphan_bytes(&self, space: &SpaceUse) -> u64 {
+        space.orphan_bytes.max(space.unconfirmed_bytes.min(self.0.lock().unrecorded_before))
     }
 
     /// The last result, while [`Totals::of_volumes`] declines to count again.

@@ -2,4 +2,5 @@
 
 pub(crate) mod backup_schedule;
 pub(crate) mod key_health;
+pub(crate) mod orphans;
 pub(crate) mod rewrap;

@@ -21,6 +21,16 @@ pub(crate) async fn link_warnings(volumes: &VolumeClient, cluster: &ClusterStatu
     join_all(probes).await.into_iter().flatten().collect()
 }
 
+/// Says that [`link_warnings`] covers only a part of the servers, if it does.
+pub(crate) fn coverage_warning(cluster: &ClusterStatus) -> Option<String> {
+    let servers = cluster.nodes.len();
+    (servers > STATUS_PROBED_SERVERS_MAX).then(|| {
+        format!(
+            "this gateway checked its links to only {STATUS_PROBED_SERVERS_MAX} of {servers} volume servers"
+        )
+    })
+}
+
 fn is_reporting(server: &NodeStatus) -> bool {
     server.last_heard_ms_ago.is_some_and(|ms| u128::from(ms) < HEARTBEAT_DISCONNECT_GRACE.as_millis())
 }

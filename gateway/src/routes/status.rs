@@ -7,6 +7,7 @@ use std::time::Duration;
 use hay_api as api;
 use hay_client::filer::{FilerStatus, Usage};
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::units::format_duration;
 use http::StatusCode;
 
 use super::health::not_ready_reasons;
@@ -19,7 +20,8 @@ use crate::identity::auth::{Authenticated, token};
 use crate::identity::root_key::RootKey;
 use crate::jobs::backup_schedule::{backup_status, restore_warning};
 use crate::jobs::key_health::unusable_keys;
-use crate::limits::STATUS_TIMEOUT;
+use crate::jobs::orphans;
+use crate::limits::{COLLECTION_LATE_AFTER, STATUS_TIMEOUT};
 use crate::message::reply;
 use crate::message::reply::cluster::raft_member_json;
 use crate::message::reply::losses::{loss_warnings, losses_json};
@@ -29,7 +31,7 @@ use crate::message::reply::status::{
 use crate::message::reply::survival::survival_json;
 use crate::message::reply::tenant::soft_limit_warnings;
 use crate::message::reply::{HttpError, Reply};
-use crate::operations::server_probes::link_warnings;
+use crate::operations::server_probes::{coverage_warning, link_warnings};
 
 /// The masters count on a server's replicas for as long as it sends heartbeats.
 const FAULTY_LINK_RISK: &str = "the failure of one machine could make data unreadable, because a volume server already has a faulty link";
@@ -183,6 +185,8 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     for warning in backups.iter().flatten().filter_map(restore_warning) {
         warnings.get_or_insert_default().push(warning);
     }
+    // A restore has its own warning. It stops collection, and its orphans are the later files.
+    let is_restored = backups.iter().flatten().any(|backup| backup.is_source);
     // An older filer fails these two calls.
     let offsite = offsite.ok().and_then(|status| offsite_status_json(status, app.deps.clock.wall_ms()));
     for warning in
@@ -231,6 +235,15 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     if filer.is_some_and(|filer| is_metadata_unprotected(&status, filer)) {
         status.warnings.get_or_insert_default().push(UNPROTECTED_METADATA_WARNING.to_owned());
     }
+    let orphans = status
+        .space
+        .as_ref()
+        .and_then(|space| orphans::warning(app.space.orphan_bytes(space), space.total_bytes));
+    let [orphans, late_collection] =
+        [orphans, filer.and_then(collection_warning)].map(|warning| warning.filter(|_| !is_restored));
+    for warning in [orphans, late_collection, cluster.and_then(coverage_warning)].into_iter().flatten() {
+        status.warnings.get_or_insert_default().push(warning);
+    }
     status.assess();
     if let Some(reason) = unknown_losses.filter(|_| status.health == Some(api::Health::Healthy)) {
         (status.health, status.health_reasons) = (Some(api::Health::Degraded), vec![reason]);
@@ -247,6 +260,19 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     let server_usage = servers.filter_map(|server| Some((server.node.to_string(), server.usage?))).collect();
     let report = api::ClusterReport { status, server_usage };
     Ok(reply::json(StatusCode::OK, &api::ClusterOverview::new(report, survival)))
+}
+
+fn collection_warning(filer: &FilerStatus) -> Option<String> {
+    let (grace_ms, oldest_ms) = filer.garbage.grace_ms.zip(filer.garbage.oldest_ms)?;
+    let is_late =
+        Duration::from_millis(oldest_ms.saturating_sub(grace_ms.saturating_mul(2))) > COLLECTION_LATE_AFTER;
+    is_late.then(|| {
+        format!(
+            "garbage collection is behind: {} copies are queued, the oldest for {}; see `hay job list`",
+            filer.delete_queue,
+            format_duration(oldest_ms)
+        )
+    })
 }
 
 fn untrusted_proxy_warning(bucket: &str) -> String {

@@ -209,6 +209,7 @@ pub(crate) async fn run_background_jobs(app: Arc<app::App>, shutdown: Cancellati
         () = app.credentials.issuers.refresh_periodically() => {}
         () = jobs::rewrap::rewrap_periodically(&app) => {}
         () = jobs::key_health::monitor(&app) => {}
+        () = jobs::orphans::monitor(&app) => {}
         () = app.secrets.renew_credentials() => {}
     }
 }

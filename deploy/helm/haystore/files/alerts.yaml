@@ -157,6 +157,10 @@ groups:
         expr: hay_filer_gc_blocked > 0
         for: 6h
         annotations: {summary: "Garbage collection is blocked, so the space of deleted files is not reclaimed", read: "docs/operations/space.md#space-is-not-reclaimed"}
+      - alert: HaystoreOrphansWasteSpace
+        expr: hay_gateway_orphans_excessive > 0
+        for: 3h
+        annotations: {summary: "Orphans waste space; unless metadata was lost or restored, run `hay fsck --cluster --repair`", read: "docs/operations/space.md#remove-orphans-and-find-lost-contents"}
       - alert: HaystoreSmallFilesWait
         expr: hay_filer_staged_bytes > 32 * 1024 * 1024
         for: 30m
