@@ -10,6 +10,8 @@ pub const TIERED_FILE_BYTES_MIN: u64 = 1 << 10;
 pub const TIERED_FILE_BYTES_MAX: u64 = 1 << 20;
 /// Maximum number of files, and of reads in one phase, of `hay bench tiers`. The trace is held in memory.
 pub const TRACE_ITEMS_MAX: i64 = 100_000_000;
+/// Maximum size of a recorded trace.
+pub const TRACE_FILE_BYTES_MAX: u64 = 1 << 30;
 /// Time for a server that the benchmark started to become ready.
 pub const SERVER_START_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time for that server to answer an administrative request.

@@ -18,6 +18,7 @@ Examples:
   hay bench tiers --dir /mnt/disk/bench
   hay bench tiers --dir /mnt/disk/bench --phases 5 --promote-window 1m --json
   hay bench tiers --dir /mnt/disk/bench --erasure 4+2
+  hay bench tiers --dir /mnt/disk/bench --trace reads.txt --size 128KiB
   hay bench tiers --dir /mnt/disk/bench -- --move-rate 128MiB
 
 No running server is needed. The benchmark starts its own, with a hot and a warm tier of 20% of the data
@@ -39,6 +40,9 @@ pub struct TiersArgs {
     /// Number of files
     #[arg(long, default_value_t = 200_000, value_name = "N", value_parser = count(10))]
     pub files: u32,
+    /// Replay this text file instead of a Zipf trace. Each line is a read, and its first word names the file
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["files", "zipf", "warm_up_reads", "static_reads", "phases"])]
+    pub trace: Option<PathBuf>,
     /// Size of each file, from 1KiB to 1MiB
     #[arg(long, default_value = "13500", value_name = "SIZE", value_parser = parse_file_size)]
     pub size: u64,

@@ -1,4 +1,4 @@
-//! `hay bench tiers`: replays a Zipf trace through a tiered server that it starts, and reports the share of
+//! `hay bench tiers`: replays a trace through a tiered server that it starts, and reports the share of
 //! reads served hot, the effect of moves on latency, and the cost.
 //!
 //! A *trace* is a sequence of file numbers to read. A *move* relocates a volume to another tier, as one
@@ -41,18 +41,23 @@ const OVERHEAD_BYTES_PER_FILE: u64 = 2_000;
 
 /// Runs the benchmark on a server of its own, and prints the report.
 pub fn run(args: &TiersArgs, out: Output, clock: &SharedClock) -> Result<Exit, CommandError> {
+    let recorded = args.trace.as_deref().map(trace::read).transpose()?;
+    let files = recorded.iter().flatten().max().map_or(args.files, |last| last + 1);
+    let args = &TiersArgs { files, ..args.clone() };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime =
         runtime.map_err(|error| CommandError::local(format!("cannot start the async runtime: {error}")))?;
     let interrupt = Interrupt::listen(&runtime).including_sigterm(&runtime);
     let work_dir = WorkDir::claim(&args.dir)?;
-    let outcome = Bench { args, out, clock: clock.as_ref(), runtime, interrupt }.measure(&work_dir);
+    let outcome = Bench { args, recorded, out, clock: clock.as_ref(), runtime, interrupt }.measure(&work_dir);
     work_dir.clean_up(args.keep, out);
     render::print(out, &outcome?)
 }
 
 struct Bench<'a> {
     args: &'a TiersArgs,
+    /// The reads of `--trace`.
+    recorded: Option<Vec<u32>>,
     out: Output,
     clock: &'a dyn Clock,
     runtime: Runtime,
@@ -68,7 +73,11 @@ impl Bench<'_> {
         let mut server = Server::spawn(&work_dir.join(VOLUMES_DIR), tier_bytes, args)?;
         let outcome = self.wait_until_ready(&mut server).and_then(|endpoint| {
             let admin = Admin { runtime: &self.runtime, endpoint: &endpoint };
-            phases::measure(&Driver { args, admin, clock, interrupt: &self.interrupt, out }, tier_bytes)
+            phases::measure(
+                &Driver { args, admin, clock, interrupt: &self.interrupt, out },
+                tier_bytes,
+                self.recorded.as_deref(),
+            )
         });
         if outcome.is_err() {
             // Ctrl-C also stops the server, which can fail a request before the load sees the interrupt.

@@ -18,20 +18,20 @@ use crate::stats::divide;
 const FILES_PER_HOT_FILE: u32 = 200;
 
 /// Runs the benchmark against an empty server whose hot tier holds `hot_max_bytes`.
-pub fn measure(driver: &Driver<'_>, hot_max_bytes: u64) -> Result<TiersReport, CommandError> {
+pub fn measure(
+    driver: &Driver<'_>,
+    hot_max_bytes: u64,
+    recorded: Option<&[u32]>,
+) -> Result<TiersReport, CommandError> {
     let args = driver.args;
     let (loading, status) = load(driver)?;
     let capacity = args.files as usize * HOT_PERCENT as usize / 100;
     let mut popularity = Popularity::new(args.files, args.zipf, args.seed);
     let mut run = Run { driver, capacity, lru: Lru::new(capacity), status };
-    let mut phases = vec![
-        run.phase("warm-up".to_owned(), &mut popularity, args.warm_up_reads)?,
-        run.phase("static".to_owned(), &mut popularity, args.static_reads)?,
-    ];
-    for number in 1..=args.phases {
-        popularity.change(args.change_percent);
-        phases.push(run.phase(format!("change {number}"), &mut popularity, args.phase_reads)?);
-    }
+    let phases = match recorded {
+        Some(trace) => vec![run.replay("trace".to_owned(), trace, None)?],
+        None => run.zipf_phases(&mut popularity)?,
+    };
     let status = run.status;
 
     let comparable = hot_max_bytes <= args.data_bytes() * u64::from(HOT_PERCENT) / 100;
@@ -50,7 +50,7 @@ pub fn measure(driver: &Driver<'_>, hot_max_bytes: u64) -> Result<TiersReport, C
     notes.extend(status.problems.iter().map(|problem| format!("the server reports: {problem}")));
 
     let hot_files = popularity.top(args.files.div_ceil(FILES_PER_HOT_FILE) as usize);
-    let migration = (!args.migration_time.is_zero() && args.erasure.is_none())
+    let migration = (!args.migration_time.is_zero() && args.erasure.is_none() && recorded.is_none())
         .then(|| migration::measure(driver, hot_files))
         .transpose()?;
     let prices = Prices {
@@ -75,6 +75,7 @@ pub fn measure(driver: &Driver<'_>, hot_max_bytes: u64) -> Result<TiersReport, C
         promoted_percent: args.promoted_percent,
         promote_window_s: args.promote_window.as_secs_f64(),
         server_flags: args.server_flags.clone(),
+        trace: args.trace.as_ref().map(|path| path.display().to_string()),
         zipf: args.zipf,
         change_percent: args.change_percent,
         clients: args.clients.get(),
@@ -118,21 +119,44 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
+    fn zipf_phases(&mut self, popularity: &mut Popularity) -> Result<Vec<Phase>, CommandError> {
+        let args = self.driver.args;
+        let mut phases = vec![
+            self.phase("warm-up".to_owned(), popularity, args.warm_up_reads)?,
+            self.phase("static".to_owned(), popularity, args.static_reads)?,
+        ];
+        for number in 1..=args.phases {
+            popularity.change(args.change_percent);
+            phases.push(self.phase(format!("change {number}"), popularity, args.phase_reads)?);
+        }
+        Ok(phases)
+    }
+
     fn phase(
         &mut self,
         name: String,
         popularity: &mut Popularity,
         reads: u32,
     ) -> Result<Phase, CommandError> {
-        let driver = self.driver;
         let trace = popularity.draw(reads);
-        let share = |hits: usize| hits as f64 / f64::from(reads);
-        let lru_share = share(self.lru.hits(&trace));
-        let optimum_share = share(fixed_hits(popularity.top(self.capacity), &trace));
-        let hindsight_share = share(hindsight_hits(self.capacity, &trace));
+        self.replay(name, &trace, Some(popularity.top(self.capacity)))
+    }
+
+    /// Without the `likeliest` files, the optimum is the files that the trace reads most.
+    fn replay(
+        &mut self,
+        name: String,
+        trace: &[u32],
+        likeliest: Option<&[u32]>,
+    ) -> Result<Phase, CommandError> {
+        let driver = self.driver;
+        let share = |hits: usize| hits as f64 / trace.len() as f64;
+        let lru_share = share(self.lru.hits(trace));
+        let hindsight_share = share(hindsight_hits(self.capacity, trace));
+        let optimum_share = likeliest.map_or(hindsight_share, |files| share(fixed_hits(files, trace)));
 
         let promotions = driver.admin.promotions()?;
-        let measurement = driver.replay(&name, &trace)?;
+        let measurement = driver.replay(&name, trace)?;
         let after = driver.wait_for_reads(&self.status, measurement.ops)?;
         let before = std::mem::replace(&mut self.status, after);
         let served = reads_between(&before, &self.status);
@@ -174,7 +198,9 @@ fn measured(args: &TiersArgs, phases: &[Phase], status: &TierStatus) -> Measured
             Tier::Cold => layout.bucket += volumes,
         }
     }
-    let sum = |metric: fn(&Phase) -> f64| phases.iter().skip(1).map(metric).sum::<f64>();
+    let sum = |metric: fn(&Phase) -> f64| {
+        phases.iter().skip(usize::from(args.trace.is_none())).map(metric).sum::<f64>()
+    };
     let per_read = |metric| divide(sum(metric), sum(|phase| phase.reads as f64)).unwrap_or_default();
     Measured {
         files: args.files,

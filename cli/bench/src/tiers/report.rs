@@ -101,6 +101,8 @@ pub struct TiersReport {
     pub promoted_percent: u32,
     pub promote_window_s: f64,
     pub server_flags: Vec<String>,
+    /// The file of a recorded trace, which takes the place of the Zipf distribution.
+    pub trace: Option<String>,
     pub zipf: f64,
     pub change_percent: u32,
     pub clients: usize,
@@ -130,11 +132,11 @@ impl Display for TiersReport {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} files of {} bytes ({}), Zipf {}, {} clients, seed {}",
+            "{} files of {} bytes ({}), {}, {} clients, seed {}",
             self.files,
             self.file_bytes,
             format_bytes(self.data_bytes),
-            self.zipf,
+            self.trace.clone().unwrap_or_else(|| format!("Zipf {}", self.zipf)),
             self.clients,
             self.seed
         )?;

@@ -1,6 +1,34 @@
-//! Generates the Zipf trace. The same seed gives the same trace.
+//! Reads a recorded trace, or generates a Zipf trace. The same seed gives the same trace.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read};
+use std::path::Path;
+
+use hay_command::CommandError;
 
 use crate::content::mix;
+use crate::limits::{TRACE_FILE_BYTES_MAX, TRACE_ITEMS_MAX};
+
+/// Reads a trace in which the first word of each line names a file. Numbers the files as they first appear.
+pub fn read(path: &Path) -> Result<Vec<u32>, CommandError> {
+    let unusable =
+        |cause: String| CommandError::local(format!("cannot use the trace {}: {cause}", path.display()));
+    let file = File::open(path).map_err(|error| unusable(error.to_string()))?;
+    let (mut input, mut numbers, mut reads) =
+        (BufReader::new(file).take(TRACE_FILE_BYTES_MAX), HashMap::new(), Vec::new());
+    for line in (&mut input).lines().take(TRACE_ITEMS_MAX as usize + 1) {
+        let line = line.map_err(|error| unusable(format!("{error}; write one name on each line")))?;
+        if let Some(name) = line.trim_start_matches('\u{feff}').split_whitespace().next() {
+            let next = numbers.len() as u32;
+            reads.push(*numbers.entry(name.to_owned()).or_insert(next));
+        }
+    }
+    if input.limit() == 0 || reads.len() > TRACE_ITEMS_MAX as usize || numbers.len() < 10 {
+        return Err(unusable(format!("it must name at least 10 files, in at most {TRACE_ITEMS_MAX} lines")));
+    }
+    Ok(reads)
+}
 
 /// SplitMix64.
 struct Generator(u64);
@@ -83,6 +111,15 @@ mod tests {
         let mut sorted = ranking.to_vec();
         sorted.sort_unstable();
         sorted.into_iter().eq(0..ranking.len() as u32)
+    }
+
+    #[test]
+    fn recorded_names_become_numbers() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "\u{feff}a 1\r\nb\n\na\nc\nd\ne\nf\ng\nh\ni\nj\nb").unwrap();
+        assert_eq!(read(file.path()).unwrap(), [0, 1, 0, 2, 3, 4, 5, 6, 7, 8, 9, 1]);
+        std::fs::write(&file, "a\n").unwrap();
+        assert!(read(file.path()).is_err());
     }
 
     #[test]
