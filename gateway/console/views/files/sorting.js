@@ -23,8 +23,14 @@ const ORDERS = [
 /** The order stays the same from one folder to the next. */
 export const chosenOrder = new Store(ORDERS[0]);
 
-/** Puts "img2" before "IMG10". */
-export const compareNames = new Intl.Collator(undefined, { numeric: true }).compare;
+const COLLATOR = new Intl.Collator(undefined, { numeric: true });
+
+/**
+ * Puts "img2" before "IMG10", and "scan.pdf" before "scan (2).pdf". The collator sorts a dot after a space, so a tab,
+ * which it sorts first, stands in for each dot.
+ * @type {(a: string, b: string) => number}
+ */
+export const compareNames = (a, b) => COLLATOR.compare(a.replaceAll('.', '\t'), b.replaceAll('.', '\t'));
 
 /** @type {Record<string, (a: Api.Entry, b: Api.Entry) => number>} */
 const COMPARE = {

@@ -162,6 +162,14 @@ async fn check_paging_and_search(browser: &Browser, api: &Api) {
     browser.shows_in("main", &["3 matches", "/many/z-img/"]).await;
     browser.press("Size").await;
     first_rows_are(browser, "z-img,IMG_10.jpg,img_9.jpg").await;
+
+    // A file comes before its numbered copies.
+    for name in ["scan (10).pdf", "scan (2).pdf", "scan.pdf"] {
+        api.put(&format!("many/z-img/{name}"), "").await.ok();
+    }
+    browser.press("Name").await;
+    browser.fill("Search by name", "scan").await;
+    first_rows_are(browser, "scan.pdf,scan (2).pdf,scan (10).pdf").await;
 }
 
 async fn check_selection(browser: &Browser, api: &Api) {
