@@ -82,6 +82,7 @@ export const canBeInName = (text) => !text.includes('/') && new TextEncoder().en
  */
 export function joinPath(folder, name) {
   const parent = `/${folder}/`.replace(/\/+/g, '/');
+  if (!folder.trim()) throw new Error('Enter a folder.');
   if (!name.trim()) throw new Error('Enter a name.');
   if (name.includes('/')) throw new Error('A name cannot contain a slash.');
   if (new TextEncoder().encode(name).length > NAME_BYTES_MAX) {

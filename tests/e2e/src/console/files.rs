@@ -187,6 +187,9 @@ async fn check_selection(browser: &Browser, api: &Api) {
     browser.downloaded("z-img.zip").await;
 
     browser.press("Move").await;
+    browser.fill("Folder", " ").await;
+    browser.press("Move").await;
+    browser.shows_in("dialog", &["Enter a folder."]).await;
     browser.fill("Folder", "/many/z-img").await;
     browser.press("Move").await;
     browser.shows_in("dialog", &["Moved 1 of 3 items", "into itself", "already exists"]).await;
