@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue};
 use percent_encoding::utf8_percent_encode;
 
 use crate::error::{Error, Result, message_of};
-use crate::version::Version;
+use crate::version::{Version, unquoted};
 
 const COPIED_HEADERS: [&str; 6] = [
     "cache-control",
@@ -44,10 +44,6 @@ pub(crate) struct Attributes {
 /// Returns a header's value, unless it is missing or not ASCII.
 pub(crate) fn header<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     headers.get(name)?.to_str().ok()
-}
-
-pub(crate) fn unquoted(etag: &str) -> String {
-    etag.trim().trim_matches('"').to_owned()
 }
 
 pub(crate) fn content_length(headers: &HeaderMap) -> Option<u64> {

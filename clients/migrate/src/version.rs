@@ -5,6 +5,10 @@ use serde::{Deserialize, Serialize};
 /// The id of a version that was written while versioning was off or suspended.
 pub(crate) const NULL_ID: &str = "null";
 
+pub(crate) fn unquoted(etag: &str) -> String {
+    etag.trim().trim_matches('"').to_owned()
+}
+
 /// A version of an object, or a delete marker.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Version {

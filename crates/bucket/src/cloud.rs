@@ -13,9 +13,10 @@ use object_store::{BackoffConfig, ObjectStore, RetryConfig, StaticCredentialProv
 use reqwest::Url;
 
 use crate::config::{Addressing, CloudLocation, CredentialSource, Provider, check_region, parse_endpoint};
-use crate::credentials::{Issuer, KeyFile, Rotating, parse_profile};
+use crate::credentials::{Issuer, KeyFile, Rotating};
 use crate::error::{BucketError, root_cause};
 use crate::limits::{RETRIES_MAX, RETRY_PAUSE_MAX, RETRY_PAUSE_MIN};
+use crate::profile::{ProfileKeys, parse_profile};
 use crate::transport::Transport;
 
 /// Looks up an environment variable.
@@ -95,13 +96,13 @@ fn shared_file(variables: Variables<'_>) -> Option<KeyFile<AwsCredential>> {
         variables(SHARED_FILE).filter(|_| variables(ACCESS_KEY).or(variables(SECRET_KEY)).is_none())?;
     let profile = variables(PROFILE).unwrap_or_else(|| "default".to_owned());
     let parse = move |text: &str| -> Result<Issuer<AwsCredential>, BucketError> {
-        let keys = parse_profile(text, &profile).ok_or_else(|| {
+        let ProfileKeys { key_id, secret_key, token } = parse_profile(text, &profile).ok_or_else(|| {
             BucketError::new(format!(
                 "the file in {SHARED_FILE} has no valid aws_access_key_id and aws_secret_access_key for the profile \
                  {profile:?}; add them, or set {PROFILE}"
             ))
         })?;
-        Ok(Arc::new(StaticCredentialProvider::new(keys)))
+        Ok(Arc::new(StaticCredentialProvider::new(AwsCredential { key_id, secret_key, token })))
     };
     Some(KeyFile { variable: SHARED_FILE, path: path.into(), parse: Box::new(parse) })
 }

@@ -12,7 +12,6 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use hay_common::clock::SharedClock;
 use object_store::CredentialProvider;
-use object_store::aws::AwsCredential;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -202,33 +201,4 @@ impl<T: Send + Sync + 'static> CredentialProvider for Rotating<T> {
             self.get().await.map_err(generic)
         })
     }
-}
-
-/// Returns the keys of `profile` in the text of an AWS credentials file, if it has both.
-pub(crate) fn parse_profile(text: &str, profile: &str) -> Option<AwsCredential> {
-    let mut section = None;
-    let mut settings = Vec::new();
-    for line in text.lines().map(str::trim) {
-        if let Some(header) = line.strip_prefix('[') {
-            section = header.split_once(']').map(|(name, _)| name.trim());
-        } else if section == Some(profile) {
-            settings.extend(line.split_once('='));
-        }
-    }
-    let value = |name: &str| {
-        let (_, value) = settings.iter().rfind(|(key, _)| key.trim().eq_ignore_ascii_case(name))?;
-        // A comment may follow the value.
-        value.split_whitespace().next().map(str::to_owned)
-    };
-    let keys = AwsCredential {
-        key_id: value("aws_access_key_id")?,
-        secret_key: value("aws_secret_access_key")?,
-        token: value("aws_session_token"),
-    };
-    // object_store panics on a value that does not fit into a header.
-    let has_control = [&keys.key_id, &keys.secret_key]
-        .into_iter()
-        .chain(&keys.token)
-        .any(|value| value.contains(char::is_control));
-    (!has_control).then_some(keys)
 }

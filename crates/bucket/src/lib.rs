@@ -14,6 +14,7 @@ mod error;
 mod limits;
 mod listing;
 mod patience;
+mod profile;
 mod transport;
 
 #[cfg(test)]

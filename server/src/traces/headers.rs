@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context;
 use hay_common::text_file;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::HeaderMap;
 use parking_lot::Mutex;
 
+use super::header_lines::parse_headers;
 use crate::limits::OTLP_HEADERS_BYTES_MAX;
 use crate::secret_file::check_private;
 
@@ -43,22 +44,5 @@ impl HeadersFile {
 
 fn read(path: &Path) -> anyhow::Result<HeaderMap> {
     check_private(path, &path.metadata()?, "holds credentials")?;
-    let text = text_file::read_path(path, OTLP_HEADERS_BYTES_MAX)?;
-    let mut headers = HeaderMap::new();
-    for (index, line) in text.lines().enumerate() {
-        if !line.is_empty() && !line.starts_with('#') {
-            let (name, value) =
-                parse_line(line).with_context(|| format!("line {} is not NAME=VALUE", index + 1))?;
-            headers.append(name, value);
-        }
-    }
-    anyhow::ensure!(!headers.is_empty(), "the file has no headers; write NAME=VALUE on each line");
-    Ok(headers)
-}
-
-fn parse_line(line: &str) -> Option<(HeaderName, HeaderValue)> {
-    let (name, value) = line.split_once('=')?;
-    let mut value: HeaderValue = value.trim().parse().ok()?;
-    value.set_sensitive(true);
-    Some((name.trim().parse().ok()?, value))
+    parse_headers(&text_file::read_path(path, OTLP_HEADERS_BYTES_MAX)?)
 }

@@ -1,5 +1,6 @@
 //! Sends the process's spans to an OpenTelemetry collector, with OTLP over HTTP.
 
+mod header_lines;
 mod headers;
 mod variables;
 

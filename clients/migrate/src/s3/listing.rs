@@ -5,12 +5,11 @@ use std::path::Path;
 
 use hay_s3::time::parse_iso8601;
 use hay_s3::xml::Element;
-use percent_encoding::percent_decode_str;
 
+use super::page::{Item, Marker, Page};
 use super::reader::Reader;
 use super::request::Resource;
-use super::sorter::{Item, Sorter};
-use crate::attributes::unquoted;
+use super::sorter::Sorter;
 use crate::error::{Error, Result};
 use crate::limits::{BUCKETS_MAX, KEY_VERSIONS_MAX, SORT_VERSIONS};
 use crate::version::{History, NULL_ID, Version};
@@ -151,50 +150,29 @@ impl<'r> Listing<'r> {
     }
 
     fn add_page(&mut self, document: &[u8]) -> Result<()> {
-        let root = if self.kind == ListingKind::Objects { "ListBucketResult" } else { "ListVersionsResult" };
-        let page = Element::parse(document, root)?;
-        let is_encoded = page.text_of("EncodingType")? == Some("url");
-        let key_of =
-            |element: &Element| if is_encoded { decode(&element.text) } else { Ok(element.text.clone()) };
-        for element in &page.children {
-            if matches!(element.name.as_str(), "Contents" | "Version" | "DeleteMarker") {
-                let key = key_of(element.required("Key")?)?;
-                let is_latest = element.value_of("IsLatest")?.unwrap_or_default();
-                self.items.push_back(Item { key, version: parse_version(element)?, is_latest });
-            }
-        }
-        if page.value_of("IsTruncated")? != Some(true) {
-            return Ok(());
-        }
-        let resource = match self.kind {
-            ListingKind::Objects => {
-                self.first_page.with("continuation-token", &page.required("NextContinuationToken")?.text)
-            }
-            _ => self.first_page.with("key-marker", &key_of(page.required("NextKeyMarker")?)?),
+        let page = match self.kind {
+            ListingKind::Objects => Page::of_objects(document)?,
+            _ => Page::of_versions(document)?,
         };
-        self.next_page = Some(match page.text_of("NextVersionIdMarker")?.filter(|id| !id.is_empty()) {
-            Some(id) => resource.with("version-id-marker", id),
-            // MinIO sends no marker after a null version, and would skip the key's older versions.
-            None if self.kind != ListingKind::Objects
-                && self.items.back().is_some_and(|last| last.version.id == NULL_ID) =>
-            {
-                resource.with("version-id-marker", NULL_ID)
-            }
-            None => resource,
-        });
+        self.items.extend(page.items);
+        self.next_page = page.next.map(|marker| self.page_after(&marker));
         Ok(())
     }
-}
 
-fn parse_version(element: &Element) -> Result<Version> {
-    let modified_ms = parse_iso8601(&element.required("LastModified")?.text);
-    let is_object = element.name != "DeleteMarker";
-    Ok(Version {
-        id: element.text_of("VersionId")?.filter(|id| !id.is_empty()).unwrap_or(NULL_ID).to_owned(),
-        modified_ms: modified_ms.ok_or_else(|| invalid("a listing has an invalid LastModified"))?,
-        size: element.value_of("Size")?.filter(|_| is_object).unwrap_or_default(),
-        etag: is_object.then_some(unquoted(element.text_of("ETag")?.unwrap_or_default())),
-    })
+    fn page_after(&self, marker: &Marker) -> Resource {
+        match marker {
+            Marker::Token(token) => self.first_page.with("continuation-token", token),
+            Marker::Key { key, version_id } => {
+                // MinIO sends no marker after a null version, and would skip the key's older versions.
+                let last_id = self.items.back().map(|last| last.version.id.as_str());
+                let resource = self.first_page.with("key-marker", key);
+                match version_id.as_deref().or(last_id.filter(|id| *id == NULL_ID)) {
+                    Some(id) => resource.with("version-id-marker", id),
+                    None => resource,
+                }
+            }
+        }
+    }
 }
 
 fn oldest_first(mut items: Vec<Item>, kind: ListingKind) -> Vec<Version> {
@@ -211,13 +189,6 @@ fn oldest_first(mut items: Vec<Item>, kind: ListingKind) -> Vec<Version> {
         items.sort_by_key(|item| item.is_latest);
     }
     items.into_iter().map(|item| item.version).collect()
-}
-
-fn decode(text: &str) -> Result<String> {
-    let text = text.replace('+', " ");
-    let key =
-        percent_decode_str(&text).decode_utf8().map_err(|_| invalid(&format!("key {text} is not UTF-8")))?;
-    Ok(key.into_owned())
 }
 
 fn invalid(cause: &str) -> Error {

@@ -1,6 +1,7 @@
 //! A small S3 client. Only [`Writer`] sends anything but GET and HEAD, and a [`Reader`] cannot become one.
 
 mod listing;
+mod page;
 mod proxy;
 mod reader;
 mod request;

@@ -15,8 +15,9 @@ use md5::{Digest, Md5};
 
 use super::request::Resource;
 use super::transport::{Body, Endpoint, Environment, Transport, empty_body};
-use crate::attributes::{content_length, header, unquoted};
+use crate::attributes::{content_length, header};
 use crate::error::{Error, Result, message_of};
+use crate::version::unquoted;
 
 /// A client that sends only GET and HEAD.
 pub(crate) struct Reader {

@@ -5,19 +5,9 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Lines, Seek, Write};
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
-
+use super::page::Item;
 use crate::error::{Error, Result};
 use crate::limits::SORT_FILES_MAX;
-use crate::version::Version;
-
-/// An entry of a listing.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Item {
-    pub key: String,
-    pub version: Version,
-    pub is_latest: bool,
-}
 
 type SortedFile = Lines<BufReader<File>>;
 
@@ -81,6 +71,7 @@ impl Sorter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::version::Version;
 
     #[test]
     fn the_sort_is_stable_and_keeps_few_files_open() {

@@ -14,9 +14,9 @@ use super::listing::BucketList;
 use super::reader::Reader;
 use super::request::Resource;
 use super::transport::{Body, Endpoint, Environment, Transport};
-use crate::attributes::{Attributes, header, unquoted};
+use crate::attributes::{Attributes, header};
 use crate::error::{Error, Result};
-use crate::version::{NULL_ID, Version};
+use crate::version::{NULL_ID, Version, unquoted};
 
 const ORIGINAL_TIME: &str = "x-hay-original-time";
 const ADMINISTRATOR_TOKEN: &str = "x-hay-administrator-token";

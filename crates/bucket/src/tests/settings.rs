@@ -8,7 +8,7 @@ use object_store::gcp::GoogleConfigKey;
 use super::*;
 use crate::cloud::{gcs_builder, s3_builder};
 use crate::config::{Addressing, CloudLocation, Location};
-use crate::credentials::parse_profile;
+use crate::profile::parse_profile;
 
 const ENDPOINT: Option<&str> = Some("http://127.0.0.1:9000");
 
