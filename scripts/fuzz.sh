@@ -11,7 +11,8 @@ if [ "$1" = --run ]; then
     export HAY_FUZZ_CORPUS="$dir/corpus"
     mkdir -p "$HAY_FUZZ_CORPUS"
     case $3 in
-        archive | blocks | forwarded | needle | offsite | patterns | recipe | settings) dictionary= ;;
+        archive | blocks | credentials | environment | forwarded | needle) dictionary= ;;
+        offsite | patterns | recipe | settings) dictionary= ;;
         *) dictionary=$work/s3.dict ;;
     esac
     if "$work/$host/release/$3" -max_total_time="$2" -max_len=8192 -timeout=20 -rss_limit_mb=1024 \

@@ -15,7 +15,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let content = br#"{"ann": {"status": "enabled"}, "bob": {"status": "enabled"}}"#;
     let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
     encoder.write_all(content).unwrap();
-    vec![archive(STORED, content, content), archive(DEFLATED, content, &encoder.finish().unwrap())]
+    let deflated = Member { name: "a", method: DEFLATED, content, packed: &encoder.finish().unwrap() };
+    vec![stored_archive(&[("a".to_owned(), content)]), archive(&[deflated])]
 }
 
 pub fn check(input: &[u8]) -> bool {
@@ -26,19 +27,42 @@ pub fn check(input: &[u8]) -> bool {
     true
 }
 
-/// An archive of one file named `a`. The fields that the parser does not read are zero.
-fn archive(method: u16, content: &[u8], packed: &[u8]) -> Vec<u8> {
-    let mut crc = Crc::new();
-    crc.update(content);
-    let local = [&[0; 30][..], packed].concat();
-    let mut entry = [&b"PK\x01\x02"[..], &[0; 42], b"a"].concat();
-    entry[10..12].copy_from_slice(&method.to_le_bytes());
-    entry[16..20].copy_from_slice(&crc.sum().to_le_bytes());
-    entry[20..24].copy_from_slice(&(packed.len() as u32).to_le_bytes());
-    entry[24..28].copy_from_slice(&(content.len() as u32).to_le_bytes());
-    entry[28] = 1;
+/// An archive of files that are not compressed, each given by its name and content.
+pub(crate) fn stored_archive(files: &[(String, &[u8])]) -> Vec<u8> {
+    let members: Vec<_> = files
+        .iter()
+        .map(|(name, content)| Member { name, method: STORED, content, packed: content })
+        .collect();
+    archive(&members)
+}
+
+struct Member<'a> {
+    name: &'a str,
+    method: u16,
+    content: &'a [u8],
+    packed: &'a [u8],
+}
+
+/// The fields that the parser does not read are zero.
+fn archive(members: &[Member<'_>]) -> Vec<u8> {
+    let mut locals = Vec::new();
+    let mut directory = Vec::new();
+    for Member { name, method, content, packed } in members {
+        let mut crc = Crc::new();
+        crc.update(content);
+        let mut entry = [&b"PK\x01\x02"[..], &[0; 42], name.as_bytes()].concat();
+        entry[10..12].copy_from_slice(&method.to_le_bytes());
+        entry[16..20].copy_from_slice(&crc.sum().to_le_bytes());
+        entry[20..24].copy_from_slice(&(packed.len() as u32).to_le_bytes());
+        entry[24..28].copy_from_slice(&(content.len() as u32).to_le_bytes());
+        entry[28] = name.len() as u8;
+        entry[42..46].copy_from_slice(&(locals.len() as u32).to_le_bytes());
+        directory.extend(entry);
+        locals.extend([0; 30]);
+        locals.extend_from_slice(packed);
+    }
     let mut end = [&b"PK\x05\x06"[..], &[0; 18]].concat();
-    end[10] = 1;
-    end[16..20].copy_from_slice(&(local.len() as u32).to_le_bytes());
-    [local, entry, end].concat()
+    end[10] = members.len() as u8;
+    end[16..20].copy_from_slice(&(locals.len() as u32).to_le_bytes());
+    [locals, directory, end].concat()
 }

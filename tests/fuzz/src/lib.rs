@@ -10,14 +10,19 @@ pub mod archive;
 pub mod batch;
 pub mod blocks;
 pub mod chunked;
+pub mod credentials;
+pub mod environment;
 pub mod form;
 pub mod forwarded;
+pub mod iam;
 pub mod keys;
+pub mod listing;
 pub mod needle;
 #[cfg(feature = "offsite")]
 pub mod offsite;
 pub mod patterns;
 pub mod policy;
+pub mod query;
 pub mod recipe;
 pub mod rules;
 pub mod session;
@@ -40,12 +45,29 @@ mod trusted_proxies;
 #[expect(unused, reason = "only the command reads every field")]
 #[path = "../../../cli/src/admin/apply/document/mod.rs"]
 mod apply_document;
+#[path = "../../../crates/bucket/src/profile.rs"]
+mod aws_profile;
 #[path = "../../../crates/s3/src/headers/encoded_words.rs"]
 mod encoded_words;
+#[expect(clippy::duplicate_mod, reason = "`iam_translation` keeps it private")]
 #[path = "../../../clients/migrate/src/iam/patterns.rs"]
 mod iam_patterns;
+#[expect(unused, reason = "only a migration translates bucket policies")]
+#[path = "../../../clients/migrate/src/iam/mod.rs"]
+mod iam_translation;
+#[expect(clippy::duplicate_mod, reason = "`iam_translation` keeps it private")]
 #[path = "../../../clients/migrate/src/iam/zip.rs"]
 mod iam_zip;
+#[path = "../../../clients/migrate/src/s3/page.rs"]
+mod listing_page;
+#[path = "../../../server/src/drop_in/command_line.rs"]
+mod minio_command_line;
+#[path = "../../../server/src/drop_in/variables.rs"]
+mod minio_variables;
+#[path = "../../../server/src/traces/header_lines.rs"]
+mod otlp_headers;
+#[path = "../../../clients/migrate/src/version.rs"]
+mod version;
 
 // What the included files import from their own crates.
 mod attributes {
@@ -98,14 +120,19 @@ mod tests {
         accepts(batch::check, &batch::seeds());
         accepts(blocks::check, &blocks::seeds());
         accepts(chunked::check, &chunked::seeds());
+        accepts(credentials::check, &credentials::seeds());
+        accepts(environment::check, &environment::seeds());
         accepts(form::check, &form::seeds());
         accepts(forwarded::check, &forwarded::seeds());
+        accepts(iam::check, &iam::seeds());
         accepts(keys::check, &keys::seeds());
+        accepts(listing::check, &listing::seeds());
         accepts(needle::check, &needle::seeds());
         #[cfg(feature = "offsite")]
         accepts(offsite::check, &offsite::seeds());
         accepts(patterns::check, &patterns::seeds());
         accepts(policy::check, &policy::seeds());
+        accepts(query::check, &query::seeds());
         accepts(recipe::check, &recipe::seeds());
         accepts(rules::check, &rules::seeds());
         accepts(session::check, &session::seeds());
