@@ -66,6 +66,7 @@ mod minio_command_line;
 mod minio_variables;
 #[path = "../../../server/src/traces/header_lines.rs"]
 mod otlp_headers;
+#[allow(dead_code, reason = "a listing needs only `Version`, and `expect` would count the rest as used")]
 #[path = "../../../clients/migrate/src/version.rs"]
 mod version;
 
