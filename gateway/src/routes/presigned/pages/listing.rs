@@ -91,11 +91,12 @@ fn position(path: &str) -> (bool, Vec<u8>, String) {
 }
 
 /// Returns a key that ignores case and accents, compares numbers by value, and puts symbols before numbers before
-/// letters.
+/// letters. A dot is first, so that `scan.pdf` precedes its renamed namesake `scan (2).pdf`.
 fn natural_key(name: &str) -> Vec<u8> {
-    const SYMBOL: u8 = 0;
-    const NUMBER: u8 = 1;
-    const LETTER: u8 = 2;
+    const DOT: u8 = 0;
+    const SYMBOL: u8 = 1;
+    const NUMBER: u8 = 2;
+    const LETTER: u8 = 3;
     let folded: Vec<char> =
         name.nfd().filter(|c| !is_combining_mark(*c)).flat_map(char::to_lowercase).collect();
     let mut key = Vec::new();
@@ -106,6 +107,8 @@ fn natural_key(name: &str) -> Vec<u8> {
             key.push(NUMBER);
             key.extend(u16::try_from(digits.len()).unwrap_or(u16::MAX).to_be_bytes());
             key.extend(digits.bytes());
+        } else if text == "." {
+            key.push(DOT);
         } else {
             key.push(if text.starts_with(char::is_alphabetic) { LETTER } else { SYMBOL });
             key.extend(text.bytes());
@@ -121,6 +124,7 @@ mod tests {
     #[test]
     fn names_have_natural_order() {
         let names = ["z/", "_a", "01", "1", "2", "10", "99999999999999999999", "Äb", "ac", "img2", "IMG10"];
-        assert!(names.is_sorted_by(|one, next| position(one) < position(next)));
+        let copies = ["scan.pdf", "scan (2).pdf", "scan (10).pdf", "scan-1.pdf", "scan1.pdf"];
+        assert!(names.iter().chain(&copies).is_sorted_by(|one, next| position(one) < position(next)));
     }
 }
