@@ -11,6 +11,14 @@ use super::*;
 /// The state-machine version of a hypothetical next release.
 const NEWER: u8 = STATE_VERSION + 1;
 
+async fn filer_at_version(state_version: u8) -> (tempfile::TempDir, Arc<Filer>, hay_client::FilerClient) {
+    let dir = tempfile::tempdir().unwrap();
+    let filer = start(FilerConfig { state_version, ..config(dir.path()) }).await;
+    filer.core.raise_version().await.unwrap();
+    let client = hay_client::FilerClient::new(filer.clone(), SystemClock::shared(), SeededRandom::shared(2));
+    (dir, filer, client)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn version_is_raised_once_all_filers_support_it() {
     let dirs: Vec<_> = ADDRESSES.iter().map(|_| tempfile::tempdir().unwrap()).collect();
@@ -63,11 +71,7 @@ async fn version_is_raised_once_all_filers_support_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn presigned_urls_are_unavailable_below_their_version() {
     for (state_version, expected) in [(presigned::SINCE - 1, Err(503)), (presigned::SINCE, Ok(()))] {
-        let dir = tempfile::tempdir().unwrap();
-        let filer = start(FilerConfig { state_version, ..config(dir.path()) }).await;
-        filer.core.raise_version().await.unwrap();
-        let client =
-            hay_client::FilerClient::new(filer.clone(), SystemClock::shared(), SeededRandom::shared(2));
+        let (_dir, filer, client) = filer_at_version(state_version).await;
         let method = PresignedMethod::Upload;
         let event = PresignedEvent { id: 1, path: "a".into(), method, expires_ms: 1_000, is_use: false };
         let caller = hay_metadata::caller::Caller::new(TOKEN, None);
@@ -81,11 +85,7 @@ async fn presigned_urls_are_unavailable_below_their_version() {
 async fn upload_links_of_folders_are_unavailable_below_their_version() {
     let since = hay_namespace::schema::values::FOLDER_UPLOADS_SINCE;
     for (state_version, expected) in [(since - 1, Err(503)), (since, Ok(()))] {
-        let dir = tempfile::tempdir().unwrap();
-        let filer = start(FilerConfig { state_version, ..config(dir.path()) }).await;
-        filer.core.raise_version().await.unwrap();
-        let client =
-            hay_client::FilerClient::new(filer.clone(), SystemClock::shared(), SeededRandom::shared(2));
+        let (_dir, filer, client) = filer_at_version(state_version).await;
         let method = PresignedMethod::Upload;
         let event = PresignedEvent { id: 1, path: "a/".into(), method, expires_ms: 1_000, is_use: false };
         let action =
@@ -100,11 +100,7 @@ async fn upload_links_of_folders_are_unavailable_below_their_version() {
 async fn metadata_updates_and_public_links_are_unavailable_below_their_version() {
     let since = hay_namespace::user_metadata::SINCE;
     for (state_version, status) in [(since - 1, 503), (since, 404)] {
-        let dir = tempfile::tempdir().unwrap();
-        let filer = start(FilerConfig { state_version, ..config(dir.path()) }).await;
-        filer.core.raise_version().await.unwrap();
-        let client =
-            hay_client::FilerClient::new(filer.clone(), SystemClock::shared(), SeededRandom::shared(2));
+        let (_dir, filer, client) = filer_at_version(state_version).await;
         let update = hay_metadata::files::UpdateMetadata {
             path: "absent".into(),
             set: Vec::new(),
