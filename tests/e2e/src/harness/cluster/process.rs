@@ -131,13 +131,18 @@ impl Process {
 }
 
 /// The environment that makes libfaketime skew a program's wall clock. The monotonic clock is unaffected.
+///
+/// The command `faketime` is of no use here. Signals would reach only the command, and it fails if a killed server
+/// with the same process id has left a semaphore behind.
 pub fn skewed_clock_env(skew_s: i64) -> [(&'static str, String); 4] {
-    // The wrapper knows where its library is. It cannot start the server, because signals would reach only the wrapper.
-    let output = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
-    let output = output.expect("faketime is missing: `make test-all` installs it");
-    assert!(output.status.success(), "{output:?}");
+    let preload = ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1".to_owned());
+    // The loader only warns about a missing library, and the test would then run without skew.
+    let mut date = Command::new("date");
+    let year =
+        date.arg("+%Y").envs([preload.clone()]).env("FAKETIME", "2001-06-01 00:00:00").output().unwrap();
+    assert_eq!(year.stdout, b"2001\n", "libfaketime is missing: `make test-all` installs it");
     [
-        ("LD_PRELOAD", String::from_utf8(output.stdout).unwrap().trim().to_owned()),
+        preload,
         ("FAKETIME", format!("{skew_s:+}")),
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
         ("FAKETIME_DISABLE_SHM", "1".to_owned()),
