@@ -1,6 +1,7 @@
 //! A running filer and its background tasks.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use hay_common::error::Failure;
 use hay_common::ids::BackupId;
@@ -25,6 +26,7 @@ pub struct Filer {
     pub(crate) jobs: JobBoard,
     pub(crate) stop: watch::Sender<bool>,
     pub(crate) tasks: Mutex<Vec<JoinHandle<()>>>,
+    pub(crate) awaits_administrator: AtomicBool,
 }
 
 impl Filer {

@@ -269,7 +269,9 @@ impl Filer {
             .await
             .map_err(|error| StartError::Interrupted(error.to_string()))?;
         let (jobs, stop) = (JobBoard::new(core.clock.clone()), watch::Sender::new(false));
-        let filer = Arc::new(Self { core, config, jobs, stop, tasks: Mutex::default() });
+        let awaits_administrator = false.into();
+        let filer =
+            Arc::new(Self { core, config, jobs, stop, tasks: Mutex::default(), awaits_administrator });
         filer.start_metadata_jobs();
         Ok(filer)
     }

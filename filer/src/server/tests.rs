@@ -70,6 +70,18 @@ async fn start_with_clock(clock: SharedClock, config: FilerConfig) -> Arc<Filer>
     filer
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn filer_that_awaits_the_administrator_tells_gateways_that_it_is_not_ready() {
+    let dir = tempfile::tempdir().unwrap();
+    let filer = start(config(dir.path())).await;
+    for awaits in [true, false] {
+        filer.set_awaits_administrator(awaits);
+        let status = filer.filer_status(Request::new(Default::default())).await.unwrap().into_inner();
+        assert_eq!(status.ready, !awaits, "{}", status.not_ready_reason);
+    }
+    filer.shutdown().await.unwrap();
+}
+
 fn caller() -> Option<v1::Caller> {
     Some(v1::Caller { token_hash: Bytes::copy_from_slice(&TOKEN.0), group: 0, ..Default::default() })
 }

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_client::FilerClient;
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_filer::{Filer, TokenHash};
 use hay_proto::rpc::{Credentials as Signer, Role, remote_filer};
+use tokio::task::JoinHandle;
 
 use super::start::Environment;
 use crate::directory::{Credentials, DataDirectory, DirectoryError, FIRST_TENANT};
@@ -74,13 +75,27 @@ impl Administrator {
         Ok(Self { stored_hash: credentials.stored_hash(&env.key), credentials, path, is_written, renew })
     }
 
+    /// Starts to register the token. Without a credentials file the cluster may be new, so the filer is not ready
+    /// until then.
+    pub fn start_registration(self, filer: Arc<Filer>, env: RegistrationDeps) -> JoinHandle<()> {
+        filer.set_awaits_administrator(!self.is_written);
+        tokio::spawn(async move {
+            self.register(&filer, &env).await;
+            filer.set_awaits_administrator(false);
+        })
+    }
+
     /// Registers the token as soon as the filers have a leader, then writes the file.
-    pub async fn register(self, filer: Arc<Filer>, env: RegistrationDeps) {
+    async fn register(self, filer: &Filer, env: &RegistrationDeps) {
         let is_registered = loop {
-            match self.try_register(&filer, &env).await {
+            match self.try_register(filer, env).await {
                 Ok(is_registered) => break is_registered,
                 Err(failure) => {
                     tracing::debug!(%failure, "administrator token not registered yet");
+                    if matches!(failure.code.remedy(), Remedy::FixRequest | Remedy::GiveUp) {
+                        // Such a refusal can last, and must not keep the filer from serving.
+                        filer.set_awaits_administrator(false);
+                    }
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
             }

@@ -284,6 +284,9 @@ pub(crate) async fn start(
     filer.deliver_events(env.key.clone());
     filer.reencrypt_secrets(&env.key);
     filer.pack(PackerConfig { stage_bytes_max: args.stage_max, needles: Arc::new(needles) });
+    // This precedes the first answer to a readiness probe.
+    let registration_deps = RegistrationDeps { disk: env.disk, clock: env.clock, random: env.random, signer };
+    let registration = administrator.start_registration(filer.clone(), registration_deps);
     let watched = startup.started.get_or_init(|| filer.clone()).clone();
     crate::gauges::watch_group("filer", move || watched.group_status());
     let address = port.address.clone();
@@ -292,8 +295,6 @@ pub(crate) async fn start(
         .add_service(serve_raft(endpoint, env.guard));
     let serving = port.serve(services);
     tracing::info!(address, "filer started");
-    let registration_deps = RegistrationDeps { disk: env.disk, clock: env.clock, random: env.random, signer };
-    let registration = tokio::spawn(administrator.register(filer.clone(), registration_deps));
     let (watched, leaving, port_exited) = (filer.clone(), filer.clone(), serving.exited());
     let failure = async move {
         tokio::select! {

@@ -14,6 +14,21 @@ impl Filer {
     /// # Errors
     /// Returns a human-readable reason why it is not ready.
     pub fn ready(&self) -> Result<(), String> {
+        self.check_backend()?;
+        // A filer that cannot write might wait for ever, and it can still serve reads.
+        if self.awaits_administrator.load(Ordering::Acquire) && self.storage_full().is_none() {
+            return Err("the first administrator's token is not registered yet".to_owned());
+        }
+        Ok(())
+    }
+
+    /// While this is set, the filer is not ready. A client that has waited for a new cluster would otherwise be told
+    /// that the first token is invalid.
+    pub fn set_awaits_administrator(&self, awaits: bool) {
+        self.awaits_administrator.store(awaits, Ordering::Release);
+    }
+
+    fn check_backend(&self) -> Result<(), String> {
         let status = self.group_status();
         if let Backend::Postgres(postgres) = &self.core.backend {
             let lease_status = postgres.lease_status();
