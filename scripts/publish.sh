@@ -84,10 +84,18 @@ build_image() {
 
 build_chart() {
     cp -R deploy/helm/haystore "$work/chart"
+    cp LICENSE "$work/chart"
     sed -i "s|^  repository: haystore\$|  repository: $registry/haystore|" "$work/chart/values.yaml"
     "$helm" template "$work/chart" | grep -F "image: \"$registry/haystore:$version\"" >/dev/null \
         || fail "the chart does not use the image $registry/haystore:$version; check image.repository in its values.yaml"
     "$helm" package "$work/chart" --destination "$work/files" >/dev/null
+}
+
+# flit packs a licence only from the project's own directory, so the wheel is built from a copy that has one.
+build_wheel() {
+    mkdir "$work/wheel"
+    cp -R clients/python/pyproject.toml clients/python/src LICENSE "$work/wheel"
+    "$python" -B -m flit_core.wheel "$work/wheel" --outdir "$work/files" >/dev/null
 }
 
 push_failed() {
@@ -123,7 +131,7 @@ done
 [ -x "$python" ] || sh scripts/setup.sh tests
 [ -x "$helm" ] || sh scripts/setup-interop.sh
 build_chart
-"$python" -B -m flit_core.wheel clients/python --outdir "$work/files" >/dev/null
+build_wheel
 for architecture in $unbuilt; do
     build_binary "$architecture"
 done
