@@ -67,16 +67,31 @@ work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
 trap 'exit 130' INT TERM
 
+# apt_mirror LABEL
+apt_mirror() {
+    # shellcheck disable=SC2016 # apt expands the field.
+    apt-get indextargets --format '$(REPO_URI)' "Label: $1" | head -n 1
+}
+
+# debootstrap reads only one suite, and Debian's security updates are in another.
+install_security_updates() {
+    echo "deb $security_mirror bookworm-security main" >>"$root/etc/apt/sources.list"
+    env -u TMPDIR DEBIAN_FRONTEND=noninteractive chroot "$root" sh -c 'apt-get update --error-on=any && apt-get upgrade -y'
+}
+
 # bootstrap TAR: writes the equivalent of debian:12-slim, with the variant's packages, from apt's Debian mirror.
 bootstrap() {
-    # shellcheck disable=SC2016 # apt expands the field.
-    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1)
+    mirror=$(apt_mirror Debian)
     [ -n "$mirror" ] || fail "apt knows no Debian mirror; run 'apt-get update'"
+    security_mirror=$(apt_mirror Debian-Security)
+    [ -n "$security_mirror" ] || fail "apt knows no mirror of Debian's security updates; add one to its sources and run 'apt-get update'"
     echo "Building a Debian base once into $1: about 2 minutes."
     root=$work/root
     debootstrap --variant=minbase ${architecture:+"--arch=$architecture"} --include="$packages" \
         bookworm "$root" "$mirror" >"$work/log" 2>&1 \
         || { tail -n 20 "$work/log" >&2; build_failed "debootstrap failed"; }
+    install_security_updates >"$work/log" 2>&1 \
+        || { tail -n 20 "$work/log" >&2; fail "cannot install the security updates from $security_mirror"; }
     (
         cd "$root"
         # These describe the machine that ran debootstrap.
