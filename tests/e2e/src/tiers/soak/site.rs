@@ -84,7 +84,7 @@ impl Site {
                 self.restart(name);
             }
             Event::Outage => {
-                self.wait_redundant(0);
+                self.wait_for_repairs();
                 self.move_volumes();
                 self.cluster.process(server).kill();
                 self.wait_redundant(TIERS.len());
@@ -115,7 +115,7 @@ impl Site {
     /// Two replicas survive the loss of a disk only if nothing else happens to them, so this waits for all repairs
     /// before and after.
     fn wipe(&mut self, n: usize) {
-        self.wait_redundant(0);
+        self.wait_for_repairs();
         self.move_volumes();
         let nodes = self.status()["nodes"].clone();
         let lost: Vec<&Value> = list(&nodes).iter().filter(|node| node["rack"] == SERVERS[n]).collect();
@@ -165,6 +165,15 @@ impl Site {
 
     fn leader(&self) -> String {
         self.cluster.master_at(leader(&self.status()).unwrap())
+    }
+
+    /// This includes salvages. One that returns a dropped volume to the map gives it a single member at first.
+    fn wait_for_repairs(&self) {
+        self.admin.until_reply("no stale replica file is left", "cluster/status", |status| {
+            let is_stale_file = |warning: &Value| text(warning).contains("holds stale replica files");
+            status["health"] == "healthy" && !list(&status["warnings"]).iter().any(is_stale_file)
+        });
+        self.wait_redundant(0);
     }
 
     /// Waits until this many tier directories are declared dead, and all volumes have two replicas on the others.
