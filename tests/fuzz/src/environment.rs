@@ -1,14 +1,12 @@
 //! MinIO's command line and environment file. The input's first line is the command, and the rest is the file.
 
+use std::cell::Cell;
 use std::ffi::OsString;
-use std::path::Path;
 
 use hay_common::text_file;
 
 use crate::minio_command_line::CommandLine;
 use crate::minio_variables::Variables;
-
-const PATH: &str = "/etc/minio.env";
 
 pub fn seeds() -> Vec<Vec<u8>> {
     let inputs = [
@@ -33,8 +31,9 @@ pub fn check(input: &[u8]) -> bool {
     is_command && is_supported
 }
 
-/// No other file exists.
+/// No other file exists. This one is read only once, so that it cannot name itself as the file of a password.
 fn load(file: &str) -> anyhow::Result<Variables> {
-    let environment = [("MINIO_CONFIG_ENV_FILE".into(), PATH.into())];
-    Variables::load(environment, &|path| Ok((path == Path::new(PATH)).then(|| file.to_owned())))
+    let unread = Cell::new(Some(file.to_owned()));
+    let environment = [("MINIO_CONFIG_ENV_FILE".into(), "/etc/minio.env".into())];
+    Variables::load(environment, &|_| Ok(unread.take()))
 }
