@@ -18,7 +18,9 @@ use super::start::Environment;
 use crate::directory::{Credentials, DataDirectory, DirectoryError, FIRST_TENANT};
 
 /// Retry interval while the filers have no leader.
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// Bounds a call to a leader that hangs. This filer may replace it, and would not be ready until the call ends.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An administrator's token and the file that holds it.
 pub struct Administrator {
@@ -75,10 +77,9 @@ impl Administrator {
         Ok(Self { stored_hash: credentials.stored_hash(&env.key), credentials, path, is_written, renew })
     }
 
-    /// Starts to register the token. Without a credentials file the cluster may be new, so the filer is not ready
-    /// until then.
+    /// Starts to register the token. The metadata may be new, so the filer is not ready until then.
     pub fn start_registration(self, filer: Arc<Filer>, env: RegistrationDeps) -> JoinHandle<()> {
-        filer.set_awaits_administrator(!self.is_written);
+        filer.set_awaits_administrator(true);
         tokio::spawn(async move {
             self.register(&filer, &env).await;
             filer.set_awaits_administrator(false);
@@ -131,7 +132,9 @@ impl Administrator {
                     .map_err(|error| Failure::new(ErrorCode::Unavailable, error.to_string()))?;
                 let leader = remote_filer(channels, env.signer.clone());
                 let leader = FilerClient::new(leader, env.clock.clone(), env.random.clone());
-                leader.bootstrap(FIRST_TENANT, token, self.renew).await
+                let call =
+                    tokio::time::timeout(LEADER_TIMEOUT, leader.bootstrap(FIRST_TENANT, token, self.renew));
+                call.await.unwrap_or(Err(failure))
             }
             result => result,
         }
@@ -145,4 +148,46 @@ pub struct RegistrationDeps {
     pub random: hay_common::random::SharedRandom,
     /// Signs calls with the filer role.
     pub signer: Signer,
+}
+
+#[cfg(test)]
+mod tests {
+    use hay_common::clock::SystemClock;
+    use hay_common::disk::RealDisk;
+    use hay_common::ids::{ClusterId, NodeId};
+    use hay_common::random::SeededRandom;
+    use hay_filer::{FilerConfig, FilerDeps};
+    use hay_proto::rpc::Peer;
+    use hay_proto::rpc::credential::ClusterKey;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn new_filer_is_not_ready_until_the_token_is_registered() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, clock, random) = (RealDisk::shared(), SystemClock::shared(), SeededRandom::shared(1));
+        let key = Arc::new(ClusterKey::from_seed(ClusterId::from_random(1), &[1; 32]).unwrap());
+        let config = FilerConfig::new(dir.path().join("filer"), key.cluster());
+        let deps = FilerDeps { disk: disk.clone(), clock: clock.clone(), random: random.clone() };
+        let filer = Filer::start(FilerConfig { free_space_reserve_bytes: 0, ..config }, deps).await.unwrap();
+        while filer.ready().is_err() {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        let credentials = Credentials::generate("http://127.0.0.1:8080", random.as_ref());
+        let path = dir.path().join("credentials.toml");
+        let stored_hash = credentials.stored_hash(&key);
+        let administrator =
+            Administrator { credentials, stored_hash, path: path.clone(), is_written: false, renew: false };
+        let signer =
+            Signer::new(key, Peer { role: Role::Filer, node: NodeId::from_random(1) }, clock.clone());
+
+        // The runtime has one thread, so the registration cannot run before this task awaits it.
+        let registration =
+            administrator.start_registration(filer.clone(), RegistrationDeps { disk, clock, random, signer });
+        assert!(filer.ready().unwrap_err().contains("administrator's token"));
+        registration.await.unwrap();
+        assert_eq!(filer.ready(), Ok(()));
+        assert!(path.exists());
+        filer.shutdown().await.unwrap();
+    }
 }

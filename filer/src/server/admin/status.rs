@@ -15,9 +15,12 @@ impl Filer {
     /// Returns a human-readable reason why it is not ready.
     pub fn ready(&self) -> Result<(), String> {
         self.check_backend()?;
-        // A filer that cannot write might wait for ever, and it can still serve reads.
-        if self.awaits_administrator.load(Ordering::Acquire) && self.storage_full().is_none() {
-            return Err("the first administrator's token is not registered yet".to_owned());
+        // Gateways do not ask a follower. A filer that cannot write might wait for ever, and can still serve reads.
+        if self.awaits_administrator.load(Ordering::Acquire)
+            && !self.core.backend.redirects_status()
+            && self.storage_full().is_none()
+        {
+            return Err("the filer has not checked the administrator's token yet".to_owned());
         }
         Ok(())
     }
