@@ -37,7 +37,9 @@ def replace(tenant, key_id, secret, expect=204, headers=None, **fields):
 
 
 def listed(tenant):
-    return {key["name"]: key for key in tenant.admin("GET", f"keys?tenant={tenant.name}").json()["keys"]}
+    """The keys by name, without their last use, which a gateway reports in the background."""
+    keys = tenant.admin("GET", f"keys?tenant={tenant.name}").json()["keys"]
+    return {key["name"]: key | {"last_used": None} for key in keys}
 
 
 def hay(*arguments, stdin=b"", **environment):
