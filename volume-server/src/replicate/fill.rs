@@ -305,6 +305,10 @@ impl Replication {
                 Ok(Listing::Incomplete) => best_listing = best_listing.or(Some(Listing::Incomplete)),
                 Err(failure) => failed_sources.push(format!("{}: {}", source.address, failure.message)),
             }
+            // A move needs every source. From a later one, a cold server would upload data that the bucket has.
+            if fill.move_options.is_some() && !failed_sources.is_empty() {
+                break;
+            }
         }
         Ok((best_listing, failed_sources))
     }

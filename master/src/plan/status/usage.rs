@@ -65,14 +65,17 @@ fn usage(view: &View<'_>, tier: Tier) -> Option<TierUsage> {
         reads: 0,
         read_share: 0.0,
     };
-    // All replicas of a volume share its objects.
+    // All replicas of a volume share its objects. One counts those that a repair adds only at its next audit.
     let mut objects: BTreeMap<VolumeId, u64> = BTreeMap::new();
     for node in servers(view, tier) {
         let Some(server) = server_usage(view, node) else { continue };
         usage.reads += view.live.tiering(node).map_or(0, |tiering| tiering.reads);
         usage.servers += u32::from(adds_space(view, node));
         if view.state.is_bucket_server(node) {
-            objects.extend(bucket_objects(view, node));
+            for (id, bytes) in bucket_objects(view, node) {
+                let largest = objects.entry(id).or_default();
+                *largest = bytes.max(*largest);
+            }
             continue;
         }
         usage.promoted_bytes += server.promoted_bytes;

@@ -1,6 +1,6 @@
 //! Tests which volumes the planner moves between tiers, and where writes go.
 
-use hay_common::tiers::{BUCKET_LABEL, BucketUse, Heat, MoveReason};
+use hay_common::tiers::{BUCKET_LABEL, BucketUse, Heat, MoveReason, Tier};
 
 use super::moves::{COLD, HOT, WARM};
 use super::*;
@@ -119,6 +119,22 @@ fn cold_volume_is_compacted_at_half_garbage() {
         let usage = BucketUse { live_bytes, stored_bytes: 1_000, problem: None };
         world.change_report(COLD, volume, |report| report.tiering.bucket = Some(usage));
         assert_eq!(world.planned(), Vec::from_iter(expected));
+    }
+}
+
+#[test]
+fn cold_tier_counts_the_objects_that_only_one_replica_has_seen() {
+    let mut world = World::tiered(2, 2);
+    let volume = world.write();
+    world.request(volume, "cold");
+    world.run_moves();
+    for sizes in [[1_000, 2_000], [2_000, 1_000]] {
+        for (n, stored_bytes) in world.servers_of(volume).into_iter().zip(sizes) {
+            let usage = BucketUse { live_bytes: 1_000, stored_bytes, problem: None };
+            world.change_report(n, volume, |report| report.tiering.bucket = Some(usage));
+        }
+        let cold = tier_status(&world.view()).tiers.into_iter().find(|usage| usage.tier == Tier::Cold);
+        assert_eq!(cold.unwrap().used_bytes, 2_000);
     }
 }
 

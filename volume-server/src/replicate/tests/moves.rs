@@ -407,6 +407,21 @@ async fn copy_that_the_bucket_corrupted_does_not_replace_its_source() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn second_cold_replica_uploads_nothing_while_the_first_is_unreachable() {
+    let mut cluster = Cluster::new(&[HOT, WARM], 0).await;
+    cluster.transfer(HOT, COLD).await.unwrap();
+    let uploaded_bytes = cluster.bucket_bytes().await;
+    cluster.begin(OTHER_COLD).await;
+    cluster.links.set(OTHER_COLD, COLD, LinkFault::Partitioned);
+    assert!(!cluster.copy(WARM).await);
+    cluster.links.heal();
+    assert!(cluster.copy(WARM).await);
+    cluster.commit(WARM).await;
+    assert_eq!(cluster.check().await, Ok(()));
+    assert_eq!(cluster.bucket_bytes().await, uploaded_bytes);
+}
+
+#[tokio::test(start_paused = true)]
 async fn last_copy_is_not_released() {
     depends_on(Rule::MembersChecked, async || {
         let mut cluster = Cluster::new(&[HOT], 0).await;
