@@ -97,7 +97,8 @@ impl Site {
             Event::Drain => {
                 let status = self.status();
                 for drain in status["maintenance"]["drains"].as_array().into_iter().flatten() {
-                    let route = format!("servers/drain?cancel=true&server={}", text(&drain["address"]));
+                    // A warm or cold directory gets a new address when its process restarts.
+                    let route = format!("servers/drain?cancel=true&server={}", text(&drain["node"]));
                     self.admin.until("the drain is cancelled", || self.post(&route));
                 }
                 let is_first = |node: &&Value| node["rack"] == server && node["tier"] == "hot";
