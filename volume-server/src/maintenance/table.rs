@@ -47,16 +47,20 @@ impl TaskTable {
         })
     }
 
-    /// Requests a task. Has no effect if the task is already running or requested.
+    /// Requests a task. Has no effect if the task is already requested, or is a running scrub. A running
+    /// compaction is followed by another, because it keeps the bytes of needles that were deleted after it copied them.
     pub fn request(&mut self, volume: VolumeId, kind: TaskKind) {
         let request_count = self.request_count + 1;
         let entry = self.entry(volume, kind);
         let is_running = matches!(entry.status.state, TaskState::Busy | TaskState::Throttled);
-        if !is_running && entry.requested.is_none() {
-            entry.requested = Some(request_count);
-            entry.status.state = TaskState::Idle;
-            self.request_count = request_count;
+        if entry.requested.is_some() || is_running && kind == TaskKind::Scrub {
+            return;
         }
+        entry.requested = Some(request_count);
+        if !is_running {
+            entry.status.state = TaskState::Idle;
+        }
+        self.request_count = request_count;
     }
 
     /// Returns the oldest pending request.
@@ -134,6 +138,10 @@ impl TaskTable {
                     self.space_shortage = Some((live_bytes, now + MAINTENANCE_RETRY_DELAY));
                 }
             }
+        }
+        // Whoever requested the task meanwhile must wait for its next run.
+        if self.entry(volume, kind).requested.is_some() {
+            self.postpone(volume, kind);
         }
     }
 

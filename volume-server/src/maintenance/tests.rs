@@ -140,8 +140,6 @@ fn requests_run_first_and_in_order() {
     for id in [2, 1] {
         assert_eq!(next(&infos, &table, NOW), Some(id));
         table.begin(VolumeId(id), TaskKind::Compact);
-        // The task is already running, so this request is ignored.
-        table.request(VolumeId(id), TaskKind::Compact);
         table.finish(VolumeId(id), TaskKind::Compact, Ok("done".to_owned()), 5, NOW);
     }
     assert_eq!(next(&infos, &table, NOW), Some(3));
@@ -150,6 +148,24 @@ fn requests_run_first_and_in_order() {
     assert!(status.iter().all(|s| s.state == TaskState::Done && s.ended_ms == Some(5)), "{status:?}");
     table.retain_volumes(|id| id == VolumeId(1));
     assert_eq!(table.status().len(), 1);
+}
+
+#[test]
+fn request_repeats_a_running_compaction_and_joins_a_running_scrub() {
+    let state = |table: &TaskTable| table.status()[0].state;
+    for (kind, is_repeated) in [(TaskKind::Compact, true), (TaskKind::Scrub, false)] {
+        let mut table = TaskTable::default();
+        table.begin(VolumeId(1), kind);
+        table.request(VolumeId(1), kind);
+        assert_eq!(state(&table), TaskState::Busy);
+        table.finish(VolumeId(1), kind, Ok("done".to_owned()), 5, NOW);
+        if is_repeated {
+            assert_eq!((state(&table), table.requested()), (TaskState::Idle, Some((VolumeId(1), kind))));
+            assert!(table.begin(VolumeId(1), kind));
+            table.finish(VolumeId(1), kind, Ok("done".to_owned()), 6, NOW);
+        }
+        assert_eq!((state(&table), table.requested()), (TaskState::Done, None));
+    }
 }
 
 #[test]
