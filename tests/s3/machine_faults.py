@@ -171,7 +171,13 @@ def test_abandon_refuses_volumes_that_gateways_reach(new_cluster):
         holder = max(cluster.others(leader), key=Machine.volume_bytes)
         drop_calls(cluster, holder, leader, "master")
         eventually(lambda: holder.address in cluster.status(leader).dead_volume_servers)
-        done = cluster.hay(leader, "volume abandon --all --yes")
+
+        def abandon():
+            """The filer learns of the dead server after the masters, and lists no volume until then."""
+            done = cluster.hay(leader, "volume abandon --all --yes")
+            return done if "no volume has unreadable data" not in done.stdout else None
+
+        done = eventually(abandon)
         assert done.returncode != 0, done.stdout
         assert holder.address in done.stderr
         recover(cluster, load)
