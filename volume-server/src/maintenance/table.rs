@@ -139,7 +139,7 @@ impl TaskTable {
                 }
             }
         }
-        // Whoever requested the task meanwhile must wait for its next run.
+        // A request that arrived meanwhile must wait for the next run.
         if self.entry(volume, kind).requested.is_some() {
             self.postpone(volume, kind);
         }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use hay_api as api;
 use hay_command::{CommandError, Context};
 use hay_common::error::ErrorCode;
 use hay_common::ids::VolumeId;
@@ -12,14 +13,22 @@ use hay_common::tiers::{Job, JobState, Tier};
 use super::moves::problem_of;
 use crate::limits::{COMPACTION_STALL_MAX, MOVE_POLL_INTERVAL};
 
+/// The volumes whose deleted contents remain after the moves.
+#[derive(Debug, Default)]
+pub(super) struct Remaining {
+    /// Volumes whose move or release failed, each with the reason.
+    pub failed: BTreeMap<VolumeId, String>,
+    /// Volumes whose new replicas have garbage, because contents were deleted after the move copied them.
+    pub in_replicas: BTreeSet<VolumeId>,
+}
+
 /// Waits for the moves of the `moved` volumes, and for the pending releases of the `selected` ones, or of all.
-/// Returns the volumes whose deleted contents remain, each with the reason.
 pub(super) async fn wait(
     moved: BTreeSet<VolumeId>,
     selected: Option<&[VolumeId]>,
     context: &Context,
-) -> Result<BTreeMap<VolumeId, String>, CommandError> {
-    let (mut copying, mut failed) = (moved.clone(), BTreeMap::new());
+) -> Result<Remaining, CommandError> {
+    let (mut copying, mut remaining) = (moved.clone(), Remaining::default());
     let (mut newest_job, mut stall) = (None, Stall::default());
     let mut problems = BTreeMap::new();
     loop {
@@ -46,29 +55,29 @@ pub(super) async fn wait(
             copying.iter().copied().filter(|id| !list.more && !is_copying(id)).collect();
         for id in &ended {
             copying.remove(id);
-            if needs_move(*id, context).await? {
-                failed.insert(*id, reason(*id));
+            let Some(volume) = volume_with_garbage(*id, context).await? else { continue };
+            if volume.tier == Tier::Cold.name() || volume.coding.is_some() {
+                remaining.failed.insert(*id, reason(*id));
+            } else {
+                remaining.in_replicas.insert(*id);
             }
         }
         if stall.observe(&jobs) {
-            failed.extend(jobs.iter().map(|job| (job.volume, reason(job.volume))));
-            return Ok(failed);
+            remaining.failed.extend(jobs.iter().map(|job| (job.volume, reason(job.volume))));
+            return Ok(remaining);
         }
         // A volume that was removed as empty after the listing has a release that the listing lacks.
         if jobs.is_empty() && !list.more && ended.is_empty() {
-            return Ok(failed);
+            return Ok(remaining);
         }
         tokio::time::sleep(MOVE_POLL_INTERVAL).await;
     }
 }
 
-/// Whether the volume has garbage in the bucket or in shards.
-async fn needs_move(id: VolumeId, context: &Context) -> Result<bool, CommandError> {
+async fn volume_with_garbage(id: VolumeId, context: &Context) -> Result<Option<api::Volume>, CommandError> {
     match context.client.volume(id).await {
-        Ok(volume) => {
-            Ok((volume.tier == Tier::Cold.name() || volume.coding.is_some()) && volume.garbage_bytes > 0)
-        }
-        Err(error) if error.code() == Some(ErrorCode::NotFound) => Ok(false),
+        Ok(volume) => Ok((volume.garbage_bytes > 0).then_some(volume)),
+        Err(error) if error.code() == Some(ErrorCode::NotFound) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
@@ -121,7 +130,7 @@ mod tests {
         let list = |jobs: &[Job]| json!({ "jobs": jobs, "more": false });
         let unchanged = sample_volume(json!({ "tier": "cold", "garbage_bytes": 9 }));
         let gateway = MockGateway::start([list(&[failing]), list(&[]), unchanged, list(&[])]).await;
-        let failed = wait([VolumeId(3)].into(), None, &gateway.context()).await.unwrap();
+        let failed = wait([VolumeId(3)].into(), None, &gateway.context()).await.unwrap().failed;
         assert!(failed[&VolumeId(3)].starts_with("the target is full"), "{failed:?}");
     }
 }

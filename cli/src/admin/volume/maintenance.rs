@@ -16,7 +16,7 @@ use hay_common::units::{format_bytes, format_time, pluralize};
 use hay_http_client::Maintenance;
 use serde_json::json;
 
-use super::compaction_moves;
+use super::compaction_moves::{self, Remaining};
 use crate::support::display::{optional, text};
 use crate::support::paging::select_volumes;
 
@@ -114,7 +114,11 @@ pub async fn volume_maintenance(
     if args.wait && job == Maintenance::Compact {
         let moved = volumes.iter().filter(|volume| volume.is_moved()).map(|volume| volume.id).collect();
         let selected = Some(ids.as_slice()).filter(|_| !args.all);
-        for (id, cause) in compaction_moves::wait(moved, selected, &context).await? {
+        let mut remaining = compaction_moves::wait(moved, selected, &context).await?;
+        if !remaining.in_replicas.is_empty() {
+            compact_new_replicas(&mut remaining, &mut volumes, &context).await?;
+        }
+        for (id, cause) in remaining.failed {
             let message = format!("volume {id}: deleted contents remain: {cause}");
             context.out.note(format_args!("hay: {message}"));
             failed.push(json!({ "volume": id, "code": "move_failed", "message": message }));
@@ -149,6 +153,29 @@ pub async fn volume_maintenance(
         }
     }
     Ok(exit_code(&volumes, failed.len()))
+}
+
+/// Compacts the garbage that moves have copied to new replicas, and waits for that.
+async fn compact_new_replicas(
+    remaining: &mut Remaining,
+    volumes: &mut [VolumeTracker],
+    context: &Context,
+) -> Result<(), CommandError> {
+    for volume in volumes.iter_mut().filter(|volume| remaining.in_replicas.contains(&volume.id)) {
+        let id = volume.id;
+        match context.client.start_maintenance(id, Maintenance::Compact).await.map_err(CommandError::from) {
+            Ok(started) if started.servers.is_empty() => {
+                remaining.failed.insert(id, "it has moved again; run the command again".to_owned());
+            }
+            Ok(started) => *volume = VolumeTracker::new(id, started.servers),
+            Err(error) if error.code == ErrorCode::NotFound.as_str() => {}
+            Err(error) if error.is_fatal() => return Err(error),
+            Err(error) => {
+                remaining.failed.insert(id, error.message);
+            }
+        }
+    }
+    wait_for_all(Maintenance::Compact, volumes, context).await
 }
 
 /// Waits for the volumes in request order, which is the order in which each server processes them.
@@ -456,6 +483,24 @@ mod tests {
             let gateway = MockGateway::start([page, json!({ "jobs": [], "more": false })]).await;
             let args = MaintenanceArgs { ids: Vec::new(), all: true, after: 0, wait: true };
             assert_eq!(volume_maintenance(Maintenance::Compact, args, gateway.context()).await, Ok(exit));
+        }
+    }
+
+    #[tokio::test]
+    async fn garbage_that_a_move_has_copied_is_compacted_too() {
+        let servers = |servers: &[Value]| json!({ "volume": 3, "servers": servers });
+        for (state, exit) in [("done", Exit::Ok), ("failed", Exit::Failed)] {
+            let no_jobs = json!({ "jobs": [], "more": false });
+            let moved = sample_volume(json!({ "tier": "warm", "garbage_bytes": 9 }));
+            let (started, ended) = (servers(&[replica(1, "waiting", 0)]), servers(&[replica(1, state, 0)]));
+            let gateway =
+                MockGateway::start([servers(&[]), no_jobs.clone(), moved, no_jobs, started, ended]).await;
+            let args = MaintenanceArgs { ids: vec![3], all: false, after: 0, wait: true };
+            assert_eq!(volume_maintenance(Maintenance::Compact, args, gateway.context()).await, Ok(exit));
+            assert_eq!(
+                gateway.requests()[4..],
+                ["POST", "GET"].map(|method| format!("{method} /api/nfs/volumes/3/compact"))
+            );
         }
     }
 

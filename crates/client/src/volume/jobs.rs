@@ -47,7 +47,7 @@ pub struct VolumeJobStatus {
 }
 
 impl VolumeClient {
-    /// Starts a background job on the replica at `address`, unless it is already running or queued, and
+    /// Starts a background job on the replica at `address`, unless it is queued or a running scrub, and
     /// returns its status. With `status_only`, only returns the status.
     ///
     /// # Errors
