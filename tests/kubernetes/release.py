@@ -108,6 +108,12 @@ class Release:
         self.wait_for_rollout()
         wait_for("`hay cluster status` to succeed", lambda: self.hay("cluster", "status"))
         self.forget_unanswered_connections()
+        # kube-proxy refuses connections until it has seen that a pod is ready.
+        wait_for("the Service to accept a connection", self.reaches_service)
+
+    def reaches_service(self) -> bool:
+        Client(self.endpoint(), keep_alive=False).request("GET", "cluster/status")
+        return True
 
     def forget_unanswered_connections(self) -> None:
         """For two minutes, the kernel would send a connection with the same source port to the same dead pod."""
