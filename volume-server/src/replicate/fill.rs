@@ -305,7 +305,8 @@ impl Replication {
                 Ok(Listing::Incomplete) => best_listing = best_listing.or(Some(Listing::Incomplete)),
                 Err(failure) => failed_sources.push(format!("{}: {}", source.address, failure.message)),
             }
-            // A move needs every source. From a later one, a cold server would upload data that the bucket has.
+            // A move fails if any source fails. If it went on to a full replica, a cold server would upload a
+            // second copy of the data.
             if fill.move_options.is_some() && !failed_sources.is_empty() {
                 break;
             }

@@ -65,7 +65,8 @@ fn usage(view: &View<'_>, tier: Tier) -> Option<TierUsage> {
         reads: 0,
         read_share: 0.0,
     };
-    // All replicas of a volume share its objects. One counts those that a repair adds only at its next audit.
+    // All replicas of a volume share its objects. A replica sees the objects that a repair has added only at its
+    // next audit, so the largest reported size is used.
     let mut objects: BTreeMap<VolumeId, u64> = BTreeMap::new();
     for node in servers(view, tier) {
         let Some(server) = server_usage(view, node) else { continue };
