@@ -69,6 +69,8 @@ def test_a_machine_with_members_is_removed(new):
     stock.write()
     *kept, dead, running = new.machines
     new.wipe(dead)
+    # Until the masters notice the loss, the command plans to drain the machine, which they refuse.
+    eventually(lambda: dead.address in new.status(kept[0]).dead_volume_servers)
     new.succeed(f"cluster remove-machine {dead.peer} --yes")
     remove_running(new, running)
     growth.require_shape(new, kept)
