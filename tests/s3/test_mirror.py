@@ -24,6 +24,20 @@ def changes(report):
     return sorted(f"{change['action']} {change['path']}" for change in report["changes"])
 
 
+def move_again(key, source, target):
+    """Waits for the previous rename. A large directory cannot be renamed while its rows are still moving."""
+
+    def is_renamed():
+        url = f"{key.server.native_url}/api/nfs/rename"
+        headers = {"Authorization": f"Bearer {key.token}"}
+        body = {"from": source, "to": target}
+        response = requests.post(url, json=body, headers=headers, verify=key.server.verify, timeout=60)
+        assert response.ok or "is still in progress" in response.text, response.text
+        return response.ok
+
+    eventually(is_renamed)
+
+
 def entry_id(key, path):
     return key.native("GET", f"entries/{path}").json()["id"]
 
@@ -74,13 +88,13 @@ def test_renaming_a_directory_sends_no_data(sites, count):
     sites.assert_equal()
 
     with mirror.stopped():
-        move(sites.source, "data/second/", "data/third/")
+        move_again(sites.source, "data/second/", "data/third/")
     assert mirror.wait_for_status()["sent_bytes"] == 0
     sites.assert_equal()
 
     # A single run has no feed, and recognises the files by their contents.
     mirror.kill()
-    move(sites.source, "data/third/0/", "data/fourth/")
+    move_again(sites.source, "data/third/0/", "data/fourth/")
     assert sites.sync("--delete", "--max-delete", "0")["sent_bytes"] == 0
     sites.assert_equal()
     assert not wire.statuses(READS)
