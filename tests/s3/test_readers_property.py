@@ -30,6 +30,7 @@ class History:
         self.homes |= dict.fromkeys([partner, self.foreign_user], partner)
         self.ids = {key: key.native("GET", "whoami").json()["principal"] for key in self.homes}
         self.disabled, self.conditional = set(), set()
+        self.denied_path, self.denied_user = None, None
         self.grants, self.public_links, self.links, self.shared = [], [], [], []
         for name in "inner", "outer":
             owner.admin("POST", "groups", json={"tenant": owner.name, "name": name})
@@ -123,11 +124,15 @@ class History:
         return self.change("POST", "shares", json={"path": self.shared[-1]})
 
     def policy(self):
-        user = arn(self.owner, self.pick(self.users))
+        user = self.pick(self.users)
         rules, self.conditional = [], set()
         for effect in "Allow", "Deny":
             path = self.pick(self.directories[:-1])
-            rules.append(statement(effect, self.pick(["*", user, user]), "s3:GetObject", f"{path}*"))
+            named = self.pick([None, user, user])
+            principal = arn(self.owner, named) if named else "*"
+            rules.append(statement(effect, principal, "s3:GetObject", f"{path}*"))
+            if effect == "Deny":
+                self.denied_path, self.denied_user = path, named
             if operator := self.pick([None, None, "IpAddress", "NotIpAddress"]):
                 rules[-1]["Condition"] = {operator: {"aws:SourceIp": "127.0.0.0/8"}}
                 self.conditional.add(path)
@@ -178,8 +183,9 @@ class History:
             elif not item["condition"]:
                 certain |= self.readers_in(item)
             else:
-                # `everybody` also has a condition if a rule denies one of its principals.
-                is_partial = item["who"] == "everybody" and self.readers_in(item) - real
+                # `everybody` also has a condition if a rule denies one of its principals, even a disabled one.
+                denies_disabled = self.denied_user in self.disabled and path.startswith(self.denied_path)
+                is_partial = item["who"] == "everybody" and (denies_disabled or self.readers_in(item) - real)
                 assert is_partial or path.startswith(tuple(self.conditional)), (path, item)
                 self.counts["condition"] += 1
                 possible |= self.readers_in(item)
