@@ -16,7 +16,7 @@ PYTHON_PACKAGE = "haystore"
 # Everything in these crates is public.
 PUBLIC_CRATES = ["hay_api", "hay_http_client"]
 # Of these, only what the public crates expose is.
-EXPOSED_CRATES = ["hay_common", "hay_tls"]
+EXPOSED_CRATES = ["hay_blocks", "hay_common", "hay_tls"]
 DEFAULT_CARGO_ARGUMENTS = ["-p", "hay-http-client", "--lib"]
 
 RUST_ADVICE = """\
