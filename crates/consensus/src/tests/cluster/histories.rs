@@ -16,6 +16,11 @@ use crate::tasks::stand_down::{Cause, stand_down};
 use crate::tests::Journal;
 use crate::{Group, ProposeError};
 
+/// A history has at least this many faults and completed operations. A slow machine needs more faults for that.
+const FAULTS_MIN: usize = 15;
+const COMPLETED_MIN: usize = 20;
+const FAULTS_MAX: usize = 300;
+
 /// State shared by the clients. Times come from one counter, so only their order is meaningful.
 #[derive(Default)]
 struct SharedState {
@@ -28,6 +33,10 @@ struct SharedState {
 impl SharedState {
     fn now(&self) -> u64 {
         self.clock.fetch_add(1, Ordering::SeqCst)
+    }
+
+    fn completed(&self) -> usize {
+        self.history.lock().iter().filter(|operation| operation.ended.is_some()).count()
     }
 
     fn update_members(&self, cluster: &Cluster) {
@@ -122,7 +131,7 @@ impl Cluster {
     }
 }
 
-async fn run(seed: u64, faults: usize) -> usize {
+async fn run(seed: u64) {
     let mut cluster = Cluster::new(3, seed);
     cluster.adjust_config = fast_heartbeat;
     for n in 0..3 {
@@ -133,8 +142,11 @@ async fn run(seed: u64, faults: usize) -> usize {
     let shared = Arc::new(SharedState::default());
     shared.update_members(&cluster);
     let clients: Vec<_> = (0..4).map(|name| tokio::spawn(client(shared.clone(), name, seed))).collect();
-    for _ in 0..faults {
+    let mut faults = 0;
+    while faults < FAULTS_MIN || shared.completed() < COMPLETED_MIN {
+        assert!(faults < FAULTS_MAX, "seed {seed}: only {} operations completed", shared.completed());
         inject_fault(&mut cluster, &shared, random.as_ref()).await;
+        faults += 1;
     }
     cluster.network.heal();
     cluster.network.set_faults(NetworkFaults::default());
@@ -154,15 +166,12 @@ async fn run(seed: u64, faults: usize) -> usize {
     let history = shared.history.lock().clone();
     check(&log, &history).unwrap_or_else(|reason| panic!("seed {seed}: {reason}"));
     cluster.stop().await;
-    history.iter().filter(|operation| operation.ended.is_some()).count()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn histories_under_faults_are_linearizable() {
     let rounds = std::env::var("HAY_RAFT_HISTORIES").ok().and_then(|n| n.parse().ok()).unwrap_or(6);
-    let mut completed = 0;
     for seed in 0..rounds {
-        completed += run(seed, 15).await;
+        run(seed).await;
     }
-    assert!(completed > 20 * rounds as usize, "only {completed} operations completed");
 }
