@@ -156,7 +156,7 @@ def plan(
         machine.version("wrk", Path("wrk")),
     ]
 
-    needed = max((disk_bytes_needed(row, arguments.pairs * arguments.slice) for row in rows), default=0)
+    needed = max((disk_bytes_needed(row, arguments.pairs, arguments.slice) for row in rows), default=0)
     if internet_systems:
         load = internet_load(arguments)
         internet.require_unfinished_transfers(load)
@@ -168,7 +168,8 @@ def plan(
         needed = max(needed, aged.disk_bytes_needed(aged.scaled_live_set(arguments.scale)))
     if (free := shutil.disk_usage(arguments.dir).free) < needed:
         raise BenchError(
-            f"{arguments.dir} has {free / GIB:.0f} GiB free and needs {needed / GIB:.0f}; free space or set --dir"
+            f"{arguments.dir} has {free / GIB:.0f} GiB free and needs {needed / GIB:.0f}; "
+            "free space, set --dir, or lower --pairs"
         )
     setup = machine.describe(arguments.dir, tools, arguments.pairs, arguments.slice, arguments.scale)
     if setup.file_system == "tmpfs":

@@ -567,8 +567,9 @@ def resolve(row: Row, programs: set[str], scale: float) -> Row:
     return replace(row, sides=sides, files=scaled(row.files), size_bytes=size_bytes)
 
 
-def disk_bytes_needed(row: Row, seconds_per_side: int) -> int:
+def disk_bytes_needed(row: Row, pairs: int, slice_seconds: int) -> int:
     """A generous estimate for a resolved row, including logs, compaction and the servers' free-space reserves."""
+    seconds_per_side = pairs * max(slice_seconds, row.slice_seconds_min)
     if row.change or row.workload == "random":
         # Each side has a local copy, and up to three versions on its server.
         data = 4 * len(row.sides) * max(1, row.files) * row.size_bytes
@@ -578,6 +579,6 @@ def disk_bytes_needed(row: Row, seconds_per_side: int) -> int:
         # A slice writes a fixed amount, and there are no more slices than seconds.
         data = len(row.sides) * seconds_per_side * row.files * row.size_bytes
     else:
-        bytes_per_second = 600 * MIB if row.size_bytes >= MIB else 100 * MIB
+        bytes_per_second = 800 * MIB if row.size_bytes >= MIB else 100 * MIB
         data = len(row.sides) * seconds_per_side * bytes_per_second
     return data + 4 * GIB

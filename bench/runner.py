@@ -155,10 +155,10 @@ class Runner:
     def pair_numbers(self, row: Row, so_far: RowResult) -> Iterator[int]:
         """Yields the pairs to measure. The caller adds each pair's slices to `so_far` before it takes the next."""
         yield from range(self.pairs)
-        further_seconds = FURTHER_PAIRS * max(self.slice_seconds, row.slice_seconds_min)
+        further_bytes = disk_bytes_needed(row, FURTHER_PAIRS, self.slice_seconds)
         while not so_far.is_consistent and so_far.pairs + FURTHER_PAIRS <= self.pairs_max:
             # The check before the run covers only the requested pairs.
-            if shutil.disk_usage(self.directory).free < disk_bytes_needed(row, further_seconds):
+            if shutil.disk_usage(self.directory).free < further_bytes:
                 progress("  A ratio disagrees with its medians, but the disk is too full for further slices")
                 return
             progress("  A ratio disagrees with its medians; taking further slices")
