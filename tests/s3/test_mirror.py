@@ -13,7 +13,7 @@ from sites import MARKER, SIDES, remove, tree
 from test_batch_write import store
 from test_delta_faults import quota
 from test_feed import move, page, put
-from test_lifecycle import versions, wait_for
+from test_lifecycle import versions
 from test_native import set_versioning
 from wire import Handler
 
@@ -212,23 +212,6 @@ def test_an_idle_mirror_only_polls_the_feed(sites, monkeypatch):
     put(sites.source, "data2/elsewhere")
     eventually(lambda: len(source.statuses("GET changes")) >= 5)
     assert source.statuses("(?!GET changes)") == target.exchanges == []
-
-
-def test_opposite_mirrors_do_not_echo_changes(sites):
-    forward = sites.mirror("--delete")
-    back = sites.mirror("--delete", sides=SIDES[::-1], state="back.json")
-    put(sites.source, "data/d/a", "data/b")
-    forward.settle()
-    # Once this file has arrived, the second mirror has seen all that the first one wrote.
-    put(sites.target, "copy/reply")
-    wait_for(back.changes, ["copy reply"])
-    forward.settle()
-    assert sorted(change for change in forward.changes() if not change.endswith("/")) == [
-        "copy b",
-        "copy d/a",
-    ]
-    assert back.changes() == ["copy reply"]
-    sites.assert_equal()
 
 
 @pytest.mark.parametrize("target", ["hay:/data", "hay:/data/below", "hay:/", "hay:/tenant:NAME/data/below"])

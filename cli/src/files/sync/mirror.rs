@@ -150,6 +150,13 @@ fn stop_error(stop: Stop<CommandError>, [source, target]: &[String; 2]) -> Comma
                  {source}`, with a manager's profile for each store"
             ),
         ),
+        Stop::OppositeMirror => (
+            "opposite_mirror",
+            format!(
+                "another mirror has been copying {target} to {source}, and each would undo the other's changes. Stop \
+                 one of them for good, check with `hay diff -r`, and remove the state file of the one that you keep"
+            ),
+        ),
     };
     CommandError { code: code.into(), ..CommandError::local(message) }
 }

@@ -2,6 +2,8 @@
 //!
 //! It is a cursor of the source's feed, saved before the changes up to it are applied. A source that does not know
 //! the cursor is older than the target. Unlike the state file, the position cannot get lost without the target.
+//!
+//! An *opposite mirror* copies the target to the source, so it keeps its position in the source.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +15,21 @@ use hay_transfer_types::Error;
 use super::events::Stop;
 use super::pair::Mirror;
 use super::site::{POSITION_KEY, PROMOTED_KEY, Site};
-use super::state::State;
+use super::state::{Endpoint, State};
 
-/// Identifies the source without revealing its path to the target's readers.
-fn source_id(state: &State) -> String {
-    content_hash(format!("{} {}", state.source.tenant, state.source.path).as_bytes()).to_string()
+/// What a position proves about a directory.
+enum Verdict {
+    /// The directory's feed knows the cursor.
+    Known,
+    /// The directory was restored to an earlier time, or replaced.
+    Gone,
+    /// The position has expired, or belongs to another directory.
+    Untested,
+}
+
+/// Identifies a mirror's source without revealing its path to the target's readers.
+fn source_id(source: &Endpoint) -> String {
+    content_hash(format!("{} {}", source.tenant, source.path).as_bytes()).to_string()
 }
 
 /// Reads one name of the directory's user metadata. An empty value counts as none.
@@ -28,28 +40,49 @@ async fn read(site: &Site, key: &str) -> Result<Option<String>, Error> {
 
 pub async fn save(target: &Site, state: &State) -> Result<(), Error> {
     let Some(cursor) = &state.cursor else { return Ok(()) };
-    let position = BTreeMap::from([(POSITION_KEY.to_owned(), format!("{} {cursor}", source_id(state)))]);
+    let value = format!("{} {cursor}", source_id(&state.source));
+    let position = BTreeMap::from([(POSITION_KEY.to_owned(), value)]);
     let saved = target.client.update_metadata(&target.root, &position, Precondition::None).await;
     saved.map(drop).map_err(|error| target.error(error))
+}
+
+/// Tests whether `position` was taken from the feed of `site`, which `endpoint` identifies.
+async fn test(position: &str, site: &Site, endpoint: &Endpoint) -> Result<Verdict, Error> {
+    let Some((_, cursor)) = position.split_once(' ').filter(|(id, _)| *id == source_id(endpoint)) else {
+        return Ok(Verdict::Untested);
+    };
+    match site.client.changes(&site.root, Some(cursor), 0).await {
+        Ok(_) => Ok(Verdict::Known),
+        Err(error) if error.is_expired_cursor() || error.code() == Some(ErrorCode::InvalidArgument) => {
+            Ok(Verdict::Untested)
+        }
+        Err(error) if error.code() == Some(ErrorCode::ChangesGone) => Ok(Verdict::Gone),
+        Err(error) => Err(site.error(error)),
+    }
 }
 
 /// Stops a mirror that could take the target back in time.
 pub async fn check<E>(mirror: &Mirror, state: &State) -> Result<(), Stop<E>> {
     let Some(position) = read(&mirror.target, POSITION_KEY).await? else { return Ok(()) };
-    // A position that cannot be tested is no obstacle while the state file has a cursor that will be.
-    let untested = || if state.cursor.is_some() { Ok(()) } else { Err(Stop::PositionUnverified) };
-    let Some((_, cursor)) = position.split_once(' ').filter(|(id, _)| *id == source_id(state)) else {
-        return untested();
-    };
-    let source = &mirror.source;
-    match source.client.changes(&source.root, Some(cursor), 0).await {
-        Ok(_) => Ok(()),
-        Err(error) if error.is_expired_cursor() || error.code() == Some(ErrorCode::InvalidArgument) => {
-            untested()
-        }
-        Err(error) if error.code() == Some(ErrorCode::ChangesGone) => Err(Stop::SourceRestored),
-        Err(error) => Err(source.error(error).into()),
+    match test(&position, &mirror.source, &state.source).await? {
+        Verdict::Known => Ok(()),
+        Verdict::Gone => Err(Stop::SourceRestored),
+        // A position that cannot be tested is no obstacle while the state file has a cursor that will be.
+        Verdict::Untested if state.cursor.is_some() => Ok(()),
+        Verdict::Untested => Err(Stop::PositionUnverified),
     }
+}
+
+/// Whether an opposite mirror has run since the first call with this state.
+///
+/// The position that the first call finds proves nothing: an operator may have reversed the direction.
+pub async fn has_opposite_run(mirror: &Mirror, state: &mut State) -> Result<bool, Error> {
+    let position = read(&mirror.source, POSITION_KEY).await?.unwrap_or_default();
+    if *state.first_source_position.get_or_insert_with(|| position.clone()) == position {
+        return Ok(false);
+    }
+    // The source may also be the target of a mirror from a third directory.
+    Ok(matches!(test(&position, &mirror.target, &state.target).await?, Verdict::Known))
 }
 
 /// Stops a mirror whose target has taken over from the source.

@@ -27,7 +27,7 @@ pub struct Endpoint {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     pub source: Endpoint,
-    target: Endpoint,
+    pub target: Endpoint,
     pub cursor: Option<String>,
     /// The number of deleted files for each recent minute since the Unix epoch.
     deletions: BTreeMap<u64, usize>,
@@ -37,6 +37,9 @@ pub struct State {
     /// How many files the target had then, without the recently created ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files_at_refusal: Option<usize>,
+    /// The position that another mirror had left in the source when this one first looked. Empty if there was none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_source_position: Option<String>,
 }
 
 impl State {
@@ -136,5 +139,14 @@ mod tests {
         let mut state: State = serde_json::from_str(json).unwrap();
         *state.deletions_at(30 * MINUTE_MS) += 1;
         assert_eq!([61, 62, 91].map(|minute| state.recent_deletions(minute * MINUTE_MS)), [6, 1, 0]);
+        assert_eq!(state.first_source_position, None);
+    }
+
+    #[test]
+    fn state_keeps_that_the_source_had_no_position() {
+        let json = r#"{"source":{"tenant":"a","path":"/x/"},"target":{"tenant":"b","path":"/y/"},"cursor":"00","deletions":{},"first_source_position":""}"#;
+        let state: State = serde_json::from_str(json).unwrap();
+        assert_eq!(state.first_source_position.as_deref(), Some(""));
+        assert_eq!(serde_json::to_string(&state).unwrap(), json);
     }
 }
