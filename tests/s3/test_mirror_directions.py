@@ -1,9 +1,9 @@
 """Several mirrors that share a directory. Two in opposite directions stop, and the other arrangements work."""
 
-from sites import SIDES, remove, tree
+from sites import SIDES, Sites, remove, tree
 from test_feed import put
 from test_lifecycle import wait_for
-from test_mirror_faults import assert_stays_stopped, use_grantee
+from test_mirror_faults import assert_stays_stopped, remove_unseen, use_grantee
 
 BACK = {"sides": SIDES[::-1], "state": "back.json"}
 
@@ -45,19 +45,43 @@ def test_a_file_is_not_deleted_because_its_copy_has_yet_to_arrive(sites):
     assert set(tree(sites.source, "data")) == {"d/", "d/a"}
 
 
+def test_a_mirror_that_was_down_stops_the_opposite_one_when_it_returns(sites):
+    forward = sites.mirror("--delete")
+    with forward.stopped():
+        back = sites.mirror("--delete", **BACK)
+    for mirror in (forward, back):
+        assert "opposite_mirror" in mirror.wait_for_exit(1)
+
+
+def test_an_opposite_mirror_counts_after_its_position_has_expired(new_server, server, tmp_path):
+    with (
+        new_server(filer_flags=["--changes-retention", "1s"]) as source,
+        Sites(source, server, tmp_path) as sites,
+    ):
+        put(sites.source, "data/a", "data/b")
+        reader = use_grantee(sites)
+        sites.sync()
+        sites.save_profile("source", sites.source)
+        back = sites.mirror("--delete", **BACK)
+        with back.stopped():
+            sites.save_profile("source", reader)
+            sites.mirror("--delete").kill()
+            put(sites.source, "data/new")
+            remove_unseen(sites.source, "data/a", reader)
+            sites.save_profile("source", sites.source)
+        assert_stays_stopped(back, 1, "opposite_mirror")
+        assert set(tree(sites.source, "data")) == {"b", "new"}
+
+
 def test_the_direction_can_be_reversed_and_restored(sites):
     put(sites.source, "data/a", "data/b")
-    forward = sites.mirror("--delete")
-    forward.kill()
+    sites.mirror("--delete").kill()
     back = sites.mirror("--delete", **BACK)
     with back.stopped():
         remove(sites.target, "copy/a")
     back.wait_for_status()
     put(sites.target, "copy/reply")
     wait_for(back.changes, ["delete a", "copy reply"])
-    # The first mirror returns by mistake.
-    forward.start()
-    assert "opposite_mirror" in forward.wait_for_exit(1)
     back.kill()
 
     (sites.directory / "state.json").unlink()

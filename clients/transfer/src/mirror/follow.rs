@@ -67,7 +67,7 @@ impl Follow {
         let mirror = Mirror::connect(source.clone(), target.clone(), settings.clone(), clock.clone()).await?;
         file.bind(identify(&mirror.source).await?, identify(&mirror.target).await?)?;
         position::check_not_promoted(&mirror.target).await?;
-        if position::has_opposite_run(&mirror, &mut file.state).await? {
+        if file.state.has_met_opposite {
             return Err(Stop::OppositeMirror);
         }
         if self.accepts_restored_source {

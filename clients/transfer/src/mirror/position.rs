@@ -23,8 +23,10 @@ enum Verdict {
     Known,
     /// The directory was restored to an earlier time, or replaced.
     Gone,
-    /// The position has expired, or belongs to another directory.
-    Untested,
+    /// The position names the directory, but its feed no longer reaches back to the cursor.
+    Expired,
+    /// The position belongs to another directory.
+    Foreign,
 }
 
 /// Identifies a mirror's source without revealing its path to the target's readers.
@@ -49,13 +51,12 @@ pub async fn save(target: &Site, state: &State) -> Result<(), Error> {
 /// Tests whether `position` was taken from the feed of `site`, which `endpoint` identifies.
 async fn test(position: &str, site: &Site, endpoint: &Endpoint) -> Result<Verdict, Error> {
     let Some((_, cursor)) = position.split_once(' ').filter(|(id, _)| *id == source_id(endpoint)) else {
-        return Ok(Verdict::Untested);
+        return Ok(Verdict::Foreign);
     };
     match site.client.changes(&site.root, Some(cursor), 0).await {
         Ok(_) => Ok(Verdict::Known),
-        Err(error) if error.is_expired_cursor() || error.code() == Some(ErrorCode::InvalidArgument) => {
-            Ok(Verdict::Untested)
-        }
+        Err(error) if error.is_expired_cursor() => Ok(Verdict::Expired),
+        Err(error) if error.code() == Some(ErrorCode::InvalidArgument) => Ok(Verdict::Foreign),
         Err(error) if error.code() == Some(ErrorCode::ChangesGone) => Ok(Verdict::Gone),
         Err(error) => Err(site.error(error)),
     }
@@ -68,8 +69,8 @@ pub async fn check<E>(mirror: &Mirror, state: &State) -> Result<(), Stop<E>> {
         Verdict::Known => Ok(()),
         Verdict::Gone => Err(Stop::SourceRestored),
         // A position that cannot be tested is no obstacle while the state file has a cursor that will be.
-        Verdict::Untested if state.cursor.is_some() => Ok(()),
-        Verdict::Untested => Err(Stop::PositionUnverified),
+        Verdict::Expired | Verdict::Foreign if state.cursor.is_some() => Ok(()),
+        Verdict::Expired | Verdict::Foreign => Err(Stop::PositionUnverified),
     }
 }
 
@@ -82,7 +83,8 @@ pub async fn has_opposite_run(mirror: &Mirror, state: &mut State) -> Result<bool
         return Ok(false);
     }
     // The source may also be the target of a mirror from a third directory.
-    Ok(matches!(test(&position, &mirror.target, &state.target).await?, Verdict::Known))
+    let verdict = test(&position, &mirror.target, &state.target).await?;
+    Ok(matches!(verdict, Verdict::Known | Verdict::Expired))
 }
 
 /// Stops a mirror whose target has taken over from the source.

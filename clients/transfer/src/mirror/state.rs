@@ -40,6 +40,9 @@ pub struct State {
     /// The position that another mirror had left in the source when this one first looked. Empty if there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_source_position: Option<String>,
+    /// Whether an opposite mirror has stopped this one. Only an operator can choose the direction.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_met_opposite: bool,
 }
 
 impl State {
@@ -143,10 +146,11 @@ mod tests {
     }
 
     #[test]
-    fn state_keeps_that_the_source_had_no_position() {
-        let json = r#"{"source":{"tenant":"a","path":"/x/"},"target":{"tenant":"b","path":"/y/"},"cursor":"00","deletions":{},"first_source_position":""}"#;
+    fn state_keeps_what_it_knows_of_an_opposite_mirror() {
+        let json = r#"{"source":{"tenant":"a","path":"/x/"},"target":{"tenant":"b","path":"/y/"},"cursor":"00","deletions":{},"first_source_position":"","has_met_opposite":true}"#;
         let state: State = serde_json::from_str(json).unwrap();
         assert_eq!(state.first_source_position.as_deref(), Some(""));
+        assert!(state.has_met_opposite);
         assert_eq!(serde_json::to_string(&state).unwrap(), json);
     }
 }

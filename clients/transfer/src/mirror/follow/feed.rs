@@ -56,13 +56,17 @@ impl<O: Observer> Follower<'_, O> {
 
     /// A mirror saves its position before it writes, so the feed reveals an opposite mirror before any of its changes.
     async fn check_no_opposite(&mut self) -> Result<(), Stop<O::Error>> {
-        if self.is_opposite_check_due && position::has_opposite_run(self.mirror, &mut self.file.state).await?
-        {
+        if self.is_opposite_check_due {
+            let state = &mut self.file.state;
+            state.has_met_opposite |= position::has_opposite_run(self.mirror, state).await?;
+            self.file.save()?;
+            self.is_opposite_check_due = false;
+        }
+        if self.file.state.has_met_opposite {
             // A new position stops the other mirror too. Either direction may be the mistake.
             self.save_position().await?;
             return Err(Stop::OppositeMirror);
         }
-        self.is_opposite_check_due = false;
         Ok(())
     }
 
