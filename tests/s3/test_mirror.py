@@ -9,7 +9,7 @@ import requests
 from bench.processes import free_address
 
 from observed import assert_fields, eventually
-from sites import MARKER, SIDES, remove, tree
+from sites import MARKER, remove, tree
 from test_batch_write import store
 from test_delta_faults import quota
 from test_feed import move, page, put

@@ -153,9 +153,9 @@ fn stop_error(stop: Stop<CommandError>, [source, target]: &[String; 2]) -> Comma
         Stop::OppositeMirror => (
             "opposite_mirror",
             format!(
-                "another mirror has been copying {target} to {source}, and may have deleted or replaced files. A \
-                 directory can have only one direction: remove one mirror, compare with `hay diff -r`, and copy the \
-                 changes that you need to the other's source. Then remove its state file, and start it"
+                "another mirror has been copying {target} to {source}, and may have deleted or replaced files. \
+                 Keep only one of the two mirrors. Compare with `hay diff -r`, and copy the changes that you need \
+                 to that mirror's source. Then remove its state file, and start it"
             ),
         ),
     };
