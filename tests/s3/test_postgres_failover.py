@@ -160,6 +160,8 @@ def test_no_filer_serves_a_lost_revocation_until_the_operator_accepts_the_loss(c
     period = json.loads(restored.stdout)
     after, before = (datetime.fromisoformat(period[end]) for end in ("lost_after", "lost_before"))
     assert after.replace(microsecond=0) <= revoked_at <= before
+    # A write does not show that a filer has resumed, because its gateway may have been redirected to the other.
+    wait_until(lambda: all(json.loads(cluster.probe(n, "readyz"))["ready"] for n in range(2)))
     for n in range(2):
         cluster.wait_until_written(n, f"later-{n}")
         assert cluster.call(n, "GET", "files/kept-0").text == "kept-0"
