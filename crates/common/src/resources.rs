@@ -52,9 +52,10 @@ fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
     let (mut place, mut file_system) = (place.split(' '), file_system.split(' '));
     let (root, mount_point) = (place.nth(3)?, Path::new(place.next()?));
     let lists = |list: &str, name: &str| list.split(',').any(|item| item == name);
-    let (controller, file) = match (file_system.next()?, file_system.nth(1)?) {
-        ("cgroup2", _) => ("", "memory.max"),
-        ("cgroup", options) if lists(options, "memory") => ("memory", "memory.limit_in_bytes"),
+    let (controller, files): (&str, &[&str]) = match (file_system.next()?, file_system.nth(1)?) {
+        // Above `memory.high`, the kernel throttles the process until it is all but stopped.
+        ("cgroup2", _) => ("", &["memory.max", "memory.high"]),
+        ("cgroup", options) if lists(options, "memory") => ("memory", &["memory.limit_in_bytes"]),
         _ => return None,
     };
     // ID:CONTROLLERS:PATH
@@ -62,7 +63,8 @@ fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
     let (_, group) = groups.find(|(controllers, _)| lists(controllers, controller))?;
     // A container's mount starts at its own group. Its name can differ here, because mountinfo escapes it.
     let group = Path::new(group).strip_prefix(root).unwrap_or(Path::new(""));
-    Some(group.ancestors().map(|ancestor| mount_point.join(ancestor).join(file)).collect())
+    let directories = group.ancestors().map(|ancestor| mount_point.join(ancestor));
+    Some(directories.flat_map(|directory| files.iter().map(move |file| directory.join(file))).collect())
 }
 
 #[cfg(test)]
@@ -105,6 +107,15 @@ mod tests {
             ("pods/other/memory.max", "1000\n"),
         ];
         assert_eq!(discover("0::/pods/a:b/hay\n", V2, &nested), Some(2000));
+    }
+
+    #[test]
+    fn v2_limit_is_the_lower_of_max_and_high() {
+        let limit = |max, high| discover("0::/hay\n", V2, &[("hay/memory.max", max), ("memory.high", high)]);
+        assert_eq!(limit("max\n", "1000\n"), Some(1000));
+        assert_eq!(limit("2000\n", "1000\n"), Some(1000));
+        assert_eq!(limit("2000\n", "3000\n"), Some(2000));
+        assert_eq!(limit("max\n", "max\n"), None);
     }
 
     #[test]
