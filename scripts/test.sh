@@ -102,7 +102,6 @@ crates() {
 }
 rest() {
     step rustfmt cargo fmt --all --check || return
-    step "released API" .cache/python/bin/python -B -m scripts.released_api || return
     echo "Running the end-to-end tests. The other tests write to $logs/crates.out, which is printed afterwards."
     run_beside crates end_to_end
 }

@@ -22,7 +22,11 @@ fn assert_released_names_exist(file: &str, current_names: &BTreeSet<String>) {
     let released: String = lists.map(|list| std::fs::read_to_string(list).unwrap()).collect();
     assert!(!released.is_empty(), "no release has a list {file}");
     let missing: Vec<&str> = released.lines().filter(|name| !current_names.contains(*name)).collect();
-    assert!(missing.is_empty(), "released names are gone; keep them as aliases:\n{}", missing.join("\n"));
+    assert!(
+        missing.is_empty(),
+        "released names are gone; see tests/fixtures/README.md:\n{}",
+        missing.join("\n")
+    );
 }
 
 /// Adds every spelling of `command`, its arguments and its subcommands, including hidden ones and aliases.

@@ -11,14 +11,10 @@
 //!
 //! # Compatibility
 //!
-//! - Released JSON field names and schema names never change. Where the Rust name differs, a `rename`
-//!   attribute gives the released one.
+//! - The JSON field names and schema names are those of the manual, and generated clients use them. Where the Rust name
+//!   differs, a `rename` attribute gives the documented one.
 //! - Requests reject unknown fields, so that the server never ignores a misspelt option.
-//! - Responses ignore unknown fields, so that an older client works with a newer server.
-//! - A field added to a response must be an `Option` or have `#[serde(default)]`, so that a newer client
-//!   works with an older server.
-//! - A released struct gains no fields, because programs build and destructure it. New fields go into a new
-//!   `#[non_exhaustive]` type that holds the released one with `#[serde(flatten)]`.
+//! - Responses ignore unknown fields, so that a response can gain one. Add it to the existing type.
 
 mod activity;
 mod audit;

@@ -30,7 +30,11 @@ fn released_lists(file: &str, current_names: &BTreeSet<String>) -> Vec<String> {
 
 fn assert_names_exist<'a>(released: impl Iterator<Item = &'a str>, current_names: &BTreeSet<String>) {
     let missing: Vec<&str> = released.filter(|name| !current_names.contains(*name)).collect();
-    assert!(missing.is_empty(), "released names are gone; keep them as aliases:\n{}", missing.join("\n"));
+    assert!(
+        missing.is_empty(),
+        "released names are gone; see tests/fixtures/README.md:\n{}",
+        missing.join("\n")
+    );
 }
 
 fn assert_released_names_exist(file: &str, current_names: &BTreeSet<String>) {
