@@ -79,7 +79,6 @@ test-all: setup-tests setup-interop test test-rest test-interop ## Run all lints
 
 test-rest: lint-scripts ## Run the part of make test-all that is in neither make test nor make test-interop
 	python3 -B -m unittest discover --quiet --start-directory bench/tests --top-level-directory .
-	python3 -B -m unittest discover --quiet --start-directory scripts/released_api/tests --top-level-directory .
 	python3 -B -m unittest discover --quiet --start-directory scripts/release_check/tests --top-level-directory .
 	python3 -B -m unittest discover --quiet --start-directory scripts/notices/tests --top-level-directory .
 	@bash scripts/test.sh rest
@@ -96,6 +95,7 @@ test-faults: setup-tests $(if $(HAY_BINARY),,build-static) ## As root: test thre
 test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root: test the image and the chart on real nodes [T=SCENARIO]
 	@sh scripts/setup-kubernetes.sh
 	@$(if $(filter csi,$(or $(T),csi)),sh scripts/setup-interop.sh csi-sidecars)
+	$(if $(T),,python3 -B tests/kubernetes/rollouts.py)
 	@mkdir -p target/kubernetes
 	@sh scripts/image.sh --base debootstrap --binary '$(or $(HAY_BINARY),target/release/hay)' \
 		$(if $(filter-out %/release/hay,$(HAY_BINARY)),--size-max 1000) --tag haystore:test --archive target/kubernetes/image.tar

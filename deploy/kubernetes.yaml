@@ -146,11 +146,12 @@ spec:
   replicas: 3
   minReadySeconds: 5
   podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector: {matchLabels: {app: haystore, role: filer}}
   template:
     metadata:
       labels: {app: haystore, role: filer}
-      annotations: {"kubectl.kubernetes.io/default-container":"filer"}
+      annotations: {"haystore/protocol":"1","haystore/template":"899455fc4fbd2203","kubectl.kubernetes.io/default-container":"filer"}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -216,11 +217,12 @@ spec:
   replicas: 3
   minReadySeconds: 5
   podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector: {matchLabels: {app: haystore, role: master}}
   template:
     metadata:
       labels: {app: haystore, role: master}
-      annotations: {"kubectl.kubernetes.io/default-container":"master"}
+      annotations: {"haystore/protocol":"1","haystore/template":"4d78079241e62b66","kubectl.kubernetes.io/default-container":"master"}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -285,11 +287,12 @@ spec:
   replicas: 5
   minReadySeconds: 5
   podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector: {matchLabels: {app: haystore, role: volume-server}}
   template:
     metadata:
       labels: {app: haystore, role: volume-server}
-      annotations: {"kubectl.kubernetes.io/default-container":"volume-server"}
+      annotations: {"haystore/protocol":"1","haystore/template":"4571b22ca3b0b3e1","kubectl.kubernetes.io/default-container":"volume-server"}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false

@@ -87,6 +87,11 @@ def template(*arguments: str) -> str:
     return result.stdout
 
 
+def template_without_hashes(*arguments: str) -> str:
+    """Leaves out the annotation that differs whenever anything else in a pod does."""
+    return re.sub(r'"haystore/template":"\w+",', "", template(*arguments))
+
+
 def parse(text: str) -> dict[str, Object]:
     """Returns the objects by `Kind/name`."""
     objects = filter(None, yaml.load_all(text, getattr(yaml, "CSafeLoader", yaml.SafeLoader)))
@@ -201,6 +206,8 @@ class Rendering(unittest.TestCase):
         self.assertIn({"name": "HAY_HOST", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}, server["env"])
         self.assertEqual(template(HA, DISKS).count("--erasure=2+1"), 2)
         self.assertIn("--replicas=2", template(SINGLE, DISKS))
+        self.assertIn("--replicas=1", template(SINGLE, "tiers.hot.disks=2,server.volumeReplicas=1"))
+        self.assertNotIn("--replicas", template(SINGLE, "tiers.hot.disks=2"))
         with self.assertRaisesRegex(Refused, "tiers.warm.disks: "):
             render_in_cluster([key_secret("haystore"), claim("warm4-volume-server-0")], DISKS)
 
@@ -218,8 +225,8 @@ class Rendering(unittest.TestCase):
 
     def test_distributed_mode_differs_from_postgresql_only_in_its_flag(self) -> None:
         for preset in HA, SINGLE:
-            before, after = template(preset, DISTRIBUTED).split("--path-index-mode=distributed")
-            postgresql = template(preset, DISTRIBUTED, "postgresql.distributed=false")
+            before, after = template_without_hashes(preset, DISTRIBUTED).split("--path-index-mode=distributed")
+            postgresql = template_without_hashes(preset, DISTRIBUTED, "postgresql.distributed=false")
             self.assertEqual(f"{before}--path-index-mode=postgres{after}", postgresql)
 
     def test_s3_is_reachable_only_when_enabled(self) -> None:

@@ -24,6 +24,7 @@ from test_chart import (
     run,
     stateful_sets,
     template,
+    template_without_hashes,
 )
 from test_machines import MACHINES
 from test_mirrors import MIRROR
@@ -90,7 +91,8 @@ class Pods(unittest.TestCase):
     def test_labels_reach_every_pod_and_no_immutable_field(self) -> None:
         features = CSI, MIRROR, APPLY
         own = "gateway.podLabels.team=web,mirrors[0].podLabels.team=web"
-        before, after = render(*features), render(*features, *values({"podLabels.team": "1e3"}), own)
+        before = parse(template_without_hashes(*features))
+        after = parse(template_without_hashes(*features, *values({"podLabels.team": "1e3"}), own))
         templates = pod_templates(after)
         self.assertEqual(len(templates), 10)
         for name, each in templates.items():

@@ -15,6 +15,7 @@ from test_chart import (
     render_in_cluster,
     stateful_sets,
     template,
+    template_without_hashes,
 )
 
 
@@ -22,7 +23,8 @@ class Platforms(unittest.TestCase):
     def test_ipv6_changes_every_listener_and_nothing_else(self) -> None:
         for arguments in (HA, COMMON_FEATURES, DISKS), (SINGLE, COMMON_FEATURES):
             self.assertNotIn("[::]", template(*arguments))
-            self.assertEqual(template(*arguments, "ipv6=true"), template(*arguments).replace("0.0.0.0", "[::]"))
+            expected = template_without_hashes(*arguments).replace("0.0.0.0", "[::]")
+            self.assertEqual(template_without_hashes(*arguments, "ipv6=true"), expected)
 
     def test_no_pod_of_the_namespace_names_its_user_on_openshift(self) -> None:
         specs = pods(render(CSI, "arbitraryUser=true"))

@@ -47,6 +47,8 @@ internalTls:
 podAntiAffinity: required
 # Allows an upgrade to change the number of masters or filers. The guide lists the steps that go with it.
 allowMembershipChange: false
+# With OnDelete, an upgrade restarts no master, filer, volume server or machine; each changes when you delete its pod.
+updateStrategy: RollingUpdate
 # An existing service account for all pods, for example for a cloud identity. Only oidc.inCluster and
 # encryption.vault.kubernetesRole mount its token.
 serviceAccountName: ""
@@ -247,8 +249,8 @@ server:
   # With `machines`, as in volumeServer.zones. It matters only if some pods share a zone.
   zones: {readNodeLabels: false, nodes: {}}
   # With `single`, replicas of each new volume. More than 1 needs as many disks in tiers.hot, and in tiers.warm if
-  # it is enabled.
-  volumeReplicas: 1
+  # it is enabled. With 0, a new store keeps 2 if its disks allow it, and an existing store keeps its count.
+  volumeReplicas: 0
   # With `single`, existingClaim names a claim to use instead of a new one. Create the cluster key's Secret yourself.
   storage: {size: 100Gi, className: "", existingClaim: ""}
   maintenance: false

@@ -30,7 +30,7 @@ imagePullSecrets:
 
 {{/*
 The pod template of a server. Takes (list $ SETTINGS CONTAINER). Besides the lists of _container.tpl, CONTAINER
-has `readiness` (that probe's path) and may have `init` (a list of init containers).
+has `readiness` (that probe's path) and may have `init` (a list of init containers) and `annotations`.
 */}}
 {{- define "_haystore.pod" -}}
 {{- $root := first . }}
@@ -49,7 +49,7 @@ has `readiness` (that probe's path) and may have `init` (a list of init containe
 {{- if $settings.maintenance }}{{ $_ := set $c "command" (list "sleep" "infinity") }}{{ end -}}
 metadata:
   labels: {{ include "_haystore.podLabels" (list $root $selector $settings) }}
-  annotations: {{ merge (dict "kubectl.kubernetes.io/default-container" $c.role) $settings.podAnnotations | toJson }}
+  annotations: {{ merge (dict "kubectl.kubernetes.io/default-container" $c.role) ($c.annotations | default dict) $settings.podAnnotations | toJson }}
 spec:
   {{- include "_haystore.podDefaults" $root | nindent 2 }}
   {{- /* A gateway needs 5 s for preStop and up to 30 s for requests in flight. `sleep` ignores SIGTERM. */}}
@@ -131,6 +131,17 @@ spec:
 {{- with ($disks.data).existingClaim }}
 {{- include "_haystore.add" (list $c "volumes" (dict "name" "data" "persistentVolumeClaim" (dict "claimName" .))) }}
 {{- $disks = omit $disks "data" }}
+{{- end }}
+{{- $isRolling := ne ($root.Values.updateStrategy | default "") "OnDelete" }}
+{{- if ne $root.Values.mode "single" }}
+{{- /* The hash shows a later upgrade which pods it would restart. Rendering a pod changes its CONTAINER. */}}
+{{- $hash := include "_haystore.pod" (list $root $settings (deepCopy $c)) | fromYaml | toJson | sha256sum | trunc 16 }}
+{{- $_ := set $c "annotations" (dict "haystore/protocol" (include "_haystore.protocol" $root) "haystore/template" $hash) }}
+{{- if and $isRolling (not $settings.maintenance) }}
+{{- include "_haystore.checkRollout" (list $root $c.role ($settings.replicas | default 1) $hash) }}
+{{- end }}
+{{- else }}
+{{- $_ := set $c "annotations" (dict "haystore/protocol" (include "_haystore.protocol" $root)) }}
 {{- end -}}
 apiVersion: v1
 kind: Service
@@ -154,6 +165,8 @@ spec:
   minReadySeconds: 5
   {{- /* A Raft group forms only when all its members run. Rollouts still restart one pod at a time. */}}
   podManagementPolicy: Parallel
+  {{- /* The partition is stated so that Helm owns that field, and can remove it for OnDelete. */}}
+  updateStrategy: {{ $isRolling | ternary "{type: RollingUpdate, rollingUpdate: {partition: 0}}" "{type: OnDelete}" }}
   selector: {matchLabels: {{ $selector }}}
   template:
     {{- include "_haystore.pod" . | nindent 4 }}

@@ -73,7 +73,7 @@
   {{- end }}
 {{- else if $isMachines }}
   {{- if gt (int $v.server.volumeReplicas) 1 }}
-    {{- fail "server.volumeReplicas: applies only if mode is single; set it to 1, and use replicas" }}
+    {{- fail "server.volumeReplicas: applies only if mode is single; set it to 0, and use replicas" }}
   {{- end }}
   {{- /* If these were ignored, a master key in gateway.extraEnv would not reach any pod. */}}
   {{- range $role := list "master" "volumeServer" "filer" "gateway" }}
@@ -260,3 +260,6 @@
   {{- end }}
   {{- range without $oldKeys "" $newKey | uniq }}{{ include "_haystore.checkKeyChange" (list $ . $newKey) }}{{ end }}
 {{- end }}
+
+{{- /* This comes last, because the operator answers it by stopping the store. A single pod restarts as a whole anyway. */}}
+{{- if not $isSingle }}{{ include "_haystore.checkProtocol" . }}{{ end }}

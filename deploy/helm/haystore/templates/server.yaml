@@ -79,8 +79,8 @@ mv /data/format.new /data/format
 {{- include "_haystore.withTiers" (list . $c) }}
 {{- if $hasPeers }}
 {{- include "_haystore.withPeers" (list . $c) }}
-{{- else if gt (int (.Values.tiers.hot).disks) 1 }}
-{{- include "_haystore.add" (list $c "command" (print "--replicas=" (.Values.server.volumeReplicas | default 1))) }}
+{{- else if and .Values.server.volumeReplicas (gt (int (.Values.tiers.hot).disks) 1) }}
+{{- include "_haystore.add" (list $c "command" (print "--replicas=" .Values.server.volumeReplicas)) }}
 {{- end }}
 {{- include "_haystore.withPostgresql" (list . $c) }}
 {{- /* For `hay` under `kubectl exec`. */}}
