@@ -9,7 +9,7 @@ PREFIX ?= /usr/local
 DESTDIR ?=
 IMAGE ?= haystore
 PGO ?= 0
-UPGRADE_FROM ?= 47b146af
+UPGRADE_FROM ?= 9ddc8927
 FUZZ_SECONDS ?= 600
 FUZZ_JOBS ?= 2
 CARGO = cargo --locked
@@ -101,7 +101,7 @@ test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root
 		$(if $(filter-out %/release/hay,$(HAY_BINARY)),--size-max 1000) --tag haystore:test --archive target/kubernetes/image.tar
 	python3 -B tests/kubernetes/run.py target/kubernetes/cluster --image target/kubernetes/image.tar --scenarios $(T)
 
-test-upgrade: setup-tests setup-interop $(if $(HAY_BINARY),,build-static) ## Upgrade a cluster under load [UPGRADE_FROM=COMMIT T=rocksdb|postgres]
+test-upgrade: setup-tests setup-interop $(if $(HAY_BINARY),,build-static) ## Upgrade a cluster of the previous release [UPGRADE_FROM=COMMIT T=rocksdb|postgres|distributed|peers]
 	@$(if $(HAY_OLD_BINARY),,sh scripts/build-commit.sh '$(UPGRADE_FROM)')
 	HAY_BINARY='$(or $(HAY_BINARY),$(TARGET_DIR)/quick/static/hay)' \
 		.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/s3/upgrade.py -k '$(T)'

@@ -28,7 +28,7 @@ pub use postgres::{
     Address as PostgresAddress, AddressError as PostgresAddressError, SharedContent,
     Steps as SharedContentSteps,
 };
-pub use postgres::{LostPeriod, OnLostCommits};
+pub use postgres::{DatabaseRelease, LostPeriod, OnLostCommits};
 pub use server::{
     CollectorConfig, ConversionError, Filer, FilerConfig, FilerDeps, FilerNetwork, OffsiteConfig,
     OffsiteTarget, PackerConfig, PathIndexMode, Progress, StartError, StoreNeedles, force_single_node,

@@ -8,10 +8,13 @@
 //! DIR/key-fingerprint    after a rotation: the newest cluster key in use, and the number of retired ones
 //! DIR/credentials.toml   server address and administrator's token, 0600
 //! DIR/joined             empty; marks a machine of a cluster (`hay server --peers`)
+//! DIR/protocol-N         empty; a release with the protocol number N has used the directory
 //! DIR/tiers.toml         the tier directories, once tiers have been configured
 //! DIR/disks.toml         their server ids and failures
 //! DIR/master  DIR/volume  DIR/cold  DIR/coded  DIR/filer
 //! ```
+
+pub(crate) mod release;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -118,10 +121,7 @@ impl DataDirectory {
         {
             return Err(DirectoryError::Minio(path.to_owned()));
         }
-        let lock = disk.lock(&path.join("lock")).map_err(|e| match e.kind() {
-            io::ErrorKind::WouldBlock => DirectoryError::InUse(path.to_owned()),
-            _ => io(e),
-        })?;
+        let lock = release::lock(disk, path)?;
         let (version, is_new) = match read_format(disk, path)? {
             Some(Format { version, is_new, is_corrupt }) => {
                 ballast::adjust(disk, path);
@@ -137,6 +137,7 @@ impl DataDirectory {
                     ["lock", "format.new", "lost+found", "cluster.key", "credentials.toml", ballast::FILE]
                         .iter()
                         .any(|n| name == Path::new(n))
+                        || name.to_string_lossy().starts_with(release::PROTOCOL_FILE_PREFIX)
                 };
                 if disk.read_dir(path).map_err(io)?.iter().any(|name| !is_expected(name)) {
                     return Err(DirectoryError::Foreign(path.to_owned()));
@@ -221,6 +222,7 @@ impl DataDirectory {
 
     /// Records that the first startup has completed.
     pub fn mark_started(&self, disk: &dyn Disk) -> Result<(), DirectoryError> {
+        release::record_protocol(disk, &self.path)?;
         if self.is_new() {
             publish_format(disk, &self.path, self.format.load(Ordering::Relaxed), false)?;
             self.is_new.store(false, Ordering::Relaxed);

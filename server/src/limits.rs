@@ -114,6 +114,11 @@ pub(crate) const RESTORE_REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a process checks whether the masters have heard of a new server.
 pub(crate) const REPORT_POLL: Duration = Duration::from_millis(50);
 
+/// How often a process that waits for the upgrade of its cluster asks the masters and the database.
+pub(crate) const UPGRADE_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long it waits for a master's answer. A TLS connection and the call take five round trips.
+pub(crate) const UPGRADE_CALL_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// Size limit for the `format`, credentials and tier files, which have few lines.
 pub const DIRECTORY_FILE_BYTES_MAX: u64 = 64 << 10;
 

@@ -245,12 +245,14 @@ def test_a_released_store_grows_and_outlives_its_first_machine(form):
         small.write(count=50)
         large = Stock(cluster, [SEVERAL_CHUNKS_BYTES])
         large.write(count=10)
+        cluster.stop(first)
+        first.binary = hay_binary()
+        growth.start_single_server(cluster, first)
 
         with Load(cluster) as load:
             require_service(cluster, load, [first])
             growth.start_new_machines(cluster)
             eventually(lambda: cluster.full_status()["filer"]["staging"]["contents"])
-            first.binary = hay_binary()
             growth.restart_with_peers(cluster)
             require_service(cluster, load, [first])
 

@@ -48,6 +48,10 @@ class Store:
     def rows(self, prefix):
         return self.sql(f"SELECT * FROM haystore_rows WHERE encode(key, 'hex') LIKE '{prefix}%' ORDER BY key")
 
+    def replicas(self, kind):
+        """The values of one kind of the rows that have 64 replicas."""
+        return [row.partition("|")[2] for row in self.rows(f"0072__{kind}").split()]
+
     def load(self):
         self.sql(f"DROP TABLE IF EXISTS haystore_rows; {TABLE}")
         self.sql(r"\copy haystore_rows FROM rows.tsv")
@@ -142,15 +146,18 @@ def test_released_table_opens(name):
         assert [prefix for prefix in PREFIXES if not store.rows(prefix)] == []
 
         # The digest covers the rows as the state machine sees them, with summed counters and unpacked rings.
-        rings, replicas = store.rows("32"), store.rows("0072")
+        rings, owners, log_times = store.rows("32"), store.replicas("00"), store.replicas("03")
         assert store.convert("distributed", "memory")["digest"] == told["digest"]
         store.sql("DROP TABLE haystore_rows")
         store.convert("memory", "distributed")
-        assert (store.rows("32"), store.rows("0072")) == (rings, replicas)
+        assert (store.rows("32"), store.replicas("01"), store.replicas("03")) == (rings, owners, log_times)
 
         store.load()
         with store.serving():
             check(store, told["keys"])
+        # Where 0.4.0 reads the owner, the database is now inactive, with a move id of zeros.
+        assert store.replicas("01") == owners
+        assert store.replicas("00") == [owner.removesuffix("00") + "0110" + "00" * 16 for owner in owners]
 
         # Without --from, the command must not convert the inactive files.
         forgetful = [hay_binary(), "filer", "convert", "--dir", store.directory / "copy", "--to", "leveldb"]

@@ -38,6 +38,10 @@ http {{
         location /sign-in/ {{ return 302 /start?state=secret; }}
         location /secure/ {{ return 308 https://$http_host$request_uri; }}
         location /older/ {{ proxy_pass http://{native}/; proxy_hide_header X-Haystore-Gateway; }}
+        location /unnumbered/ {{
+            proxy_pass http://{native}/; proxy_hide_header X-Haystore-Gateway;
+            add_header X-Haystore-Gateway ?1 always;
+        }}
         location /own-id/ {{ proxy_pass http://{native}/; proxy_hide_header X-Request-Id; }}
         location /error-pages/ {{
             proxy_pass http://{native}/; proxy_intercept_errors on; error_page 404 /missing/;
@@ -136,18 +140,21 @@ def test_the_cli_reports_an_outage(hay, tenant, tmp_path):
     def check(behaviour, line, advice):
         done = hay(behaviour, line, code=5)
         assert advice in done.stderr and "secret" not in done.stderr and not done.stdout
+        assert ("0.5.0 or later" in done.stderr) == (behaviour in ("older", "unnumbered"))
 
     lines = ["stat /f", "cat /f", "rm /f", "mkdir /d", "put - /g", "mount / mnt", "wait --timeout 0s"]
     cases = [(behaviour, line, advice) for behaviour, advice in OUTAGES.items() for line in lines]
     cases += [("error-pages", "stat /absent", "proxy_intercept_errors"), ("secure", "ls /", "use https://")]
+    # Release 0.4.0 marks its responses without a protocol number, and earlier ones do not mark them.
+    cases += [("unnumbered", line, "runs release 0.4.0") for line in ("stat /f", "cat /f", "mount / mnt")]
+    cases += [("older", "stat /f", "a proxy removes the header")]
     concurrently(check, cases)
 
 
 def test_gateways_are_recognised_whatever_the_proxy_does_to_request_ids(hay, tenant):
-    for behaviour in ("older", "own-id"):
-        hay(behaviour, "put - /f", data=b"data")
-        assert hay(behaviour, "cat /f").stdout == b"data"
-        hay(behaviour, "stat /absent", code=3)
+    hay("own-id", "put - /f", data=b"data")
+    assert hay("own-id", "cat /f").stdout == b"data"
+    hay("own-id", "stat /absent", code=3)
 
 
 def test_the_mount_reports_an_outage(front, tenant, new_mount):

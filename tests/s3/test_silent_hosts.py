@@ -46,7 +46,7 @@ def accept_put(listener):
     """Answers other requests with 404."""
     while not (connection := listener.accept()[0]).recv(4096).startswith(b"PUT"):
         with connection:
-            headers = b"x-haystore-gateway: ?1\r\nconnection: close\r\ncontent-length: 0"
+            headers = b"x-haystore-gateway: ?1;protocol=1\r\nconnection: close\r\ncontent-length: 0"
             connection.sendall(b"HTTP/1.1 404 Not Found\r\n%s\r\n\r\n" % headers)
     return connection
 

@@ -1,4 +1,4 @@
-"""Follows docs/operations/upgrades.md under load. Only `make test-upgrade` runs this file."""
+"""Follows docs/operations/upgrades.md from the previous release. Only `make test-upgrade` runs this file."""
 
 import itertools
 import json
@@ -6,10 +6,13 @@ import os
 import random
 import re
 import shutil
+import signal
+import socket
 import subprocess
 import tempfile
 import time
-from contextlib import nullcontext
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -18,13 +21,19 @@ from bench.errors import BenchError
 from bench.processes import free_address
 from bench.servers import minio_s3, start_postgres
 
-from harness import Tenant
+from harness import Tenant, native
+from machines import growth
+from machines.cluster import temporary_cluster
+from machines.workloads import Stock
+from observed import eventually
 from servers import ROOT, Server, hay_binary
 from test_access import audited
 from test_sessions import allow, readable, session
+from test_upgrade_wait import contents, require_waiting, sql, stop_waiting, wait_for_reason
 from upgrade_load import SEVERAL_CHUNKS_BYTES, SIZES, Balancer, Files, Load
 
 OLD_BINARY = Path(os.environ.get("HAY_OLD_BINARY") or ROOT / ".cache/old-hay").resolve()
+OLD_NUMBER, NEW_NUMBER = "no protocol number", "protocol number 1"
 
 
 class OldCluster(Server):
@@ -33,7 +42,7 @@ class OldCluster(Server):
     def __init__(self, directory, engine):
         self.engine, self.client = engine, OLD_BINARY
         self.addresses, self._operations = {}, {}
-        # `postgres` selects a cluster, which `_start_cluster` starts on either engine.
+        # `postgres` selects a cluster, which `_start_cluster` starts on any engine.
         super().__init__(directory, postgres=True, master_key=False)
 
     def hay(self, command):
@@ -43,26 +52,37 @@ class OldCluster(Server):
         assert result.returncode == 0, f"hay {command}: {result.stdout}{result.stderr}"
         return json.loads(result.stdout)
 
-    def in_upgrade_order(self, role):
-        """Looks up the leader before each step, because it may change."""
-        names = [name for name in self._commands if name.startswith(role)]
-        while names:
-            members = self.hay("cluster status").get(f"{role}s", [])
-            leaders = [member["address"] for member in members if member["leader"]]
-            names.sort(key=lambda name: self.addresses.get(name) in leaders)
-            yield names.pop(0)
-
-    def stop(self, name):
+    def child(self, name):
         (process,) = (process for process in self.group.processes if process.name == name)
-        process.child.terminate()
-        assert process.child.wait(60) == 0, f"{name} did not stop cleanly"
-        self.group.processes.remove(process)
+        return process.child
 
-    def start_upgraded(self, name):
-        self._start(name, *self._commands[name])
-        url = f"http://{self._operations[name]}/readyz?for=reads"
+    def stop(self, *names, status=0):
+        for name in names:
+            self.child(name).terminate()
+        for name in names:
+            assert self.child(name).wait(60) == status, f"{name} did not stop as expected"
+        self.group.kill(names)
+
+    def start(self, binary, name, replacing=("", "")):
+        """Starts a process with its usual arguments, of which `replacing` changes one."""
+        arguments, environment = self._commands[name]
+        arguments = [replacing[1] if word == replacing[0] else word for word in arguments]
+        self.group.start(name, [binary, *arguments], environment=environment)
+
+    def operations_url(self, name):
+        return f"http://{self._operations[name]}"
+
+    def wait_until_ready(self, name):
+        url = f"{self.operations_url(name)}/readyz?for=reads"
         self.group.wait_for(lambda: requests.get(url, timeout=10).raise_for_status())
-        self.hay("wait --healthy")
+
+    def schema(self):
+        """The part of the database that the first upgraded filer changes."""
+        query = {
+            "postgres": "SELECT * FROM cluster, haystore_versions ORDER BY version",
+            "distributed": "SELECT * FROM haystore_rows WHERE encode(key, 'hex') ~ '^0072..0[01]' ORDER BY key",
+        }.get(self.engine)
+        return query and sql(self.database_url, query)
 
     def move(self, volume, tier):
         self.hay(f"volume move {volume} --to {tier} --wait")
@@ -108,8 +128,8 @@ class OldCluster(Server):
         environment["AWS_EC2_METADATA_DISABLED"] = "true"
         # A cache would hide a tier that cannot be read. Unlike flags, unknown variables are ignored.
         environment |= {"HAY_READ_CACHE_MB": "0", "HAY_PROMOTE_READS": "0"}
-        if self.engine == "postgres":
-            environment["HAY_POSTGRES_URL"] = start_postgres(self.group)
+        if self.engine != "rocksdb":
+            environment["HAY_POSTGRES_URL"] = self.database_url = start_postgres(self.group)
         for role, n in itertools.product(["master", "volume-server", "filer"], range(3)):
             self.addresses[f"{role}-{n}"] = free_address()
         masters, filers = (
@@ -127,10 +147,11 @@ class OldCluster(Server):
             self._commands[name] = ([role, *flags.split()], environment)
             self.group.start(name, [OLD_BINARY, role, *flags.split()], environment=environment)
 
-        cold = f"--cold-url s3://bench/cold --cold-endpoint http://{minio.address}"
+        self.cold_endpoint = f"http://{minio.address}"
+        cold = f"--cold-url s3://bench/cold --cold-endpoint {self.cold_endpoint}"
         # Neither the load's reads nor a fairly full disk may move a volume.
         only_requested_moves = "--promote-above 4000000000 --pressure-percent 99"
-        peers = "" if self.engine == "postgres" else f"--peers {filers}"
+        peers = f"--peers {filers}" if self.engine == "rocksdb" else ""
         for n in range(3):
             start("master", n, f"--peers {masters} --replicas 2 {only_requested_moves}")
             start("volume-server", n, f"--masters {masters} --rack {n} --warm-dir warm-{n} {cold}")
@@ -143,7 +164,7 @@ class OldCluster(Server):
             )
 
 
-@pytest.fixture(params=["rocksdb", "postgres"])
+@pytest.fixture(params=["rocksdb", "postgres", "distributed"])
 def cluster(request):
     with tempfile.TemporaryDirectory(prefix="hay-upgrade-") as parent:
         # PostgreSQL runs as another user.
@@ -157,17 +178,112 @@ def report(text):
     print(time.strftime("%X"), text, flush=True)
 
 
+def try_new_release(cluster, name, load):
+    """Runs one process with the new release beside the old cluster, and goes back."""
+    report(f"trying {name}")
+    cluster.stop(name)
+    directories = [cluster.directory / name, cluster.directory / name.replace("volume-server", "warm")]
+    before = contents(*directories), cluster.schema()
+    with socket.create_server(("127.0.0.1", 0)) as bucket:
+        endpoint = f"http://127.0.0.1:{bucket.getsockname()[1]}"
+        cluster.start(hay_binary(), name, replacing=(cluster.cold_endpoint, endpoint))
+        require_waiting(cluster.operations_url(name), OLD_NUMBER)
+        load.complete_round()
+        cluster.stop(name, status=1)
+        bucket.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            bucket.accept()
+    assert (contents(*directories), cluster.schema()) == before
+
+    # An empty directory does not let it past the old cluster either.
+    cluster.start(hay_binary(), name, replacing=(name, "empty"))
+    require_waiting(cluster.operations_url(name), OLD_NUMBER)
+    cluster.stop(name, status=1)
+    assert not (cluster.directory / "empty").exists() and cluster.schema() == before[1]
+    cluster.start(OLD_BINARY, name)
+    cluster.wait_until_ready(name)
+    cluster.hay("wait --healthy")
+
+
+def try_new_clients(cluster, balancer):
+    with balancer.without(1):
+        cluster.stop("gateway-1")
+        cluster.start(hay_binary(), "gateway-1")
+        require_refusal(cluster.native_urls[1], cluster.admin_token)
+        cluster.stop("gateway-1")
+        cluster.start(OLD_BINARY, "gateway-1")
+        cluster.wait_until_ready("gateway-1")
+    environment = {"HAY_SERVER": cluster.native_url, "HAY_TOKEN": cluster.admin_token}
+    done = subprocess.run(
+        [hay_binary(), "ls", "/"], env=environment, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 5 and "it runs release 0.4.0" in done.stderr, done.stderr
+
+
+def require_refusal(url, token):
+    """The gateway at `url` has another protocol number than the masters and filers."""
+    wait_for_reason(url, OLD_NUMBER, NEW_NUMBER, "stop all servers")
+    headers = {"Authorization": f"Bearer {token}"}
+    assert (
+        requests.put(f"{url}/api/nfs/files/refused", data=b"x", headers=headers, timeout=60).status_code
+        == 503
+    )
+
+
+def write_until_failure(files):
+    with suppress(AssertionError, OSError):
+        while True:
+            files.write("native", random.choice(SIZES))
+
+
+def restart_together(cluster, interrupted):
+    """The joint restart under load, in which the operator forgets one process of each role at first."""
+    forgotten = ["master-2", "volume-server-2", "filer-2", "gateway-1"]
+    others = [name for name in cluster._commands if name not in forgotten]
+    with ThreadPoolExecutor() as pool:
+        pool.submit(write_until_failure, interrupted)
+        eventually(lambda: interrupted.digests)
+        cluster.stop(*others)
+    schema = cluster.schema()
+    for name in others:
+        cluster.start(hay_binary(), name)
+    cluster.client = hay_binary()
+    if schema:
+        require_waiting(cluster.operations_url("filer-0"), cluster.addresses["filer-2"], "uses the database")
+        assert cluster.schema() == schema
+        # To the others, a filer that is cut off looks stopped.
+        cluster.child("filer-2").send_signal(signal.SIGSTOP)
+    for name in others:
+        cluster.wait_until_ready(name)
+    if schema:
+        cluster.child("filer-2").send_signal(signal.SIGCONT)
+        wait_for_reason(cluster.operations_url("filer-2"), "inactive")
+    require_refusal(cluster.native_urls[1], cluster.admin_token)
+    cluster.stop(*forgotten)
+    if schema:
+        cluster.start(OLD_BINARY, "filer-2")
+        assert cluster.child("filer-2").wait(60) == 1
+        cluster.group.kill(["filer-2"])
+    for name in forgotten:
+        cluster.start(hay_binary(), name)
+    for name in forgotten:
+        cluster.wait_until_ready(name)
+    cluster.group.wait_for(cluster.require_newest_version)
+    cluster.hay("wait --healthy")
+
+
 @pytest.mark.timeout(1200)
-def test_rolling_upgrade_fails_no_request(cluster):
+def test_separate_roles(cluster):
     for binary in OLD_BINARY, hay_binary():
         report(f"{binary}: {subprocess.check_output([binary, '--version'], text=True).strip()}")
     tenant = Tenant(cluster)
     balancer = Balancer(cluster, tenant)
     buckets = tiered, large, plain, encrypted = [Files(balancer, tenant.new_bucket()) for _ in range(4)]
+    interrupted = Files(balancer, tenant.new_bucket())
     cluster.hay(f"encryption set /tenant:{tenant.name}/{encrypted.bucket} tenant")
     complete_upload = large.begin_upload()
     demoted = []
-    for tier in "cold", "warm", "warm":
+    for tier in "cold", "warm":
         large.write("native", SEVERAL_CHUNKS_BYTES)
         encrypted.change()
         for size in SIZES:
@@ -175,38 +291,32 @@ def test_rolling_upgrade_fails_no_request(cluster):
         # If the warm directories have registered first, the first writes go there.
         sources = ("hot", "warm") if tier == "cold" else ("hot",)
         demoted.append(cluster.demote_all(tier, sources)[0])
-    cold, warm, moving = demoted
+    cold, warm = demoted
     presigned = tenant.s3.generate_presigned_url(
         "get_object", {"Bucket": tiered.bucket, "Key": min(tiered.digests)}
     )
-    tiers, apis = itertools.cycle(["cold", "hot", "warm"]), itertools.cycle(["native", "s3"])
     paths = [f"{tiered.bucket}/{key}" for key in tiered.digests]
     only_first = allow("s3:GetObject", paths[0])
 
     with Load([tiered.verify, plain.change, encrypted.change]) as load:
         load.complete_round()
-        for role in "master", "volume-server", "filer", "gateway":
-            for name in cluster.in_upgrade_order(role):
-                report(f"upgrading {name}")
-                with balancer.without(int(name[-1])) if role == "gateway" else nullcontext():
-                    cluster.stop(name)
-                    load.complete_round()
-                    cluster.start_upgraded(name)
-                large.read("s3", large.write(next(apis), SEVERAL_CHUNKS_BYTES))
-                # Tiering does not pause for an upgrade.
-                if role in ("master", "volume-server"):
-                    cluster.move(moving, next(tiers))
-                load.complete_round()
-        cluster.client = hay_binary()
-        cluster.group.wait_for(cluster.require_newest_version)
-        cluster.hay("wait --healthy")
-        assert cold in cluster.volumes("cold") and warm in cluster.volumes("warm")
+        for name in "master-0", "volume-server-0", "filer-0":
+            try_new_release(cluster, name, load)
+        try_new_clients(cluster, balancer)
+        load.complete_round()
+
+    report("restarting all")
+    restart_together(cluster, interrupted)
+    for name in interrupted.digests:
+        interrupted.read("s3", name)
+    for files in buckets:
+        files.verify()
+    assert cold in cluster.volumes("cold") and warm in cluster.volumes("warm")
+    with Load([tiered.verify, plain.change, encrypted.change]) as load:
         cluster.move(cold, "hot")
         cluster.move(warm, "cold")
         load.complete_round()
 
-    latencies = [seconds for files in buckets for seconds in files.latencies]
-    report(f"{len(latencies)} requests, none failed, the slowest took {max(latencies):.1f} s")
     complete_upload()
     assert readable(session(tenant, only_first), *paths) == paths[:1]
     assert requests.get(presigned, timeout=60).content == tenant.get(tiered.bucket, min(tiered.digests))
@@ -215,7 +325,63 @@ def test_rolling_upgrade_fails_no_request(cluster):
     for files in buckets:
         files.verify()
     assert (paths[0], "") in audited(tenant, "read")
+    native(cluster, cluster.admin_token, "GET", "files/refused", expect=404)
     cluster.hay("fsck --cluster")
     cluster.hay("audit verify")
     cluster.group.require_running()
     assert "panicked" not in cluster.logs()
+
+
+@pytest.mark.timeout(600)
+def test_peers():
+    """The cluster has grown from a single server, so its first member's directory began with one voter."""
+    with temporary_cluster("upgrade") as cluster:
+        voters = first, second, third = list(cluster.machines)
+        cluster.client = OLD_BINARY
+        for machine in voters:
+            machine.binary = OLD_BINARY
+        growth.start_single_server(cluster, first)
+        stock = Stock(cluster, [*SIZES, SEVERAL_CHUNKS_BYTES])
+        stock.write()
+        growth.grow(cluster)
+        storage = cluster.add_machine()
+        storage.binary = OLD_BINARY
+        shutil.copy(first.key_file, storage.key_file)
+        cluster.start(storage, voters)
+        cluster.wait_until_healthy()
+
+        for machine in first, storage:
+            cluster.stop(machine)
+            before = contents(machine.directory)
+            machine.binary = hay_binary()
+            cluster.start(machine)
+            require_waiting(machine.operations_url, OLD_NUMBER)
+            stock.write(second)
+            stop_waiting(cluster, machine)
+            assert contents(machine.directory) == before
+            machine.binary = OLD_BINARY
+            cluster.start(machine)
+            cluster.wait_until_healthy()
+            stock.verify(machine)
+
+        # The forgotten third machine blocks nobody, and serves nothing.
+        cluster.client = hay_binary()
+        for machines in [storage, first, second], [third]:
+            for machine in machines:
+                cluster.stop(machine)
+                machine.binary = hay_binary()
+            for machine in machines:
+                cluster.start(machine)
+            for machine in machines:
+                cluster.wait_until_ready(machine)
+            if third not in machines:
+                url, headers = (
+                    f"{third.native_url}/api/nfs/tenants",
+                    {"Authorization": f"Bearer {cluster.admin_token}"},
+                )
+                assert requests.get(url, headers=headers, timeout=60).status_code == 503
+            stock.verify(first)
+        cluster.wait_until_healthy()
+        stock.write()
+        stock.verify(storage)
+        cluster.succeed("fsck --cluster")

@@ -86,7 +86,7 @@ def run_hook(hooks, request):
     for pattern, hook in list(hooks.items()):
         if re.match(pattern, request) and isinstance(result := hook(), int | tuple):
             status, body = result if isinstance(result, tuple) else (result, b"")
-            return status, [("x-haystore-gateway", "?1")], body
+            return status, [("x-haystore-gateway", "?1;protocol=1")], body
     return None
 
 

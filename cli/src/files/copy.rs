@@ -184,7 +184,7 @@ mod tests {
     #[tokio::test]
     async fn concat_timeout_grows_with_size() {
         // A HEAD response for a 1 TiB file.
-        let part = b"HTTP/1.1 200 OK\r\nconnection: close\r\nx-haystore-gateway: ?1\r\n\
+        let part = b"HTTP/1.1 200 OK\r\nconnection: close\r\nx-haystore-gateway: ?1;protocol=1\r\n\
             content-length: 1099511627776\r\n\r\n"
             .to_vec();
         let entry = br#"{"name":"all","path":"all","type":"file","size":2199023255552,

@@ -23,7 +23,7 @@ use super::bandwidth::{Bandwidth, ThrottledBody};
 use super::error::ApiError;
 use super::open_files::WriteOptions;
 use super::pools::{CONNECT_TIMEOUT, Pools, root_cause};
-use super::proxy::{Foreign, LIMITS_ADVICE, is_from_gateway};
+use super::proxy::{Foreign, LIMITS_ADVICE, is_from_gateway, older_gateway};
 use super::retries::RetryReporter;
 use super::servers::Servers;
 use super::sso::Renewer;
@@ -231,6 +231,10 @@ impl Client {
             }));
         }
         self.inner.servers.accept(&url);
+        if let Some(cause) = older_gateway(response.headers()) {
+            // As in an outage, another gateway may work, and mounts and mirrors continue after the upgrade.
+            return Err(self.connection_error(&url, cause));
+        }
         if response.status().is_success() {
             return Ok(response);
         }

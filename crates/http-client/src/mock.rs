@@ -52,7 +52,7 @@ pub type RequestLog = Arc<Mutex<Vec<RecordedRequest>>>;
 
 /// Builds a gateway's raw HTTP response. Each line in `headers` must end in CRLF.
 pub fn response(status: &str, headers: &str, body: &[u8]) -> Vec<u8> {
-    proxy_response(status, &format!("{GATEWAY_MARK}: ?1\r\n{headers}"), body)
+    proxy_response(status, &format!("{GATEWAY_MARK}: ?1;protocol=1\r\n{headers}"), body)
 }
 
 /// Like [`response`], without the header that marks a gateway.

@@ -1,14 +1,17 @@
 //! Distinguishes a gateway's responses from those of a proxy or of another server. Such a *foreign* response says
 //! nothing about stored data, whatever its status, so it counts as an outage.
 
-use http::HeaderMap;
 use http::header::{CACHE_CONTROL, LOCATION};
+use http::{HeaderMap, HeaderValue};
 use reqwest::Url;
 
 use super::error::ApiError;
 
 /// Gateways send this header with every response of the HTTP API, since 0.4.0.
 pub(super) const GATEWAY_MARK: &str = "x-haystore-gateway";
+
+/// The lowest protocol number of the servers that this client works with. The mark has it as a parameter.
+const PROTOCOL_MIN: u16 = 1;
 
 /// Ends the message of a foreign 404.
 pub(super) const NOT_FOUND_ADVICE: &str = "check the server address and the proxy's route, and that the proxy \
@@ -29,6 +32,24 @@ pub(super) fn is_from_gateway(headers: &HeaderMap) -> bool {
     headers.contains_key(GATEWAY_MARK)
         || (headers.contains_key(CACHE_CONTROL)
             && headers.get_all("x-request-id").iter().any(|id| is_gateway_id(id.as_bytes())))
+}
+
+/// Explains why the gateway that sent these response headers is too old for this client, if it is.
+pub(super) fn older_gateway(headers: &HeaderMap) -> Option<String> {
+    let found = match headers.get(GATEWAY_MARK) {
+        Some(mark) if protocol_number(mark).is_some_and(|number| number >= PROTOCOL_MIN) => return None,
+        Some(_) => "it runs release 0.4.0",
+        None => "a proxy removes the header X-Haystore-Gateway, or it runs a release before 0.4.0",
+    };
+    Some(format!(
+        "{found}, and this client needs servers of 0.5.0 or later; upgrade the servers, or use the client of their \
+         release. The server may have carried out this request"
+    ))
+}
+
+fn protocol_number(mark: &HeaderValue) -> Option<u16> {
+    let mut parameters = mark.to_str().ok()?.split([';', ',']);
+    parameters.find_map(|parameter| parameter.trim().strip_prefix("protocol="))?.parse().ok()
 }
 
 /// A response that no gateway sent.

@@ -290,7 +290,9 @@ async fn first_retry_reports_the_cause() {
 #[tokio::test]
 async fn pages_and_reports_without_a_length_must_be_complete() {
     let without_length = |body: &str| {
-        Step::Respond(format!("HTTP/1.0 200 OK\r\nx-haystore-gateway: ?1\r\n\r\n{body}").into_bytes())
+        Step::Respond(
+            format!("HTTP/1.0 200 OK\r\nx-haystore-gateway: ?1;protocol=1\r\n\r\n{body}").into_bytes(),
+        )
     };
     let csv = "tenant,day,bytes\na,first,10\na,total,10\n";
     for end in 0..=csv.len() {

@@ -42,6 +42,12 @@ pub enum OpenError {
     /// The filer at this address is using the database.
     #[error("the database is in use by the filer at {0}; stop all filers first")]
     InUse(String),
+    /// The filer at this address is using the database, and would be shut out by a migration.
+    #[error(
+        "the database is in use by the filer at {0}, which runs release 0.4.0 or earlier; upgrade the cluster first, \
+         or use the `hay` of its release"
+    )]
+    OlderFiler(String),
     /// The database needs this `--path-index-mode`.
     #[error("the database needs --path-index-mode {0}; set that mode, or specify another database")]
     OtherMode(&'static str),

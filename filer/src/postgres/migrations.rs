@@ -1,5 +1,7 @@
 //! Schema migrations. Each is one transaction and runs once, in order.
 
+pub(super) mod older;
+
 use hay_common::ids::ClusterId;
 use tokio_postgres::Client;
 use uuid::Uuid;
@@ -36,6 +38,7 @@ const MIGRATIONS: &[Migration] = &[
     },
     Migration { sql: include_str!("migrations/0006_saved.sql"), partitioned: &["saved_entries"] },
     Migration { sql: include_str!("migrations/0007_directory_quotas.sql"), partitioned: &[] },
+    Migration { sql: include_str!("migrations/0008_protocol.sql"), partitioned: &[] },
 ];
 
 /// Number of partitions per partitioned table.
@@ -116,6 +119,7 @@ pub(super) async fn migrate_and_claim(
     is_citus: bool,
 ) -> Result<ActiveLocation, OpenError> {
     refuse_distributed(client).await?;
+    refuse_foreign_older(client, cluster).await?;
     client.execute("SELECT pg_advisory_lock($1)", &[&MIGRATION_LOCK]).await?;
     let result = match apply_migrations(client, is_citus).await {
         Ok(()) => claim_and_prepare(client, cluster).await,
@@ -125,6 +129,17 @@ pub(super) async fn migrate_and_claim(
     result
 }
 
+/// The migration of another cluster's database would shut out its filers.
+async fn refuse_foreign_older(client: &Client, expected: ClusterId) -> Result<(), OpenError> {
+    if !older::is_older(client).await? {
+        return Ok(());
+    }
+    match client.query_opt("SELECT cluster_id FROM cluster WHERE cluster_id <> $1", &[&expected.0]).await? {
+        Some(row) => Err(OpenError::Foreign { found: ClusterId(row.try_get(0)?), expected }),
+        None => Ok(()),
+    }
+}
+
 async fn claim_and_prepare(client: &Client, cluster: ClusterId) -> Result<ActiveLocation, OpenError> {
     let location = claim(client, cluster).await?;
     history::prepare(client).await?;
@@ -132,8 +147,10 @@ async fn claim_and_prepare(client: &Client, cluster: ClusterId) -> Result<Active
 }
 
 pub(super) async fn claim(client: &Client, expected: ClusterId) -> Result<ActiveLocation, OpenError> {
-    let select_owner = "SELECT cluster_id, left_at IS NOT NULL, move_id FROM cluster";
-    let Some(row) = client.query_opt(select_owner, &[]).await? else {
+    // A preload reads its source without migrating it.
+    let inactive_since = if older::is_older(client).await? { "left_at" } else { "inactive_since" };
+    let select_owner = format!("SELECT cluster_id, {inactive_since} IS NOT NULL, move_id FROM cluster");
+    let Some(row) = client.query_opt(&select_owner, &[]).await? else {
         client.execute("INSERT INTO cluster (cluster_id) VALUES ($1)", &[&expected.0]).await?;
         return Ok(ActiveLocation::Database);
     };

@@ -40,6 +40,7 @@ pub(crate) use access::fence::DatabaseState;
 pub use access::history::LostPeriod;
 pub use database::failover::OnLostCommits;
 pub(crate) use database::prediction::Prediction;
+pub use migrations::older::DatabaseRelease;
 pub(crate) use offline::bulk::Bulk;
 pub use offline::shared_content::{SharedContent, StepError};
 pub use shared_content::Steps;

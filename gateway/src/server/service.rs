@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use hay_client::filer::Connection;
+use hay_proto::rpc::protocol::GATEWAY_MARK_VALUE;
 use hay_s3::minio::HealthCheck;
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, TRAILER};
 use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Version};
@@ -114,7 +115,7 @@ pub(crate) async fn serve(
         into_length_only(&mut reply);
     }
     if is_native {
-        reply.headers_mut().insert(GATEWAY_MARK, HeaderValue::from_static("?1"));
+        reply.headers_mut().insert(GATEWAY_MARK, HeaderValue::from_static(GATEWAY_MARK_VALUE));
         // Without this header, a browser may reuse a response for another token.
         reply.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
         if !app.config.cors_origins.is_empty() {

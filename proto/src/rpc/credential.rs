@@ -1,7 +1,8 @@
 //! Short-lived credentials that authenticate a role between processes, signed with the cluster key.
 //!
-//! Token layout, big endian, with sizes in bytes: version (1, always 1) · role (1) · cluster (16) · node (16)
-//! · expiry in wall-clock ms (8) · Ed25519 signature over a fixed prefix and all preceding fields (64).
+//! Token layout, big endian, with sizes in bytes: version (1, always 2) · [protocol number](super::protocol) (2)
+//! · role (1) · cluster (16) · node (16) · expiry in wall-clock ms (8) · Ed25519 signature over a fixed prefix and
+//! all preceding fields (64). Later releases must keep the first two fields, so that each can name the other's number.
 
 use std::sync::Arc;
 
@@ -10,13 +11,16 @@ use hay_common::ids::{ClusterId, NodeId};
 
 use super::cluster_key::SIGNATURE_BYTES;
 pub use super::cluster_key::{ClusterKey, KeyFileError, PublicKey};
+use super::protocol::{self, Protocol, UPGRADE_STEP};
 use super::token_cache::TokenCache;
 use super::{Peer, Role};
 use crate::limits::{CLOCK_SKEW_MAX, CREDENTIAL_TTL};
 
 const SIGNATURE_PREFIX: &[u8] = b"haystore credential 1\0";
-const VERSION: u8 = 1;
-const BODY_BYTES: usize = 1 + 1 + 16 + 16 + 8;
+const VERSION: u8 = 2;
+/// The version of the tokens without a protocol number.
+const VERSION_UNNUMBERED: u8 = 1;
+const BODY_BYTES: usize = 1 + 2 + 1 + 16 + 16 + 8;
 const TOKEN_BYTES: usize = BODY_BYTES + SIGNATURE_BYTES;
 
 /// Why a credential was rejected.
@@ -24,7 +28,8 @@ const TOKEN_BYTES: usize = BODY_BYTES + SIGNATURE_BYTES;
 pub enum CredentialError {
     #[error("the call has no cluster credential")]
     Missing,
-    /// Not a valid credential, or one from a newer version.
+    #[error("the caller has {0}, and this server has {own}; {UPGRADE_STEP}", own = Protocol::OWN)]
+    OtherProtocol(Protocol),
     #[error("the cluster credential is malformed; check that both servers run compatible versions of hay")]
     Malformed,
     /// Not signed by the cluster's key.
@@ -61,7 +66,9 @@ impl ClusterKey {
     pub fn mint(&self, peer: Peer, now_ms: u64) -> Vec<u8> {
         let expires_ms = now_ms.saturating_add(CREDENTIAL_TTL.as_millis() as u64);
         let mut token = Vec::with_capacity(TOKEN_BYTES);
-        token.extend([VERSION, role_byte(peer.role)]);
+        token.push(VERSION);
+        token.extend(protocol::NUMBER.to_be_bytes());
+        token.push(role_byte(peer.role));
         token.extend(self.cluster().as_bytes());
         token.extend(peer.node.as_bytes());
         token.extend(expires_ms.to_be_bytes());
@@ -121,6 +128,10 @@ impl CredentialVerifier {
     }
 
     fn decode(&self, token: &[u8]) -> Result<Credential, CredentialError> {
+        let protocol = protocol_of(token).ok_or(CredentialError::Malformed)?;
+        if protocol != Protocol::OWN {
+            return Err(CredentialError::OtherProtocol(protocol));
+        }
         let credential = parse(token).ok_or(CredentialError::Malformed)?;
         let (body, signature) = token.split_at_checked(BODY_BYTES).ok_or(CredentialError::Malformed)?;
         if !self.public.verify_signature([SIGNATURE_PREFIX, body], signature) {
@@ -130,18 +141,23 @@ impl CredentialVerifier {
     }
 }
 
+fn protocol_of(token: &[u8]) -> Option<Protocol> {
+    match *token {
+        [VERSION_UNNUMBERED, ..] => Some(Protocol::Unnumbered),
+        [VERSION, high, low, ..] => Some(Protocol::Number(u16::from_be_bytes([high, low]))),
+        _ => None,
+    }
+}
+
 fn parse(token: &[u8]) -> Option<Credential> {
     if token.len() != TOKEN_BYTES {
         return None;
     }
-    let (&version, rest) = token.split_first()?;
+    let (_version_and_protocol, rest) = token.split_first_chunk::<3>()?;
     let (&role, rest) = rest.split_first()?;
     let (cluster, rest) = rest.split_first_chunk::<16>()?;
     let (node, rest) = rest.split_first_chunk::<16>()?;
     let (expires, _) = rest.split_first_chunk::<8>()?;
-    if version != VERSION {
-        return None;
-    }
     Some(Credential {
         peer: Peer { role: role_of(role)?, node: NodeId::from_slice(node)? },
         cluster: ClusterId::from_slice(cluster)?,
@@ -245,16 +261,31 @@ mod tests {
     }
 
     #[test]
+    fn other_protocol_is_refused_with_both_numbers() {
+        let key = key(1);
+        let verifier = CredentialVerifier::new(key.cluster(), key.public());
+        let own = key.mint(peer(Role::Filer), NOW_MS);
+        for (head, named) in [(&[1][..], "no protocol number"), (&[2, 0, 7][..], "protocol number 7")] {
+            let body = [head, &own[3..BODY_BYTES]].concat();
+            let token = [&body[..], &key.sign([SIGNATURE_PREFIX, &body])[..]].concat();
+            let message = verifier.verify(&token, NOW_MS).unwrap_err().to_string();
+            for part in [named, "this server has protocol number 1", "stop all servers"] {
+                assert!(message.contains(part), "{part}: {message}");
+            }
+        }
+    }
+
+    #[test]
     fn credential_golden_bytes() {
         let key = key(9);
         let token = key.mint(peer(Role::Gateway), 0x0102_0304_0506);
         let body = format!(
-            "0104{}{}{:016x}",
+            "02000104{}{}{:016x}",
             key.cluster().0.simple(),
             peer(Role::Gateway).node.0.simple(),
             0x0102_0304_0506u64 + 300_000
         );
         assert_eq!(hex::encode(&token[..BODY_BYTES]), body);
-        assert_eq!(token.len(), 106);
+        assert_eq!(token.len(), 108);
     }
 }

@@ -21,6 +21,7 @@ mod layer;
 pub mod lease;
 mod multiplex;
 pub mod permissions;
+pub mod protocol;
 mod read_only;
 mod reads;
 pub mod rotation;

@@ -15,6 +15,7 @@ use super::call_metrics::ClientMetrics;
 use super::credential::ClusterKey;
 use super::layer::{Layer, Payload, check_message_size, deadline_exceeded};
 use super::permissions::{Lifetime, lifetime};
+use super::protocol::{Protocol, UPGRADE_STEP};
 use super::stopwatch::Phase;
 use super::tls::{InternalTls, refusal};
 use super::traces::{Span, TRACEPARENT, end_call};
@@ -149,8 +150,12 @@ fn explain_rejection(rpc: Rpc, role: Role, status: Status) -> Status {
         "master" => "the master",
         _ => "another member of the Raft group",
     };
-    let text = format!("{callee} rejected the credential of this {role}: {}", failure.message);
-    to_status(Failure::new(failure.code, text))
+    let protocol = Protocol::stated_in(&status).unwrap_or(Protocol::Unnumbered);
+    let text = match protocol {
+        Protocol::OWN => format!("{callee} rejected the credential of this {role}: {}", failure.message),
+        _ => format!("{callee} has {protocol}, and this {role} has {}; {UPGRADE_STEP}", Protocol::OWN),
+    };
+    protocol.state_in(to_status(Failure::new(failure.code, text)))
 }
 
 impl Lifetime {
@@ -267,6 +272,23 @@ mod tests {
         let user_error = Failure::new(ErrorCode::Unauthenticated, "the bearer token is unknown");
         let status = explain_rejection(Rpc::FilerBegin, Role::Gateway, to_status(user_error.clone()));
         assert_eq!(to_failure(&status), user_error);
+    }
+
+    #[test]
+    fn rejection_by_another_protocol_names_both_numbers() {
+        // The answer of 0.4.0 to a credential with a protocol number.
+        let mut unnumbered = Status::unauthenticated("the cluster credential is malformed");
+        unnumbered
+            .metadata_mut()
+            .insert(crate::rpc::CODE_KEY, MetadataValue::from_static("credential_refused"));
+        let newer = Protocol::Number(7).state_in(unnumbered.clone());
+        for (refusal, protocol) in [(unnumbered, Protocol::Unnumbered), (newer, Protocol::Number(7))] {
+            let status = explain_rejection(Rpc::FilerBegin, Role::Gateway, refusal);
+            assert_eq!(Protocol::stated_in(&status), Some(protocol));
+            let expected =
+                format!("the filer has {protocol}, and this gateway has protocol number 1; stop all");
+            assert!(status.message().starts_with(&expected), "{}", status.message());
+        }
     }
 
     #[test]

@@ -5,6 +5,8 @@ use hay_common::error::{ErrorCode, Failure};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
+use super::protocol::Protocol;
+
 /// Metadata key of the stable error code.
 pub const CODE_KEY: &str = "hay-code";
 
@@ -30,7 +32,9 @@ pub fn leader_of(status: &Status) -> Option<String> {
 pub fn to_status(failure: Failure) -> Status {
     let mut metadata = MetadataMap::with_capacity(1);
     metadata.insert(CODE_KEY, MetadataValue::from_static(failure.code.as_str()));
-    Status::with_metadata(grpc_code(failure.code), failure.message, metadata)
+    let status = Status::with_metadata(grpc_code(failure.code), failure.message, metadata);
+    // Callers recognise a server without a protocol number by a refusal that lacks it.
+    if failure.code == ErrorCode::CredentialRefused { Protocol::OWN.state_in(status) } else { status }
 }
 
 /// Converts `status` to a failure. Uses the code that [`to_status`] stored, or the nearest one for a

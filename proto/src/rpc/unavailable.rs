@@ -10,10 +10,11 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{Request, Response};
 
+use super::protocol::Protocol;
 use super::tls::CertifiedRoles;
 use super::{Guard, to_status};
 
-/// Answers every call with `unavailable`. Only authenticated callers get the reason.
+/// Answers every call with `unavailable`. Only authenticated callers get the reason and the protocol number.
 #[derive(Clone)]
 pub struct Unavailable {
     pub guard: Arc<Guard>,
@@ -32,7 +33,7 @@ impl<B> Service<Request<B>> for Unavailable {
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let certified = request.extensions().get::<Option<CertifiedRoles>>().copied().flatten();
         let status = match self.guard.verify(request.headers(), certified) {
-            Ok(_) => to_status(Failure::new(ErrorCode::Unavailable, (self.reason)())),
+            Ok(_) => Protocol::OWN.state_in(to_status(Failure::new(ErrorCode::Unavailable, (self.reason)()))),
             Err(status) => status,
         };
         ready(Ok(status.into_http()))

@@ -2,6 +2,7 @@
 //! never from a flag.
 
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
 use hay_client::CommitMarkClient;
@@ -25,6 +26,9 @@ pub struct PostgresFlags {
     /// CA certificates (PEM) for verifying the database server, instead of the system's
     #[arg(long, value_name = "FILE", env = "HAY_POSTGRES_CA")]
     pub postgres_ca: Option<PathBuf>,
+    /// The result of [`Self::shared_address`].
+    #[arg(skip)]
+    pub shared: Arc<OnceLock<PostgresAddress>>,
 }
 
 /// The values of `--on-lost-commits`.
@@ -47,6 +51,15 @@ impl LostCommitsFlag {
 }
 
 impl PostgresFlags {
+    /// Like [`Self::address`], for a process that needs the address twice. The URL may come from a pipe.
+    pub(crate) fn shared_address(&self, allow_plaintext: bool) -> anyhow::Result<PostgresAddress> {
+        if let Some(address) = self.shared.get() {
+            return Ok(address.clone());
+        }
+        let address = self.address(allow_plaintext)?;
+        Ok(self.shared.get_or_init(|| address).clone())
+    }
+
     /// Reads the database address. `allow_plaintext` permits a remote connection without TLS.
     ///
     /// # Errors
@@ -91,7 +104,7 @@ mod tests {
     fn url_file_must_be_private_and_url_is_never_shown() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("url");
-        let flags = PostgresFlags { postgres_url_file: Some(path.clone()), postgres_ca: None };
+        let flags = PostgresFlags { postgres_url_file: Some(path.clone()), ..PostgresFlags::default() };
         let write_url_file = |text: &str, mode: u32| {
             std::fs::write(&path, text).unwrap();
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();

@@ -13,7 +13,9 @@ use hay_common::address::parse_listen_address;
 use hay_common::limits::SNAPSHOT_EVERY_ENTRIES;
 use hay_common::units::{parse_duration, parse_mebibytes};
 use hay_consensus::{GrpcTransport, RaftEndpoint};
-use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PackerConfig, StartError};
+use hay_filer::{
+    CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PackerConfig, PostgresAddress, StartError,
+};
 use hay_proto::rpc::{Role, serve_filer, serve_raft, transport};
 
 use super::administrator::{Administrator, RegistrationDeps};
@@ -26,6 +28,7 @@ use super::operations;
 use super::reachable::once_reachable;
 use super::running::Running;
 use super::start::{Environment, run as run_role};
+use super::upgrade;
 use crate::directory::{DataDirectory, free_space_reserve};
 use crate::empty_metadata::{EmptyMetadataGuard, MetadataLocation};
 use crate::flags::{EngineFlag, LayoutFlag, list_address, parse_stage_max};
@@ -169,11 +172,30 @@ impl FilerArgs {
         engine.map(|engine| engine.with_layout(self.path_index_layout)).transpose()?;
         self.offsite.config(engine.is_none(), &env.key, &env.clock, &env.random).map(drop)
     }
+
+    /// The database that holds the metadata, if one does. [`start`] refuses a database together with `--peers`.
+    pub(crate) fn database(&self) -> anyhow::Result<Option<PostgresAddress>> {
+        if self.path_index_mode.embedded().is_some() || !self.peers.is_empty() {
+            return Ok(None);
+        }
+        let address = self.postgres.shared_address(self.process.insecure_no_tls)?;
+        Ok(Some(address.distributed(self.path_index_mode.is_distributed())))
+    }
 }
 
 async fn serve(args: FilerArgs, env: Environment, stop: ShutdownSignals) -> anyhow::Result<()> {
     args.check(&env)?;
     let port = Port::bind(args.listen, args.service.advertise.as_deref(), &env.tls).await?;
+    let process = upgrade::Process {
+        env: &env,
+        role: Role::Filer,
+        dir: &args.service.dir,
+        masters: &args.masters,
+        master_port: None,
+        database: args.database()?,
+        operations: args.process.operations,
+    };
+    Box::pin(process.wait_for_upgrade()).await?;
     let directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
     directory.end_standby()?;
     crate::rotation::check_key(env.disk.as_ref(), &directory, &env.key)?;
@@ -252,7 +274,7 @@ pub(crate) async fn start(
         );
         let database = args
             .postgres
-            .address(args.process.insecure_no_tls)?
+            .shared_address(args.process.insecure_no_tls)?
             .distributed(args.path_index_mode.is_distributed());
         empty_metadata_guard.check_database(&database).await.context("cannot start the filer")?;
         let failover = args.on_lost_commits.config(masters.clone());

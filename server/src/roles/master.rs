@@ -18,6 +18,7 @@ use super::operations;
 use super::reachable::once_reachable;
 use super::running::Running;
 use super::start::{Environment, run as run_role};
+use super::upgrade;
 use crate::directory::DataDirectory;
 use crate::flags::{list_address, reduced_replica_count, replica_count};
 use crate::signals::ShutdownSignals;
@@ -98,12 +99,22 @@ pub fn run(args: MasterArgs) -> anyhow::Result<()> {
 async fn serve(args: MasterArgs, env: Environment, stop: ShutdownSignals) -> anyhow::Result<()> {
     args.check()?;
     let port = Port::bind(args.listen, args.service.advertise.as_deref(), &env.tls).await?;
-    let directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
     anyhow::ensure!(
         args.peers.is_empty() || args.peers.contains(&port.address),
         "--peers must name this master too, as {}, its advertised address",
         port.address
     );
+    let process = upgrade::Process {
+        env: &env,
+        role: Role::Master,
+        dir: &args.service.dir,
+        masters: &args.peers,
+        master_port: Some(&port),
+        database: None,
+        operations: args.process.operations,
+    };
+    Box::pin(process.wait_for_upgrade()).await?;
+    let directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
     // Answer probes from now on, because a master with corrupt files may wait for its peers indefinitely.
     let startup = Startup::new("master");
     let ready = once_reachable(&port.address, startup.readiness(MasterCore::check_health));

@@ -28,6 +28,7 @@ pub(crate) mod running;
 mod s3;
 mod settings;
 pub(crate) mod start;
+pub(crate) mod upgrade;
 pub(crate) mod volume_server;
 
 pub use backups::BackupFlags;

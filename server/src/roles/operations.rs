@@ -9,6 +9,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use hay_common::limits::HTTP_HEADER_TIMEOUT;
 use hay_gateway::RenderMetrics;
+use hay_proto::rpc::protocol::GATEWAY_MARK_VALUE;
 use http::{Method, Request, Response, StatusCode, Uri};
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -66,6 +67,21 @@ pub fn serve_on(
     purpose: Option<Purpose>,
 ) {
     tokio::spawn(accept(listener, Handler { role, metrics, ready, purpose }));
+}
+
+/// Serves HTTP on `address` until the future is dropped, which frees the port. Resolves only on a failure.
+pub(super) async fn serve_until_dropped(
+    address: SocketAddr,
+    metrics: RenderMetrics,
+    ready: Ready,
+) -> anyhow::Error {
+    match bind(address).await {
+        Ok(listener) => {
+            accept(listener, Handler { role: "server", metrics, ready, purpose: None }).await;
+            anyhow::anyhow!("the operations port has stopped")
+        }
+        Err(error) => error,
+    }
 }
 
 /// Serves the metrics of a long-running command on its `--metrics` address. It is always ready.
@@ -161,7 +177,7 @@ impl Handler {
         let body = serde_json::json!({ "ready": reason.is_none(), "not_ready": not_ready }).to_string();
         let mut reply = reply(status, "application/json", body);
         // Without this header, `hay wait` takes the response for a proxy's. The 404 must not have it.
-        reply.headers_mut().insert("x-haystore-gateway", http::HeaderValue::from_static("?1"));
+        reply.headers_mut().insert("x-haystore-gateway", http::HeaderValue::from_static(GATEWAY_MARK_VALUE));
         reply
     }
 

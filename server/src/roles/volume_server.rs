@@ -22,6 +22,7 @@ use super::operations::{self, Ready};
 use super::reachable::once_reachable;
 use super::running::Running;
 use super::start::{Environment, run_with_disks};
+use super::upgrade;
 use crate::directory::DataDirectory;
 use crate::flags::{IndexFlag, list_address};
 use crate::limits::DIRECTORY_PORT_STEP;
@@ -187,6 +188,16 @@ async fn serve(
     Members::from_addresses(&args.masters).context("--masters")?;
     // Bind first, so that a server that cannot listen leaves its data untouched.
     let ports = bind(&args, &env).await?;
+    let process = upgrade::Process {
+        env: &env,
+        role: Role::VolumeServer,
+        dir: &args.service.dir,
+        masters: &args.masters,
+        master_port: None,
+        database: None,
+        operations: args.process.operations,
+    };
+    Box::pin(process.wait_for_upgrade()).await?;
     let directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
     let Started { running, volumes, ready_to_read } = start(&args, &tiers, &env, &directory, ports).await?;
     let can_read = ready_to_read.clone();

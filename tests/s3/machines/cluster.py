@@ -107,6 +107,8 @@ class Cluster:
         self.network = network
         self.form = form
         self.admin_token = ""
+        # The binary that runs the operator's commands.
+        self.client = hay_binary()
         # Variables for all servers.
         self.environment: dict[str, str] = {}
         self.machines: list[Machine] = []
@@ -230,7 +232,7 @@ class Cluster:
 
     def start_hay(self, through: Machine, command: str) -> subprocess.Popen[str]:
         child = subprocess.Popen(
-            [hay_binary(), *command.split()],
+            [self.client, *command.split()],
             env={"HAY_SERVER": through.native_url, "HAY_TOKEN": self.admin_token},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,

@@ -11,7 +11,7 @@ use crate::postgres::sql::value::Value;
 
 /// Returns a row while the database is active. A filer that was unresponsive during an export, or started
 /// during it, finds out only through this check.
-pub(crate) const IS_ACTIVE: &str = "SELECT 1 FROM cluster WHERE left_at IS NULL";
+pub(crate) const IS_ACTIVE: &str = "SELECT 1 FROM cluster WHERE inactive_since IS NULL";
 
 /// The error for a filer that still uses a database whose metadata was exported.
 pub(crate) fn inactive_error() -> Failure {

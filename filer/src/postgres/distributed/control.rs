@@ -3,7 +3,8 @@
 //! ```text
 //! 00 'f' {filer}           → Heartbeat
 //! 00 'l' {name}            → Lease
-//! 00 'r' {replica} 00      → Owner
+//! 00 'r' {replica} 00      → Owner, as 0.4.0 and earlier read it
+//! 00 'r' {replica} 01      → Owner
 //! 00 'r' {replica} 03      → the log time
 //! 00 'w' {filer} {writer}  → Writer
 //! ```
@@ -11,7 +12,7 @@
 use std::ops::Range;
 
 use hay_common::ids::ClusterId;
-use hay_namespace::rows::{Order, Rows, RowsError, Walk};
+use hay_namespace::rows::{Order, Rows, RowsError, Walk, read};
 use hay_namespace::schema::jobs::Partition;
 use hay_namespace::schema::keys::{self, Family, Key};
 use hay_namespace::schema::values::Row;
@@ -36,8 +37,18 @@ impl Row for Owner {
 }
 
 impl Owner {
+    /// Reads the owner of a database that this release may not have written yet.
+    pub fn of_any_release(rows: &dyn Rows) -> Result<Option<Self>, RowsError> {
+        read(rows, &owner(0))?.map_or_else(|| read(rows, &older_owner(0)), |found| Ok(Some(found)))
+    }
+
+    /// Also shuts out the filers of 0.4.0 and earlier, even running ones. To them the database stays inactive.
     pub fn changes(&self) -> Changes {
-        (0..REPLICAS).map(|replica| (owner(replica), Some(self.encode()))).collect()
+        let for_older = Self { inactive: Some(Uuid::nil()), ..*self };
+        let rows = |replica| {
+            [(owner(replica), Some(self.encode())), (older_owner(replica), Some(for_older.encode()))]
+        };
+        (0..REPLICAS).flat_map(rows).collect()
     }
 }
 
@@ -84,6 +95,10 @@ impl Row for Writer {
 }
 
 pub(super) fn owner(replica: u8) -> Key {
+    vec![0, b'r', replica, 1]
+}
+
+pub(super) fn older_owner(replica: u8) -> Key {
     vec![0, b'r', replica, 0]
 }
 

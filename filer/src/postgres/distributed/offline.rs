@@ -10,7 +10,7 @@ use hay_common::clock::SharedClock;
 use hay_common::ids::ClusterId;
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
-use hay_namespace::rows::{MemoryRows, Order, Rows, RowsError, Walk, first, read};
+use hay_namespace::rows::{MemoryRows, Order, Rows, RowsError, Walk, first};
 use hay_namespace::schema::keys::{self, Family};
 use uuid::Uuid;
 
@@ -73,7 +73,7 @@ impl OfflineTable {
     pub fn inspect(&self) -> Result<DatabaseState, OpenError> {
         let (control, owner, row) = self.read_stored(&|rows| {
             let row = first(rows, &(vec![Family::Format as u8]..vec![u8::MAX]), Order::Forward)?;
-            Ok((control_rows(rows)?, read(rows, &control::owner(0))?, row))
+            Ok((control_rows(rows)?, Owner::of_any_release(rows)?, row))
         })?;
         self.control.replace(control);
         match owner {
@@ -125,7 +125,7 @@ impl OfflineTable {
         changes.extend(stored_changes(log_time.into_iter().collect()));
         let mut after = self.control.borrow().clone();
         // With this write, a delayed commit of a killed process conflicts with those of its successor.
-        changes.entry(control::owner(0)).or_insert_with_key(|key| after.get(key).cloned());
+        changes.entry(control::older_owner(0)).or_insert_with_key(|key| after.get(key).cloned());
         for (key, value) in changes.range(keys::under(vec![0])) {
             match value {
                 Some(value) => after.insert(key.clone(), value.clone()),

@@ -1,11 +1,14 @@
 //! Checks that a database is suitable, creates its table and claims it for a cluster.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use hay_common::ids::ClusterId;
 use hay_namespace::rows::read;
 use hay_namespace::schema::keys::{self, Family};
+use hay_namespace::schema::values::Row;
 use tokio_postgres::Client;
 
-use super::control::{self, Owner};
+use super::control::{self, Heartbeat, Owner};
 use super::sql::Table;
 use super::{Distributed, sql};
 use crate::postgres::OpenError;
@@ -50,6 +53,29 @@ pub(in crate::postgres) async fn holds_metadata(client: &Client) -> Result<bool,
         && client.query_opt(&scan, &[&tenants.start, &tenants.end, &1_i64]).await?.is_some())
 }
 
+/// Whether only releases before the current protocol number have claimed the database.
+pub(in crate::postgres) async fn is_older(client: &Client) -> Result<bool, OpenError> {
+    let get = Table::named(sql::TABLE).get;
+    Ok(has_table(client, sql::TABLE).await?
+        && client.query_opt(&get, &[&vec![control::older_owner(0)]]).await?.is_some()
+        && client.query_opt(&get, &[&vec![control::owner(0)]]).await?.is_none())
+}
+
+/// Returns the address of a filer that sends heartbeats.
+pub(in crate::postgres) async fn running_filer(client: &Client) -> Result<Option<String>, OpenError> {
+    let now: SystemTime = client.query_one(sql::NOW, &[]).await?.try_get(0)?;
+    let now_ms = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    let (range, scan) = (control::heartbeats(), Table::named(sql::TABLE).scan_forward);
+    for row in client.query(&scan, &[&range.start, &range.end, &i64::from(i32::MAX)]).await? {
+        let heartbeat =
+            Heartbeat::decode(row.try_get(1)?).map_err(|error| OpenError::Database(error.to_string()))?;
+        if heartbeat.is_live(now_ms) {
+            return Ok(Some(heartbeat.address));
+        }
+    }
+    Ok(None)
+}
+
 /// Returns why the product or its isolation level cannot be used.
 pub(super) async fn why_unsuitable(client: &Client) -> Result<Option<String>, OpenError> {
     client.batch_execute(sql::BEGIN).await?;
@@ -91,7 +117,14 @@ impl Distributed {
         loop {
             let result =
                 self.transact(sql::BEGIN.to_owned(), |snapshot| match read(snapshot, &control::owner(0))? {
-                    None => snapshot.commit(&new.changes()).map(|()| new),
+                    None => {
+                        let owner = Owner::of_any_release(snapshot)?.unwrap_or(new);
+                        // The older filers of another cluster must not be shut out.
+                        if owner.cluster == new.cluster {
+                            snapshot.commit(&owner.changes())?;
+                        }
+                        Ok(owner)
+                    }
                     Some(owner) => Ok(owner),
                 });
             match result {

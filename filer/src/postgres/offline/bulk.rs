@@ -20,20 +20,18 @@ use crate::postgres::connect::Address;
 use crate::postgres::error::OpenError;
 use crate::postgres::failure::TransactionError;
 use crate::postgres::migrations::ActiveLocation;
+use crate::postgres::migrations::older::{FIND_RUNNING_FILER, refuse_running_filer};
 use crate::postgres::sql::statements::engine_error;
 use crate::postgres::sql::tables;
 use crate::postgres::{migrations, shared_content};
 
-/// Finds a filer that has reported within the last 15 seconds.
-const FIND_RUNNING_FILER: &str =
-    "SELECT address FROM filers WHERE seen_at > clock_timestamp() - interval '15 seconds' LIMIT 1";
 const IS_EMPTY: &str = "SELECT NOT EXISTS (SELECT 1 FROM metadata) AND NOT EXISTS (SELECT 1 FROM tenants)";
 
-/// Marks the database inactive; `left_at` is when the metadata was moved out. A retry keeps the move id.
-const DEACTIVATE: &str = "UPDATE cluster SET left_at = now(), \
-         move_id = CASE WHEN left_at IS NULL THEN gen_random_uuid() ELSE move_id END RETURNING move_id";
-const DEACTIVATE_AS: &str = "UPDATE cluster SET left_at = now(), move_id = $1";
-const ACTIVATE: &str = "UPDATE cluster SET left_at = NULL, move_id = NULL";
+/// Marks the database inactive; `inactive_since` is when the metadata was moved out. A retry keeps the move id.
+const DEACTIVATE: &str = "UPDATE cluster SET inactive_since = now(), \
+         move_id = CASE WHEN inactive_since IS NULL THEN gen_random_uuid() ELSE move_id END RETURNING move_id";
+const DEACTIVATE_AS: &str = "UPDATE cluster SET inactive_since = now(), move_id = $1";
+const ACTIVATE: &str = "UPDATE cluster SET inactive_since = NULL, move_id = NULL";
 
 /// An exclusive transaction over all rows.
 pub(crate) struct Bulk {
@@ -58,6 +56,7 @@ impl Bulk {
     /// they are waiting for this.
     pub async fn begin_restore(database: &Address, cluster: ClusterId) -> Result<Self, OpenError> {
         let connection = database.connect().await?;
+        refuse_running_filer(&connection).await?;
         // The lock excludes all other writers until the connection closes. Commits must be synchronous,
         // because the filer's directory is deactivated after them.
         connection

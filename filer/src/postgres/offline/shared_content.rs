@@ -65,6 +65,7 @@ impl SharedContent {
     /// Connects to a cluster's database. Requires a Tokio runtime.
     pub async fn at(database: &Address, cluster: ClusterId) -> Result<Self, OpenError> {
         let connection = database.connect().await?;
+        migrations::older::refuse_running_filer(&connection).await?;
         let is_citus = migrations::is_citus(&connection).await?;
         migrations::migrate(&connection, cluster, is_citus).await?;
         Ok(Self { connection: Arc::new(connection), isolation: Isolation { is_citus } })

@@ -305,7 +305,7 @@ fn running_filer_stops_serving_after_an_export() {
         assert!(filers[0].renew().await.is_err());
         let query = filers[0].query(|_| Ok(())).await;
         assert_eq!(query.unwrap_err().code, ErrorCode::Unavailable, "an inactive database must not be read");
-        server.psql(database, "UPDATE cluster SET left_at = NULL");
+        server.psql(database, "UPDATE cluster SET inactive_since = NULL");
         filers[0].renew().await.unwrap();
         assert!(matches!(file(2).await, Ok(Reply::Client(Ok(_)))));
     });

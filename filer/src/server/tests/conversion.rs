@@ -132,7 +132,7 @@ async fn interrupted_move_resumes_with_at_most_one_active_side() {
 
     // The marker was written, but the database was not activated.
     let moved = std::fs::read_to_string(config.dir.join("moved")).unwrap();
-    let deactivate = format!("UPDATE cluster SET left_at = now(), move_id = '{}'", moved.trim_end());
+    let deactivate = format!("UPDATE cluster SET inactive_since = now(), move_id = '{}'", moved.trim_end());
     server.psql(name, &deactivate);
     assert_database_inactive().await;
     assert_directory_inactive().await;

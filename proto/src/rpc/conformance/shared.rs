@@ -69,8 +69,8 @@ async fn authenticates<S: ServiceUnderTest>(subject: &S) {
     let skew_ms = CLOCK_SKEW_MAX.as_millis() as u64;
     let valid_ms = CREDENTIAL_TTL.as_millis() as u64 + skew_ms;
     let mut changed = key.mint(peer, NOW_MS);
-    // Byte 1 is the role.
-    changed[1] ^= 6;
+    // Byte 3 is the role.
+    changed[3] ^= 6;
     let other_key = ClusterKey::from_seed(key.cluster(), &[2; 32]).unwrap();
     let other_cluster = ClusterKey::from_seed(ClusterId::from_random(9), &[1; 32]).unwrap();
     for (reason, token) in [
@@ -79,6 +79,7 @@ async fn authenticates<S: ServiceUnderTest>(subject: &S) {
         ("tampered role", changed),
         ("another key", other_key.mint(peer, NOW_MS)),
         ("another cluster", other_cluster.mint(peer, NOW_MS)),
+        ("no protocol number", [&[1], &key.mint(peer, NOW_MS)[3..]].concat()),
         ("not a credential", b"hello".to_vec()),
     ] {
         let refused = code(subject.ping(Caller::Token(token), None).await);

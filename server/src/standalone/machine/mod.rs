@@ -31,7 +31,7 @@ use crate::roles::listen::Port;
 use crate::roles::operations::{self, Purpose};
 use crate::roles::running::{Running, supervise};
 use crate::roles::start::Environment;
-use crate::roles::{FilerArgs, filer, gateway, master, volume_server};
+use crate::roles::{FilerArgs, filer, gateway, master, upgrade, volume_server};
 use crate::signals::ShutdownSignals;
 use crate::tiers::Tiers;
 
@@ -93,6 +93,16 @@ async fn serve(
         let master_args = settings.master();
         master_port = Some(bind(master_args.listen, &master_args.service, env).await?);
     }
+    let process = upgrade::Process {
+        env,
+        role: Role::Master,
+        dir: &args.dir,
+        masters: &filer_args.masters,
+        master_port: master_port.as_ref(),
+        database: if is_peer { filer_args.database()? } else { None },
+        operations: args.operations,
+    };
+    Box::pin(process.wait_for_upgrade()).await?;
     let readiness = Readiness::new(is_peer);
     if let Some(address) = args.operations {
         let (for_roles, for_traffic) = (readiness.clone(), readiness.clone());

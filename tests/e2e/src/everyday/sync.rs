@@ -90,7 +90,7 @@ fn forward(
             server.write_all(request.as_bytes())?;
         } else {
             let body = r#"{"error":{"code":"not_found","message":"injected failure"}}"#;
-            let head = "HTTP/1.1 404 Not Found\r\nx-haystore-gateway: ?1";
+            let head = "HTTP/1.1 404 Not Found\r\nx-haystore-gateway: ?1;protocol=1";
             write!(client, "{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len())?;
         }
     }

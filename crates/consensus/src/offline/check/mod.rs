@@ -44,6 +44,8 @@ pub struct MemberReport {
     pub member: Option<MemberId>,
     /// The index of the last entry before any loss.
     pub last_entry: Option<u64>,
+    /// The ids and addresses of the voters in the newest readable membership.
+    pub voters: Vec<(MemberId, String)>,
     pub findings: Vec<Finding>,
     /// Set if a finding has the remedy [`Remedy::AcceptLoss`].
     acceptable: Option<accept_loss::Plan>,
@@ -167,7 +169,9 @@ impl MemberDirectory {
             let node = members.get_node(&member.0).cloned().unwrap_or_else(|| BasicNode::new(""));
             accept_loss::Plan { log, member, node }
         });
-        Ok(MemberReport { member, last_entry, findings: survey.findings, acceptable })
+        let voter = |id| Some((MemberId(id), members.get_node(&id)?.addr.clone()));
+        let voters = members.voter_ids().filter_map(voter).collect();
+        Ok(MemberReport { member, last_entry, voters, findings: survey.findings, acceptable })
     }
 
     fn exists(&self, path: &Path) -> Result<bool, StartError> {

@@ -151,7 +151,7 @@ async fn interrupted_switch_leaves_at_most_one_active_side() {
 
     for (finish, active) in [(fixture.export(), [true, false]), (fixture.import(), [false, true])] {
         // The row of an active owner has no move id.
-        fixture.refuse("key = '\\x00720000' AND length(value) < 32");
+        fixture.refuse("key = '\\x00720001' AND length(value) < 32");
         fixture.import().run().await.unwrap_err();
         fixture.refuse("false");
         assert_eq!(fixture.active().await, [false, false]);
