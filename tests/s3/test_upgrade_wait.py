@@ -29,6 +29,7 @@ AS_OLD_FILERS_LEFT_IT = """
     ALTER TABLE cluster DROP COLUMN inactive_since, ALTER left_at DROP NOT NULL, ALTER left_at DROP DEFAULT;
     UPDATE cluster SET left_at = NULL;
     DELETE FROM filers;
+    UPDATE leases SET ends_at = now();
     INSERT INTO filers (filer_id, address, seen_at) VALUES (1, 'forgotten:7003', now() + interval '1 hour')
 """
 
