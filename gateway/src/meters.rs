@@ -72,7 +72,7 @@ pub(crate) struct Meters {
     pub(crate) sent_bytes: Counter,
     pub(crate) deduplicated_chunks: Counter,
     pub(crate) appended_chunks: Counter,
-    /// Chunks sent with their commit. The filer stores them unless the tenant already has them.
+    /// Chunks sent with their commit. The filer stores them unless the tenant's copy is staged already.
     pub(crate) staged_chunks: Counter,
     /// Appended bytes before encoding. `stored_bytes` counts them after encoding.
     pub(crate) content_bytes: Counter,

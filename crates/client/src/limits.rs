@@ -76,6 +76,8 @@ pub const LEASE_REFRESH_AGE: Duration = Duration::from_secs(1);
 pub const HEDGES_PER_APPEND_MAX: usize = 2;
 /// A small read is hedged on the next replica after this long without a reply.
 pub const READ_HEDGE_AFTER: Duration = Duration::from_millis(500);
+/// Once one replica has verified a needle, each of the others has this long to report a fault.
+pub const VERIFY_STRAGGLER_WAIT: Duration = Duration::from_millis(500);
 /// A server that was too slow for a small read is tried last for this long.
 pub const SLOW_READ_PENALTY_TIME: Duration = Duration::from_secs(2);
 /// On average, one call in this many may be hedged.

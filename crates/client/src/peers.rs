@@ -118,6 +118,12 @@ impl Peers {
         });
     }
 
+    /// Whether `address` has recently failed a call, or was slow.
+    pub(crate) fn is_avoided(&self, address: &str) -> bool {
+        self.0.avoided_count.load(Ordering::Relaxed) > 0
+            && self.0.avoided.lock().iter().any(|other| other == address)
+    }
+
     /// Returns the order in which to try the replicas for `key`. Keys are spread evenly, and each always
     /// prefers the same replica, whose page cache may hold it. A [preferred](Self::prefer) server comes first.
     /// Servers that failed recently come later, and those that the masters consider dead come last.

@@ -2,6 +2,7 @@
 
 mod jobs;
 mod read;
+mod verify;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use crate::limits::{APPEND_BULK_TIMEOUT, APPEND_PART_BYTES_MAX, VOLUME_PROBE_TIM
 use crate::peers::Peers;
 
 pub use jobs::{VolumeJob, VolumeJobState, VolumeJobStatus};
+pub use verify::Verdict;
 
 /// A byte range of one needle's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

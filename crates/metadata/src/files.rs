@@ -269,7 +269,7 @@ pub struct Rename {
     pub idempotency: Option<Idempotency>,
 }
 
-/// A request to check a put before any bytes are stored, and to commit it if no bytes need to be sent.
+/// A request to check a put before any bytes are stored, and to commit it if the file is empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BeginPut {
     pub caller: Caller,
@@ -289,8 +289,7 @@ pub struct BeginPut {
 /// The reply to a [`BeginPut`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BeginResult {
-    /// The put is committed: the tenant owns the content unencrypted, or the put already succeeded under the
-    /// same `Idempotency-Key`.
+    /// The put is committed: the file is empty, or the put already succeeded under the same `Idempotency-Key`.
     Finished(Put),
     /// The gateway may proceed with the put.
     Proceed {
@@ -305,9 +304,10 @@ pub enum BeginResult {
         /// The `Idempotency-Key` was sent [without a fingerprint](Idempotency::without_fingerprint) and has
         /// already been answered, so this may be a retry.
         is_key_used: bool,
-        /// The tenant owns the content in a copy encrypted with this secret. If the gateway can unwrap the
-        /// secret, the put needs no bytes. Otherwise it must fail.
+        /// The secret of `existing_copy`, if that is encrypted. The put must fail unless the gateway can unwrap it.
         required_secret: Option<WrappedKey>,
+        /// The copy that a put without bytes would use. The gateway must verify it first.
+        existing_copy: Option<Copy>,
     },
 }
 

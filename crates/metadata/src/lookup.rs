@@ -2,7 +2,7 @@
 
 use hay_common::encryption::{RequiredEncryption, WrappedKey};
 use hay_common::ids::{ContentHash, ManifestId};
-use hay_common::model::{EntryInfo, LocatedChunk};
+use hay_common::model::{Copy, EntryInfo, LocatedChunk};
 use serde::{Deserialize, Serialize};
 
 use crate::caller::Caller;
@@ -135,4 +135,6 @@ pub struct OwnedContents {
     pub required_encryption: Option<RequiredEncryption>,
     /// The secrets needed to read the owned contents. Set only if the request included [`IncomingBytes`].
     pub required_secrets: Vec<WrappedKey>,
+    /// The copies of the owned contents, which the gateway must verify. Set like `required_secrets`.
+    pub copies: Vec<Copy>,
 }

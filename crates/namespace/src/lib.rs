@@ -49,7 +49,7 @@ mod tests;
 pub use access::{audit, authentication, grant_list, permission_query, permissions};
 pub use apply::prefetch;
 pub use contents::{
-    backup, chunking, cross_tenant, encryption, fences, gc, leaves, losses, merge, reconcile, savings,
+    backup, chunking, cross_tenant, encryption, fences, gc, leaves, losses, merge, reconcile, reuse, savings,
     staged, stored_backup,
 };
 pub use features::{

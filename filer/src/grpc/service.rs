@@ -323,21 +323,20 @@ impl Filer {
         let context = ReplyContext::for_put(&begin.put);
         let can_encrypt = begin.can_encrypt;
         match self.core.begin(begin).await? {
-            BeginOutcome::SendBytes(check, _) if check.seal.is_some() && !can_encrypt => {
+            BeginOutcome::SendBytes(check) if check.seal.is_some() && !can_encrypt => {
                 let text =
                     "the path requires encryption, which this gateway does not support; upgrade the gateway";
                 Err(Failure::new(ErrorCode::KeyUnavailable, text))
             }
-            BeginOutcome::SendBytes(check, required_secret) => {
-                Ok(v1::BeginReply::from(BeginResult::Proceed {
-                    tenant: check.tenant,
-                    required_encryption: check.seal,
-                    stage_bytes_max: self.core.staging.bytes_max(),
-                    chunking: check.chunking,
-                    is_key_used: check.is_key_used,
-                    required_secret,
-                }))
-            }
+            BeginOutcome::SendBytes(check) => Ok(v1::BeginReply::from(BeginResult::Proceed {
+                tenant: check.tenant,
+                required_encryption: check.seal,
+                stage_bytes_max: self.core.staging.bytes_max(),
+                chunking: check.chunking,
+                is_key_used: check.is_key_used,
+                existing_copy: check.existing.as_ref().map(|existing| existing.copy),
+                required_secret: check.existing.and_then(|existing| existing.secret),
+            })),
             BeginOutcome::Done(check, answer) => {
                 let finished = BeginResult::Finished(context.put_result(answer)?);
                 Ok(v1::BeginReply { tenant: check.tenant.to_wire(), ..finished.into() })

@@ -210,7 +210,7 @@ async fn put_resolve_and_delete_survive_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn begin_commits_a_put_that_needs_no_bytes() {
+async fn begin_commits_only_an_empty_file() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
@@ -228,15 +228,17 @@ async fn begin_commits_a_put_that_needs_no_bytes() {
     let without_content = v1::PutFile { content: None, ..put("a", without_copy(1)) };
     assert_eq!(begin(without_content, 1).await.unwrap(), None, "the hash is not known yet");
     commit(&filer, vec![command(1, v1::command::Op::PutFile(put("a", with_copy(1, 100))))]).await;
-    let finished = begin(put("b", without_copy(1)), 2).await.unwrap().unwrap();
-    assert!(finished.created && finished.failure.is_none());
-    assert_eq!(finished.entry.unwrap().path, Bytes::from_static(b"b"));
+    let duplicate =
+        v1::BeginRequest { caller: caller(), put: Some(put("b", without_copy(1))), ..Default::default() };
+    let existing_copy = filer.begin(Request::new(duplicate)).await.unwrap().into_inner().existing_copy;
+    assert_eq!(existing_copy, Some(model::copy(100).into()));
+    assert_eq!(begin(put("b", without_copy(1)), 2).await.unwrap(), None, "the copy is not verified yet");
     let finished = begin(put("c", v1::put_file::Content::Empty(v1::Empty {})), 3).await.unwrap();
     assert_eq!(finished.unwrap().entry.unwrap().size, 0);
     // A retry after a lost reply gets the stored reply, although its own put has made the precondition false.
     let only_new = v1::PutFile {
         condition: Some(v1::Condition { if_none_match_any: true, ..Default::default() }),
-        ..put("e", without_copy(1))
+        ..put("e", v1::put_file::Content::Empty(v1::Empty {}))
     };
     let first = begin(only_new.clone(), 7).await.unwrap();
     assert!(first.is_some());

@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::CopyId;
 use hay_common::limits::MIB;
+use hay_common::model::{Codec, Copy, CopyState, Location};
 use hay_proto::rpc::{BoxStream, to_status};
 use hay_proto::v1::append_part::Part;
 use hay_proto::v1::command::Op;
@@ -95,6 +97,12 @@ pub(super) struct FakeServices(pub(super) Arc<Mutex<FakeState>>);
 
 fn failure(code: ErrorCode) -> Failure {
     Failure::new(code, "injected failure")
+}
+
+/// A copy that passes verification without a needle.
+fn intact_copy() -> v1::Copy {
+    let (id, location) = (CopyId::from_random(1), Location::Staged { group: 0, number: 1 });
+    Copy { id, location, codec: Codec::PLAIN, stored_bytes: 1, state: CopyState::Live }.into()
 }
 
 fn absent() -> Failure {
@@ -232,6 +240,7 @@ impl Filer for FakeServices {
             is_content_defined: false,
             is_key_used: false,
             required_secret: fake_state.existing_copy_secret.clone(),
+            existing_copy: fake_state.existing_copy_secret.as_ref().map(|_| intact_copy()),
             finished: None,
         }))
     }
@@ -271,7 +280,7 @@ impl Filer for FakeServices {
     }
     async fn find_own(&self, request: Request<v1::FindOwnRequest>) -> RpcResult<v1::FindOwnReply> {
         let fake_state = self.0.lock();
-        let owned = request
+        let owned: Vec<bool> = request
             .into_inner()
             .hashes
             .iter()
@@ -279,6 +288,7 @@ impl Filer for FakeServices {
             .collect();
         let openers = fake_state.existing_copy_secret.iter().cloned().collect();
         Ok(Response::new(v1::FindOwnReply {
+            copies: owned.iter().filter(|is_owned| **is_owned).map(|_| intact_copy()).collect(),
             owned,
             required_encryption: fake_state.required_encryption.clone(),
             required_secrets: openers,

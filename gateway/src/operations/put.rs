@@ -119,7 +119,7 @@ impl FileWrite for PutParams {
         Policy { encryption: None, stage_bytes_max: writes.deps.filer.stage_bytes_max() }
     }
 
-    /// `Begin` gets the hash, and finishes the write if the tenant already has an unencrypted copy.
+    /// `Begin` always gets the hash, because new bytes need the encryption of the copy that they replace.
     async fn plan_small(
         &self,
         writes: &WritePath,
@@ -133,7 +133,7 @@ impl FileWrite for PutParams {
             _ => NewContent::Chunk(ChunkRef { chunk, new_copy: None }),
         };
         let (caller, command) = (self.caller(), self.commit_command(chunk.hash));
-        let content = caller.may_deduplicate().then_some((content, digests.md5));
+        let content = Some((content, digests.md5));
         match writes
             .deps
             .filer
@@ -141,17 +141,26 @@ impl FileWrite for PutParams {
             .await?
         {
             BeginResult::Finished(put) => Ok(SmallPlan::Finished(put)),
-            BeginResult::Proceed { required_encryption, required_secret: Some(secret), .. } => {
-                // Verify that the stored copy can be decrypted, because the client may delete its own copy
-                // once this write succeeds.
-                writes.secrets.unwrap_cached(&secret).await?;
-                Ok(SmallPlan::Reuse(required_encryption.map(Box::new)))
-            }
-            BeginResult::Proceed { required_encryption, stage_bytes_max, .. } => {
-                Ok(SmallPlan::Store(Policy {
+            BeginResult::Proceed {
+                required_encryption,
+                stage_bytes_max,
+                required_secret,
+                existing_copy,
+                ..
+            } => {
+                let policy = Policy {
                     encryption: required_encryption.map(Box::new),
                     stage_bytes_max: if was_refused { 0 } else { stage_bytes_max },
-                }))
+                };
+                let Some(copy) = existing_copy.filter(|_| caller.may_deduplicate()) else {
+                    return Ok(SmallPlan::Store(policy));
+                };
+                // Verify that the stored copy can be decrypted, because the client may delete its own copy
+                // once this write succeeds.
+                if let Some(secret) = required_secret {
+                    writes.secrets.unwrap_cached(&secret).await?;
+                }
+                Ok(SmallPlan::Duplicate(Box::new(copy), policy))
             }
         }
     }

@@ -246,6 +246,7 @@ impl From<BeginResult> for v1::BeginReply {
                 chunking,
                 is_key_used,
                 required_secret,
+                existing_copy,
             } => Self {
                 tenant: tenant.to_wire(),
                 finished: None,
@@ -254,6 +255,7 @@ impl From<BeginResult> for v1::BeginReply {
                 is_content_defined: chunking == Chunking::Content,
                 is_key_used,
                 required_secret: required_secret.map(Into::into),
+                existing_copy: existing_copy.map(Into::into),
             },
         }
     }
@@ -273,6 +275,7 @@ impl TryFrom<v1::BeginReply> for BeginResult {
             chunking: if reply.is_content_defined { Chunking::Content } else { Chunking::Fixed },
             is_key_used: reply.is_key_used,
             required_secret: reply.required_secret.map(TryInto::try_into).transpose()?,
+            existing_copy: reply.existing_copy.map(TryInto::try_into).transpose()?,
         })
     }
 }

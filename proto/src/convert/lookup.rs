@@ -200,6 +200,7 @@ impl From<OwnedContents> for v1::FindOwnReply {
             owned: contents.owned,
             required_encryption: contents.required_encryption.map(Into::into),
             required_secrets: encode_all(contents.required_secrets),
+            copies: encode_all(contents.copies),
         }
     }
 }
@@ -212,6 +213,7 @@ impl TryFrom<v1::FindOwnReply> for OwnedContents {
             owned: reply.owned,
             required_encryption: reply.required_encryption.map(TryInto::try_into).transpose()?,
             required_secrets: decode_all(reply.required_secrets)?,
+            copies: decode_all(reply.copies)?,
         })
     }
 }

@@ -108,13 +108,13 @@ async fn counts_of_internal_calls_are_bounded() {
         assert_call_count(
             &server,
             &format!("PUT of {size} duplicate bytes to a new path"),
-            1,
+            calls,
             |n| async move {
                 api.put(&format!("counts/again-{size}-{n}"), content(n)).await.ok();
             },
         )
         .await;
-        assert_call_count(&server, &format!("PUT of {size} unchanged bytes"), 1, |n| async move {
+        assert_call_count(&server, &format!("PUT of {size} unchanged bytes"), calls, |n| async move {
             api.put(&format!("counts/{size}-{n}"), content(n)).await.ok();
         })
         .await;

@@ -411,9 +411,14 @@ async fn encryption_keeps_internal_calls_bounded() {
             api.put(&format!("counts/{size}-{n}"), content(n)).await.ok();
         })
         .await;
-        assert_call_count(&server, &format!("PUT of {size} duplicate bytes, encrypted"), 2, |n| async move {
-            api.put(&format!("counts/again-{size}-{n}"), content(n)).await.ok();
-        })
+        assert_call_count(
+            &server,
+            &format!("PUT of {size} duplicate bytes, encrypted"),
+            calls,
+            |n| async move {
+                api.put(&format!("counts/again-{size}-{n}"), content(n)).await.ok();
+            },
+        )
         .await;
         assert_call_count(&server, &format!("GET of {size} encrypted bytes"), 2, |n| async move {
             assert!(api.get(&format!("counts/{size}-{n}")).await.ok().body == content(n));

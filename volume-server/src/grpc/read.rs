@@ -48,7 +48,7 @@ impl ReadRequest {
         let key = NeedleKey::from_wire("read_item.key", &item.key)?;
         Ok(Self {
             id: NeedleId { volume: VolumeId(item.volume), key, cookie: Cookie(item.cookie) },
-            tiering_weight: (caller == Some(Role::Gateway)).then(|| item.weight.unwrap_or(1)),
+            tiering_weight: (caller == Some(Role::Gateway) && !item.verify).then(|| item.weight.unwrap_or(1)),
             is_from_filer: caller == Some(Role::Filer),
             stub: item.stub,
             coded_stub: item.coded_stub,
@@ -96,6 +96,12 @@ impl VolumeServer {
         if items.len() > RPC_BATCH_ITEMS_MAX {
             let text = format!("the batch exceeds the limit of {RPC_BATCH_ITEMS_MAX} items");
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
+        }
+        if let [item] = items.as_slice()
+            && item.verify
+        {
+            let failure = Box::pin(self.verify_item(item, caller)).await.err();
+            return Ok(vec![v1::ReadResult { failure: failure.map(Into::into), ..Default::default() }]);
         }
         if let Some(cold) = &self.tiers.cold {
             return Ok(Box::pin(self.read_stub_items(cold, &items, caller)).await);
@@ -224,6 +230,18 @@ impl VolumeServer {
                 }
             }
         })
+    }
+
+    /// Reads a range for its checksums only. The request has no tiering weight, so no promoted copy answers it.
+    async fn verify_item(&self, item: &v1::ReadItem, caller: Option<Role>) -> Result<(), Failure> {
+        let source = self.source(&ReadRequest::new(item, caller)?).await?;
+        let mut verified_bytes = 0;
+        while verified_bytes < source.len() {
+            verified_bytes += source.part(verified_bytes..source.len()).await?.len();
+            // Parts in the page cache are read without waiting.
+            tokio::task::yield_now().await;
+        }
+        Ok(())
     }
 
     /// Streams a range in parts of at most 1 MiB, each verified before it is sent.

@@ -176,6 +176,15 @@ pub(crate) async fn locate(server: &DynVolume, range: NeedleRange) -> Result<Opt
     result.failure.map_or(Ok(Tier::from_label(&result.tier)), |failure| Err(failure.into()))
 }
 
+/// Has the server read a range and verify its checksums. Returns why it could not, if so. An error means that the
+/// server did not answer.
+pub(crate) async fn verify(server: &DynVolume, range: NeedleRange) -> Result<Option<Failure>, Failure> {
+    let item = v1::ReadItem { verify: true, ..read_item(range, 0) };
+    let request = Request::new(v1::ReadBatchRequest { items: vec![item] });
+    let reply = server.read_batch(request).await.map_err(|status| to_failure(&status))?;
+    Ok(single_result(reply.into_inner().results, "read_batch")?.failure.map(Into::into))
+}
+
 pub(crate) async fn read_stream(
     server: &DynVolume,
     range: NeedleRange,

@@ -21,6 +21,7 @@ pub(crate) mod policy;
 pub(crate) mod quota;
 pub mod reconcile;
 pub(crate) mod references;
+pub mod reuse;
 pub mod savings;
 pub(crate) mod shipping;
 pub mod staged;

@@ -9,7 +9,7 @@ use hay_common::model::{Chunk, Copy, CopyState, Location};
 
 use crate::command::{ChunkRef, Context};
 use crate::contents::staged::remove_if_staged;
-use crate::contents::{cross_tenant, distinct, encryption, fences, imports, losses, shipping};
+use crate::contents::{cross_tenant, distinct, encryption, fences, imports, losses, reuse, shipping};
 use crate::rows::{OpResult, Order, Rows, RowsError, first, meter, read, refuse};
 use crate::schema::charging::Source;
 use crate::schema::encryption::{EncryptedNeedleRow, encrypted_needle};
@@ -79,13 +79,15 @@ pub(crate) fn add_reference_with_mode(
                 context.read::<CopyRow>(&keys::copy(&hash, reference_row.copy))?.map(|row| row.copy);
             let current_mode = current.map_or(Encryption::None, |copy| copy.codec.encryption());
             let live = current.filter(|copy| copy.state == CopyState::Live);
-            let is_trusted = || live.map_or(Ok(false), |copy| losses::is_trusted(context.batch, &copy));
+            let is_kept = match live.zip(chunk_ref.new_copy) {
+                Some((live, new)) => reuse::keeps_current(context, tenant, &live, &new, min_mode)?,
+                None => false,
+            };
             let used = match &chunk_ref.new_copy {
                 // The row already names this copy, so the commit is a retry.
                 Some(new) if new.id == reference_row.copy => live,
-                Some(new) if current_mode >= min_mode.max(new.codec.encryption()) && is_trusted()? => {
-                    // Two uploads raced. Keep the first copy, and queue the second so that its needle does
-                    // not leak.
+                Some(new) if is_kept => {
+                    // Queue the new copy, so that its needle does not leak.
                     check_live(new)?;
                     record_unused_copy(context, &hash, new)?;
                     live
@@ -190,7 +192,7 @@ fn acquired_ms(context: &Context<'_, '_>) -> u64 {
     if context.version < meter::SINCE { 0 } else { context.timestamp_ms() }
 }
 
-fn copy_gone<T>(hash: &ContentHash) -> OpResult<T> {
+pub(crate) fn copy_gone<T>(hash: &ContentHash) -> OpResult<T> {
     refuse(ErrorCode::CopyGone, format!("the tenant has no live copy of content {hash}; upload its bytes"))
 }
 

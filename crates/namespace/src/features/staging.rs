@@ -6,6 +6,7 @@
 //! A needle that was packed for a copy that no longer needs it is recorded as an unreferenced copy and
 //! collected normally.
 
+use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_common::model::{Copy, CopyState, Location};
@@ -14,15 +15,15 @@ use hay_permissions::Relation;
 use crate::access::authentication::require_write;
 use crate::access::permissions::{RequiredAccess, authorize_for};
 use crate::command::{Caller, ChunkRef, Context, NewContent, Packed, Reply};
-use crate::contents::references::{queue_for_merge, record_unused_copy};
+use crate::contents::references::{copy_gone, queue_for_merge, record_unused_copy};
 use crate::contents::staged::{count_unstaged, staging_totals};
-use crate::contents::{encryption, fences, quota, shipping};
+use crate::contents::{encryption, fences, quota, reuse, shipping};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, refuse};
 use crate::schema::hints::FilePath;
 use crate::schema::keys::{self, Family};
 use crate::schema::values::{Answer, CopyRow, Row, StagedRow, StagingRow, TokenRow};
 use crate::tree::hints;
-use crate::tree::put::put_file;
+use crate::tree::put::{check_target, put_file};
 
 pub use hay_metadata::files::PutStaged;
 
@@ -64,21 +65,51 @@ pub(crate) fn put_staged(
     let (path, known) = (Some(request.file.path.as_str()), Some((&chunk.hash, chunk.size)));
     let (exists, required_encryption) =
         encryption::query::prepare_write(context.batch, auth.tenant, path, known)?;
-    // Data with insufficient encryption is not staged. The gateway resends it encrypted.
-    let is_encrypted_enough =
-        required_encryption.is_none_or(|required| request.codec.encryption() >= required.encryption);
-    let new_copy = if exists || !is_encrypted_enough {
-        None
-    } else {
-        let file = Some(FilePath { tenant: auth.tenant, path: request.file.path.clone() });
-        let (copy, codec, data) = (request.copy, request.codec, request.data.clone());
-        stage(context, StagedRow { hash: chunk.hash, copy, codec, data, file }, request.staged_bytes_max)?
-    };
-    put_file(context, auth, &request.file, &NewContent::Chunk(ChunkRef { chunk, new_copy }))
+    let mode = required_encryption.map_or(Encryption::None, |required| required.encryption);
+    let file = Some(FilePath { tenant: auth.tenant, path: request.file.path.clone() });
+    let (copy, codec, data) = (request.copy, request.codec, request.data.clone());
+    let row = StagedRow { hash: chunk.hash, copy, codec, data, file };
+    let staged = stage_if_needed(context, auth.tenant, (exists, mode), row, request.staged_bytes_max);
+    if staged.is_err() {
+        // An error of the target is final, so it spares the gateway from storing the bytes in a volume.
+        check_target(context.batch, auth.tenant, &request.file)?;
+    }
+    put_file(context, auth, &request.file, &NewContent::Chunk(ChunkRef { chunk, new_copy: staged? }))
 }
 
-/// Stores the bytes of a new copy, unless all staged bytes would then exceed `staged_bytes_max`.
-pub(crate) fn stage(
+/// Returns the new copy of a put that carries its bytes, or `None` if the tenant's copy serves. `exists` says whether
+/// the tenant has a copy that suits the put, and `mode` is the encryption that a new one needs.
+///
+/// # Errors
+/// `copy_gone` if the bytes cannot be staged. The gateway then verifies the tenant's copy, or stores them in a volume.
+pub(crate) fn stage_if_needed(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    (exists, mode): (bool, Encryption),
+    row: StagedRow,
+    staged_bytes_max: u64,
+) -> OpResult<Option<Copy>> {
+    let (hash, new_mode) = (row.hash, row.codec.encryption());
+    if context.version < reuse::SINCE {
+        return Ok(if exists || new_mode < mode { None } else { stage(context, row, staged_bytes_max)? });
+    }
+    let current = if exists { reuse::own_copy(context.batch, tenant, &hash)? } else { None };
+    // Staged bytes are stored like the new entry itself. A needle may have become unreadable.
+    if current.is_some_and(|copy| matches!(copy.location, Location::Staged { .. })) {
+        return Ok(None);
+    }
+    if new_mode < mode || current.is_some_and(|copy| new_mode < copy.codec.encryption()) {
+        return copy_gone(&hash);
+    }
+    match stage(context, row, staged_bytes_max)? {
+        None => copy_gone(&hash),
+        staged => Ok(staged),
+    }
+}
+
+/// Stores the bytes of a new copy, unless the proposer has dropped them, or all staged bytes would then exceed
+/// `staged_bytes_max`.
+fn stage(
     context: &mut Context<'_, '_>,
     mut row: StagedRow,
     staged_bytes_max: u64,
@@ -86,7 +117,7 @@ pub(crate) fn stage(
     let mut staging = staging_totals(context.batch)?;
     let (id, codec, stored_bytes) = (row.copy, row.codec, row.data.length());
     let bytes = staging.bytes.saturating_add(u64::from(stored_bytes));
-    if bytes > staged_bytes_max {
+    if stored_bytes == 0 || bytes > staged_bytes_max {
         return Ok(None);
     }
     let number = staging.next;

@@ -26,8 +26,8 @@ pub(crate) fn required_mode(
     Ok(encryption::policy_mode(rows, bucket.tenant, Some(path))?)
 }
 
-/// Stages a chunk's bytes if they are needed, fit the staging limit and are encrypted as `required`. The
-/// result has no new copy otherwise, so referencing it fails unless the tenant has a suitable one.
+/// Stages a chunk's bytes if they are needed, fit the staging limit and are encrypted as `required`. See
+/// [`staging::stage_if_needed`].
 pub(crate) fn stage(
     context: &mut Context<'_, '_>,
     bucket: &Bucket,
@@ -37,13 +37,9 @@ pub(crate) fn stage(
 ) -> OpResult<NewContent> {
     let StagedChunk { chunk, copy, codec, ref data, staged_bytes_max } = *staged;
     let known = Some((&chunk.hash, chunk.size));
-    let (exists, mode) = encryption_query::mode_for_upload(context.batch, bucket.tenant, required, known)?;
-    let new_copy = if exists || codec.encryption() < mode {
-        None
-    } else {
-        let file = Some(FilePath { tenant: bucket.tenant, path: path.to_owned() });
-        let row = StagedRow { hash: chunk.hash, copy, codec, data: data.clone(), file };
-        staging::stage(context, row, staged_bytes_max)?
-    };
+    let needs = encryption_query::mode_for_upload(context.batch, bucket.tenant, required, known)?;
+    let file = Some(FilePath { tenant: bucket.tenant, path: path.to_owned() });
+    let row = StagedRow { hash: chunk.hash, copy, codec, data: data.clone(), file };
+    let new_copy = staging::stage_if_needed(context, bucket.tenant, needs, row, staged_bytes_max)?;
     Ok(NewContent::Chunk(ChunkRef { chunk, new_copy }))
 }

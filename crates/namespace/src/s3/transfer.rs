@@ -20,7 +20,7 @@ use super::{multipart, objects};
 use crate::access::buckets::Bucket;
 use crate::command::{Context, TokenHash};
 use crate::contents::encryption::{self, query as encryption_query};
-use crate::contents::{chunking, cross_tenant, directory_quota, manifest, quota, references};
+use crate::contents::{chunking, cross_tenant, directory_quota, manifest, quota, references, reuse};
 use crate::features::refused;
 use crate::rows::{OpResult, Refusal, Rows, TreeView, entry_at, read, refuse, unless_refused};
 use crate::schema::keys;
@@ -167,8 +167,8 @@ pub(super) fn find_owned(
     let (owned, required_encryption) =
         encryption_query::filter_by_mode(rows, tenant, transfer.required, found)?;
     let relied_on = hashes.iter().zip(&owned).filter(|(_, is_owned)| **is_owned).map(|(hash, _)| *hash);
-    let required_secrets = encryption_query::secrets_of(rows, tenant, relied_on)?;
-    Ok(OwnedContents { owned, required_encryption, required_secrets })
+    let (copies, required_secrets) = reuse::copies_and_secrets_of(rows, tenant, relied_on)?;
+    Ok(OwnedContents { owned, required_encryption, required_secrets, copies })
 }
 
 /// Adds chunks to an unpublished manifest. One that is not encrypted as required ends the transfer early.

@@ -89,7 +89,9 @@
 /// Native copies keep the labels of their sources ([`crate::labels::SINCE`]). It adds the rule of [`SAME_KIND_SINCE`].
 ///
 /// Version 27 adds public links that accept uploads into a directory ([`FOLDER_UPLOADS_SINCE`]).
-pub const STATE_VERSION: u8 = 27;
+///
+/// Version 28 keeps the bytes of a duplicate upload instead of an unverified copy ([`crate::reuse::SINCE`]).
+pub const STATE_VERSION: u8 = 28;
 
 /// First state-machine version in which a public upload link can have the path of a directory.
 pub const FOLDER_UPLOADS_SINCE: u8 = 27;

@@ -12,7 +12,8 @@ use hay_common::encryption::Encryption;
 
 use super::*;
 use crate::contents::encryption::check::missing_metadata;
-use crate::contents::encryption::query::{prepare_write, required_secrets};
+use crate::contents::encryption::query::prepare_write;
+use crate::contents::reuse::copies_and_secrets;
 use crate::model::encryption_suite::{check_encryption, key, sealed};
 use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token};
 use crate::rows::{Order, Rows, collect_keys};
@@ -92,7 +93,7 @@ fn required_secrets_cover_deduplicated_copies() {
     driver.import(3, 1, "got").unwrap();
     let secrets_for = |tenant: u8| {
         let hashes = [1, 2, 3].map(|content| chunk(content).hash);
-        required_secrets(&rows, Caller::from(&token(tenant)), hashes).unwrap()
+        copies_and_secrets(&rows, Caller::from(&token(tenant)), hashes).unwrap().1
     };
     // Cross-tenant deduplication may use other tenants' copies, except those encrypted with a tenant's own
     // secret.

@@ -91,8 +91,8 @@ fn puts_write_hints_for_copies_in_volumes() {
     driver.put(1, "new", with_copy(1, 100));
     driver.put(1, "deduplicated", without_copy(1));
     driver.put(1, "raced", with_copy(1, 101));
-    for path in ["new", "deduplicated", "raced"] {
-        assert_eq!(hinted(driver.engine, tenant_id(1), path), Some(copy(100)), "{path}");
+    for (path, copy_id) in [("new", 100), ("deduplicated", 100), ("raced", 101)] {
+        assert_eq!(hinted(driver.engine, tenant_id(1), path), Some(copy(copy_id)), "{path}");
     }
     driver.put(1, "new", with_copy(2, 200));
     driver.put(1, "raced", NewContent::Empty);

@@ -6,9 +6,11 @@
 //! recursive.
 
 use hay_common::model::Location;
+use hay_common::staged::StagedData;
 
 use super::*;
 use crate::command::Packed;
+use crate::contents::reuse;
 use crate::contents::staged::staging_totals;
 use crate::features::staging::{PutStaged, oldest};
 
@@ -178,4 +180,31 @@ fn large_file_can_reference_staged_copy() {
     assert_eq!(world.first_chunk_location("large"), (Location::Staged { group: 0, number: 0 }, true));
     let read = query::read_manifest(&world.rows, &TOKEN, manifest, 0, 2).unwrap();
     assert_eq!(read.iter().map(|found| found.staged.is_some()).collect::<Vec<_>>(), [true, false]);
+}
+
+#[test]
+fn bytes_replace_a_copy_in_a_volume_from_version_28() {
+    for (version, after_append, after_staging) in [(reuse::SINCE - 1, 100, 100), (reuse::SINCE, 101, 102)] {
+        let mut world = World::new();
+        world.op(Op::ActivateVersion { version });
+        world.put("a", with_copy(1, 100)).unwrap();
+        world.put("b", with_copy(1, 101)).unwrap();
+        assert_eq!(copy_in_use(&world, 1).0, copy(after_append).id);
+        world.stage("c", 1, 102).unwrap();
+        world.stage("d", 1, 103).unwrap();
+        assert_eq!(copy_in_use(&world, 1).0, copy(after_staging).id, "a staged copy is not replaced");
+    }
+}
+
+#[test]
+fn put_whose_bytes_are_not_staged_relies_on_no_needle() {
+    let mut world = World::new();
+    world.op(Op::ActivateVersion { version: reuse::SINCE });
+    world.put("a", with_copy(1, 100)).unwrap();
+    let too_many = PutStaged { staged_bytes_max: 0, ..staged("b", 1, 101) };
+    let dropped = PutStaged { data: StagedData::new(Vec::new().into()), ..staged("b", 1, 102) };
+    for put in [too_many, dropped] {
+        assert_eq!(world.act(Action::PutStaged(put)), Err(ErrorCode::CopyGone));
+    }
+    assert_eq!(world.staged_totals(), (0, 0));
 }

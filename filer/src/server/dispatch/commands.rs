@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
 use hay_fair::Permit;
 use hay_metadata::files::BeginPut;
 use hay_metadata::leases::WriteOptions;
 use hay_metadata::undo::{Address, Restore, Source, UndoOp};
 use hay_namespace::command::denials::Attempt;
-use hay_namespace::command::{Action, Change, ClientCommand, Details, Op, PutFile, Reply};
+use hay_namespace::command::{Action, Change, ClientCommand, Details, NewContent, Op, PutFile, Reply};
 use hay_namespace::compose::SINCE as COMPOSE_SINCE;
 use hay_namespace::delete::SINCE as DELETE_REST_SINCE;
 use hay_namespace::presigned::SINCE as PRESIGNED_SINCE;
@@ -30,9 +29,8 @@ use crate::server::state::command_gate::CommandPermit;
 /// The result of `begin`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BeginOutcome {
-    /// The gateway must send the bytes. If a wrapped encryption key is included, the tenant has an encrypted
-    /// copy, and the bytes are not needed if the gateway can unwrap that key.
-    SendBytes(PutCheck, Option<WrappedKey>),
+    /// The gateway must send the bytes, unless it can verify the copy in [`PutCheck::existing`].
+    SendBytes(PutCheck),
     /// The put is committed.
     Done(PutCheck, Answer),
 }
@@ -158,7 +156,7 @@ impl Core {
             _ => addressed,
         };
         let labels = command.action.take_labels();
-        let is_staged = matches!(command.action, Action::PutStaged(_));
+        let is_staged = matches!(&command.action, Action::PutStaged(put) if put.data.length() > 0);
         // A put, a delete or an abandoned upload may leave a manifest that no entry uses.
         let may_leave_unused_manifest = !matches!(
             command.action,
@@ -265,7 +263,7 @@ impl Core {
         }
     }
 
-    /// Checks a put before its bytes are transferred, and commits it if it needs no bytes.
+    /// Checks a put before its bytes are transferred, and commits it if the file is empty.
     pub async fn begin(self: &Arc<Self>, request: BeginPut) -> Result<BeginOutcome, Failure> {
         let BeginPut { caller, put, content, size, ticket: command_id, md5, .. } = request;
         self.await_first_faults().await?;
@@ -282,37 +280,23 @@ impl Core {
                 .await
         };
         self.audit_state.count_denial_in(caller, Attempt::WRITE, &put.path, &checked);
-        let checked = checked?;
+        let mut checked = checked?;
         if let Some(answer) = checked.stored_answer {
             Box::pin(self.wait_durable(caller.token)).await?;
             return Ok(BeginOutcome::Done(checked, answer));
         }
         self.reserve.check()?;
-        let needs_no_upload = checked.needs_no_upload || self.other_tenant_has(caller, content).await?;
-        let (true, Some((session, sequence)), Some(content)) = (needs_no_upload, command_id, content) else {
-            return Ok(BeginOutcome::SendBytes(checked, None));
-        };
-        if let Some(wrapped_key) = self.required_key(caller, content).await? {
-            return Ok(BeginOutcome::SendBytes(checked, Some(wrapped_key)));
+        if checked.existing.is_none() {
+            checked.existing = self.other_tenants_copy(caller, &checked, content).await?;
         }
+        let (Some((session, sequence)), Some(content @ NewContent::Empty)) = (command_id, content) else {
+            return Ok(BeginOutcome::SendBytes(checked));
+        };
         let action = Action::PutFile(PutFile { content, ..PutFile::clone(&put) });
         let command = ClientCommand { token: caller.token, session, sequence, action };
         let details = Details { md5, connection: caller.connection };
-        match self
-            .commit(AddressedCommand {
-                command,
-                tree: caller.tree,
-                details,
-                options: caller.options,
-                is_link: caller.is_link,
-            })
-            .await
-        {
-            Ok(answer) => Ok(BeginOutcome::Done(checked, answer)),
-            // The copy disappeared in the meantime, so the bytes are needed after all. No reply was stored
-            // for the sequence number.
-            Err(failure) if failure.code == ErrorCode::CopyGone => Ok(BeginOutcome::SendBytes(checked, None)),
-            Err(failure) => Err(failure),
-        }
+        let (tree, options, is_link) = (caller.tree, caller.options, caller.is_link);
+        let answer = self.commit(AddressedCommand { command, tree, details, options, is_link }).await?;
+        Ok(BeginOutcome::Done(checked, answer))
     }
 }

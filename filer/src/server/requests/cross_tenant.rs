@@ -3,7 +3,9 @@
 use hay_common::error::Failure;
 use hay_namespace::command::{Caller, NewContent, Op};
 use hay_namespace::cross_tenant::{SINCE, references_existing_copy};
-use hay_namespace::query::contents_exist;
+use hay_namespace::query::{PutCheck, contents_exist};
+use hay_namespace::refusal::Refusal;
+use hay_namespace::reuse::{ExistingCopy, existing_copy};
 use hay_namespace::rows::Rows;
 
 use crate::server::core::Core;
@@ -29,18 +31,23 @@ impl Core {
         applies && self.dedup_across_tenants
     }
 
-    /// Returns true if a put needs no bytes because another tenant has the content.
-    pub async fn other_tenant_has(
+    /// Returns another tenant's copy that the put could use instead of its bytes.
+    pub async fn other_tenants_copy(
         &self,
         caller: Caller,
+        checked: &PutCheck,
         content: Option<NewContent>,
-    ) -> Result<bool, Failure> {
+    ) -> Result<Option<Box<ExistingCopy>>, Failure> {
         let Some(NewContent::Chunk(chunk_ref)) = content.filter(|_| self.dedup_across_tenants) else {
-            return Ok(false);
+            return Ok(None);
         };
-        let hash = [chunk_ref.chunk.hash];
-        let query = move |rows: &dyn Rows| contents_exist(rows, caller, &hash);
+        let (tenant, hash) = (checked.tenant, chunk_ref.chunk.hash);
+        let query = move |rows: &dyn Rows| -> Result<_, Refusal> {
+            let exists = contents_exist(rows, caller, &[hash])? == [true];
+            Ok(if exists { existing_copy(rows, tenant, &hash)? } else { None })
+        };
         let found = self.reader.query_for(caller.into(), Effort::Small, query).await?;
-        Ok(found == [true])
+        let required = checked.seal.as_ref().map(|required| required.encryption).unwrap_or_default();
+        Ok(found.filter(|existing| existing.copy.codec.encryption() >= required).map(Box::new))
     }
 }

@@ -1,12 +1,11 @@
 //! Queries about encryption at rest, and the key maintenance that gateways perform.
 
-use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::lookup::{OwnedContents, OwnedQuery};
 use hay_metadata::policies::{KeysPage, KeysQuery};
 use hay_namespace::chunking::{self, ChunkingAtPath};
 use hay_namespace::command::denials::Attempt;
-use hay_namespace::command::{Caller, NewContent, Op, TokenHash};
+use hay_namespace::command::{Caller, Op, TokenHash};
 use hay_namespace::encryption::query::{
     self, ClusterEncryption, TreeEncryption, all_keys, retired_secret_dependencies,
 };
@@ -15,6 +14,7 @@ use hay_namespace::limits::KEY_MAINTENANCE_BATCH_MAX;
 use hay_namespace::query::{contents_exist, contents_owned};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::refused::check_incoming;
+use hay_namespace::reuse::copies_and_secrets;
 use hay_namespace::rows::Rows;
 use hay_namespace::schema::encryption::EncryptionPolicy;
 use hay_namespace::staging::PutStaged;
@@ -47,23 +47,11 @@ impl Core {
                 query::filter_by_encryption(rows, caller, path.as_deref(), found)?;
             let relied_on =
                 hashes.iter().zip(&owned).filter(|(_, is_owned)| incoming.is_some() && **is_owned);
-            let required_secrets = query::required_secrets(rows, caller, relied_on.map(|(hash, _)| *hash))?;
-            Ok(OwnedContents { owned, required_encryption, required_secrets })
+            let (copies, required_secrets) =
+                copies_and_secrets(rows, caller, relied_on.map(|(hash, _)| *hash))?;
+            Ok(OwnedContents { owned, required_encryption, required_secrets, copies })
         };
         self.reader.query_for(caller.into(), Effort::Small, query).await
-    }
-
-    /// Returns the wrapped encryption key of the copy that a put without bytes would rely on. Only a gateway
-    /// can verify that the key unwraps, and it must do so before the file is committed, because the client
-    /// discards its bytes after a success.
-    pub(crate) async fn required_key(
-        &self,
-        caller: Caller,
-        content: NewContent,
-    ) -> Result<Option<WrappedKey>, Failure> {
-        let NewContent::Chunk(request) = content else { return Ok(None) };
-        let query = move |rows: &dyn Rows| query::required_secrets(rows, caller, [request.chunk.hash]);
-        Ok(self.reader.query_for(caller.into(), Effort::Small, query).await?.pop())
     }
 
     /// Returns true if a staged put is encrypted as its path requires. Other bytes must never enter the log.

@@ -3,14 +3,14 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::staged::StagedData;
 use hay_metadata::s3::{
     ObjectData, PutObject, RequestContext, S3Command, S3Query, S3Read, S3Reply, S3Write, Setting,
 };
 use hay_namespace::command::denials::Attempt;
-use hay_namespace::command::{
-    Action, ChunkRef, ClientCommand, CrossTenantRead, NewContent, Op, Reply, TokenHash,
-};
+use hay_namespace::command::{Action, ClientCommand, CrossTenantRead, Op, Reply, TokenHash};
 use hay_namespace::rows::Rows;
 use hay_namespace::s3::{self, QueryHost};
 use hay_namespace::schema::hints::FilePath;
@@ -129,7 +129,7 @@ impl Core {
             command = self.admit_staged_object(token, command).await?;
         }
         let op = &command.op;
-        let is_staged = matches!(op.data(), Some(ObjectData::Staged(_)));
+        let is_staged = matches!(op.data(), Some(ObjectData::Staged(staged)) if staged.data.length() > 0);
         let creates_secret = matches!(op, S3Write::CreateSecret(..));
         let is_audited = is_audited(op);
         let may_leave_unused_manifest =
@@ -202,8 +202,8 @@ impl Core {
         {
             staged.staged_bytes_max = STAGED_BYTES_MAX;
             if !is_admitted {
-                *data =
-                    ObjectData::Stored(NewContent::Chunk(ChunkRef { chunk: staged.chunk, new_copy: None }));
+                // `ObjectData::Stored` would rely on a copy that no gateway has verified.
+                staged.data = StagedData::new(Bytes::new());
             }
         }
         Ok(command)

@@ -17,6 +17,7 @@ use hay_common::manifest::RootBuilder;
 use hay_common::model::{Chunk, LocatedChunk, Md5};
 use tokio::task::JoinHandle;
 
+use super::base::verify_base;
 use super::source::{ByteSource, ChunkIterator, Segment, SourceRange, read_into, zeros};
 use super::terms::WriteTerms;
 use crate::app::App;
@@ -483,10 +484,17 @@ impl FileWriter {
             self.app.writes.secrets.unwrap_cached(&material.key).await?;
         }
         // A client can ask whether the data of a path is in doubt, but not of an address.
-        if source.is_address() {
-            return self.usable_copies(batch).await;
+        let mut usable = match source.is_address() {
+            true => self.usable_copies(batch).await?,
+            false => {
+                batch.iter().map(|located| located.copy.codec.encryption() >= self.terms.encryption).collect()
+            }
+        };
+        // The chunks of the upload were stored or verified when they arrived.
+        if !source.is_upload() {
+            verify_base(&self.app.writes, batch, &mut usable).await?;
         }
-        Ok(batch.iter().map(|located| located.copy.codec.encryption() >= self.terms.encryption).collect())
+        Ok(usable)
     }
 
     async fn store(

@@ -4,6 +4,7 @@
 //! a reference, and no data moves. Partial chunks are read and stored again. Between trees all data is
 //! copied, because one tenant's reference to a content does not entitle another to it.
 
+mod base;
 mod manifest;
 mod md5;
 mod prefix;

@@ -110,6 +110,10 @@ impl ByteSource {
         })
     }
 
+    pub(super) fn is_upload(&self) -> bool {
+        self.piece_bytes.is_some()
+    }
+
     /// Joins the pieces of an upload from `number` on, whatever their sizes. A range of the result must start at 0.
     pub(crate) fn starting_at_piece(&self, number: u64) -> Result<Arc<Self>, Failure> {
         if number >= u64::from(FILE_CHUNKS_MAX)

@@ -13,4 +13,5 @@ pub(crate) mod replay;
 pub(crate) mod small;
 pub(crate) mod store;
 pub(crate) mod uploader;
+pub(crate) mod verify;
 pub(crate) mod write;

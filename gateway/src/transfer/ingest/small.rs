@@ -1,5 +1,5 @@
 //! Writes a small body that has arrived completely: in one internal call if the filer stages the bytes,
-//! otherwise usually in three (plan, append, commit).
+//! otherwise usually in three (plan, append or verify, commit).
 
 use std::sync::Arc;
 
@@ -14,6 +14,7 @@ use super::digest::check_digest;
 use super::md5::FileMd5;
 use super::path::WritePath;
 use super::store::{chunk_of, encode, hash_of};
+use super::verify::may_reuse;
 use super::write::{
     ComputedDigests, FileWrite, Outcome, Policy, SmallPlan, commit_chunk, is_retryable, new_ticket,
     retry_ticket,
@@ -120,29 +121,31 @@ impl<W: FileWrite> SmallWrite<W> {
         let chunk = self.chunk;
         let plan =
             self.write.plan_small(writes, &self.ticket, chunk, &self.digests, self.was_refused).await?;
-        let policy = match plan {
-            SmallPlan::Finished(reply) => {
-                writes.meters.deduplicated_chunks.increment(u64::from(chunk.size > 0));
-                return Ok(reply);
-            }
-            SmallPlan::Reuse(encryption) => {
-                writes.meters.deduplicated_chunks.increment(1);
-                self.buffered.required_encryption = encryption;
-                None
-            }
-            SmallPlan::Store(policy) => Some(policy),
+        let (existing, policy) = match plan {
+            SmallPlan::Finished(reply) => return Ok(reply),
+            SmallPlan::Duplicate(copy, policy) => (Some(copy), policy),
+            SmallPlan::Store(policy) => (None, policy),
         };
-        let mut reference = ChunkRef { chunk, new_copy: None };
-        if let Some(policy) = policy {
-            if chunk.size == 0 {
-                let data = ObjectData::Stored(NewContent::Empty);
-                return self.write.commit(writes, &self.ticket, chunk.hash, data, &self.digests).await;
-            }
-            if let Some(reply) = self.try_staged(writes, policy).await? {
-                return Ok(reply);
-            }
-            reference = self.write.store_chunk(writes, chunk, &mut self.buffered).await?;
+        if chunk.size == 0 {
+            let data = ObjectData::Stored(NewContent::Empty);
+            return self.write.commit(writes, &self.ticket, chunk.hash, data, &self.digests).await;
         }
+        // Staging a duplicate takes one call fewer than verifying its copy.
+        if let Some(reply) = self.try_staged(writes, policy).await? {
+            return Ok(reply);
+        }
+        let is_reusable = match existing {
+            Some(copy) => {
+                may_reuse(writes, &chunk.hash, &copy, self.buffered.required_encryption.as_deref()).await
+            }
+            None => false,
+        };
+        let reference = if is_reusable {
+            writes.meters.deduplicated_chunks.increment(1);
+            ChunkRef { chunk, new_copy: None }
+        } else {
+            self.write.store_chunk(writes, chunk, &mut self.buffered).await?
+        };
         commit_chunk(writes, &self.write, self.ticket.clone(), reference, &mut self.buffered, &self.digests)
             .await
     }

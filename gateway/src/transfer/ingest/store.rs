@@ -10,6 +10,7 @@ use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::model::{Chunk, Copy, CopyState, Location};
 
 use super::path::WritePath;
+use super::verify::may_reuse;
 use crate::memory::chunk::BufferedChunk;
 use crate::transfer::ingest::uploader::Uploader;
 
@@ -65,7 +66,7 @@ impl<'p> Destination<'p> {
     }
 }
 
-/// Returns a reference to the tenant's existing copy of the chunk, or else appends a new copy.
+/// Returns a reference to the tenant's existing copy of the chunk if that is intact, or else appends a new copy.
 ///
 /// # Errors
 /// Returns `quota_exceeded` before anything is appended, `key_unavailable` if the existing copy cannot be
@@ -81,13 +82,22 @@ pub(crate) async fn reuse_or_append(
     // store.
     let found = uploader.find_owned(writes, chunk.hash, destination).await?;
     buffered.required_encryption = found.required_encryption.map(Box::new);
-    let is_owned = found.owned.first() == Some(&true);
-    if (is_owned && uploader.caller().may_deduplicate()) || uploader.has_sent(&chunk.hash) {
+    let existing = found.copies.first().filter(|_| uploader.caller().may_deduplicate());
+    let has_sent = uploader.has_sent(&chunk.hash);
+    if existing.is_some() || has_sent {
         // Verify that the stored copy can be decrypted, because the client may delete its own copy once this
         // write succeeds.
         for existing_secret in &found.required_secrets {
             writes.secrets.unwrap_cached(existing_secret).await?;
         }
+    }
+    let is_reusable = match existing {
+        Some(copy) if !has_sent => {
+            may_reuse(writes, &chunk.hash, copy, buffered.required_encryption.as_deref()).await
+        }
+        _ => has_sent,
+    };
+    if is_reusable {
         writes.meters.deduplicated_chunks.increment(1);
         return Ok(ChunkRef { chunk, new_copy: None });
     }

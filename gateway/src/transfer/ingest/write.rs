@@ -10,7 +10,7 @@ use hay_common::chunking::Chunking;
 use hay_common::encryption::RequiredEncryption;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId};
-use hay_common::model::{Chunk, Md5};
+use hay_common::model::{Chunk, Copy, Md5};
 
 use super::path::WritePath;
 use super::store::{append, avoid_abandoned};
@@ -30,8 +30,8 @@ pub(crate) struct Policy {
 pub(crate) enum SmallPlan<T> {
     /// The file is committed, and needs no bytes.
     Finished(T),
-    /// The tenant has a readable copy. The encryption applies if that copy disappears.
-    Reuse(Option<Box<RequiredEncryption>>),
+    /// The tenant has this copy, which is not verified yet. The policy applies if the bytes are stored instead.
+    Duplicate(Box<Copy>, Policy),
     Store(Policy),
 }
 

@@ -10,7 +10,6 @@ use super::{key_material_for, mode_for_new_copy, required_mode, secret_for, tree
 use crate::access::authentication::{authenticate, require_administrator, require_tenant_access};
 use crate::access::permissions::{authorize_full, identify};
 use crate::command::{Caller, TokenHash};
-use crate::contents::cross_tenant::find_shareable_copy;
 use crate::contents::losses;
 use crate::limits::{KEY_MAINTENANCE_BATCH_MAX, TENANTS_REPORTED_MAX};
 use crate::rows::{OpResult, Order, Rows, RowsError, TreeView, Walk, first, read};
@@ -109,41 +108,6 @@ pub(crate) fn filter_by_mode(
         contents.into_iter().map(|(_, exists)| exists).collect(),
         upload_encryption(rows, tenant, upload_mode)?,
     ))
-}
-
-/// Returns the secrets on which the caller's tenant would depend if it deduplicated these contents. Plaintext
-/// copies need none.
-///
-/// # Errors
-/// `unauthenticated`.
-pub fn required_secrets(
-    rows: &dyn Rows,
-    caller: Caller,
-    hashes: impl IntoIterator<Item = ContentHash>,
-) -> OpResult<Vec<WrappedKey>> {
-    secrets_of(rows, identify(rows, caller)?.auth.tenant, hashes)
-}
-
-/// Like [`required_secrets`], for a given tenant.
-pub(crate) fn secrets_of(
-    rows: &dyn Rows,
-    tenant: TenantId,
-    hashes: impl IntoIterator<Item = ContentHash>,
-) -> OpResult<Vec<WrappedKey>> {
-    let mut required_secrets = Vec::new();
-    for hash in hashes {
-        let copy = match read::<ContentRefRow>(rows, &keys::content_ref(tenant, &hash))? {
-            Some(reference_row) => {
-                read::<CopyRow>(rows, &keys::copy(&hash, reference_row.copy))?.map(|row| row.copy)
-            }
-            None => find_shareable_copy(rows, &hash)?.map(|(copy, _)| copy),
-        };
-        if let Some(copy) = copy {
-            required_secrets
-                .extend(key_material_for(rows, tenant, &hash, &copy)?.map(|material| material.key));
-        }
-    }
-    Ok(required_secrets)
 }
 
 /// Whether data encoded with `codec` satisfies the encryption policy at `path`.

@@ -20,6 +20,7 @@ use crate::contents::cross_tenant::find_shareable_copy;
 use crate::contents::gc::{Garbage, garbage};
 use crate::contents::imports::check_import_readable;
 use crate::contents::references::{self, live_reference};
+use crate::contents::reuse::{ExistingCopy, existing_copy};
 use crate::contents::staged::staging_totals;
 use crate::contents::{chunking, directory_quota, encryption, quota};
 use crate::features::leases::handles::readable_entry;
@@ -103,8 +104,10 @@ pub struct PutCheck {
     pub tenant: TenantId,
     /// The stored reply, if the same request was already applied.
     pub stored_answer: Option<Answer>,
-    /// The put needs no upload, because the file is empty or the tenant already has the content.
+    /// The file is empty, or the tenant has a copy of the content that has no known fault.
     pub needs_no_upload: bool,
+    /// That copy.
+    pub existing: Option<Box<ExistingCopy>>,
     /// The mode and secret with which to encrypt uploaded bytes.
     pub seal: Option<RequiredEncryption>,
     /// The chunking policy. Looked up only if the content is not yet known.
@@ -121,6 +124,7 @@ impl PutCheck {
             tenant,
             stored_answer: Some(answer),
             needs_no_upload: false,
+            existing: None,
             seal: None,
             chunking,
             is_key_used,
@@ -212,7 +216,11 @@ pub fn check_put<'k>(
     // Restricted callers must not learn which contents the tenant has.
     let is_known_stored = exists && requester.restricted_home.is_none();
     let needs_no_upload = is_known_stored || matches!(known, Some(NewContent::Empty));
-    Ok(PutCheck { tenant, stored_answer: None, needs_no_upload, seal, chunking, is_key_used })
+    let existing = match chunk.filter(|_| is_known_stored) {
+        Some((hash, _)) => existing_copy(rows, tenant, hash)?.map(Box::new),
+        None => None,
+    };
+    Ok(PutCheck { tenant, stored_answer: None, needs_no_upload, existing, seal, chunking, is_key_used })
 }
 
 /// Returns an entry with some of its chunks. A range past the end of the file gives no chunks and no error. A

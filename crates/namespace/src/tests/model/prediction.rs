@@ -42,11 +42,9 @@ impl Model {
     fn reference_chunk(&mut self, request: &ChunkRef) -> Predicted {
         match (self.copies.get(&request.chunk.hash), request.new_copy) {
             // The flag says whether the copy in use is damaged.
-            (Some((_, false)), _) => Ok(()),
-            (Some((_, true)) | None, Some(new)) if self.unusable.contains(&new.id) => {
-                Err(ErrorCode::CopyGone)
-            }
-            (Some((_, true)) | None, Some(new)) => {
+            (Some((_, false)), None) => Ok(()),
+            (_, Some(new)) if self.unusable.contains(&new.id) => Err(ErrorCode::CopyGone),
+            (_, Some(new)) => {
                 self.copies.insert(request.chunk.hash, (new.id, false));
                 Ok(())
             }
@@ -56,11 +54,16 @@ impl Model {
 
     fn put_staged(&mut self, put: &PutStaged) -> Predicted {
         let NewContent::Chunk(ChunkRef { chunk, .. }) = put.file.content else { panic!("{put:?}") };
-        let is_owned = self.copies.get(&chunk.hash).is_some_and(|(_, damaged)| !damaged);
+        let is_intact = |(copy, damaged): &(CopyId, bool)| !damaged && self.staged.contains_key(copy);
+        let is_staged = self.copies.get(&chunk.hash).is_some_and(is_intact);
         let staged_sizes = self.copies.values().filter_map(|(copy, _)| self.staged.get(copy));
         let bytes = u64::from(put.data.length());
         let fits = staged_sizes.sum::<u64>() + bytes <= put.staged_bytes_max;
-        let new_copy = (!is_owned && fits).then(|| Copy { id: put.copy, ..copy(0) });
+        if !is_staged && !fits {
+            self.check_target(&put.file)?;
+            return Err(ErrorCode::CopyGone);
+        }
+        let new_copy = (!is_staged).then(|| Copy { id: put.copy, ..copy(0) });
         self.staged.extend(new_copy.map(|copy| (copy.id, bytes)));
         let content = NewContent::Chunk(ChunkRef { chunk, new_copy });
         self.put(&PutFile { content, ..put.file.clone() })
@@ -91,7 +94,7 @@ impl Model {
         (!must_match || matched) && !is_excluded
     }
 
-    fn put(&mut self, put: &PutFile) -> Predicted {
+    fn check_target(&self, put: &PutFile) -> Predicted {
         let path = &put.path;
         if !self.files.contains_key(path) {
             self.check_name_available(path)?;
@@ -105,6 +108,12 @@ impl Model {
         if !self.condition_holds(&put.condition, path) {
             return Err(ErrorCode::PreconditionFailed);
         }
+        Ok(())
+    }
+
+    fn put(&mut self, put: &PutFile) -> Predicted {
+        let path = &put.path;
+        self.check_target(put)?;
         let (chunks, manifest) = match &put.content {
             NewContent::Empty => (Vec::new(), None),
             NewContent::Chunk(request) => {
