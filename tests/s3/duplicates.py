@@ -24,7 +24,8 @@ def hay(key, *words):
     env = {"HAY_SERVER": key.server.native_url, "HAY_TOKEN": key.token}
     if key.server.verify is not True:
         env["HAY_CA_FILE"] = key.server.verify
-    done = subprocess.run([hay_binary(), *words], env=env, capture_output=True, text=True, timeout=150)
+    command = [hay_binary(), *words]
+    done = subprocess.run(command, check=False, env=env, capture_output=True, text=True, timeout=150)
     assert done.returncode == 0, (words, done.stdout, done.stderr)
     return done.stdout
 
