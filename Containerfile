@@ -50,7 +50,8 @@ USER 10001:10001
 WORKDIR /
 EXPOSE 8080
 ENTRYPOINT ["hay"]
-CMD ["server", "--dir", "/data", "--http", "0.0.0.0:8080"]
+# The default directory, ./data, is /data here. A flag would override HAY_DIR.
+CMD ["server", "--http", "0.0.0.0:8080"]
 
 # Like MinIO's image, this one runs as root, because engines create a missing host directory for root.
 FROM runtime AS runtime-minio

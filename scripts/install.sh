@@ -41,4 +41,6 @@ binary=$(printf '%s' "$prefix/bin/hay" | sed 's/[&|\\]/\\&/g')
 for unit in haystore.service haystore@.service haystore-mirror@.service; do
     sed "s|/usr/bin/hay|\"$binary\"|" "$source/deploy/systemd/$unit" >"$root/lib/systemd/system/$unit"
 done
+drop_in=haystore@volume-server.service.d/dir.conf
+install -D -m 644 "$source/deploy/systemd/$drop_in" "$root/lib/systemd/system/$drop_in"
 echo "Installed $(run_hay --version) as $root/bin/hay"

@@ -5,9 +5,7 @@ use std::path::Path;
 
 use hay_command::{CommandError, Context, Exit, Output};
 use hay_common::text_file;
-use hay_http_client::config::{
-    self, ConfigError, DEFAULT_CREDENTIALS, Profile, Profiles, Sources, Target, Token,
-};
+use hay_http_client::config::{self, ConfigError, Profile, Profiles, Sources, Target, Token};
 use hay_http_client::{ApiError, Client};
 use serde_json::json;
 
@@ -73,7 +71,7 @@ pub async fn login(
     profiles.set_current(&name)?;
     match &target.credentials {
         Some(file) => context.out.note(format_args!("hay: read {}", text(file.display()))),
-        None => note_local_credentials(context.out, &name),
+        None => note_local_credentials(&sources, context.out, &name),
     }
     let result = json!({ "profile": name, "server": server, "file": path.to_string_lossy() });
     print(context.out, &result, |_| format!("signed in to {}; saved as the profile {name}", text(&server)))
@@ -155,7 +153,7 @@ pub async fn profile(command: ProfileCommand, sources: &Sources, out: Output) ->
         ProfileCommand::List => list(profiles, &sources.selected_profile()?.1, out),
         ProfileCommand::Use { name } => {
             profiles.set_current(&name)?;
-            note_local_credentials(out, &name);
+            note_local_credentials(sources, out, &name);
             print(out, &json!({ "current": name }), |_| format!("the current profile is {name}"))
         }
         ProfileCommand::Remove { name, dry_run } => remove(profiles, &name, sources, dry_run, out).await,
@@ -231,10 +229,12 @@ async fn remove(
     })
 }
 
-fn note_local_credentials(out: Output, name: &str) {
-    if Path::new(DEFAULT_CREDENTIALS).exists() {
+fn note_local_credentials(sources: &Sources, out: Output, name: &str) {
+    let local = sources.local_credentials();
+    if local.exists() {
         out.note(format_args!(
-            "hay: in this directory, commands use ./{DEFAULT_CREDENTIALS} unless you add --profile {name}"
+            "hay: in this directory, commands use {} unless you add --profile {name}",
+            local.display()
         ));
     }
 }
@@ -247,10 +247,11 @@ pub fn sources_for_wait(sources: Sources, out: Output) -> Sources {
     }
     if let Ok((profiles, name)) = sources.selected_profile()
         && profiles.get(&name).is_ok()
-        && !Path::new(DEFAULT_CREDENTIALS).exists()
+        && !sources.local_credentials().exists()
     {
         out.note(format_args!(
-            "hay: waiting for ./{DEFAULT_CREDENTIALS}; to wait for the saved server, add --profile {name}"
+            "hay: waiting for {}; to wait for the saved server, add --profile {name}",
+            sources.local_credentials().display()
         ));
     }
     Sources { profiles: None, ..sources }

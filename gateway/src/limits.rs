@@ -475,6 +475,8 @@ pub const BACKUP_YIELD_MIN: Duration = Duration::from_secs(3600);
 pub const BACKUP_YIELD_MAX: Duration = Duration::from_secs(6 * 3600);
 /// Interval at which a gateway checks whether the filer has exported a backup.
 pub const BACKUP_EXPORT_POLL: Duration = Duration::from_millis(200);
+/// How often a schedule that waits for the first content checks for it.
+pub const BACKUP_EMPTY_STORE_POLL: Duration = Duration::from_secs(2);
 
 /// Maximum size of a file with a token or with CA certificates.
 pub(crate) const TEXT_FILE_BYTES_MAX: u64 = 16 << 20;

@@ -28,8 +28,8 @@ use hay_settings::credentials::CredentialsFile;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-use crate::ballast;
 use crate::limits::{DIRECTORY_FILE_BYTES_MAX, FREE_SPACE_RESERVE_DIVISOR};
+use crate::{ballast, mounts};
 
 /// Name of the tenant created on the first start.
 pub(crate) const FIRST_TENANT: &str = "default";
@@ -63,6 +63,9 @@ pub enum DirectoryError {
         "{} is not empty and is not a Haystore data directory; choose an empty or new directory with --dir (nothing was changed)", .0.display()
     )]
     Foreign(PathBuf),
+    /// The directory would be created on the mount point of a missing disk.
+    #[error(transparent)]
+    Unmounted(#[from] mounts::Unmounted),
     /// The directory belongs to MinIO.
     #[error(
         "{} holds MinIO's files, which Haystore cannot read; start on an empty directory, and copy the data from the \
@@ -115,6 +118,7 @@ impl DataDirectory {
     /// See [`DirectoryError`]. A rejected directory is left unchanged, except for a `lock` file.
     pub fn open(disk: &dyn Disk, path: &Path) -> Result<Self, DirectoryError> {
         let io = |source| DirectoryError::Io { path: path.to_owned(), source };
+        check_disk(path)?;
         disk.create_dir_all(path).map_err(io)?;
         if disk.file_len(&path.join(MINIO_SUBDIR)).map_err(io)?.is_some()
             && read_format(disk, path)?.is_none()
@@ -257,6 +261,11 @@ impl DataDirectory {
     pub fn path(&self) -> &Path {
         &self.path
     }
+}
+
+/// Refuses to create the data directory `dir` while its disk is not mounted. One that exists is used where it is.
+pub(crate) fn check_disk(dir: &Path) -> Result<(), mounts::Unmounted> {
+    if dir.join("format").exists() { Ok(()) } else { mounts::check(dir) }
 }
 
 /// Whether the data directory `dir` belongs to a machine of a cluster.

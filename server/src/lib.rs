@@ -15,6 +15,7 @@ mod gauges;
 mod limited_disk;
 mod limits;
 pub mod machine_address;
+mod mounts;
 pub mod open_files;
 mod process;
 mod recorder;

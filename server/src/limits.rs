@@ -34,6 +34,12 @@ pub const OWN_ADDRESS_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The replica count of a new cluster of `hay server --peers`, and the least that `hay cluster grow` sets.
 pub const CLUSTER_REPLICAS: u8 = 2;
+/// The replica count of a new single server whose directories can hold that many.
+pub(crate) const MULTI_DISK_REPLICAS: u8 = 2;
+/// The default interval of such a server's metadata backups.
+pub(crate) const MULTI_DISK_BACKUP_EVERY: Duration = Duration::from_hours(1);
+/// How long it keeps each. A backup delays the reuse of deleted files' space by this long.
+pub(crate) const MULTI_DISK_BACKUP_KEEP: Duration = Duration::from_hours(3);
 /// How long a machine waits for DNS while it looks for its own entry in `--peers`.
 pub const PEER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which a new machine checks whether its master has a group.

@@ -70,6 +70,7 @@ impl Global {
             credentials: self.credentials.clone(),
             ca_file: self.ca_file.clone(),
             profile: self.profile.clone(),
+            data_dir: local_data_dir(),
             profiles: Profiles::locate(|name| std::env::var_os(name)),
         }
     }
@@ -86,6 +87,12 @@ impl Global {
         }
         Ok(context)
     }
+}
+
+/// `HAY_DIR`, unless it is empty or this user may not enter it, as when it is set for a service's user.
+fn local_data_dir() -> Option<PathBuf> {
+    let dir = PathBuf::from(std::env::var_os("HAY_DIR").filter(|dir| !dir.is_empty())?);
+    dir.join("credentials.toml").try_exists().is_ok().then_some(dir)
 }
 
 /// Creates the client for `target`, and warns of unsafe or ignored settings.

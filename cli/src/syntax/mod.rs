@@ -41,7 +41,7 @@ The server URL and token come from the first of these that has them:
   1. --server and --token, or HAY_SERVER and HAY_TOKEN
   2. the file in --credentials or HAY_CREDENTIALS
   3. the profile in --profile or HAY_PROFILE
-  4. ./data/credentials.toml, which `hay server --dir ./data` writes
+  4. credentials.toml in HAY_DIR or else in ./data, which `hay server` writes
   5. the current profile, which `hay login` saves
 
 --profile overrides HAY_SERVER, HAY_TOKEN and HAY_CREDENTIALS. Avoid --token, because other users of the

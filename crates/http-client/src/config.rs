@@ -49,7 +49,7 @@ pub enum ConfigError {
     /// No flag, environment variable or credentials file was found.
     #[error(
         "no server and token configured: run `hay login URL`, set HAY_SERVER and HAY_TOKEN, or pass the file that `hay server --dir DIR` wrote, \
-         as in --credentials DIR/credentials.toml (looked for ./{DEFAULT_CREDENTIALS})"
+         as in --credentials DIR/credentials.toml (looked for ./{DEFAULT_CREDENTIALS}, or in HAY_DIR if it is set)"
     )]
     NotConfigured,
     /// The requested server is not the one in the profile or the default credentials file.
@@ -146,11 +146,21 @@ pub struct Sources {
     pub ca_file: Option<PathBuf>,
     /// `--profile` or `HAY_PROFILE`.
     pub profile: Option<String>,
+    /// `HAY_DIR`, the data directory of a local server. It takes the place of `./data`.
+    pub data_dir: Option<PathBuf>,
     /// The user's profiles. With `None`, no profile is read.
     pub profiles: Option<Profiles>,
 }
 
 impl Sources {
+    /// The default credentials file, which a local server writes.
+    pub fn local_credentials(&self) -> PathBuf {
+        match &self.data_dir {
+            Some(dir) => dir.join("credentials.toml"),
+            None => Path::new(".").join(DEFAULT_CREDENTIALS),
+        }
+    }
+
     /// The user's profiles, and the name of the named or else the current one.
     pub fn selected_profile(&self) -> Result<(&Profiles, String), ConfigError> {
         let profiles = self.profiles.as_ref().ok_or(ConfigError::NoHome)?;
@@ -194,8 +204,9 @@ pub fn resolve(sources: &Sources, directory: &Path) -> Result<Target, ConfigErro
     if sources.profile.is_some() {
         return from_profile(sources);
     }
-    let origin = format!("./{DEFAULT_CREDENTIALS}");
-    match from_file(sources, &directory.join(DEFAULT_CREDENTIALS), Some(origin)) {
+    let local = sources.local_credentials();
+    let path = directory.join(local.strip_prefix(".").unwrap_or(&local));
+    match from_file(sources, &path, Some(local.display().to_string())) {
         Err(ConfigError::Missing(_)) => from_profile(sources).map_err(|error| match error {
             ConfigError::NoProfile(_) | ConfigError::NoHome => {
                 sources.server.clone().map_or(ConfigError::NotConfigured, ConfigError::NoToken)

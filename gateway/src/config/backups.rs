@@ -13,12 +13,14 @@ use crate::limits::{
 pub struct BackupSchedule {
     pub(crate) every: Duration,
     pub(crate) keep: Duration,
+    /// Whether a store without contents gets no backup.
+    pub(crate) skips_empty_store: bool,
 }
 
 /// An unusable schedule.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupScheduleError {
-    #[error("--backup-every must be at least {BACKUP_EVERY_MIN:?}; omit it to take no backups")]
+    #[error("--backup-every must be at least {BACKUP_EVERY_MIN:?}; 0 takes no backups")]
     TooOften,
     #[error("--backup-keep must be at least twice --backup-every, so that one failure leaves a backup")]
     TooFew,
@@ -34,8 +36,14 @@ impl BackupSchedule {
             _ if every < BACKUP_EVERY_MIN => Err(BackupScheduleError::TooOften),
             keep if keep < every.saturating_mul(2) => Err(BackupScheduleError::TooFew),
             keep if keep > every.saturating_mul(BACKUPS_KEPT_MAX) => Err(BackupScheduleError::TooMany),
-            keep => Ok(Self { every, keep }),
+            keep => Ok(Self { every, keep, skips_empty_store: false }),
         }
+    }
+
+    /// Takes backups only while the store has contents.
+    #[must_use]
+    pub fn once_used(self) -> Self {
+        Self { skips_empty_store: true, ..self }
     }
 
     /// The time until the next backup is due. A new backup would replace the export that another client is

@@ -15,7 +15,7 @@ use hay_jobs::{Job, Next, Progress};
 
 use crate::app::App;
 use crate::config::backups::{BackupSchedule, age};
-use crate::limits::{BACKUP_CHECK_EVERY_MAX, BACKUP_EXPORT_POLL, BACKUPS_KEPT_MAX};
+use crate::limits::{BACKUP_CHECK_EVERY_MAX, BACKUP_EMPTY_STORE_POLL, BACKUP_EXPORT_POLL, BACKUPS_KEPT_MAX};
 use crate::operations::backup::store_part;
 
 /// Only the backup from which the metadata was restored has no expiry.
@@ -78,6 +78,9 @@ impl Job for ScheduledBackups {
             return Ok(Next::Idle(
                 due_in.min(BACKUP_CHECK_EVERY_MAX) + jitter * (deps.random.u64() % 1_000) as u32,
             ));
+        }
+        if self.schedule.skips_empty_store && deps.filer.status().await?.copies == 0 {
+            return Ok(Next::Idle(BACKUP_EMPTY_STORE_POLL));
         }
         if let Some(surplus) = surplus(&retained) {
             deps.filer.backups(None, Some(BackupsChange::Release(surplus))).await?;

@@ -291,7 +291,7 @@ fn is_metadata_unprotected(status: &api::ClusterStatus, filer: &FilerStatus) -> 
     is_single
         && filer.copies > 0
         && status.nodes.as_ref().is_some_and(|nodes| nodes.len() > 1)
-        && status.backups.as_ref().is_some_and(|backups| backups.newest_age_s.is_none())
+        && status.backups.as_ref().is_some_and(|backups| backups.newest_age_s.or(backups.every_s).is_none())
         && status.offsite.as_ref().is_none_or(|offsite| offsite.url.is_none())
 }
 

@@ -8,7 +8,7 @@ use hay_common::limits::{NODE_TEXT_BYTES_MAX, REPLICAS_MAX};
 use hay_common::model::VolumeState;
 
 use super::{Command, Job, Member, MemberRole, NewVolume, Node, Outcome, Rejection, State, Volume};
-use crate::limits::{NODES_MAX, REDUCED_REPLICAS_MIN, VOLUMES_MAX};
+use crate::limits::{NODES_MAX, VOLUMES_MAX};
 
 /// The epoch of a new volume.
 const FIRST_EPOCH: Epoch = Epoch(1);
@@ -42,7 +42,7 @@ impl State {
             Command::Shard { volume, step } => self.shard_step(volume, step),
             Command::Create(volumes) => self.create_full(volumes),
             Command::CreateReduced(volumes) => self.create_reduced(volumes),
-            Command::SetReplicasMin(Some(count)) if count < REDUCED_REPLICAS_MIN => Err(Rejection::Invalid),
+            Command::SetReplicasMin(Some(0)) => Err(Rejection::Invalid),
             Command::SetReplicasMin(count) => {
                 self.replicas_min = count;
                 Ok(Outcome::Done)

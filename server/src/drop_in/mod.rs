@@ -46,10 +46,12 @@ fn run(command_line: &CommandLine) -> anyhow::Result<()> {
     let translation = translate::translate(command_line, variables, &read_file)?;
     let buckets = data_directory::inspect(&translation.directory)?;
     let server = Args::augment_args(clap::Command::new("hay server").no_binary_name(true));
+    let server = server.mut_args(ignore_empty_variable);
     let parsed =
         server.try_get_matches_from(translation.flags).and_then(|found| Args::from_arg_matches(&found));
     let mut args = parsed.context("cannot translate MinIO's settings; see docs/minio.md")?;
     anyhow::ensure!(args.cluster.peers.is_empty(), "the drop-in mode runs a single server; unset HAY_PEERS");
+    anyhow::ensure!(args.config.is_none(), "the drop-in mode reads no configuration file; unset HAY_CONFIG");
     args.dir = translation.directory.join(data_directory::STORE_SUBDIR);
     args.s3.add_initial_buckets(buckets);
     args.drop_in = Some(Box::new(translation.settings));
@@ -64,6 +66,12 @@ fn run(command_line: &CommandLine) -> anyhow::Result<()> {
         );
     }
     standalone::run(args)
+}
+
+/// Compose passes an unset variable as an empty one.
+fn ignore_empty_variable(flag: clap::Arg) -> clap::Arg {
+    let is_empty = flag.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty());
+    if is_empty { flag.env(None) } else { flag }
 }
 
 fn read_file(path: &Path) -> anyhow::Result<Option<String>> {

@@ -8,6 +8,7 @@ mod drop_in_settings;
 mod machine;
 mod offline;
 mod read_ports;
+mod redundancy;
 mod roles;
 mod surviving;
 mod volumes;
@@ -30,6 +31,7 @@ use crate::tiers::Tiers;
 use crate::{process, signals};
 
 pub use args::Args;
+pub(crate) use args::DEFAULT_DIR;
 pub use drop_in_settings::DropInSettings;
 pub use offline::OfflineStore;
 pub use roles::{Environment, Roles};
@@ -45,12 +47,16 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     if !args.is_past_state {
         args.s3.initial_setup()?;
     }
+    // Before a machine reports that DIR/cluster.key is missing.
+    crate::directory::check_disk(&args.dir)?;
     if !args.cluster.peers.is_empty() {
         return machine::run(&args);
     }
     args.cluster.check_unused()?;
     let tiers = args.resolved_tiers(&args.dir)?;
-    check_mounted(&args.dir, &tiers)?;
+    if !args.begin_empty {
+        check_mounted(&args.dir, &tiers)?;
+    }
     let workers = args.worker_threads();
     process::run("server", &args.traces.clone(), args.log_format, workers, tiers.disks(), serve(args))
 }
@@ -72,6 +78,7 @@ fn check_mounted(dir: &Path, tiers: &Tiers) -> anyhow::Result<()> {
 }
 
 async fn serve(args: Args) -> anyhow::Result<()> {
+    args.cluster.log_unused();
     let clock = SystemClock::shared();
     let stop = signals::ShutdownSignals::listen(clock.clone()).context("cannot install signal handlers")?;
     stop.during_startup()?.run(Box::pin(serve_until(args, clock, stop))).await
@@ -105,7 +112,9 @@ async fn serve_until(
     let key_path = directory.join("cluster.key");
     let key = match ClusterKey::load(disk.as_ref(), &key_path)? {
         Some(key) => key,
-        None if directory.is_new() => ClusterKey::load_or_create(disk.as_ref(), &key_path, random.as_ref())?,
+        None if directory.is_new() => {
+            redundancy::create_key(&args, disk.as_ref(), &key_path, random.as_ref())?
+        }
         None => anyhow::bail!("{} is missing; restore it from a backup", key_path.display()),
     };
     crate::rotation::check_key(disk.as_ref(), &directory, &key)?;

@@ -66,7 +66,7 @@ impl OfflineStore {
         let args = default_args()?;
         let shared = volumes::shared_config(&args, &env);
         let layout = Layout::load_recorded(&directory, &shared).await?;
-        let master = start_master(&args, None, &directory, &env).await?;
+        let master = start_master(&args, None, None, &directory, &env).await?;
         let volumes = match volumes::start(layout, &shared, &guard, &master, &ReadPorts::default()).await {
             Ok(volumes) => volumes,
             Err(error) => {
@@ -105,9 +105,10 @@ async fn wait_until_readable(master: &MasterCore, volumes: &VolumeServers) {
     }
 }
 
-/// The default server flags, with periodic scrubbing disabled.
+/// The default server flags, with periodic scrubbing disabled. Variables are ignored, because they could change the store.
 fn default_args() -> anyhow::Result<Args> {
-    let command = <Args as clap::Args>::augment_args(clap::Command::new("server"));
+    let command =
+        <Args as clap::Args>::augment_args(clap::Command::new("server")).mut_args(|flag| flag.env(None));
     let args = Args::from_arg_matches(&command.try_get_matches_from(["server"])?)?;
     Ok(Args { scrub_every: Duration::ZERO, ..args })
 }

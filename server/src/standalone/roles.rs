@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::args::Args;
 use super::read_ports::ReadPorts;
-use super::volumes;
+use super::{redundancy, volumes};
 use crate::directory::{DataDirectory, FIRST_TENANT, SPILL_SUBDIR, free_space_reserve};
 use crate::empty_metadata::{EmptyMetadataGuard, MetadataLocation};
 use crate::flags::CompressFlag;
@@ -85,7 +85,8 @@ impl Roles {
             && disk.file_len(&directory.join("filer/raft"))?.is_none();
         let layout = Layout::prepare(&tiers, directory, &shared).await?;
         let ports = ReadPorts::bind(args.listen, &args.cluster.tls, layout.directories().len(), &env).await?;
-        let master = start_master(args, args.tiering.policy()?, directory, &env).await?;
+        let initial_replicas = redundancy::initial_replicas(&tiers);
+        let master = start_master(args, args.tiering.policy()?, initial_replicas, directory, &env).await?;
         let volumes = volumes::start(layout, &shared, &guard, &master, &ports).await?;
         let read_ports = ports.serve(&master, &volumes, &guard);
         let as_gateway = Peer { role: Role::Gateway, node: node_id };
@@ -193,6 +194,7 @@ impl Roles {
             metrics: env.metrics,
             ready: ready_checks(&master, &volumes, &filer),
         };
+        redundancy::warn_if_unfit(&tiers, &master);
         let s3 = prepare_s3(args, &filer, &deps, token).await?;
         // `--http` defaults to loopback, so any other address is an explicit choice.
         let config = GatewayConfig {
@@ -209,7 +211,7 @@ impl Roles {
             // The spill directory holds only temporary data, so it skips the check for lost role directories.
             spill_dir: Some(directory.join("gateway").join(SPILL_SUBDIR)),
             free_space_reserve_bytes: reserve_bytes,
-            backups: args.backups.schedule()?,
+            backups: redundancy::backup_schedule(args, &tiers, &master)?,
             tenant_weights: args.weights.by_tenant()?,
             default_weight: args.weights.default_weight,
             s3,
@@ -303,12 +305,15 @@ async fn prepare_s3(
 pub(super) async fn start_master(
     args: &Args,
     tiering: Option<TieringPolicy>,
+    initial_replicas: Option<u8>,
     directory: &DataDirectory,
     env: &Environment,
 ) -> anyhow::Result<Arc<MasterCore>> {
     let config = MasterConfig {
         durability: args.durability.into(),
         replicas: args.replicas.or((!directory.is_multi_disk()).then_some(1)),
+        initial_replicas,
+        replicas_min: redundancy::replicas_min(args, directory),
         tiering,
         integrity: args.integrity.config(),
         policy: Policy { is_standalone: true, ..args.cluster.healing.policy() },

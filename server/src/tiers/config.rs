@@ -4,10 +4,12 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use hay_bucket::{Access, BucketConfig};
-use hay_common::disk::RealDisk;
+use hay_common::disk::{Disk, RealDisk};
+use hay_common::ids::ClusterId;
 use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, VOLUME_HEADROOM_BYTES};
 use hay_common::tiers::{Erasure, Tier};
 use hay_common::units::format_bytes;
+use hay_volume_server::store::identity;
 
 use super::flags::TierFlags;
 use super::record::Record;
@@ -175,6 +177,12 @@ impl Tiers {
     pub(crate) fn used_directory(&self) -> Option<&Path> {
         let mut roots = self.directories.iter().map(|dir| dir.root.as_path());
         roots.find(|root| *root != self.data_dir && root.join(super::VOLUME).join("node").exists())
+    }
+
+    /// The cluster to which [`Tiers::used_directory`] belongs. Blocks.
+    pub(crate) fn used_cluster(&self, disk: &dyn Disk) -> anyhow::Result<Option<ClusterId>> {
+        let Some(root) = self.used_directory() else { return Ok(None) };
+        Ok(identity(disk, &root.join(VOLUME))?.map(|(_, cluster)| cluster))
     }
 
     /// The directory of a `file://` cold tier.

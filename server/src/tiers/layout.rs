@@ -19,8 +19,8 @@ use super::plan::{self, Contents, Plan, PlannedDirectory, Purpose, Survey};
 use super::probe::Probe;
 use super::record::{self, RESTORE_ADVICE, Record};
 use super::{PROMOTED, SharedConfig, VOLUME, blocking};
-use crate::ballast;
 use crate::directory::{DataDirectory, is_tiered};
+use crate::{ballast, mounts};
 
 /// The directories that a process is about to open.
 #[derive(Default)]
@@ -91,6 +91,7 @@ impl Layout {
                 );
             }
         }
+        plan.create.iter().try_for_each(|path| mounts::check(path))?;
         for path in &plan.create {
             create(disk, path)
                 .with_context(|| format!("cannot create the tier directory {}", path.display()))?;

@@ -22,6 +22,7 @@ use super::stores::{limited_disk, store_config};
 use super::{SharedConfig, blocking};
 use crate::limited_disk::LimitedDisk;
 use crate::limits::{DISK_PROBE_INTERVAL, DISK_REOPEN_DELAY_MAX, REPORT_POLL};
+use crate::mounts;
 
 /// What the supervisors of a process share.
 pub(super) struct Process {
@@ -195,8 +196,14 @@ impl Supervisor {
     async fn open(&mut self) -> anyhow::Result<()> {
         let (limited, dir) = (self.limited.take(), self.directory.path.clone());
         let was_mount_point = self.process.health.lock().was_mount_point(&dir);
-        let is_mount_point =
-            self.probe.guard(blocking(move || check_mount_point(&dir, was_mount_point))).await?;
+        let takes_volumes = self.directory.purpose == Purpose::Volumes;
+        let check = move || {
+            if takes_volumes && !dir.join("node").exists() {
+                mounts::check(&dir)?;
+            }
+            check_mount_point(&dir, was_mount_point)
+        };
+        let is_mount_point = self.probe.guard(blocking(check)).await?;
         let start = Box::pin(self.start_server(limited));
         let server = if self.is_probed() { self.probe.guard(start).await? } else { start.await? };
         if self.is_probed() {

@@ -139,7 +139,7 @@ pub(super) fn publish_text(disk: &dyn Disk, path: &Path, body: &str) -> Result<(
 }
 
 /// Reads the server id and cluster id. Returns `None` if there is no node file.
-pub(crate) fn identity(disk: &dyn Disk, dir: &Path) -> Result<Option<(NodeId, ClusterId)>, StoreError> {
+pub fn identity(disk: &dyn Disk, dir: &Path) -> Result<Option<(NodeId, ClusterId)>, StoreError> {
     let path = dir.join("node");
     let Some(text) = text_file(disk, &path)? else { return Ok(None) };
     let unusable = |reason: &str| StoreError::Unusable { path: path.clone(), reason: reason.to_owned() };

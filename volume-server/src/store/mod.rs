@@ -68,6 +68,7 @@ pub use compact::{CompactionStep, MissingNeedles, Next};
 pub use config::{IndexMode, StoreConfig};
 pub use error::{AppendError, CompactError, DeleteError, ReadError, StoreError};
 pub use fill::FillStart;
+pub use layout::identity;
 pub(crate) use live_stubs::{LiveStubs, StubTotals};
 pub use names::{Name, Names};
 pub use parts::NeedleParts;

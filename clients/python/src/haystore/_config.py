@@ -82,7 +82,7 @@ def resolve(
             return Target(servers, token.strip(), ca_file)
         origin = Origin(
             path.absolute(),
-            "named" if credentials else "default" if path == DEFAULT_CREDENTIALS else "profile",
+            "named" if credentials else "default" if path == _local_credentials() else "profile",
             frozenset(servers if set(servers) <= set(saved.servers) else saved.servers),
         )
         return Target(servers, saved.token, ca_file, saved.renewal, origin)
@@ -90,6 +90,12 @@ def resolve(
         f"{f'no token for {server}' if server else 'no server and token configured'}: run `hay login URL`, "
         'set HAY_SERVER and HAY_TOKEN, or pass credentials="DIR/credentials.toml"'
     )
+
+
+def _local_credentials() -> Path:
+    """The file that a `hay server` with the same environment writes."""
+    directory = os.environ.get("HAY_DIR")
+    return Path(directory, DEFAULT_CREDENTIALS.name) if directory else DEFAULT_CREDENTIALS
 
 
 def _saved_credentials(profile: str | None) -> list[Path]:
@@ -101,7 +107,7 @@ def _saved_credentials(profile: str | None) -> list[Path]:
         raise ConfigError("the profile name is invalid; see `hay profile list`")
     path = directory / "profiles" / f"{name}.toml"
     if not profile:
-        return [file for file in (DEFAULT_CREDENTIALS, path) if os.path.exists(file)]
+        return [file for file in (_local_credentials(), path) if os.path.exists(file)]
     if not path.exists():
         raise ConfigError(f"there is no profile {name}: create it with `hay login URL --profile {name}`")
     return [path]

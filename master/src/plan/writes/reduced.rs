@@ -54,8 +54,13 @@ pub(crate) fn reduced_placement<'a>(view: &View<'a>) -> Option<ReducedPlacement<
     if allowed_counts.is_empty() || fits_full_volume(view, |node| !is_missing(view, node)) {
         return None;
     }
-    // Too few servers have ever joined, as during the first start, or the others are draining or broken.
-    if !fits_full_volume(view, |_| true) {
+    let is_allowed = match view.policy.is_standalone {
+        // Its directories are all the servers that can come, and a disk that fails often turns read-only.
+        true => !has_opening_directory(view),
+        // Otherwise too few servers have ever joined, as during the first start, or the others are draining or broken.
+        false => fits_full_volume(view, |_| true),
+    };
+    if !is_allowed {
         return None;
     }
     candidates_by_tier(view)
@@ -63,6 +68,12 @@ pub(crate) fn reduced_placement<'a>(view: &View<'a>) -> Option<ReducedPlacement<
         .map(|(tier, servers)| ReducedPlacement { tier, members: one_per_host(view, servers) })
         .filter(|placement| allowed_counts.contains(&placement.members.len()))
         .min_by_key(|placement| placement.tier.tier())
+}
+
+/// Whether a process is still starting the server of one of its directories.
+fn has_opening_directory(view: &View<'_>) -> bool {
+    let reporting = view.state.nodes.keys().filter(|node| view.live.is_reporting(**node, view.now));
+    reporting.filter_map(|node| view.live.tiering(*node)).any(|tiering| tiering.disks.is_opening)
 }
 
 /// Whether a server is unusable, or has been silent for longer than a reconnection takes. Waiting until it counts as

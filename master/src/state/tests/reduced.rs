@@ -23,7 +23,7 @@ fn golden_bytes_of_reduced_volume_commands() {
 fn reduced_volume_needs_the_recorded_minimum() {
     let mut state = sealed_state();
     assert_eq!(state.apply(Command::CreateReduced(volumes(3, &[1, 2]))), STALE);
-    assert_eq!(state.apply(Command::SetReplicasMin(Some(1))), INVALID);
+    assert_eq!(state.apply(Command::SetReplicasMin(Some(0))), INVALID);
     apply(&mut state, [Command::SetReplicasMin(Some(2))]);
     assert_eq!(state.apply(Command::CreateReduced(volumes(3, &[1]))), STALE);
     assert_eq!(state.apply(Command::CreateReduced(volumes(3, &[1, 1]))), INVALID);

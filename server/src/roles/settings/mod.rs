@@ -3,6 +3,7 @@
 
 mod defaults;
 mod deprecated;
+mod displaced;
 mod identity;
 
 use std::ffi::OsString;
@@ -26,6 +27,12 @@ pub enum SettingsError {
     /// The file has a syntax error, or a setting that is unknown, repeated or invalid.
     #[error("{}, line {line}: {problem}", .path.display())]
     Invalid { path: PathBuf, line: usize, problem: String },
+    /// A variable names another data directory than the one that holds the store.
+    #[error(
+        "{variable} selects the data directory {}, which would leave the store in {} behind; name the one to use with \
+         --dir, or move the store", .chosen.display(), .store.display()
+    )]
+    Displaced { variable: &'static str, chosen: PathBuf, store: PathBuf },
 }
 
 /// Returns `command` with the values from the `--config` file, and from deprecated flags and variables, as
@@ -49,6 +56,9 @@ pub fn with_settings(command: Command, arguments: &[OsString]) -> Result<Command
         Ok(Some(path)) => load(&command, subcommand, path)?,
         _ => Vec::new(),
     };
+    if role == "server" {
+        displaced::check(matches, &defaults)?;
+    }
     Ok(command.mut_subcommand(role, |sub| {
         let sub = defaults.into_iter().fold(sub, |sub, default| {
             sub.mut_arg(default.id, |argument| argument.required(false).default_values(default.values))

@@ -34,7 +34,9 @@ pub fn flags(dirs: &TierDirs) -> Vec<String> {
     );
     fs::write(dirs.path("tiers.yaml"), text).unwrap();
     let config = format!("--config={}", dirs.path_text("tiers.yaml"));
-    vec![config, master_key_flag(dirs), "--replicas=2".to_owned(), "--stage-max=0".to_owned()]
+    // Scheduled backups would add needles at times that the tests do not control.
+    let fixed = ["--replicas=2", "--stage-max=0", "--backup-every=0"].map(str::to_owned);
+    [config, master_key_flag(dirs)].into_iter().chain(fixed).collect()
 }
 
 /// Returns a coded, a replicated and an encrypted file, one that only a snapshot and the trash have, and its successor.
