@@ -192,6 +192,11 @@ tests:
       - {series: 'hay_filer_offsite_overdue{namespace="brief"}', values: 1x5 0x55}
       - {series: 'hay_filer_offsite_overdue{namespace="lagging", instance="filer-0"}', values: 0x60}
       - {series: 'hay_filer_offsite_overdue{namespace="lagging", instance="filer-1"}', values: 1x60}
+      - {series: 'hay_filer_offsite_url_missing{namespace="forgotten", instance="filer-0"}', values: 0x60}
+      - {series: 'hay_filer_offsite_url_missing{namespace="forgotten", instance="filer-1"}', values: 1x60}
+      - {series: 'hay_filer_offsite_url_missing{namespace="ended"}', values: 1x5 0x55}
+      - {series: 'hay_filer_offsite_key_unconfirmed{namespace="unsaved"}', values: 1x60}
+      - {series: 'hay_filer_offsite_key_unconfirmed{namespace="saved"}', values: 1x20 0x40}
       - {series: 'hay_filer_offsite_unreadable_contents{namespace="lost"}', values: 3x60}
       - {series: 'hay_filer_offsite_unreadable_contents{namespace="brief"}', values: 3x20 0x40}
       - {series: 'hay_filer_offsite_unfetched_contents{namespace="stalled"}', values: 90-1x10 80x50}
@@ -204,6 +209,8 @@ tests:
         exp_samples:
           - {labels: '{alertname="HaystoreMetricsAbsent"}', value: 1}
           - {labels: '{alertname="HaystoreOffsiteCopyOverdue", namespace="outage"}', value: 1}
+          - {labels: '{alertname="HaystoreOffsiteUrlMissing", namespace="forgotten", instance="filer-1"}', value: 1}
+          - {labels: '{alertname="HaystoreOffsiteKeyUnconfirmed", namespace="unsaved"}', value: 1}
           - {labels: '{alertname="HaystoreOffsiteCopyIncomplete", namespace="lost"}', value: 1}
           - {labels: '{alertname="HaystoreOffsiteFetchStalled", namespace="stalled"}', value: 1}
 

@@ -31,7 +31,7 @@ pub use postgres::{
 pub use postgres::{DatabaseRelease, LostPeriod, OnLostCommits};
 pub use server::{
     CollectorConfig, ConversionError, Filer, FilerConfig, FilerDeps, FilerNetwork, OffsiteConfig,
-    OffsiteTarget, PackerConfig, PathIndexMode, Progress, StartError, StoreNeedles, force_single_node,
-    from_postgres, into_postgres, mark_restored,
+    OffsiteTarget, OwnKey, PackerConfig, PathIndexMode, Progress, StartError, StoreNeedles,
+    force_single_node, from_postgres, into_postgres, mark_restored,
 };
 pub use server::{FailoverConfig, Restored};

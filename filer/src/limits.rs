@@ -450,6 +450,12 @@ pub const OFFSITE_AUDIT_PASS_LONG: Duration = Duration::from_hours(365 * 24);
 pub const OFFSITE_AUDIT_PAUSE_INTERVALS: u32 = 10;
 /// How long a stopping filer waits for its last recovery point.
 pub const OFFSITE_LAST_POINT_TIMEOUT: Duration = Duration::from_secs(20);
+/// The interval at which the leader looks for the confirmation of a saved cluster key, while it needs one.
+pub const OFFSITE_CONFIRMATION_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a request for the status waits for the same lookup.
+pub const OFFSITE_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a starting single server tries to record the origin of its cluster key.
+pub const OFFSITE_RECORD_KEY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which a restored store checks the age of its hold.
 pub const OFFSITE_HOLD_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Fewer bytes of commands never cause a base before its time.

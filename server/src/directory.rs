@@ -5,6 +5,7 @@
 //! DIR/format             format version of the directory
 //! DIR/ballast            space for a start on a full disk
 //! DIR/cluster.key        cluster id and signing key, 0600
+//! DIR/key-generated      empty; during the first start, if the server has generated the key
 //! DIR/key-fingerprint    after a rotation: the newest cluster key in use, and the number of retired ones
 //! DIR/credentials.toml   server address and administrator's token, 0600
 //! DIR/joined             empty; marks a machine of a cluster (`hay server --peers`)

@@ -12,6 +12,7 @@ pub mod drop_in;
 mod empty_metadata;
 pub mod flags;
 mod gauges;
+pub mod key_origin;
 mod limited_disk;
 mod limits;
 pub mod machine_address;

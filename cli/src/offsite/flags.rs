@@ -21,7 +21,8 @@ Examples:
   hay offsite status
   hay offsite status --from s3://backup/hay --cluster-key cluster.key
 
-Without --from, the exit code is 1 if the recovery point is overdue or incomplete.", mut_arg("from", |from| from.env(None)))]
+Without --from, the exit code is 1 if the recovery point is overdue or incomplete, if the copy has
+stopped, or if the cluster key is not confirmed as saved.", mut_arg("from", |from| from.env(None)))]
     Status(Source),
     /// Have the running store publish a recovery point with all writes so far, and wait for it
     #[command(after_help = "\
@@ -44,6 +45,13 @@ Example:
 
 The store does the same in the background, at a limited rate. `hay job list` shows the progress.")]
     Audit,
+    /// End the running store's off-site copy, after offsite.url has been removed
+    #[command(after_help = "\
+Example:
+  hay offsite end
+
+A store that has lost the setting is degraded until you run this. The bucket is not changed.")]
+    End,
     /// Create a store's directory from the bucket. The contents follow once it runs
     #[command(after_help = "\
 Examples:
@@ -75,7 +83,10 @@ To use the standby, stop this command and run `hay offsite restore` with the sam
     /// Check that a recovery point can be restored
     #[command(after_help = "\
 Example:
-  hay offsite verify --from s3://backup/hay --cluster-key cluster.key --data")]
+  hay offsite verify --from s3://backup/hay --cluster-key cluster.key --data
+
+Use the key that you keep outside the site. If the server has generated its key, this confirms that it is saved, by
+adding one small object to the bucket. The store is degraded until then.")]
     Verify(VerifyArgs),
     /// Delete old recovery points, and the objects that only they need
     #[command(after_help = "\

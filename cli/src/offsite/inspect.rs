@@ -1,4 +1,4 @@
-//! `hay offsite status --from` and `verify`, which only read the bucket.
+//! `hay offsite status --from` and `verify`, which examine the bucket.
 
 use std::path::Path;
 
@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::flags::{Source, VerifyArgs};
 use super::rebuild::{catch_up, describe_missing, now_ms, rebuild, substitute, temporary, with_advice};
+use super::saved_key;
 use crate::offline::local_error;
 
 pub(super) async fn status(source: &Source, out: Output) -> Result<Exit, CommandError> {
@@ -94,13 +95,22 @@ pub(super) async fn verify(args: &VerifyArgs, out: Output) -> Result<Exit, Comma
     }
     let time = rfc3339(point.time_ms);
     let contents = &detached.contents;
+    let key_confirmed = match &contents.unconfirmed_key {
+        Some(fingerprint) => {
+            Some(saved_key::confirm(&repository, args.point.source.key_path()?, fingerprint, out).await)
+        }
+        None => None,
+    };
     if out.json() {
-        out.value(&json!({ "time": time, "point": point.number, "contents": contents.copies, "bytes": contents.bytes, "data_read": args.data, "bases_compared": is_compared }))?;
+        out.value(&json!({ "time": time, "point": point.number, "contents": contents.copies, "bytes": contents.bytes, "data_read": args.data, "bases_compared": is_compared, "key_confirmed": key_confirmed }))?;
     } else {
         let count = pluralize(contents.copies, "content", "contents");
         let bytes = format_bytes(contents.bytes);
         let check = if args.data { "read" } else { "present; --data reads them" };
         out.line(format_args!("the point of {time} can be restored: {count} ({bytes}) {check}"))?;
+        if key_confirmed == Some(true) {
+            out.line("the cluster key is confirmed as saved; keep this file outside the site")?;
+        }
     }
     Ok(Exit::Ok)
 }

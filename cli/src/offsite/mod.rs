@@ -8,6 +8,7 @@ mod open;
 pub(crate) mod prune;
 mod rebuild;
 mod restore;
+mod saved_key;
 mod status;
 
 use hay_command::{CommandError, Exit};
@@ -24,6 +25,7 @@ pub fn run(command: OffsiteCommand, global: &Global) -> Result<Exit, CommandErro
         OffsiteCommand::Status(source) => block_on(inspect::status(&source, out)),
         OffsiteCommand::Wait(args) => block_on(online::wait(&args, global.context()?)),
         OffsiteCommand::Audit => block_on(online::audit(global.context()?)),
+        OffsiteCommand::End => block_on(online::end(global.context()?)),
         OffsiteCommand::Heal => block_on(online::heal(global.context()?)),
         OffsiteCommand::Restore(args) => block_on(restore::restore(&args, out)),
         OffsiteCommand::Open(args) => open::open(*args, out),

@@ -1,4 +1,4 @@
-//! `hay offsite wait`, `heal` and `audit`, which start work in a running store.
+//! `hay offsite wait`, `heal`, `audit` and `end`, which direct a running store.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(60);
 /// Returns the time of a complete point after `since_ms`, or what stands in its way.
 fn reached(status: Option<OffsiteStatus>, since_ms: u64) -> Result<u64, String> {
     let status = status.ok_or("the filers do not report the off-site copy")?;
-    if let Some(reason) = status.degraded_reasons().into_iter().next() {
+    if let Some(reason) = status.faults().into_iter().next() {
         return Err(reason);
     }
     let cause = || status.problem.clone().unwrap_or_else(|| "`hay job list` shows the progress".to_owned());
@@ -62,6 +62,12 @@ pub(super) async fn audit(context: Context) -> Result<Exit, CommandError> {
     let requested = context.client.start_offsite_audit().await?;
     let text =
         "the store is reading its off-site copy; `hay job list` shows the progress under offsite-shipping";
+    print(context.out, &requested, |_| text.to_owned())
+}
+
+pub(super) async fn end(context: Context) -> Result<Exit, CommandError> {
+    let requested = context.client.end_offsite().await?;
+    let text = "the store has no off-site copy now; the recovery points in the bucket stay restorable";
     print(context.out, &requested, |_| text.to_owned())
 }
 

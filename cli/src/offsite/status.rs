@@ -30,6 +30,9 @@ pub(super) async fn status(context: Context) -> Result<Exit, CommandError> {
 
 fn describe(status: &OffsiteStatus) -> String {
     let point = match status.point_ms.zip(status.point_age_ms) {
+        Some((point_ms, age_ms)) if status.stopped => {
+            format!("{} ({} ago)", rfc3339(point_ms), format_duration(age_ms))
+        }
         Some((point_ms, age_ms)) => format!(
             "{} ({} ago; the limit is {})",
             rfc3339(point_ms),

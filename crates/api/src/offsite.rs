@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 /// The off-site copy that the store writes, and the progress of a restore from one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OffsiteStatus {
-    /// The bucket that the store writes to. Null for a restored store that makes no copy.
+    /// The bucket of the store's copy. Null for a restored store that makes no copy.
     pub url: Option<String>,
     /// The time of the newest recovery point that can be restored, in Unix milliseconds. Null until the first copy is
     /// complete, or while damage leaves none.
     pub point_ms: Option<u64>,
     pub point_age_ms: Option<u64>,
+    /// 0 while the copy is stopped.
     pub point_age_ms_max: u64,
     /// The newest recovery point is older than `point_age_ms_max`.
     pub overdue: bool,
@@ -25,6 +26,10 @@ pub struct OffsiteStatus {
     pub unfetched_bytes: u64,
     /// Why some of those cannot be fetched.
     pub fetch_problem: Option<String>,
+    /// Nothing is shipped, because the leading filer has no `offsite.url`, but no administrator has ended the copy.
+    pub stopped: bool,
+    /// The cluster key may exist only on the server, until `hay offsite verify` has used a saved one.
+    pub key_unconfirmed: bool,
 }
 
 /// The reply to a request that starts work on the off-site copy.
@@ -53,7 +58,22 @@ pub struct OffsiteHealing {
 impl OffsiteStatus {
     /// Why the cluster is degraded.
     pub fn degraded_reasons(&self) -> Vec<String> {
+        let key = self.key_unconfirmed.then(|| {
+            "the off-site copy is unreadable without the cluster key, which may exist only on this store's disks; save \
+             cluster.key outside the site, and run `hay offsite verify --from URL --cluster-key SAVED_FILE`"
+                .to_owned()
+        });
+        self.faults().into_iter().chain(key).collect()
+    }
+
+    /// The reasons that concern the recovery points or the fetch.
+    pub fn faults(&self) -> Vec<String> {
         let shipping = match (self.point_age_ms, &self.problem) {
+            _ if self.stopped => Some(format!(
+                "the off-site copy has stopped, because the leading filer has no offsite.url; set it to {} on every \
+                 filer. If this store is a drill or needs no copy, run `hay offsite end` instead",
+                self.url.as_deref().unwrap_or_default()
+            )),
             (Some(age_ms), problem) if self.overdue => Some(format!(
                 "the off-site copy is overdue: its newest recovery point is {} old; {}",
                 format_duration(age_ms),
@@ -84,6 +104,7 @@ impl OffsiteStatus {
     /// Conditions that leave the cluster healthy.
     pub fn warnings(&self) -> Vec<String> {
         let shipping = match (self.point_age_ms, &self.problem) {
+            _ if self.stopped => None,
             (None, None) if self.url.is_some() => Some(
                 "the off-site copy has no recovery point yet; `hay job list` shows the first copy's progress"
                     .to_owned(),
@@ -126,6 +147,8 @@ mod tests {
             (OffsiteStatus { overdue: true, ..current() }, Some("1 min old; shipping is behind"), None),
             (OffsiteStatus { overdue: true, problem: problem(), ..current() }, Some("refused"), None),
             (OffsiteStatus { unreadable: 1, ..current() }, Some("lacks 1 content "), None),
+            (OffsiteStatus { stopped: true, ..first() }, Some("set it to s3://b"), None),
+            (OffsiteStatus { key_unconfirmed: true, ..current() }, Some("cluster key"), None),
             (restored(), None, Some("fetch 2 contents")),
             (OffsiteStatus { fetch_problem: problem(), ..restored() }, Some("refused"), Some("fetch 2")),
         ] {

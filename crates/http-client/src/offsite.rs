@@ -16,6 +16,11 @@ impl Client {
         self.json(Method::POST, routes::OFFSITE_AUDIT).await
     }
 
+    /// Ends a copy whose setting was removed. Fails with `precondition_failed` while the leading filer has the setting.
+    pub async fn end_offsite(&self) -> Result<api::OffsiteRequested, ApiError> {
+        self.json(Method::POST, routes::OFFSITE_END).await
+    }
+
     /// Starts to heal lost contents from the off-site copy, unless that is in progress.
     pub async fn start_offsite_healing(&self) -> Result<api::OffsiteHealing, ApiError> {
         self.json(Method::POST, routes::OFFSITE_HEAL).await

@@ -223,6 +223,8 @@ pub fn adopt_volumes(dry_run: bool, merge: bool) -> String {
 pub const OFFSITE_POINT: &str = "/api/nfs/offsite/point";
 /// Starts an audit of the off-site copy.
 pub const OFFSITE_AUDIT: &str = "/api/nfs/offsite/audit";
+/// Ends the off-site copy.
+pub const OFFSITE_END: &str = "/api/nfs/offsite/end";
 /// The healing of lost contents from the off-site copy.
 pub const OFFSITE_HEAL: &str = "/api/nfs/offsite/heal";
 

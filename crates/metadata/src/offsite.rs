@@ -15,7 +15,7 @@ pub struct PlacedContent {
 /// The state of the off-site copy, as the leading filer knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsiteStatus {
-    /// The bucket that this store writes to, if any.
+    /// The bucket of this store's copy, if any.
     pub url: Option<String>,
     /// The time of the newest recovery point, in ms since the Unix epoch.
     pub point_ms: Option<u64>,
@@ -30,6 +30,10 @@ pub struct OffsiteStatus {
     pub unfetched_bytes: u64,
     /// Why some of those cannot be fetched.
     pub fetch_problem: Option<String>,
+    /// The store has a copy, but this filer has no setting for it.
+    pub is_stopped: bool,
+    /// The cluster key is not known to exist outside the store.
+    pub is_key_unconfirmed: bool,
 }
 
 /// What an administrator asks of the leading filer's off-site jobs. The work continues after the reply.
@@ -43,6 +47,8 @@ pub enum OffsiteRequest {
     Heal,
     /// Starts nothing.
     Progress,
+    /// Makes the store forget a copy that has stopped.
+    End,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,6 +10,7 @@
 mod audit;
 mod catalog;
 mod cipher;
+mod confirmations;
 mod error;
 mod holds;
 pub mod limits;

@@ -136,6 +136,19 @@ pub struct OffsiteConfig {
     pub source_access: hay_offsite::Access,
     /// Set by `--begin-empty`. Points of the lost metadata in the bucket are then expected.
     pub begins_empty: bool,
+    /// This filer serves a past state read-only, so a copy that the metadata names is not its own.
+    pub is_past_state: bool,
+    /// Only a single server has one.
+    pub own_key: Option<OwnKey>,
+}
+
+/// The cluster key in a single server's directory.
+#[derive(Debug, Clone)]
+pub struct OwnKey {
+    /// Names the seed that encrypts.
+    pub fingerprint: String,
+    /// This is the directory's first start, and the operator has put the key there.
+    pub is_supplied: bool,
 }
 
 /// The bucket to ship to.

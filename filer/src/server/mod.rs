@@ -38,7 +38,7 @@ mod webhooks;
 pub use self::config::{FilerConfig, FilerDeps, FilerNetwork, PathIndexMode, default_cache_size_mb};
 pub use self::jobs::collector::CollectorConfig;
 pub use self::jobs::packer::PackerConfig;
-pub use config::{OffsiteConfig, OffsiteTarget};
+pub use config::{OffsiteConfig, OffsiteTarget, OwnKey};
 pub use failover::FailoverConfig;
 pub use filer::Filer;
 pub use offline::conversion::{ConversionError, Move, Moved, Progress, from_postgres, into_postgres};

@@ -152,6 +152,7 @@ impl Standby {
         let (origin, listing) = (
             Origin {
                 bucket: hay_offsite::encode_settings(&repository.config)?,
+                url: repository.config.url.clone(),
                 point: (target.number, target.id),
                 timeline,
                 incarnation,

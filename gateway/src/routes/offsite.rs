@@ -25,6 +25,11 @@ pub(super) fn operations() -> Vec<Operation> {
             .json_response::<api::OffsiteRequested>(200)
             .summary("Starts to read the entire off-site copy, and to ship again what is damaged.")
             .errors([ErrorCode::PreconditionFailed]),
+        Operation::post("/api/nfs/offsite/end", "endOffsite", AccessLevel::Administrator)
+            .handler(handler!(call => start(call.app, &call.caller, OffsiteRequest::End)))
+            .json_response::<api::OffsiteRequested>(200)
+            .summary("Ends an off-site copy whose setting was removed. The bucket is not changed.")
+            .errors([ErrorCode::PreconditionFailed]),
         Operation::post("/api/nfs/offsite/heal", "healFromOffsite", AccessLevel::Administrator)
             .handler(handler!(call => healing(call.app, &call.caller, OffsiteRequest::Heal)))
             .json_response::<api::OffsiteHealing>(200)

@@ -176,6 +176,9 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     let unknown_losses = losses.as_ref().err().filter(|failure| !keeps_none(failure) && !refuses_writes);
     let unknown_losses =
         unknown_losses.map(|failure| format!("the record of losses is not available: {failure}"));
+    let unknown_offsite = offsite.as_ref().err().filter(|failure| !keeps_none(failure) && !refuses_writes);
+    let unknown_offsite =
+        unknown_offsite.map(|failure| format!("the state of the off-site copy is not available: {failure}"));
     let losses = losses.ok();
     for warning in losses.iter().flat_map(loss_warnings) {
         warnings.get_or_insert_default().push(warning);
@@ -247,7 +250,9 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         status.warnings.get_or_insert_default().push(warning);
     }
     status.assess();
-    if let Some(reason) = unknown_losses.filter(|_| status.health == Some(api::Health::Healthy)) {
+    if let Some(reason) =
+        unknown_losses.or(unknown_offsite).filter(|_| status.health == Some(api::Health::Healthy))
+    {
         (status.health, status.health_reasons) = (Some(api::Health::Degraded), vec![reason]);
     }
     let hung_disks = cluster.map(|status| status.hung_disks.clone()).unwrap_or_default();

@@ -139,7 +139,7 @@ impl OffsiteFlags {
             key: Some(offsite_key(key)),
             target,
             source_access: self.access.buckets.access(),
-            begins_empty: false,
+            ..OffsiteConfig::default()
         })
     }
 }

@@ -39,6 +39,7 @@ impl RestoredFiler {
             offsite: OffsiteConfig {
                 key: Some(offsite_key(&env.key)),
                 source_access: hay_offsite::Access::ReadOnly,
+                is_past_state: true,
                 ..OffsiteConfig::default()
             },
             ..FilerConfig::new(dir, env.key.cluster())

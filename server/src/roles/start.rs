@@ -117,6 +117,7 @@ async fn load_key(disk: &SharedDisk, path: &Path) -> anyhow::Result<ClusterKey> 
         if let Ok(metadata) = std::fs::metadata(&path) {
             check_private(&path, &metadata, "gives full access to the cluster")?;
         }
+        crate::key_origin::mark_in_use(&path);
         ClusterKey::load(disk.as_ref(), &path)?.with_context(|| {
             format!(
                 "cluster key file {0} not found; copy the cluster's key there, or for a new cluster run `hay \

@@ -28,7 +28,7 @@ use crate::restart::restart;
 use crate::roles::gateway::Greeting;
 use crate::roles::operations;
 use crate::tiers::Tiers;
-use crate::{process, signals};
+use crate::{key_origin, process, signals};
 
 pub use args::Args;
 pub(crate) use args::DEFAULT_DIR;
@@ -113,10 +113,12 @@ async fn serve_until(
     let key = match ClusterKey::load(disk.as_ref(), &key_path)? {
         Some(key) => key,
         None if directory.is_new() => {
+            key_origin::mark_generated(disk.as_ref(), &directory)?;
             redundancy::create_key(&args, disk.as_ref(), &key_path, random.as_ref())?
         }
         None => anyhow::bail!("{} is missing; restore it from a backup", key_path.display()),
     };
+    key_origin::mark_in_use(&key_path);
     crate::rotation::check_key(disk.as_ref(), &directory, &key)?;
     let (credentials, is_new) = Credentials::for_directory(
         disk.as_ref(),
@@ -135,6 +137,7 @@ async fn serve_until(
     let listeners = hay_gateway::Listeners { http: listener, s3: s3_listener };
     let roles = Roles::start(&args, &directory, env, listeners, token, is_new).await?;
     directory.mark_started(disk.as_ref())?;
+    key_origin::remove_marker(&directory);
     let ready = roles.observe();
     if let Some(listener) = operations_port {
         operations::serve_on(listener, "server", metrics, ready, Some(roles.traffic_check()));

@@ -71,6 +71,8 @@ impl Roles {
         let engine = args.path_index_mode.embedded();
         let mut offsite = args.offsite.config(engine.is_none(), &env.key, &env.clock, &env.random)?;
         offsite.begins_empty = args.begin_empty;
+        offsite.is_past_state = args.is_past_state;
+        offsite.own_key = Some(crate::key_origin::own_key(disk, directory, &env.key)?);
         let mode = engine.map(|engine| engine.with_layout(args.path_index_layout)).transpose()?;
         // Adding tiers cannot be undone, so check first that the filer will accept the metadata engine.
         if let Some(mode) = mode {
@@ -164,6 +166,7 @@ impl Roles {
                 super::surviving::adopt(&master, &volumes).await;
             }
             filer.consolidate(replicas.clone(), needles.clone(), args.gc_grace);
+            filer.record_own_key().await;
             filer.ship(replicas, needles.clone());
             filer.deliver_events(env.key.clone());
             filer.reencrypt_secrets(&env.key);

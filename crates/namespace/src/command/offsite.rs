@@ -6,7 +6,7 @@ use hay_common::offsite::Placement;
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
-use crate::schema::offsite::{FetchRow, ShipperRow};
+use crate::schema::offsite::{FetchRow, SavedKeyRow, ShipperRow};
 
 /// A command that names an outdated epoch changes nothing, and replies `done: 0`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +19,8 @@ pub enum OffsiteOp {
     Fetched(Vec<Fetched>),
     /// Points lost copies at new needles. See [`crate::features::offsite::HEALING_SINCE`].
     Healed(Vec<Healed>),
+    /// Replaces that row. See [`crate::features::offsite::SAVED_KEY_SINCE`].
+    RecordKey(SavedKeyRow),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -219,6 +219,8 @@ pub enum Family {
     OffsiteSource = 0xaa,
     /// {object}{offset} → a restored copy to store in a volume.
     FetchQueue = 0xab,
+    /// → whether the cluster key is known to be saved outside the store.
+    SavedKey = 0xac,
 
     // ---- the trash and snapshots: see [`super::saved`] ----
     /// {tenant} → the last set id, and the snapshots that are being created.

@@ -14,7 +14,7 @@ use super::values::{DecodeRowError, Row, decode_current, decode_fields};
 pub struct ShipperRow {
     /// Rises with each change of this row. It orders the shipping queue, and fences a deposed shipper.
     pub epoch: u64,
-    /// The bucket, while shipping is on.
+    /// The bucket, until an administrator ends the copy. Only a filer's settings allow it to write there.
     pub url: Option<String>,
     /// Garbage collection spares the copies that were queued before this epoch, for the point in progress.
     pub held_below: u64,
@@ -63,6 +63,18 @@ pub struct QueuedFetchRow {
     pub origin: Option<Location>,
 }
 
+/// The seed of the cluster key that a single server has used last. A store that began as a cluster has no such row.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedKeyRow {
+    pub fingerprint: String,
+    /// Whether the operator has supplied the seed, or has verified the off-site copy with a saved file that has it.
+    pub is_saved: bool,
+}
+
+impl Row for SavedKeyRow {
+    const NAME: &'static str = "saved key";
+}
+
 impl Row for ShipperRow {
     const NAME: &'static str = "shipper";
 }
@@ -85,6 +97,10 @@ impl Row for QueuedFetchRow {
 
 pub fn shipper() -> Key {
     key(Family::Shipper, &[])
+}
+
+pub fn saved_key() -> Key {
+    key(Family::SavedKey, &[])
 }
 
 pub fn source() -> Key {

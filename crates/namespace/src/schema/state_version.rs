@@ -90,7 +90,8 @@
 ///
 /// Version 27 adds public links that accept uploads into a directory ([`FOLDER_UPLOADS_SINCE`]).
 ///
-/// Version 28 keeps the bytes of a duplicate upload instead of an unverified copy ([`crate::reuse::SINCE`]).
+/// Version 28 keeps the bytes of a duplicate upload instead of an unverified copy ([`crate::reuse::SINCE`]), and
+/// records whether the cluster key is saved ([`crate::offsite::SAVED_KEY_SINCE`]).
 pub const STATE_VERSION: u8 = 28;
 
 /// First state-machine version in which a public upload link can have the path of a directory.

@@ -71,7 +71,7 @@ fn restored_copy_is_fetched_once() {
     world.put("unshipped", with_copy(2, 102)).unwrap();
     world.put("deleted", with_copy(3, 103)).unwrap();
     world.act(delete("deleted", false)).unwrap();
-    let origin = Origin { bucket: Vec::new(), point: (1, 1), timeline: 1, incarnation: 2 };
+    let origin = Origin { bucket: Vec::new(), url: "u".into(), point: (1, 1), timeline: 1, incarnation: 2 };
     let contents = detach(&world.rows.clone(), origin, &|_| true, &mut |key, value| {
         world.rows.remove(&key);
         world.rows.extend(value.map(|value| (key, value)));

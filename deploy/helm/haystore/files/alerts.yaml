@@ -196,6 +196,14 @@ groups:
         expr: min by (namespace) (hay_filer_offsite_overdue) > 0
         for: 10m
         annotations: {summary: "The off-site copy has no recent recovery point; hay offsite status gives the cause", read: "docs/operations/monitoring.md#off-site-copy"}
+      - alert: HaystoreOffsiteUrlMissing
+        expr: hay_filer_offsite_url_missing > 0
+        for: 10m
+        annotations: {summary: "{{ $labels.instance }} has no offsite.url, so the off-site copy stops while it leads", read: "docs/operations/offsite.md#move-or-end-the-copy"}
+      - alert: HaystoreOffsiteKeyUnconfirmed
+        expr: min by (namespace) (hay_filer_offsite_key_unconfirmed) > 0
+        for: 1h
+        annotations: {summary: "The cluster key that opens the off-site copy is not confirmed as saved", read: "docs/operations/offsite.md#save-the-key"}
       - alert: HaystoreOffsiteCopyIncomplete
         expr: min by (namespace) (hay_filer_offsite_unreadable_contents) > 0
         for: 30m

@@ -12,6 +12,7 @@ mod publish;
 mod repair;
 mod requests;
 mod reuse;
+mod saved_key;
 mod scan;
 mod session;
 mod shipper;
@@ -39,7 +40,7 @@ use super::core::{Core, unexpected_reply};
 use super::filer::Filer;
 use super::state::offsite::NewestPoint;
 use super::volumes::clients::ReadReplicas;
-use crate::limits::OFFSITE_OVERDUE_INTERVALS;
+use crate::limits::{OFFSITE_CONFIRMATION_TIMEOUT, OFFSITE_OVERDUE_INTERVALS};
 use crate::store::Effort;
 
 impl Filer {
@@ -47,8 +48,9 @@ impl Filer {
     pub fn ship(&self, replicas: Arc<dyn ReadReplicas>, writer: Writer) {
         self.start_job(shipper::Shipper::new(self.core.clone(), replicas.clone(), &self.config));
         self.start_job(fetcher::Fetcher::new(self.core.clone(), replicas, writer.clone()));
+        self.start_job(monitor::Monitor::new(self.core.clone()));
         if let Some(target) = &self.config.offsite.target {
-            self.start_job(monitor::Monitor::new(self.core.clone()));
+            self.start_job(saved_key::KeyWatcher::new(self.core.clone(), target.repository.clone()));
             self.start_job(healer::Healer::new(self.core.clone(), target.repository.clone(), writer));
         }
     }
@@ -91,10 +93,17 @@ async fn stored_status(core: &Core) -> Result<OffsiteStatus, Failure> {
         status.unfetched = source.copies;
         status.unfetched_bytes = source.bytes;
     }
-    let Some(target) = &core.offsite.config.target else { return Ok(status) };
+    if core.offsite.config.is_past_state {
+        return Ok(status);
+    }
     // The report is read first. A repair ends only after the row names a sound point.
     let newest_point = core.offsite.report.borrow().newest_point;
     let row = query(core, Effort::Small, shipper_row).await?;
+    let Some(target) = &core.offsite.config.target else {
+        let point_ms = row.published.map(|point| point.time_ms);
+        return Ok(OffsiteStatus { is_stopped: row.url.is_some(), url: row.url, point_ms, ..status });
+    };
+    status.is_key_unconfirmed = saved_key::unconfirmed(core).await?.is_some();
     let mut age_max = target.every * OFFSITE_OVERDUE_INTERVALS;
     if matches!(core.backend, Backend::Postgres(_)) {
         age_max += target.base_every;
@@ -113,9 +122,15 @@ async fn stored_status(core: &Core) -> Result<OffsiteStatus, Failure> {
 impl Core {
     pub(super) async fn offsite_status(&self) -> Result<OffsiteStatus, Failure> {
         self.backend.read_barrier().await?;
-        let status = stored_status(self).await?;
+        let mut status = stored_status(self).await?;
         if status != OffsiteStatus::default() {
             self.backend.check_leader()?;
+        }
+        if let Some(target) = self.offsite.config.target.as_ref().filter(|_| status.is_key_unconfirmed) {
+            // The operator who has just verified the copy need not wait for the job.
+            let lookup = Box::pin(saved_key::collect_confirmation(self, &target.repository));
+            let is_saved = tokio::time::timeout(OFFSITE_CONFIRMATION_TIMEOUT, lookup).await;
+            status.is_key_unconfirmed = !matches!(is_saved, Ok(Ok(true)));
         }
         Ok(OffsiteStatus {
             problem: self.offsite.report.borrow().problem.clone(),

@@ -1,4 +1,4 @@
-//! Runs on every filer. It keeps the unshipped entries of the Raft log, and reports the recovery point's age.
+//! Runs on every filer. It keeps the unshipped entries of the Raft log, and reports the copy's state in the metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,8 @@ use crate::server::core::Core;
 use crate::store::Effort;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval in a store without a copy, which another filer may start.
+const INTERVAL_WITHOUT_COPY: Duration = Duration::from_secs(10);
 
 pub(super) struct Monitor {
     core: Arc<Core>,
@@ -32,17 +34,22 @@ impl Job for Monitor {
 
     async fn run(&mut self, _: &Progress) -> Result<Next, Failure> {
         let core = &self.core;
+        let status = stored_status(core).await?;
+        metrics::gauge!("hay_filer_offsite_url_missing").set(u8::from(status.is_stopped));
+        if core.offsite.config.target.is_none() {
+            return Ok(Next::Idle(if status.is_stopped { INTERVAL } else { INTERVAL_WITHOUT_COPY }));
+        }
         if let Backend::Raft(group) = &core.backend {
             let row = query(core, Effort::Small, shipper_row).await?;
             let first = row.published.map(|point| point.log_index).or((row.held_below > 0).then_some(0));
             // A gap costs only a base, whereas a full disk stops writes.
             group.hold_log(first.filter(|_| !core.reserve.is_near()));
         }
-        let status = stored_status(core).await?;
         let age_ms = core.clock.wall_ms().saturating_sub(status.point_ms.unwrap_or(self.started_ms));
         metrics::gauge!("hay_filer_offsite_point_age_seconds").set(age_ms as f64 / 1e3);
         metrics::gauge!("hay_filer_offsite_overdue").set(u8::from(age_ms > status.point_age_ms_max));
         metrics::gauge!("hay_filer_offsite_unreadable_contents").set(status.unreadable as f64);
+        metrics::gauge!("hay_filer_offsite_key_unconfirmed").set(u8::from(status.is_key_unconfirmed));
         Ok(Next::Idle(INTERVAL))
     }
 }

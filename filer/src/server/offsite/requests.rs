@@ -4,10 +4,13 @@ use std::sync::atomic::Ordering;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::offsite::{Healing, OffsiteReply, OffsiteRequest};
-use hay_namespace::offsite::HEALING_SINCE;
+use hay_namespace::offsite::{HEALING_SINCE, shipper_row};
 
+use super::query;
+use super::session::{advance, retargeted};
 use crate::limits::OFFSITE_LAST_POINT_TIMEOUT;
 use crate::server::core::Core;
+use crate::store::Effort;
 
 impl Core {
     /// The caller has checked that an administrator asks.
@@ -16,7 +19,7 @@ impl Core {
         request: OffsiteRequest,
     ) -> Result<OffsiteReply, Failure> {
         self.backend.check_leader()?;
-        if self.offsite.config.target.is_none() {
+        if self.offsite.config.target.is_none() && request != OffsiteRequest::End {
             let text = "the store makes no off-site copy; set offsite.url on every filer";
             return Err(Failure::new(ErrorCode::PreconditionFailed, text));
         }
@@ -30,8 +33,24 @@ impl Core {
             }
             OffsiteRequest::Heal => self.start_healing().await?,
             OffsiteRequest::Progress => {}
+            OffsiteRequest::End => self.end_copy().await?,
         }
         Ok(OffsiteReply { time_ms, healing: requests.healing.lock().clone() })
+    }
+
+    /// Changes only the metadata, so a drill or a copied store can run it. Repeating it changes nothing.
+    async fn end_copy(&self) -> Result<(), Failure> {
+        if self.offsite.config.target.is_some() {
+            let text = "the leading filer would start the off-site copy again; first remove offsite.url from every \
+                        filer, and restart them";
+            return Err(Failure::new(ErrorCode::PreconditionFailed, text));
+        }
+        let row = query(self, Effort::Small, shipper_row).await?;
+        if let Some(url) = &row.url {
+            advance(self, retargeted(&row, None)).await?;
+            tracing::info!(url, "off-site copy ended");
+        }
+        Ok(())
     }
 
     async fn start_healing(&self) -> Result<(), Failure> {

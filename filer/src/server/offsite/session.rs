@@ -202,6 +202,9 @@ impl Session {
         }
         let url = Some(self.target.repository.config.url.clone());
         self.state.incarnation = incarnation(&self.core).await?;
+        if let Some(previous) = row.url.as_ref().filter(|_| row.url != url) {
+            tracing::warn!(previous, url, "off-site copy moved, because offsite.url has changed");
+        }
         self.state.row = if row.url == url { row } else { retargeted(&row, url) };
         self.update(|row| row.held_below = 0).await
     }

@@ -10,7 +10,7 @@ use hay_offsite::OffsiteError;
 
 use super::capture::EXPORT_FILE;
 use super::query;
-use super::session::{Session, Settings, advance, retargeted};
+use super::session::{Session, Settings, advance};
 use crate::server::config::FilerConfig;
 use crate::server::core::Core;
 use crate::server::jobs::leadership::{Leadership, RETRY_DELAY, STANDBY};
@@ -37,8 +37,11 @@ impl Shipper {
         let core = &self.core;
         let Some(target) = &core.offsite.config.target else {
             let row: ShipperRow = query(core, Effort::Small, shipper_row).await?;
+            // The copy pauses as in an outage. Only an unfinished point must stop holding garbage collection back.
+            if row.held_below > 0 {
+                advance(core, ShipperRow { held_below: 0, ..row.clone() }).await?;
+            }
             if let Some(url) = &row.url {
-                advance(core, retargeted(&row, None)).await?;
                 tracing::warn!(url, "off-site copy stopped, because this filer has no offsite.url");
             }
             return Ok(Next::Idle(Duration::MAX));

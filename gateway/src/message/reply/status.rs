@@ -75,7 +75,7 @@ pub(crate) fn filer_status_json(filer: &FilerStatus) -> api::FilerStatus {
     }
 }
 
-/// Returns `None` if the store neither ships nor fetches.
+/// Returns `None` if the store has no copy, and fetches nothing.
 pub(crate) fn offsite_status_json(status: OffsiteStatus, now_ms: u64) -> Option<api::OffsiteStatus> {
     let point_age_ms = status.point_ms.map(|point_ms| now_ms.saturating_sub(point_ms));
     (status.url.is_some() || status.unfetched > 0).then_some(api::OffsiteStatus {
@@ -83,12 +83,14 @@ pub(crate) fn offsite_status_json(status: OffsiteStatus, now_ms: u64) -> Option<
         point_ms: status.point_ms,
         point_age_ms,
         point_age_ms_max: status.point_age_ms_max,
-        overdue: point_age_ms > Some(status.point_age_ms_max),
+        overdue: !status.is_stopped && point_age_ms > Some(status.point_age_ms_max),
         unreadable: status.unreadable,
         problem: status.problem,
         unfetched: status.unfetched,
         unfetched_bytes: status.unfetched_bytes,
         fetch_problem: status.fetch_problem,
+        stopped: status.is_stopped,
+        key_unconfirmed: status.is_key_unconfirmed,
     })
 }
 

@@ -1,6 +1,6 @@
 //! The off-site copy's state in the status, the metrics and the list of jobs.
 
-use crate::harness::{CommandOutput, START_TIMEOUT, Server, eventually, hay};
+use crate::harness::{CommandOutput, Runbook, START_TIMEOUT, Server, eventually, hay};
 
 fn run(server: &Server, command: &str) -> CommandOutput {
     let args: Vec<_> = command.split(' ').collect();
@@ -39,6 +39,13 @@ fn status_and_metrics_show_an_absent_a_current_and_an_overdue_copy() {
     server.stop();
     server.add_args(&["--offsite-url", &url, "--offsite-every", "200ms"]);
     server.restart();
+    let saved_key = temp.path().join("saved.key");
+    std::fs::copy(server.dir().join("cluster.key"), &saved_key).unwrap();
+    run(&server, "offsite wait").ok();
+    let mut steps = Runbook::read("docs/operations/offsite.md", "Save the key");
+    let values = [("s3://backup/hay", &*url), ("saved.key", saved_key.to_str().unwrap())];
+    run(&server, &steps.next("hay offsite verify", &values).join(" ")).ok();
+    steps.assert_finished();
     let status = wait_for(&server, "offsite status --json", 0, &[&url]).json();
     assert!(status["point_ms"].is_u64() && status["point_age_ms_max"] == 2_000, "{status}");
     let text = wait_for(&server, "cluster status", 0, &["healthy", &format!("off-site    {url}")]).text();

@@ -20,6 +20,15 @@ fn now() -> String {
     rfc3339(SystemClock::shared().wall_ms())
 }
 
+/// Gives a new store a cluster key, so that it is healthy without a confirmation.
+pub(crate) fn supply_key(dir: &std::path::Path) {
+    let file = dir.join("cluster.key");
+    if !file.exists() {
+        std::fs::create_dir_all(dir).unwrap();
+        hay(&["cluster", "new-key", file.to_str().unwrap()], &[]).ok();
+    }
+}
+
 /// What survives the loss of a store: its bucket and its keys. Restored stores get directories beside them.
 struct Site {
     dirs: TierDirs,
@@ -49,6 +58,7 @@ impl Site {
     }
 
     fn start_shipping(&self, dir: &str, args: &[&str]) -> Server {
+        supply_key(&self.dirs.path(dir));
         let server = self.start(dir, &[&self.shipping_flags(), args].concat());
         self.keep_key(&server);
         server

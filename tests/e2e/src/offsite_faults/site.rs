@@ -183,6 +183,7 @@ impl Site {
 
     /// Starts a server that does not ship. The commands use the first server's key.
     pub fn serve(&self, dir: &str, args: &[&str]) -> Server {
+        crate::offsite::supply_key(&self.path(dir));
         let args = ["--gc-grace=0s"].iter().chain(args).map(|arg| (*arg).to_owned()).collect();
         let start = StartOptions { dir: Some(self.path(dir)), args, ..StartOptions::default() };
         let server = Server::start_in(

@@ -21,7 +21,7 @@ use crate::contents::shipping::dequeue;
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, collect_keys, just_after, read};
 use crate::schema::copies::Shipment;
 use crate::schema::keys::{self, Family, Key};
-use crate::schema::offsite::{FetchRow, QueuedFetchRow, SourceRow, fetch_queue, shipper, source};
+use crate::schema::offsite::{FetchRow, QueuedFetchRow, SourceRow, fetch_queue, saved_key, shipper, source};
 use crate::schema::values::{CopyRow, LogTimeRow, Row};
 use crate::tree::hints;
 
@@ -31,6 +31,8 @@ pub use crate::contents::shipping::shipper_row;
 pub const SINCE: u8 = 12;
 /// First state-machine version that heals lost copies from the off-site copy.
 pub const HEALING_SINCE: u8 = 16;
+/// First state-machine version that records whether the cluster key is saved.
+pub const SAVED_KEY_SINCE: u8 = 28;
 
 /// Only a cluster administrator may direct the jobs of the off-site copy.
 pub fn authorize(rows: &dyn Rows, token: &TokenHash) -> OpResult<()> {
@@ -48,6 +50,7 @@ pub(crate) fn apply(context: &mut Context<'_, '_>, op: &OffsiteOp) -> Result<Out
         OffsiteOp::Shipped { epoch, copies } if *epoch == current => record_shipped(context, copies)?,
         OffsiteOp::Fetched(copies) => record_fetched(context, copies)?,
         OffsiteOp::Healed(copies) => healing::record_healed(context, copies)?,
+        OffsiteOp::RecordKey(row) => context.batch.put(saved_key(), row),
         OffsiteOp::Advance(_) | OffsiteOp::Shipped { .. } => {
             return Ok(Outcome::Fenced);
         }

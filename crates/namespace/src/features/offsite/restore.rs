@@ -12,11 +12,13 @@ use crate::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::encryption::encrypted_needle;
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::losses::{VolumeLoss, volume_loss};
-use crate::schema::offsite::{FetchRow, QueuedFetchRow, ShipperRow, SourceRow, fetch_queue, shipper, source};
+use crate::schema::offsite::{
+    FetchRow, QueuedFetchRow, SavedKeyRow, ShipperRow, SourceRow, fetch_queue, saved_key, shipper, source,
+};
 use crate::schema::values::{CopyRow, Counters, GcCountersRow, LogTimeRow, RestoredRow, Row, STATE_VERSION};
 
-/// These rows describe the lost store's log, gateways or volumes.
-const OMITTED: [Family; 12] = [
+/// These rows describe the lost store's log, gateways, volumes or key file.
+const OMITTED: [Family; 13] = [
     Family::Applied,
     Family::Session,
     Family::SessionExpiry,
@@ -29,12 +31,14 @@ const OMITTED: [Family; 12] = [
     Family::MergeQueue,
     Family::ShipQueue,
     Family::FetchQueue,
+    Family::SavedKey,
 ];
 
 /// Where the metadata comes from.
 pub struct Origin {
     /// See [`SourceRow::bucket`].
     pub bucket: Vec<u8>,
+    pub url: String,
     pub point: (u32, u128),
     /// The timeline that the restored store may succeed, or 0.
     pub timeline: u128,
@@ -54,6 +58,8 @@ pub struct Contents {
     pub missing: u64,
     /// The one of those that was shipped first.
     pub first_missing: Option<PlacedContent>,
+    /// The fingerprint of the seed for which the original store awaited a confirmation.
+    pub unconfirmed_key: Option<String>,
 }
 
 /// Writes a row, or removes it.
@@ -66,6 +72,7 @@ pub fn detach(
     is_listed: &dyn Fn(&PlacedContent) -> bool,
     write: &mut Write<'_>,
 ) -> Result<Contents, RowsError> {
+    let unsaved_key = read::<SavedKeyRow>(rows, &saved_key())?.filter(|row| !row.is_saved);
     for family in OMITTED {
         rows.walk(&keys::all(family), Order::Forward, &mut |key, _| {
             write(key.to_vec(), None).map(|()| Walk::Continue)
@@ -74,7 +81,9 @@ pub fn detach(
     let mut counters = Counters { sessions: 0, ..read(rows, &keys::counters())?.unwrap_or_default() };
     let contents = detach_copies(rows, &mut counters, is_listed, write)?;
     let collected = read(rows, &keys::gc_counters())?.unwrap_or_default();
-    let Origin { bucket, point, timeline, incarnation } = origin;
+    let Origin { bucket, url, point, timeline, incarnation } = origin;
+    // A store that takes over is meant to continue the copy, so it reports a start without the setting. A drill has no copy.
+    let url = (timeline != 0).then_some(url);
     let log_row = LogTimeRow { ship_epoch: None, ..supported_log_row(rows, STATE_VERSION)? };
     for (key, value) in [
         (keys::counters(), counters.encode()),
@@ -83,13 +92,13 @@ pub fn detach(
         (keys::restored(), RestoredRow { backup: BackupId::from_random(incarnation), incarnation }.encode()),
         (
             shipper(),
-            ShipperRow { epoch: shipper_row(rows)?.epoch, timeline, ..ShipperRow::default() }.encode(),
+            ShipperRow { epoch: shipper_row(rows)?.epoch, url, timeline, ..ShipperRow::default() }.encode(),
         ),
         (source(), SourceRow { bucket, point, copies: contents.copies, bytes: contents.bytes }.encode()),
     ] {
         write(key, Some(value))?;
     }
-    Ok(contents)
+    Ok(Contents { unconfirmed_key: unsaved_key.map(|row| row.fingerprint), ..contents })
 }
 
 fn detach_copies(

@@ -40,6 +40,9 @@ fn offsite_encodings_are_stable() {
     check(QueuedFetchRow { fetch: row, origin: Some(copy.location) }, &format!("02{fetch}010003effdb6f50d"));
     let first_version = [&[1][..], &postcard::to_extend(&row, Vec::new()).unwrap()].concat();
     assert_eq!(QueuedFetchRow::decode(&first_version).unwrap(), QueuedFetchRow { fetch: row, origin: None });
+    let saved = SavedKeyRow { fingerprint: "f".into(), is_saved: true };
+    check(saved.clone(), "01016601");
+    assert_eq!(hex(&saved_key()), "ac");
     let copies = vec![Shipped { hash, copy: copy.id, placement: Some(placement) }];
     for (op, expected) in [
         (OffsiteOp::Advance(Box::new(state)), "0009010175010203010405060708".to_owned()),
@@ -52,6 +55,7 @@ fn offsite_encodings_are_stable() {
             OffsiteOp::Healed(vec![Healed { hash, lost: copy, needle: copy }]),
             format!("0301{h}{needle}{needle}"),
         ),
+        (OffsiteOp::RecordKey(saved), "04016601".to_owned()),
     ] {
         check(Proposal { wall_ms: 5, op: Op::Offsite(op) }, &format!("010523{expected}"));
     }
