@@ -435,6 +435,12 @@ pub const POSTGRES_BUCKET_LOCATION_TTL: Duration = Duration::from_secs(10);
 pub const OFFSITE_OVERDUE_INTERVALS: u32 = 10;
 /// A store that has published no point for this many intervals can be succeeded by a restored one.
 pub const OFFSITE_CLAIM_INTERVALS: u32 = 3;
+/// The longest interval that a shipping filer leaves between two uploads, however rare its points are.
+pub const OFFSITE_SIGN_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// How late a point may be before the filer uploads another object, as a sign that it runs.
+pub const OFFSITE_SIGN_DELAY: Duration = Duration::from_secs(5);
+/// How long after that interval a silent writer counts as stopped. It allows for that delay and one upload.
+pub const OFFSITE_SILENCE_MARGIN: Duration = Duration::from_secs(15);
 /// The time between two comparisons of all copies with the off-site bucket.
 pub const OFFSITE_SCAN_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// The same while some copies are unreadable, in intervals between points.

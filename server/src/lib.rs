@@ -7,6 +7,7 @@
 pub mod allocator;
 mod ballast;
 pub mod build_profile;
+mod copies;
 pub mod directory;
 pub mod drop_in;
 mod empty_metadata;

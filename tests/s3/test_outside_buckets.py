@@ -208,7 +208,8 @@ def test_clone_with_read_only_buckets_changes_nothing(store, mock):
     store.freeze("cold")
     store.online("offsite wait")
     store.stop()
-    classes = {(r.key[:4], r.headers["x-amz-storage-class"]) for r in mock.requests if r.method == "PUT"}
+    puts = [r for r in mock.requests if r.method == "PUT" and "/claims/" not in r.key]
+    classes = {(r.key[:4], r.headers["x-amz-storage-class"]) for r in puts}
     assert classes == {("cold", "STANDARD_IA"), ("copy", "GLACIER_IR")}
 
     mock.requests.clear()

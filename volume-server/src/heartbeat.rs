@@ -219,7 +219,12 @@ impl Heartbeat {
         self.status.rejection.send_if_modified(|rejection| rejection.take().is_some());
         self.status.last_contact.send_replace(Some(self.clock.monotonic()));
         let queued = match command {
-            Command::Acknowledge(settings) => {
+            Command::Acknowledge { settings, is_store_copy } => {
+                self.replication
+                    .tiers
+                    .claimer
+                    .iter()
+                    .for_each(|claimer| claimer.set_store_copy(is_store_copy));
                 self.reported.check_every = settings.map(|settings| settings.check_every);
                 self.replication.tiers.configure(settings);
                 return Ok(false);

@@ -54,4 +54,4 @@ pub use limits::INDEX_CACHE_BYTES;
 pub use maintenance::{Maintenance, TaskError, TaskKind, TaskState, TaskStatus};
 pub use server::{Deps, StartError, VolumeServer};
 pub use store::check_shards;
-pub use tiers::{Promoted, TierRole};
+pub use tiers::{DirectoryFacts, Promoted, TierRole, take_over_claim};

@@ -152,6 +152,15 @@ pub const RECHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
 pub const RECHECK_INTERVAL_MAX: Duration = Duration::from_secs(300);
 /// One such round ends for a volume after this many failed reads.
 pub const RECHECK_FAILURES_MAX: usize = 2;
+/// Interval between two renewals of a cold-tier server's claim on the bucket. Each costs one get and one put.
+pub const CLAIM_RENEW_EVERY: Duration = Duration::from_secs(10);
+/// How long a claim must stay unchanged before its holder counts as stopped. It exceeds the interval between renewals
+/// plus the timeouts of their requests.
+pub const CLAIM_WATCH_TIME: Duration = Duration::from_secs(25);
+/// Interval at which a server checks a claim that it does not hold.
+pub const CLAIM_POLL: Duration = Duration::from_secs(1);
+/// How long a stopping server waits for the last renewal of its claim.
+pub const CLAIM_LAST_RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between probes while the bucket is failing.
 pub const BUCKET_PROBE_EVERY: Duration = Duration::from_secs(2);
 /// Interval at which the stubs of an unchanged volume are compared with the bucket's listing.

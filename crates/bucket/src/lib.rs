@@ -23,6 +23,7 @@ mod tests;
 pub use hay_common::tiers::ObjectName;
 
 pub use crate::bucket::Bucket;
+pub use crate::bucket::claim::WriteRight;
 pub use crate::bucket::immutable::Listed;
 pub use crate::config::{Access, Addressing, BucketConfig, CredentialSource};
 pub use crate::error::{BucketError, ObjectFault};

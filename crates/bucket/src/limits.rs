@@ -29,6 +29,11 @@ pub(crate) const ERROR_CODE_BYTES_MAX: usize = 48;
 /// How much of an operating system's or TLS library's message an error quotes.
 pub(crate) const DETAIL_CHARS_MAX: usize = 200;
 
+/// The size of a server's claim. Real ones have about 100 bytes.
+pub(crate) const CLAIM_BYTES_MAX: u64 = 1 << 10;
+/// How long an upload or delete waits for the server's claim. A moved server takes half a minute to get it.
+pub(crate) const CLAIM_WAIT_MAX: Duration = Duration::from_secs(60);
+
 /// Gets in flight.
 pub(crate) const GETS_IN_FLIGHT_MAX: usize = 64;
 /// Puts, lists and deletes in flight.

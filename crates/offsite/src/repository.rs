@@ -83,6 +83,12 @@ impl Repository {
         Ok(self.bucket.probe_immutable(name, object).await?)
     }
 
+    /// The number of metadata objects, including probes, that were written for the points after `point`.
+    pub async fn count_parts_after(&self, point: u32) -> Result<usize, OffsiteError> {
+        let first = format!("{:010}", point.saturating_add(1));
+        Ok(self.bucket.list_after("metadata", &first).await?.len())
+    }
+
     pub(crate) fn new_id(&self, point: u32) -> ObjectId {
         let mut nonce = [0; 12];
         self.random.fill(&mut nonce);

@@ -136,6 +136,8 @@ pub struct OffsiteConfig {
     pub source_access: hay_offsite::Access,
     /// Set by `--begin-empty`. Points of the lost metadata in the bucket are then expected.
     pub begins_empty: bool,
+    /// Names the data directory until its machine restarts. No copy of the directory has this name meanwhile.
+    pub directory_identity: String,
     /// This filer serves a past state read-only, so a copy that the metadata names is not its own.
     pub is_past_state: bool,
     /// Only a single server has one.

@@ -143,11 +143,14 @@ pub(super) fn encode_command(server_command: ServerCommand, lease_key: Bytes) ->
         ServerCommand::Scrub { volume } => Command::Scrub(v1::ScrubVolume { volume: volume.0 }),
         ServerCommand::Shard(command) => command.into(),
         ServerCommand::FullReport => Command::FullReport(v1::FullReport {}),
-        ServerCommand::Acknowledge { sequence, heat_settings } => Command::Acknowledge(v1::Acknowledge {
-            sequence,
-            lease_key,
-            heat_settings: heat_settings.map(Into::into),
-        }),
+        ServerCommand::Acknowledge { sequence, heat_settings, is_store_copy } => {
+            Command::Acknowledge(v1::Acknowledge {
+                is_store_copy,
+                sequence,
+                lease_key,
+                heat_settings: heat_settings.map(Into::into),
+            })
+        }
     };
     v1::HeartbeatCommand { command: Some(command), ..Default::default() }
 }

@@ -172,5 +172,5 @@ pub enum ServerCommand {
     /// Send a full report.
     FullReport,
     /// Acknowledges a report.
-    Acknowledge { sequence: u64, heat_settings: Option<HeatSettings> },
+    Acknowledge { sequence: u64, heat_settings: Option<HeatSettings>, is_store_copy: bool },
 }

@@ -12,8 +12,16 @@ use crate::core::MasterCore;
 use crate::error::HeartbeatError;
 use crate::limits::LARGE_REPORT_VOLUMES;
 use crate::live::{Report, ReportOutcome, ServerCommand};
-use crate::plan::confirm;
+use crate::plan::{View, confirm, is_store_copy};
 use crate::state::{Command, Node};
+
+fn acknowledgement(view: &View<'_>, node: NodeId, sequence: u64) -> ServerCommand {
+    ServerCommand::Acknowledge {
+        sequence,
+        heat_settings: view.tiering().map(|policy| policy.heat_settings()),
+        is_store_copy: view.state.is_bucket_server(node) && is_store_copy(view),
+    }
+}
 
 /// The master's side of a heartbeat stream.
 pub(crate) struct Session {
@@ -76,11 +84,9 @@ impl Session {
             let state = core.shared.state.read();
             let mut live = core.live.lock();
             let outcome = live.process_report(session, report, now);
-            let heat_settings = core.view(&state, &live).tiering().map(|policy| policy.heat_settings());
+            let acknowledgement = acknowledgement(&core.view(&state, &live), node, sequence);
             match outcome {
-                ReportOutcome::Accepted => {
-                    live.send(node, ServerCommand::Acknowledge { sequence, heat_settings }, now)
-                }
+                ReportOutcome::Accepted => live.send(node, acknowledgement, now),
                 ReportOutcome::NeedFullReport => live.send(node, ServerCommand::FullReport, now),
                 ReportOutcome::Replaced => return Err(HeartbeatError::Replaced),
             }
@@ -122,8 +128,8 @@ impl Session {
             if !live.keep_alive(node, session, now) {
                 return Err(HeartbeatError::Replaced);
             }
-            let heat_settings = core.view(&state, &live).tiering().map(|policy| policy.heat_settings());
-            live.send(node, ServerCommand::Acknowledge { sequence, heat_settings }, now);
+            let acknowledgement = acknowledgement(&core.view(&state, &live), node, sequence);
+            live.send(node, acknowledgement, now);
         }
     }
 

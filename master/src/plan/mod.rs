@@ -45,6 +45,7 @@ pub use facts::eligibility::{Excluded, excluded};
 pub use facts::faults::Fault;
 pub use facts::mixed::{MemberDigests, MixedScan, absent_mixed_members, plan_member_loss, scan_mixed};
 pub use facts::space::pressured;
+pub use facts::tiers::is_store_copy;
 pub use moves::jobs::{describe_job, jobs, planned_job, resolve_goal};
 pub use moves::progress::{MoveRejection, is_rebalancing};
 pub use moves::tiers::{Scope, TierPlan, plan_tiers};

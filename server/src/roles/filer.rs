@@ -226,6 +226,7 @@ pub(crate) async fn start(
     let engine = args.path_index_mode.embedded();
     let mut offsite = args.offsite.config(engine.is_none(), &env.key, &env.clock, &env.random)?;
     offsite.begins_empty = args.begin_empty;
+    offsite.directory_identity = crate::copies::directory_identity(directory.path(), env.random.as_ref());
     let ca_file = args.gateway_ca_file.clone();
     let administrator =
         Administrator::for_directory(&env, directory, &args.gateway, ca_file, args.new_token)?;

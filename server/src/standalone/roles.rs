@@ -73,6 +73,7 @@ impl Roles {
         offsite.begins_empty = args.begin_empty;
         offsite.is_past_state = args.is_past_state;
         offsite.own_key = Some(crate::key_origin::own_key(disk, directory, &env.key)?);
+        offsite.directory_identity = crate::copies::directory_identity(directory.path(), env.random.as_ref());
         let mode = engine.map(|engine| engine.with_layout(args.path_index_layout)).transpose()?;
         // Adding tiers cannot be undone, so check first that the filer will accept the metadata engine.
         if let Some(mode) = mode {

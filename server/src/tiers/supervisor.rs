@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Context;
 use hay_common::disk::SharedDisk;
 use hay_volume_server::store::{StoreError, is_read_only};
-use hay_volume_server::{Deps, TierRole, VolumeServer, VolumeServerConfig};
+use hay_volume_server::{Deps, DirectoryFacts, TierRole, VolumeServer, VolumeServerConfig};
 use parking_lot::Mutex;
 
 use super::health::Health;
@@ -20,6 +20,7 @@ use super::servers::ServerConnections;
 use super::slot::ServerSlot;
 use super::stores::{limited_disk, store_config};
 use super::{SharedConfig, blocking};
+use crate::copies::{directory_identity, is_fresh_copy};
 use crate::limited_disk::LimitedDisk;
 use crate::limits::{DISK_PROBE_INTERVAL, DISK_REOPEN_DELAY_MAX, REPORT_POLL};
 use crate::mounts;
@@ -216,6 +217,19 @@ impl Supervisor {
         Ok(())
     }
 
+    /// What a cold-tier server needs to claim the bucket. Offline commands claim nothing.
+    async fn directory_facts(&self) -> anyhow::Result<Option<DirectoryFacts>> {
+        if self.directory.purpose != Purpose::Stubs || self.process.layout.health_dir.is_none() {
+            return Ok(None);
+        }
+        let (dir, random) = (self.directory.path.clone(), self.process.shared.random.clone());
+        blocking(move || {
+            let identity = directory_identity(&dir, random.as_ref());
+            Ok(Some(DirectoryFacts { identity, is_fresh_copy: is_fresh_copy(&dir) }))
+        })
+        .await
+    }
+
     async fn start_server(&self, limited: Option<Arc<LimitedDisk>>) -> anyhow::Result<Arc<VolumeServer>> {
         let (Process { layout, shared, .. }, directory) = (self.process.as_ref(), &self.directory);
         let (process, planned) = (self.process.clone(), directory.clone());
@@ -230,6 +244,7 @@ impl Supervisor {
             Ok((store_config(&planned, &process.layout, &process.shared)?, limited, device))
         })
         .await?;
+        let facts = self.directory_facts().await?;
         let ServerConnections { slot, master, peers } = self.connections.clone();
         let config = VolumeServerConfig {
             store,
@@ -250,6 +265,7 @@ impl Supervisor {
         let role = TierRole {
             draining,
             bucket: layout.bucket.clone().filter(|_| directory.purpose == Purpose::Stubs),
+            directory: facts,
             shares_cache: self.cache.is_none() || slot.has_failed(),
             host: layout.host(directory, shared),
             device,

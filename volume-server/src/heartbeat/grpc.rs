@@ -61,7 +61,10 @@ pub(crate) enum Command {
         epoch: Epoch,
     },
     FullReport,
-    Acknowledge(Option<HeatSettings>),
+    Acknowledge {
+        settings: Option<HeatSettings>,
+        is_store_copy: bool,
+    },
     CleanUp(CleanupCommand),
     Confirm(Vec<Confirmation>, Vec<StripeLayout>),
     Shard(ShardCommand),
@@ -151,7 +154,10 @@ fn command(message: v1::HeartbeatCommand) -> Result<Command, Failure> {
         Wire::Seal(seal) => Command::Seal { volume: VolumeId(seal.volume), epoch: Epoch(seal.epoch) },
         Wire::Scrub(scrub) => Command::Scrub(VolumeId(scrub.volume)),
         Wire::FullReport(_) => Command::FullReport,
-        Wire::Acknowledge(ack) => Command::Acknowledge(ack.heat_settings.map(Into::into)),
+        Wire::Acknowledge(ack) => Command::Acknowledge {
+            settings: ack.heat_settings.map(Into::into),
+            is_store_copy: ack.is_store_copy,
+        },
         Wire::Release(release) => Command::CleanUp(CleanupCommand {
             cleanup: Cleanup {
                 kind: CleanupKind::Release,

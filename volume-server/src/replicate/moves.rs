@@ -112,6 +112,10 @@ impl Replication {
             CleanupKind::Purge => {
                 let cold = self.tiers.cold.as_ref().ok_or("this server has no bucket")?;
                 tracing::info!(%volume, %epoch, "purge started");
+                // Another store may have taken the claim while this server was suspended or cut off.
+                if let Some(claimer) = &self.tiers.claimer {
+                    claimer.step().await.map_err(|error| error.to_string())?;
+                }
                 let objects = cold.purge(volume, epoch).await.map_err(|error| error.to_string())?;
                 tracing::info!(%volume, objects, "objects purged");
                 Ok(())

@@ -7,6 +7,7 @@
 //! DIR/reserve               the default free-space reserve, if the disk was large when the directory was new
 //! DIR/heat                  how much each volume is read, if tiering is automatic
 //! DIR/findings              data that could not be read from the cold tier's bucket
+//! DIR/claim                 the last claim on that bucket
 //! DIR/shard-scrubs          when each shard was last scrubbed
 //! DIR/00000009-ID-02.shard  shard 2 of the erasure-coded volume 9, from the stripe ID
 //! DIR/00000007.vol          the data of volume 7
@@ -134,7 +135,7 @@ fn with_checksum(body: &str) -> String {
     format!("{body}{CHECKSUM_PREFIX}{:08x}\n", crc32c::crc32c(body.as_bytes()))
 }
 
-pub(super) fn publish_text(disk: &dyn Disk, path: &Path, body: &str) -> Result<(), StoreError> {
+pub(crate) fn publish_text(disk: &dyn Disk, path: &Path, body: &str) -> Result<(), StoreError> {
     atomic_publish(disk, path, with_checksum(body).as_bytes()).at(path)
 }
 

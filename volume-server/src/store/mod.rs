@@ -69,6 +69,7 @@ pub use config::{IndexMode, StoreConfig};
 pub use error::{AppendError, CompactError, DeleteError, ReadError, StoreError};
 pub use fill::FillStart;
 pub use layout::identity;
+pub(crate) use layout::publish_text;
 pub(crate) use live_stubs::{LiveStubs, StubTotals};
 pub use names::{Name, Names};
 pub use parts::NeedleParts;

@@ -14,9 +14,10 @@ use hay_jobs::{Job, JobBoard, Next, Progress};
 use tokio::sync::watch;
 
 use super::Tiers;
+use super::claim::ClaimError;
 use super::promoted::{Promoted, Promotion};
 use crate::erasure::jobs::{IndexAuditJob, ShardScrubJob};
-use crate::limits::{BUCKET_AUDIT_POLL, HEAT_SAVE_EVERY};
+use crate::limits::{BUCKET_AUDIT_POLL, CLAIM_POLL, HEAT_SAVE_EVERY};
 
 /// Runs the jobs that apply to this server until `stopped` is set. Then saves the heat and closes the cache of
 /// promoted copies.
@@ -29,6 +30,8 @@ pub(crate) fn run(
     let promotion = OptionFuture::from(promotion.map(|job| board.run(job, stopped.clone())));
     let audit = tiers.cold.is_some().then(|| BucketAuditJob { tiers: tiers.clone() });
     let audit = OptionFuture::from(audit.map(|job| board.run(job, stopped.clone())));
+    let claim = tiers.claimer.is_some().then(|| ClaimJob { tiers: tiers.clone() });
+    let claim = OptionFuture::from(claim.map(|job| board.run(job, stopped.clone())));
     let index_audit =
         OptionFuture::from(tiers.coded.clone().map(|coded| board.run(IndexAuditJob(coded), stopped.clone())));
     let has_shards =
@@ -37,7 +40,10 @@ pub(crate) fn run(
     let scrub = OptionFuture::from(scrub.map(|job| board.run(job, stopped.clone())));
     let save_heat = board.run(SaveHeatJob { tiers: tiers.clone() }, stopped);
     async move {
-        tokio::join!(promotion, audit, index_audit, scrub, save_heat);
+        tokio::join!(promotion, audit, claim, index_audit, scrub, save_heat);
+        if let Some(claimer) = &tiers.claimer {
+            claimer.renew_before_stop().await;
+        }
         tiers.save_heat().await;
         if let Some(cold) = &tiers.cold {
             cold.save_findings().await;
@@ -124,6 +130,38 @@ impl Job for BucketAuditJob {
 
     fn retry_delay(&self, _failures: u32) -> Duration {
         BUCKET_AUDIT_POLL
+    }
+}
+
+/// Takes and renews the server's claim on the bucket.
+struct ClaimJob {
+    tiers: Arc<Tiers>,
+}
+
+impl Job for ClaimJob {
+    const NAME: &'static str = "bucket-claim";
+    type Error = ClaimError;
+
+    async fn run(&mut self, _: &Progress) -> Result<Next, ClaimError> {
+        let (Some(claimer), Some(cold)) = (&self.tiers.claimer, &self.tiers.cold) else {
+            return Ok(Next::Idle(Duration::MAX));
+        };
+        let was_held = claimer.is_held();
+        let pause = claimer.step().await?;
+        // The probes so far have only listed.
+        cold.state.lock().is_probe_due |= !was_held && claimer.is_held();
+        Ok(Next::Idle(pause))
+    }
+
+    async fn wakeup(&mut self) {
+        match &self.tiers.claimer {
+            Some(claimer) => claimer.wakeup.notified().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    fn retry_delay(&self, _failures: u32) -> Duration {
+        CLAIM_POLL
     }
 }
 

@@ -4,12 +4,15 @@
 //! - A *promoted copy* is a cached copy, on the hot tier, of a frequently read warm or cold needle.
 //! - A *stub* is a small needle that points to data in the cold tier's bucket.
 //! - An *index* is the copy of an object's stubs in the bucket.
+//! - A *claim* is an object by which a server shows that it, and no copy of it, writes to the bucket.
 //! - A *finding* records data that could not be read from the bucket.
 //!
 //! See docs/design/tiers.md.
 
 mod abandon;
 mod audit;
+mod claim;
+mod claim_record;
 mod cold;
 mod findings;
 mod heat;
@@ -39,6 +42,8 @@ use parking_lot::Mutex;
 use crate::erasure::{Coded, ShardClient};
 use crate::store::{Needle, Span, Store, StubTotals, VolumeInfo};
 pub(crate) use audit::{Depth, Verification};
+use claim::Claimer;
+pub use claim::{DirectoryFacts, take_over_claim};
 pub(crate) use cold::{Cold, ColdError, Packer, decode_stub};
 use heat::VolumeHeat;
 pub use promoted::Promoted;
@@ -54,6 +59,8 @@ pub struct TierRole {
     pub draining: bool,
     /// If set, this is a cold-tier server whose volumes hold stubs. Its tier label must be `BUCKET_LABEL`.
     pub bucket: Option<Arc<Bucket>>,
+    /// If set, a cold-tier server writes to the bucket only while it holds its claim.
+    pub directory: Option<DirectoryFacts>,
     /// Before it reports to the masters, the server recreates its volumes from the indexes in the bucket.
     pub restores_index: bool,
     /// The process's promoted copies. The hot server that is not draining maintains and closes them.
@@ -85,6 +92,7 @@ pub(crate) struct Tiers {
     store: Arc<Store>,
     clock: SharedClock,
     pub cold: Option<Cold>,
+    pub claimer: Option<Claimer>,
     /// Set on an index server.
     pub coded: Option<Arc<Coded>>,
     pub shard_client: Arc<ShardClient>,
@@ -111,7 +119,9 @@ impl Tiers {
         let tier = Tier::from_label(label).unwrap_or(Tier::Hot);
         let meter = |tier: Tier| counter!("hay_tier_reads_total", "tier" => tier.name());
         let shard_client = Arc::new(ShardClient::new(peers, clock.clone()));
+        let claimer = role.bucket.clone().zip(role.directory.clone());
         Arc::new(Self {
+            claimer: claimer.map(|(bucket, facts)| Claimer::new(bucket, store.clone(), clock.clone(), facts)),
             coded: (label == CODED_LABEL).then(|| Arc::new(Coded::new(store.clone(), shard_client.clone()))),
             shard_client,
             cold: role.bucket.clone().map(|bucket| Cold::new(bucket, store.clone(), clock.clone(), random)),
@@ -289,6 +299,7 @@ impl Tiers {
             bucket_requests: bucket.map_or(0, |bucket| bucket.requests()),
             bucket_problem: self.cold.as_ref().and_then(Cold::problem),
             bucket_warning: bucket.and_then(|bucket| bucket.warning()),
+            has_lost_claim: self.claimer.as_ref().is_some_and(Claimer::is_lost),
             has_archived_objects: self.cold.as_ref().is_some_and(Cold::has_archived_objects),
             accepts_shards: self.role.accepts_shards,
             disks: self.role.disks.lock().clone(),

@@ -16,6 +16,8 @@ mod rotate_key;
 mod servers;
 mod space;
 mod status;
+#[cfg(feature = "servers")]
+mod take_over_bucket;
 
 #[cfg(feature = "servers")]
 use std::path::PathBuf;
@@ -216,6 +218,20 @@ it joins as a new member. After recovering a master, see `hay cluster adopt-volu
     #[command(alias = "go-on-alone")]
     #[cfg(feature = "servers")]
     ForceRecover(ForceRecoverArgs),
+    /// Let a copied or restored data directory write to the cold tier's bucket
+    #[command(after_help = "\
+Example:
+  hay cluster take-over-bucket --dir ./data
+
+A copy of a store only reads the bucket, because its deletes would destroy the original's objects. Use this
+only if the original is gone for good. Run it for each server with a cold tier, as that server's user. The
+server may be running. It stays read-only if it finds that the original still runs.")]
+    #[cfg(feature = "servers")]
+    TakeOverBucket {
+        /// Directory of `hay server` or of a volume server
+        #[arg(long, value_name = "DIR")]
+        dir: std::path::PathBuf,
+    },
     /// Generate the key shared by all processes of a new cluster
     #[command(after_help = "\
 Example:
@@ -303,6 +319,8 @@ pub async fn run(command: ClusterCommand, global: &Global) -> Result<Exit, Comma
         ClusterCommand::ForceRecover(args) => {
             force_recover(args, global.output(), random()?, SystemClock::shared()).await
         }
+        #[cfg(feature = "servers")]
+        ClusterCommand::TakeOverBucket { dir } => take_over_bucket::take_over_bucket(&dir, global.output()),
         #[cfg(feature = "servers")]
         ClusterCommand::NewKey { file } => new_key::new_cluster_key(&file, global.output()),
         #[cfg(feature = "servers")]

@@ -1,6 +1,7 @@
 //! One cluster's objects in a bucket, and the limits on calls to it.
 
 mod abilities;
+pub(crate) mod claim;
 pub(crate) mod immutable;
 
 use std::collections::BTreeSet;
@@ -20,10 +21,11 @@ use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{Attribute, PutMode, PutOptions, PutPayload};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 use self::abilities::Abilities;
+use self::claim::WriteRight;
 use crate::backend::Backend;
 use crate::breaker::Breaker;
 use crate::cloud::{self, Variables};
@@ -45,6 +47,7 @@ pub struct Bucket {
     root: Path,
     clock: SharedClock,
     access: Access,
+    write_right: watch::Sender<WriteRight>,
     storage_class: Option<String>,
     patience: Option<Patience>,
     backoff: Mutex<Backoff>,
@@ -72,17 +75,23 @@ impl Lane {
 
 #[derive(Clone, Copy)]
 pub(crate) enum Operation {
-    Get { bytes: u64 },
-    Put { bytes: u64 },
+    Get {
+        bytes: u64,
+    },
+    Put {
+        bytes: u64,
+    },
     List,
     Delete,
+    /// The put that precedes the right to write.
+    Claim,
 }
 
 impl Operation {
     fn name(self) -> &'static str {
         match self {
             Self::Get { .. } => "get",
-            Self::Put { .. } => "put",
+            Self::Put { .. } | Self::Claim => "put",
             Self::List => "list",
             Self::Delete => "delete",
         }
@@ -95,7 +104,7 @@ impl Operation {
             Self::Get { bytes } => GET_TIMEOUT + scaled(GET_TIMEOUT_PER_MIB, bytes),
             Self::Put { bytes } => WRITE_TIMEOUT + scaled(PUT_TIMEOUT_PER_MIB, bytes),
             Self::List => LIST_TIMEOUT,
-            Self::Delete => WRITE_TIMEOUT,
+            Self::Delete | Self::Claim => WRITE_TIMEOUT,
         }
     }
 }
@@ -159,6 +168,7 @@ impl Bucket {
             root,
             clock,
             access: Access::ReadWrite,
+            write_right: watch::Sender::default(),
             storage_class: None,
             patience: None,
             backoff: Mutex::default(),
@@ -174,7 +184,7 @@ impl Bucket {
     /// Fails if the process may only read. Uploads and deletes check this themselves.
     pub fn check_writable(&self) -> Result<(), BucketError> {
         match self.access {
-            Access::ReadWrite => Ok(()),
+            Access::ReadWrite => self.denial().map_or(Ok(()), Err),
             Access::ReadOnly => Err(self.error_context.error(&Cause::ReadOnly, &self.root)),
         }
     }
@@ -283,7 +293,7 @@ impl Bucket {
     }
 
     async fn round_trip(&self, folder: &Path, name: &str) -> Result<(), Cause> {
-        if self.access == Access::ReadOnly {
+        if !self.may_write() {
             return self.send(Operation::List, self.backend.list(folder).boxed()).await.map(drop);
         }
         let path = folder.clone().join(name);
@@ -313,7 +323,7 @@ impl Bucket {
 
     /// The last failure that was not the fault of one object, until a probe succeeds.
     pub fn problem(&self) -> Option<String> {
-        self.problem.lock().as_ref().map(ToString::to_string)
+        self.problem.lock().clone().or(self.claim_problem()).map(|error| error.to_string())
     }
 
     /// A setting of the bucket that an operator should know of, although all calls work.
@@ -325,6 +335,9 @@ impl Bucket {
                  remove --buckets-read-only, unless this is a drill or a clone",
                 self.error_context.label
             ));
+        }
+        if let Some(denial) = self.denial() {
+            return Some(denial.to_string());
         }
         self.is_versioned.load(Ordering::Relaxed).then(|| {
             format!(
@@ -386,6 +399,9 @@ impl Bucket {
         path: &Path,
         request: Request<'_, T>,
     ) -> Result<T, BucketError> {
+        if matches!(operation, Operation::Put { .. } | Operation::Delete) {
+            self.wait_for_write_right().await?;
+        }
         let lane = if matches!(operation, Operation::Get { .. }) { &self.gets } else { &self.other_calls };
         lane.breaker.lock().check(self.clock.monotonic())?;
         // A long queue is no failure of the bucket, so the breaker does not count it.
@@ -412,9 +428,14 @@ impl Bucket {
         result
     }
 
-    /// Every request passes through here, so this alone enforces [`Access::ReadOnly`].
+    /// Every request passes through here, so this alone enforces [`Access::ReadOnly`] and the [`WriteRight`].
     async fn send<T>(&self, operation: Operation, request: Request<'_, T>) -> Result<T, Cause> {
-        if self.access == Access::ReadOnly && !matches!(operation, Operation::Get { .. } | Operation::List) {
+        let is_allowed = match operation {
+            Operation::Get { .. } | Operation::List => true,
+            Operation::Claim => self.access == Access::ReadWrite,
+            Operation::Put { .. } | Operation::Delete => self.may_write(),
+        };
+        if !is_allowed {
             return Err(Cause::ReadOnly);
         }
         self.requests.fetch_add(1, Ordering::Relaxed);

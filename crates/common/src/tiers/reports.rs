@@ -35,6 +35,8 @@ pub struct ServerTiering {
     pub is_checking_bucket: bool,
     /// A setting of the bucket that an operator should know of, although the bucket works.
     pub bucket_warning: Option<String>,
+    /// Another directory holds this server's claim on the bucket, so this one is a copy.
+    pub has_lost_claim: bool,
     /// Some objects cannot be read until they are restored, so more data must not be sent to the bucket.
     pub has_archived_objects: bool,
     /// Whether the server may be given shards: its process has erasure coding on, or still holds coded data.

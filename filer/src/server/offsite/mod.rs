@@ -8,6 +8,7 @@ pub(super) mod fetcher;
 mod healer;
 mod hold;
 mod monitor;
+mod original;
 mod publish;
 mod repair;
 mod requests;
@@ -46,11 +47,17 @@ use crate::store::Effort;
 impl Filer {
     /// Starts the jobs of the off-site copy. They stop with the filer.
     pub fn ship(&self, replicas: Arc<dyn ReadReplicas>, writer: Writer) {
+        original::recall(&self.core, &self.config.dir);
         self.start_job(shipper::Shipper::new(self.core.clone(), replicas.clone(), &self.config));
         self.start_job(fetcher::Fetcher::new(self.core.clone(), replicas, writer.clone()));
         self.start_job(monitor::Monitor::new(self.core.clone()));
         if let Some(target) = &self.config.offsite.target {
             self.start_job(saved_key::KeyWatcher::new(self.core.clone(), target.repository.clone()));
+            self.start_job(original::Presence::new(
+                self.core.clone(),
+                target.clone(),
+                self.config.dir.clone(),
+            ));
             self.start_job(healer::Healer::new(self.core.clone(), target.repository.clone(), writer));
         }
     }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hay_common::date::rfc3339;
@@ -15,6 +16,7 @@ use tokio::task::JoinSet;
 
 use super::audit::Audit;
 use super::claim::{Claim, Claimant};
+use super::original::{self, Activity, Silence, writer_interval};
 use super::repair::Repair;
 use super::scan::Scan;
 use super::upload::Uploader;
@@ -22,7 +24,7 @@ use super::{incarnation, propose, query};
 use crate::limits::{OFFSITE_RESCAN_INTERVALS, OFFSITE_SCAN_INTERVAL};
 use crate::server::config::OffsiteTarget;
 use crate::server::core::Core;
-use crate::server::state::offsite::{NewestPoint, Report};
+use crate::server::state::offsite::{LastSign, NewestPoint, Report};
 use crate::server::volumes::clients::ReadReplicas;
 use crate::store::Effort;
 
@@ -74,6 +76,8 @@ pub(super) struct Session {
     is_point_disowned: bool,
     /// Whether the last claim found the points of another history, and this one has published none.
     pub has_conflict: bool,
+    /// What the last claim saw, if it had to wait for the prefix to stay silent.
+    silence: Option<Silence>,
     audit: Audit,
     pub state: State,
 }
@@ -123,6 +127,7 @@ impl Session {
             first_foreign: None,
             is_point_disowned: false,
             has_conflict: false,
+            silence: None,
             state: State::default(),
         }
     }
@@ -191,6 +196,40 @@ impl Session {
         self.state.head = Some(point);
         self.state.next_point = number.saturating_add(1);
         self.first_foreign = None;
+        self.note_sign();
+        Ok(())
+    }
+
+    fn note_sign(&self) {
+        let sign = LastSign { next_point: self.state.next_point, at: self.now() };
+        *self.core.offsite.last_sign.lock() = Some(sign);
+    }
+
+    /// Fails while this store may be a copy of one that still writes to the prefix.
+    async fn rule_out_original(
+        &mut self,
+        previous: Option<Silence>,
+        newest: Option<&Point>,
+        last_point: u32,
+    ) -> Result<(), OffsiteError> {
+        // A restored store has waited for the previous writer already.
+        let is_restored = newest.is_some_and(|point| point.incarnation != self.state.incarnation);
+        if !is_restored && !self.core.offsite.is_original.load(Ordering::SeqCst) {
+            let repository = &self.target.repository;
+            let activity =
+                Activity { last_point, later_parts: repository.count_parts_after(last_point).await? };
+            let is_unused = activity == Activity { last_point: 0, later_parts: 0 };
+            let interval = writer_interval(self.target.every, newest);
+            let silence = Silence::observe(previous, activity, interval, self.now());
+            if !is_unused && self.now() < silence.conclusive_at {
+                self.silence = Some(silence);
+                return Err(OffsiteError::other(format!(
+                    "this store was moved or copied, or its machine has restarted. It ships once no other store has \
+                     written to {repository:?} for up to a minute; if it is a copy, set offsite.url to an empty prefix"
+                )));
+            }
+        }
+        original::confirm(&self.core, &self.settings.dir).await;
         Ok(())
     }
 
@@ -212,6 +251,9 @@ impl Session {
     /// Compares the metadata with the bucket's newest point. Returns whether that has revealed new damage.
     async fn claim(&mut self) -> Result<bool, OffsiteError> {
         self.has_conflict = false;
+        // A failure ends the silence, because a writer could not have reached the bucket either.
+        let silence = self.silence.take();
+        *self.core.offsite.last_sign.lock() = None;
         // The fence comes first, because it resumes the garbage collection that an unfinished point has held back.
         self.fence().await?;
         self.target.repository.check_writable()?;
@@ -234,6 +276,9 @@ impl Session {
         };
         let claim = claimant.decide(newest.as_ref(), catalog.last(), self.core.clock.wall_ms());
         self.has_conflict = claim == Claim::Conflict && published == 0;
+        if matches!(claim, Claim::Continue | Claim::NewTimeline | Claim::Damaged) {
+            self.rule_out_original(silence, newest.as_ref(), catalog.last()).await?;
+        }
         // The numbers of lost points are not used again, because objects and placements may still carry them.
         let next_point = catalog.last().max(published).checked_add(1).ok_or_else(|| {
             OffsiteError::other(format!("{repository:?} has no point numbers left; use an empty prefix"))
@@ -258,6 +303,7 @@ impl Session {
             // A bucket that refuses uploads must not cost a snapshot or an export at every attempt.
             repository.probe(self.state.next_point).await?;
         }
+        self.note_sign();
         Ok(is_new_damage)
     }
 

@@ -11,6 +11,7 @@ use hay_offsite::OffsiteError;
 use super::capture::EXPORT_FILE;
 use super::query;
 use super::session::{Session, Settings, advance};
+use crate::limits::OFFSITE_SIGN_INTERVAL_MAX;
 use crate::server::config::FilerConfig;
 use crate::server::core::Core;
 use crate::server::jobs::leadership::{Leadership, RETRY_DELAY, STANDBY};
@@ -66,6 +67,7 @@ impl Job for Shipper {
         }
         if self.core.backend.leading().borrow().is_none() {
             self.session = None;
+            *self.core.offsite.last_sign.lock() = None;
             result = Ok(STANDBY);
         }
         let mut report = self.session.as_ref().map(Session::report).unwrap_or_default();
@@ -90,6 +92,6 @@ impl Job for Shipper {
 
     fn retry_delay(&self, failures: u32) -> Duration {
         let every = self.core.offsite.config.target.as_ref().map_or(RETRY_DELAY, |target| target.every);
-        RETRY_DELAY.saturating_mul(failures).min(every)
+        RETRY_DELAY.saturating_mul(failures).min(every).min(OFFSITE_SIGN_INTERVAL_MAX)
     }
 }

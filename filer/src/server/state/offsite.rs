@@ -1,6 +1,7 @@
 //! The state of the off-site copy.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use hay_metadata::offsite::Healing;
 use hay_offsite::Repository;
@@ -65,6 +66,13 @@ impl Requests {
     }
 }
 
+/// The last upload by which this filer has shown that it ships.
+pub(crate) struct LastSign {
+    pub next_point: u32,
+    /// On the monotonic clock.
+    pub at: Duration,
+}
+
 /// What the jobs share with the request handlers.
 #[derive(Default)]
 pub(crate) struct OffsiteState {
@@ -72,6 +80,10 @@ pub(crate) struct OffsiteState {
     pub(crate) source: OnceCell<Repository>,
     pub(crate) report: watch::Sender<Report>,
     pub(crate) requests: Requests,
+    /// Whether this filer is known not to belong to a copy of a running store.
+    pub(crate) is_original: AtomicBool,
+    /// `None` unless this filer may write to the prefix.
+    pub(crate) last_sign: Mutex<Option<LastSign>>,
     pub(crate) fetch_problem: Mutex<Option<String>>,
 }
 

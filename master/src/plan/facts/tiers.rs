@@ -53,10 +53,26 @@ pub(crate) fn has_archived_objects(view: &View<'_>) -> bool {
     view.live.nodes().any(|(node, _)| has_archived(node) && view.live.is_reporting(node, view.now))
 }
 
-/// Whether a server was started with `--buckets-read-only`. Its warning is the only report of that.
+/// Whether a server's directory is a copy of one that has renewed the claim on the bucket since.
+pub(crate) fn has_lost_claim(view: &View<'_>, node: NodeId) -> bool {
+    view.live.tiering(node).is_some_and(|tiering| tiering.has_lost_claim)
+}
+
+/// Whether at least half of the cold-tier servers are copies. The others are then new, or their originals are down.
+/// A minority of copies are machines of the original that were restored from snapshots.
+pub fn is_store_copy(view: &View<'_>) -> bool {
+    let nodes = view.live.nodes().map(|(node, _)| node);
+    let servers: Vec<_> = nodes.filter(|node| view.state.is_bucket_server(*node)).collect();
+    let copies = servers.iter().filter(|node| has_lost_claim(view, **node)).count();
+    copies > 0 && 2 * copies >= servers.len()
+}
+
+/// Whether a server must not write to the bucket. Its warning is the only report of `--buckets-read-only`.
 pub(crate) fn has_read_only_bucket(view: &View<'_>, node: NodeId) -> bool {
     let warning = view.live.tiering(node).and_then(|tiering| tiering.bucket_warning.as_deref());
     warning.is_some_and(|warning| warning.contains("--buckets-read-only"))
+        || has_lost_claim(view, node)
+        || is_store_copy(view)
 }
 
 /// Whether all replicas hold stubs, and have found no garbage behind them.

@@ -7,7 +7,7 @@ use hay_common::tiers::{Cleanup, CleanupKind};
 use crate::live::ServerCommand;
 use crate::plan::actions::Plan;
 use crate::plan::facts::faults::unhealthy_member_blocker;
-use crate::plan::facts::tiers::is_in_tier;
+use crate::plan::facts::tiers::{has_lost_claim, is_in_tier, is_store_copy};
 use crate::plan::view::View;
 use crate::state::{Command, MoveStep, PendingDeletion, TierLabel};
 
@@ -68,9 +68,13 @@ pub(crate) fn purge_server(view: &View<'_>, id: VolumeId) -> Result<NodeId, &'st
     if let Some(blocker) = unhealthy_member_blocker(view, id) {
         return Err(blocker);
     }
+    if is_store_copy(view) {
+        return Err("this store is a copy, and leaves the objects to the original; see `hay tier status`");
+    }
     let can_reach_bucket = |node: &NodeId| {
         view.live.is_responsive(*node, view.now)
             && view.live.tiering(*node).is_some_and(|t| t.bucket_problem.is_none())
+            && !has_lost_claim(view, *node)
     };
     servers.find(can_reach_bucket).ok_or("no server can reach the bucket; see `hay tier status`")
 }

@@ -57,8 +57,7 @@ pub fn resolve_goal(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, Mov
         && view.state.nodes.keys().any(|node| has_read_only_bucket(view, *node))
     {
         return Err(MoveRejection::Blocked(
-            "the cold tier's bucket is read-only; start the servers without --buckets-read-only, unless this is a \
-             drill or a clone"
+            "the cold tier's bucket is read-only, as in a drill or a copy of a store; see `hay tier status`"
                 .to_owned(),
         ));
     }

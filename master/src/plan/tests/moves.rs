@@ -129,6 +129,26 @@ fn every_replica_moves_within_its_process_and_the_bucket_is_purged_last() {
 }
 
 #[test]
+fn bucket_is_purged_unless_half_of_its_servers_are_copies() {
+    for (copies, purging) in [(vec![COLD], vec![COLD + 3]), (vec![COLD, COLD + 3], vec![])] {
+        let mut world = World::tiered(3, 1);
+        let volume = world.write();
+        world.request(volume, "cold");
+        world.run_moves();
+        for n in copies {
+            world.directories.get_mut(&n).unwrap().1.has_lost_claim = true;
+            world.report(n);
+        }
+        world.request(volume, "hot");
+        world.run_moves();
+        let has_purged =
+            |n: &u8| world.servers[n].finished_cleanups.iter().any(|done| done.kind == CleanupKind::Purge);
+        assert_eq!(Vec::from_iter(world.servers.keys().copied().filter(has_purged)), purging);
+        assert_eq!(resolve_goal(&world.view(), volume, "cold").is_ok(), !purging.is_empty());
+    }
+}
+
+#[test]
 fn replica_moves_to_named_server() {
     let mut world = World::tiered(2, 1);
     let volume = world.write();

@@ -35,7 +35,8 @@ pub fn tar(tier_dirs: &TierDirs, args: &[&str]) {
 /// Starts the store, and reads its files from the bucket.
 async fn open(archive: &str) -> (Store, Vec<File>) {
     let tier_dirs = TierDirs::new();
-    tar(&tier_dirs, &["-xzf", archive]);
+    // With its old modification times, a store from before claims would count as a copy of a running one.
+    tar(&tier_dirs, &["--touch", "-xzf", archive]);
     let store = start(tier_dirs);
     let (admin, mut files) = (store.admin(), Vec::new());
     for (path, bytes) in contents() {

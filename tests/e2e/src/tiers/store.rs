@@ -68,9 +68,9 @@ impl TierDirs {
     }
 }
 
-/// Whether an object is a probe, which a server writes to check that the bucket works.
+/// Whether an object is a probe, which a server writes to check that the bucket works, or a server's claim.
 pub fn is_probe(name: impl AsRef<Path>) -> bool {
-    name.as_ref().iter().any(|part| part == "probe")
+    name.as_ref().iter().any(|part| part == "probe" || part == "claims")
 }
 
 /// Whether a name is that of an object with a volume's data, rather than of an index or a probe.
