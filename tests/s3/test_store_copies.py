@@ -12,6 +12,7 @@ from bucket_mock import Bucket
 from machines.cluster import temporary_cluster
 from machines.layout import Form
 from observed import eventually
+from servers import hay_binary
 from test_outside_buckets import Store, s3_key
 
 TAKE_OVER = "hay cluster take-over-bucket"
@@ -71,8 +72,15 @@ def cold_objects(mock):
     return [key for key in list(mock.objects) if key.startswith("cold/") and key.split("/")[2].isdigit()]
 
 
+def status(store):
+    """The text of the status, whatever the health. An outage makes it critical for a while."""
+    command = [hay_binary(), "cluster", "status", "--json", "--server", f"http://{store.address}"]
+    command += ["--credentials", store.directory / "data/credentials.toml"]
+    return subprocess.run(command, capture_output=True, text=True, check=False, env={}).stdout
+
+
 def is_shown_as_copy(store):
-    return TAKE_OVER in str(store.status()["warnings"])
+    return TAKE_OVER in status(store)
 
 
 def thaw(store):
@@ -82,7 +90,7 @@ def thaw(store):
 
 
 def assert_leaves_objects(copy):
-    eventually(lambda: is_shown_as_copy(copy))
+    eventually(lambda: is_shown_as_copy(copy) and "the cold tier fails" not in status(copy))
     thaw(copy)
     eventually(lambda: "leaves the objects to the original" in copy.online("job list --json").stdout)
     copy.assert_files()
@@ -105,10 +113,10 @@ def test_copy_of_a_stopped_server_changes_no_bucket_even_after_an_outage_at_both
     copy.start(RARE_POINTS)
     # The copy is the first to reach the buckets again.
     mock.quirk = lambda request: s3_key(request.headers["Authorization"]) == "original" and OUTAGE
-    eventually(lambda: "was moved or copied" in copy.problem() and "no other store uses" in copy.log())
+    eventually(lambda: "was moved or copied" in status(copy) and "no other store uses" in copy.log())
     mock.quirk = lambda _: None
     assert_leaves_objects(copy)
-    eventually(lambda: "is an old copy of the store" in copy.problem())
+    eventually(lambda: "is an old copy of the store" in status(copy))
     assert TAKE_OVER in copy.log()
 
     # A crash costs the original nothing.
@@ -123,7 +131,7 @@ def test_snapshot_of_a_running_server_stays_a_copy_after_the_original_has_stoppe
     original, copy = stores
     snapshot(original, copy)
     copy.start("--offsite-every 100ms")
-    eventually(lambda: "was moved or copied" in copy.problem())
+    eventually(lambda: "was moved or copied" in status(copy))
     original.stop()
     eventually(lambda: is_shown_as_copy(copy))
     copy.stop()
@@ -131,7 +139,7 @@ def test_snapshot_of_a_running_server_stays_a_copy_after_the_original_has_stoppe
         del mock.objects[key]
     copy.start("--offsite-every 100ms")
     assert_leaves_objects(copy)
-    eventually(lambda: "is an old copy of the store" in copy.problem())
+    eventually(lambda: "is an old copy of the store" in status(copy))
     assert writes_of_copy(mock) == []
 
 
