@@ -88,10 +88,11 @@ pub(crate) fn trusted(address: &str) -> Option<Url> {
 fn builder() -> ClientBuilder {
     // ring is the only provider, so it is fine if one is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    Client::builder().redirect(redirect::Policy::none())
+    Client::builder().redirect(redirect::Policy::none()).dns_resolver(hay_dns::Resolver)
 }
 
-/// Configures an HTTP client for a [`trusted`] URL. It does not follow redirects.
+/// Configures an HTTP client for a [`trusted`] URL. It does not follow redirects. Limit its requests with
+/// [`hay_dns::timeout`].
 pub(crate) fn client(address: &Url, ca: &CaBundle) -> ClientBuilder {
     let mut builder = builder();
     if address.host_str().is_some_and(is_loopback) {

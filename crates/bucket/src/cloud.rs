@@ -236,7 +236,7 @@ fn endpoint(location: &CloudLocation, default: &str) -> Result<Url, BucketError>
 }
 
 fn transport(location: &CloudLocation, endpoint: &Url) -> Result<Transport, BucketError> {
-    Transport::new(endpoint, location.credentials).map_err(|error| {
+    Transport::new(endpoint, location.provider, location.credentials).map_err(|error| {
         BucketError::new(format!(
             "the HTTP client cannot start ({}); install the system's CA certificates or set SSL_CERT_FILE",
             root_cause(&error)

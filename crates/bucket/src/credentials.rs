@@ -136,7 +136,7 @@ impl<T: Send + Sync + 'static> Source<T> {
             drop(timeout(CREDENTIALS_REFRESH_TIMEOUT, reload).await);
         }
         let issuer = self.state.lock().issuer.clone();
-        let result = match timeout(CREDENTIALS_REFRESH_TIMEOUT, issuer.get_credential()).await {
+        let result = match hay_dns::timeout(CREDENTIALS_REFRESH_TIMEOUT, issuer.get_credential()).await {
             Ok(result) => result.map_err(Cause::from),
             Err(_) => Err(Cause::NoCredentials("no answer".to_owned())),
         };

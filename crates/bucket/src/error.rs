@@ -25,7 +25,7 @@ pub struct BucketError {
 /// Whether a failed call may succeed if it is repeated later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outlook {
-    /// The bucket asks for fewer requests.
+    /// The bucket asks for fewer requests, or for the same one later.
     Throttled,
     /// An outage, or a wrong address, which looks the same.
     Unavailable,
@@ -86,6 +86,9 @@ pub(crate) enum Cause {
     WrongRegion(Refusal),
     #[error("is throttling requests or unavailable ({0})")]
     Throttled(Refusal),
+    /// It does not tell whether the object exists, because the other request may be a delete, or may fail.
+    #[error("had a concurrent request for the same object ({0})")]
+    Conflict(Refusal),
     #[error("has a server error ({0})")]
     ServerError(Refusal),
     #[error("rejected the request ({0})")]
@@ -123,7 +126,7 @@ pub(crate) enum Cause {
 impl Cause {
     fn outlook(&self) -> Outlook {
         match self {
-            Self::Throttled(_) => Outlook::Throttled,
+            Self::Throttled(_) | Self::Conflict(_) => Outlook::Throttled,
             Self::ServerError(_)
             | Self::Unreachable(_)
             | Self::NoCredentials(_)
@@ -168,6 +171,7 @@ impl From<Refusal> for Cause {
             (501, _) | (400, Some("NotImplemented")) => Self::Unsupported(refusal),
             // S3 sends this if an upload stalls.
             (400, Some("RequestTimeout")) => Self::ServerError(refusal),
+            (409, Some("ConditionalRequestConflict" | "OperationAborted")) => Self::Conflict(refusal),
             (429 | 503, _) => Self::Throttled(refusal),
             (408 | 500.., _) => Self::ServerError(refusal),
             _ => Self::Rejected(refusal),
@@ -260,7 +264,7 @@ impl ErrorContext {
                     "remove the bucket's retention policy and holds, which forbid deletes"
                 }
                 Some("InvalidStorageClass") => "set cold.storage_class to a class that the provider has",
-                Some("BadDigest" | "XAmzContentChecksumMismatch") => {
+                Some("BadDigest" | "CrcMismatch" | "XAmzContentChecksumMismatch") => {
                     "the upload was corrupted in transit; check the network and any proxy"
                 }
                 // An object store has understood the request, so the address is right.
@@ -272,7 +276,7 @@ impl ErrorContext {
             Cause::Denied(_) | Cause::NoCredentials(_) => {
                 "check the machine's role or service account, or set cold.credentials to env"
             }
-            Cause::Busy => "retry later",
+            Cause::Busy | Cause::Conflict(_) => "retry later",
             Cause::NoDirectory => "mount or create it, or correct cold.url",
             Cause::Unmounted(_) => "mount it, or create that subdirectory if the contents are lost",
             _ if self.credentials.is_none() => "check the file system, its permissions and its free space",

@@ -56,12 +56,12 @@ pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const LIST_PAGE_OBJECTS: usize = 1_000;
 /// How much longer each MiB of the off-site copy may take, because its bucket is far away.
 pub(crate) const OFFSITE_TIMEOUT_FACTOR: u64 = 8;
-/// The time to connect. It is below `GET_TIMEOUT`, so that a get can try a second address.
+/// The time to connect, after the name lookup. It is below `GET_TIMEOUT`, so that a get can try a second address.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long an unused connection is kept. S3 closes its end after about 20 seconds.
 pub(crate) const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Retries of one request after a transport error, a server error or throttling.
+/// Retries of one request after a transport error, a server error, a conflict or throttling.
 pub(crate) const RETRIES_MAX: usize = 3;
 /// The pause before the first retry.
 pub(crate) const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);

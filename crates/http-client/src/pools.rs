@@ -1,7 +1,6 @@
 //! Connection pools that soon notice a gateway whose host is off. Such a host sends no reset, and a Kubernetes
 //! Service keeps choosing it for almost a minute.
 
-use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -104,7 +103,7 @@ struct RepeatingResolver;
 impl Resolve for RepeatingResolver {
     fn resolve(&self, name: Name) -> Resolving {
         Box::pin(async move {
-            let found: Vec<SocketAddr> = tokio::net::lookup_host((name.as_str(), 0_u16)).await?.collect();
+            let found = hay_dns::lookup(name.as_str(), 0).await?;
             let attempts = found.len().max(CONNECT_ATTEMPTS_MIN);
             let addresses: Addrs = Box::new(found.into_iter().cycle().take(attempts));
             Ok(addresses)

@@ -94,6 +94,7 @@ fn target(address: &str) -> Arc<Target> {
         targets.retain(|_, target| target.is_member.load(Ordering::Relaxed));
     }
     let target = Target::new(address, Arc::new(|address| Ok(address.to_socket_addrs()?.collect())));
+    target.name.inherit(targets.values().map(|other| &*other.name));
     targets.insert(address.to_owned(), target.clone());
     target
 }

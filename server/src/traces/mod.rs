@@ -65,10 +65,11 @@ impl TraceFlags {
         let client = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
             .redirect(reqwest::redirect::Policy::none())
-            .timeout(collector.timeout.unwrap_or(EXPORT_TIMEOUT))
+            .dns_resolver(hay_dns::Resolver)
             .build()?;
         let transport = Transport {
             client,
+            timeout: collector.timeout.unwrap_or(EXPORT_TIMEOUT),
             headers: self.otlp_headers_file.clone().map(HeadersFile::open).transpose()?,
             runtime: runtime.clone(),
             is_failing: AtomicBool::new(false),
@@ -116,6 +117,7 @@ impl Drop for Exporter {
 #[derive(Debug)]
 struct Transport {
     client: reqwest::Client,
+    timeout: Duration,
     headers: Option<HeadersFile>,
     runtime: Handle,
     is_failing: AtomicBool,
@@ -128,15 +130,16 @@ impl HttpClient for Transport {
             request.headers_mut().extend(file.current());
         }
         let client = self.client.clone();
-        let result = self.runtime.spawn(async move { client.send_bytes(request).await }).await?;
+        let export = hay_dns::timeout(self.timeout, async move { client.send_bytes(request).await });
+        let result =
+            self.runtime.spawn(export).await?.unwrap_or_else(|_| Err("the request timed out".into()));
         let problem = match &result {
             Ok(response) => (!response.status().is_success()).then(|| response.status().to_string()),
             // The outer error has the URL, whose query may be secret.
             Err(error) => Some(
                 std::iter::successors(error.source(), |cause| cause.source())
                     .last()
-                    .map(ToString::to_string)
-                    .unwrap_or_default(),
+                    .map_or_else(|| "no answer".to_owned(), ToString::to_string),
             ),
         };
         metrics::counter!("hay_trace_export_failures_total").increment(problem.is_some().into());

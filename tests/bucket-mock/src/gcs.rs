@@ -33,6 +33,8 @@ pub enum Fault {
     Hang,
     /// The connection closes without a response.
     Drop,
+    /// An upload arrives with one flipped bit.
+    Corrupt,
 }
 
 /// One bucket in memory, behind the part of the XML API that object_store uses. That part is the same as
@@ -116,6 +118,11 @@ impl GcsMock {
         self.state.store.lock().requires_checksums = true;
     }
 
+    /// Answers the next `count` conditional uploads as S3 does if another request for the object overlaps them.
+    pub fn add_conflicts(&self, count: usize) {
+        self.state.store.lock().conflicts += count;
+    }
+
     /// Whether deleted objects stay readable by their version ids.
     pub fn set_versioned(&self, is_versioned: bool) {
         self.state.store.lock().is_versioned = is_versioned;
@@ -168,6 +175,11 @@ async fn handle(state: Arc<State>, request: Request<Incoming>) -> io::Result<Res
     }
     let response = match fault {
         None => state.store.lock().answer(&call, body),
+        Some(Fault::Corrupt) => {
+            let mut altered = body.to_vec();
+            altered.iter_mut().take(1).for_each(|byte| *byte ^= 1);
+            state.store.lock().answer(&call, altered.into())
+        }
         Some(Fault::Status(status)) => xml_api::injected_error(status, &head),
         Some(Fault::Hang) => {
             let _ = faults.changed().await;

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::ops::Range;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, LAST_MODIFIED, RANGE};
 use http::request::Parts;
@@ -23,6 +25,7 @@ pub(crate) struct Call {
     pub object: String,
     pub range: Option<String>,
     has_checksum: bool,
+    google_hash: Option<String>,
     /// An upload must not replace an object.
     is_create: bool,
     query: BTreeMap<String, String>,
@@ -43,6 +46,11 @@ impl Call {
                 .headers
                 .keys()
                 .any(|name| name == "content-md5" || name.as_str().starts_with("x-amz-checksum-")),
+            google_hash: head
+                .headers
+                .get("x-goog-hash")
+                .and_then(|value| value.to_str().ok())
+                .map(str::to_owned),
             is_create: [("x-goog-if-generation-match", "0"), ("if-none-match", "*")]
                 .into_iter()
                 .any(|(name, value)| head.headers.get(name).is_some_and(|found| found == value)),
@@ -65,6 +73,7 @@ pub(crate) struct Store {
     generation: u64,
     pub refusals: BTreeMap<String, Option<&'static str>>,
     pub requires_checksums: bool,
+    pub conflicts: usize,
     pub is_versioned: bool,
 }
 
@@ -104,6 +113,15 @@ impl Store {
                 "InvalidRequest",
                 "A checksum is required for uploads with Object Lock parameters.",
             ),
+            (&Method::PUT, _)
+                if call.google_hash.as_ref().is_some_and(|hash| *hash != google_hash(&body)) =>
+            {
+                error(400, "BadDigest", "The checksum does not match the body.")
+            }
+            (&Method::PUT, _) if call.is_create && self.conflicts > 0 => {
+                self.conflicts -= 1;
+                error(409, "ConditionalRequestConflict", "Another request overlapped this one.")
+            }
             (&Method::PUT, name) if call.is_create && self.objects.contains_key(name) => {
                 error(412, "PreconditionFailed", "The object exists.")
             }
@@ -179,6 +197,10 @@ impl Store {
         }
         document(200, &(xml + "</ListBucketResult>"))
     }
+}
+
+fn google_hash(body: &[u8]) -> String {
+    format!("crc32c={}", BASE64_STANDARD.encode(crc32c::crc32c(body).to_be_bytes()))
 }
 
 /// Parses `bytes=FIRST-LAST` or `bytes=FIRST-`, and clips it to the object.

@@ -441,7 +441,7 @@ impl Bucket {
         self.requests.fetch_add(1, Ordering::Relaxed);
         metrics::counter!("hay_bucket_requests_total", "operation" => operation.name()).increment(1);
         let limit = operation.timeout();
-        let result = timeout(limit, request).await.unwrap_or(Err(Cause::Timeout(limit)));
+        let result = hay_dns::timeout(limit, request).await.unwrap_or(Err(Cause::Timeout(limit)));
         if result.is_err() {
             metrics::counter!("hay_bucket_errors_total").increment(1);
         }

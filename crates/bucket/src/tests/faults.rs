@@ -7,6 +7,7 @@ use object_store::client::{HttpClient, HttpRequestBody};
 
 use super::*;
 use crate::bucket::Operation;
+use crate::config::Provider;
 use crate::limits::{BREAKER_FAILURES, BREAKER_TRIAL_INTERVAL, OTHER_CALLS_IN_FLIGHT_MAX, RETRIES_MAX};
 use crate::transport::{Transport, error_code};
 
@@ -127,6 +128,35 @@ async fn rejected_upload_does_not_blame_the_url() {
     mock.require_checksums();
     let error = bucket.put(VOLUME, name(2), parts("more")).await.unwrap_err();
     assert_message(&error, &["400 InvalidRequest", "object lock"], &["cold.url"]);
+}
+
+#[tokio::test]
+async fn google_refuses_an_upload_that_was_corrupted_in_transit() {
+    let (mock, bucket, _) = start(URLS[0]);
+    let two_parts = vec![Bytes::from("first"), Bytes::from("second")];
+    mock.set_fault(Some(Fault::Corrupt));
+    let cold = bucket.put(VOLUME, name(2), two_parts.clone()).await.unwrap_err();
+    let offsite = bucket.create("points/1", "point".into()).await.unwrap_err();
+    for error in [cold, offsite] {
+        assert_message(&error, &["400 BadDigest", "corrupted in transit"], &[]);
+    }
+    assert_eq!(mock.objects().len(), 1);
+    mock.set_fault(None);
+    bucket.put(VOLUME, name(2), two_parts).await.unwrap();
+    assert_eq!(mock.objects()[&key(name(2))], b"firstsecond");
+}
+
+#[tokio::test]
+async fn conflict_is_retried_and_never_taken_for_an_existing_object() {
+    let (mock, bucket, _) = start(URLS[1]);
+    mock.add_conflicts(1 + RETRIES_MAX);
+    let error = bucket.create("points/1", "point".into()).await.unwrap_err();
+    assert_message(&error, &["409 ConditionalRequestConflict", "retry later"], &[]);
+    assert_eq!(error.outlook, crate::error::Outlook::Throttled, "a restore must wait and repeat it");
+    for is_new in [true, false] {
+        mock.add_conflicts(RETRIES_MAX);
+        assert_eq!(bucket.create("points/1", "point".into()).await, Ok(is_new));
+    }
 }
 
 #[tokio::test]
@@ -316,7 +346,8 @@ async fn metrics_count_the_calls_that_reach_the_bucket() {
 #[tokio::test]
 async fn credentials_from_the_environment_allow_no_other_server() {
     let (own, other) = (GcsMock::start("archive"), GcsMock::start("archive"));
-    let transport = Transport::new(&own.endpoint().parse().unwrap(), CredentialSource::Env).unwrap();
+    let transport =
+        Transport::new(&own.endpoint().parse().unwrap(), Provider::S3, CredentialSource::Env).unwrap();
     let client = HttpClient::new(transport);
     let list = |mock: &GcsMock| {
         http::Request::get(format!("{}/archive", mock.endpoint())).body(HttpRequestBody::empty()).unwrap()

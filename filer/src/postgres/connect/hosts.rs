@@ -21,7 +21,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use deadpool_postgres::ClientWrapper;
 use futures::FutureExt;
 use parking_lot::Mutex;
-use tokio::net::lookup_host;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::config::SslMode;
@@ -262,9 +261,8 @@ impl Hosts {
         if host.is_unix_socket() || host.address.is_some() {
             return Ok(vec![host.address]);
         }
-        let found = timeout(self.settings.timeout, lookup_host((host.name.as_str(), host.port))).await;
-        let found = found.map_err(|_| "the name lookup timed out".to_owned())?;
-        Ok(found.map_err(|error| error.to_string())?.map(|endpoint| Some(endpoint.ip())).collect())
+        let found = hay_dns::lookup(&host.name, host.port).await.map_err(|error| error.to_string())?;
+        Ok(found.iter().map(|endpoint| Some(endpoint.ip())).collect())
     }
 
     /// Connects to one endpoint, without a timeout. Tries new credentials first.

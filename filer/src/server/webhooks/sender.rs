@@ -66,15 +66,22 @@ impl Sender {
             .header("webhook-id", id)
             .header("webhook-timestamp", now_s)
             .header("webhook-signature", format!("v1,{}", BASE64_STANDARD.encode(signature)));
-        let mut response = request.body(body).send().await.map_err(describe)?;
-        // The connection is reused only if the body has been read.
-        let mut bytes = 0;
-        while bytes < WEBHOOK_RESPONSE_BYTES_MAX
-            && let Ok(Some(chunk)) = response.chunk().await
-        {
-            bytes += chunk.len();
-        }
-        match response.status() {
+        let mut status = None;
+        let exchange = async {
+            let mut response = request.body(body).send().await?;
+            status = Some(response.status());
+            // The connection is reused only if the body has been read.
+            let mut bytes = 0;
+            while bytes < WEBHOOK_RESPONSE_BYTES_MAX
+                && let Ok(Some(chunk)) = response.chunk().await
+            {
+                bytes += chunk.len();
+            }
+            Ok(())
+        };
+        // The status counts even if the body is late.
+        hay_dns::timeout(WEBHOOK_TIMEOUT, exchange).await.unwrap_or(Ok(())).map_err(describe)?;
+        match status.ok_or_else(|| format!("it did not answer within {} s", WEBHOOK_TIMEOUT.as_secs()))? {
             status if status.is_success() => Ok(()),
             status if status.is_redirection() => {
                 Err(format!("it answered {status}, and redirects are not followed"))
@@ -92,16 +99,13 @@ async fn new_client(url: &str) -> Result<Client, String> {
         .tls_backend_preconfigured(tls)
         .redirect(redirect::Policy::none())
         .user_agent("haystore")
-        .timeout(WEBHOOK_TIMEOUT);
+        .dns_resolver(hay_dns::Resolver);
     // Proxies from the environment are meant for external hosts.
     let is_local = Url::parse(url).is_ok_and(|url| url.host_str().is_some_and(is_loopback));
     if is_local { builder.no_proxy() } else { builder }.build().map_err(describe)
 }
 
 fn describe(error: reqwest::Error) -> String {
-    if error.is_timeout() {
-        return format!("it did not answer within {} s", WEBHOOK_TIMEOUT.as_secs());
-    }
     let error = error.without_url();
     let cause = successors(error.source(), |&cause| cause.source()).last().unwrap_or(&error);
     cause.to_string().chars().take(WEBHOOK_PROBLEM_CHARS_MAX).collect()

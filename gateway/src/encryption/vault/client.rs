@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::text_file;
 use reqwest::header::{HeaderMap, HeaderValue};
-use reqwest::{Client, Method, StatusCode, Url};
+use reqwest::{Client, Method, RequestBuilder, StatusCode, Url};
 use serde_json::Value;
 
 use super::{VaultConfig, VaultError, unavailable};
@@ -75,7 +75,7 @@ impl Connector {
             None => CaBundle::default(),
         };
         let builder = outbound::client(&self.address, &ca).default_headers(self.headers.clone());
-        let http = builder.timeout(VAULT_TIMEOUT).build().map_err(|error| {
+        let http = builder.build().map_err(|error| {
             format!(
                 "cannot create a client for Vault ({}); if the system has no CA certificates, set {flags}-ca-file",
                 root_cause(&error)
@@ -123,7 +123,6 @@ impl VaultClient {
         token: Option<&HeaderValue>,
         body: Option<&Value>,
     ) -> Result<Value, CallError> {
-        let flags = self.flags;
         let mut url = self.address.clone();
         url.set_path(&format!("/v1/{path}"));
         let mut request = self.connections.get().await?.http.request(method, url);
@@ -133,6 +132,14 @@ impl VaultClient {
         if let Some(body) = body {
             request = request.json(body);
         }
+        hay_dns::timeout(VAULT_TIMEOUT, self.send(request, path)).await.unwrap_or_else(|_| {
+            tracing::warn!(cause = "the request timed out", "Vault request failed");
+            Err(Failure::new(ErrorCode::Unavailable, "the gateway cannot reach Vault").into())
+        })
+    }
+
+    async fn send(&self, request: RequestBuilder, path: &str) -> Result<Value, CallError> {
+        let flags = self.flags;
         let mut response = request.send().await.map_err(|error| unreachable(error, flags))?;
         let (status, mut bytes) = (response.status(), Vec::new());
         while let Some(piece) = response.chunk().await.map_err(|error| unreachable(error, flags))? {

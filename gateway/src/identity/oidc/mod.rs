@@ -106,7 +106,7 @@ impl Issuer {
 
     /// Fetches the issuer's keys. If that fails, the cached keys remain valid.
     async fn refresh(&self) {
-        let fetched = tokio::time::timeout(OIDC_FETCH_TIMEOUT, self.load_keys()).await;
+        let fetched = hay_dns::timeout(OIDC_FETCH_TIMEOUT, self.load_keys()).await;
         let problem = match fetched {
             Ok(Ok(fetched)) => {
                 let keys = KeySet::new(fetched, &self.algorithms);

@@ -68,6 +68,21 @@ impl Name {
         remembered.reached.iter().chain(&remembered.resolved).copied().collect()
     }
 
+    /// Starts with the addresses of another port on the same host, so that the first connection need not wait for a slow
+    /// lookup. The ports of a machine share its name.
+    pub(super) fn inherit<'a>(&self, others: impl Iterator<Item = &'a Self>) {
+        let Some((host, port)) = self.host_and_port() else { return };
+        let on_host = others.filter(|other| other.host_and_port().is_some_and(|(name, _)| name == host));
+        let mut addresses = on_host.map(Self::remembered).find(|found| !found.is_empty()).unwrap_or_default();
+        addresses.iter_mut().for_each(|address| address.set_port(port));
+        self.remembered.lock().resolved = addresses;
+    }
+
+    fn host_and_port(&self) -> Option<(&str, u16)> {
+        let (host, port) = self.address.rsplit_once(':')?;
+        Some((host, port.parse().ok()?))
+    }
+
     pub(super) fn record_reached(&self, address: SocketAddr) {
         self.remembered.lock().reached = Some(address);
     }

@@ -94,6 +94,19 @@ async fn known_peer_is_reached_whatever_dns_does() {
 }
 
 #[tokio::test]
+async fn first_connection_to_another_port_of_a_known_host_needs_no_answer() {
+    let (_listener, address) = listener().await;
+    let (_dns, known) = Dns::target(&[Reply::Address(address)]);
+    reach(&known).await;
+    for (host, is_reached) in [("peer.test", true), ("other.test", false)] {
+        let no_answer = Arc::new(|_: &str| Err(io::Error::other("no answer")));
+        let target = Target::new(&format!("{host}:{}", address.port()), no_answer);
+        target.name.inherit([&*known.name].into_iter());
+        assert_eq!(target.connect().await.is_ok(), is_reached, "{host}");
+    }
+}
+
+#[tokio::test]
 async fn silent_peer_fails_at_once_until_it_returns_at_a_new_address() {
     let ((_hole, old), (_listener, new)) = (black_hole().await, listener().await);
     let (dns, target) = Dns::target(&[Reply::Address(old)]);

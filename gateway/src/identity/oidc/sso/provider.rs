@@ -278,7 +278,7 @@ impl Provider {
 
     async fn call<T>(&self, request: impl Future<Output = Result<T, FetchError>>) -> Result<T, Failure> {
         let _permit = try_acquire(&self.permits)?;
-        match tokio::time::timeout(SSO_REQUEST_TIMEOUT, request).await {
+        match hay_dns::timeout(SSO_REQUEST_TIMEOUT, request).await {
             Ok(result) => result.map_err(|error| self.unavailable(&error)),
             Err(_) => Err(self.unavailable(&"the request timed out")),
         }
