@@ -24,6 +24,7 @@ pub mod server;
 pub mod store;
 
 pub use hay_namespace::command::{Bootstrapped, TokenHash};
+pub use limits::OFFSITE_LAST_POINT_TIMEOUT;
 pub use postgres::{
     Address as PostgresAddress, AddressError as PostgresAddressError, SharedContent,
     Steps as SharedContentSteps,

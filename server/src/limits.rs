@@ -14,6 +14,8 @@ pub const NEW_RESERVE_BYTES_MAX: u64 = 50 << 30;
 
 /// How long a stopping role waits for calls in flight before it closes the remaining streams.
 pub const ROLE_STOP_GRACE: Duration = Duration::from_secs(5);
+/// How long a stopping process waits for each answer about its last recovery point. It allows for an election.
+pub const LAST_POINT_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server with corrupt metadata may take to shut down before it restarts anyway.
 pub const RESTART_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long calls wait for a member of a group to open. After that, they are refused until it has.
@@ -41,7 +43,7 @@ pub(crate) const MULTI_DISK_BACKUP_EVERY: Duration = Duration::from_hours(1);
 /// How long it keeps each. A backup delays the reuse of deleted files' space by this long.
 pub(crate) const MULTI_DISK_BACKUP_KEEP: Duration = Duration::from_hours(3);
 /// How long a machine waits for DNS while it looks for its own entry in `--peers`.
-pub const PEER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+pub const PEER_LOOKUP_TIMEOUT: Duration = hay_dns::LOOKUP_TIMEOUT;
 /// Interval at which a new machine checks whether its master has a group.
 pub const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval at which a machine that is the only voter checks that no peer has a store of its own.

@@ -70,3 +70,21 @@ pub struct Healing {
     /// Why healing ended early.
     pub problem: Option<String>,
 }
+
+/// What a stopping process asks of the leading filer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LastPointStep {
+    /// Publishes a recovery point now.
+    Request,
+    /// Follows a reply of [`LastPoint::Pending`].
+    Poll,
+}
+
+/// The state of the recovery point that a stopping process waits for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LastPoint {
+    Pending,
+    Shipped,
+    /// With the reason.
+    Failed(String),
+}

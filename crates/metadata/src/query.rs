@@ -16,7 +16,7 @@ use crate::keys::{KeyState, KeyUse};
 use crate::labels::FileLabels;
 use crate::leases::{DeltaCheck, DeltaProspect, WriteCheck, WriteProspect};
 use crate::lookup::{SearchPage, SearchQuery};
-use crate::offsite::{OffsiteReply, OffsiteRequest, OffsiteStatus, PlacedContent};
+use crate::offsite::{LastPoint, LastPointStep, OffsiteReply, OffsiteRequest, OffsiteStatus, PlacedContent};
 use crate::policies::DirectoryPolicy;
 use crate::presigned::{LinkAllowance, LinkBinding, LinkTerms, PublicLinkPage, PublicLinkQuery};
 use crate::principals::{SignIn, SignedIn, TokenSignIn};
@@ -157,6 +157,8 @@ pub enum MetadataQuery {
     CheckDelta(DeltaCheck),
     /// The reply has `None` for a path that is not a file which the caller may read.
     Labels(Vec<String>),
+    /// From a server that is about to stop. The caller is ignored.
+    LastPoint(LastPointStep),
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -210,6 +212,7 @@ pub enum MetadataReply {
     Conversion(ConversionPage),
     CheckDelta(DeltaProspect),
     Labels(Vec<Option<FileLabels>>),
+    LastPoint(LastPoint),
 }
 
 /// How a gateway chooses the filer for a request.

@@ -52,7 +52,6 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::FilerUploads
         | Rpc::FilerEncryption
         | Rpc::FilerKeepKeys
-        | Rpc::FilerQuery
         | Rpc::FilerQueryS3
         | Rpc::FilerLosses
         | Rpc::FilerCheckVolume
@@ -60,6 +59,8 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::FilerBackups
         | Rpc::FilerScrubFilers
         | Rpc::FilerReadBackup => &[Gateway],
+        // A stopping filer asks the leader for a last recovery point. It can read all metadata anyway.
+        Rpc::FilerQuery => &[Gateway, Filer],
         Rpc::FilerFilerStatus | Rpc::FilerChangeFilers => &[Gateway, Admin],
         // Registers the token that a filer writes to its directory. A filer could write it to the metadata
         // anyway.

@@ -22,11 +22,12 @@ use super::administrator::{Administrator, RegistrationDeps};
 use super::database::{LostCommitsFlag, PostgresFlags};
 use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
 use super::integrity::{IntegrityFlags, Membership, Startup};
+use super::last_point;
 use super::listen::Port;
 use super::offsite::OffsiteFlags;
 use super::operations;
 use super::reachable::once_reachable;
-use super::running::Running;
+use super::running::{Running, supervise};
 use super::start::{Environment, run as run_role};
 use super::upgrade;
 use crate::directory::{DataDirectory, free_space_reserve};
@@ -211,7 +212,14 @@ async fn serve(args: FilerArgs, env: Environment, stop: ShutdownSignals) -> anyh
     crate::service_manager::report_started();
     let running = start(&args, env.clone(), &directory, port, &startup).await?;
     directory.mark_started(env.disk.as_ref())?;
-    running.until_shutdown(stop).await
+    let last_point = async {
+        // A filer without other voters ships the point by itself, after its last write.
+        let voters = startup.started.get().map(|filer| filer.voter_addresses()).unwrap_or_default();
+        if voters.len() > 1 {
+            last_point::wait(&args.offsite, &voters, &env, Role::Filer).await;
+        }
+    };
+    supervise(futures::stream::iter([Ok(running)]), stop, last_point).await
 }
 
 /// Opens the filer, serves it on `port`, and starts its background jobs.

@@ -15,6 +15,7 @@ mod https;
 mod initial;
 pub(crate) mod integrity;
 mod internal_tls;
+pub(crate) mod last_point;
 pub(crate) mod listen;
 pub(crate) mod master;
 mod master_key;

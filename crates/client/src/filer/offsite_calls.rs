@@ -5,7 +5,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::caller::{Caller, TokenHash};
-use hay_metadata::offsite::{OffsiteReply, OffsiteRequest, OffsiteStatus, PlacedContent};
+use hay_metadata::offsite::{
+    LastPoint, LastPointStep, OffsiteReply, OffsiteRequest, OffsiteStatus, PlacedContent,
+};
 use hay_metadata::query::{MetadataQuery, MetadataReply};
 
 use super::FilerClient;
@@ -32,6 +34,14 @@ impl FilerClient {
     ) -> Result<OffsiteReply, Failure> {
         match self.query(caller, &MetadataQuery::Offsite(request)).await? {
             MetadataReply::Offsite(reply) => Ok(reply),
+            _ => Err(invalid_reply()),
+        }
+    }
+
+    /// The leader answers when the point is settled, or after a short wait.
+    pub async fn last_point(&self, step: LastPointStep) -> Result<LastPoint, Failure> {
+        match self.query(NO_CALLER, &MetadataQuery::LastPoint(step)).await? {
+            MetadataReply::LastPoint(state) => Ok(state),
             _ => Err(invalid_reply()),
         }
     }

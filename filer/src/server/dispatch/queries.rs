@@ -274,6 +274,7 @@ impl Core {
                 self.admin_read(caller.token, Effort::Small, authorize).await?;
                 self.request_offsite(request).await.map(MetadataReply::Offsite)
             }
+            MetadataQuery::LastPoint(step) => self.last_point(step).await.map(MetadataReply::LastPoint),
             MetadataQuery::ReadOffsite(content, range) => {
                 Ok(MetadataReply::ReadOffsite(StagedData::new(self.read_offsite(&content, range).await?)))
             }

@@ -7,6 +7,7 @@ mod claim;
 pub(super) mod fetcher;
 mod healer;
 mod hold;
+mod last_point;
 mod monitor;
 mod original;
 mod publish;

@@ -1,4 +1,4 @@
-//! Passes an administrator's requests to the jobs, and has a stopping filer ship its last point.
+//! Passes an administrator's requests to the jobs.
 
 use std::sync::atomic::Ordering;
 
@@ -8,7 +8,6 @@ use hay_namespace::offsite::{HEALING_SINCE, shipper_row};
 
 use super::query;
 use super::session::{advance, retargeted};
-use crate::limits::OFFSITE_LAST_POINT_TIMEOUT;
 use crate::server::core::Core;
 use crate::store::Effort;
 
@@ -64,30 +63,5 @@ impl Core {
             self.offsite.requests.healer_wakeup.notify_one();
         }
         Ok(())
-    }
-
-    /// Publishes a point with all acknowledged writes, if this filer ships. It gives up after a deadline, or at once if
-    /// shipping fails, because a stop must not depend on the bucket.
-    pub(in crate::server) async fn ship_last_point(&self) {
-        let has_timed_out = &self.offsite.requests.has_last_point_timed_out;
-        if has_timed_out.load(Ordering::SeqCst) {
-            return;
-        }
-        // The bucket may be back since the last step.
-        self.offsite.report.send_modify(|report| report.has_failed = false);
-        let mut reports = self.offsite.report.subscribe();
-        let request = self.offsite.requests.request_point();
-        let settled = reports
-            .wait_for(|report| !report.is_shipping || report.has_failed || report.served_request >= request);
-        let is_late = tokio::time::timeout(OFFSITE_LAST_POINT_TIMEOUT, settled).await.is_err();
-        has_timed_out.store(is_late, Ordering::SeqCst);
-        let report = self.offsite.report.borrow();
-        if report.is_shipping && report.served_request < request {
-            let reason = report.problem.as_deref().unwrap_or("the deadline has passed");
-            tracing::warn!(
-                reason,
-                "stopping without a last recovery point; the off-site copy lacks the latest writes"
-            );
-        }
     }
 }

@@ -41,8 +41,6 @@ pub(crate) struct Requests {
     /// The number of points that have been requested. A point serves the requests that precede its start.
     points: AtomicU64,
     pub(crate) is_audit_requested: AtomicBool,
-    /// A filer that fails to hand over its leadership tries its last point twice, but waits in vain only once.
-    pub(crate) has_last_point_timed_out: AtomicBool,
     pub shipper_wakeup: Notify,
     /// An unfinished healing is a request to the healer.
     pub healing: Mutex<Option<Healing>>,

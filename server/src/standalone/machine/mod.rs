@@ -25,13 +25,14 @@ use self::settings::Settings;
 use super::args::Args;
 use crate::directory::{Credentials, DataDirectory, free_space_reserve};
 use crate::limits::HTTP_BACKLOG;
+use crate::machine_address::PortOffset;
 use crate::process;
 use crate::roles::flags::ServiceFlags;
 use crate::roles::listen::Port;
 use crate::roles::operations::{self, Purpose};
 use crate::roles::running::{Running, supervise};
 use crate::roles::start::Environment;
-use crate::roles::{FilerArgs, filer, gateway, master, upgrade, volume_server};
+use crate::roles::{FilerArgs, filer, gateway, last_point, master, upgrade, volume_server};
 use crate::signals::ShutdownSignals;
 use crate::tiers::Tiers;
 
@@ -129,7 +130,10 @@ async fn serve(
     let machine = Machine { settings, env, directory, readiness, started };
     let starting = machine.start(master_port, &filer_args, tiers, http);
     let failure = starting.into_stream().filter_map(async |result| result.err().map(Err));
-    supervise(stream::select(roles, failure), stop).await
+    let filers = settings.peers(PortOffset::Filer);
+    let gateway_env = env.with_role(&settings.process(), Role::Gateway)?;
+    let last_point = last_point::wait(&args.offsite, &filers, &gateway_env, Role::Gateway);
+    supervise(stream::select(roles, failure), stop, last_point).await
 }
 
 /// The roles' own errors name flags that `hay server` does not have.
