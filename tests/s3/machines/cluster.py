@@ -189,10 +189,13 @@ class Cluster:
             self.group.kill(list(machine.processes))
             machine.processes.clear()
 
-    def stop(self, machine: Machine) -> None:
-        for child in machine.processes.values():
-            child.terminate()
-        self.require_exit(machine, 0)
+    def stop(self, *machines: Machine) -> None:
+        # All get the signal before the first is awaited.
+        for machine in machines:
+            for child in machine.processes.values():
+                child.terminate()
+        for machine in machines:
+            self.require_exit(machine, 0)
 
     def require_exit(self, machine: Machine, status: int) -> None:
         for child in machine.processes.values():

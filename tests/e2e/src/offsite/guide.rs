@@ -300,7 +300,7 @@ async fn interop_offsite_guide_rebuilds_a_lost_cluster() {
     cluster.names("").iter().for_each(|name| cluster.wipe(name));
     let old_objects = objects(&minio);
 
-    let mut steps = Procedure::read(&site, &admin, "Restore a cluster");
+    let mut steps = Procedure::read(&site, &admin, "Restore separate roles");
     let dir = cluster.directory("filer-1").display().to_string();
     let restored = steps.run("hay offsite restore", &[("/srv/haystore/filer", &dir)]).text();
     let point = between(&restored, "as of ", " ");
