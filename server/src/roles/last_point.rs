@@ -22,7 +22,7 @@ pub(crate) async fn wait(offsite: &OffsiteFlags, filer_addresses: &[String], env
     let credentials = env.credentials(role, env.new_node());
     let group = filers(members, &credentials, env.clock.clone(), env.random.clone());
     let client = FilerClient::remote(group, env.clock.clone(), env.random.clone());
-    let shipped = timeout(OFFSITE_LAST_POINT_TIMEOUT, request(&client)).await;
+    let shipped = timeout(OFFSITE_LAST_POINT_TIMEOUT, Box::pin(request(&client))).await;
     if let Err(reason) = shipped.unwrap_or_else(|_| Err("the deadline has passed".to_owned())) {
         tracing::warn!(
             reason,
