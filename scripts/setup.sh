@@ -133,6 +133,7 @@ if [ "$mode" = tests ]; then
     need pgbouncer pgbouncer command -v pgbouncer
     # Tests of a full disk create a small file system.
     need e2fsprogs e2fsprogs command -v mkfs.ext4
+    need btrfs-progs btrfs-progs command -v mkfs.btrfs
     need mount util-linux command -v mount
     need python3-venv python3 python3 -c 'import venv, ensurepip'
     # The Helm chart's tests parse its output.

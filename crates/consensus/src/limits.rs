@@ -114,7 +114,7 @@ pub const PROBE_REPORT_ROUNDS: u32 = 3;
 pub const SICK_ROUNDS_MIN: u32 = 3;
 /// A leader's disk counts as sick only if a quorum syncs this many times faster.
 pub const SICK_SYNC_RATIO: u32 = 5;
-/// A leader stands down only for voters whose syncs take less. A vote needs two syncs, and openraft waits for it
+/// A leader stands down only for voters whose syncs take less. A vote needs two syncs, and a candidate waits for it
 /// only as long as the shortest election timeout.
 pub const SUCCESSOR_SYNC_MAX: Duration = Duration::from_millis(300);
 /// Rounds for which a leader that stands down waits for a successor.
@@ -127,6 +127,15 @@ pub const STAND_DOWN_PAUSE_ROUNDS_MAX: u32 = 640;
 pub const SICK_ELECTION_DELAY_HEARTBEATS: u32 = 15;
 /// The most by which slow syncs lengthen a member's timeouts.
 pub const SYNC_ALLOWANCE_MAX: Duration = Duration::from_secs(5);
+/// The most by which slow round trips lengthen a member's timeouts. It is twice the longest supported round trip.
+pub const ROUND_TRIP_ALLOWANCE_MAX: Duration = Duration::from_secs(1);
+/// How long one slow round trip lengthens the timeouts.
+pub const ROUND_TRIP_KEPT_FOR: Duration = Duration::from_secs(10);
+/// A leader that is short of space stands down only for voters with this much above their reserve, so that disks
+/// that hover around the reserve cause no elections.
+pub const SUCCESSOR_SPARE_BYTES_MIN: u64 = 16 << 20;
+/// How long background work continues on a leader whose quorum or disk has stalled.
+pub const LEADER_STALL_GRACE: Duration = Duration::from_secs(5);
 
 // ---- integrity ----
 

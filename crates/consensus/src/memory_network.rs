@@ -46,6 +46,7 @@ struct Inner {
     older_release: HashSet<String>,
     calls_from: HashMap<String, u64>,
     faults: NetworkFaults,
+    round_trip: Duration,
     snapshots_sent: u64,
 }
 
@@ -111,6 +112,11 @@ impl MemoryNetwork {
         self.inner.lock().faults = faults;
     }
 
+    /// Delays each request and each response by half of `round_trip`.
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.inner.lock().round_trip = round_trip;
+    }
+
     /// Number of snapshot transfers started.
     pub fn snapshots_sent(&self) -> u64 {
         self.inner.lock().snapshots_sent
@@ -129,6 +135,10 @@ impl MemoryNetwork {
     /// Simulates the transit of one request or response. Never returns if the message is lost.
     async fn transit(&self, from: &str, to: &str, bytes: usize) {
         let faults = self.inner.lock().faults;
+        let round_trip = self.inner.lock().round_trip;
+        if round_trip > Duration::ZERO {
+            tokio::time::sleep(round_trip / 2).await;
+        }
         if faults.delay_max > Duration::ZERO {
             let share = f64::from(self.random.u32()) / f64::from(u32::MAX);
             tokio::time::sleep(faults.delay_max.mul_f64(share)).await;

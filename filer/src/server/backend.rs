@@ -83,10 +83,11 @@ impl Backend {
         }
     }
 
-    /// Watches the term in which this filer is the leader, or `None` while it is not.
+    /// Watches the term in which this filer is the leader, or `None` while it is not. For background jobs: a short
+    /// stall of the quorum changes nothing.
     pub fn leading(&self) -> watch::Receiver<Option<u64>> {
         match self {
-            Self::Raft(group) => group.leading(),
+            Self::Raft(group) => group.tenure(),
             Self::Postgres(postgres) => postgres.leading(),
         }
     }

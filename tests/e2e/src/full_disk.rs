@@ -1,5 +1,6 @@
 //! On a full disk, writes are refused and reads continue. Writes resume when space is freed.
 
+mod copy_on_write;
 mod reclaim;
 pub mod small_disk;
 mod start;

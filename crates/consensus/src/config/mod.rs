@@ -52,7 +52,7 @@ pub struct GroupConfig {
     /// Keeps all entries until the first call of [`Group::hold_log`](crate::Group::hold_log).
     pub holds_log: bool,
     pub integrity: IntegrityConfig,
-    /// Free space that the recovery copy must not use.
+    /// Free space that the recovery copy must not use. A member with less leaves the leadership to others.
     pub free_space_reserve_bytes: u64,
     /// Interval between the leader's heartbeats.
     pub heartbeat: Duration,

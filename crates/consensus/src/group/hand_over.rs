@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::Group;
 use crate::limits::{RAFT_HAND_OVER_TIMEOUT, RAFT_TAKE_OVER_TIMEOUT};
+use crate::tasks::diagnosis::is_short_of_space;
 use crate::tasks::pre_vote::{VoterState, is_quorum};
 use crate::transport::CallKind;
 
@@ -16,7 +17,9 @@ impl Group {
     /// finishes the queued commands, refuses further requests with `NotLeader`, and has a successor elected.
     /// Call this while the other members can still reach this one.
     pub async fn hand_over(&self) {
-        self.hand_over_within(RAFT_HAND_OVER_TIMEOUT, RAFT_TAKE_OVER_TIMEOUT).await;
+        // The successor catches up, consents and is elected, which takes up to four round trips.
+        let allowance = self.inner.network.probes.round_trips.longest_allowance();
+        self.hand_over_within(RAFT_HAND_OVER_TIMEOUT + 2 * allowance, RAFT_TAKE_OVER_TIMEOUT).await;
     }
 
     pub(crate) async fn hand_over_within(&self, timeout: Duration, step_timeout: Duration) {
@@ -59,7 +62,8 @@ impl Group {
                 let matched = current.replication.as_ref().and_then(|matched| *matched.get(&id)?);
                 matched.map(|log| log.index) == current.last_log_index
             });
-            if !tokio::time::timeout(step_timeout, has_whole_log).await.is_ok_and(|seen| seen.is_ok()) {
+            let catch_up_timeout = inner.network.timeout_for(id, step_timeout);
+            if !tokio::time::timeout(catch_up_timeout, has_whole_log).await.is_ok_and(|seen| seen.is_ok()) {
                 continue;
             }
             let accepted = inner.network.request(id, &address, CallKind::TakeOver, &vote, step_timeout);
@@ -73,7 +77,8 @@ impl Group {
     }
 
     /// The voters that this member's vote is enough to elect, highest address first. A StatefulSet restarts
-    /// its pods in that order, so the first one is the least likely to be stopped next.
+    /// its pods in that order, so the first one is the least likely to be stopped next. Voters that are short of
+    /// space come last.
     fn successors(&self) -> Vec<(u64, String)> {
         let metrics = self.inner.raft.server_metrics();
         let current = metrics.borrow();
@@ -84,6 +89,8 @@ impl Group {
             .filter_map(|id| Some((id, membership.get_node(&id)?.addr.clone())))
             .collect();
         successors.sort_by(|(_, a), (_, b)| b.cmp(a));
+        let reports = self.inner.network.probes.reports();
+        successors.sort_by_key(|(id, _)| is_short_of_space(&reports, *id));
         successors
     }
 }

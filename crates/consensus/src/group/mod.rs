@@ -57,6 +57,7 @@ pub(crate) struct Inner {
     pub(crate) applier: Applier,
     pub(crate) counters: Arc<ProposalCounters>,
     pub(crate) ready: watch::Receiver<Option<u64>>,
+    pub(crate) tenure: watch::Receiver<Option<u64>>,
     /// Why this member is still waiting to bootstrap or join the group.
     pub(crate) wait_reason: watch::Receiver<Option<String>>,
     pub(crate) members: Members,
@@ -186,6 +187,12 @@ impl Group {
     /// Intended for work that runs only on the leader.
     pub fn leading(&self) -> watch::Receiver<Option<u64>> {
         self.inner.ready.clone()
+    }
+
+    /// Like [`Group::leading`], but unchanged by a stall of a few seconds within one term. Intended for work that is
+    /// costly to restart. Another member may lead during such a stall.
+    pub fn tenure(&self) -> watch::Receiver<Option<u64>> {
+        self.inner.tenure.clone()
     }
 
     /// The current leader, unless it has been silent for an election timeout.

@@ -147,7 +147,9 @@ impl Receiver {
             }
             CallKind::PreVote => {
                 let state = self.voter_state(&envelope).await?;
-                Ok(wire::encode(&state.grants(wire::decode(&envelope.body)?, self.members.election_max))?)
+                let request = wire::decode(&envelope.body)?;
+                let allowance = group.inner.network.probes.round_trips.longest_allowance();
+                Ok(wire::encode(&state.grants(request, self.members.election_max, allowance))?)
             }
             CallKind::TakeOver => Ok(wire::encode(&self.take_over(&envelope).await?)?),
             CallKind::Vote => {

@@ -41,8 +41,9 @@ use crate::tasks::barrier::confirm_reads;
 use crate::tasks::bootstrap::Bootstrapper;
 use crate::tasks::compaction::LogCompactor;
 use crate::tasks::election::{ElectionTimer, connect_to_members, restart_blocked_elections};
+use crate::tasks::free_space::FreeSpaceWatch;
 use crate::tasks::integrity::{Guardian, GuardianState};
-use crate::tasks::leadership::Leadership;
+use crate::tasks::leadership::{Leadership, Publisher};
 use crate::tasks::members::Members;
 use crate::tasks::proposer::{BatchDelay, ProposalCounters, Proposer};
 use crate::tasks::stand_down::Monitor;
@@ -376,7 +377,8 @@ fn assemble(
     let Components { member, raft, log, applier, lock, snapshots, copies, network, .. } = components;
     let name = config.name.clone();
     let counters = Arc::new(ProposalCounters::default());
-    let (ready_tx, ready) = watch::channel(None);
+    let publisher = Publisher::new(name.clone());
+    let (ready, tenure) = (publisher.ready.subscribe(), publisher.tenure_term.subscribe());
     let (proposals, proposal_queue) = mpsc::channel(PROPOSALS_QUEUED_MAX);
     let (reads, read_queue) = mpsc::channel(READS_WAITING_MAX);
     let members = Members {
@@ -430,7 +432,7 @@ fn assemble(
         // Long enough for a few heartbeats, but ends before any other member can be elected. The bound is
         // therefore set by the shortest election range, not by this member's own.
         quorum_timeout: config.heartbeat * 4,
-        ready: ready_tx,
+        probes: network.probes.clone(),
     };
     let receiver = Receiver {
         cluster: config.cluster,
@@ -461,13 +463,21 @@ fn assemble(
         disk: log.disk.clone(),
         dir: config.dir.clone(),
     };
+    let free_space = FreeSpaceWatch {
+        raft: raft.clone(),
+        network: network.clone(),
+        disk: log.disk.clone(),
+        dir: config.dir.clone(),
+        reserve_bytes: config.free_space_reserve_bytes,
+    };
     let (running, proposer_running) = watch::channel(());
     let proposer = tokio::spawn(proposer.run(proposal_queue).map(move |()| drop(running)));
     let mut tasks = vec![
         tokio::spawn(confirm_reads(name.clone(), raft.clone(), ready.clone(), read_queue)),
-        tokio::spawn(leadership.watch()),
+        tokio::spawn(leadership.watch(publisher)),
         tokio::spawn(election_timer.run()),
         tokio::spawn(monitor.run()),
+        tokio::spawn(free_space.run()),
         tokio::spawn(connect_to_members(raft.clone(), network.clone())),
         tokio::spawn(restart_blocked_elections(raft.clone(), network.clone())),
         tokio::spawn(compactor.watch()),
@@ -484,6 +494,7 @@ fn assemble(
         applier,
         counters,
         ready,
+        tenure,
         wait_reason,
         members,
         network,

@@ -20,6 +20,8 @@ pub(crate) struct ElectionFlags {
     pub(crate) leader_commit: Mutex<Option<u64>>,
     /// Whether other voters would lead better, as the probes show.
     pub(crate) is_sick: AtomicBool,
+    /// Whether this member is sick, or is short of space while another voter is not.
+    pub(crate) campaigns_last: AtomicBool,
     /// The sync latency that every voter has at least.
     pub(crate) common_sync_latency: Mutex<Duration>,
     /// The number of [`Silence`] guards.

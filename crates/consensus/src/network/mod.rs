@@ -4,6 +4,7 @@
 pub(crate) mod candidacy;
 mod commit_pacer;
 pub(crate) mod probe;
+mod round_trip;
 pub(crate) mod transfer;
 pub(crate) mod wire;
 
@@ -20,7 +21,9 @@ use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use openraft::BasicNode;
 use openraft::OptionalSend;
-use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::error::{
+    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
+};
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
@@ -111,6 +114,11 @@ impl Network {
         wire::decode(&reply).map_err(|e| e.to_string())
     }
 
+    /// Lengthens a timeout that suits a fast network by the recent round trips to `member`.
+    pub(crate) fn timeout_for(&self, member: u64, timeout: Duration) -> Duration {
+        timeout + self.probes.round_trips.allowance(member)
+    }
+
     /// Sends a request that openraft does not know to a member, and records whether it answered.
     pub(crate) async fn request<T: DeserializeOwned>(
         &self,
@@ -122,6 +130,7 @@ impl Network {
     ) -> Result<T, TransportError> {
         let malformed = |e: Malformed| TransportError::Unreachable(e.to_string());
         let envelope = self.envelope(Some(MemberId(member)), wire::encode(request).map_err(malformed)?);
+        let timeout = self.timeout_for(member, timeout);
         let response =
             tokio::time::timeout(timeout, self.transport.call(address, kind, envelope, timeout)).await;
         let response = response.unwrap_or(Err(TransportError::TimedOut));
@@ -137,7 +146,7 @@ impl Network {
     pub(crate) async fn probe(&self, member: u64, address: &str) -> Option<Link> {
         let passes = async |kind: CallKind, bytes_min: usize| {
             let envelope = self.envelope(Some(MemberId(member)), self.probes.encode(bytes_min).ok()?);
-            let timeout = self.probes.interval;
+            let timeout = self.timeout_for(member, self.probes.interval);
             let reply =
                 tokio::time::timeout(timeout, self.transport.call(address, kind, envelope, timeout)).await;
             match reply.unwrap_or(Err(TransportError::TimedOut)) {
@@ -146,8 +155,15 @@ impl Network {
                 Err(TransportError::Refused(_) | TransportError::Unsupported) => None,
             }
         };
-        let (small, large) =
-            tokio::join!(passes(CallKind::Probe, 0), passes(CallKind::LargeProbe, PROBE_PADDING_BYTES));
+        let timed_small = async {
+            let sent_at = self.clock.monotonic();
+            let passed = passes(CallKind::Probe, 0).await;
+            if passed == Some(true) {
+                self.probes.round_trips.record(member, sent_at);
+            }
+            passed
+        };
+        let (small, large) = tokio::join!(timed_small, passes(CallKind::LargeProbe, PROBE_PADDING_BYTES));
         Some(match (small?, large?) {
             (_, true) => Link::Sound,
             (true, false) => Link::SmallOnly,
@@ -207,7 +223,7 @@ pub(crate) struct PeerClient {
     pacer: CommitPacer,
 }
 
-/// An `AppendEntries` call in flight. openraft abandons a call after one heartbeat, so a large call over a
+/// An `AppendEntries` call in flight. An attempt ends after about one heartbeat, so a large call over a
 /// slow link or to a slow disk would restart forever. Instead the call keeps running, and the retry waits for
 /// its response.
 struct PendingAppend {
@@ -306,6 +322,15 @@ impl PeerClient {
     }
 }
 
+/// Replaces openraft's timeout; see [`crate::storage::runtime`]. As after that one, openraft retries without a backoff.
+async fn within<T>(
+    timeout: Duration,
+    call: impl Future<Output = Result<T, CallError>>,
+) -> Result<T, CallError> {
+    let result = tokio::time::timeout(timeout, call).await;
+    result.map_err(|elapsed| CallError::Network(NetworkError::new(&elapsed)))?
+}
+
 impl RaftNetwork<Types> for PeerClient {
     async fn append_entries(
         &mut self,
@@ -317,8 +342,9 @@ impl RaftNetwork<Types> for PeerClient {
             Plan::Send(committed) => rpc.leader_commit = committed,
             Plan::Skip => return Ok(AppendEntriesResponse::Success),
         }
+        let timeout = self.network.timeout_for(self.target, option.hard_ttl());
         if rpc.entries.is_empty() {
-            return self.call(CallKind::Append, wire::encode_append(&rpc), option.hard_ttl()).await;
+            return within(timeout, self.call(CallKind::Append, wire::encode_append(&rpc), timeout)).await;
         }
         let (vote, previous) = (rpc.vote, rpc.prev_log_id);
         let last = rpc.entries.last().map(|entry| entry.log_id);
@@ -330,7 +356,7 @@ impl RaftNetwork<Types> for PeerClient {
                 tokio::spawn(async move { client.call(CallKind::Append, body, RPC_TIMEOUT).await });
             self.pending = Some(PendingAppend { vote, previous, last, response });
         }
-        match self.await_pending().await? {
+        match within(timeout, self.await_pending()).await? {
             // The retry may contain more entries than the original call sent.
             (AppendEntriesResponse::Success, sent) if sent < last => {
                 Ok(AppendEntriesResponse::PartialSuccess(sent))
@@ -348,7 +374,8 @@ impl RaftNetwork<Types> for PeerClient {
         rpc: VoteRequest<u64>,
         option: RPCOption,
     ) -> Result<VoteResponse<u64>, CallError> {
-        let response = self.call(CallKind::Vote, wire::encode_vote(&rpc), option.hard_ttl()).await?;
+        let timeout = self.network.timeout_for(self.target, option.hard_ttl());
+        let response = within(timeout, self.call(CallKind::Vote, wire::encode_vote(&rpc), timeout)).await?;
         if is_blocked(&rpc, &response, self.target) {
             self.network.blocked.notify_one();
         }

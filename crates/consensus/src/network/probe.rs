@@ -15,9 +15,10 @@ use hay_common::limits::PROBE_PADDING_BYTES;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::round_trip::RoundTrips;
 use super::wire;
 use crate::error::Malformed;
-use crate::limits::{PROBE_REPORT_ROUNDS, SYNC_ALLOWANCE_MAX};
+use crate::limits::{PROBE_REPORT_ROUNDS, SUCCESSOR_SPARE_BYTES_MIN, SYNC_ALLOWANCE_MAX};
 
 /// The result of one member's probes of another. It is encoded by position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +29,28 @@ pub(crate) enum Link {
     Unreachable,
 }
 
+/// A member's free space, compared with its reserve. It is encoded by position.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum FreeSpace {
+    #[default]
+    Unknown,
+    /// Below the reserve.
+    Short,
+    /// So little above the reserve that the member may soon be short.
+    Tight,
+    Ample,
+}
+
+impl FreeSpace {
+    pub(crate) fn of(free_bytes: u64, reserve_bytes: u64) -> Self {
+        match free_bytes.checked_sub(reserve_bytes) {
+            None => Self::Short,
+            Some(..SUCCESSOR_SPARE_BYTES_MIN) => Self::Tight,
+            Some(_) => Self::Ample,
+        }
+    }
+}
+
 /// What a member knows about itself. It is encoded by position, and may grow only at its end.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
@@ -36,6 +59,7 @@ pub(crate) struct Report {
     pub(crate) syncs: SyncTimes,
     /// See [`SyncWatch::pessimistic_latency`].
     pub(crate) pessimistic_latency: Duration,
+    pub(crate) free_space: FreeSpace,
 }
 
 /// The recent reports of all members that have one, by id.
@@ -47,6 +71,7 @@ pub(crate) struct Probes {
     /// The time between two rounds.
     pub(crate) interval: Duration,
     pub(crate) syncs: Arc<SyncWatch>,
+    pub(crate) round_trips: RoundTrips,
     clock: SharedClock,
     state: Mutex<State>,
 }
@@ -55,6 +80,7 @@ pub(crate) struct Probes {
 struct State {
     links: BTreeMap<u64, Link>,
     last_round: BTreeMap<u64, Link>,
+    free_space: FreeSpace,
     /// Each report with the time of its arrival.
     received: BTreeMap<u64, (Report, Duration)>,
 }
@@ -62,12 +88,18 @@ struct State {
 impl Probes {
     pub(crate) fn new(me: u64, interval: Duration, clock: SharedClock) -> Self {
         let syncs = Arc::new(SyncWatch::new(clock.clone()));
-        Self { me, interval, syncs, clock, state: Mutex::default() }
+        let round_trips = RoundTrips::new(clock.clone());
+        Self { me, interval, syncs, round_trips, clock, state: Mutex::default() }
     }
 
     fn own_report(&self) -> Report {
-        let links = self.state.lock().links.clone();
-        Report { links, syncs: self.syncs.times(), pessimistic_latency: self.syncs.pessimistic_latency() }
+        let (syncs, pessimistic_latency) = (self.syncs.times(), self.syncs.pessimistic_latency());
+        let state = self.state.lock();
+        Report { links: state.links.clone(), syncs, pessimistic_latency, free_space: state.free_space }
+    }
+
+    pub(crate) fn record_free_space(&self, free_space: FreeSpace) {
+        self.state.lock().free_space = free_space;
     }
 
     /// The body of a probe or of its reply, padded to at least `bytes_min`.

@@ -12,5 +12,6 @@ pub(crate) mod log;
 pub(crate) mod open;
 pub(crate) mod quarantine;
 pub(crate) mod rebuild;
+pub(crate) mod runtime;
 pub(crate) mod snapshot;
 pub(crate) mod types;

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
+use super::runtime::PatientRuntime;
 use super::snapshot::SnapshotDir;
 pub(crate) use super::snapshot::SnapshotMeta;
 
@@ -18,6 +19,7 @@ openraft::declare_raft_types!(
         D = Batch,
         R = Replies,
         SnapshotData = SnapshotDir,
+        AsyncRuntime = PatientRuntime,
 );
 
 pub(crate) type LogId = openraft::LogId<u64>;

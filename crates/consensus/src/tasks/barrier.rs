@@ -52,7 +52,7 @@ async fn confirm(group: &str, raft: &Raft, ready: &watch::Receiver<Option<u64>>)
             Err(error) => Some(convert_error(group, &error)),
         };
         match failure {
-            // A call times out after one heartbeat, including the follower's sync, so retry in case the
+            // A call times out after about one heartbeat, including the follower's sync, so retry in case the
             // follower was busy.
             None | Some(ReadError::NoQuorum(_)) => tokio::time::sleep(RETRY_DELAY).await,
             Some(error) => return Err(error),

@@ -11,7 +11,7 @@ use openraft::{BasicNode, Membership};
 
 use super::pre_vote::is_quorum;
 use crate::limits::{SICK_SYNC_RATIO, SUCCESSOR_SYNC_MAX};
-use crate::network::probe::{Link, Reports};
+use crate::network::probe::{FreeSpace, Link, Reports};
 
 /// Why a member is sick.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,11 +20,18 @@ pub(crate) enum Sickness {
     Network,
     /// A quorum of other voters syncs much faster.
     Disk,
+    /// Its free space is below the reserve, and a quorum of other voters has ample space.
+    Space,
 }
 
 /// Whether a member's disk is known to be too slow for an election.
 pub(crate) fn votes_too_slowly(reports: &Reports, member: u64) -> bool {
     reports.get(&member).is_some_and(|report| report.syncs.expected() >= SUCCESSOR_SYNC_MAX)
+}
+
+/// Whether a member's free space is known to be below its reserve.
+pub(crate) fn is_short_of_space(reports: &Reports, member: u64) -> bool {
+    reports.get(&member).is_some_and(|report| report.free_space == FreeSpace::Short)
 }
 
 /// A group's members and their recent reports.
@@ -42,15 +49,20 @@ impl GroupView<'_> {
         [self.link(one, other), self.link(other, one)]
     }
 
-    /// Whether one of the voters that `is_eligible` accepts is known to have sound links to a quorum of them.
-    fn has_successor(&self, is_eligible: impl Fn(u64) -> bool) -> bool {
+    fn has_ample_space(&self, member: u64) -> bool {
+        self.reports.get(&member).is_some_and(|report| report.free_space == FreeSpace::Ample)
+    }
+
+    /// The voters that `is_eligible` accepts, and that are known to have sound links to a quorum of such voters.
+    fn successors(&self, is_eligible: impl Fn(u64) -> bool) -> Vec<u64> {
         let voters = self.membership.voter_ids().filter(|id| !votes_too_slowly(self.reports, *id));
         let eligible: Vec<u64> = voters.filter(|id| is_eligible(*id)).collect();
-        eligible.iter().any(|candidate| {
+        let has_quorum = |candidate: &u64| {
             let follows =
                 |id: &u64| id == candidate || self.both_links(*candidate, *id) == [Some(Link::Sound); 2];
             is_quorum(self.membership, &eligible.iter().copied().filter(follows).collect())
-        })
+        };
+        eligible.iter().copied().filter(has_quorum).collect()
     }
 
     /// Whether, and why, `member` is sick. What is unknown never makes it sick.
@@ -58,14 +70,27 @@ impl GroupView<'_> {
         let may_work =
             |id: &u64| self.both_links(member, *id).into_iter().flatten().all(|link| link == Link::Sound);
         let has_quorum = is_quorum(self.membership, &self.membership.voter_ids().filter(may_work).collect());
-        if !has_quorum && self.has_successor(|id| id != member) {
+        if !has_quorum && !self.successors(|id| id != member).is_empty() {
             return Some(Sickness::Network);
+        }
+        // With less than a quorum, further writes would use up the reserves that deletes need.
+        let is_short = is_short_of_space(self.reports, member);
+        if is_short && !self.successors(|id| self.has_ample_space(id)).is_empty() {
+            return Some(Sickness::Space);
         }
         let own = self.reports.get(&member)?.syncs.expected();
         let is_faster = |id: u64| {
             self.reports.get(&id).is_some_and(|report| report.pessimistic_latency < own / SICK_SYNC_RATIO)
         };
-        (own > SYNC_SLOW && self.has_successor(is_faster)).then_some(Sickness::Disk)
+        // A slow leader is better than one that refuses writes.
+        let is_no_worse = |id: u64| is_short || !is_short_of_space(self.reports, id);
+        (own > SYNC_SLOW && self.successors(is_faster).into_iter().any(is_no_worse)).then_some(Sickness::Disk)
+    }
+
+    /// Whether `member` is short of space, and another voter is known to have ample space.
+    pub(crate) fn has_less_space_than_another(&self, member: u64) -> bool {
+        is_short_of_space(self.reports, member)
+            && self.membership.voter_ids().any(|id| self.has_ample_space(id))
     }
 
     /// The lowest sync latency among the voters that report.
@@ -88,8 +113,11 @@ impl GroupView<'_> {
             let problem = self.reports.get(&id)?.syncs.problem(SYNC_SLOW)?;
             Some(format!("{role} {}: its disk {problem}; check the disk and its load", self.names([id])))
         });
+        let full_disks = self.ids().filter(|id| is_short_of_space(self.reports, *id)).map(|id| {
+            format!("{role} {}: its disk is nearly full; free space on it, or enlarge it", self.names([id]))
+        });
         let unreachable = self.ids().filter_map(|id| self.unreachable_fault(role, id));
-        disks.chain(self.large_message_faults(role)).chain(unreachable).collect()
+        disks.chain(full_disks).chain(self.large_message_faults(role)).chain(unreachable).collect()
     }
 
     fn unreachable_fault(&self, role: &str, target: u64) -> Option<String> {
@@ -155,6 +183,7 @@ mod tests {
                 (1..=count).map(|id| (id, BasicNode::new(format!("m{id}:1")))).collect();
             let report = |id: u64| Report {
                 links: (1..=count).filter(|to| *to != id).map(|to| (to, Link::Sound)).collect(),
+                free_space: FreeSpace::Ample,
                 ..Report::default()
             };
             let reports = (1..=count).map(|id| (id, report(id))).collect();
@@ -173,6 +202,11 @@ mod tests {
             let report = self.1.get_mut(&id).unwrap();
             report.syncs.latency = Duration::from_millis(ms);
             report.pessimistic_latency = report.syncs.expected();
+            self
+        }
+
+        fn space(mut self, id: u64, free_space: FreeSpace) -> Self {
+            self.1.get_mut(&id).unwrap().free_space = free_space;
             self
         }
 
@@ -227,6 +261,27 @@ mod tests {
         let all_slow = slow_first().syncs(2, 600).syncs(3, 800);
         assert_eq!((all_slow.first(), all_slow.view().common_latency()), (None, Duration::from_millis(600)));
         assert_eq!(Group::of(1).syncs(1, 700).first(), None);
+    }
+
+    #[test]
+    fn member_short_of_space_is_sick_if_a_connected_quorum_has_ample_space() {
+        use FreeSpace::{Short, Tight, Unknown};
+        let short_first = || Group::of(3).space(1, Short);
+        assert_eq!(short_first().first(), Some(Sickness::Space));
+        assert_eq!(short_first().view().diagnose(2), None);
+        assert_eq!(Group::of(3).space(1, Tight).first(), None);
+        for space in [Short, Tight, Unknown] {
+            let group = short_first().space(2, space);
+            assert_eq!(group.first(), None, "a quorum needs both others");
+            assert!(group.view().has_less_space_than_another(1));
+            assert!(!group.space(3, space).view().has_less_space_than_another(1));
+        }
+        assert_eq!(short_first().hung(2).first(), None);
+        assert_eq!(short_first().links(&[(2, 3)], Link::Unreachable).first(), None);
+        assert_eq!(Group::of(5).space(1, Short).space(2, Short).first(), Some(Sickness::Space));
+        let slow_first = || Group::of(3).syncs(1, 700).space(2, Short);
+        assert_eq!(slow_first().first(), Some(Sickness::Disk));
+        assert_eq!(slow_first().space(3, Short).first(), None, "a successor would refuse writes");
     }
 
     #[test]

@@ -54,18 +54,24 @@ impl ElectionTimer {
             ServerState::Follower if state.membership.voter_ids().eq([self.network.member.0]) => {
                 Duration::ZERO
             }
-            _ if state.vote.committed => self.election_max + timeout + self.delay(),
-            _ => timeout + self.delay(),
+            _ if state.vote.committed => self.election_max + timeout + self.delay(state),
+            _ => timeout + self.delay(state),
         };
         wait.saturating_sub(state.vote_age)
     }
 
-    /// How much longer this member waits than its range says. A sick member campaigns last, but does campaign,
-    /// because it may have the only complete log. Slow syncs delay the heartbeats that this member handles.
-    fn delay(&self) -> Duration {
-        let is_sick = self.network.election.is_sick.load(Ordering::Relaxed);
-        let for_sickness = self.heartbeat * if is_sick { SICK_ELECTION_DELAY_HEARTBEATS } else { 0 };
-        for_sickness + sync_allowance(self.network.probes.syncs.pessimistic_latency())
+    /// How much longer this member waits than its range says. A member that would lead badly campaigns last, but
+    /// does campaign, because it may have the only complete log. Slow syncs and slow round trips delay the
+    /// heartbeats that this member handles.
+    fn delay(&self, state: &VoterState) -> Duration {
+        let Network { election, probes, member, .. } = &self.network;
+        let campaigns_last = election.campaigns_last.load(Ordering::Relaxed);
+        let for_sickness = self.heartbeat * if campaigns_last { SICK_ELECTION_DELAY_HEARTBEATS } else { 0 };
+        let for_distance = match state.vote.leader_id.node_id {
+            elected if elected == member.0 => probes.round_trips.longest_allowance(),
+            elected => probes.round_trips.allowance(elected),
+        };
+        for_sickness + for_distance + sync_allowance(probes.syncs.pessimistic_latency())
     }
 
     async fn campaign(&self, state: &VoterState, timeout: Duration) -> Result<(), Fatal<u64>> {

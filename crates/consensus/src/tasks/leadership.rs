@@ -8,9 +8,10 @@ use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
 
 use super::members::Members;
+use super::tenure::{Service, Tenure};
 use crate::error::MembersError;
 use crate::limits::{METRICS_POLL_INTERVAL, RAFT_BACKOFF_MAX};
-use crate::network::probe::sync_allowance;
+use crate::network::probe::{Probes, sync_allowance};
 use crate::storage::health::Health;
 use crate::storage::types::{Batch, Raft, Vote};
 
@@ -24,36 +25,79 @@ pub(crate) struct Leadership {
     pub(crate) address: String,
     /// The leader stops serving if no quorum has answered for this long.
     pub(crate) quorum_timeout: Duration,
+    pub(crate) probes: Arc<Probes>,
+}
+
+/// The channels on which the leadership is published.
+pub(crate) struct Publisher {
+    group: String,
     /// The term in which this member leads. Set once an entry of that term is applied locally, which implies
     /// that all acknowledged entries are applied.
     pub(crate) ready: watch::Sender<Option<u64>>,
+    /// The term of the [`Tenure`].
+    pub(crate) tenure_term: watch::Sender<Option<u64>>,
+    tenure: Tenure,
+    /// The last term in which this member served.
+    served_term: Option<u64>,
 }
 
-/// Clears `ready` however the task ends, so that no caller keeps acting as the leader.
-impl Drop for Leadership {
+/// Clears the channels however the task ends, so that no caller keeps acting as the leader.
+impl Drop for Publisher {
     fn drop(&mut self) {
-        self.publish(None);
+        self.publish(Service::Off, Duration::ZERO);
+    }
+}
+
+impl Publisher {
+    pub(crate) fn new(group: String) -> Self {
+        let (ready, tenure_term) = (watch::Sender::new(None), watch::Sender::new(None));
+        Self { group, ready, tenure_term, tenure: Tenure::default(), served_term: None }
+    }
+
+    fn publish(&mut self, service: Service, now: Duration) {
+        let set = |channel: &watch::Sender<Option<u64>>, term: Option<u64>| {
+            channel.send_if_modified(|current| std::mem::replace(current, term) != term)
+        };
+        let ready_term = match service {
+            Service::Serving(term) => Some(term),
+            Service::Stalled(_) | Service::Off => None,
+        };
+        set(&self.tenure_term, self.tenure.update(service, now));
+        if !set(&self.ready, ready_term) {
+            return;
+        }
+        let group = &self.group;
+        match service {
+            Service::Serving(term) if self.served_term == Some(term) => {
+                tracing::info!(group, term, "leader is serving again");
+            }
+            Service::Serving(term) => tracing::info!(group, term, "became leader"),
+            Service::Stalled(term) => {
+                tracing::warn!(group, term, "leader is not serving: its quorum or its disk does not answer");
+            }
+            Service::Off => {}
+        }
+        self.served_term = ready_term.or(self.served_term);
     }
 }
 
 impl Leadership {
     /// Watches the group until it stops.
-    pub(crate) async fn watch(self) {
+    pub(crate) async fn watch(self, mut publisher: Publisher) {
+        let mut publish = |service| publisher.publish(service, self.members.clock.monotonic());
         let mut metrics = self.raft.metrics();
         let mut caught_up = None;
+        // openraft does nothing while it is blocked on the disk: it sends no heartbeats, and its metrics are
+        // stale. Other voters may elect a new leader meanwhile.
+        let mut is_blocked = false;
         loop {
-            let (role, term, alone, may_serve, stopped) = {
+            let (role, term, alone, has_quorum, stopped) = {
                 let current = metrics.borrow_and_update();
-                let leader_term = current.state.is_leader().then_some(current.current_term);
-                let alone = current.membership_config.voter_ids().all(|id| id == current.id);
                 (
                     (current.state, current.vote),
-                    leader_term,
-                    alone,
-                    alone
-                        || (self.has_quorum_contact(&current)
-                            && self.health.serves_reads()
-                            && !self.members.election.is_silent()),
+                    current.state.is_leader().then_some(current.current_term),
+                    current.membership_config.voter_ids().all(|id| id == current.id),
+                    !is_blocked && self.has_quorum_contact(&current),
                     current.running_state.is_err(),
                 )
             };
@@ -61,31 +105,30 @@ impl Leadership {
                 break;
             }
             if term.is_some() && term != caught_up {
-                self.publish(None);
+                publish(Service::Off);
                 caught_up = self.catch_up(&mut metrics, term).await;
                 if caught_up.is_some() {
                     self.reconcile();
+                    is_blocked = false;
                     continue;
                 }
             }
-            self.publish(caught_up.filter(|_| term == caught_up && may_serve));
-            if term.is_none() || (term == caught_up && may_serve) {
+            let service = match term.filter(|_| term == caught_up) {
+                None => Service::Off,
+                Some(term) if alone => Service::Serving(term),
+                Some(_) if !self.health.serves_reads() || self.members.election.is_silent() => Service::Off,
+                Some(term) if has_quorum => Service::Serving(term),
+                Some(term) => Service::Stalled(term),
+            };
+            publish(service);
+            if term.is_none() || matches!(service, Service::Serving(_)) {
                 self.pause_while(role).await;
             }
-            let changed = match tokio::time::timeout(self.current_quorum_timeout(), metrics.changed()).await {
-                Ok(changed) => changed,
-                Err(_) => {
-                    // openraft does nothing while it is blocked on the disk: it sends no heartbeats, and its
-                    // metrics are stale. Other voters may elect a new leader meanwhile.
-                    if !alone {
-                        self.publish(None);
-                    }
-                    metrics.changed().await
-                }
+            is_blocked = match tokio::time::timeout(self.current_quorum_timeout(), metrics.changed()).await {
+                Ok(Ok(())) => false,
+                Ok(Err(_)) => break,
+                Err(_) => true,
             };
-            if changed.is_err() {
-                break;
-            }
         }
     }
 
@@ -96,13 +139,6 @@ impl Leadership {
         let _ = tokio::time::timeout(METRICS_POLL_INTERVAL, has_changed).await;
     }
 
-    fn publish(&self, term: Option<u64>) {
-        let changed = self.ready.send_if_modified(|current| std::mem::replace(current, term) != term);
-        if changed && let Some(term) = term {
-            tracing::info!(group = self.group, term, "became leader");
-        }
-    }
-
     /// Whether a quorum has answered recently. openraft does not make an isolated leader step down, although
     /// that leader can neither commit entries nor confirm reads.
     fn has_quorum_contact(&self, current: &RaftMetrics<u64, openraft::BasicNode>) -> bool {
@@ -110,9 +146,10 @@ impl Leadership {
         since_quorum_ack.is_some_and(|since_quorum_ack| since_quorum_ack <= self.current_quorum_timeout())
     }
 
-    /// If all voters have slow disks, their answers come late, and so do their campaigns.
+    /// If the voters are distant or all have slow disks, their answers come late, and so do their campaigns.
     fn current_quorum_timeout(&self) -> Duration {
-        self.quorum_timeout + sync_allowance(*self.members.election.common_sync_latency.lock())
+        let for_syncs = sync_allowance(*self.members.election.common_sync_latency.lock());
+        self.quorum_timeout + for_syncs + self.probes.round_trips.longest_allowance()
     }
 
     /// Commits an empty entry, because openraft does not report when its own first entry of the term is

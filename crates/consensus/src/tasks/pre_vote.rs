@@ -53,11 +53,12 @@ impl VoterState {
         .await
     }
 
-    /// Whether this member would vote for the sender. `lease` is openraft's leader lease.
-    pub(crate) fn grants(&self, request: PreVoteRequest, lease: Duration) -> bool {
+    /// Whether this member would vote for the sender. `lease` is openraft's leader lease. A quorum's answers to a
+    /// leader may be older than that by `allowance`, on a slow network.
+    pub(crate) fn grants(&self, request: PreVoteRequest, lease: Duration, allowance: Duration) -> bool {
         let follows_leader = self.vote.committed && self.vote_age <= lease;
         // openraft renews the lease only on followers.
-        let leads_quorum = self.since_quorum_ack.is_some_and(|since| since <= lease);
+        let leads_quorum = self.since_quorum_ack.is_some_and(|since| since <= lease + allowance);
         !follows_leader && !leads_quorum && request.last_log >= self.last_log
     }
 }
@@ -123,13 +124,14 @@ mod tests {
         let grants = |vote, vote_age, since_quorum_ack, index| {
             let (role, membership) = (ServerState::Follower, Membership::default());
             let state = VoterState { vote, vote_age, role, since_quorum_ack, last_log: log(20), membership };
-            state.grants(PreVoteRequest { last_log: log(index) }, lease)
+            state.grants(PreVoteRequest { last_log: log(index) }, lease, Duration::from_millis(500))
         };
         let elected = Vote::new_committed(3, 1);
         assert!(grants(elected, old, None, 20), "the leader is silent");
         assert!(!grants(elected, old, None, 19), "the candidate's log is shorter");
         assert!(!grants(elected, recent, None, 20), "the leader was just heard");
         assert!(!grants(elected, old, Some(recent), 20), "the voter leads a quorum");
+        assert!(!grants(elected, old, Some(lease + recent / 2), 20), "the voter leads a distant quorum");
         assert!(grants(elected, old, Some(old), 20), "the voter is a leader without a quorum");
         assert!(grants(Vote::new(4, 2), recent, None, 20), "a candidate is no leader");
     }

@@ -29,12 +29,18 @@ pub(crate) enum Cause {
 }
 
 impl Cause {
-    const ALL: [Self; 3] = [Self::Sick(Sickness::Network), Self::Sick(Sickness::Disk), Self::Operator];
+    const ALL: [Self; 4] = [
+        Self::Sick(Sickness::Network),
+        Self::Sick(Sickness::Disk),
+        Self::Sick(Sickness::Space),
+        Self::Operator,
+    ];
 
     fn name(self) -> &'static str {
         match self {
             Self::Sick(Sickness::Network) => "network",
             Self::Sick(Sickness::Disk) => "disk",
+            Self::Sick(Sickness::Space) => "space",
             Self::Operator => "operator",
         }
     }
@@ -52,7 +58,10 @@ pub(crate) async fn stand_down(raft: &Raft, network: &Network, cause: Cause) -> 
     let _silence = network.election.silence();
     let mut metrics = raft.server_metrics();
     let succeeded = metrics.wait_for(|current| current.current_leader.is_some_and(|id| id != current.id));
-    let succeeded = tokio::time::timeout(network.probes.interval * STAND_DOWN_WAIT_ROUNDS, succeeded).await;
+    // On a slow network the others wait one allowance longer, and their election takes up to two more.
+    let allowance = network.probes.round_trips.longest_allowance();
+    let wait = network.probes.interval * STAND_DOWN_WAIT_ROUNDS + 3 * allowance;
+    let succeeded = tokio::time::timeout(wait, succeeded).await;
     let successor = succeeded.ok().and_then(|current| current.ok()?.current_leader);
     if successor.is_none() {
         tracing::warn!(group = network.group, "no successor is known; resuming");
@@ -136,6 +145,8 @@ impl Monitor {
         let view = GroupView { membership: stored.membership(), reports: &reports };
         let sickness = view.diagnose(me);
         network.election.is_sick.store(sickness.is_some(), Ordering::Relaxed);
+        let campaigns_last = sickness.is_some() || view.has_less_space_than_another(me);
+        network.election.campaigns_last.store(campaigns_last, Ordering::Relaxed);
         *network.election.common_sync_latency.lock() = view.common_latency();
         network.probes.syncs.times().publish(&[Label::new("role", network.group.clone())]);
         for (cause, link) in [("large_messages", Link::SmallOnly), ("unreachable", Link::Unreachable)] {

@@ -1,10 +1,10 @@
-//! A small file system that tests can fill: ext4 on a loop device, or else tmpfs.
+//! A small file system that tests can fill: ext4 on a loop device, or else tmpfs; or btrfs on request.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::fs::{FallocateFlags, fallocate, statvfs, syncfs};
 
 use crate::harness::{report_skipped, system_command};
 
@@ -19,11 +19,23 @@ impl SmallDisk {
     /// Creates a disk of `bytes` bytes, on which the server should keep `reserve` free. Without the right to mount,
     /// this reports the test as skipped.
     pub fn mount_or_skip(bytes: u64, reserve: u64) -> Option<Self> {
+        Self::mount_with(mount_in_place, bytes, reserve)
+    }
+
+    /// Like [`SmallDisk::mount_or_skip`], with a copy-on-write file system.
+    pub fn mount_btrfs_or_skip(bytes: u64, reserve: u64) -> Option<Self> {
+        Self::mount_with(mount_btrfs, bytes, reserve)
+    }
+
+    fn mount_with(mount: fn(&Path, &Path) -> bool, bytes: u64, reserve: u64) -> Option<Self> {
         let temp_dir = tempfile::Builder::new().prefix("hay-test-disk-").tempdir().unwrap();
-        let Some(mounted) = mount(temp_dir.path(), bytes) else {
+        let (image, mounted) = (temp_dir.path().join("image"), temp_dir.path().join("disk"));
+        File::create(&image).unwrap().set_len(bytes).unwrap();
+        std::fs::create_dir(&mounted).unwrap();
+        if !mount(&image, &mounted) {
             report_skipped("this user cannot mount a file system");
             return None;
-        };
+        }
         Some(Self { _temp_dir: temp_dir, mounted, reserve })
     }
 
@@ -54,10 +66,14 @@ impl SmallDisk {
     /// Uses up every free byte.
     pub fn fill(&self) {
         let file = File::options().create(true).append(true).open(self.mounted.join("pressure")).unwrap();
-        for shift in (12..30).rev() {
-            while fallocate(&file, FallocateFlags::empty(), file.metadata().unwrap().len(), 1 << shift)
-                .is_ok()
-            {}
+        // btrfs frees overwritten blocks only when it commits.
+        for _ in 0..2 {
+            syncfs(&file).unwrap();
+            for shift in (12..30).rev() {
+                while fallocate(&file, FallocateFlags::empty(), file.metadata().unwrap().len(), 1 << shift)
+                    .is_ok()
+                {}
+            }
         }
         assert_eq!(self.free(), 0);
     }
@@ -88,16 +104,19 @@ impl Drop for SmallDisk {
     }
 }
 
-fn mount(temp_dir: &Path, bytes: u64) -> Option<PathBuf> {
-    let (image, mount_point) = (temp_dir.join("image"), temp_dir.join("disk"));
-    File::create(&image).unwrap().set_len(bytes).unwrap();
-    std::fs::create_dir(&mount_point).unwrap();
-    let mkfs = run(system_command("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(&image));
-    let ext4 = mkfs && run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&mount_point));
-    let size = format!("size={bytes}");
-    let is_mounted =
-        ext4 || run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "none"]).arg(&mount_point));
-    is_mounted.then_some(mount_point)
+fn mount_in_place(image: &Path, mount_point: &Path) -> bool {
+    let mkfs = run(system_command("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(image));
+    let size = format!("size={}", image.metadata().unwrap().len());
+    (mkfs && mount_image(image, mount_point))
+        || run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "none"]).arg(mount_point))
+}
+
+fn mount_btrfs(image: &Path, mount_point: &Path) -> bool {
+    run(system_command("mkfs.btrfs").arg("-q").arg(image)) && mount_image(image, mount_point)
+}
+
+fn mount_image(image: &Path, mount_point: &Path) -> bool {
+    run(Command::new("mount").args(["-o", "loop"]).arg(image).arg(mount_point))
 }
 
 fn run(command: &mut Command) -> bool {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use hay_blocking::Actor;
-use hay_common::disk::{SharedDisk, SyncWatch};
+use hay_common::disk::{SharedDisk, SyncWatch, is_full};
 use hay_common::ids::ClusterId;
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
@@ -243,7 +243,9 @@ impl Writer {
             Request::RewriteHeader(generation) => {
                 let _ = self.run_unless_failed(|writer| {
                     let segment = writer.live.iter().find(|segment| segment.generation == generation);
-                    segment.map_or(Ok(()), |segment| segment.rewrite_header(writer.config.cluster))
+                    let Some(segment) = segment.cloned() else { return Ok(()) };
+                    let cluster = writer.config.cluster;
+                    writer.retry_in_place(|| segment.rewrite_header(cluster))
                 });
             }
             Request::Stop => {
@@ -367,10 +369,40 @@ impl Writer {
             end += bytes;
         }
         self.extend_segment(&segment, end)?;
-        segment.file.write_all_at(&parts, self.end)?;
+        let offset = self.end;
+        self.retry_in_place(|| segment.file.write_all_at(&parts, offset))?;
         self.shared.counters.bytes.fetch_add(end - self.end, Ordering::Relaxed);
         self.end = end;
         Ok(())
+    }
+
+    /// Makes a change that needs no space, except on a copy-on-write file system. If that is full, the log gives up
+    /// its unused segments, and then waits for space. `change` must be repeatable. To a crash, an attempt that was
+    /// cut short is like any other interrupted write.
+    fn retry_in_place(&mut self, mut change: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+        match change() {
+            Err(error) if is_full(&error) => {}
+            result => return result,
+        }
+        self.release_unused_segments();
+        let result = self.shared.disk_space.retry(&self.config.dir, change);
+        self.request_next();
+        result
+    }
+
+    /// Deletes the spares and the next segment, which holds no entry. Its replacement is sized by the free space.
+    fn release_unused_segments(&mut self) {
+        let mut unused = std::mem::take(&mut self.spares);
+        unused.extend(self.prepared.take().map(|segment| segment.path.clone()));
+        if let Some(spec) = self.requested.take() {
+            unused.extend(self.preparer.take().map(|segment| segment.path).ok().or(spec.spare));
+        }
+        let (disk, dir) = (self.hard_state.disk(), &self.config.dir);
+        let removed = unused.iter().try_for_each(|path| disk.remove_file(path));
+        match removed.and_then(|()| disk.sync_dir(dir)) {
+            Ok(()) => tracing::warn!(dir = %dir.display(), "disk full, released the unused log segments"),
+            Err(error) => tracing::warn!(dir = %dir.display(), %error, "cannot release unused log segments"),
+        }
     }
 
     /// Extends the segment for a record that exceeds its capacity. Zeros are written first, so that a full
@@ -464,7 +496,7 @@ impl Writer {
             dirty_end = location.segment.file.len()?;
         }
         self.hard_state.disk().sync_dir(&self.config.dir)?;
-        location.segment.file.preallocate_zeros(location.offset, dirty_end)?;
+        self.retry_in_place(|| location.segment.file.preallocate_zeros(location.offset, dirty_end))?;
         self.end = location.offset;
         self.synced = location.offset;
         self.update_hard_state(|state| state.truncating_from = None)?;
@@ -519,19 +551,29 @@ impl Writer {
                 writer.hard_state.disk().remove_file(&spare)?;
             }
             writer.hard_state.disk().sync_dir(&writer.config.dir)?;
-            writer.sync()?;
-            // Both may be reused segments.
-            let prepared = writer.prepared.iter().map(|segment| (segment, FIRST_RECORD));
-            for (segment, from) in prepared.chain([(writer.active()?, writer.end)]) {
-                segment.file.preallocate_zeros(from, segment.capacity.max(from))?;
-            }
-            if rotate && writer.end > FIRST_RECORD { writer.rotate() } else { Ok(()) }
-        })
+            writer.sync()
+        })?;
+        match self.zero_unused_space() {
+            // Only a copy-on-write file system needs space for this. All records are synced, so none is affected.
+            Err(error) if is_full(&error) => return Err(error),
+            zeroed => self.run_unless_failed(|_| zeroed)?,
+        }
+        if rotate && self.end > FIRST_RECORD { self.run_unless_failed(Self::rotate) } else { Ok(()) }
+    }
+
+    /// Zeroes the next segment and the end of the active one. Both may be reused segments.
+    fn zero_unused_space(&self) -> io::Result<()> {
+        let prepared = self.prepared.iter().map(|segment| (segment, FIRST_RECORD));
+        for (segment, from) in prepared.chain([(self.active()?, self.end)]) {
+            segment.file.preallocate_zeros(from, segment.capacity.max(from))?;
+        }
+        Ok(())
     }
 
     fn recycle(&mut self, segment: &Segment) -> io::Result<()> {
         let spare = self.config.dir.join(segment::spare_name(segment.generation));
-        self.hard_state.disk().rename(&segment.path, &spare)?;
+        let disk = self.hard_state.disk();
+        self.shared.disk_space.retry(&self.config.dir, || disk.rename(&segment.path, &spare))?;
         self.spares.push(spare);
         Ok(())
     }

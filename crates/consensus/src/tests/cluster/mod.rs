@@ -9,6 +9,7 @@ mod bootstrap;
 mod checker;
 mod damage;
 mod disks;
+mod distance;
 mod elections;
 mod failover;
 mod forced_recovery;

@@ -1,13 +1,14 @@
 //! Liveness under partial failures: while a sound quorum remains, it serves requests with the fault still present.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hay_common::cluster::MembersChange;
 
-use super::{Cluster, eventually};
+use super::{Cluster, TIMEOUT, eventually};
 use crate::limits::SICK_ROUNDS_MIN;
-use crate::network::probe::Reports;
+use crate::network::probe::{FreeSpace, Reports};
 use crate::tasks::diagnosis::Sickness;
 use crate::tasks::stand_down::{Cause, stand_down};
 use crate::{ChangeMembersError, MembersError};
@@ -60,6 +61,21 @@ impl Cluster {
     fn delay_syncs(&self, n: usize, ms: u64) {
         *self.slots[n].disk.sync_delay.lock() = Duration::from_millis(ms);
     }
+
+    /// Leaves the members in `short` with less than their reserve and the others with plenty, and waits until all
+    /// members know that.
+    async fn leave_short_of_space(&self, short: &[usize]) {
+        for n in ALL {
+            *self.slots[n].disk.free_bytes.lock() = Some(if short.contains(&n) { 1 << 20 } else { 1 << 40 });
+        }
+        let knows = |observer: usize, n: usize| {
+            let expected = if short.contains(&n) { FreeSpace::Short } else { FreeSpace::Ample };
+            let reports = self.group(observer).inner.network.probes.reports();
+            reports.get(&self.group(n).member().0).is_some_and(|report| report.free_space == expected)
+        };
+        let all_know = || ALL.into_iter().all(|observer| ALL.into_iter().all(|n| knows(observer, n)));
+        eventually("the reports of free space", || all_know().then_some(())).await;
+    }
 }
 
 /// Heartbeats still pass, so without the probes no follower would ever campaign.
@@ -106,6 +122,51 @@ async fn leader_with_slow_disk_is_replaced() {
     cluster.wait_for_fault(&others, &format!("test {}: its disk is slow", cluster.address(old))).await;
     cluster.delay_syncs(old, 0);
     eventually("no faults", || cluster.group(old).status().faults.is_empty().then_some(())).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_short_of_space_is_replaced() {
+    let (cluster, old, others) = probed_cluster(3, 38).await;
+    cluster.leave_short_of_space(&[old]).await;
+    cluster.assert_served_by(&others).await;
+    cluster.wait_for_fault(&others, &format!("test {}: its disk is nearly full", cluster.address(old))).await;
+    cluster.wait_converged(&ALL).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_short_of_space_is_passed_over() {
+    let run = async |is_killed: bool| {
+        let (mut cluster, leader, others) = probed_cluster(3, 39).await;
+        // The first follower has the shorter election timeout, and a hand-over prefers the second.
+        let (short, ample) = if is_killed { (others[0], others[1]) } else { (others[1], others[0]) };
+        cluster.leave_short_of_space(&[leader, short]).await;
+        let campaigns_last =
+            || cluster.group(short).inner.network.election.campaigns_last.load(Ordering::Relaxed);
+        eventually("the follower holds back", || campaigns_last().then_some(())).await;
+        cluster.wait_converged(&ALL).await;
+        if !is_killed {
+            cluster.group(leader).hand_over_within(TIMEOUT, TIMEOUT).await;
+        }
+        cluster.kill(leader).await;
+        assert_eq!(cluster.leader().await, ample);
+        cluster.stop().await;
+    };
+    tokio::join!(run(true), run(false));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn group_short_of_space_everywhere_holds_no_election() {
+    let (cluster, leader, _) = probed_cluster(3, 40).await;
+    let (group, term) = (cluster.group(leader), cluster.group(leader).status().term);
+    cluster.leave_short_of_space(&ALL).await;
+    for _ in 0..=SICK_ROUNDS_MIN {
+        group.propose(Bytes::from_static(b"delete")).await.unwrap();
+        tokio::time::sleep(group.inner.network.probes.interval).await;
+    }
+    group.read_barrier().await.unwrap();
+    assert_eq!(ALL.map(|n| cluster.group(n).status().term), [term; 3]);
     cluster.stop().await;
 }
 
