@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// How long `hay cluster force-recover` waits for a supposedly lost member to respond.
 pub const LOST_MEMBER_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long it waits for DNS before that. The resolver gives each dead name server 5 s, for each search domain.
+pub const LOST_MEMBER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum number of volumes that one command repairs, verifies or compacts.
 pub const VOLUMES_PER_COMMAND_MAX: usize = 1_000;

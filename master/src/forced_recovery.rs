@@ -4,7 +4,7 @@ use std::path::Path;
 
 use hay_common::disk::SharedDisk;
 use hay_common::random::Random;
-use hay_consensus::{ForcedRecovery, Survivor};
+use hay_consensus::{ForcedRecovery, RAFT_MEMBERS_MAX, Survivor};
 
 use crate::error::{ChangeError, StartError};
 use crate::machine::Machine;
@@ -32,7 +32,20 @@ pub async fn force_single_node(
     disk: &SharedDisk,
     random: Option<&dyn Random>,
 ) -> Result<Survivor, StartError> {
-    let (machine, _) = Machine::new(disk.clone());
-    let recovery = random.map(forced_recovery).transpose()?;
-    Ok(hay_consensus::force_single_node(dir, "master", Box::new(machine), disk, recovery).await?)
+    let run = async |recovery| {
+        let (machine, _) = Machine::new(disk.clone());
+        hay_consensus::force_single_node(dir, "master", Box::new(machine), disk, recovery).await
+    };
+    let survivor = run(None).await?;
+    let Some(random) = random else { return Ok(survivor) };
+    let mut recovery = forced_recovery(random)?;
+    recovery.commands = vec![recovery.commands; skips(&survivor)].concat();
+    Ok(run(Some(recovery)).await?)
+}
+
+/// How often the recovery skips volume ids and epochs, so that it assigns none that another recovery of the same
+/// group does. Each member has a range of its own, and starts above the ranges of the recoveries that it knows of.
+fn skips(survivor: &Survivor) -> usize {
+    let rank = survivor.others.iter().filter(|(id, _)| *id < survivor.member).count();
+    survivor.competing_recoveries * RAFT_MEMBERS_MAX + rank + 1
 }

@@ -10,6 +10,7 @@
 //! DIR/credentials.toml   server address and administrator's token, 0600
 //! DIR/joined             empty; marks a machine of a cluster (`hay server --peers`)
 //! DIR/protocol-N         empty; a release with the protocol number N has used the directory
+//! DIR/followed-masters   after a forced recovery: the group that this server follows; likewise for filers
 //! DIR/tiers.toml         the tier directories, once tiers have been configured
 //! DIR/disks.toml         their server ids and failures
 //! DIR/master  DIR/volume  DIR/cold  DIR/coded  DIR/filer

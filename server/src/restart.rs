@@ -20,6 +20,14 @@ pub async fn wait_damaged(group: Option<&Group>) -> String {
     }
 }
 
+/// Resolves with the explanation when a forced recovery has superseded `group`.
+pub async fn wait_superseded(group: Option<&Group>) -> String {
+    match group {
+        Some(group) => group.wait_superseded().await,
+        None => std::future::pending().await,
+    }
+}
+
 /// Runs `shutdown` and executes the program again in this process. Returns only after a stop signal, or if the
 /// program cannot be executed.
 pub async fn restart(
@@ -28,6 +36,15 @@ pub async fn restart(
     shutdown: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     tracing::error!(damage, "metadata is corrupt; restarting to recover");
+    execute_again(damage, stop, shutdown).await
+}
+
+/// Like [`restart`], for any `cause`.
+pub async fn execute_again(
+    cause: &str,
+    stop: &mut ShutdownSignals,
+    shutdown: impl Future<Output = ()>,
+) -> anyhow::Result<()> {
     let mut shutdown = Box::pin(tokio::time::timeout(RESTART_SHUTDOWN_TIMEOUT, shutdown));
     let (finished, signal) = tokio::select! {
         biased;
@@ -45,7 +62,7 @@ pub async fn restart(
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
     let error = Command::new(program()).arg0(name).args(args.filter(is_repeatable)).exec();
-    anyhow::bail!("{damage}, and the process cannot restart itself ({error}); start it again to recover")
+    anyhow::bail!("{cause}, and the process cannot restart itself ({error}); start it again to recover")
 }
 
 /// The running program. Its own path keeps the process's name, but is gone if an upgrade has replaced the file.

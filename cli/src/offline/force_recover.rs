@@ -13,10 +13,9 @@ use hay_common::units::{format_time, pluralize};
 use hay_consensus::Survivor;
 use hay_server::directory::{DataDirectory, is_joined};
 use serde_json::json;
-use tokio::net::TcpStream;
 
 use super::errors::local_error;
-use crate::limits::LOST_MEMBER_PROBE_TIMEOUT;
+use super::lost_members::{Presence, probe};
 use crate::support::prompt::confirm;
 
 /// `hay cluster force-recover`.
@@ -31,7 +30,7 @@ pub struct ForceRecoverArgs {
     /// Only show the member's state, the members that would be removed, and whether any responds
     #[arg(long)]
     pub dry_run: bool,
-    /// Proceed even if an unrelated process responds at a lost member's address
+    /// Proceed even if an unrelated process responds at a lost member's address, or DNS gives no answer for it
     #[arg(long, alias = "although-others-answer")]
     pub ignore_reachable_members: bool,
     /// Do not ask for confirmation
@@ -47,7 +46,7 @@ pub enum Role {
 }
 
 impl Role {
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::Master => "master",
             Self::Filer => "filer",
@@ -74,11 +73,11 @@ impl Role {
         Err(CommandError::usage(format!("{} {text}", dir.display())))
     }
 
-    /// The directory of the role's Raft log.
-    fn log_dir(self, dir: &Path) -> std::path::PathBuf {
+    /// The role's Raft directory in the data directory `dir`.
+    pub(super) fn raft_dir(self, dir: &Path) -> PathBuf {
         match self {
-            Self::Master => dir.join("master/log"),
-            Self::Filer => dir.join("filer/raft/log"),
+            Self::Master => dir.join("master"),
+            Self::Filer => dir.join("filer/raft"),
         }
     }
 }
@@ -95,7 +94,7 @@ pub async fn force_recover(
     let directory = DataDirectory::open(&RealDisk, &args.dir).map_err(local_error)?;
     let (dir, disk) = (directory.join(role.name()), RealDisk::shared());
     // Read the time first, because opening the log may write to it.
-    let written_ms = last_written_ms(&role.log_dir(&args.dir));
+    let written_ms = last_written_ms(&role.raft_dir(&args.dir).join("log"));
     let recover = async |apply: bool| match role {
         Role::Master => {
             let random = apply.then_some(random.as_ref());
@@ -107,17 +106,17 @@ pub async fn force_recover(
         }
     };
     let survivor = recover(false).await?;
-    let is_only_member = survivor.others.is_empty();
-    let reachable = reachable_members(&survivor.others).await;
+    let is_only_member = survivor.is_recovered();
+    let doubts = Doubts::about(&survivor.others).await;
     if !args.dry_run && !is_only_member {
         for line in describe_plan(role, &survivor, written_ms) {
             out.note(format_args!("{line}"));
         }
-        if !reachable.is_empty() && !args.ignore_reachable_members {
+        if let Some(warning) = doubts.warning(role).filter(|_| !args.ignore_reachable_members) {
             return Err(CommandError {
                 // The error code for "other members are still reachable".
                 code: "others_answer".into(),
-                ..CommandError::local(reachable_warning(role, &reachable))
+                ..CommandError::local(warning)
             });
         }
         let question =
@@ -137,7 +136,9 @@ pub async fn force_recover(
             "term": survivor.last.term,
             "last_written": written_ms.map(format_time),
             "had_vote": survivor.is_voter,
-            "answering": reachable,
+            "answering": doubts.reachable,
+            "unresolved": doubts.unresolved,
+            "superseded": survivor.competitors,
             "removed": others.map(|(id, address)| json!({ "id": id.to_string(), "address": address })).collect::<Vec<_>>(),
         }))?;
         return Ok(Exit::Ok);
@@ -148,8 +149,7 @@ pub async fn force_recover(
             role.name()
         ))?;
     } else if args.dry_run {
-        let warning = (!reachable.is_empty()).then(|| reachable_warning(role, &reachable));
-        let mut lines = describe_plan(role, &survivor, written_ms).into_iter().chain(warning);
+        let mut lines = describe_plan(role, &survivor, written_ms).into_iter().chain(doubts.warning(role));
         lines.try_for_each(|line| out.line(format_args!("{line}")))?;
     } else {
         next_steps(role).iter().try_for_each(|line| out.line(format_args!("{line}")))?;
@@ -157,15 +157,35 @@ pub async fn force_recover(
     Ok(Exit::Ok)
 }
 
-/// Returns the addresses of supposedly lost members that accept connections. A member that does not respond
-/// may still exist, but one that responds is certainly not lost.
-async fn reachable_members(others: &[(MemberId, String)]) -> Vec<String> {
-    let probe = async |address: &String| {
-        let connected = tokio::time::timeout(LOST_MEMBER_PROBE_TIMEOUT, TcpStream::connect(address)).await;
-        matches!(connected, Ok(Ok(_))).then(|| address.clone())
-    };
-    let probes = futures::future::join_all(others.iter().map(|(_, address)| probe(address)));
-    probes.await.into_iter().flatten().collect()
+/// The supposedly lost members that may still run.
+struct Doubts {
+    reachable: Vec<String>,
+    unresolved: Vec<String>,
+}
+
+impl Doubts {
+    async fn about(others: &[(MemberId, String)]) -> Self {
+        let found = futures::future::join_all(others.iter().map(|(_, address)| probe(address))).await;
+        let with = |wanted: Presence| {
+            let matching = others.iter().zip(&found).filter(|(_, presence)| **presence == wanted);
+            matching.map(|((_, address), _)| address.clone()).collect()
+        };
+        Self { reachable: with(Presence::Reachable), unresolved: with(Presence::Unresolved) }
+    }
+
+    fn warning(&self, role: Role) -> Option<String> {
+        if !self.reachable.is_empty() {
+            return Some(reachable_warning(role, &self.reachable));
+        }
+        (!self.unresolved.is_empty()).then(|| {
+            format!(
+                "cannot check whether {} still runs, because the DNS lookup failed; repair the name servers. If you \
+                 are sure that these {}s are stopped, add --ignore-reachable-members",
+                self.unresolved.join(", "),
+                role.name()
+            )
+        })
+    }
 }
 
 fn reachable_warning(role: Role, reachable: &[String]) -> String {
@@ -196,6 +216,16 @@ fn describe_plan(role: Role, survivor: &Survivor, written_ms: Option<u64>) -> Ve
             "this {name} is a non-voter; prefer a surviving voter, which may have a longer log"
         ));
     }
+    if !survivor.competitors.is_empty() {
+        lines.push(format!(
+            "another forced recovery was made at {}. This one supersedes it, and ALL writes that it has acknowledged \
+             will be lost; to keep them, see `hay cluster rejoin`",
+            survivor.competitors.join(", ")
+        ));
+    }
+    if survivor.others.is_empty() {
+        return lines;
+    }
     let others = survivor.others.iter().map(|(id, address)| format!("{address} ({id})"));
     lines.push(format!(
         "{} would be permanently removed from the group: {}",
@@ -209,8 +239,8 @@ fn describe_plan(role: Role, survivor: &Survivor, written_ms: Option<u64>) -> Ve
 fn next_steps(role: Role) -> Vec<String> {
     let name = role.name();
     let mut lines = vec![format!(
-        "this {name} is now the only member of its group; start it as usual. Never restart another member with \
-         its old directory. With an empty directory, it joins as a non-voter; promote it with `hay cluster \
+        "this {name} is now the only member of its group; start it as usual. Another member joins as a non-voter \
+         with an empty directory, or after `hay cluster rejoin`; promote it with `hay cluster \
          add-{name}`, or for machines with `hay cluster grow`"
     )];
     lines.push(match role {
@@ -247,17 +277,6 @@ mod tests {
         assert_eq!(Role::detect(dir.path(), Some(Role::Filer)), Ok(Role::Filer));
     }
 
-    #[tokio::test]
-    async fn reachable_member_is_detected() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let others = [(MemberId(8), address.clone()), (MemberId(9), "nonsense".to_owned())];
-        assert_eq!(reachable_members(&others).await, std::slice::from_ref(&address));
-        assert!(reachable_warning(Role::Master, &[address]).contains("--ignore-reachable-members"));
-        drop(listener);
-        assert_eq!(reachable_members(&others).await, Vec::<String>::new());
-    }
-
     #[test]
     fn plan_lists_removed_members_and_lost_writes() {
         let survivor = Survivor {
@@ -265,6 +284,8 @@ mod tests {
             last: Position { index: 90, term: 3 },
             is_voter: false,
             others: vec![(MemberId(8), "b:1".to_owned()), (MemberId(9), "c:1".to_owned())],
+            competitors: Vec::new(),
+            competing_recoveries: 0,
         };
         let lines = describe_plan(Role::Filer, &survivor, Some(0));
         assert_eq!(lines[0], format!("filer 7: log ends at entry 90, last written at {}", format_time(0)));

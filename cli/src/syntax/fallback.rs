@@ -92,7 +92,7 @@ fn needs_servers(group: Option<&str>, name: &str) -> bool {
     let names = match group {
         None => "server master volume-server filer gateway mount csi offsite bench inspect fsck openapi",
         Some("cluster") => {
-            "grow replace-machine remove-machine force-recover new-key rotate-key first-token take-over-bucket"
+            "grow replace-machine remove-machine force-recover rejoin new-key rotate-key first-token take-over-bucket"
         }
         Some("encryption") => "new-master-key",
         Some(_) => return false,

@@ -13,10 +13,12 @@
 //! 3. [`transport`], `network`: messages between members, and snapshot transfers.
 //! 4. `tasks`: bootstrap, elections, probes, group commit, reads, membership changes and scrubs.
 //! 5. `group`: the handle that starts those tasks, and serves the caller and the other members.
-//! 6. [`grpc`], [`memory_network`], `offline`: the two transports, and the tools for a stopped member.
+//! 6. [`grpc`], [`memory_network`], `offline`, `followed`: the two transports, the tools for a stopped member, and
+//!    the clients' check of a member's group.
 
 mod config;
 mod error;
+mod followed;
 mod group;
 pub mod grpc;
 mod limits;
@@ -33,6 +35,7 @@ mod tests;
 
 pub use config::{BootstrapCheck, GroupConfig, IntegrityConfig, RecoveryCopy, Verdict};
 pub use error::{Leader, MembersError, ProposeError, ReadError, Rejection, ShutdownError, StartError};
+pub use followed::{FollowedGroup, MemberCheck};
 pub use group::Group;
 pub use group::change_members::ChangeMembersError;
 pub use group::newcomer::Newcomer;
@@ -40,10 +43,12 @@ pub use group::rejoin::DamagedMember;
 pub use group::start::GroupDeps;
 pub use group::status::{GroupCounters, GroupStatus};
 pub use grpc::{GrpcTransport, RaftEndpoint};
+pub use limits::RAFT_MEMBERS_MAX;
 pub use machine::{CommandTime, Compactor, Position, StateError, StateMachine, Verifier};
 pub use offline::check;
 pub use offline::forced_recovery::{ForcedRecovery, Survivor, force_single_node};
 pub use offline::from_state::create_from_state;
+pub use offline::superseded::SupersededMember;
 pub use storage::group_id::GroupId;
 pub use storage::health::Integrity;
 pub use storage::log::shrink_log;

@@ -176,6 +176,10 @@ pub const REPAIRS_KEPT: usize = 4;
 
 // ---- rejoin, and scrubs of other members ----
 
+/// Interval at which a member polls its peers, and at which a client asks a member for its group.
+pub const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a client relies on that answer.
+pub const LINEAGE_ANSWER_TTL: Duration = Duration::from_secs(3);
 /// Interval at which a damaged member asks for a quorum.
 pub const REJOIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum quarantined directories that a member keeps, and maximum rejoins within [`REJOIN_WINDOW_MS`].

@@ -89,13 +89,14 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::MasterSetReplicas
         | Rpc::MasterGetMaintenanceStatus => &[Gateway, Admin],
 
+        // Clients ask a member which group it belongs to, and learn nothing else.
+        Rpc::RaftDescribe => &[Master, Filer, Gateway, VolumeServer],
         // The receiver also checks that the caller has the role of the named group.
         Rpc::RaftAppendEntries
         | Rpc::RaftRequestVote
         | Rpc::RaftPreVote
         | Rpc::RaftTakeOver
         | Rpc::RaftInstallSnapshot
-        | Rpc::RaftDescribe
         | Rpc::RaftPromise
         | Rpc::RaftRejoin
         | Rpc::RaftScrub
@@ -248,7 +249,7 @@ mod tests {
 
     #[test]
     fn only_masters_and_filers_call_raft() {
-        for rpc in Rpc::ALL.iter().filter(|rpc| rpc.service() == "raft") {
+        for rpc in Rpc::ALL.iter().filter(|rpc| rpc.service() == "raft" && **rpc != Rpc::RaftDescribe) {
             assert_eq!(roles(*rpc), [Master, Filer], "{rpc:?}");
         }
     }

@@ -57,6 +57,7 @@ fn is_read(rpc: Rpc) -> bool {
             | Rpc::VolumeRead
             | Rpc::VolumeListNeedles
             | Rpc::VolumeVolumeStatus
+            | Rpc::RaftDescribe
             | Rpc::MasterVolumeMap
             | Rpc::MasterWatchVolumeMap
             | Rpc::MasterClusterStatus

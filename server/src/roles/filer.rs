@@ -239,6 +239,8 @@ pub(crate) async fn start(
     let administrator =
         Administrator::for_directory(&env, directory, &args.gateway, ca_file, args.new_token)?;
     let signer = env.credentials(Role::Filer, env.new_node());
+    env.followed.load(directory.path());
+    let master_members = master_members.admitted_by(env.followed.masters(&signer));
     let masters = masters(master_members, &signer, env.clock.clone(), env.random.clone());
     let mode = engine.map(|engine| engine.with_layout(args.path_index_layout)).transpose()?;
     let empty_metadata_guard = EmptyMetadataGuard {

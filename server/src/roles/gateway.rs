@@ -179,6 +179,9 @@ pub(crate) async fn start(
     // The spill directory is emptied at startup, so no other gateway may use it.
     let spill_lock =
         args.spill_dir.as_deref().map(|dir| lock_spill_dir(env.disk.as_ref(), dir)).transpose()?;
+    if let Some(dir) = &args.spill_dir {
+        env.followed.load(dir);
+    }
     let caller = Peer { role: Role::Gateway, node: env.new_node() };
     let mut credentials = env.credentials(caller.role, caller.node);
     let (clock, random) = (env.clock.clone(), env.random.clone());
@@ -190,10 +193,12 @@ pub(crate) async fn start(
         }
         None => {
             let members = Members::from_addresses(&args.filers).context("--filers")?;
+            let members = members.admitted_by(env.followed.filers(&credentials));
             let filers = filers(members, &credentials, clock.clone(), random.clone());
             (FilerClient::remote(filers, clock.clone(), random.clone()), None)
         }
     };
+    let master_members = master_members.admitted_by(env.followed.masters(&credentials));
     let master_client = MasterClient::start(
         masters(master_members, &credentials, clock.clone(), random.clone()),
         clock.clone(),

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use hay_common::units::parse_duration;
 use hay_consensus::transport::SharedTransport;
 use hay_consensus::{
-    DamagedMember, GroupConfig, GroupDeps, IntegrityConfig, RecoveryCopy, finish_quarantine,
+    DamagedMember, GroupConfig, GroupDeps, IntegrityConfig, RecoveryCopy, SupersededMember, finish_quarantine,
 };
 use hay_proto::rpc::Unavailable;
 use parking_lot::Mutex;
@@ -71,7 +71,8 @@ impl<T: Send + Sync + 'static> Startup<T> {
     }
 
     /// Calls `open`. If it fails with `damage` and the member has a group, waits until the member may rejoin, and
-    /// calls it again. Meanwhile `port` refuses calls, so that callers try the other members.
+    /// calls it again. Meanwhile `port` refuses calls, so that callers try the other members. A superseded member
+    /// refuses them for good, and the other roles of its process continue.
     pub(super) async fn open<E: std::error::Error + Send + Sync + 'static>(
         self: &Arc<Self>,
         env: &Environment,
@@ -89,6 +90,14 @@ impl<T: Send + Sync + 'static> Startup<T> {
         };
         let opening = async {
             finish_quarantine(env.disk.as_ref(), role_dir)?;
+            // `open` reports damage.
+            if let Ok(Some(superseded)) = SupersededMember::find(env.disk.as_ref(), raft_dir) {
+                let reason = superseded.describe(self.role);
+                anyhow::ensure!(peers.len() > 1, reason);
+                tracing::error!(group = self.role, reason, "member not started");
+                *self.wait_reason.lock() = Some(reason);
+                return std::future::pending().await;
+            }
             loop {
                 let error = match open().await {
                     Ok(opened) => return Ok(opened),

@@ -9,6 +9,7 @@ mod cors;
 mod database;
 pub(crate) mod filer;
 pub(crate) mod flags;
+mod followed;
 pub(crate) mod gateway;
 pub(crate) mod healing;
 mod https;

@@ -6,7 +6,7 @@ use futures::{FutureExt, Stream, StreamExt};
 use hay_consensus::Group;
 use hay_proto::rpc::Role;
 
-use crate::restart::{restart, wait_damaged};
+use crate::restart::{execute_again, restart, wait_damaged, wait_superseded};
 use crate::signals::ShutdownSignals;
 
 /// A role that has started. Its futures do nothing until they are awaited.
@@ -23,6 +23,7 @@ pub struct Running {
 enum Ending {
     Signal(&'static str),
     Damaged(Role, String),
+    Superseded(String),
     Failed(&'static str),
     NotStarted(anyhow::Error),
 }
@@ -39,6 +40,7 @@ impl Running {
             tokio::select! {
                 biased;
                 damage = wait_damaged(group.as_ref()) => Ending::Damaged(role, damage),
+                reason = wait_superseded(group.as_ref()) => Ending::Superseded(reason),
                 cause = failure => Ending::Failed(cause),
             }
         }
@@ -46,7 +48,8 @@ impl Running {
 }
 
 /// Runs the roles that `starts` yields until a stop signal, and then shuts them down. A second signal aborts that.
-/// Restarts the process if a group is damaged. At a stop, all roles but the gateway serve until `last_point` resolves.
+/// Restarts the process if a group is damaged or superseded. At a stop, all roles but the gateway serve until
+/// `last_point` resolves.
 ///
 /// # Errors
 /// Fails if a role cannot start, or an essential component stops.
@@ -81,6 +84,11 @@ pub async fn supervise(
                 running.hand_over = std::future::ready(()).boxed_local();
             }
             return restart(&damage, &mut stop, shut_down(roles, ready(()))).await;
+        }
+        Ending::Superseded(reason) => {
+            // The restart also drops what the other roles have cached of the old history.
+            tracing::error!(reason, "member superseded; restarting without it");
+            return execute_again(&reason, &mut stop, shut_down(roles, ready(()))).await;
         }
         Ending::NotStarted(error) => Err(error),
         Ending::Signal(signal) => {

@@ -15,6 +15,7 @@ use hay_proto::rpc::tls::InternalTls;
 use hay_proto::rpc::{Credentials, Guard, Peer, Role};
 
 use super::flags::ProcessFlags;
+use super::followed::Followed;
 use crate::process;
 use crate::secret_file::check_private;
 use crate::signals::ShutdownSignals;
@@ -32,6 +33,7 @@ pub struct Environment {
     /// Has the role's certificate.
     pub tls: Arc<InternalTls>,
     pub metrics: RenderMetrics,
+    pub followed: Followed,
 }
 
 impl Environment {
@@ -44,7 +46,8 @@ impl Environment {
         let metrics = crate::recorder::install()?;
         crate::rotation::report_step(&key);
         let tls = start_tls(flags, role, &key, &clock)?;
-        Ok(Self { disk, clock, random, key, guard, tls, metrics })
+        let followed = Followed::new(&disk, key.cluster(), clock.clone());
+        Ok(Self { disk, clock, random, key, guard, tls, metrics, followed })
     }
 
     /// The environment of a further role in the same process.

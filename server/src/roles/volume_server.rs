@@ -241,6 +241,7 @@ pub(crate) async fn start(
     directory: &DataDirectory,
     mut ports: Vec<Port>,
 ) -> anyhow::Result<Started> {
+    env.followed.load(directory.path());
     let shared = shared_config(args, env)?;
     let layout = Layout::prepare(tiers, directory, &shared).await?;
     let mut draining = 0..;
@@ -322,6 +323,8 @@ fn connections(
     env: &Environment,
 ) -> anyhow::Result<ServerConnections> {
     let members = Members::from_addresses(&args.masters).context("--masters")?;
+    let members =
+        members.admitted_by(env.followed.masters(&env.credentials(Role::VolumeServer, env.new_node())));
     let (key, clock, tls) = (env.key.clone(), env.clock.clone(), env.tls.clone());
     // The node id for signing calls is known only after the directory is opened.
     let sign = move |node| {

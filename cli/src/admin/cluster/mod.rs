@@ -38,7 +38,7 @@ use self::members::{add_member, cluster_members, move_leader, remove_member};
 use self::rotate_key::RotateKeyArgs;
 pub use self::status::status_or_readiness;
 #[cfg(feature = "servers")]
-use crate::offline::{ForceRecoverArgs, force_recover};
+use crate::offline::{ForceRecoverArgs, RejoinArgs, force_recover, rejoin};
 use crate::support::environment::Global;
 #[cfg(feature = "servers")]
 use crate::support::environment::random;
@@ -213,8 +213,8 @@ had are gone. If the command is interrupted, run it again.
 
 The command refuses if another member responds, because two groups would then accept writes.
 
-The other members are removed from the group. Never restart one with its old directory; with an empty one
-it joins as a new member. After recovering a master, see `hay cluster adopt-volumes`.")]
+The other members are removed from the group. One that returns stops serving when it meets this one; see
+`hay cluster rejoin`. After recovering a master, see `hay cluster adopt-volumes`.")]
     #[command(alias = "go-on-alone")]
     #[cfg(feature = "servers")]
     ForceRecover(ForceRecoverArgs),
@@ -232,6 +232,19 @@ server may be running. It stays read-only if it finds that the original still ru
         #[arg(long, value_name = "DIR")]
         dir: std::path::PathBuf,
     },
+    /// Make a stopped master or filer that a forced recovery has superseded join the recovered group
+    #[command(after_help = "\
+Examples:
+  hay cluster rejoin --dir /srv/haystore --dry-run
+  hay cluster rejoin --dir /srv/haystore --yes
+
+A member that returns after `hay cluster force-recover` stops voting and serving metadata. This command
+moves its files into a directory superseded-TIME, which is never deleted automatically. At its next start,
+the member joins as a non-voter. Volumes are not changed.
+
+To keep this member's history instead, run `hay cluster force-recover` on it.")]
+    #[cfg(feature = "servers")]
+    Rejoin(RejoinArgs),
     /// Generate the key shared by all processes of a new cluster
     #[command(after_help = "\
 Example:
@@ -321,6 +334,8 @@ pub async fn run(command: ClusterCommand, global: &Global) -> Result<Exit, Comma
         }
         #[cfg(feature = "servers")]
         ClusterCommand::TakeOverBucket { dir } => take_over_bucket::take_over_bucket(&dir, global.output()),
+        #[cfg(feature = "servers")]
+        ClusterCommand::Rejoin(args) => rejoin(&args, global.output(), &SystemClock::shared()),
         #[cfg(feature = "servers")]
         ClusterCommand::NewKey { file } => new_key::new_cluster_key(&file, global.output()),
         #[cfg(feature = "servers")]

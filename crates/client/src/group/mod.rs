@@ -5,6 +5,7 @@
 //! Redirects to a leader outside the configured list are followed and remembered, because the membership may
 //! have changed since the process started. For filers that share a database, see `routing`.
 
+mod admission;
 mod filers;
 mod inquiry;
 mod masters;
@@ -23,11 +24,12 @@ use hay_common::limits::{GROUP_ATTEMPT_TIMEOUT, GROUP_CALL_TIMEOUT};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use hay_proto::rpc::transport::{AddressError, Channels, check_address};
-use hay_proto::rpc::{Credentials, Phase, Role, dial, leader_of, to_failure};
+use hay_proto::rpc::{Credentials, Phase, Role, dial, leader_of, to_failure, to_status};
 use tonic::{Request, Response, Status};
 
 use crate::limits::{GROUP_LEARNED_MAX, GROUP_NEWER_WAIT};
 
+pub use admission::Admission;
 pub use filers::filers;
 pub use masters::masters;
 
@@ -56,6 +58,7 @@ pub struct Members {
     configured: Vec<(String, Option<Channels>)>,
     /// Whether to connect to leaders outside the list.
     may_dial: bool,
+    admission: Option<Arc<dyn Admission>>,
 }
 
 impl Members {
@@ -71,7 +74,7 @@ impl Members {
         let configured = addresses.iter().map(member).collect::<Result<_, AddressError>>()?;
         // A follower is first dialled when the leader's host fails, which may take a name server with it.
         addresses.iter().for_each(|address| dial::add_member(address));
-        Ok(Self { configured, may_dial: true })
+        Ok(Self { configured, may_dial: true, admission: None })
     }
 
     /// Creates members from existing connections and their addresses. No other address is ever dialled.
@@ -84,8 +87,14 @@ impl Members {
         } else {
             let configured =
                 members.into_iter().map(|(address, channels)| (address, Some(channels))).collect();
-            Ok(Self { configured, may_dial: false })
+            Ok(Self { configured, may_dial: false, admission: None })
         }
+    }
+
+    /// Calls only the members that `admission` admits.
+    #[must_use]
+    pub fn admitted_by(self, admission: Arc<dyn Admission>) -> Self {
+        Self { admission: Some(admission), ..self }
     }
 
     /// Builds a group of servers with `role`, using `make_client` to create each member's client from its connections.
@@ -97,7 +106,7 @@ impl Members {
         clock: SharedClock,
         random: SharedRandom,
     ) -> Group<S> {
-        let Self { configured, may_dial } = self;
+        let Self { configured, may_dial, admission } = self;
         let client = move |address: &str, channels: Option<Channels>| {
             let channels = channels.or_else(|| credentials.channels(address, role).ok())?;
             Some(make_client(channels, credentials.clone()))
@@ -108,7 +117,11 @@ impl Members {
         };
         let members = configured.into_iter().filter_map(member).collect();
         let dial = move |address: &str| client(address, None);
-        Group { dial: may_dial.then(|| Box::new(dial) as Dial<S>), ..Group::new(members, clock, random) }
+        Group {
+            dial: may_dial.then(|| Box::new(dial) as Dial<S>),
+            admission,
+            ..Group::new(members, clock, random)
+        }
     }
 }
 
@@ -153,6 +166,7 @@ struct Group<S: ?Sized> {
     /// Number of configured members.
     configured_count: usize,
     dial: Option<Dial<S>>,
+    admission: Option<Arc<dyn Admission>>,
     /// Index of the member that answered last. It is only a hint, so any value is valid.
     current: AtomicUsize,
     /// Timeout for one attempt on one member.
@@ -169,6 +183,7 @@ impl<S: ?Sized + Send + Sync> Group<S> {
             members,
             configured_count,
             dial: None,
+            admission: None,
             current: AtomicUsize::new(0),
             attempt_timeout: GROUP_ATTEMPT_TIMEOUT,
             clock,
@@ -307,7 +322,7 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         let members = self.members.load_full();
         let index = index % members.len().max(1);
         let member = members.get(index).ok_or_else(unavailable)?;
-        let call = call(member.service.as_ref());
+        let call = self.if_admitted(&member.address, call(member.service.as_ref()));
         let reply = match members.len() {
             // A sole member gets no failover timeout, since there is no alternative.
             1 => call.await,
@@ -320,6 +335,13 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         reply
     }
 
+    /// Starts `call` only if the member at `address` is admitted.
+    async fn if_admitted<R>(&self, address: &str, call: BoxFuture<'_, Reply<R>>) -> Reply<R> {
+        let Some(admission) = &self.admission else { return call.await };
+        admission.admit(address).await.map_err(to_status)?;
+        call.await.inspect(|_| admission.record_served(address))
+    }
+
     /// Calls all members concurrently, for a call that any member can serve. Returns the reply with the
     /// highest `version` among those that arrive shortly after the first, because a member that has just
     /// restarted may be stale. If all fail, returns the last error.
@@ -329,8 +351,10 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         version: impl Fn(&R) -> u64 + Send + Sync,
     ) -> Reply<R> {
         let members = self.members.load_full();
-        let mut replies: FuturesUnordered<_> =
-            members.iter().map(|member| call(member.service.as_ref())).collect();
+        let mut replies: FuturesUnordered<_> = members
+            .iter()
+            .map(|member| self.if_admitted(&member.address, call(member.service.as_ref())))
+            .collect();
         let mut last_error = unavailable();
         let first_good = async {
             while let Some(reply) = replies.next().await {

@@ -46,6 +46,7 @@ impl Group {
         let mut integrity = self.inner.health.status(self.inner.guardian.clock.wall_ms());
         integrity.warnings.extend(self.inner.log.warnings());
         integrity.warnings.extend(self.inner.receiver.scrubs.quarantines.lock().clone());
+        integrity.warnings.extend(self.inner.receiver.discoveries.warnings.lock().clone());
         integrity
     }
 

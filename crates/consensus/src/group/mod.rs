@@ -340,10 +340,22 @@ impl Group {
         // It closes when openraft stops, even after a panic.
         let mut metrics = self.inner.raft.server_metrics();
         while metrics.changed().await.is_ok() {}
+        if self.inner.receiver.discoveries.is_superseded() {
+            return std::future::pending().await;
+        }
         if self.inner.health.response().is_some() {
             let is_final = |response| matches!(response, Response::ReadOnly | Response::OutOfService);
             self.inner.health.wait_for(|damage| is_final(damage.response)).await;
         }
+    }
+
+    /// Waits until this member has stopped because a forced recovery has superseded its group, and has recorded
+    /// that. Returns the explanation. [`Group::wait_stopped`] then never resolves.
+    pub async fn wait_superseded(&self) -> String {
+        let mut superseded = self.inner.receiver.discoveries.superseded.subscribe();
+        // `self` holds the sender, so the channel cannot close.
+        let reason = superseded.wait_for(Option::is_some).await;
+        reason.ok().and_then(|reason| reason.clone()).unwrap_or_default()
     }
 
     /// Finishes queued commands, stops the threads, closes the files and releases the directory lock. Drops
@@ -352,7 +364,7 @@ impl Group {
     /// # Errors
     /// Fails if the group had already stopped because of an error.
     pub async fn shutdown(&self) -> Result<(), ShutdownError> {
-        let failed = self.stop_reason();
+        let failed = self.stop_reason().filter(|_| !self.inner.receiver.discoveries.is_superseded());
         self.stop_raft().await;
         let damaged = self.inner.health.damage().map(|damage| damage.part);
         // A snapshot of a damaged state could replace an intact one. A damaged log needs the snapshot.

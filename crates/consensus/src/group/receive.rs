@@ -24,6 +24,7 @@ use crate::storage::group_id::{BootstrapRecord, GroupIdGuard, GroupIdStore};
 use crate::storage::health::Health;
 use crate::storage::snapshot::{SnapshotDir, Snapshots};
 use crate::storage::types::{Raft, Vote};
+use crate::tasks::discovery::Discoveries;
 use crate::tasks::members::Members;
 use crate::tasks::pre_vote::VoterState;
 use crate::transport::{Acks, CallKind, Envelope, IncomingParts, SnapshotAck, SnapshotPart, TransportError};
@@ -46,6 +47,7 @@ pub(crate) struct Receiver {
     /// Whether this member started with a [rejoin](crate::group::rejoin) marker.
     pub(crate) is_rejoining: bool,
     pub(crate) health: Arc<Health>,
+    pub(crate) discoveries: Arc<Discoveries>,
 }
 
 /// Concurrency limits for incoming messages, needed because openraft's queue is unbounded. A message holds
@@ -116,7 +118,13 @@ impl Receiver {
             self.check(&envelope)?;
         }
         match kind {
-            CallKind::Describe => Ok(wire::encode(&self.describe())?),
+            CallKind::Describe => {
+                // A sender with this member's id has not been checked.
+                if envelope.from != self.member {
+                    self.discoveries.hear_caller(&envelope.body);
+                }
+                Ok(wire::encode(&self.describe())?)
+            }
             CallKind::Promise => self.promise(&envelope).await,
             CallKind::Join => {
                 let request: JoinRequest = wire::decode(&envelope.body)?;
@@ -203,6 +211,7 @@ impl Receiver {
             leader,
             members,
             state_version: self.state_version,
+            lineage: self.discoveries.lineage(),
         }
     }
 

@@ -29,9 +29,11 @@ use crate::limits::{
 use crate::machine::StateMachine;
 use crate::network::candidacy::ElectionFlags;
 use crate::network::probe::Probes;
+use crate::network::routes::Routes;
 use crate::network::{Contacts, Network};
 use crate::storage::apply::Applier;
 use crate::storage::group_id::{BootstrapRecord, GroupId};
+use crate::storage::lineage::{Recoveries, read_successor, superseded_message};
 use crate::storage::log::{LogHandle, LogStore};
 use crate::storage::open::{Opened, open, stop_threads, system_random};
 use crate::storage::quarantine::{Marker, read_marker};
@@ -40,6 +42,7 @@ use crate::storage::types::{Raft, StorageError};
 use crate::tasks::barrier::confirm_reads;
 use crate::tasks::bootstrap::Bootstrapper;
 use crate::tasks::compaction::LogCompactor;
+use crate::tasks::discovery::{Discoveries, Discovery};
 use crate::tasks::election::{ElectionTimer, connect_to_members, restart_blocked_elections};
 use crate::tasks::free_space::FreeSpaceWatch;
 use crate::tasks::integrity::{Guardian, GuardianState};
@@ -72,6 +75,8 @@ struct Components {
     snapshots: Arc<Snapshots>,
     copies: Arc<Snapshots>,
     network: Network,
+    routes: Routes,
+    recoveries: Recoveries,
     is_new: bool,
     /// As in [`Bootstrapper`].
     has_state_without_group_id: bool,
@@ -89,17 +94,21 @@ async fn start_raft(
         let (config, disk, random) = (config.clone(), deps.disk.clone(), deps.random.clone());
         let clock = deps.clock.clone();
         let opened = hay_blocking::blocking(deps.disk.as_ref(), move || {
+            if let Some(successor) = read_successor(disk.as_ref(), &config.dir)? {
+                return Err(StartError::Config(superseded_message(&config.name, &successor)));
+            }
+            let recoveries = Recoveries::read(disk.as_ref(), &config.dir)?;
             let rejoin = read_marker(disk.as_ref(), &config)?;
             let opened = open(&config, machine, disk, random)?;
             opened
                 .repairs
                 .iter()
                 .for_each(|repair| opened.health.record_repair(clock.wall_ms(), repair.clone()));
-            Ok::<_, StartError>((opened, rejoin))
+            Ok::<_, StartError>((opened, rejoin, recoveries))
         });
         opened.await
     };
-    let (opened, rejoin) = opened.map_err(|e| raft_failed(&config.name, &e))??;
+    let (opened, rejoin, recoveries) = opened.map_err(|e| raft_failed(&config.name, &e))??;
     let Opened { lock, log, applier, member, group_id_store, snapshots, copies, health, is_new, .. } = opened;
     let has_peers = config.peers.iter().any(|peer| *peer != config.address);
     let has_state_without_group_id = has_peers && !is_new && group_id_store.id().is_none();
@@ -107,12 +116,13 @@ async fn start_raft(
     election.awaits_group.store(has_state_without_group_id, Ordering::Relaxed);
     let probes = Probes::new(member.0, config.heartbeat * PROBE_INTERVAL_HEARTBEATS, deps.clock.clone());
     log.shared.syncs.get_or_init(|| probes.syncs.clone());
+    let routes = Routes::new(deps.transport.clone());
     let network = Network {
         cluster: config.cluster,
         group: config.name.clone(),
         member,
         group_id_store: Arc::new(group_id_store),
-        transport: deps.transport.clone(),
+        transport: Arc::new(routes.clone()),
         random: deps.random.clone(),
         clock: deps.clock.clone(),
         contacts: Contacts::default(),
@@ -136,6 +146,8 @@ async fn start_raft(
             snapshots,
             copies,
             network,
+            routes,
+            recoveries,
             is_new,
             has_state_without_group_id,
             rejoin,
@@ -374,7 +386,9 @@ fn assemble(
     bootstrapper: Option<Bootstrapper>,
 ) -> Group {
     let is_rejoining = components.rejoin.is_some();
-    let Components { member, raft, log, applier, lock, snapshots, copies, network, .. } = components;
+    let Components {
+        member, raft, log, applier, lock, snapshots, copies, network, routes, recoveries, ..
+    } = components;
     let name = config.name.clone();
     let counters = Arc::new(ProposalCounters::default());
     let publisher = Publisher::new(name.clone());
@@ -434,6 +448,16 @@ fn assemble(
         quorum_timeout: config.heartbeat * 4,
         probes: network.probes.clone(),
     };
+    let discoveries = Discoveries::new(network.group_id_store.clone(), recoveries);
+    let discovery = Discovery {
+        discoveries: discoveries.clone(),
+        network: network.clone(),
+        routes,
+        members: members.clone(),
+        address: config.address.clone(),
+        peers: config.peers.clone(),
+    };
+    let discovery = tokio::spawn(discovery.start());
     let receiver = Receiver {
         cluster: config.cluster,
         group: name.clone(),
@@ -449,6 +473,7 @@ fn assemble(
         scrubs: MemberScrubs::default(),
         is_rejoining,
         health: health.clone(),
+        discoveries,
     };
     let election_timer = ElectionTimer {
         raft: raft.clone(),
@@ -481,6 +506,7 @@ fn assemble(
         tokio::spawn(connect_to_members(raft.clone(), network.clone())),
         tokio::spawn(restart_blocked_elections(raft.clone(), network.clone())),
         tokio::spawn(compactor.watch()),
+        discovery,
     ];
     tasks.extend(bootstrapper.map(|bootstrapper| tokio::spawn(bootstrapper.run())));
     if config.durability == Durability::Async {

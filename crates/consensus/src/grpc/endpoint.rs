@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::convert::{decode_envelope, decode_error, decode_part, encode_ack, encode_error};
 use crate::group::Group;
 use crate::group::newcomer::{NEWCOMERS, Newcomer};
+use crate::network::wire::{self, LINEAGE_PREFIX};
 use crate::transport::CallKind;
 
 /// Routes incoming Raft calls to the groups of this process. Serve it with `hay_proto::rpc::serve_raft`,
@@ -65,6 +66,14 @@ impl RaftEndpoint {
         }
     }
 
+    /// Answers a client of any role. A filer on PostgreSQL has no group.
+    fn lineage(&self, name: &str) -> Result<Response<v1::RaftReply>, Status> {
+        let lineage =
+            self.groups.read().get(name).and_then(|(_, group)| group.inner.receiver.discoveries.lineage());
+        let body = wire::encode(&lineage).map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(v1::RaftReply { body }))
+    }
+
     async fn call(
         &self,
         kind: CallKind,
@@ -78,6 +87,11 @@ impl RaftEndpoint {
             && peer.is_some_and(|peer| peer.role == *role)
         {
             return Ok(Response::new(v1::RaftReply { body: description.clone() }));
+        }
+        if let Some(name) = envelope.group.strip_prefix(LINEAGE_PREFIX)
+            && kind == CallKind::Describe
+        {
+            return self.lineage(name);
         }
         let group = self.group(&envelope.group, peer.as_ref())?;
         let response = group.receive(kind, envelope).await;

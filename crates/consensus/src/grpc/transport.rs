@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use hay_proto::rpc::transport::{AddressError, Channels};
-use hay_proto::rpc::{Credentials, DynRaft, in_process, remote_raft, set_timeout};
+use hay_proto::rpc::{Credentials, DynRaft, Role, in_process, remote_raft, set_timeout};
 use parking_lot::Mutex;
 use tonic::{Request, Status};
 
@@ -21,6 +21,8 @@ use crate::transport::{Acks, CallKind, Envelope, Parts, Transport, TransportErro
 /// can have led to another process.
 pub struct GrpcTransport {
     credentials: Credentials,
+    /// The role of the members.
+    role: Role,
     /// Replaces the connections that `credentials` would open.
     dial: Option<Dial>,
     peers: Arc<Peers>,
@@ -64,12 +66,18 @@ struct Connection {
 impl GrpcTransport {
     /// Creates a transport that signs its calls with `credentials`, which must be those of the groups' role.
     pub fn shared(credentials: Credentials) -> Arc<dyn Transport> {
-        Arc::new(Self { credentials, dial: None, peers: Arc::default() })
+        let role = credentials.role();
+        Self::to_role(credentials, role)
+    }
+
+    /// Creates a transport for a client of the members with `role`.
+    pub fn to_role(credentials: Credentials, role: Role) -> Arc<dyn Transport> {
+        Arc::new(Self { credentials, role, dial: None, peers: Arc::default() })
     }
 
     /// Like `shared`, but creates its connections with `dial`.
     pub fn with_dialer(credentials: Credentials, dial: Dial) -> Arc<dyn Transport> {
-        Arc::new(Self { credentials, dial: Some(dial), peers: Arc::default() })
+        Arc::new(Self { role: credentials.role(), credentials, dial: Some(dial), peers: Arc::default() })
     }
 
     fn service(&self, target: &Target) -> Result<DynRaft, TransportError> {
@@ -80,7 +88,7 @@ impl GrpcTransport {
         let (address, _) = target;
         let channels = match self.dial {
             Some(dial) => dial(address),
-            None => self.credentials.channels(address, self.credentials.role()),
+            None => self.credentials.channels(address, self.role),
         };
         let channels = channels.map_err(|e| TransportError::Unreachable(e.to_string()))?;
         // Bound the map, so that connections to former members do not accumulate.

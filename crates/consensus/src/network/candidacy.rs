@@ -12,6 +12,8 @@ use parking_lot::Mutex;
 pub(crate) struct ElectionFlags {
     /// Set while a restored member has not started its group.
     pub(crate) awaits_group: AtomicBool,
+    /// Set until the peers have been asked once for a forced recovery that supersedes this group.
+    pub(crate) awaits_discovery: AtomicBool,
     /// Set by [`Group::hand_over`](crate::Group::hand_over), until the process ends.
     pub(crate) is_stopping: AtomicBool,
     /// Whether a leader has called within the election timeout.
@@ -39,7 +41,9 @@ impl Drop for Silence<'_> {
 
 impl ElectionFlags {
     pub(crate) fn may_campaign(&self) -> bool {
-        !self.awaits_group.load(Ordering::Relaxed) && !self.is_stopping.load(Ordering::Relaxed)
+        !self.awaits_group.load(Ordering::Relaxed)
+            && !self.awaits_discovery.load(Ordering::Relaxed)
+            && !self.is_stopping.load(Ordering::Relaxed)
     }
 
     pub(crate) fn silence(&self) -> Silence<'_> {

@@ -5,6 +5,7 @@ pub(crate) mod candidacy;
 mod commit_pacer;
 pub(crate) mod probe;
 mod round_trip;
+pub(crate) mod routes;
 pub(crate) mod transfer;
 pub(crate) mod wire;
 

@@ -15,8 +15,12 @@ use serde::{Deserialize, Serialize};
 use crate::error::Malformed;
 use crate::limits::LOG_RECORD_BYTES_MAX;
 use crate::storage::group_id::GroupId;
+use crate::storage::lineage::Lineage;
 use crate::storage::log::payload;
 use crate::storage::types::{Entry, LogId, SnapshotMeta, Types, Vote};
+
+/// Precedes the group's name in the `Describe` call of a client. The reply is an optional [`Lineage`].
+pub(crate) const LINEAGE_PREFIX: &str = "lineage of ";
 
 #[derive(Serialize, Deserialize)]
 struct AppendHeader {
@@ -51,6 +55,8 @@ pub(crate) struct PeerState {
     pub(crate) members: BTreeMap<u64, String>,
     /// As in [`GroupConfig`](crate::GroupConfig).
     pub(crate) state_version: u8,
+    /// `None` unless it has a log and a group id.
+    pub(crate) lineage: Option<Lineage>,
 }
 
 /// A request to join the group, with the sender's address.

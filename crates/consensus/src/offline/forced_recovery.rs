@@ -4,18 +4,21 @@
 //! member. It appends a single-member membership in a new term, which also commits all earlier entries. Each
 //! step is durable before the next starts:
 //!
-//! 1. Write a new group id. From then on this member and any former member reject each other's messages.
+//! 1. Record the group as an [ancestor](crate::storage::lineage), and write a new group id. From then on this
+//!    member and any former member reject each other's messages, and a former member that meets it stops.
 //! 2. Write a vote for this member in the next term.
 //! 3. Append the caller's recovery commands, then the membership.
+//! 4. Record the competing groups that this member has met as ancestors too.
 //!
 //! If the run is interrupted after step 1, the member waits for a quorum that rejects it until the run is
 //! repeated. It never leads alone while the former members could still accept it as a peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_common::disk::SharedDisk;
+use hay_common::disk::{Disk, SharedDisk};
 use hay_common::ids::MemberId;
 use hay_common::model::Durability;
 use hay_common::random::Random;
@@ -23,10 +26,13 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt, StorageHelper};
 use openraft::{BasicNode, CommittedLeaderId, EntryPayload};
 
 use crate::config::GroupConfig;
-use crate::error::{StartError, raft_failed};
+use crate::error::{StartError, io_failed, raft_failed};
 use crate::machine::{Position, StateMachine};
+use crate::storage::files::Speed;
 use crate::storage::group_id::{BootstrapRecord, GroupId};
+use crate::storage::health::Health;
 use crate::storage::identity;
+use crate::storage::lineage::Recoveries;
 use crate::storage::log::LogStore;
 use crate::storage::open::{Opened, open, stop_threads, system_random};
 use crate::storage::types::{Batch, Entry, LogId, StorageError, Vote};
@@ -41,6 +47,17 @@ pub struct Survivor {
     pub is_voter: bool,
     /// Ids and addresses of the members to remove. Empty if this is already the only member.
     pub others: Vec<(MemberId, String)>,
+    /// Where it has met groups from other forced recoveries. This recovery supersedes them.
+    pub competitors: Vec<String>,
+    /// How many forced recoveries led to those groups.
+    pub competing_recoveries: usize,
+}
+
+impl Survivor {
+    /// Whether a recovery would change nothing.
+    pub fn is_recovered(&self) -> bool {
+        self.others.is_empty() && self.competitors.is_empty()
+    }
 }
 
 /// Inputs for performing the recovery. A dry run has none.
@@ -95,7 +112,9 @@ async fn recover(
     last: LogId,
     recovery: Option<ForcedRecovery<'_>>,
 ) -> Result<Survivor, StartError> {
-    let Opened { log, applier, member, group_id_store, .. } = opened;
+    let Opened { log, applier, member, group_id_store, health, .. } = opened;
+    let mut recoveries = with_directory(health, Recoveries::read).await?;
+    let former_id = group_id_store.id();
     let failed = |error: StorageError| raft_failed(group, &error);
     let mut store = LogStore { log: log.clone(), progress: Some(applier.progress()) };
     let members = StorageHelper::new(&mut store, &mut applier.clone()).get_membership().await;
@@ -106,17 +125,42 @@ async fn recover(
         last: Position { index: last.index, term: last.leader_id.term },
         is_voter: members.voter_ids().any(|id| id == member.0),
         others: others.map(|(id, node)| (MemberId(*id), node.addr.clone())).collect(),
+        competitors: recoveries.competitors().iter().map(|competitor| competitor.address.clone()).collect(),
+        competing_recoveries: former_id.map_or(0, |id| recoveries.competing_groups(id).len()),
     };
-    let Some(ForcedRecovery { random, commands }) = recovery.filter(|_| !survivor.others.is_empty()) else {
+    let Some(ForcedRecovery { random, commands }) = recovery.filter(|_| !survivor.is_recovered()) else {
         return Ok(survivor);
     };
-    let mut record = group_id_store.lock().await;
-    let bootstrap = BootstrapRecord { id: GroupId(random.u128()), members: BTreeMap::new() };
+    if let Some(former_id) = former_id {
+        recoveries.leave(former_id);
+        store_recoveries(health, recoveries.clone()).await?;
+    }
+    let (id, mut record) = (GroupId(random.u128()), group_id_store.lock().await);
+    let bootstrap = BootstrapRecord { id, members: BTreeMap::new() };
     group_id_store.persist(&mut record, bootstrap).await.map_err(|error| raft_failed(group, &error))?;
     drop(record);
     let node = members.get_node(&member.0).cloned().unwrap_or_else(|| BasicNode::new(""));
     append_recovery(&mut store, last, *member, node, commands).await.map_err(failed)?;
+    if !survivor.competitors.is_empty() {
+        recoveries.supersede_competitors(id);
+        store_recoveries(health, recoveries).await?;
+    }
     Ok(survivor)
+}
+
+async fn store_recoveries(health: &Arc<Health>, recoveries: Recoveries) -> Result<(), StartError> {
+    with_directory(health, move |disk, dir| {
+        recoveries.write(disk, dir).map_err(io_failed("cannot write in", dir))
+    })
+    .await
+}
+
+async fn with_directory<T: Send + 'static>(
+    health: &Arc<Health>,
+    work: impl FnOnce(&dyn Disk, &Path) -> Result<T, StartError> + Send + 'static,
+) -> Result<T, StartError> {
+    let done = health.run(Speed::Full, move |health, _| Ok(work(health.disk.as_ref(), &health.dir))).await;
+    done.map_err(|error| raft_failed(&health.group, &error))?
 }
 
 /// Votes for `member` in a new term, and appends `commands` and a membership of only `member` after `last`.

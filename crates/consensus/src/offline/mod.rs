@@ -3,3 +3,4 @@
 pub mod check;
 pub(crate) mod forced_recovery;
 pub(crate) mod from_state;
+pub(crate) mod superseded;

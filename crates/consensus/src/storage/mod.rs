@@ -8,6 +8,7 @@ pub(crate) mod finding;
 pub(crate) mod group_id;
 pub(crate) mod health;
 pub(crate) mod identity;
+pub(crate) mod lineage;
 pub(crate) mod log;
 pub(crate) mod open;
 pub(crate) mod quarantine;

@@ -16,6 +16,7 @@ use super::checked_file;
 use super::group_id::{CONFLICT_FILE, GroupIdStore, RECORD_FILE};
 use super::health::Health;
 use super::identity::{self, IDENTITY_FILE};
+use super::lineage::LINEAGE_FILE;
 use super::log::{self, LogConfig, LogHandle, Request};
 use super::rebuild::Rebuild;
 use super::snapshot::Snapshots;
@@ -25,7 +26,7 @@ use crate::error::{StartError, io_failed};
 use crate::machine::StateMachine;
 
 /// The files in a member's directory that are written once or rarely. The log looks after its own.
-const SMALL_FILES: [&str; 3] = [IDENTITY_FILE, RECORD_FILE, CONFLICT_FILE];
+const SMALL_FILES: [&str; 4] = [IDENTITY_FILE, RECORD_FILE, CONFLICT_FILE, LINEAGE_FILE];
 
 /// The opened components of a member.
 pub(crate) struct Opened {

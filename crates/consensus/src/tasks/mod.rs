@@ -4,6 +4,7 @@ pub(crate) mod barrier;
 pub(crate) mod bootstrap;
 pub(crate) mod compaction;
 pub(crate) mod diagnosis;
+pub(crate) mod discovery;
 pub(crate) mod election;
 pub(crate) mod free_space;
 pub(crate) mod integrity;

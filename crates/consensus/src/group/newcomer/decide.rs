@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::storage::group_id::GroupId;
+use crate::storage::lineage::Lineage;
 
 /// What a newcomer reports of itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ pub(super) enum Answer {
     /// The peer has passed these checks. Without a log, it still waits for its group.
     Member {
         has_log: bool,
-        group_id: Option<GroupId>,
+        lineage: Option<Lineage>,
     },
 }
 
@@ -124,7 +124,7 @@ mod tests {
         let other_key = || Answer::OtherKey("unknown CA".to_owned());
         let empty = |peers| Answer::Newcomer(newcomer(peers, false));
         let full = || Answer::Newcomer(newcomer("abc", true));
-        let member = |has_log| Answer::Member { has_log, group_id: None };
+        let member = |has_log| Answer::Member { has_log, lineage: None };
         for (peers, has_state, [b, c], expected) in [
             ("abc", false, [empty("abc"), empty("abc")], "Start"),
             ("abc", false, [empty("abc"), silent()], "Wait(\"c does not respond"),

@@ -65,7 +65,13 @@ impl Newcomer {
     /// # Errors
     /// Describes a peer that belongs to another group than `own`.
     pub async fn check_only_group(&self, own: GroupId) -> Result<(), String> {
-        let is_other = |answer: &Answer| matches!(answer, Answer::Member { has_log: true, group_id: Some(id) } if *id != own);
+        // A group that was recovered from this one is the same store.
+        let is_other = |answer: &Answer| match answer {
+            Answer::Member { lineage: Some(other), .. } => {
+                other.group_id != own && !other.ancestors.contains(&own)
+            }
+            _ => false,
+        };
         match self.ask_all().await.into_iter().find(|(_, answer)| is_other(answer)) {
             Some((peer, _)) => Err(two_stores(peer)),
             None => Ok(()),
@@ -112,7 +118,7 @@ impl Newcomer {
             tokio::join!(self.call(from, address, &self.group), self.call(from, address, NEWCOMERS));
         let answer = match replies {
             (Ok(reply), _) => wire::decode(&reply)
-                .map(|PeerState { has_log, group_id, .. }| Answer::Member { has_log, group_id }),
+                .map(|PeerState { has_log, lineage, .. }| Answer::Member { has_log, lineage }),
             (_, Ok(reply)) => wire::decode(&reply).map(Answer::Newcomer),
             (Err(TransportError::Refused(failure)), _) if failure.code == ErrorCode::CredentialRefused => {
                 Ok(Answer::OtherKey(failure.message))

@@ -248,6 +248,7 @@ mod tests {
             leader: leader.map(|id| (id, format!("m{id}"))),
             members: (1..=3).map(|id| (id, format!("m{id}"))).collect(),
             state_version: 1,
+            lineage: None,
         }
     }
 

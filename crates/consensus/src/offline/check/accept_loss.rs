@@ -10,6 +10,7 @@ use super::{MemberDirectory, MemberReport};
 use crate::error::{StartError, io_failed, raft_failed};
 use crate::offline::forced_recovery::{ForcedRecovery, append_recovery};
 use crate::storage::group_id::{self, BootstrapRecord, GroupId};
+use crate::storage::lineage::read_member;
 use crate::storage::log::{self, EndMark, LogConfig, LogStore};
 
 /// What the check has learned about a member whose loss can be accepted.
@@ -37,7 +38,9 @@ impl MemberDirectory {
         let log_dir = config.dir.clone();
         let cannot_write = io_failed("cannot write in", &self.dir);
         // A learner may have applied the lost entries, so it must not be accepted again.
-        if group_id::read_record(disk, &self.dir)?.is_some() {
+        if let Some((former_id, mut recoveries)) = read_member(disk, &self.dir)? {
+            recoveries.leave(former_id);
+            recoveries.write(disk, &self.dir).map_err(cannot_write)?;
             let record = BootstrapRecord { id: GroupId(recovery.random.u128()), members: BTreeMap::new() };
             group_id::write_record(disk, &self.dir, &record).map_err(cannot_write)?;
         }

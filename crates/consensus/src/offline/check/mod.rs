@@ -20,6 +20,7 @@ use crate::storage::apply::Applied;
 pub use crate::storage::finding::{Finding, Remedy};
 use crate::storage::group_id::{self, RECORD_FILE};
 use crate::storage::identity::{self, IDENTITY_FILE, Identity};
+use crate::storage::lineage::{LINEAGE_FILE, Recoveries};
 use crate::storage::log::{self, LogConfig, LogReport};
 use crate::storage::open::system_random;
 use crate::storage::types::LogId;
@@ -212,6 +213,11 @@ impl MemberDirectory {
         }
         if survey.unless_corrupt(group_id::read_record(disk, &self.dir))?.is_some() {
             self.check_copies(&self.dir.join(RECORD_FILE), survey)?;
+        }
+        let lineage_path = self.dir.join(LINEAGE_FILE);
+        if self.exists(&lineage_path)? && survey.unless_corrupt(Recoveries::read(disk, &self.dir))?.is_some()
+        {
+            self.check_copies(&lineage_path, survey)?;
         }
         Ok(identity.flatten())
     }

@@ -55,7 +55,7 @@ impl Bootstrapper {
                 if self.rejoin.is_none() {
                     self.wait_reason.send_replace(None);
                 }
-                return self.announce_new_address().await;
+                return;
             }
             if let Some(reason) = self.step().await {
                 self.report_waiting(
@@ -137,37 +137,16 @@ impl Bootstrapper {
         Ok(())
     }
 
-    /// If this member's address has changed, reports it to the leader until the membership is updated.
-    async fn announce_new_address(&self) {
-        loop {
-            tokio::time::sleep(BOOTSTRAP_POLL_INTERVAL * 4).await;
-            let (recorded, is_leader) = {
-                let metrics = self.raft.server_metrics();
-                let current = metrics.borrow();
-                let node = current.membership_config.membership().get_node(&self.me.0);
-                (node.map(|node| node.addr.clone()), current.state.is_leader())
-            };
-            // A removed member does not ask to rejoin, and a leader updates its own address.
-            if is_leader || recorded.is_none_or(|recorded| recorded == self.address) {
-                return;
-            }
-            let peers = self.poll_peers().await;
-            let leader = peers.values().flatten().filter_map(|reply| reply.leader.clone()).next();
-            if let Some((_, address)) = leader
-                && let Err(reason) = self.join(&address).await
-            {
-                tracing::info!(group = self.network.group, reason, "address update failed");
-            }
-        }
-    }
-
     /// Polls the peers once and acts on the result. Returns a human-readable reason if the member must wait.
     async fn step(&self) -> Option<String> {
         let mut peers = self.poll_peers().await;
         if let Some(marker) = &self.rejoin {
             // With only such peers, the next step is always to join them.
             peers.retain(|_, peer| {
-                peer.as_ref().is_some_and(|peer| peer.has_log && peer.group_id == Some(marker.group_id))
+                let lineage = peer.as_ref().and_then(|peer| peer.lineage.as_ref());
+                lineage.is_some_and(|of| {
+                    of.group_id == marker.group_id || of.ancestors.contains(&marker.group_id)
+                })
             });
             if peers.is_empty() {
                 let reason = "no member of its former group responds. Start them; to join another group, start \

@@ -441,6 +441,7 @@ mod decisions {
             leader: None,
             members,
             state_version: 1,
+            lineage: None,
         })
     }
 

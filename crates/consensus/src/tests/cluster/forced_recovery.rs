@@ -10,15 +10,23 @@ use hay_common::random::SeededRandom;
 
 use super::super::disk::{DiskFaults, FailingDisk};
 use super::super::{Journal, config, copy_dir};
-use super::{Cluster, eventually, fast_dir};
+use super::{Cluster, TIMEOUT, eventually, fast_dir};
 use crate::storage::group_id::RECORD_FILE;
-use crate::{ForcedRecovery, Group, GroupConfig, StartError, Survivor, force_single_node};
+use crate::storage::lineage::LINEAGE_FILE;
+use crate::{ForcedRecovery, Group, GroupConfig, StartError, SupersededMember, Survivor, force_single_node};
 
 /// Runs the recovery with the command `recovery`, or as a dry run if `apply` is false.
 async fn recover(dir: &Path, disk: &SharedDisk, apply: bool) -> Result<Survivor, StartError> {
-    let random = SeededRandom::shared(77);
-    let recovery = apply
-        .then(|| ForcedRecovery { random: random.as_ref(), commands: vec![Bytes::from_static(b"recovery")] });
+    recover_with_seed(dir, disk, apply.then_some(77)).await
+}
+
+/// The seed determines the new group id.
+async fn recover_with_seed(dir: &Path, disk: &SharedDisk, seed: Option<u64>) -> Result<Survivor, StartError> {
+    let random = seed.map(SeededRandom::shared);
+    let recovery = random.as_ref().map(|random| ForcedRecovery {
+        random: random.as_ref(),
+        commands: vec![Bytes::from_static(b"recovery")],
+    });
     force_single_node(dir, "test", Box::new(Journal::default()), disk, recovery).await
 }
 
@@ -49,15 +57,15 @@ async fn survivor_recovers_alone_and_accepts_new_members() {
     assert_eq!(cluster.group(0).status().members.len(), 1);
     // A former member returns unexpectedly.
     cluster.start(1).await;
-    let rejection_reason = || {
-        let problems = cluster.group(1).status().members.into_iter().filter_map(|member| member.problem);
-        problems.into_iter().find(|problem| problem.contains("different group id"))
-    };
-    eventually("the former member reports the rejection", rejection_reason).await;
+    let reason = tokio::time::timeout(TIMEOUT, cluster.group(1).wait_superseded()).await.unwrap();
+    assert!(reason.contains("superseded by the forced recovery at m0:1"), "{reason}");
     cluster.write_among(&[0], "undisturbed").await;
     assert!(!cluster.applied_commands(1).contains(&"alone".to_owned()));
-    // With an empty directory, it can join.
-    cluster.wipe(1).await;
+    cluster.kill(1).await;
+    assert_eq!(cluster.try_start(1).await.unwrap_err().to_string(), reason);
+    let former_dir = cluster.config(1).dir;
+    let superseded = SupersededMember::find(disk.as_ref(), &former_dir).unwrap().unwrap();
+    assert!(superseded.rejoin(&disk, &former_dir, 5).unwrap().join(RECORD_FILE).exists());
     cluster.start(1).await;
     cluster.wait_converged(&[0, 1]).await;
     let id = cluster.group(1).member();
@@ -66,6 +74,23 @@ async fn survivor_recovers_alone_and_accepts_new_members() {
     }
     cluster.write_among(&[0, 1], "two").await;
     cluster.wait_converged(&[0, 1]).await;
+
+    // A second recovery, from the new member, supersedes both earlier groups. Its calls alone convey that.
+    eventually("the new member stores its ancestors", || {
+        former_dir.join(LINEAGE_FILE).exists().then_some(())
+    })
+    .await;
+    for n in 0..2 {
+        cluster.kill(n).await;
+    }
+    recover_with_seed(&former_dir, &disk, Some(78)).await.unwrap();
+    cluster.network.drop_calls_to("m1:1");
+    cluster.start(1).await;
+    for n in [2, 0] {
+        cluster.start(n).await;
+        tokio::time::timeout(TIMEOUT, cluster.group(n).wait_superseded()).await.unwrap();
+    }
+    cluster.write_among(&[1], "last").await;
     cluster.stop().await;
 }
 
