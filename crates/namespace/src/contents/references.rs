@@ -1,5 +1,5 @@
 //! Reference counting for contents. References are never undercounted: each exists before anything relies on
-//! it, and a copy enters the delete queue only when no tenant's row points to it.
+//! it, and a copy is marked for deletion only when no tenant's row points to it.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
@@ -100,7 +100,13 @@ pub(crate) fn add_reference_with_mode(
                     context.batch.put(keys::copy_tenant(new.id, tenant), &EmptyValue);
                     queue_for_merge(context, &hash, new);
                     let old_copy_id = std::mem::replace(&mut reference_row.copy, new.id);
-                    release_copy(context, tenant, &hash, old_copy_id)?;
+                    match live.filter(|old| is_queued_unchecked(context, old, new)) {
+                        Some(_) => {
+                            context.batch.remove(keys::copy_tenant(old_copy_id, tenant));
+                            queue(context, &hash, old_copy_id)?;
+                        }
+                        None => release_copy(context, tenant, &hash, old_copy_id)?,
+                    }
                     Some(*new)
                 }
                 None => match live.filter(|_| current_mode >= min_mode) {
@@ -141,6 +147,14 @@ pub(crate) fn add_reference_with_mode(
             Ok(*new)
         }
     }
+}
+
+/// Whether the `old` copy enters the delete queue without a scan for its other holders, which would make a small
+/// duplicate upload slower than a new one. The collector skips a copy that has a holder.
+fn is_queued_unchecked(context: &Context<'_, '_>, old: &Copy, new: &Copy) -> bool {
+    context.version >= reuse::SINCE
+        && matches!((old.location, new.location), (Location::Volume { .. }, Location::Staged { .. }))
+        && old.codec.encryption() != Encryption::Tenant
 }
 
 /// Adds a reference from `tenant` to a chunk imported from `owner`. The importer uses the owner's copy, so no

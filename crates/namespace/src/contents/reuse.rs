@@ -90,13 +90,12 @@ pub(crate) fn keeps_current(
     min_mode: Encryption,
 ) -> Result<bool, RowsError> {
     let (current_mode, new_mode) = (current.codec.encryption(), new.codec.encryption());
-    if current_mode < min_mode.max(new_mode) || !losses::is_trusted(context.batch, current)? {
+    if current_mode < min_mode.max(new_mode) {
         return Ok(false);
-    }
-    if context.version < SINCE {
-        return Ok(true);
     }
     // The filer asks each upload for the encryption of the current copy. A copy with a stricter one was therefore
     // stored during this upload.
-    Ok(new_mode < encryption::mode_for_new_copy(context.batch, tenant, min_mode, current_mode)?)
+    let is_preferred = context.version < SINCE
+        || new_mode < encryption::mode_for_new_copy(context.batch, tenant, min_mode, current_mode)?;
+    Ok(is_preferred && losses::is_trusted(context.batch, current)?)
 }

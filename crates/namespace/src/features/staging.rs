@@ -15,9 +15,10 @@ use hay_permissions::Relation;
 use crate::access::authentication::require_write;
 use crate::access::permissions::{RequiredAccess, authorize_for};
 use crate::command::{Caller, ChunkRef, Context, NewContent, Packed, Reply};
+use crate::contents::encryption::query::mode_for_upload;
 use crate::contents::references::{copy_gone, queue_for_merge, record_unused_copy};
 use crate::contents::staged::{count_unstaged, staging_totals};
-use crate::contents::{encryption, fences, quota, reuse, shipping};
+use crate::contents::{encryption, fences, losses, quota, reuse, shipping};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, refuse};
 use crate::schema::hints::FilePath;
 use crate::schema::keys::{self, Family};
@@ -62,14 +63,11 @@ pub(crate) fn put_staged(
             "only a single-chunk file can include its bytes in the command",
         );
     };
-    let (path, known) = (Some(request.file.path.as_str()), Some((&chunk.hash, chunk.size)));
-    let (exists, required_encryption) =
-        encryption::query::prepare_write(context.batch, auth.tenant, path, known)?;
-    let mode = required_encryption.map_or(Encryption::None, |required| required.encryption);
+    let required = encryption::required_mode(context.batch, auth.tenant, Some(&request.file.path))?;
     let file = Some(FilePath { tenant: auth.tenant, path: request.file.path.clone() });
     let (copy, codec, data) = (request.copy, request.codec, request.data.clone());
     let row = StagedRow { hash: chunk.hash, copy, codec, data, file };
-    let staged = stage_if_needed(context, auth.tenant, (exists, mode), row, request.staged_bytes_max);
+    let staged = stage_if_needed(context, auth.tenant, chunk.size, required, row, request.staged_bytes_max);
     if staged.is_err() {
         // An error of the target is final, so it spares the gateway from storing the bytes in a volume.
         check_target(context.batch, auth.tenant, &request.file)?;
@@ -77,28 +75,38 @@ pub(crate) fn put_staged(
     put_file(context, auth, &request.file, &NewContent::Chunk(ChunkRef { chunk, new_copy: staged? }))
 }
 
-/// Returns the new copy of a put that carries its bytes, or `None` if the tenant's copy serves. `exists` says whether
-/// the tenant has a copy that suits the put, and `mode` is the encryption that a new one needs.
+/// Returns the new copy of a put that carries its bytes, or `None` if the tenant's copy serves. The content has
+/// `size` bytes, and the put needs the encryption `required`.
 ///
 /// # Errors
 /// `copy_gone` if the bytes cannot be staged. The gateway then verifies the tenant's copy, or stores them in a volume.
 pub(crate) fn stage_if_needed(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    (exists, mode): (bool, Encryption),
+    size: u32,
+    required: Encryption,
     row: StagedRow,
     staged_bytes_max: u64,
 ) -> OpResult<Option<Copy>> {
     let (hash, new_mode) = (row.hash, row.codec.encryption());
     if context.version < reuse::SINCE {
+        let (exists, mode) = mode_for_upload(context.batch, tenant, required, Some((&hash, size)))?;
         return Ok(if exists || new_mode < mode { None } else { stage(context, row, staged_bytes_max)? });
     }
-    let current = if exists { reuse::own_copy(context.batch, tenant, &hash)? } else { None };
-    // Staged bytes are stored like the new entry itself. A needle may have become unreadable.
-    if current.is_some_and(|copy| matches!(copy.location, Location::Staged { .. })) {
-        return Ok(None);
+    let mut mode = required;
+    if let Some(current) = reuse::own_copy(context.batch, tenant, &hash)? {
+        let current_mode = current.codec.encryption();
+        // Staged bytes are stored like the new entry itself. A needle may have become unreadable.
+        let is_staged = matches!(current.location, Location::Staged { .. });
+        if is_staged && current.state == CopyState::Live && current_mode >= required {
+            return Ok(None);
+        }
+        mode = match new_mode < current_mode && losses::is_trusted(context.batch, &current)? {
+            true => current_mode,
+            false => encryption::mode_for_new_copy(context.batch, tenant, required, current_mode)?,
+        };
     }
-    if new_mode < mode || current.is_some_and(|copy| new_mode < copy.codec.encryption()) {
+    if new_mode < mode {
         return copy_gone(&hash);
     }
     match stage(context, row, staged_bytes_max)? {

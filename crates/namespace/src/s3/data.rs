@@ -6,7 +6,7 @@ use hay_metadata::s3::StagedChunk;
 
 use crate::access::buckets::Bucket;
 use crate::command::Context;
-use crate::contents::encryption::{self, query as encryption_query};
+use crate::contents::encryption;
 use crate::features::staging;
 use crate::rows::{OpResult, Rows};
 use crate::schema::hints::FilePath;
@@ -36,10 +36,9 @@ pub(crate) fn stage(
     required: Encryption,
 ) -> OpResult<NewContent> {
     let StagedChunk { chunk, copy, codec, ref data, staged_bytes_max } = *staged;
-    let known = Some((&chunk.hash, chunk.size));
-    let needs = encryption_query::mode_for_upload(context.batch, bucket.tenant, required, known)?;
     let file = Some(FilePath { tenant: bucket.tenant, path: path.to_owned() });
     let row = StagedRow { hash: chunk.hash, copy, codec, data: data.clone(), file };
-    let new_copy = staging::stage_if_needed(context, bucket.tenant, needs, row, staged_bytes_max)?;
+    let new_copy =
+        staging::stage_if_needed(context, bucket.tenant, chunk.size, required, row, staged_bytes_max)?;
     Ok(NewContent::Chunk(ChunkRef { chunk, new_copy }))
 }
