@@ -209,7 +209,8 @@ def try_new_clients(cluster, balancer):
     with balancer.without(1):
         cluster.stop("gateway-1")
         cluster.start(hay_binary(), "gateway-1")
-        require_refusal(cluster.native_urls[1], cluster.admin_token)
+        wait_for_reason(cluster.native_urls[1], OLD_NUMBER, NEW_NUMBER)
+        require_refusal(cluster, f"and this gateway has {NEW_NUMBER}")
         cluster.stop("gateway-1")
         cluster.start(OLD_BINARY, "gateway-1")
         cluster.wait_until_ready("gateway-1")
@@ -220,10 +221,10 @@ def try_new_clients(cluster, balancer):
     assert done.returncode == 5 and "it runs release 0.4.0" in done.stderr, done.stderr
 
 
-def require_refusal(url, token):
-    """The gateway at `url` has another protocol number than the masters and filers."""
-    wait_for_reason(url, OLD_NUMBER, NEW_NUMBER, "stop all servers")
-    headers = {"Authorization": f"Bearer {token}"}
+def require_refusal(cluster, message):
+    """The second gateway has another protocol number than the masters and filers."""
+    eventually(lambda: f"{message}; stop all servers" in (cluster.directory / "gateway-1.log").read_text())
+    url, headers = cluster.native_urls[1], {"Authorization": f"Bearer {cluster.admin_token}"}
     assert (
         requests.put(f"{url}/api/nfs/files/refused", data=b"x", headers=headers, timeout=60).status_code
         == 503
@@ -258,7 +259,7 @@ def restart_together(cluster, interrupted):
     if schema:
         cluster.child("filer-2").send_signal(signal.SIGCONT)
         wait_for_reason(cluster.operations_url("filer-2"), "inactive")
-    require_refusal(cluster.native_urls[1], cluster.admin_token)
+    require_refusal(cluster, f"and this server has {NEW_NUMBER}")
     cluster.stop(*forgotten)
     if schema:
         cluster.start(OLD_BINARY, "filer-2")
