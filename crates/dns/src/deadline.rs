@@ -9,13 +9,14 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use hay_common::clock::SharedClock;
+use tokio::time::sleep;
 
 tokio::task_local! {
     static AWAITS_LOOKUP: Cell<bool>;
 }
 
-/// The error of [`timeout`].
+/// The error of [`crate::timeout`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Elapsed;
 
@@ -47,20 +48,23 @@ pub(crate) async fn uncounted<F: Future>(lookup: F) -> F::Output {
     .await
 }
 
-/// Like [`tokio::time::timeout`], but does not count the time that `future` spends in [`crate::lookup`].
-pub async fn timeout<F: Future>(limit: Duration, future: F) -> Result<F::Output, Elapsed> {
+pub(crate) async fn timeout<F: Future>(
+    clock: SharedClock,
+    limit: Duration,
+    future: F,
+) -> Result<F::Output, Elapsed> {
     let mut future = pin!(future);
     let mut timer = pin!(sleep(limit));
-    let mut stopped_at: Option<Instant> = None;
+    let mut stopped_at: Option<Duration> = None;
     poll_fn(|context| {
         if let Some(since) = stopped_at.take() {
-            let deadline = timer.deadline() + since.elapsed();
+            let deadline = timer.deadline() + clock.monotonic().saturating_sub(since);
             timer.as_mut().reset(deadline);
         }
         match poll_observed(future.as_mut(), context) {
             (Poll::Ready(output), _) => Poll::Ready(Ok(output)),
             (Poll::Pending, true) => {
-                stopped_at = Some(Instant::now());
+                stopped_at = Some(clock.monotonic());
                 Poll::Pending
             }
             (Poll::Pending, false) => timer.as_mut().poll(context).map(|()| Err(Elapsed)),
@@ -92,9 +96,10 @@ where
 mod tests {
     use std::future::pending;
 
-    use tokio::time::sleep_until;
+    use tokio::time::{Instant, sleep_until};
 
     use super::*;
+    use crate::tests::clock;
 
     const SECOND: Duration = Duration::from_secs(1);
 
@@ -108,7 +113,10 @@ mod tests {
                 uncounted(sleep(lookup)).await;
                 pending::<()>().await;
             };
-            assert_eq!(timeout(3 * SECOND, timeout(2 * SECOND, request)).await, Ok(Err(Elapsed)));
+            assert_eq!(
+                timeout(clock(), 3 * SECOND, timeout(clock(), 2 * SECOND, request)).await,
+                Ok(Err(Elapsed))
+            );
             assert_eq!(start.elapsed(), 2 * SECOND + 2 * lookup);
         }
     }
@@ -123,7 +131,7 @@ mod tests {
                 pending::<()>().await;
             })
         };
-        let result = timeout(2 * SECOND, repeat_during_lookup(connect_to_dead_host)).await;
+        let result = timeout(clock(), 2 * SECOND, repeat_during_lookup(connect_to_dead_host)).await;
         assert!(matches!(result, Ok(Err(_))), "{result:?}");
         assert_eq!(attempts.get(), 3);
     }

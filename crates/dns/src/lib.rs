@@ -7,18 +7,29 @@
 mod deadline;
 mod limits;
 mod names;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::LazyLock;
+use std::time::Duration;
 
+use hay_common::clock::{SharedClock, SystemClock};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
-pub use crate::deadline::{Elapsed, repeat_during_lookup, timeout};
+pub use crate::deadline::{Elapsed, repeat_during_lookup};
 pub use crate::limits::LOOKUP_TIMEOUT;
 use crate::names::Names;
 
-static NAMES: LazyLock<Names> = LazyLock::new(Names::of_system);
+/// The system's resolver takes real time, and all clients of a process share it.
+static CLOCK: LazyLock<SharedClock> = LazyLock::new(SystemClock::shared);
+static NAMES: LazyLock<Names> = LazyLock::new(|| Names::of_system(CLOCK.clone()));
+
+/// Like [`tokio::time::timeout`], but does not count the time that `future` spends in [`lookup`].
+pub fn timeout<F: Future>(limit: Duration, future: F) -> impl Future<Output = Result<F::Output, Elapsed>> {
+    deadline::timeout(CLOCK.clone(), limit, future)
+}
 
 /// Resolves a host name or an IP address. If the name servers are slow, it returns their previous answer.
 pub async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {

@@ -4,10 +4,12 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
+use std::time::Duration;
 
+use hay_common::clock::SharedClock;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 
 use crate::limits::{ANSWER_AGE_MAX, LOOKUP_TIMEOUT, SLOW_LOOKUP};
 
@@ -19,13 +21,14 @@ type BlockingResolver = Arc<dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send +
 
 pub(crate) struct Names {
     resolver: BlockingResolver,
+    clock: SharedClock,
     /// The latest lookup of each name.
     lookups: Mutex<HashMap<String, Lookup>>,
 }
 
 #[derive(Clone)]
 struct Lookup {
-    started_at: Instant,
+    started_at: Duration,
     answer: watch::Receiver<Option<Answer>>,
     /// The answer of the lookup before this one, if that was recent.
     previous: Option<Answer>,
@@ -38,19 +41,20 @@ impl Lookup {
 }
 
 impl Names {
-    pub fn of_system() -> Self {
-        Self::new(Arc::new(|host| Ok((host, 0).to_socket_addrs()?.collect())))
+    pub fn of_system(clock: SharedClock) -> Self {
+        Self::new(Arc::new(|host| Ok((host, 0).to_socket_addrs()?.collect())), clock)
     }
 
-    fn new(resolver: BlockingResolver) -> Self {
-        Self { resolver, lookups: Mutex::default() }
+    fn new(resolver: BlockingResolver, clock: SharedClock) -> Self {
+        Self { resolver, clock, lookups: Mutex::default() }
     }
 
     pub async fn resolve(&self, host: &str) -> Answer {
         let Lookup { started_at, mut answer, previous } = self.running_lookup(host)?;
-        let previous = previous.filter(|_| started_at.elapsed() < LOOKUP_TIMEOUT);
+        let age = self.clock.monotonic().saturating_sub(started_at);
+        let previous = previous.filter(|_| age < LOOKUP_TIMEOUT);
         let wait = if previous.is_some() { SLOW_LOOKUP } else { LOOKUP_TIMEOUT };
-        drop(timeout_at(started_at + wait, answer.wait_for(Option::is_some)).await);
+        drop(timeout(wait.saturating_sub(age), answer.wait_for(Option::is_some)).await);
         let latest = answer.borrow().clone();
         latest.or(previous).unwrap_or_else(|| Err("the DNS lookup timed out".to_owned()))
     }
@@ -58,7 +62,8 @@ impl Names {
     /// Starts one if there is none.
     fn running_lookup(&self, host: &str) -> Result<Lookup, String> {
         let mut lookups = self.lookups.lock();
-        lookups.retain(|_, lookup| lookup.is_running() || lookup.started_at.elapsed() < ANSWER_AGE_MAX);
+        let now = self.clock.monotonic();
+        lookups.retain(|_, lookup| lookup.is_running() || now < lookup.started_at + ANSWER_AGE_MAX);
         let previous = match lookups.get(host) {
             Some(lookup) if lookup.is_running() => return Ok(lookup.clone()),
             Some(lookup) => lookup.answer.borrow().clone(),
@@ -70,7 +75,7 @@ impl Names {
         // A lookup cannot be cancelled. On the runtime's blocking threads, it would delay the exit of the process.
         let thread = std::thread::Builder::new().name("hay-dns".to_owned());
         thread.spawn(look_up).map_err(|error| format!("the DNS lookup cannot start: {error}"))?;
-        let lookup = Lookup { started_at: Instant::now(), answer, previous };
+        let lookup = Lookup { started_at: now, answer, previous };
         lookups.insert(host.to_owned(), lookup.clone());
         Ok(lookup)
     }
@@ -80,7 +85,10 @@ impl Names {
 mod tests {
     use std::sync::mpsc;
 
+    use tokio::time::Instant;
+
     use super::*;
+    use crate::tests::clock;
 
     const HOST: &str = "bucket.test";
 
@@ -95,7 +103,7 @@ mod tests {
             let (results, received) = mpsc::channel();
             let received = Mutex::new(received);
             let resolver = move |_: &str| received.lock().recv().map_err(io::Error::other)?;
-            Self { names: Names::new(Arc::new(resolver)), results }
+            Self { names: Names::new(Arc::new(resolver), clock()), results }
         }
 
         /// Ends the running lookup, or a new one. It blocks, so that the paused clock stands still.
@@ -108,7 +116,7 @@ mod tests {
         }
 
         /// The answer, and how long it took on the paused clock.
-        async fn resolve(&self) -> (Answer, std::time::Duration) {
+        async fn resolve(&self) -> (Answer, Duration) {
             let start = Instant::now();
             (self.names.resolve(HOST).await, start.elapsed())
         }

@@ -14,7 +14,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("blocking", "common"),
     ("blocks", "common"),
     ("bucket", "common dns"),
-    ("dns", ""),
+    ("dns", "common"),
     ("fair", "common"),
     ("jemalloc", ""),
     ("jobs", "common"),
