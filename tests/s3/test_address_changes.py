@@ -15,8 +15,8 @@ MOVES = {"all": [5, 3, 4], "rotated": [1, 2, 0], "one": [0, 1, 3]}
 def recorded_hosts(cluster):
     status = cluster.full_status()
     return {
-        group: {entry["id"]: host(entry) for entry in status[group]}
-        for group in ("masters", "filers", "nodes")
+        group: {entry[key]: host(entry) for entry in status[group]}
+        for group, key in (("masters", "id"), ("filers", "id"), ("nodes", "node"))
     }
 
 

@@ -86,6 +86,8 @@ def wait_until_superseded(machine):
         lines = machine.log().rpartition("machine starting")[2].splitlines()
         return [line for line in lines if "member not started" in line and SUPERSEDED in line]
 
+    # The log may still end with an earlier process until this one answers.
+    eventually(lambda: SUPERSEDED in readiness(f"{machine.operations_url}/readyz"))
     eventually(lambda: len(closed_members()) == 2)
 
 
@@ -146,7 +148,7 @@ def test_old_machines_stop_serving_keep_their_volumes_and_rejoin(new):
     (quarantine,) = (old[0].directory / "filer").glob("superseded-*")
     assert member_files(quarantine) == history
 
-    new.heal()
+    new.start_as_peers(new.machines)
     assert lookup(new, survivor, "after") == 200
     new.succeed("cluster grow")
     status = new.full_status()
@@ -222,7 +224,7 @@ def test_recovery_from_a_superseded_machine_supersedes_the_survivor(new):
 
     new.kill(first, survivor)
     assert "ALL writes" in recover(new, first)
-    new.heal()
+    new.start_as_peers(new.machines)
     for machine in survivor, third:
         wait_until_superseded(machine)
     write(new, first, "instead")

@@ -88,19 +88,21 @@ impl<T: Send + Sync + 'static> Startup<T> {
             config: GroupConfig { role_dir: Some(role_dir.to_owned()), ..config },
             deps: GroupDeps { disk, random, clock, transport },
         };
+        // `open` reports damage.
+        let find_superseded = || SupersededMember::find(env.disk.as_ref(), raft_dir).ok().flatten();
         let opening = async {
             finish_quarantine(env.disk.as_ref(), role_dir)?;
-            // `open` reports damage.
-            if let Ok(Some(superseded)) = SupersededMember::find(env.disk.as_ref(), raft_dir) {
-                let reason = superseded.describe(self.role);
-                anyhow::ensure!(peers.len() > 1, reason);
-                tracing::error!(group = self.role, reason, "member not started");
-                *self.wait_reason.lock() = Some(reason);
-                return std::future::pending().await;
-            }
             loop {
+                if let Some(superseded) = find_superseded() {
+                    let reason = superseded.describe(self.role);
+                    anyhow::ensure!(peers.len() > 1, reason);
+                    tracing::error!(group = self.role, reason, "member not started");
+                    *self.wait_reason.lock() = Some(reason);
+                    return std::future::pending().await;
+                }
                 let error = match open().await {
                     Ok(opened) => return Ok(opened),
+                    Err(_) if find_superseded().is_some() => continue,
                     Err(error) => error,
                 };
                 let Some(damage) = damage(&error) else { return Err(error.into()) };

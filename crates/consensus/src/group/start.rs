@@ -354,6 +354,12 @@ impl Group {
     async fn shut_down_on_error(self, result: Result<(), StartError>) -> Result<Self, StartError> {
         match result {
             Ok(()) => Ok(self),
+            // The member has met a successor while it started. That must be on disk before its tasks stop.
+            Err(_) if self.inner.receiver.discoveries.is_superseded() => {
+                let reason = self.wait_superseded().await;
+                self.stop_tasks().await;
+                Err(StartError::Config(reason))
+            }
             Err(error) => {
                 let error = explain_failed_start(&self.inner.health, &self.inner.applier, error).await;
                 self.stop_tasks().await;
