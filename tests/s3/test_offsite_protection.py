@@ -1,6 +1,7 @@
 """A store is not healthy while its off-site copy has stopped, or has its only key on the store's disks."""
 
 import json
+import re
 import shutil
 import subprocess
 import tempfile
@@ -11,6 +12,7 @@ import requests
 from bench.processes import Group, free_address
 from bench.servers import start_postgres
 
+from bucket_mock import Bucket
 from machines import growth
 from machines.cluster import temporary_cluster
 from observed import eventually
@@ -179,6 +181,45 @@ def test_generated_key_needs_a_saved_copy_again_after_a_rotation(site):
     site.copy(own, "saved.key")
     assert site.verify("saved.key") is True
     site.online("wait --healthy")
+
+
+def test_confirmation_is_one_object_that_only_the_first_verification_must_write(site):
+    def refuse_writes(request):
+        return (403, "AccessDenied") if request.method == "PUT" and "/confirmations/" in request.key else None
+
+    def confirmations():
+        return [key for key in bucket.objects if "/confirmations/" in key]
+
+    with Bucket() as bucket:
+        site.url = "s3://b/copy"
+        site.use(bucket.url, offsite=site.url)
+        site.start("--offsite-every 1h")
+        site.put("file")
+        site.online("offsite wait")
+        site.copy("data/cluster.key", "saved.key")
+        bucket.quirk = refuse_writes
+        assert site.verify("saved.key") is False
+        bucket.quirk = lambda request: (
+            (403, "AccessDenied") if "confirmations" in str(request.query) else None
+        )
+        site.assert_degraded(UNCONFIRMED)
+
+        bucket.quirk = lambda _: None
+        assert site.verify("saved.key") is True
+        [name] = confirmations()
+        assert re.fullmatch(r"copy/[0-9a-f-]+/confirmations/[0-9a-f]{16}", name)
+        # The newest point still says that a confirmation is due.
+        bucket.quirk = refuse_writes
+        assert site.verify("saved.key") is None
+
+        site.online("wait --healthy")
+        site.online("offsite audit")
+        site.online("offsite wait")
+        site.hay("offsite prune --cluster-key saved.key --keep 0s --yes")
+        assert confirmations() == [name]
+        assert site.verify("saved.key", "--data") is None
+        site.online("offsite status")
+        site.stop()
 
 
 def test_key_of_an_earlier_release_needs_a_confirmation(site):

@@ -96,10 +96,11 @@ pub(super) async fn verify(args: &VerifyArgs, out: Output) -> Result<Exit, Comma
     let time = rfc3339(point.time_ms);
     let contents = &detached.contents;
     let key_confirmed = match &contents.unconfirmed_key {
-        Some(fingerprint) => {
+        // The point may be older than the confirmation.
+        Some(fingerprint) if !repository.is_key_confirmed(fingerprint).await.unwrap_or(false) => {
             Some(saved_key::confirm(&repository, args.point.source.key_path()?, fingerprint, out).await)
         }
-        None => None,
+        _ => None,
     };
     if out.json() {
         out.value(&json!({ "time": time, "point": point.number, "contents": contents.copies, "bytes": contents.bytes, "data_read": args.data, "bases_compared": is_compared, "key_confirmed": key_confirmed }))?;
