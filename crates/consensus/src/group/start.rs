@@ -449,8 +449,8 @@ fn assemble(
         raft: raft.clone(),
         members: members.clone(),
         address: config.address.clone(),
-        // Long enough for a few heartbeats, but ends before any other member can be elected. The bound is
-        // therefore set by the shortest election range, not by this member's own.
+        // Long enough for a few heartbeats, but on a fast network it ends before any other member can be
+        // elected. The bound is therefore set by the shortest election range. No safety depends on it.
         quorum_timeout: config.heartbeat * 4,
         probes: network.probes.clone(),
     };

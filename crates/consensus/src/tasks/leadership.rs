@@ -55,6 +55,20 @@ impl Publisher {
     }
 
     fn publish(&mut self, service: Service, now: Duration) {
+        let change = self.update(service, now);
+        let group = &self.group;
+        match change {
+            Some(Change::Elected(term)) => tracing::info!(group, term, "became leader"),
+            Some(Change::Resumed(term)) => tracing::info!(group, term, "leader is serving again"),
+            Some(Change::Stalled(term)) => {
+                tracing::warn!(group, term, "leader is not serving: its quorum or its disk does not answer");
+            }
+            None => {}
+        }
+    }
+
+    /// Sets the channels, and returns what to log.
+    fn update(&mut self, service: Service, now: Duration) -> Option<Change> {
         let set = |channel: &watch::Sender<Option<u64>>, term: Option<u64>| {
             channel.send_if_modified(|current| std::mem::replace(current, term) != term)
         };
@@ -64,21 +78,26 @@ impl Publisher {
         };
         set(&self.tenure_term, self.tenure.update(service, now));
         if !set(&self.ready, ready_term) {
-            return;
+            return None;
         }
-        let group = &self.group;
         match service {
-            Service::Serving(term) if self.served_term == Some(term) => {
-                tracing::info!(group, term, "leader is serving again");
+            Service::Serving(term) if self.served_term == Some(term) => Some(Change::Resumed(term)),
+            Service::Serving(term) => {
+                self.served_term = Some(term);
+                Some(Change::Elected(term))
             }
-            Service::Serving(term) => tracing::info!(group, term, "became leader"),
-            Service::Stalled(term) => {
-                tracing::warn!(group, term, "leader is not serving: its quorum or its disk does not answer");
-            }
-            Service::Off => {}
+            Service::Stalled(term) => Some(Change::Stalled(term)),
+            Service::Off => None,
         }
-        self.served_term = ready_term.or(self.served_term);
     }
+}
+
+/// A change of the leadership that is logged. The numbers are terms.
+#[derive(Debug, PartialEq, Eq)]
+enum Change {
+    Elected(u64),
+    Stalled(u64),
+    Resumed(u64),
 }
 
 impl Leadership {
@@ -197,5 +216,30 @@ impl Leadership {
                 tokio::time::sleep(RAFT_BACKOFF_MAX).await;
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn election_is_logged_once_in_each_term() {
+        let steps = [
+            (Service::Serving(1), Some(Change::Elected(1))),
+            (Service::Serving(1), None),
+            (Service::Stalled(1), Some(Change::Stalled(1))),
+            (Service::Stalled(1), None),
+            (Service::Serving(1), Some(Change::Resumed(1))),
+            // It stands down, and finds no successor.
+            (Service::Off, None),
+            (Service::Serving(1), Some(Change::Resumed(1))),
+            (Service::Off, None),
+            (Service::Serving(3), Some(Change::Elected(3))),
+        ];
+        let mut publisher = Publisher::new("test".to_owned());
+        for (step, (service, change)) in steps.into_iter().enumerate() {
+            assert_eq!(publisher.update(service, Duration::ZERO), change, "step {step}");
+        }
     }
 }

@@ -20,6 +20,10 @@ pub(crate) struct DiskFaults {
     pub(crate) preallocations_refused: AtomicI64,
     /// If set, files cannot be created or extended.
     full: AtomicBool,
+    /// If set, a full disk refuses overwrites too.
+    pub(crate) is_copy_on_write: AtomicBool,
+    /// If set, the next sync of a file fails with a full disk.
+    pub(crate) refuses_next_sync: AtomicBool,
     /// If set, the free space that the disk reports.
     pub(crate) free_bytes: Mutex<Option<u64>>,
     /// The time that each sync takes longer.
@@ -68,6 +72,8 @@ impl DiskFaults {
             preallocations_left: AtomicI64::new(i64::MAX),
             preallocations_refused: AtomicI64::new(0),
             full: AtomicBool::new(false),
+            is_copy_on_write: AtomicBool::new(false),
+            refuses_next_sync: AtomicBool::new(false),
             free_bytes: Mutex::default(),
             sync_delay: Mutex::default(),
             bad_file: Mutex::default(),
@@ -125,7 +131,8 @@ impl DiskFaults {
     }
 
     fn check_space(&self, is_allocated: bool) -> io::Result<()> {
-        if self.full.load(Ordering::SeqCst) && !is_allocated {
+        let needs_space = !is_allocated || self.is_copy_on_write.load(Ordering::SeqCst);
+        if self.full.load(Ordering::SeqCst) && needs_space {
             self.full_errors.fetch_add(1, Ordering::SeqCst);
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -236,6 +243,9 @@ impl DiskFile for FailingFile {
     }
     fn sync_data(&self) -> io::Result<()> {
         self.1.wait_while_blocked(&self.2);
+        if self.1.refuses_next_sync.swap(false, Ordering::SeqCst) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         self.1.count_operation(true)?;
         self.1.record(Event::Synced);
         let delay = *self.1.sync_delay.lock();

@@ -124,7 +124,7 @@ impl LossAuditor {
                 Err(failure) => return Err(failure),
             };
             progress.throttle(pause).await;
-            if !self.core.backend.status().leading {
+            if self.core.backend.leading().borrow().is_none() {
                 return Err(Failure::new(ErrorCode::NotLeader, "another filer runs the background jobs"));
             }
         }

@@ -19,21 +19,22 @@ impl SmallDisk {
     /// Creates a disk of `bytes` bytes, on which the server should keep `reserve` free. Without the right to mount,
     /// this reports the test as skipped.
     pub fn mount_or_skip(bytes: u64, reserve: u64) -> Option<Self> {
-        Self::mount_with(mount_in_place, bytes, reserve)
+        Self::mount_with(mount_in_place, "the right to mount", bytes, reserve)
     }
 
     /// Like [`SmallDisk::mount_or_skip`], with a copy-on-write file system.
     pub fn mount_btrfs_or_skip(bytes: u64, reserve: u64) -> Option<Self> {
-        Self::mount_with(mount_btrfs, bytes, reserve)
+        let needs = "mkfs.btrfs, a kernel with btrfs, and the right to mount a loop device";
+        Self::mount_with(mount_btrfs, needs, bytes, reserve)
     }
 
-    fn mount_with(mount: fn(&Path, &Path) -> bool, bytes: u64, reserve: u64) -> Option<Self> {
+    fn mount_with(mount: fn(&Path, &Path) -> bool, needs: &str, bytes: u64, reserve: u64) -> Option<Self> {
         let temp_dir = tempfile::Builder::new().prefix("hay-test-disk-").tempdir().unwrap();
         let (image, mounted) = (temp_dir.path().join("image"), temp_dir.path().join("disk"));
         File::create(&image).unwrap().set_len(bytes).unwrap();
         std::fs::create_dir(&mounted).unwrap();
         if !mount(&image, &mounted) {
-            report_skipped("this user cannot mount a file system");
+            report_skipped(&format!("this test needs {needs}"));
             return None;
         }
         Some(Self { _temp_dir: temp_dir, mounted, reserve })

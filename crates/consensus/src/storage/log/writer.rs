@@ -245,6 +245,7 @@ impl Writer {
                     let segment = writer.live.iter().find(|segment| segment.generation == generation);
                     let Some(segment) = segment.cloned() else { return Ok(()) };
                     let cluster = writer.config.cluster;
+                    writer.sync()?;
                     writer.retry_in_place(|| segment.rewrite_header(cluster))
                 });
             }
@@ -378,7 +379,8 @@ impl Writer {
 
     /// Makes a change that needs no space, except on a copy-on-write file system. If that is full, the log gives up
     /// its unused segments, and then waits for space. `change` must be repeatable. To a crash, an attempt that was
-    /// cut short is like any other interrupted write.
+    /// cut short is like any other interrupted write. If `change` syncs, the log must be synced first, because a
+    /// failed sync can drop the pending records, and the retry would hide that.
     fn retry_in_place(&mut self, mut change: impl FnMut() -> io::Result<()>) -> io::Result<()> {
         match change() {
             Err(error) if is_full(&error) => {}
@@ -483,6 +485,7 @@ impl Writer {
     /// finish the work after a crash.
     fn truncate(&mut self, index: u64) -> io::Result<()> {
         let Some(location) = self.shared.index.lock().location(index) else { return Ok(()) };
+        self.sync()?;
         self.update_hard_state(|state| state.truncating_from = Some(index))?;
         // Readers must stop finding the entries before their records are zeroed, which would look like damage.
         self.shared.index.lock().truncate(index);

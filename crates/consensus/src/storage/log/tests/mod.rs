@@ -1,5 +1,6 @@
 //! Tests of the log alone: random operations checked against a model, with restarts and crashes.
 
+mod copy_on_write;
 mod damage;
 mod forged;
 mod fuzz;
