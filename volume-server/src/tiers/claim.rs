@@ -1,4 +1,4 @@
-//! Keeps a cold-tier server's *claim* on the bucket, and withholds the right to write from a copy of the store.
+//! Keeps a cold-tier server's claim on the bucket, and withholds the right to write from a copy of the store.
 //!
 //! A copy has the original's ids and stubs, so only the bucket can show that there are two. See docs/design/tiers.md.
 
