@@ -124,7 +124,7 @@ impl Discovery {
                 of_own_group.iter().map(|(address, peer)| (*address, peer.member)).collect();
             self.routes.replace(choose_routes(&recorded, &self.routes.found(), &answers));
             *self.discoveries.warnings.lock() =
-                replies.iter().filter_map(|reply| self.warning(reply)).collect();
+                replies.iter().filter_map(|(address, reply)| self.warning(address, reply)).collect();
             self.network.election.awaits_discovery.store(self.discoveries.is_superseded(), Ordering::Relaxed);
             self.record_moves(&recorded, &of_own_group).await;
             tokio::time::sleep(DISCOVERY_INTERVAL).await;
@@ -167,7 +167,7 @@ impl Discovery {
         Ok(peer)
     }
 
-    fn warning(&self, (address, reply): &Reply) -> Option<String> {
+    fn warning(&self, address: &str, reply: &Result<PeerState, String>) -> Option<String> {
         let peer = match reply {
             Ok(peer) => peer,
             Err(error) => return error.contains(SUPERSEDED).then(|| format!("{address} reports: {error}")),
