@@ -50,8 +50,8 @@ USER 10001:10001
 WORKDIR /
 EXPOSE 8080
 ENTRYPOINT ["hay"]
-# The default directory, ./data, is /data here. A flag would override HAY_DIR.
-CMD ["server", "--http", "0.0.0.0:8080"]
+# --dir would override HAY_DIR, and ./data would follow a changed working directory out of the volume.
+CMD ["server", "--default-dir", "/data", "--http", "0.0.0.0:8080"]
 
 # Like MinIO's image, this one runs as root, because engines create a missing host directory for root.
 FROM runtime AS runtime-minio

@@ -48,6 +48,9 @@ pub struct Args {
     /// Data directory; created if it does not exist
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR, env = "HAY_DIR")]
     pub dir: PathBuf,
+    /// The default of --dir in the image, where that flag would override HAY_DIR and the configuration file
+    #[arg(long, hide = true, value_name = "DIR")]
+    pub default_dir: Option<String>,
     /// Address to listen on for the HTTP API; port 0 picks a free port. Without --tls-cert, keep it on
     /// loopback
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, default_value = "127.0.0.1:8080", env = "HAY_HTTP")]

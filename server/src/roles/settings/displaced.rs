@@ -10,10 +10,13 @@ use clap::parser::ValueSource;
 
 use super::SettingsError;
 use super::defaults::FlagDefault;
-use crate::standalone::DEFAULT_DIR;
 
 /// `matches` are the flags and variables of `hay server`, and `file` is the contents of its configuration file.
-pub(super) fn check(matches: &ArgMatches, file: &[FlagDefault]) -> Result<(), SettingsError> {
+pub(super) fn check(
+    matches: &ArgMatches,
+    file: &[FlagDefault],
+    default_dir: &Path,
+) -> Result<(), SettingsError> {
     let in_file = file.iter().find(|default| default.id == "dir").and_then(|dir| dir.values.first());
     let in_file = in_file.map(Path::new);
     let is_file_from_variable = matches.value_source("config") == Some(ValueSource::EnvVariable);
@@ -24,7 +27,7 @@ pub(super) fn check(matches: &ArgMatches, file: &[FlagDefault]) -> Result<(), Se
         }
         _ => ("HAY_CONFIG", in_file),
     };
-    let without_variables = in_file.filter(|_| !is_file_from_variable).unwrap_or(Path::new(DEFAULT_DIR));
+    let without_variables = in_file.filter(|_| !is_file_from_variable).unwrap_or(default_dir);
     let Some(chosen) = chosen else { return Ok(()) };
     let holds_store = ["format", "master"].iter().all(|name| without_variables.join(name).exists());
     if holds_store && chosen.canonicalize().ok() != without_variables.canonicalize().ok() {

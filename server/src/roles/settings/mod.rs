@@ -14,6 +14,7 @@ use clap::Command;
 use hay_common::text_file;
 
 use crate::limits::SETTINGS_BYTES_MAX;
+use crate::standalone::DEFAULT_DIR;
 use defaults::FlagDefault;
 pub use defaults::setting_keys;
 use hay_settings::tree::{self, Problem};
@@ -56,10 +57,15 @@ pub fn with_settings(command: Command, arguments: &[OsString]) -> Result<Command
         Ok(Some(path)) => load(&command, subcommand, path)?,
         _ => Vec::new(),
     };
+    let default_dir = matches.try_get_one::<String>("default_dir").ok().flatten();
     if role == "server" {
-        displaced::check(matches, &defaults)?;
+        displaced::check(matches, &defaults, Path::new(default_dir.map_or(DEFAULT_DIR, String::as_str)))?;
     }
     Ok(command.mut_subcommand(role, |sub| {
+        let sub = match default_dir {
+            Some(dir) => sub.mut_arg("dir", |argument| argument.default_value(dir.clone())),
+            None => sub,
+        };
         let sub = defaults.into_iter().fold(sub, |sub, default| {
             sub.mut_arg(default.id, |argument| argument.required(false).default_values(default.values))
         });
