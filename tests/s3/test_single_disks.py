@@ -58,13 +58,26 @@ def test_replica_count_is_chosen_once(store, first, later, replicas):
         store.stop()
 
 
-def test_added_tier_that_cannot_hold_two_replicas_is_reported(store):
-    store.start(TWO_DISKS)
+@pytest.mark.parametrize(
+    ("tier", "flags"), [("cold", "--cold-url file://./bucket"), ("warm", "--warm-dir d3")]
+)
+def test_added_tier_takes_one_replica_and_the_hot_tier_keeps_two(store, tier, flags):
+    disks = f"{TWO_DISKS} --compress off"
+    store.start(disks)
     store.put("file")
     store.stop()
-    assert "set-replicas N --all" not in store.log()
-    store.start(f"{TWO_DISKS} --warm-dir d3")
-    wait_for(lambda: "set-replicas N --all" in store.log(), True)
+    store.start(f"{disks} {flags} --warm-after 1s --cold-after 1s --check-every 1s")
+    wait_for(lambda: holders(store, "file") - {"d3"}, set())
+    assert report(store, "tier show /file")["tier"] == tier
+    store.assert_files()
+    store.stop()
+
+    store.start(f"{disks} {flags}")
+    store.online(f"volume move {store.volume_of('file')} --to hot --wait")
+    store.put("new")
+    for name in store.files:
+        wait_for(lambda name=name: holders(store, name), {"d1", "d2"})
+    store.assert_files()
 
 
 @pytest.mark.parametrize(("lost", "left"), [("d1", "d2"), pytest.param("d2", "d1", marks=pytest.mark.soak)])

@@ -280,7 +280,7 @@ impl MasterCore {
 
     /// Logs and counts a step that the leader has recorded.
     pub(crate) fn record_move_step(&self, volume: VolumeId, step: &MoveStep) {
-        if let MoveStep::Commit { epoch } = step {
+        if let MoveStep::Commit { epoch } | MoveStep::CommitSole { epoch } = step {
             self.live.lock().moves.record_commit(volume);
             counter!("hay_master_moves_committed_total").increment(1);
             tracing::info!(%volume, %epoch, "move committed");

@@ -42,6 +42,8 @@ pub struct Policy {
     pub auto_balance: bool,
     /// Whether all servers are directories of the one `hay server` that also runs this master.
     pub is_standalone: bool,
+    /// Whether that server is configured with exactly one warm directory.
+    pub has_sole_warm_directory: bool,
 }
 
 /// The settings of automatic repair.
@@ -75,6 +77,7 @@ impl Default for Policy {
             healing: HealingPolicy::default(),
             auto_balance: true,
             is_standalone: false,
+            has_sole_warm_directory: false,
         }
     }
 }

@@ -28,8 +28,10 @@ const REVIVAL_FORMAT: u8 = 9;
 const REDUCED_FORMAT: u8 = 10;
 /// The format of [`Command::RecordCommitMarks`].
 const COMMIT_MARKS_FORMAT: u8 = 11;
+/// The format of [`MoveStep::CommitSole`].
+const SOLE_FORMAT: u8 = 12;
 /// The newest format.
-pub(crate) const FORMAT: u8 = COMMIT_MARKS_FORMAT;
+pub(crate) const FORMAT: u8 = SOLE_FORMAT;
 
 /// A volume to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -316,6 +318,7 @@ impl Command {
             Self::Move { step: MoveStep::Begin(goal), .. } if goal.reason.is_maintenance() => {
                 MAINTENANCE_FORMAT
             }
+            Self::Move { step: MoveStep::CommitSole { .. }, .. } => SOLE_FORMAT,
             Self::Move { .. } => 5,
             Self::SetDraining { .. }
             | Self::SetWindow { .. }

@@ -230,4 +230,8 @@ pub enum MoveStep {
     Purged {
         epoch: Epoch,
     },
+    /// Like `Commit`, but the target replaces all members, and the replica count becomes 1.
+    CommitSole {
+        epoch: Epoch,
+    },
 }

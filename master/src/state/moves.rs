@@ -44,7 +44,16 @@ impl State {
         match step {
             MoveStep::Begin(goal) => self.begin_move(id, goal)?,
             MoveStep::Copy { epoch, transfer } => self.begin_transfer(id, epoch, transfer)?,
-            MoveStep::Commit { epoch } => self.commit_transfer(id, epoch)?,
+            MoveStep::Commit { epoch } => {
+                let transfer = self.transfer_at_epoch(id, epoch)?;
+                self.commit_transfer(id, epoch, transfer.target, self.replaced_members(id, transfer)?);
+            }
+            MoveStep::CommitSole { epoch } => {
+                let transfer = self.transfer_at_epoch(id, epoch)?;
+                let leaving = self.volumes.get(&id).into_iter().flat_map(Volume::replicas).collect();
+                self.set_replicas(1, &[id])?;
+                self.commit_transfer(id, epoch, transfer.target, leaving);
+            }
             MoveStep::Abort { epoch } => {
                 self.transfer_at_epoch(id, epoch)?;
                 self.abort_transfer(id);
@@ -128,9 +137,7 @@ impl State {
         self.moves.jobs.get(&id).and_then(|job| job.transfer).filter(|_| is_current).ok_or(Rejection::Stale)
     }
 
-    fn commit_transfer(&mut self, id: VolumeId, epoch: Epoch) -> Result<(), Rejection> {
-        let transfer @ Transfer { target, .. } = self.transfer_at_epoch(id, epoch)?;
-        let leaving = self.replaced_members(id, transfer)?;
+    fn commit_transfer(&mut self, id: VolumeId, epoch: Epoch, target: NodeId, leaving: Vec<NodeId>) {
         let tier_of = |node: NodeId| self.nodes.get(&node).map(|info| info.tier.clone());
         let mut members = self.volumes.get(&id).into_iter().flat_map(|volume| &volume.members);
         let all_in_target_tier =
@@ -145,7 +152,6 @@ impl State {
             }
         });
         self.end_transfer(id, leaving);
-        Ok(())
     }
 
     /// Discards the running copy, if any, in a new epoch.

@@ -288,6 +288,8 @@ fn golden_bytes_of_move_commands() {
             [&[5, 22, 7][..], &bytes].concat()
         );
     }
+    let sole = Command::Move { volume: VolumeId(7), step: MoveStep::CommitSole { epoch } };
+    assert_eq!(sole.encode().unwrap(), vec![12, 22, 7, 8, 2]);
 }
 
 /// A state with one writable volume, one being sealed and one being created.

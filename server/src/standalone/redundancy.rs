@@ -4,6 +4,7 @@ use std::path::Path;
 
 use hay_common::disk::Disk;
 use hay_common::random::Random;
+use hay_common::tiers::Tier;
 use hay_gateway::BackupSchedule;
 use hay_master::MasterCore;
 use hay_proto::rpc::credential::ClusterKey;
@@ -23,16 +24,13 @@ pub(super) fn replicas_min(args: &Args, directory: &DataDirectory) -> Option<u8>
     (args.replicas.is_none() && directory.is_multi_disk()).then_some(1)
 }
 
-/// Reports tiers that have changed so that they cannot hold the stored replica count. The files are safe, and only a
-/// running server can lower the count, so the start continues.
+/// Reports tiers that have fewer disks than the stored replica count. The store works, so the start continues.
 pub(super) fn warn_if_unfit(tiers: &Tiers, master: &MasterCore) {
     let replicas = master.state().read().configuration.replicas;
-    if let Err(cause) = tiers.check_fit(replicas.into()) {
-        tracing::warn!(
-            replicas,
-            %cause,
-            "tiers cannot hold the store's replica count; change them, or run `hay volume set-replicas N --all`"
-        );
+    for tier in [Tier::Hot, Tier::Warm] {
+        if (1..usize::from(replicas)).contains(&tiers.count(tier)) {
+            tracing::warn!(%tier, replicas, "tier has fewer directories than the store has replicas; add a disk");
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
 use hay_common::ids::NodeId;
 use hay_common::random::SharedRandom;
-use hay_common::tiers::TieringPolicy;
+use hay_common::tiers::{Tier, TieringPolicy};
 use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, PackerConfig, TokenHash};
 use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners, ReadyCheck, S3Config};
 use hay_master::plan::Policy;
@@ -25,7 +25,7 @@ use crate::empty_metadata::{EmptyMetadataGuard, MetadataLocation};
 use crate::flags::CompressFlag;
 use crate::open_files;
 use crate::roles::listen::Serving;
-use crate::tiers::{Layout, VolumeServers};
+use crate::tiers::{Layout, Tiers, VolumeServers};
 
 /// Placeholder address of the filer and the first volume server. Nothing listens on it.
 pub(super) const IN_PROCESS: &str = "in-process";
@@ -88,8 +88,7 @@ impl Roles {
             && disk.file_len(&directory.join("filer/raft"))?.is_none();
         let layout = Layout::prepare(&tiers, directory, &shared).await?;
         let ports = ReadPorts::bind(args.listen, &args.cluster.tls, layout.directories().len(), &env).await?;
-        let initial_replicas = redundancy::initial_replicas(&tiers);
-        let master = start_master(args, args.tiering.policy()?, initial_replicas, directory, &env).await?;
+        let master = start_master(args, args.tiering.policy()?, Some(&tiers), directory, &env).await?;
         let volumes = volumes::start(layout, &shared, &guard, &master, &ports).await?;
         let read_ports = ports.serve(&master, &volumes, &guard);
         let as_gateway = Peer { role: Role::Gateway, node: node_id };
@@ -309,18 +308,22 @@ async fn prepare_s3(
 pub(super) async fn start_master(
     args: &Args,
     tiering: Option<TieringPolicy>,
-    initial_replicas: Option<u8>,
+    tiers: Option<&Tiers>,
     directory: &DataDirectory,
     env: &Environment,
 ) -> anyhow::Result<Arc<MasterCore>> {
     let config = MasterConfig {
         durability: args.durability.into(),
         replicas: args.replicas.or((!directory.is_multi_disk()).then_some(1)),
-        initial_replicas,
+        initial_replicas: tiers.and_then(redundancy::initial_replicas),
         replicas_min: redundancy::replicas_min(args, directory),
         tiering,
         integrity: args.integrity.config(),
-        policy: Policy { is_standalone: true, ..args.cluster.healing.policy() },
+        policy: Policy {
+            is_standalone: true,
+            has_sole_warm_directory: tiers.is_some_and(|tiers| tiers.count(Tier::Warm) == 1),
+            ..args.cluster.healing.policy()
+        },
         ..MasterConfig::standalone(directory.role_dir(env.disk.as_ref(), "master")?)
     };
     let deps = MasterDeps { disk: env.disk.clone(), clock: env.clock.clone(), key: env.key.clone() };

@@ -195,7 +195,7 @@ impl Tiers {
         self.directories.len()
     }
 
-    fn count(&self, tier: Tier) -> usize {
+    pub(crate) fn count(&self, tier: Tier) -> usize {
         self.directories.iter().filter(|dir| dir.tier == tier).count()
     }
 

@@ -7,6 +7,7 @@ pub(crate) mod faults;
 pub(crate) mod mixed;
 pub(crate) mod replicas;
 pub(crate) mod shards;
+pub(crate) mod sole;
 pub(crate) mod space;
 pub(crate) mod stray_files;
 pub(crate) mod successors;

@@ -8,6 +8,7 @@ use super::cleanup::{purge_server, release_blocker};
 use super::progress::{MoveRejection, Next, best_transfers, copies_left, copy_blocker, next_step};
 use super::tiers::compaction_goal;
 use crate::plan::facts::eligibility::eligible_targets;
+use crate::plan::facts::sole::keeps_one_replica;
 use crate::plan::facts::space::{available_bytes, bytes_in_tier, data_bytes};
 use crate::plan::facts::tiers::{has_read_only_bucket, misplaced_members, tier_label};
 use crate::plan::placement::slots::Slots;
@@ -86,7 +87,7 @@ pub fn resolve_goal(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, Mov
 /// Describes a move that has not started.
 pub fn planned_job(view: &View<'_>, id: VolumeId, volume: &Volume, goal: &Goal) -> Job {
     let leaving_members = misplaced_members(view, volume, goal);
-    let replicas = if goal.source.is_some() {
+    let replicas = if goal.source.is_some() || keeps_one_replica(view, id, volume, &goal.tier) {
         1
     } else if view.state.stripe(id).is_some() && goal.tier != TierLabel::Coded {
         view.state.full_replicas(id, volume).into()

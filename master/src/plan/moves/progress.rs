@@ -14,6 +14,7 @@ use crate::plan::actions::repair::Irreparable;
 use crate::plan::facts::eligibility::can_receive;
 use crate::plan::facts::replicas::{has_sealed, sources};
 use crate::plan::facts::shards;
+use crate::plan::facts::sole::{count_to_regain, keeps_one_replica, replicas_agree};
 use crate::plan::facts::space::{available_bytes, bytes_in_tier};
 use crate::plan::facts::tiers::{Level, has_no_bucket_garbage, is_in_tier, misplaced_members};
 use crate::plan::placement::new_volumes::{domains, shared_domains};
@@ -85,7 +86,13 @@ pub(crate) fn advance(view: &View<'_>, plan: &mut Plan) {
                 advance_copy(view, *id, volume, &job.goal, transfer, plan)
             }
             None => match next_step(view, *id, volume, &job.goal, &busy, is_drain.then_some(&claimed)) {
-                Next::Finish => Some(MoveStep::End { job: job.job }),
+                Next::Finish => match count_to_regain(view, volume) {
+                    Some(replicas) => {
+                        plan.commands.push(Command::SetReplicas { replicas, volumes: vec![*id] });
+                        continue;
+                    }
+                    None => Some(MoveStep::End { job: job.job }),
+                },
                 Next::Copy(transfer) => {
                     claimed.occupy(transfer);
                     busy.occupy(transfer);
@@ -134,6 +141,9 @@ pub(crate) fn copies_left(
     goal: &Goal,
 ) -> Result<usize, String> {
     let (leaving, is_coded) = (misplaced_members(view, volume, goal), goal.tier == TierLabel::Coded);
+    if keeps_one_replica(view, id, volume, &goal.tier) {
+        return Ok(leaving.len().min(1));
+    }
     if leaving.iter().all(|node| view.state.is_index_server(*node) == is_coded) {
         return Ok(leaving.len());
     }
@@ -375,6 +385,13 @@ fn advance_copy(
                 plan.commands.push(Command::Shard { volume: id, step });
                 return None;
             }
+        }
+        if keeps_one_replica(view, id, volume, &goal.tier) {
+            if replicas_agree(view, id, volume)? {
+                return Some(MoveStep::CommitSole { epoch });
+            }
+            plan.aborted.push((id, "a replica is unavailable or differs from the others".to_owned()));
+            return Some(MoveStep::Abort { epoch });
         }
         return (!copy.incomplete || report(source).is_some()).then_some(MoveStep::Commit { epoch });
     }
