@@ -19,8 +19,6 @@ use crate::directory::{Credentials, DataDirectory, DirectoryError, FIRST_TENANT}
 
 /// Retry interval while the filers have no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Bounds a call to a leader that hangs. This filer may replace it, and would not be ready until the call ends.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An administrator's token and the file that holds it.
 pub struct Administrator {
@@ -132,9 +130,17 @@ impl Administrator {
                     .map_err(|error| Failure::new(ErrorCode::Unavailable, error.to_string()))?;
                 let leader = remote_filer(channels, env.signer.clone());
                 let leader = FilerClient::new(leader, env.clock.clone(), env.random.clone());
-                let call =
-                    tokio::time::timeout(LEADER_TIMEOUT, leader.bootstrap(FIRST_TENANT, token, self.renew));
-                call.await.unwrap_or(Err(failure))
+                // A leader that hangs must not keep its successor from becoming ready. A short timeout would end every
+                // call to a distant leader too.
+                let leader_lost = async {
+                    while filer.leader_address().as_ref() == Some(&address) {
+                        tokio::time::sleep(RETRY_INTERVAL).await;
+                    }
+                };
+                tokio::select! {
+                    result = leader.bootstrap(FIRST_TENANT, token, self.renew) => result,
+                    () = leader_lost => Err(failure),
+                }
             }
             result => result,
         }
