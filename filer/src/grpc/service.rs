@@ -12,13 +12,14 @@ use hay_metadata::files::{BeginPut, BeginResult};
 use hay_metadata::lookup::{ManifestQuery, Page, Resolved};
 use hay_metadata::losses::LossRequest;
 use hay_metadata::policies::PolicyQuery;
+use hay_metadata::query::MetadataQuery;
 use hay_metadata::uploads::UploadQuery;
 use hay_metadata::usage::UsageQuery;
 use hay_namespace::limits::TENANTS_REPORTED_MAX;
 use hay_namespace::query::ClusterTotals;
 use hay_namespace::schema::values::Answer;
 use hay_proto::convert::{Paged, WireId, array, decode_caller, from_postcard, optional, to_postcard};
-use hay_proto::rpc::{to_status, with_leader};
+use hay_proto::rpc::{Peer, Role, to_status, with_leader};
 use hay_proto::v1;
 use tonic::{Request, Response, Status};
 
@@ -90,9 +91,17 @@ impl v1::filer_server::Filer for Filer {
     }
 
     async fn query(&self, request: Request<v1::QueryRequest>) -> Reply<v1::QueryReply> {
+        let is_from_filer = request.extensions().get::<Peer>().is_some_and(|peer| peer.role == Role::Filer);
         let v1::QueryRequest { caller, query } = request.into_inner();
         let caller = decode_caller(caller).map_err(to_status)?;
-        let reply = self.core.query(caller, from_postcard("query.query", &query).map_err(to_status)?).await;
+        let query = from_postcard("query.query", &query).map_err(to_status)?;
+        // Only gateways may act for a principal.
+        if is_from_filer && !matches!(query, MetadataQuery::LastPoint(_)) {
+            let text =
+                "a filer may ask another only for a last recovery point; send this query from a gateway";
+            return Err(to_status(Failure::new(ErrorCode::Forbidden, text)));
+        }
+        let reply = self.core.query(caller, query).await;
         self.reply(reply.map(|reply| v1::QueryReply { reply: to_postcard(&reply) }))
     }
 

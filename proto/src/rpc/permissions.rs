@@ -59,7 +59,7 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::FilerBackups
         | Rpc::FilerScrubFilers
         | Rpc::FilerReadBackup => &[Gateway],
-        // A stopping filer asks the leader for a last recovery point. It can read all metadata anyway.
+        // The receiver lets a filer ask only for a last recovery point.
         Rpc::FilerQuery => &[Gateway, Filer],
         Rpc::FilerFilerStatus | Rpc::FilerChangeFilers => &[Gateway, Admin],
         // Registers the token that a filer writes to its directory. A filer could write it to the metadata
@@ -240,7 +240,8 @@ mod tests {
 
     #[test]
     fn only_gateways_act_for_principals() {
-        let other_methods = [Rpc::FilerFilerStatus, Rpc::FilerChangeFilers, Rpc::FilerBootstrap];
+        let other_methods =
+            [Rpc::FilerFilerStatus, Rpc::FilerChangeFilers, Rpc::FilerBootstrap, Rpc::FilerQuery];
         for rpc in Rpc::ALL.iter().filter(|rpc| rpc.service() == "filer" && !other_methods.contains(rpc)) {
             assert_eq!(roles(*rpc), [Gateway], "{rpc:?}");
         }

@@ -1,9 +1,10 @@
 //! Tests of commands and queries that arrive in the postcard encoding.
 
-use hay_common::ids::{EntryId, KeyId, TenantId};
+use hay_common::ids::{EntryId, KeyId, NodeId, TenantId};
 use hay_metadata::action::Action;
 use hay_metadata::caller::{Caller, TokenHash};
 use hay_metadata::keys::{EncryptedSecret, NewSecret};
+use hay_metadata::offsite::LastPointStep;
 use hay_metadata::query::{MetadataQuery, MetadataReply};
 use hay_metadata::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
 use hay_metadata::tenants::{Administer, Change};
@@ -61,5 +62,20 @@ async fn postcard_queries_are_answered_and_checked() {
     let trailing = [&list(None)[..], &[0]].concat();
     assert_eq!(query(&filer, TOKEN, trailing.into()).await, Err(ErrorCode::InvalidArgument));
     assert_eq!(query(&filer, TOKEN, Bytes::from_static(&[127])).await, Err(ErrorCode::Overloaded));
+    filer.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_filer_may_ask_only_for_a_last_point() {
+    let dir = tempfile::tempdir().unwrap();
+    let filer = start(config(dir.path())).await;
+    let list = MetadataQuery::SharedWithMe(SharedWithMeQuery { kinds: Vec::new(), after: None, limit: 10 });
+    let last_point = MetadataQuery::LastPoint(LastPointStep::Request);
+    for (query, refusal) in [(list, Some(ErrorCode::Forbidden)), (last_point, None)] {
+        let caller = Some(Caller::from(&TOKEN).into());
+        let mut request = Request::new(v1::QueryRequest { caller, query: to_postcard(&query) });
+        request.extensions_mut().insert(rpc::Peer { role: rpc::Role::Filer, node: NodeId::from_random(1) });
+        assert_eq!(filer.query(request).await.err().map(|status| rpc::to_failure(&status).code), refusal);
+    }
     filer.shutdown().await.unwrap();
 }
