@@ -33,7 +33,7 @@ x-machine: &machine
     timeout: 5s
     start_period: 10m
   restart: unless-stopped
-  # A leader hands over first. Requests in flight then get 30 seconds.
+  # Requests in flight get 30 seconds, and a last off-site point 20.
   stop_grace_period: 60s
 
 services:

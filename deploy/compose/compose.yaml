@@ -12,7 +12,8 @@ services:
     volumes: ["data:/data"]
     read_only: true
     restart: unless-stopped
-    stop_grace_period: 40s
+    # Requests in flight get 30 seconds, and a last off-site point 20.
+    stop_grace_period: 60s
 
   # An application waits for its bucket with `depends_on: {apply: {condition: service_completed_successfully}}`.
   apply:

@@ -1,5 +1,6 @@
 """The off-site copy of a cluster: the last point of a joint stop, and the manual's restore."""
 
+import socket
 import subprocess
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 from bucket_mock import Bucket
 from machines import growth
 from machines.cluster import COMMAND_SECONDS_MAX, EXIT_SECONDS_MAX, temporary_cluster
-from machines.layout import Form
+from machines.layout import HTTP_PORT, Form
 from machines.workloads import Stock
 from observed import eventually
 from servers import ROOT, hay_binary
@@ -49,6 +50,10 @@ def offline(cluster, command):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+def points(provider):
+    return {key for key in provider.objects if "/points/" in key}
+
+
 def runbook():
     page = (ROOT / "docs/operations/offsite.md").read_text()
     section = page.partition("## Restore a cluster\n")[2].partition("\n#")[0]
@@ -88,6 +93,29 @@ def test_the_runbook_restores_every_write_before_a_joint_stop(provider, disks):
 
 
 @pytest.mark.soak
+def test_the_last_point_follows_a_write_that_is_in_flight_at_the_signal(provider):
+    with temporary_cluster("write-in-flight") as cluster:
+        start_with_copy(cluster, provider)
+        machine = cluster.others(cluster.leader("filer"))[0]
+        with socket.create_connection((machine.address, HTTP_PORT), COMMAND_SECONDS_MAX) as upload:
+            upload.sendall(
+                f"PUT /v1/files/late HTTP/1.1\r\nHost: hay\r\nAuthorization: Bearer {cluster.admin_token}\r\n"
+                "Content-Length: 4\r\nExpect: 100-continue\r\n\r\n".encode()
+            )
+            assert upload.recv(1024).startswith(b"HTTP/1.1 100")
+            for child in machine.processes.values():
+                child.terminate()
+            eventually(lambda: "shutting down" in machine.log())
+            # This serves every request for a point that has been made so far.
+            assert cluster.hay(cluster.others(machine)[0], "offsite wait").returncode == 0
+            earlier = points(provider)
+            upload.sendall(b"late")
+            assert upload.recv(1024).startswith(b"HTTP/1.1 201")
+        cluster.require_exit(machine, 0)
+        assert earlier < points(provider)
+
+
+@pytest.mark.soak
 def test_separate_filers_that_stop_together_ship_a_last_point(provider):
     with temporary_cluster("last-point", Form.ROLES) as cluster:
         for machine in cluster.machines:
@@ -95,14 +123,14 @@ def test_separate_filers_that_stop_together_ship_a_last_point(provider):
             machine.peer = machine.address
         start_with_copy(cluster, provider)
         Stock(cluster).write()
-        points = {key for key in provider.objects if "/points/" in key}
+        earlier = points(provider)
         filers = [machine.processes[f"{machine.directory.name}-filer"] for machine in cluster.machines]
         for filer in filers:
             filer.terminate()
         assert [filer.wait(EXIT_SECONDS_MAX) for filer in filers] == [0, 0, 0]
         cluster.kill(*cluster.machines)
         assert not any(NO_POINT in machine.log() for machine in cluster.machines)
-        assert points < {key for key in provider.objects if "/points/" in key}
+        assert earlier < points(provider)
         offline(cluster, f"offsite verify --from {URL} --cluster-key cluster.key --data")
 
 

@@ -216,9 +216,10 @@ async fn serve(args: FilerArgs, env: Environment, stop: ShutdownSignals) -> anyh
         // A filer without other voters ships the point by itself, after its last write.
         let voters = startup.started.get().map(|filer| filer.voter_addresses()).unwrap_or_default();
         if voters.len() > 1 {
-            last_point::wait(&args.offsite, &voters, &env, Role::Filer).await;
+            last_point::wait(&voters, &env, Role::Filer).await;
         }
     };
+    let last_point = args.offsite.offsite_url.is_some().then(|| last_point.boxed_local());
     supervise(futures::stream::iter([Ok(running)]), stop, last_point).await
 }
 

@@ -10,15 +10,12 @@ use hay_filer::OFFSITE_LAST_POINT_TIMEOUT;
 use hay_proto::rpc::Role;
 use tokio::time::timeout;
 
-use super::offsite::OffsiteFlags;
 use super::start::Environment;
 use crate::limits::LAST_POINT_ANSWER_TIMEOUT;
 
-/// Returns at once without an off-site copy, or without `filer_addresses`. `role` is that of `env`.
-pub(crate) async fn wait(offsite: &OffsiteFlags, filer_addresses: &[String], env: &Environment, role: Role) {
-    let (Some(_), Ok(members)) = (&offsite.offsite_url, Members::from_addresses(filer_addresses)) else {
-        return;
-    };
+/// Returns at once without `filer_addresses`. `role` is that of `env`.
+pub(crate) async fn wait(filer_addresses: &[String], env: &Environment, role: Role) {
+    let Ok(members) = Members::from_addresses(filer_addresses) else { return };
     let credentials = env.credentials(role, env.new_node());
     let group = filers(members, &credentials, env.clock.clone(), env.random.clone());
     let client = FilerClient::remote(group, env.clock.clone(), env.random.clone());

@@ -1,6 +1,6 @@
 //! Watches the roles of a process, and stops them in order.
 
-use futures::future::{LocalBoxFuture, Shared, join, join_all, ready};
+use futures::future::{LocalBoxFuture, Shared, join, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, Stream, StreamExt};
 use hay_consensus::Group;
@@ -31,7 +31,7 @@ enum Ending {
 impl Running {
     /// Serves as the only role of the process. See [`supervise`].
     pub async fn until_shutdown(self, stop: ShutdownSignals) -> anyhow::Result<()> {
-        supervise(futures::stream::iter([Ok(self)]), stop, ready(())).await
+        supervise(futures::stream::iter([Ok(self)]), stop, None).await
     }
 
     fn ending(&self) -> impl Future<Output = Ending> + use<> {
@@ -48,15 +48,15 @@ impl Running {
 }
 
 /// Runs the roles that `starts` yields until a stop signal, and then shuts them down. A second signal aborts that.
-/// Restarts the process if a group is damaged or superseded. At a stop, all roles but the gateway serve until
-/// `last_point` resolves.
+/// Restarts the process if a group is damaged or superseded. At a stop, `last_point` follows the gateway's last
+/// request, and the other roles serve until it resolves.
 ///
 /// # Errors
 /// Fails if a role cannot start, or an essential component stops.
 pub async fn supervise(
     starts: impl Stream<Item = anyhow::Result<Running>>,
     mut stop: ShutdownSignals,
-    last_point: impl Future<Output = ()>,
+    last_point: Option<LocalBoxFuture<'_, ()>>,
 ) -> anyhow::Result<()> {
     let mut starts = Box::pin(starts.fuse());
     let (mut roles, mut endings) = (Vec::new(), FuturesUnordered::new());
@@ -83,12 +83,12 @@ pub async fn supervise(
             for running in roles.iter_mut().filter(|running| running.role == role) {
                 running.hand_over = std::future::ready(()).boxed_local();
             }
-            return restart(&damage, &mut stop, shut_down(roles, ready(()))).await;
+            return restart(&damage, &mut stop, shut_down(roles, None)).await;
         }
         Ending::Superseded(reason) => {
             // The restart also drops what the other roles have cached of the old history.
             tracing::error!(reason, "member superseded; restarting without it");
-            return execute_again(&reason, &mut stop, shut_down(roles, ready(()))).await;
+            return execute_again(&reason, &mut stop, shut_down(roles, None)).await;
         }
         Ending::NotStarted(error) => Err(error),
         Ending::Signal(signal) => {
@@ -96,27 +96,29 @@ pub async fn supervise(
             Ok(())
         }
     };
-    let is_planned = result.is_ok();
-    let last_point = async {
-        if is_planned {
-            last_point.await;
-        }
-    };
+    let last_point = last_point.filter(|_| result.is_ok());
     tokio::select! {
         () = shut_down(roles, last_point) => result,
         signal = stop.wait() => anyhow::bail!("received {signal} again and aborted the shutdown; the next start will recover"),
     }
 }
 
-async fn shut_down(roles: Vec<Running>, last_point: impl Future<Output = ()>) {
+async fn shut_down(roles: Vec<Running>, last_point: Option<LocalBoxFuture<'_, ()>>) {
     let mut drains = Vec::new();
     let (mut hand_overs, mut filers, mut others) = (Vec::new(), Vec::new(), Vec::new());
     for running in roles {
         if running.role == Role::Gateway { &mut drains } else { &mut hand_overs }.push(running.hand_over);
         if running.role == Role::Filer { &mut filers } else { &mut others }.push(running.shutdown);
     }
-    // A hand-over can leave a group without a leader, if the other machines are stopping too.
-    join(join_all(drains), last_point.then(|()| join_all(hand_overs))).await;
+    if let Some(last_point) = last_point {
+        // The point must hold the writes that were in flight. A hand-over comes last, because it can leave a group
+        // without a leader if the other machines are stopping too.
+        join_all(drains).await;
+        last_point.await;
+        join_all(hand_overs).await;
+    } else {
+        join(join_all(drains), join_all(hand_overs)).await;
+    }
     // A filer reads volumes for its last off-site point.
     join_all(filers).await;
     join_all(others).await;

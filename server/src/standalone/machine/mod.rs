@@ -132,7 +132,8 @@ async fn serve(
     let failure = starting.into_stream().filter_map(async |result| result.err().map(Err));
     let filers = settings.peers(PortOffset::Filer);
     let gateway_env = env.with_role(&settings.process(), Role::Gateway)?;
-    let last_point = last_point::wait(&args.offsite, &filers, &gateway_env, Role::Gateway);
+    let has_copy = args.offsite.offsite_url.is_some();
+    let last_point = has_copy.then(|| last_point::wait(&filers, &gateway_env, Role::Gateway).boxed_local());
     supervise(stream::select(roles, failure), stop, last_point).await
 }
 
