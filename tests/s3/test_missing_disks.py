@@ -132,6 +132,7 @@ def test_store_is_refused_without_its_disk_and_starts_again_after_its_deletion(s
     start(store, DISK, mount, "--dir disk/hay")
 
 
+@pytest.mark.soak
 def test_server_runs_without_a_tier_disk_and_keeps_off_its_mount_point(store):
     (store.directory / "platter").mkdir()
     flags = "--hot-dir other --hot-dir disk"

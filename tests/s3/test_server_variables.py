@@ -48,11 +48,22 @@ def test_server_and_commands_follow_the_variables(store):
 
 
 @pytest.mark.parametrize(
+    ("directory", "variables"),
+    [("image", {}), ("variable", {"HAY_DIR": "variable"}), ("file", {"HAY_CONFIG": "file.toml"})],
+)
+def test_directory_of_the_image_is_only_a_default(store, directory, variables):
+    (store.directory / "file.toml").write_text('dir = "file"')
+    start(store, "--default-dir image", **variables)
+    wait(store, f"--credentials {directory}/credentials.toml")
+
+
+@pytest.mark.parametrize(
     ("flags", "directory", "variables"),
     [
         ("", "data", {"HAY_DIR": "elsewhere"}),
         ("", "data", {"HAY_CONFIG": "elsewhere.toml"}),
         ("--config first.toml", "first", {"HAY_DIR": "elsewhere"}),
+        ("--default-dir first", "first", {"HAY_DIR": "elsewhere"}),
     ],
 )
 def test_variable_cannot_leave_a_store_behind(store, flags, directory, variables):

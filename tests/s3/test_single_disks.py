@@ -17,6 +17,10 @@ __all__ = ["store"]
 TWO_DISKS = "--hot-dir d1 --hot-dir d2"
 
 
+def slow(*values):
+    return pytest.param(*values, marks=pytest.mark.soak)
+
+
 def report(store, command):
     return json.loads(store.online(f"{command} --json").stdout)
 
@@ -47,7 +51,7 @@ def holders(store, name):
         (TWO_DISKS, TWO_DISKS, 2),
         ("--hot-dir d1", TWO_DISKS, 1),
         (f"{TWO_DISKS} --replicas 1", TWO_DISKS, 1),
-        (f"{TWO_DISKS} --warm-dir d3", f"{TWO_DISKS} --warm-dir d3 --warm-dir d4", 1),
+        slow(f"{TWO_DISKS} --warm-dir d3", f"{TWO_DISKS} --warm-dir d3 --warm-dir d4", 1),
     ],
 )
 def test_replica_count_is_chosen_once(store, first, later, replicas):
@@ -59,7 +63,7 @@ def test_replica_count_is_chosen_once(store, first, later, replicas):
 
 
 @pytest.mark.parametrize(
-    ("tier", "flags"), [("cold", "--cold-url file://./bucket"), ("warm", "--warm-dir d3")]
+    ("tier", "flags"), [("cold", "--cold-url file://./bucket"), slow("warm", "--warm-dir d3")]
 )
 def test_added_tier_takes_one_replica_and_the_hot_tier_keeps_two(store, tier, flags):
     disks = f"{TWO_DISKS} --compress off"
@@ -80,8 +84,10 @@ def test_added_tier_takes_one_replica_and_the_hot_tier_keeps_two(store, tier, fl
     store.assert_files()
 
 
-@pytest.mark.parametrize(("lost", "left"), [("d1", "d2"), pytest.param("d2", "d1", marks=pytest.mark.soak)])
-def test_last_disk_serves_all_files_and_takes_writes(store, lost, left):
+@pytest.mark.parametrize(
+    ("lost", "left", "restarts"), [("d1", "d2", False), slow("d1", "d2", True), slow("d2", "d1", True)]
+)
+def test_last_disk_serves_all_files_and_takes_writes(store, lost, left, restarts):
     flags = f"{TWO_DISKS} --compress off"
     store.start(flags)
     put(store, "before")
@@ -91,9 +97,10 @@ def test_last_disk_serves_all_files_and_takes_writes(store, lost, left):
     wait_for(lambda: "disk failed" in store.log(), True)
     put(store, "during")
     store.assert_files()
-    store.stop()
-    store.start(flags)
-    put(store, "restarted")
+    if restarts:
+        store.stop()
+        store.start(flags)
+        put(store, "restarted")
 
     (store.directory / lost / "volume").mkdir(parents=True)
     for name in store.files:
@@ -130,7 +137,8 @@ def test_last_disk_takes_writes_beside_a_read_only_one(store):
 
 
 @pytest.mark.parametrize(
-    ("disks", "has_key"), [(TWO_DISKS, False), ("--hot-dir data --hot-dir d2", False), (TWO_DISKS, True)]
+    ("disks", "has_key"),
+    [slow(TWO_DISKS, False), ("--hot-dir data --hot-dir d2", False), slow(TWO_DISKS, True)],
 )
 def test_files_outlive_the_disk_of_dir(store, disks, has_key):
     store.hay("encryption new-master-key master.key")

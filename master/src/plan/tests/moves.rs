@@ -211,6 +211,37 @@ fn paused_move_waits_until_resumed() {
 }
 
 #[test]
+fn sole_directory_replaces_all_replicas_only_if_they_agree() {
+    let mut world = World::tiered(2, 2);
+    world.policy.has_sole_warm_directory = true;
+    let volume = world.write();
+    world.request(volume, "warm");
+    world.paused.extend([WARM, 3 + WARM]);
+    world.run_moves();
+    let target = world.servers_of(volume)[2];
+    world.execute_commands(target);
+    let epoch = world.state.volumes[&volume].epoch;
+    let proposes =
+        |world: &World, step| decide(&world.view()).commands.contains(&Command::Move { volume, step });
+    world.change_report(HOT, volume, |report| report.names_digest = Some(7));
+    for (digest, commits, aborts) in [(None, false, false), (Some(8), false, true), (Some(7), true, false)] {
+        world.change_report(3 + HOT, volume, |report| report.names_digest = digest);
+        assert_eq!(proposes(&world, MoveStep::CommitSole { epoch }), commits);
+        assert_eq!(proposes(&world, MoveStep::Abort { epoch }), aborts);
+    }
+
+    world.state.maintenance.overridden_replicas = Some(1);
+    assert!(proposes(&world, MoveStep::Commit { epoch }), "an operator has chosen the count");
+    world.state.maintenance.overridden_replicas = None;
+
+    assert_eq!(world.apply(volume, MoveStep::CommitSole { epoch }), Outcome::Done);
+    let class = &world.state.volumes[&volume].class;
+    assert_eq!((class.replicas, class.tier.tier()), (1, Some(Tier::Warm)));
+    assert_eq!(world.servers_of(volume), [target]);
+    assert_eq!(world.state.moves.releases.len(), 2);
+}
+
+#[test]
 fn copy_is_committed_only_when_verified_and_complete() {
     let (mut world, volume) = World::with_pending_copy();
     let epoch = world.state.volumes[&volume].epoch;
