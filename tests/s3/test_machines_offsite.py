@@ -99,8 +99,8 @@ def test_the_last_point_follows_a_write_that_is_in_flight_at_the_signal(provider
         machine = cluster.others(cluster.leader("filer"))[0]
         with socket.create_connection((machine.address, HTTP_PORT), COMMAND_SECONDS_MAX) as upload:
             upload.sendall(
-                f"PUT /v1/files/late HTTP/1.1\r\nHost: hay\r\nAuthorization: Bearer {cluster.admin_token}\r\n"
-                "Content-Length: 4\r\nExpect: 100-continue\r\n\r\n".encode()
+                "PUT /api/nfs/files/late HTTP/1.1\r\nHost: hay\r\nContent-Length: 4\r\nExpect: 100-continue\r\n"
+                f"Authorization: Bearer {cluster.admin_token}\r\n\r\n".encode()
             )
             assert upload.recv(1024).startswith(b"HTTP/1.1 100")
             for child in machine.processes.values():
