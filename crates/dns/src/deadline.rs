@@ -12,6 +12,8 @@ use std::time::Duration;
 use hay_common::clock::SharedClock;
 use tokio::time::sleep;
 
+use crate::limits::RECHECK_INTERVAL;
+
 tokio::task_local! {
     static AWAITS_LOOKUP: Cell<bool>;
 }
@@ -55,6 +57,7 @@ pub(crate) async fn timeout<F: Future>(
 ) -> Result<F::Output, Elapsed> {
     let mut future = pin!(future);
     let mut timer = pin!(sleep(limit));
+    let mut recheck = pin!(sleep(RECHECK_INTERVAL));
     let mut stopped_at: Option<Duration> = None;
     poll_fn(|context| {
         if let Some(since) = stopped_at.take() {
@@ -65,6 +68,9 @@ pub(crate) async fn timeout<F: Future>(
             (Poll::Ready(output), _) => Poll::Ready(Ok(output)),
             (Poll::Pending, true) => {
                 stopped_at = Some(clock.monotonic());
+                // The future may have dropped its lookup since, and then nothing else wakes this task.
+                recheck.set(sleep(RECHECK_INTERVAL));
+                let _ = recheck.as_mut().poll(context);
                 Poll::Pending
             }
             (Poll::Pending, false) => timer.as_mut().poll(context).map(|()| Err(Elapsed)),
@@ -119,6 +125,16 @@ mod tests {
             );
             assert_eq!(start.elapsed(), 2 * SECOND + 2 * lookup);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn abandoned_lookup_does_not_stop_the_timeout_for_ever() {
+        let request = async {
+            assert!(tokio::time::timeout(SECOND, uncounted(pending::<()>())).await.is_err());
+            pending::<()>().await;
+        };
+        let result = tokio::time::timeout(60 * SECOND, timeout(clock(), SECOND, request)).await;
+        assert_eq!(result, Ok(Err(Elapsed)));
     }
 
     #[tokio::test(start_paused = true)]
