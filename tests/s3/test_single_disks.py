@@ -73,6 +73,7 @@ def test_added_tier_takes_one_replica_and_the_hot_tier_keeps_two(store, tier, fl
     store.start(f"{disks} {flags} --warm-after 1s --cold-after 1s --check-every 1s")
     wait_for(lambda: holders(store, "file") - {"d3"}, set())
     assert report(store, "tier show /file")["tier"] == tier
+    assert ("tier has fewer directories" in store.log()) == (tier == "warm")
     store.assert_files()
     store.stop()
 
@@ -81,6 +82,17 @@ def test_added_tier_takes_one_replica_and_the_hot_tier_keeps_two(store, tier, fl
     store.put("new")
     for name in store.files:
         wait_for(lambda name=name: holders(store, name), {"d1", "d2"})
+    store.assert_files()
+
+
+def test_cold_volumes_do_not_keep_the_count_from_rising(store):
+    store.start(f"{TWO_DISKS} --cold-url file://./bucket --compress off")
+    store.put("cold")
+    store.freeze("cold")
+    store.put("hot")
+    store.online("volume set-replicas 2 --all --wait")
+    assert holders(store, "hot") == {"d1", "d2"}
+    store.online("wait --healthy")
     store.assert_files()
 
 

@@ -13,7 +13,7 @@ use crate::limits::{SET_REPLICAS_BATCH_VOLUMES, URGENT_PLAN_EVERY, VERSION_CHECK
 use crate::live::ServerCommand;
 use crate::operations::maintenance::{MaintenanceError, check_reported, volume_count};
 use crate::operations::moves::LOSSES_VERSION;
-use crate::plan::{CountChange, SurplusPlan, View, plan_count, plan_surplus};
+use crate::plan::{CountChange, SurplusPlan, View, differing_volumes, plan_count, plan_surplus};
 use crate::state::{Command, Configuration};
 
 /// The progress of the search for surplus replicas in this term.
@@ -68,10 +68,7 @@ impl MasterCore {
                 self.change_maintenance(&Command::SetDefaultReplicas(replicas)).await?;
                 *self.previous_replicas.lock() = None;
                 // Include volumes that were created since planning. No more can get the old count.
-                let state = self.shared.state.read();
-                let differing =
-                    state.volumes.iter().filter(|(id, volume)| state.full_replicas(**id, volume) != replicas);
-                to_set = differing.map(|(id, _)| *id).collect();
+                to_set = self.with_view(|view| differing_volumes(view, replicas))?;
             }
             for batch in to_set.chunks(SET_REPLICAS_BATCH_VOLUMES) {
                 self.change_maintenance(&Command::SetReplicas { replicas, volumes: batch.to_vec() }).await?;

@@ -58,7 +58,9 @@ pub use recovery::leftovers::{StaleReplicas, dead_empty_servers, stale_replicas}
 pub use recovery::salvage::{SalvageStep, plan_salvages, salvage_problem};
 pub use redistribution::balance::{BalancePlan, BalanceRequest, balance_blocker, plan_balance};
 pub use redistribution::drain::{check_drain, continue_drain, drain_problem, holdings, plan_drain};
-pub use redistribution::replica_count::{CountChange, SurplusPlan, plan_count, plan_surplus};
+pub use redistribution::replica_count::{
+    CountChange, SurplusPlan, differing_volumes, plan_count, plan_surplus,
+};
 pub use redistribution::shards::{DrainCursors, drain_shards};
 pub use repair::automatic::{HealPass, Healing, StaleScan, scan_stale, superseded_members};
 pub use repair::backfills::{cancel_repair, catch_up, repair};

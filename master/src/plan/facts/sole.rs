@@ -20,6 +20,11 @@ pub(crate) fn is_sole(view: &View<'_>, tier: &TierLabel) -> bool {
     }
 }
 
+/// Whether a volume is in a single server's cold tier, and so is left out when the whole store's count changes.
+pub(crate) fn has_fixed_count(view: &View<'_>, volume: &Volume) -> bool {
+    view.policy.is_standalone && volume.class.tier == TierLabel::Bucket
+}
+
 /// Whether a volume's move to `tier` must give up its other replicas.
 pub(crate) fn keeps_one_replica(view: &View<'_>, id: VolumeId, volume: &Volume, tier: &TierLabel) -> bool {
     is_sole(view, tier) && view.state.full_replicas(id, volume) > 1

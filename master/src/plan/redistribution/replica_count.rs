@@ -11,6 +11,7 @@ use crate::limits::{SURPLUS_SCRUB_AGE_MAX, SURPLUS_SCRUBS_PER_SERVER, SURPLUS_ST
 use crate::plan::absence::Absences;
 use crate::plan::facts::faults::is_usable_replica;
 use crate::plan::facts::replicas::has_sealed;
+use crate::plan::facts::sole::has_fixed_count;
 use crate::plan::facts::space::{available_bytes, bytes_in_tier};
 use crate::plan::facts::tiers::is_in_tier;
 use crate::plan::moves::progress::{awaits_bucket_check, copy_blocker};
@@ -41,7 +42,7 @@ pub fn plan_count(view: &View<'_>, ids: Option<&[VolumeId]>, replicas: u8) -> Re
     if ids.is_none() && replicas > view.state.configuration.replicas {
         capacity.check_new_volumes(replicas)?;
     }
-    let all = view.state.volumes.iter().filter(|_| ids.is_none());
+    let all = view.state.volumes.iter().filter(|(_, volume)| ids.is_none() && !has_fixed_count(view, volume));
     let named = ids.into_iter().flatten().filter_map(|id| view.state.volumes.get_key_value(id));
     let mut change = CountChange::default();
     for (&id, volume) in all.chain(named) {
@@ -74,6 +75,13 @@ pub fn plan_count(view: &View<'_>, ids: Option<&[VolumeId]>, replicas: u8) -> Re
         change.freed_bytes = change.freed_bytes.saturating_add(freed_bytes);
     }
     Ok(change)
+}
+
+/// The volumes whose count must change when the whole store's becomes `replicas`.
+pub fn differing_volumes(view: &View<'_>, replicas: u8) -> Vec<VolumeId> {
+    let changeable = view.state.volumes.iter().filter(|(_, volume)| !has_fixed_count(view, volume));
+    let differing = changeable.filter(|(id, volume)| view.state.full_replicas(**id, volume) != replicas);
+    differing.map(|(id, _)| *id).collect()
 }
 
 /// One step of the search for surplus replicas.
