@@ -4,8 +4,11 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 
 use hay_common::random::Random;
+
+use crate::limits::FRESH_COPY_USE_MAX;
 
 const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
 
@@ -21,10 +24,13 @@ pub(crate) fn directory_identity(dir: &Path, random: &dyn Random) -> String {
     identity().unwrap_or_else(|_| format!("{:032x}", random.u128()))
 }
 
-/// Whether the newest file in `dir` was created after its last modification, as by `cp -a`, `rsync -a` and `tar`.
-pub(crate) fn is_fresh_copy(dir: &Path) -> bool {
-    let files = fs::read_dir(dir).into_iter().flatten().filter_map(|entry| entry.ok()?.metadata().ok());
-    let written = files.filter(|file| file.is_file() && file.len() > 0);
-    let times = written.filter_map(|file| Some((file.modified().ok()?, file.created().ok()?)));
-    times.max().is_some_and(|(modified, created)| created > modified)
+/// When the first file in `dir` was created, in milliseconds since 1970. `None` if the file system does not record
+/// that, or if the directory has been in use for longer than a copy would be before its first start.
+pub(crate) fn newly_filled_ms(dir: &Path) -> Option<u64> {
+    let entries = fs::read_dir(dir).ok()?.filter_map(|entry| entry.ok()?.metadata().ok());
+    let files: Vec<_> = entries.filter(fs::Metadata::is_file).collect();
+    let filled = files.iter().filter_map(|file| file.created().ok()).min()?;
+    let written = files.iter().filter_map(|file| file.modified().ok()).max()?;
+    let filled_ms = filled.duration_since(UNIX_EPOCH).ok()?.as_millis() as u64;
+    (written < filled + FRESH_COPY_USE_MAX).then_some(filled_ms)
 }

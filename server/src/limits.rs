@@ -70,6 +70,8 @@ pub const DISK_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 pub const DISK_PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest pause between attempts to open a directory that is readable but unusable.
 pub const DISK_REOPEN_DELAY_MAX: Duration = Duration::from_secs(60);
+/// A directory from before claims that was still written this long after it was copied has been moved, and is no copy.
+pub const FRESH_COPY_USE_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// The smallest `max_size` of a tier.
 pub const TIER_BYTES_MIN: u64 = 512 * MIB as u64;
 /// Minimum part of `max_size` that must remain for volumes after subtracting the share for promoted copies.

@@ -69,6 +69,7 @@ class Service(http.server.ThreadingHTTPServer):
 class Bucket(Service):
     def __init__(self):
         self.objects, self.checks_conditions = {}, True
+        self.modified = "2020-01-01T00:00:00Z"
         super().__init__()
 
     def answer(self, request):
@@ -98,7 +99,7 @@ class Bucket(Service):
         if "delimiter" in query:
             folders = sorted({name.removeprefix(prefix).partition("/")[0] for name in names})
             return "".join(f"<CommonPrefixes><Prefix>{prefix}{f}/</Prefix></CommonPrefixes>" for f in folders)
-        modified = "<LastModified>2020-01-01T00:00:00Z</LastModified>"
+        modified = f"<LastModified>{self.modified}</LastModified>"
         page = "".join(
             f"<Contents><Key>{name}</Key><Size>{len(self.objects[name])}</Size>{modified}</Contents>"
             for name in names[:PAGE_OBJECTS]

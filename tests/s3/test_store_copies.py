@@ -5,6 +5,8 @@ import os
 import shutil
 import signal
 import subprocess
+import time
+from pathlib import Path
 
 import pytest
 
@@ -28,22 +30,31 @@ def mock():
 
 
 @pytest.fixture
-def stores(tmp_path, mock):
-    """A running store with a cold file, and one that is yet to be copied from it. Only their access keys differ."""
+def pair(tmp_path, mock):
+    """Two stores that have not been started. Only their access keys differ."""
     original, copy = Store(tmp_path / "original"), Store(tmp_path / "copy")
     try:
         for store in original, copy:
-            store.use(mock.url, cold="s3://b/cold", offsite="s3://b/offsite")
+            store.use(mock.url, offsite="s3://b/offsite")
             store.variables["AWS_ACCESS_KEY_ID"] = store.directory.name
-        original.start(RARE_POINTS)
-        original.put("cold")
-        original.freeze("cold")
-        original.online("offsite wait")
         yield original, copy
         assert "panicked" not in original.log() + copy.log()
     finally:
         original.group.remove()
         copy.group.remove()
+
+
+@pytest.fixture
+def stores(pair, mock):
+    """A running store with a cold file, and one that is yet to be copied from it."""
+    for store in pair:
+        store.use(mock.url, cold="s3://b/cold")
+    original, _ = pair
+    original.start(RARE_POINTS)
+    original.put("cold")
+    original.freeze("cold")
+    original.online("offsite wait")
+    return pair
 
 
 def copy_directory(source, target):
@@ -107,6 +118,10 @@ def assert_owns_buckets(store, mock):
 def test_copy_of_a_stopped_server_changes_no_bucket_even_after_an_outage_at_both_starts(stores, mock):
     original, copy = stores
     original.stop()
+    data = original.directory / "data"
+    boot_id = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    identity = f"{boot_id}-{data.stat().st_dev}-{data.stat().st_ino}"
+    assert (data / "filer/offsite-original").read_text() == f"haystore off-site original 1\n{identity}\n"
     copy_data(original, copy)
     mock.quirk = lambda _: OUTAGE
     original.start(RARE_POINTS)
@@ -150,11 +165,42 @@ def test_copy_of_a_store_from_before_claims_leaves_the_claim_to_the_original(sto
     for key in [key for key in mock.objects if "/claims/" in key]:
         del mock.objects[key]
     copy_data(original, copy)
+    # Like `cp -r`, which keeps no modification times.
+    for file in (copy.directory / "data/cold").iterdir():
+        file.touch()
     copy.start(RARE_POINTS)
     assert_leaves_objects(copy)
     original.start(RARE_POINTS)
     assert_owns_buckets(original, mock)
     assert writes_of_copy(mock) == []
+
+
+def test_copy_of_a_restored_store_that_still_fetches_keeps_its_hold(pair, mock):
+    original, copy = pair
+    # Old holds have expired.
+    mock.modified = time.strftime("%FT%TZ", time.gmtime())
+    original.start("--offsite-every 200ms", data="first")
+    original.put("file")
+    original.online("offsite wait")
+    original.stop()
+    original.hay("offsite restore --cluster-key first/cluster.key --dir data --take-over")
+
+    def refuse_fetch(request):
+        is_fetch = request.method == "GET" and "/data/" in request.key
+        return is_fetch and s3_key(request.headers["Authorization"]) == "original" and (403, "AccessDenied")
+
+    mock.quirk = refuse_fetch
+    original.start("--offsite-every 200ms")
+    eventually(lambda: json.loads(status(original))["offsite"]["point_ms"])
+    snapshot(original, copy)
+    copy.start("--offsite-every 200ms")
+    eventually(lambda: json.loads(status(copy))["offsite"]["unfetched"] == 0)
+    eventually(lambda: "is an old copy of the store" in status(copy))
+    copy.stop()
+    assert writes_of_copy(mock) == []
+
+    mock.quirk = lambda _: None
+    eventually(lambda: any(key.endswith(".released") for key in list(mock.objects)))
 
 
 @pytest.mark.soak

@@ -20,7 +20,7 @@ use super::servers::ServerConnections;
 use super::slot::ServerSlot;
 use super::stores::{limited_disk, store_config};
 use super::{SharedConfig, blocking};
-use crate::copies::{directory_identity, is_fresh_copy};
+use crate::copies::{directory_identity, newly_filled_ms};
 use crate::limited_disk::LimitedDisk;
 use crate::limits::{DISK_PROBE_INTERVAL, DISK_REOPEN_DELAY_MAX, REPORT_POLL};
 use crate::mounts;
@@ -225,7 +225,7 @@ impl Supervisor {
         let (dir, random) = (self.directory.path.clone(), self.process.shared.random.clone());
         blocking(move || {
             let identity = directory_identity(&dir, random.as_ref());
-            Ok(Some(DirectoryFacts { identity, is_fresh_copy: is_fresh_copy(&dir) }))
+            Ok(Some(DirectoryFacts { identity, newly_filled_ms: newly_filled_ms(&dir) }))
         })
         .await
     }

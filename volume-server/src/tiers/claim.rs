@@ -26,8 +26,8 @@ const COPY_REASON: &str = "this store is a copy of another one, whose objects it
 pub struct DirectoryFacts {
     /// Differs from that of every copy that can be in use at the same time. It has no spaces.
     pub identity: String,
-    /// Whether no server has written to the directory since its files were copied.
-    pub is_fresh_copy: bool,
+    /// When the directory got its first file, unless it has been in use for long since. In milliseconds since 1970.
+    pub newly_filled_ms: Option<u64>,
 }
 
 /// Has the cold-tier server of `dir` take over its claim, unless another server still renews it. The server may be
@@ -129,7 +129,7 @@ impl Claimer {
     async fn check_and_renew(&self, watched: &mut Option<Unchanged>) -> Result<Duration, ClaimError> {
         let record = self.load().await?;
         // An original of a release without claims may be running, and shows nothing in the bucket.
-        if record == Record::Absent && self.directory.is_fresh_copy && !self.store.infos().is_empty() {
+        if record == Record::Absent && self.is_fresh_copy() {
             return self.give_up().await;
         }
         if self.bucket.access() == Access::ReadOnly {
@@ -154,6 +154,14 @@ impl Claimer {
         self.renew(record, found, verdict).await?;
         *watched = None;
         Ok(CLAIM_RENEW_EVERY)
+    }
+
+    /// Whether all volumes were made before the directory got its first file, so that they have been copied into it.
+    fn is_fresh_copy(&self) -> bool {
+        let newest_ms = self.store.infos().iter().map(|info| info.created_ms).filter(|ms| *ms > 0).max();
+        newest_ms
+            .zip(self.directory.newly_filled_ms)
+            .is_some_and(|(newest_ms, filled_ms)| newest_ms < filled_ms)
     }
 
     /// Whether a directory that does not hold the claim may take it now.

@@ -1,5 +1,6 @@
 //! Keeps the hold that `hay offsite restore` has written alive, for as long as the restored store needs its point.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hay_jobs::Next;
@@ -43,8 +44,10 @@ impl HoldKeeper {
             return Ok(Next::Idle(Duration::MAX));
         }
         let Ok(source) = core.offsite_source().await else { return Ok(Next::Idle(Duration::MAX)) };
+        // A copy of this store has the same incarnation, and must not end the hold while the original fetches.
+        let may_be_copy = !core.offsite.is_original.load(Ordering::SeqCst);
         if let Some(target) = target.filter(|target| target.repository.config.url == source.config.url)
-            && lacks_point
+            && (lacks_point || may_be_copy)
         {
             self.renew(core).await;
             return Ok(Next::Idle(target.every));
