@@ -50,7 +50,7 @@ pub use access::{audit, authentication, grant_list, permission_query, permission
 pub use apply::prefetch;
 pub use contents::{
     backup, chunking, cross_tenant, encryption, fences, gc, leaves, losses, merge, reconcile, reuse, savings,
-    staged, stored_backup,
+    spares, staged, stored_backup,
 };
 pub use features::{
     charging, compose, conversion, denials, directory_quotas, events, leases, links, offsite, presigned,

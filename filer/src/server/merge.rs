@@ -121,7 +121,7 @@ fn has_equal_or_better_storage(winner: &VolumeInfo, loser: &VolumeInfo) -> bool 
 }
 
 /// How many disks a healthy volume must lose to lose data. The shards can restore a coded volume's index.
-fn redundancy(volume: &VolumeInfo) -> usize {
+pub(super) fn redundancy(volume: &VolumeInfo) -> usize {
     volume.coding.as_ref().map_or(volume.members.len(), |coding| coding.parity_shards as usize + 1)
 }
 

@@ -27,7 +27,8 @@ pub(crate) mod offline;
 mod offsite;
 mod reader;
 pub(crate) mod requests;
-pub(crate) mod start;
+pub(crate) mod spares;
+mod start;
 pub(crate) mod state;
 pub(crate) mod stop;
 #[cfg(test)]

@@ -15,7 +15,9 @@ use crate::command::{
     client_command,
 };
 use crate::contents::directory_quota::counter;
-use crate::contents::{backup, encryption, gc, leaves, losses, manifest, merge, references, stored_backup};
+use crate::contents::{
+    backup, encryption, gc, leaves, losses, manifest, merge, references, spares, stored_backup,
+};
 use crate::features::principals::sign_in::Request;
 use crate::features::principals::{credentials, sign_in};
 use crate::features::session::{self, Admission};
@@ -120,6 +122,9 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
         Op::MarkGarbage { grace_ms, max } => gc::mark_garbage(context, *grace_ms, *max),
         Op::RemoveCopies { copies } => gc::remove_copies(context, copies),
         Op::Merge(request) => merge::merge(context, request),
+        Op::Reinstate { tenant, hash, spare, current } => {
+            spares::reinstate(context, *tenant, hash, *spare, *current)
+        }
         Op::ClearTenants => sweep::clear_tenants(context),
         Op::MoveEntries { tenant, entries } => pending_renames::move_entries(context, *tenant, *entries),
         Op::SweepSaved { tenant, tasks, entries } => saved::sweep::apply(context, *tenant, tasks, *entries),

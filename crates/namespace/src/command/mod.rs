@@ -242,6 +242,8 @@ pub enum Op {
     CountQuota { tenant: TenantId, rows: u32 },
     /// A native write with the labels of its file. See [`crate::tree::labels::SINCE`].
     WithLabels(Box<NewLabels>, Box<Op>),
+    /// Returns a tenant from its `current` copy to a [spare](crate::spares). See [`crate::reuse::SINCE`].
+    Reinstate { tenant: TenantId, hash: ContentHash, spare: CopyId, current: CopyId },
 }
 
 /// What the gateway knows about a native command besides its action.

@@ -34,6 +34,12 @@ pub(super) fn unprocessed_range(rows: &dyn Rows, range: Range<Key>) -> Result<Ra
     Ok(queue_start.max(range.start).min(range.end.clone())..range.end)
 }
 
+/// The part of the delete queue whose grace period has passed.
+pub(super) fn due_range(rows: &dyn Rows, grace_ms: u64) -> Result<Option<Range<Key>>, RowsError> {
+    let due = |until_ms| unprocessed_range(rows, keys::until(Family::DeleteQueue, until_ms));
+    markable_until_ms(rows, grace_ms)?.map(due).transpose()
+}
+
 /// Processes up to `max` queued copies whose grace period `grace_ms` has passed, and marks them for deletion.
 /// A copy that is referenced again just leaves the queue.
 pub(crate) fn mark_garbage(
@@ -41,11 +47,10 @@ pub(crate) fn mark_garbage(
     grace_ms: u64,
     max: u32,
 ) -> Result<Reply, RowsError> {
-    let Some(until_ms) = markable_until_ms(context.batch, grace_ms)? else {
+    let Some(range) = due_range(context.batch, grace_ms)? else {
         return Ok(Reply::Progress { done: 0, more: false });
     };
     let max = max as usize;
-    let range = unprocessed_range(context.batch, keys::until(Family::DeleteQueue, until_ms))?;
     let mut due = collect_keys(context.batch, &range, Order::Forward, max.saturating_add(1))?;
     let next = if due.len() > max { due.pop() } else { None };
     let more = next.is_some();
@@ -149,13 +154,7 @@ fn update_gc_counters(
 
 /// Whether any copy is due to be marked. Checking first avoids proposing a command, which costs an fsync.
 pub fn is_due(rows: &dyn Rows, grace_ms: u64) -> Result<bool, RowsError> {
-    match markable_until_ms(rows, grace_ms)? {
-        Some(until_ms) => {
-            let due = unprocessed_range(rows, keys::until(Family::DeleteQueue, until_ms))?;
-            Ok(first(rows, &due, Order::Forward)?.is_some())
-        }
-        None => Ok(false),
-    }
+    due_range(rows, grace_ms)?.map_or(Ok(false), |due| Ok(first(rows, &due, Order::Forward)?.is_some()))
 }
 
 /// A position in a scan of the marked copies.

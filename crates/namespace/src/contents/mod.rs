@@ -24,5 +24,6 @@ pub(crate) mod references;
 pub mod reuse;
 pub mod savings;
 pub(crate) mod shipping;
+pub mod spares;
 pub mod staged;
 pub mod stored_backup;

@@ -9,13 +9,13 @@ use hay_common::model::{Chunk, Copy, CopyState, Location};
 
 use crate::command::{ChunkRef, Context};
 use crate::contents::staged::remove_if_staged;
-use crate::contents::{cross_tenant, distinct, encryption, fences, imports, losses, reuse, shipping};
+use crate::contents::{cross_tenant, distinct, encryption, fences, imports, losses, reuse, shipping, spares};
 use crate::rows::{OpResult, Order, Rows, RowsError, first, meter, read, refuse};
 use crate::schema::charging::Source;
 use crate::schema::encryption::{EncryptedNeedleRow, encrypted_needle};
 use crate::schema::jobs::{self, merge_queue};
 use crate::schema::keys;
-use crate::schema::values::{Answer, ContentRefRow, CopyRow, EmptyValue, TokenRow};
+use crate::schema::values::{Answer, ContentRefRow, CopyRow, EmptyValue, SpareRow, TokenRow};
 
 /// Returns the tenant's reference row for a content, if a write may rely on its copy.
 pub(crate) fn live_reference(
@@ -80,7 +80,7 @@ pub(crate) fn add_reference_with_mode(
             let current_mode = current.map_or(Encryption::None, |copy| copy.codec.encryption());
             let live = current.filter(|copy| copy.state == CopyState::Live);
             let is_kept = match live.zip(chunk_ref.new_copy) {
-                Some((live, new)) => reuse::keeps_current(context, tenant, &live, &new, min_mode)?,
+                Some((live, new)) => reuse::keeps_current(context, &live, &new, min_mode)?,
                 None => false,
             };
             let used = match &chunk_ref.new_copy {
@@ -95,16 +95,13 @@ pub(crate) fn add_reference_with_mode(
                 Some(new) => {
                     let required =
                         encryption::mode_for_new_copy(context.batch, tenant, min_mode, current_mode)?;
-                    check_encryption_mode(context, tenant, new, required)?;
+                    check_encryption_mode(context, tenant, &hash, new, required)?;
                     add_copy(context, &hash, new)?;
                     context.batch.put(keys::copy_tenant(new.id, tenant), &EmptyValue);
                     queue_for_merge(context, &hash, new);
                     let old_copy_id = std::mem::replace(&mut reference_row.copy, new.id);
-                    match live.filter(|old| is_queued_unchecked(context, old, new)) {
-                        Some(_) => {
-                            context.batch.remove(keys::copy_tenant(old_copy_id, tenant));
-                            queue(context, &hash, old_copy_id)?;
-                        }
+                    match current.filter(|_| context.version >= reuse::SINCE) {
+                        Some(old) => release_replaced(context, tenant, &hash, &old, new)?,
                         None => release_copy(context, tenant, &hash, old_copy_id)?,
                     }
                     Some(*new)
@@ -132,7 +129,7 @@ pub(crate) fn add_reference_with_mode(
                 new => new,
             };
             let Some(new) = &new else { return copy_gone(&hash) };
-            check_encryption_mode(context, tenant, new, min_mode)?;
+            check_encryption_mode(context, tenant, &hash, new, min_mode)?;
             add_copy(context, &hash, new)?;
             context.batch.put(keys::copy_tenant(new.id, tenant), &EmptyValue);
             if chunk_ref.new_copy.is_some() {
@@ -149,12 +146,26 @@ pub(crate) fn add_reference_with_mode(
     }
 }
 
-/// Whether the `old` copy enters the delete queue without a scan for its other holders, which would make a small
-/// duplicate upload slower than a new one. The collector skips a copy that has a holder.
-fn is_queued_unchecked(context: &Context<'_, '_>, old: &Copy, new: &Copy) -> bool {
-    context.version >= reuse::SINCE
-        && matches!((old.location, new.location), (Location::Volume { .. }, Location::Staged { .. }))
-        && old.codec.encryption() != Encryption::Tenant
+/// Releases the `old` copy that an upload has replaced. It may be sound and better stored than the `new` one, so it
+/// becomes a [spare](spares) if it can.
+fn release_replaced(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    hash: &ContentHash,
+    old: &Copy,
+    new: &Copy,
+) -> Result<(), RowsError> {
+    context.batch.remove(keys::copy_tenant(old.id, tenant));
+    if old.codec.encryption() == Encryption::Tenant {
+        encryption::update_dependency(context, tenant, hash, new)?;
+    }
+    if !spares::can_stand_in(old, new) {
+        return queue_if_unused(context, hash, old.id, Some(old));
+    }
+    // The collector skips a copy that has other holders.
+    queue(context, hash, old.id)?;
+    context.batch.put(keys::delete_queue(context.log_ms, hash, old.id), &SpareRow { tenant });
+    Ok(())
 }
 
 /// Adds a reference from `tenant` to a chunk imported from `owner`. The importer uses the owner's copy, so no
@@ -214,11 +225,12 @@ pub(crate) fn copy_gone<T>(hash: &ContentHash) -> OpResult<T> {
 fn check_encryption_mode(
     context: &Context<'_, '_>,
     tenant: TenantId,
+    hash: &ContentHash,
     new_copy: &Copy,
     required: Encryption,
 ) -> OpResult<()> {
     if new_copy.codec.encryption() < required
-        || !encryption::uses_current_secret(context.batch, tenant, new_copy)?
+        || !encryption::uses_current_secret(context.batch, tenant, hash, new_copy)?
     {
         return encryption::policy_changed();
     }
@@ -371,13 +383,23 @@ pub(crate) fn release_copy(
     if row.is_some_and(|row| row.copy.codec.encryption() == Encryption::Tenant) {
         encryption::remove_dependency(context, tenant, hash)?;
     }
-    let is_marked = row.is_some_and(|row| row.copy.state == CopyState::PendingDeletion);
-    if is_marked || first(context.batch, &keys::holders(copy), Order::Forward)?.is_some() {
+    queue_if_unused(context, hash, copy, row.as_ref().map(|row| &row.copy))
+}
+
+/// The second half of [`release_copy`]. `stored` is what the row of the copy `id` holds.
+pub(crate) fn queue_if_unused(
+    context: &mut Context<'_, '_>,
+    hash: &ContentHash,
+    id: CopyId,
+    stored: Option<&Copy>,
+) -> Result<(), RowsError> {
+    let is_marked = stored.is_some_and(|copy| copy.state == CopyState::PendingDeletion);
+    if is_marked || first(context.batch, &keys::holders(id), Order::Forward)?.is_some() {
         return Ok(());
     }
-    match row {
-        Some(row) if remove_if_staged(context, hash, &row.copy)? => Ok(()),
-        _ => queue(context, hash, copy),
+    match stored {
+        Some(copy) if remove_if_staged(context, hash, copy)? => Ok(()),
+        _ => queue(context, hash, id),
     }
 }
 

@@ -84,18 +84,13 @@ pub(crate) fn own_copy(
 /// Whether the tenant keeps its `current` copy, although a write that needs `min_mode` has stored a `new` one.
 pub(crate) fn keeps_current(
     context: &Context<'_, '_>,
-    tenant: TenantId,
     current: &Copy,
     new: &Copy,
     min_mode: Encryption,
 ) -> Result<bool, RowsError> {
     let (current_mode, new_mode) = (current.codec.encryption(), new.codec.encryption());
-    if current_mode < min_mode.max(new_mode) {
-        return Ok(false);
-    }
     // The filer asks each upload for the encryption of the current copy. A copy with a stricter one was therefore
     // stored during this upload.
-    let is_preferred = context.version < SINCE
-        || new_mode < encryption::mode_for_new_copy(context.batch, tenant, min_mode, current_mode)?;
-    Ok(is_preferred && losses::is_trusted(context.batch, current)?)
+    let is_preferred = context.version < SINCE || new_mode < current_mode;
+    Ok(is_preferred && current_mode >= min_mode.max(new_mode) && losses::is_trusted(context.batch, current)?)
 }

@@ -355,7 +355,7 @@ impl Scan<'_> {
         }
         self.page.chunks.retain(|weak| !is_same(weak));
         let located = locate_chunk(self.rows, self.tenant, number, offset, chunk)?;
-        let required = encryption::upload_encryption(self.rows, self.tenant, mode)?;
+        let required = encryption::upload_encryption(self.rows, self.tenant, mode, None)?;
         let (path, source) = (item.path.to_owned(), item.source.cloned());
         self.page.chunks.extend(required.map(|required| WeakChunk { path, source, located, required }));
         Ok(())

@@ -18,7 +18,7 @@ use crate::command::{Caller, ChunkRef, Context, NewContent, Packed, Reply};
 use crate::contents::encryption::query::mode_for_upload;
 use crate::contents::references::{copy_gone, queue_for_merge, record_unused_copy};
 use crate::contents::staged::{count_unstaged, staging_totals};
-use crate::contents::{encryption, fences, losses, quota, reuse, shipping};
+use crate::contents::{encryption, fences, quota, reuse, shipping};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, refuse};
 use crate::schema::hints::FilePath;
 use crate::schema::keys::{self, Family};
@@ -101,10 +101,7 @@ pub(crate) fn stage_if_needed(
         if is_staged && current.state == CopyState::Live && current_mode >= required {
             return Ok(None);
         }
-        mode = match new_mode < current_mode && losses::is_trusted(context.batch, &current)? {
-            true => current_mode,
-            false => encryption::mode_for_new_copy(context.batch, tenant, required, current_mode)?,
-        };
+        mode = mode.max(current_mode);
     }
     if new_mode < mode {
         return copy_gone(&hash);

@@ -106,7 +106,7 @@ pub(super) fn check_write(
     let needs_secret = transfer.needs_secret(rows, bucket)?;
     let mode = if needs_secret { Encryption::None } else { transfer.required };
     Ok(WriteCheck {
-        required_encryption: encryption::upload_encryption(rows, bucket.tenant, mode)?,
+        required_encryption: encryption::upload_encryption(rows, bucket.tenant, mode, None)?,
         needs_secret,
         chunking,
         stage_bytes_max: 0,

@@ -183,6 +183,17 @@ impl Row for Counters {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EmptyValue;
 
+/// The value in the delete queue of a [spare](crate::spares). That of any other copy is [`EmptyValue`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpareRow {
+    /// The tenant whose upload has replaced the copy.
+    pub tenant: TenantId,
+}
+
+impl Row for SpareRow {
+    const NAME: &'static str = "spare copy";
+}
+
 /// The version of the database layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormatRow {

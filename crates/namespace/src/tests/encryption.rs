@@ -118,5 +118,22 @@ fn imported_content_is_never_reuploaded_as_plaintext() {
         let (_, params) = prepare_write(rows, tenant_id(3), Some("again"), Some((&hash, size))).unwrap();
         params.map(|params| (params.encryption, params.key.id))
     };
-    assert_eq!(upload_encryption(&rows), Some((Encryption::Content, key(2).id)));
+    assert_eq!(upload_encryption(&rows), Some((Encryption::Tenant, key(1).id)));
+}
+
+#[test]
+fn importer_without_a_secret_replaces_its_copy_under_the_owners() {
+    let mut rows = MemoryRows::new();
+    let mut driver = MultiTenant::open(&mut rows, 3);
+    driver.set_encryption(1, "", Some(Encryption::Tenant), Some(key(1))).unwrap();
+    driver.try_put(1, "gift", sealed(1, 100, Encryption::Tenant, 1)).unwrap();
+    driver.share(1, share_of("gift", 1)).unwrap();
+    driver.import(3, 1, "got").unwrap();
+    driver.try_put(3, "again", sealed(1, 101, Encryption::Tenant, 1)).unwrap();
+    driver.put(3, "plain", with_copy(1, 102));
+    assert!(driver.try_put(3, "other", sealed(2, 200, Encryption::Tenant, 1)).is_err());
+    let (copies, secrets) = copies_and_secrets(&rows, Caller::from(&token(3)), [chunk(1).hash]).unwrap();
+    assert_eq!((copies[0].id, secrets[0].id), (copy(101).id, key(1).id));
+    assert_eq!(problems(&rows), []);
+    assert_eq!(collect_keys(&rows, &secret_dependencies(key(1).id), Order::Forward, 9).unwrap().len(), 1);
 }

@@ -75,6 +75,7 @@ impl Postgres {
             | Op::RemoveCopies { .. }
             | Op::Unpin { .. }
             | Op::Merge(_)
+            | Op::Reinstate { .. }
             | Op::UpdateMergeQueue { .. }
             | Op::SaveCursor { .. }
             | Op::Meter(_)

@@ -13,14 +13,16 @@ use hay_common::retry::RetryPolicy;
 use hay_jobs::{Job, Next, Progress};
 use hay_namespace::backup::{backups, has_unpinnable};
 use hay_namespace::command::{MarkedCopy, Op};
-use hay_namespace::gc::{Cursor, is_due, marked_copies, needles};
+use hay_namespace::gc::{Cursor, marked_copies, needles};
 use hay_namespace::losses::is_abandoned;
 use hay_namespace::refusal::Refusal;
+use hay_namespace::spares;
 
 use crate::limits::{
     GC_BACKOFF_MAX, GC_BATCH_MAX, GC_INTERVAL, GC_INTERVAL_MIN, GC_MARK_COMMANDS_MAX, GC_THROTTLE_FACTOR,
 };
 use crate::server::core::{Core, StepResult};
+use crate::server::spares::reinstate_better;
 use crate::server::volumes::clients::RemoveNeedles;
 use crate::store::Effort;
 
@@ -164,18 +166,23 @@ async fn mark(
 ) -> Result<bool, Failure> {
     let grace = core.gc_status.lock().in_log_time(config.gc_grace, core.clock.monotonic());
     let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-    let is_due = move |rows: &dyn hay_namespace::rows::Rows| is_due(rows, grace_ms).map_err(Refusal::from);
+    let due = move |rows: &dyn hay_namespace::rows::Rows| Ok(spares::due(rows, grace_ms, GC_BATCH_MAX)?);
     for _ in 0..GC_MARK_COMMANDS_MAX {
         let started = core.clock.monotonic();
-        if !core.reader.query(Effort::Small, is_due).await? {
+        let (count, spares) = core.reader.query(Effort::Large, due).await?;
+        if count == 0 {
             return Ok(false);
         }
-        let op = Op::MarkGarbage { grace_ms, max: GC_BATCH_MAX as u32 };
+        if let Some(replicas) = core.loss_audit.replicas.get() {
+            reinstate_better(core, replicas.as_ref(), spares).await?;
+        }
+        // Copies that have become due meanwhile are not examined yet.
+        let op = Op::MarkGarbage { grace_ms, max: count as u32 };
         let StepResult { done, more } = core.propose_step(op).await?;
         round.done += done;
         metrics::counter!("hay_filer_gc_marked_copies_total").increment(done);
         throttle(core, started, progress).await;
-        if !more {
+        if !more || count < GC_BATCH_MAX {
             return Ok(false);
         }
     }

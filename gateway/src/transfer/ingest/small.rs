@@ -135,9 +135,7 @@ impl<W: FileWrite> SmallWrite<W> {
             return Ok(reply);
         }
         let is_reusable = match existing {
-            Some(copy) => {
-                may_reuse(writes, &chunk.hash, &copy, self.buffered.required_encryption.as_deref()).await
-            }
+            Some(copy) => may_reuse(writes, &chunk.hash, &copy).await,
             None => false,
         };
         let reference = if is_reusable {

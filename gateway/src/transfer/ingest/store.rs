@@ -92,9 +92,7 @@ pub(crate) async fn reuse_or_append(
         }
     }
     let is_reusable = match existing {
-        Some(copy) if !has_sent => {
-            may_reuse(writes, &chunk.hash, copy, buffered.required_encryption.as_deref()).await
-        }
+        Some(copy) if !has_sent => may_reuse(writes, &chunk.hash, copy).await,
         _ => has_sent,
     };
     if is_reusable {

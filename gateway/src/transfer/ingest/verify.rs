@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use hay_client::volume::{NeedleRange, Verdict};
-use hay_common::encryption::RequiredEncryption;
 use hay_common::ids::ContentHash;
 use hay_common::model::{Copy, Location};
 
@@ -13,28 +12,10 @@ use super::path::WritePath;
 /// After this long, an upload stores its bytes instead.
 const UPLOAD_VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Whether an upload may discard its bytes in favour of `copy`. Otherwise it stores them with the encryption
-/// `required`, and they replace the copy.
-pub(crate) async fn may_reuse(
-    writes: &WritePath,
-    hash: &ContentHash,
-    copy: &Copy,
-    required: Option<&RequiredEncryption>,
-) -> bool {
-    // The tenant may lack the secret of an imported copy.
-    let new_mode = required.map(|required| required.encryption).unwrap_or_default();
-    let would_weaken = new_mode < copy.codec.encryption();
-    let check = async {
-        // A read from the bucket takes longer than an append, and costs money.
-        if !would_weaken && is_cold(writes, copy).await {
-            return false;
-        }
-        match verify(writes, hash, copy).await {
-            Verdict::Intact => true,
-            Verdict::Degraded => would_weaken,
-            Verdict::Unreadable => false,
-        }
-    };
+/// Whether an upload may discard its bytes in favour of `copy`. Otherwise it stores them, and they replace the copy.
+pub(crate) async fn may_reuse(writes: &WritePath, hash: &ContentHash, copy: &Copy) -> bool {
+    // A read from the bucket takes longer than an append, and costs money.
+    let check = async { !is_cold(writes, copy).await && verify(writes, hash, copy).await == Verdict::Intact };
     // Boxed, so that it does not enlarge the future of every write.
     Box::pin(tokio::time::timeout(UPLOAD_VERIFY_TIMEOUT, check)).await.unwrap_or(false)
 }

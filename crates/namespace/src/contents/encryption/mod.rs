@@ -18,7 +18,7 @@ use hay_metadata::s3::ObjectEncryption;
 
 use crate::access::buckets::is_encrypted_by_default;
 use crate::command::Context;
-use crate::contents::policy;
+use crate::contents::{policy, reuse};
 use crate::limits::ENCRYPTION_POLICIES_MAX;
 use crate::rows::log_state::active_version;
 use crate::rows::{OpResult, Order, Rows, RowsError, entry_at, first, read, refuse};
@@ -36,6 +36,7 @@ mod secrets;
 pub use secrets::{KeyMaintenance, RewrappedContentKey, RewrappedSecret};
 pub(crate) use secrets::{
     add_dependency, apply_key_maintenance, ensure_own_secret, on_tenant_deleted, remove_dependency,
+    update_dependency,
 };
 
 pub use hay_metadata::policies::SetEncryption;
@@ -104,11 +105,13 @@ pub(crate) fn mode_for_new_copy(
     required: Encryption,
     current_mode: Encryption,
 ) -> Result<Encryption, RowsError> {
-    if current_mode <= required || tree_row(rows, tenant)?.is_none() {
+    if current_mode <= required || active_version(rows, u8::MAX)? >= reuse::SINCE {
+        return Ok(required.max(current_mode));
+    }
+    if tree_row(rows, tenant)?.is_none() {
         return Ok(required);
     }
-    // An imported copy may use a mode for which the tenant has no secret. Fall back to the next weaker mode,
-    // but no further.
+    // Older versions fall back to a weaker mode if the tenant has no secret for that of an imported copy.
     for candidate in [current_mode, Encryption::Content].into_iter().filter(|candidate| *candidate > required)
     {
         if secret_for(rows, tenant, candidate)?.is_some() {
@@ -142,6 +145,25 @@ fn secret_for(
     }
 }
 
+/// Like [`secret_for`], for a new copy of the content `replaced`. A tenant without a secret of its own goes on using
+/// the one on which its import of that content depends.
+fn secret_for_copy(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    mode: Encryption,
+    replaced: Option<&ContentHash>,
+) -> Result<Option<WrappedKey>, RowsError> {
+    match (secret_for(rows, tenant, mode)?, replaced) {
+        (None, Some(hash))
+            if mode == Encryption::Tenant && active_version(rows, u8::MAX)? >= reuse::SINCE =>
+        {
+            let imported: Option<ImportedKeyRow> = read(rows, &imported_key(tenant, hash))?;
+            imported.map_or(Ok(None), |row| secret(rows, row.secret))
+        }
+        (own, _) => Ok(own),
+    }
+}
+
 fn secret(rows: &dyn Rows, id: DomainKeyId) -> Result<Option<WrappedKey>, RowsError> {
     Ok(read::<DomainKeyRow>(rows, &domain_key(id))?.map(|row| row.wrapped(id)))
 }
@@ -151,16 +173,17 @@ fn missing_secret(subject: impl std::fmt::Display) -> RowsError {
 }
 
 /// Returns the mode and secret with which a gateway must encrypt the tenant's contents, or `None` for
-/// plaintext.
+/// plaintext. `replaced` is the content whose current copy has set the mode, if any.
 pub(crate) fn upload_encryption(
     rows: &dyn Rows,
     tenant: TenantId,
     encryption: Encryption,
+    replaced: Option<&ContentHash>,
 ) -> Result<Option<RequiredEncryption>, RowsError> {
     if encryption == Encryption::None {
         return Ok(None);
     }
-    let key = secret_for(rows, tenant, encryption)?;
+    let key = secret_for_copy(rows, tenant, encryption, replaced)?;
     let key = key.ok_or_else(|| missing_secret(format_args!("the data of tenant {tenant}")))?;
     Ok(Some(RequiredEncryption { encryption, key }))
 }
@@ -191,10 +214,11 @@ pub(crate) fn key_material_for(
 pub(crate) fn uses_current_secret(
     rows: &dyn Rows,
     tenant: TenantId,
+    hash: &ContentHash,
     new_copy: &Copy,
 ) -> Result<bool, RowsError> {
     let Some(encryption_params) = new_copy.codec.encryption_params() else { return Ok(true) };
-    let current_secret = secret_for(rows, tenant, new_copy.codec.encryption())?;
+    let current_secret = secret_for_copy(rows, tenant, new_copy.codec.encryption(), Some(hash))?;
     Ok(current_secret.is_some_and(|key| key.id == encryption_params.key))
 }
 

@@ -47,7 +47,7 @@ pub fn prepare_write(
     known: Option<(&ContentHash, u32)>,
 ) -> Result<(bool, Option<RequiredEncryption>), RowsError> {
     let (exists, upload_mode) = mode_for_upload(rows, tenant, required_mode(rows, tenant, path)?, known)?;
-    Ok((exists, upload_encryption(rows, tenant, upload_mode)?))
+    Ok((exists, upload_encryption(rows, tenant, upload_mode, known.map(|(hash, _)| hash))?))
 }
 
 /// Like [`prepare_write`], for a write that needs the mode `required`. Returns a mode instead of a secret.
@@ -90,15 +90,15 @@ pub(crate) fn filter_by_mode(
     required: Encryption,
     mut contents: Vec<(ContentHash, bool)>,
 ) -> OpResult<(Vec<bool>, Option<RequiredEncryption>)> {
-    if required == Encryption::None && tree_row(rows, tenant)?.is_none() {
-        return Ok((contents.into_iter().map(|(_, exists)| exists).collect(), None));
-    }
-    let mut upload_mode = required;
+    let (mut upload_mode, mut replaced) = (required, None);
     for (hash, exists) in &mut contents {
         match content_status(rows, tenant, hash)? {
             Some((.., current_mode)) => {
                 *exists &= current_mode >= required;
-                upload_mode = upload_mode.max(mode_for_new_copy(rows, tenant, required, current_mode)?);
+                let mode = mode_for_new_copy(rows, tenant, required, current_mode)?;
+                if mode > upload_mode {
+                    (upload_mode, replaced) = (mode, Some(*hash));
+                }
             }
             // The copy is another tenant's and follows that tenant's policy.
             None => *exists &= required == Encryption::None,
@@ -106,7 +106,7 @@ pub(crate) fn filter_by_mode(
     }
     Ok((
         contents.into_iter().map(|(_, exists)| exists).collect(),
-        upload_encryption(rows, tenant, upload_mode)?,
+        upload_encryption(rows, tenant, upload_mode, replaced.as_ref())?,
     ))
 }
 

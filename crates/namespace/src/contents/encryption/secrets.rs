@@ -8,6 +8,7 @@
 use hay_common::encryption::{Encryption, WrappedKey};
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, CopyId, DomainKeyId, TenantId};
+use hay_common::model::Copy;
 
 use super::to_stored;
 use crate::command::{Context, Reply};
@@ -128,6 +129,26 @@ pub(crate) fn remove_dependency(
     let Some(ImportedKeyRow { secret, .. }) = context.read(&key)? else { return Ok(()) };
     context.batch.remove(key);
     release_secret(context, secret, tenant, hash)
+}
+
+/// Adjusts a tenant's dependency when `new` replaces its copy encrypted in `tenant` mode. The dependency stays if
+/// `new` is encrypted with that other tenant's secret.
+pub(crate) fn update_dependency(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    hash: &ContentHash,
+    new: &Copy,
+) -> Result<(), RowsError> {
+    let (key, new_secret) =
+        (imported_key(tenant, hash), new.codec.encryption_params().map(|params| params.key));
+    match context.read::<ImportedKeyRow>(&key)?.map(|row| row.secret) {
+        Some(secret) if Some(secret) == new_secret && !is_owned_by(context, secret, tenant)? => {
+            // A wrapped content key belongs to the old copy.
+            context.batch.put(key, &ImportedKeyRow { secret, content_key: to_stored(&[]) });
+            Ok(())
+        }
+        _ => remove_dependency(context, tenant, hash),
+    }
 }
 
 fn release_secret(

@@ -201,6 +201,7 @@ fn job_commands_and_rows_are_fixed() {
     let (hash, copy, h) = (ContentHash([0xab; 32]), sample_id(CopyId::from_random), "ab".repeat(32));
     let (partition, cursor) = (Partition::of_content(&hash), CursorRow { next: vec![7], within: vec![8] });
     check(cursor.clone(), "0101070108");
+    check(crate::schema::values::SpareRow { tenant: tenant() }, &format!("0110{T}"));
     assert_eq!(jobs::cursor(0x22, partition), [0x0b, 0x22, 0x0a]);
     assert_eq!(jobs::merge_queue(&hash, copy), [&[0x2e][..], &hash.0, copy.as_bytes()].concat());
     for (op, bytes) in [
@@ -208,6 +209,10 @@ fn job_commands_and_rows_are_fixed() {
         (Op::UpdateMergeQueue { copies: vec![(hash, copy)], is_queued: true }, format!("2801{h}10{M}01")),
         (Op::SaveCursor { family: 0x22, partition, cursor }, "29220a01070108".to_owned()),
         (Op::ReencryptSecrets(Vec::new()), "2a00".to_owned()),
+        (
+            Op::Reinstate { tenant: tenant(), hash, spare: copy, current: copy },
+            format!("3210{T}{h}10{M}10{M}"),
+        ),
     ] {
         check(Proposal { wall_ms: 5, op }, &format!("0105{bytes}"));
     }

@@ -500,8 +500,8 @@ pub fn check_invariants(engine: &dyn Engine) -> Counters {
         "wrong number of holder rows"
     );
     // In a delete queue key, the copy id follows the family byte, a time and a hash.
-    let queued_copies: BTreeSet<CopyId> = rows_of::<EmptyValue>(&all_rows, Family::DeleteQueue)
-        .iter()
+    let queued_copies: BTreeSet<CopyId> = all_rows
+        .range(keys::all(Family::DeleteQueue))
         .map(|(key, _)| CopyId::from_slice(&key[1 + 8 + 32..]).unwrap())
         .collect();
     let queue_start =
@@ -589,7 +589,7 @@ pub fn check_invariants(engine: &dyn Engine) -> Counters {
     let expiring = rows_of::<EmptyValue>(&all_rows, Family::ManifestExpiry).len() + uploads.len();
     assert_eq!(expiring as u64, counted.manifests_unpublished);
     assert_eq!(rows_of::<EmptyValue>(&all_rows, Family::DrainQueue).len() as u64, counted.manifests_draining);
-    counted.delete_queue = rows_of::<EmptyValue>(&all_rows, Family::DeleteQueue).len() as u64;
+    counted.delete_queue = all_rows.range(keys::all(Family::DeleteQueue)).count() as u64;
     counted.sessions = rows_of::<SessionRow>(&all_rows, Family::Session).len() as u64;
     leases::audit_leases(&all_rows);
     let idempotency = rows_of::<IdempotencyRow>(&all_rows, Family::Idempotency).len();
