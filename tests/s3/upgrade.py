@@ -260,6 +260,7 @@ def restart_together(cluster, interrupted):
         cluster.child("filer-2").send_signal(signal.SIGCONT)
         wait_for_reason(cluster.operations_url("filer-2"), "inactive")
     require_refusal(cluster, f"and this server has {NEW_NUMBER}")
+    cluster.group.wait_for(cluster.require_newest_version)
     cluster.stop(*forgotten)
     if schema:
         cluster.start(OLD_BINARY, "filer-2")
@@ -269,7 +270,6 @@ def restart_together(cluster, interrupted):
         cluster.start(hay_binary(), name)
     for name in forgotten:
         cluster.wait_until_ready(name)
-    cluster.group.wait_for(cluster.require_newest_version)
     cluster.hay("wait --healthy")
 
 

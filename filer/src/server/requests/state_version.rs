@@ -11,6 +11,10 @@ use hay_namespace::rows::Rows;
 use crate::server::core::Core;
 use crate::store::Effort;
 
+/// The version that every release with this [protocol number](hay_proto::rpc::protocol) supports. Other filers cannot
+/// take part, so it is activated without asking. Uploads would otherwise rely on unverified copies while a filer is down.
+pub(crate) const PROTOCOL_STATE_VERSION: u8 = 28;
+
 /// Returns a query for the active version, for a filer that supports versions up to `supported`.
 pub(crate) fn query_version(supported: u8) -> impl Fn(&dyn Rows) -> OpResult<u8> + Send + 'static {
     move |rows| active_version(rows, supported).map_err(Refusal::from)
@@ -35,13 +39,18 @@ impl Core {
     /// Activates the highest version that all filers support, and returns the active version.
     ///
     /// # Errors
-    /// Fails if a filer has not reported its version, or if this filer is not the leader.
+    /// Fails if this filer is not the leader, or if a version above [`PROTOCOL_STATE_VERSION`] lacks a filer's report.
     pub async fn raise_version(&self) -> Result<u8, Failure> {
         let active = self.reader.query(Effort::Small, query_version(self.state_version)).await?;
+        let active = self.activate(PROTOCOL_STATE_VERSION.min(self.state_version), active).await?;
         if active >= self.state_version {
             return Ok(active);
         }
-        let version = self.backend.min_state_version().await?.min(self.state_version);
+        self.activate(self.backend.min_state_version().await?.min(self.state_version), active).await
+    }
+
+    /// Activates `version` if it is higher than `active`, and returns the higher one.
+    async fn activate(&self, version: u8, active: u8) -> Result<u8, Failure> {
         if version <= active {
             return Ok(active);
         }

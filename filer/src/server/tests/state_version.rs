@@ -7,6 +7,7 @@ use hay_real_postgres::Postgres as Server;
 
 use super::group::{ADDRESSES, eventually, join_as, leader};
 use super::*;
+use crate::server::requests::state_version::PROTOCOL_STATE_VERSION;
 
 /// The state-machine version of a hypothetical next release.
 const NEWER: u8 = STATE_VERSION + 1;
@@ -65,6 +66,31 @@ async fn version_is_raised_once_all_filers_support_it() {
     assert!(refusal.contains("use a newer release") || refusal.contains("upgrade this server"), "{refusal}");
     for filer in filers {
         filer.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn quorum_activates_the_version_of_the_protocol_number() {
+    let dirs = ADDRESSES.map(|_| tempfile::tempdir().unwrap());
+    let memory_network = MemoryNetwork::new(SeededRandom::shared(6));
+    for (running, state_version) in [(3, PROTOCOL_STATE_VERSION - 1), (2, PROTOCOL_STATE_VERSION)] {
+        let mut filers = Vec::new();
+        for n in 0..running {
+            let config =
+                FilerConfig { address: ADDRESSES[n].to_owned(), state_version, ..config(dirs[n].path()) };
+            let random = SeededRandom::shared((10 * running + n) as u64);
+            filers.push(join_as(config, &memory_network, &ADDRESSES, random).await.unwrap());
+        }
+        for filer in &filers {
+            eventually("the version is active", async || {
+                filer.core.is_version_active(state_version).await.ok().filter(|is_active| *is_active)
+            })
+            .await;
+        }
+        for (address, filer) in ADDRESSES.iter().zip(filers) {
+            memory_network.detach(address);
+            filer.shutdown().await.unwrap();
+        }
     }
 }
 
