@@ -1,7 +1,6 @@
 //! A store with cold volumes, written by an earlier release, opens intact and can be restored from its bucket.
 
 use std::process::Command;
-use std::time::{Duration, SystemTime};
 
 use sha2::{Digest, Sha256};
 
@@ -38,8 +37,8 @@ async fn open(archive: &str) -> (Store, Vec<File>) {
     let tier_dirs = TierDirs::new();
     tar(&tier_dirs, &["-xzf", archive]);
     // A store from before claims would count as a copy of a running one, unless it has been in use here for a day.
-    let later = SystemTime::now() + Duration::from_secs(2 * 24 * 3_600);
-    std::fs::File::open(tier_dirs.path("data/cold/node")).unwrap().set_modified(later).unwrap();
+    let node = tier_dirs.path("data/cold/node");
+    assert!(Command::new("touch").arg("--date=2 days").arg(node).status().unwrap().success());
     let store = start(tier_dirs);
     let (admin, mut files) = (store.admin(), Vec::new());
     for (path, bytes) in contents() {
