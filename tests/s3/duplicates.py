@@ -4,6 +4,7 @@ import base64
 import hashlib
 import json
 import os
+import re
 import subprocess
 import tempfile
 from pathlib import Path
@@ -164,18 +165,23 @@ def wait_until_packed(tenant):
     eventually(lambda: filer_status(tenant)["staging"]["contents"] == 0)
 
 
-def places(directory, data):
-    """The volume files below `directory` that have the end of `data`, each with its offset there."""
+def every_place(directory, data):
+    """Each volume file below `directory` and offset in it at which the end of `data` is stored."""
     found = []
     for path in sorted(directory.rglob("*.vol")):
         try:
-            offset = path.read_bytes().rfind(data[-64:])
+            found += [
+                (path, match.start()) for match in re.finditer(re.escape(data[-64:]), path.read_bytes())
+            ]
         except FileNotFoundError:
             # The volume has been moved or rewritten.
             continue
-        if offset >= 0:
-            found.append((path, offset))
     return found
+
+
+def places(directory, data):
+    """Like `every_place`, but only the last in each file."""
+    return list(dict(every_place(directory, data)).items())
 
 
 def damage(found):

@@ -72,10 +72,10 @@ class Server:
             process.child.wait()
             self.group.processes.remove(process)
 
-    def restart(self):
-        """Starts the killed processes again, with the same data and ports."""
+    def restart(self, *flags):
+        """Starts the killed processes again, with the same data and ports. Each also gets `flags`."""
         for name, (arguments, environment) in list(self._commands.items()):
-            self._start(name, arguments, environment)
+            self._start(name, [*arguments, *flags], environment)
         self.group.wait_for(self._ready_token)
 
     def logs(self):

@@ -18,8 +18,10 @@ from duplicates import (
     SMALL,
     STAGED,
     WAYS,
+    as_user,
     damage,
     delta,
+    every_place,
     filer_status,
     hay,
     original_of,
@@ -107,6 +109,61 @@ def test_replacement_of_an_encrypted_copy_is_encrypted(new_server):
             assert tenant.get(bucket, original_of(data)) == data
             assert tenant.file("GET", f"secret/{original_of(data)}").content == data
             assert places(server.directory, data) == [], "the replacement is not encrypted"
+
+
+@pytest.mark.parametrize("mode", ["content", "tenant"])
+def test_importer_without_a_policy_replaces_no_copy_with_plaintext(new_server, mode):
+    with new_server() as server:
+        owner, _ = new_bucket(server)
+        owner.admin("PUT", "encryption", json={"path": f"/tenant:{owner.name}/", "encryption": mode})
+        ways = [(put, STAGED), (s3_put, STAGED), (presigned, SMALL), (as_user, MEDIUM)]
+        contents = store_originals(owner, "gift", [size for _, size in ways])
+        share = owner.native("POST", "shares", json={"path": "gift/"}).json()["share_ref"]
+        tenant, bucket = new_bucket(server)
+        tenant.native("POST", "imports", json={"share_ref": share, "target_path": "got/"})
+        for (upload, _), data in zip(ways, contents, strict=True):
+            upload(tenant, bucket, original_of(data), data)
+        wait_until_packed(tenant)
+        for data in contents:
+            assert places(server.directory, data) == []
+            assert tenant.get(bucket, original_of(data)) == data
+            assert tenant.file("GET", f"got/{original_of(data)}").content == data
+
+
+@pytest.mark.parametrize("fault", ["lost", "fewer replicas"])
+def test_sound_copy_returns_if_its_replacement_is_worse(new_server, fault):
+    with new_server("--hot-dir", "a", "--hot-dir", "b", "--replicas", "1", **EMBEDDED) as server:
+        tenant, bucket = new_bucket(server)
+        ways = [(put, STAGED), (presigned, SMALL)]
+        contents = store_originals(tenant, bucket, [size for _, size in ways])
+        if fault == "fewer replicas":
+            wait_until_reported(server, 2)
+            used = [str(volume["id"]) for volume in volumes_of(server) if volume["needles"]]
+            as_administrator(server, "volume", "set-replicas", "2", *used, "--wait")
+        replacements = []
+        for (upload, _), data in zip(ways, contents, strict=True):
+            before = set(every_place(server.directory, data))
+            upload(tenant, bucket, "again", data)
+            wait_until_packed(tenant)
+            replacements += set(every_place(server.directory, data)) - before
+        assert len(replacements) == 2
+
+        server.kill()
+        if fault == "lost":
+            damage(replacements)
+        server.restart("--gc-grace", "1s")
+        eventually(lambda: filer_status(tenant)["delete_queue"] == 0)
+        if fault == "fewer replicas":
+            damage(
+                [
+                    found
+                    for data in contents
+                    for found in every_place(server.directory, data)
+                    if found in replacements
+                ]
+            )
+        for data in contents:
+            assert tenant.file("GET", f"{bucket}/{original_of(data)}").content == data
 
 
 def test_corrupt_copy_of_another_tenant_is_not_shared_but_healed(new_server):
