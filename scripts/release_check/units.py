@@ -150,7 +150,7 @@ def required(
     yield Unit("upgrade-rocksdb", "make test-upgrade T=rocksdb", 9, (BUILD,))
     yield Unit("upgrade-postgres", "make test-upgrade T=postgres", 1.5, (BUILD,))
     yield Unit("upgrade-distributed", "make test-upgrade T=distributed", 1.5, (BUILD,))
-    yield Unit("upgrade-peers", "make test-upgrade T=peers", 1, (BUILD,))
+    yield Unit("upgrade-peers", "make test-upgrade T=peers", 2, (BUILD,))
     for simulation in SIMULATIONS:
         yield from itertools.islice(simulation.batches(1), REQUIRED_SEEDS // simulation.batch_seeds)
     yield from rust_soak()

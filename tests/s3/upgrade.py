@@ -36,6 +36,12 @@ OLD_BINARY = Path(os.environ.get("HAY_OLD_BINARY") or ROOT / ".cache/old-hay").r
 OLD_NUMBER, NEW_NUMBER = "no protocol number", "protocol number 1"
 
 
+def newest_version_activated():
+    source = (ROOT / "crates/namespace/src/schema/state_version.rs").read_text()
+    version = re.search(r"const STATE_VERSION: u8 = (\d+)", source)[1]
+    return f"state-machine version activated version={version} "
+
+
 class OldCluster(Server):
     """Three masters, three volume servers with three tiers, three filers and two gateways."""
 
@@ -108,10 +114,8 @@ class OldCluster(Server):
         ]
 
     def require_newest_version(self):
-        source = (ROOT / "crates/namespace/src/schema/state_version.rs").read_text()
-        version = re.search(r"const STATE_VERSION: u8 = (\d+)", source)[1]
-        if f"state-machine version activated version={version} " not in self.logs():
-            raise BenchError(f"no filer has activated state-machine version {version}")
+        if newest_version_activated() not in self.logs():
+            raise BenchError(f"no filer has logged: {newest_version_activated()}")
 
     def close(self):
         logs = ROOT / "target/upgrade" / self.engine
@@ -386,3 +390,39 @@ def test_peers():
         stock.write()
         stock.verify(storage)
         cluster.succeed("fsck --cluster")
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("event", ["one_lost", "two_lost", "all_moved"])
+def test_peers_upgrade_after(event):
+    """Members that the old release's log names never answer."""
+    with temporary_cluster("upgrade") as cluster:
+        first, second, _ = machines = list(cluster.machines)
+        cluster.client = OLD_BINARY
+        for machine in machines:
+            machine.binary = OLD_BINARY
+        cluster.bootstrap("--replicas 3")
+        stock = Stock(cluster)
+        stock.write()
+        # The survivor of a forced recovery needs the whole log.
+        for machine in machines[::-1]:
+            cluster.stop(machine)
+        cluster.client = hay_binary()
+
+        if event == "all_moved":
+            survivors = machines = [cluster.add_machine() for _ in machines]
+            for old, new in zip(cluster.machines, survivors, strict=False):
+                old.directory.replace(new.directory)
+        elif event == "two_lost":
+            survivors = [first]
+            for role in "master", "filer":
+                recover = ["cluster", "force-recover", "--dir", first.directory, "--role", role, "--yes"]
+                cluster.group.run("force-recover", [hay_binary(), *recover])
+        else:
+            survivors = [first, second]
+        for machine in survivors:
+            machine.binary = hay_binary()
+            cluster.start(machine, machines)
+        eventually(lambda: any(newest_version_activated() in machine.log() for machine in survivors))
+        cluster.wait_until_ready(survivors[0], "?for=traffic")
+        stock.verify(survivors[0])
