@@ -143,7 +143,7 @@ def test_sound_copy_returns_if_its_replacement_is_worse(new_server, fault):
         replacements = []
         for (upload, _), data in zip(ways, contents, strict=True):
             before = set(every_place(server.directory, data))
-            upload(tenant, bucket, "again", data)
+            upload(tenant, bucket, str(len(data)), data)
             wait_until_packed(tenant)
             replacements += set(every_place(server.directory, data)) - before
         assert len(replacements) == 2
@@ -163,7 +163,8 @@ def test_sound_copy_returns_if_its_replacement_is_worse(new_server, fault):
                 ]
             )
         for data in contents:
-            assert tenant.file("GET", f"{bucket}/{original_of(data)}").content == data
+            # The original's location hint would lead to the old needle even if no row did.
+            assert tenant.file("GET", f"{bucket}/{len(data)}").content == data
 
 
 def test_corrupt_copy_of_another_tenant_is_not_shared_but_healed(new_server):
