@@ -2,6 +2,7 @@
 
 import json
 import random
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -255,6 +256,42 @@ def test_rival_recoveries_keep_their_writes_until_one_is_chosen(new):
     wait_until_superseded(rival)
     for machine in chosen, rival:
         assert [lookup(new, machine, name) for name in ("after", "rival")] == [200, 404]
+
+
+def test_a_recovered_copy_stops_its_original_which_can_be_recovered_in_turn(new):
+    group, key = new.group, new.machines[0].key_file
+    new.new_key(key)
+    addresses = {name: free_address() for name in ("original", "other", "copy")}
+    live = ["original", "other"]
+
+    def start(name, peers):
+        listed = ",".join(addresses[peer] for peer in peers)
+        flags = f"--listen {addresses[name]} --peers {listed} --cluster-key {key}"
+        group.start(name, [hay_binary(), "master", "--dir", group.directory / name, *flags.split()])
+
+    def logs(name):
+        return "".join(log.read_text() for log in group.directory.glob(f"{name}*.log"))
+
+    for name in live:
+        start(name, live)
+    eventually(lambda: any("became leader" in logs(name) for name in live))
+    group.kill(["original"])
+    shutil.copytree(group.directory / "original", group.directory / "copy")
+    start("original", live)
+
+    refused = offline("force-recover", group.directory / "copy", "--yes")
+    assert refused.returncode != 0 and "even if this directory is a copy" in refused.stderr
+    forced = offline("force-recover", group.directory / "copy", "--yes", "--ignore-reachable-members")
+    assert forced.returncode == 0, forced.stderr
+    # Only the copy knows both addresses, and it has the original's id.
+    start("copy", list(addresses))
+    eventually(lambda: all("member not started" in logs(name) for name in live))
+
+    group.kill(list(addresses))
+    assert "ALL writes" in offline("force-recover", group.directory / "original", "--yes").stderr
+    start("original", live)
+    start("copy", list(addresses))
+    eventually(lambda: SUPERSEDED in logs("copy"))
 
 
 def test_the_guard_waits_for_dns_and_refuses_without_an_answer(new):

@@ -192,7 +192,7 @@ fn reachable_warning(role: Role, reachable: &[String]) -> String {
     let name = role.name();
     format!(
         "{} accepted a connection. If that is one of these {name}s, it is not lost: restart the other members \
-         instead, because two groups would both accept writes. If it is a new {name}, stop it until this one \
+         instead, because a recovery would stop it. If it is a new {name}, stop it until this one \
          runs. If it is an unrelated process, add --ignore-reachable-members",
         reachable.join(", ")
     )
@@ -233,6 +233,10 @@ fn describe_plan(role: Role, survivor: &Survivor, written_ms: Option<u64>) -> Ve
         others.collect::<Vec<_>>().join(", ")
     ));
     lines.push("writes that only the other members acknowledged after that entry will be lost".to_owned());
+    lines.push(format!(
+        "any of them that still runs stops serving when it meets this {name}, even if this directory is a copy; \
+         rehearse only on a network that cannot reach them"
+    ));
     lines
 }
 

@@ -119,10 +119,8 @@ impl Receiver {
         }
         match kind {
             CallKind::Describe => {
-                // A sender with this member's id has not been checked.
-                if envelope.from != self.member {
-                    self.discoveries.hear_caller(&envelope.body);
-                }
+                // Also a sender with this member's id, which may have been recovered from a copy of its directory.
+                self.discoveries.hear_caller(&envelope.body);
                 Ok(wire::encode(&self.describe())?)
             }
             CallKind::Promise => self.promise(&envelope).await,
