@@ -6,7 +6,7 @@
 //!
 //! 1. `backend`, `config`, `reader`, `volumes`: the metadata, the settings and the volume servers.
 //! 2. `state`, `core`: what requests and jobs share, and the basic queries and commands.
-//! 3. `requests`, `merge`: the features of clients, and the merging of copies.
+//! 3. `requests`, `merge`, `spares`: the features of clients, and the choice between copies of a content.
 //! 4. `filer`: the handle that owns the core and the running jobs.
 //! 5. `losses`, `jobs`, `offsite`, `consolidation`, `webhooks`, `failover`: background work.
 //! 6. `dispatch`, `admin`: the entry points for clients and administrators.
