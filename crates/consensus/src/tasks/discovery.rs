@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::members::Members;
+use super::members::{Members, check_address};
 use crate::limits::{DISCOVERY_INTERVAL, RAFT_MEMBERS_MAX};
 use crate::network::Network;
 use crate::network::routes::{Addresses, Routes, choose_routes};
@@ -193,8 +193,10 @@ impl Discovery {
             peers.iter().filter(|(at, peer)| routes.get(&peer.member).is_some_and(|route| route == at));
         let mut advertised: Addresses = routed.map(|(_, peer)| (peer.member, peer.address.clone())).collect();
         advertised.insert(self.network.member.0, self.address.clone());
-        advertised
-            .retain(|id, address| !address.is_empty() && recorded.get(id).is_some_and(|old| old != address));
+        // A single server has no network address.
+        advertised.retain(|id, address| {
+            check_address(address).is_ok() && recorded.get(id).is_some_and(|old| old != address)
+        });
         for (member, address) in advertised {
             let group = &self.network.group;
             match self.members.update_address(MemberId(member), &address).await {

@@ -244,7 +244,7 @@ impl Members {
     }
 }
 
-fn check_address(address: &str) -> Result<(), MembersError> {
+pub(super) fn check_address(address: &str) -> Result<(), MembersError> {
     let port = address.rsplit_once(':').and_then(|(host, port)| {
         (!host.is_empty() && address.len() <= hay_common::limits::NODE_TEXT_BYTES_MAX)
             .then(|| port.parse::<u16>().ok())

@@ -30,6 +30,14 @@ async fn recover_with_seed(dir: &Path, disk: &SharedDisk, seed: Option<u64>) -> 
     force_single_node(dir, "test", Box::new(Journal::default()), disk, recovery).await
 }
 
+/// Returns why the member has stopped. It can meet its successor before its start has ended.
+async fn start_until_superseded(cluster: &mut Cluster, n: usize) -> String {
+    match cluster.try_start(n).await {
+        Ok(()) => tokio::time::timeout(TIMEOUT, cluster.group(n).wait_superseded()).await.unwrap(),
+        Err(error) => error.to_string(),
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survivor_recovers_alone_and_accepts_new_members() {
     let mut cluster = Cluster::bootstrapped(3, 40).await;
@@ -56,8 +64,7 @@ async fn survivor_recovers_alone_and_accepts_new_members() {
     assert_eq!(cluster.applied_commands(0), ["a", "b", "recovery", "alone"]);
     assert_eq!(cluster.group(0).status().members.len(), 1);
     // A former member returns unexpectedly.
-    cluster.start(1).await;
-    let reason = tokio::time::timeout(TIMEOUT, cluster.group(1).wait_superseded()).await.unwrap();
+    let reason = start_until_superseded(&mut cluster, 1).await;
     assert!(reason.contains("superseded by the forced recovery at m0:1"), "{reason}");
     cluster.write_among(&[0], "undisturbed").await;
     assert!(!cluster.applied_commands(1).contains(&"alone".to_owned()));
@@ -87,8 +94,8 @@ async fn survivor_recovers_alone_and_accepts_new_members() {
     cluster.network.drop_calls_to("m1:1");
     cluster.start(1).await;
     for n in [2, 0] {
-        cluster.start(n).await;
-        tokio::time::timeout(TIMEOUT, cluster.group(n).wait_superseded()).await.unwrap();
+        let reason = start_until_superseded(&mut cluster, n).await;
+        assert!(reason.contains("superseded by the forced recovery at m1:1"), "{reason}");
     }
     cluster.write_among(&[1], "last").await;
     cluster.stop().await;
