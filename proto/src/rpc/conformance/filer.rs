@@ -362,7 +362,6 @@ async fn only_gateways_act_for_principals(fixture: &Fixture) {
             client.list_shares(Request::new(Default::default())).await.err(),
             client.usage(Request::new(Default::default())).await.err(),
             client.encryption(Request::new(Default::default())).await.err(),
-            client.query(Request::new(Default::default())).await.err(),
             client.query_s3(Request::new(Default::default())).await.err(),
             client.losses(Request::new(Default::default())).await.err(),
             client.keep_keys(Request::new(Default::default())).await.err(),
@@ -372,6 +371,10 @@ async fn only_gateways_act_for_principals(fixture: &Fixture) {
             let code = answer.map(|status| to_failure(&status).code);
             assert_eq!(code, (role != Role::Gateway).then_some(ErrorCode::Forbidden), "{role:?}");
         }
+        // A stopping filer asks for a last recovery point.
+        let answer = client.query(Request::new(Default::default())).await.err();
+        let expected = (!matches!(role, Role::Gateway | Role::Filer)).then_some(ErrorCode::Forbidden);
+        assert_eq!(answer.map(|status| to_failure(&status).code), expected, "{role:?}");
     }
     assert_eq!(permissions::roles(Rpc::FilerBegin), [Role::Gateway]);
 }
