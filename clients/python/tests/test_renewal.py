@@ -39,7 +39,7 @@ class Gateway(BaseHTTPRequestHandler):
 
     def reply(self, status, body):
         self.send_response(status)
-        self.send_header("X-Haystore-Gateway", "?1")
+        self.send_header("X-Haystore-Gateway", "?1;protocol=1")
         self.end_headers()
         self.wfile.write(json.dumps(body).encode())
 
