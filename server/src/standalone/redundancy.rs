@@ -57,7 +57,7 @@ pub(super) fn backup_schedule(
 /// Creates the key of a new data directory at `path`.
 ///
 /// With `--begin-empty`, the key gets the cluster id of the tier directories that have outlived the old one, which is
-/// all that reading their files requires. A copy of the old key on each disk would instead give whoever obtains a
+/// all that reading their files requires. A copy of the old key on each disk would instead give the finder of a
 /// discarded disk full access to the running store.
 pub(super) fn create_key(
     args: &Args,

@@ -145,7 +145,7 @@ fn secret_for(
     }
 }
 
-/// Like [`secret_for`], for a new copy of the content `replaced`. A tenant without a secret of its own goes on using
+/// Like [`secret_for`], for a new copy of the content `replaced`. A tenant without a secret of its own keeps using
 /// the one on which its import of that content depends.
 fn secret_for_copy(
     rows: &dyn Rows,
