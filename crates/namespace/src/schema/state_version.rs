@@ -92,7 +92,10 @@
 ///
 /// Version 28 keeps the bytes of a duplicate upload instead of an unverified copy ([`crate::reuse::SINCE`]), and
 /// records whether the cluster key is saved ([`crate::offsite::SAVED_KEY_SINCE`]).
-pub const STATE_VERSION: u8 = 28;
+///
+/// Version 29 adds the arrival times of moved entries, the fences of mirror targets, and a trash for deletes in a shared
+/// namespace.
+pub const STATE_VERSION: u8 = 29;
 
 /// First state-machine version in which a public upload link can have the path of a directory.
 pub const FOLDER_UPLOADS_SINCE: u8 = 27;
