@@ -144,6 +144,8 @@ pub const HTTP_SHUTDOWN_LINGER: Duration = Duration::from_secs(2);
 pub const DRAINED_BODY_BYTES_MAX: usize = 64 * MIB;
 /// How long a response waits for the rest of an unneeded body, so that the connection can be reused.
 pub const UNREAD_BODY_TIMEOUT: Duration = Duration::from_millis(100);
+/// How much of a body is read to see whether it is blank, if the operation takes none.
+pub const UNEXPECTED_BODY_BYTES_MAX: usize = 64;
 /// How long a rejected body is drained.
 pub const DRAINED_BODY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Concurrent HTTP/2 streams per connection.

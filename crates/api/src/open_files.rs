@@ -13,6 +13,7 @@ pub const NO_FOLLOW_MOUNTS: &str = "mounts";
 
 /// A lock on an inclusive range of bytes. It may lie beyond the end of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct LockRange {
     pub first: u64,
     pub last: u64,

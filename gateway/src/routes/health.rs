@@ -32,6 +32,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .handler(Handler::Public(|_, _| Box::pin(async { Ok(health()) })))
             .binary_response("text/plain", [200])
             .summary("Returns 200 while the process is running.")
+            .lenient()
             .label(RouteLabel::Operations),
         Operation::get("/readyz", "getReadiness", AccessLevel::Public)
             .handler(Handler::Public(|app, head| Box::pin(async { Ok(ready(app, head.uri.query()).await) })))
@@ -43,11 +44,13 @@ pub(super) fn operations() -> Vec<Operation> {
                 "With `traffic`, returns 503 only if this gateway should leave its load balancer, because it has \
                  reached no serving filer for 10 seconds.",
             )])
+            .lenient()
             .label(RouteLabel::Operations),
         Operation::get("/metrics", "getMetrics", AccessLevel::Administrator)
             .handler(Handler::Public(|app, _| Box::pin(metrics(app))))
             .binary_response("text/plain", [200])
             .summary("Returns Prometheus metrics. A gateway can be configured to serve them without a token.")
+            .lenient()
             .label(RouteLabel::Operations),
     ]
 }

@@ -63,6 +63,7 @@ mod tenants;
 mod tiers;
 pub(crate) mod tree;
 mod tus;
+mod undeclared;
 mod undo;
 mod uploads;
 mod usage;
@@ -74,12 +75,12 @@ mod write_reply;
 use std::sync::{Arc, LazyLock};
 
 use http::Request;
-use http::request::Parts;
 use http_body::Body;
 
 use crate::admission::{Admission, Api, RequestKind, Subject};
 use crate::app::App;
 use crate::identity::auth::Authenticated;
+use crate::limits::{BODY_RATE_WINDOW, UNREAD_BODY_TIMEOUT};
 use crate::message::activity::InFlight;
 use crate::message::backlog::ClientBody;
 use crate::message::envelope;
@@ -90,8 +91,8 @@ use crate::routes::table::{BodyType, Call, Handler, HttpRequest, Operation, Rout
 use hay_client::filer::Connection;
 use hay_common::error::{ErrorCode, Failure};
 
-/// Every operation of the HTTP API. Routing, `Allow` headers, documented access levels and the OpenAPI
-/// document derive from this table.
+/// Every operation of the HTTP API. Routing, `Allow` headers, documented access levels, the accepted
+/// query parameters and the OpenAPI document derive from this table.
 ///
 /// To add an operation, add a row to `operations()` in its handler's module: method, path, operation ID,
 /// allowed callers and handler, followed by its description, request type and response types. `users.rs` has
@@ -181,11 +182,8 @@ pub(crate) async fn answer(
     let result = match found {
         // Health checks and the web pages' files need no permit, since they matter most under load.
         Some(found) if found.route.is_public(app.config.metrics_open) => {
-            let HttpRequest { mut head, body } = request;
-            // Dropping the body returns it to `unread_body`, which then drains what the client still sends.
-            drop(body);
-            head.extensions.insert(connection);
-            dispatch_public(app, found.route, &head).await
+            request.head.extensions.insert(connection);
+            dispatch_public(app, found.route, request).await
         }
         found => match admit(app, admission, found, &mut request).await {
             Ok(caller) => {
@@ -230,13 +228,42 @@ async fn admit(
     Ok(caller)
 }
 
-async fn dispatch_public(app: &Arc<App>, route: &'static Route, head: &Parts) -> Result<Reply, HttpError> {
-    match route.operation(&head.method).map(|operation| operation.handler) {
-        Some(Some(Handler::Public(handler))) => handler(app, head).await,
-        Some(_) => {
-            Err(HttpError::new(ErrorCode::Internal, "an authenticated route was dispatched as public"))
-        }
-        None => Err(HttpError::method(&route.allow)),
+async fn dispatch_public(
+    app: &Arc<App>,
+    route: &'static Route,
+    request: HttpRequest,
+) -> Result<Reply, HttpError> {
+    let HttpRequest { head, mut body } = request;
+    let operation = route.operation(&head.method).ok_or_else(|| HttpError::method(&route.allow))?;
+    let Some(Handler::Public(handler)) = operation.handler else {
+        return Err(HttpError::new(ErrorCode::Internal, "an authenticated route was dispatched as public"));
+    };
+    undeclared::check_query(operation, head.uri.query())?;
+    if undeclared::may_have_body(operation, &body) {
+        // The client is unknown, so it must not keep the gateway waiting.
+        Box::pin(undeclared::check_body(operation, &mut body, UNREAD_BODY_TIMEOUT)).await?;
+    }
+    // Dropping the body returns it to its `Unread`, which then drains what the client still sends.
+    drop(body);
+    handler(app, &head).await
+}
+
+/// Checks a request against its operation's row.
+async fn check_request(
+    app: &App,
+    caller: &Authenticated,
+    operation: &Operation,
+    request: &mut HttpRequest,
+) -> Result<(), HttpError> {
+    undeclared::check_query(operation, request.head.uri.query())?;
+    if undeclared::may_have_body(operation, &request.body) {
+        // The gateway waits only for a client whose token is valid.
+        Box::pin(app.whoami(caller)).await?;
+        Box::pin(undeclared::check_body(operation, &mut request.body, BODY_RATE_WINDOW)).await?;
+    }
+    match operation.body_type {
+        BodyType::Bytes(_) => envelope::check(&request.head.headers),
+        BodyType::Empty | BodyType::Json(_) => Ok(()),
     }
 }
 
@@ -245,14 +272,11 @@ pub(crate) async fn dispatch_authenticated(
     app: &Arc<App>,
     caller: Authenticated,
     found: Option<RouteMatch<'static, '_>>,
-    request: HttpRequest,
+    mut request: HttpRequest,
 ) -> Result<Reply, HttpError> {
     let error = match found.map(|found| (found, found.route.operation(&request.head.method))) {
         Some((RouteMatch { params, .. }, Some(operation))) => {
-            let checked = match operation.body_type {
-                BodyType::Bytes(_) => envelope::check(&request.head.headers),
-                BodyType::Empty | BodyType::Json(_) => Ok(()),
-            };
+            let checked = check_request(app, &caller, operation, &mut request).await;
             let options =
                 checked.and_then(|()| match request.head.method.is_safe() || caller.is_presigned() {
                     true => Ok(None),

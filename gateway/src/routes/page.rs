@@ -81,7 +81,7 @@ pub(super) fn file(
     run: PublicHandler,
 ) -> Operation {
     let operation = Operation::get(path, id, AccessLevel::Public).handler(Handler::Public(run));
-    operation.binary_response(media, [200]).label(RouteLabel::Operations)
+    operation.lenient().binary_response(media, [200]).label(RouteLabel::Operations)
 }
 
 /// A static file embedded in the binary.

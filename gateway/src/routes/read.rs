@@ -42,7 +42,7 @@ pub(super) const CIPHERTEXT: Parameter =
 
 pub(super) fn operations() -> Vec<Operation> {
     let reads = |operation: Operation| {
-        operation.headers(CONDITIONS).query([CIPHERTEXT]).errors([
+        operation.headers(CONDITIONS).query([CIPHERTEXT]).lenient().errors([
             ErrorCode::CustomerKeyRequired,
             ErrorCode::IsDirectory,
             ErrorCode::NotDirectory,

@@ -203,6 +203,8 @@ pub(crate) struct Operation {
     pub(crate) query: Vec<Parameter>,
     pub(crate) headers: Vec<Parameter>,
     pub(crate) body_type: BodyType,
+    /// See [`Operation::lenient`].
+    pub(crate) is_lenient: bool,
     /// Status and body of each successful response.
     pub(crate) responses: Vec<(u16, BodyType)>,
     /// Error codes beyond those common to all operations.
@@ -224,6 +226,7 @@ impl Operation {
             query: Vec::new(),
             headers: Vec::new(),
             body_type: BodyType::Empty,
+            is_lenient: false,
             responses: Vec::new(),
             codes: Vec::new(),
             label: RouteLabel::Admin,
@@ -300,9 +303,15 @@ impl Operation {
         self
     }
 
-    /// Sets the query parameters.
+    /// Sets the query parameters. A request with any other is refused before the handler runs.
     pub(crate) fn query(self, query: impl IntoIterator<Item = Parameter>) -> Self {
         Self { query: query.into_iter().collect(), ..self }
+    }
+
+    /// Ignores undeclared query parameters and bodies. Only for URLs to which browsers, mail programs, sign-on
+    /// services or monitors add their own.
+    pub(crate) fn lenient(self) -> Self {
+        Self { is_lenient: true, ..self }
     }
 
     /// Adds request headers.

@@ -97,6 +97,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .label(RouteLabel::Put),
         Operation::post("/api/tus/{id}", "tusOverride", AccessLevel::Editor)
             .handler(handler!(call => dispatch(call)))
+            .binary_body(APPEND_MEDIA_TYPE)
             .empty_response(204)
             .summary("Performs another tus request, for clients that cannot send its method.")
             .headers(REQUIRED_HEADERS)

@@ -325,13 +325,6 @@ async fn restore(call: Call<'_>) -> Result<Reply, HttpError> {
 /// Runs the step that the request selects, or else all steps.
 async fn run(app: &App, caller: Authenticated, op: UndoOp, head: &Parts) -> Result<Reply, HttpError> {
     let query = Query::parse(head.uri.query())?;
-    // Other removals have this parameter, and ignoring it would destroy data.
-    if query.flag("dry_run")? {
-        return Err(HttpError::new(
-            ErrorCode::InvalidArgument,
-            "this route has no dry run; list the items instead",
-        ));
-    }
     let step = query.text(STEP.name);
     let idempotency = idempotency::key(&head.headers)?.map(|key| {
         let request = serde_json::to_string(&(&op, step)).unwrap_or_default();

@@ -63,6 +63,7 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::get(ROUTE, "readPresigned", AccessLevel::Presigned)
             .handler(handler!(call => serve(call)))
             .query([SIGNATURE, ENTRY, AFTER, DOWNLOAD, PREVIEW, UNLOCK])
+            .lenient()
             .headers(super::read::CONDITIONS)
             .binary_response("application/octet-stream", [200, 206])
             .empty_response(204)
@@ -81,6 +82,7 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::put(ROUTE, "writePresigned", AccessLevel::Presigned)
             .handler(handler!(call => serve(call)))
             .query([SIGNATURE, NAME])
+            .lenient()
             .binary_body("application/octet-stream")
             .empty_response(204)
             .summary(
