@@ -123,7 +123,7 @@ impl Action {
             | Self::RecordSession(_)
             | Self::Review(_)
             | Self::Discard(_) => false,
-            Self::Upload(request) => !matches!(request, UploadOp::Abort { .. }),
+            Self::Upload(request) => !matches!(request, UploadOp::Abort { .. } | UploadOp::Forget { .. }),
             Self::SetPermission(set) => matches!(set.change, PermissionChange::Grant { .. }),
             Self::Administer(request) => request.change.grows(),
             Self::S3(command) => command.op.grows(),

@@ -35,6 +35,8 @@ pub enum UploadOp {
     Join(JoinUploads),
     /// Completes the upload with rechunked content.
     CompleteRechunked(CompleteRechunked),
+    /// Removes the stored result of a completed upload. Its file stays.
+    Forget { upload: UploadId },
 }
 
 /// Starts an upload.

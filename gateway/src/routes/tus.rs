@@ -46,6 +46,8 @@ const EXTENSIONS: &str =
 const APPEND_MEDIA_TYPE: &str = "application/offset+octet-stream";
 /// The status that tus defines for a checksum mismatch.
 const CHECKSUM_MISMATCH: u16 = 460;
+/// Starts the `Upload-Concat` header of an upload that joins partial ones.
+const FINAL_PREFIX: &str = "final;";
 /// URL prefix of an upload.
 const URL_PREFIX: &str = "/api/tus/";
 
@@ -107,9 +109,9 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::delete("/api/tus/{id}", "tusTerminate", AccessLevel::Editor)
             .handler(handler!(call => dispatch(call)))
             .empty_response(204)
-            .summary("Aborts an upload.")
+            .summary("Terminates an upload. The file of a finished upload stays.")
             .headers(REQUIRED_HEADERS)
-            .errors([ErrorCode::NotFound, ErrorCode::UploadConflict]),
+            .errors([ErrorCode::NotFound]),
     ]
 }
 
@@ -258,7 +260,7 @@ async fn post(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
     let HttpRequest { head, body } = request;
     let prefix = forwarded_prefix(&head.headers)?;
     let (params, target_caller) = parse_new_upload(app, caller, &head.headers).await?;
-    if let Some(parts) = params.note.concat.strip_prefix("final;") {
+    if let Some(parts) = params.note.concat.strip_prefix(FINAL_PREFIX) {
         return join(app, caller, target_caller, parts, &params, prefix).await;
     }
     if !matches!(params.note.concat.as_str(), "" | "partial") {
@@ -400,6 +402,12 @@ async fn patch(
     let (size, digest) = (header_byte_count(&head.headers, &UPLOAD_LENGTH)?, checksum(&head.headers)?);
     let mut upload = match handle.find(app).await? {
         UploadStatus::Open(upload) => upload,
+        UploadStatus::Done { client_metadata: note, .. }
+            if UploadNote::parse(&note).concat.starts_with(FINAL_PREFIX) =>
+        {
+            let text = "a concatenated upload cannot be changed; start a new upload";
+            return Err(HttpError::new(ErrorCode::Forbidden, text));
+        }
         // A retry of the final request, whose response was lost.
         UploadStatus::Done { result: UploadResult::Put(put), .. }
             if put.entry.size == offset && body.is_end_stream() =>
@@ -434,7 +442,13 @@ fn offset_reply(end: u64, expires_ms: Option<u64>) -> Reply {
 
 async fn terminate(app: &Arc<App>, caller: Authenticated, name: &str) -> Result<Reply, HttpError> {
     let handle = UploadHandle::parse(caller, name)?;
-    handle.abort(app).await?;
+    match handle.abort(app).await {
+        // The upload has finished. Its file stays, because it may have replaced another, or be in use.
+        Err(failure) if failure.code == ErrorCode::UploadConflict => {
+            app.deps.filer.forget_upload(token(&handle.caller), handle.id).await?;
+        }
+        aborted => aborted?,
+    }
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 

@@ -415,6 +415,11 @@ impl FilerClient {
         self.commit(caller, Action::Upload(UploadOp::Abort { upload, started_by })).await.map(drop)
     }
 
+    /// Removes the stored result of a completed upload. Its file stays.
+    pub async fn forget_upload(&self, caller: Caller, upload: UploadId) -> Result<(), Failure> {
+        self.commit(caller, Action::Upload(UploadOp::Forget { upload })).await.map(drop)
+    }
+
     /// Concatenates several uploads into one file.
     pub async fn join_uploads(
         &self,

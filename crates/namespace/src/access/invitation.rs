@@ -32,7 +32,10 @@ pub(crate) fn destination(action: &Action) -> Option<&str> {
             UploadOp::Complete(complete) => Some(&complete.path),
             UploadOp::CompleteRechunked(complete) => Some(&complete.path),
             UploadOp::Join(join) => Some(&join.file.path),
-            UploadOp::AddChunks(_) | UploadOp::SetSize { .. } | UploadOp::Abort { .. } => None,
+            UploadOp::AddChunks(_)
+            | UploadOp::SetSize { .. }
+            | UploadOp::Abort { .. }
+            | UploadOp::Forget { .. } => None,
         },
         Action::Sharing(Sharing { change, .. }) => match change {
             SharingChange::Import(import) => Some(&import.target),

@@ -393,6 +393,6 @@ pub fn is_valid_answer(action: &action::Action, answer: &Answer) -> bool {
                 ),
                 Answer::Put { .. }
             )
-            | (action::Action::Upload(UploadOp::Abort { .. }), Answer::Abandoned)
+            | (action::Action::Upload(UploadOp::Abort { .. } | UploadOp::Forget { .. }), Answer::Abandoned)
     )
 }

@@ -58,6 +58,7 @@ fn required_version(action: &Action) -> Option<u8> {
         Action::SetPermission(_) => Some(PERMISSIONS_SINCE),
         Action::Sharing(request) => Some(hay_namespace::shares::required_version(&request.change)),
         Action::Administer(request) => Some(hay_namespace::tenants::required_version(&request.change)),
+        Action::Upload(UploadOp::Forget { .. }) => Some(hay_namespace::uploads::FORGET_SINCE),
         Action::Upload(_) => Some(UPLOADS_SINCE),
         Action::Compose(_) => Some(COMPOSE_SINCE),
         Action::Discard(_) => Some(REFUSED_SINCE),

@@ -38,6 +38,8 @@ pub use hay_metadata::uploads::{
 
 /// First state-machine version with resumable uploads.
 pub const SINCE: u8 = 4;
+/// First state-machine version with [`UploadOp::Forget`].
+pub const FORGET_SINCE: u8 = 29;
 
 /// The placeholder expiry of an upload's manifest, which expires with the upload instead.
 const EXPIRES_WITH_UPLOAD: u64 = u64::MAX;
@@ -56,6 +58,7 @@ pub(crate) fn change(context: &mut Context<'_, '_>, auth: &TokenRow, request: &U
         }
         UploadOp::Join(request) => join::join(context, auth, request),
         UploadOp::CompleteRechunked(request) => complete::complete_rechunked(context, auth, request),
+        UploadOp::Forget { upload } => forget(context, &upload_key(*upload)),
     }
 }
 
@@ -157,6 +160,17 @@ fn abort(context: &mut Context<'_, '_>, upload_key: &UploadKey) -> OpResult<Answ
     Ok(Answer::Abandoned)
 }
 
+fn forget(context: &mut Context<'_, '_>, upload_key: &UploadKey) -> OpResult<Answer> {
+    let Some(row) = context.read::<UploadDoneRow>(&upload_key.done())? else { return upload_not_found() };
+    remove_result(context, upload_key, &row);
+    Ok(Answer::Abandoned)
+}
+
+fn remove_result(context: &mut Context<'_, '_>, upload_key: &UploadKey, row: &UploadDoneRow) {
+    context.batch.remove(upload_key.expiry(row.expires_ms));
+    context.batch.remove(upload_key.done());
+}
+
 fn discard_unpublished(
     context: &mut Context<'_, '_>,
     upload_key: &UploadKey,
@@ -186,8 +200,7 @@ fn remove_upload(context: &mut Context<'_, '_>, key: &[u8]) -> Result<(), RowsEr
         discard_unpublished(context, &upload_key, &row)?;
     }
     if let Some(row) = context.read::<UploadDoneRow>(&upload_key.done())? {
-        context.batch.remove(upload_key.expiry(row.expires_ms));
-        context.batch.remove(upload_key.done());
+        remove_result(context, &upload_key, &row);
     }
     Ok(())
 }

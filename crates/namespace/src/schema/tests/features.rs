@@ -139,6 +139,7 @@ fn golden_uploads() {
         (UploadOp::Abort { upload: id, started_by: None }, format!("04 10{M} 00")),
         (UploadOp::Join(join), format!("05 10{M} {sample_file} 00 01 10{M}02ac0203 {h}")),
         (UploadOp::CompleteRechunked(rechunked), format!("06 10{M} 0161 02ac0203 02 10{M} {h} 05 ac02 016e")),
+        (UploadOp::Forget { upload: id }, format!("07 10{M}")),
     ] {
         let command = ClientCommand { token, session, sequence: 7, action: Action::Upload(request) };
         let expected = format!("010500{h}10{M}07 0b {expected}").replace(' ', "");
