@@ -17,6 +17,7 @@ pub mod date;
 pub mod disk;
 pub mod encryption;
 pub mod error;
+pub mod filter;
 pub mod hashing;
 pub mod identity;
 pub mod ids;

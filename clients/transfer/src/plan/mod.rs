@@ -6,7 +6,6 @@ pub mod blocks;
 pub mod copy_queue;
 pub mod delta;
 pub mod failures;
-pub mod filter;
 pub mod guard;
 pub mod labels;
 pub mod matcher;
@@ -16,3 +15,5 @@ pub mod renamed;
 pub mod shared_ranges;
 pub mod sync;
 pub mod young_files;
+
+pub use hay_common::filter;
