@@ -405,8 +405,8 @@ pub const HISTORY_PATHS_BYTES_MAX: usize = 4_096;
 /// Contents that one command counts when a quota changes to distinct bytes.
 pub const DISTINCT_SCAN_CONTENTS_MAX: usize = 4_096;
 
-/// How long the owner can restore what another tenant has deleted through a link, whatever the trash's period.
-pub const LINKED_DELETE_KEPT: Duration = Duration::from_secs(24 * 3600);
+/// How long the trash keeps what another tenant deletes through a link or in a shared namespace, whatever its period.
+pub const FOREIGN_DELETE_KEPT: Duration = Duration::from_secs(24 * 3600);
 /// The size of such files that a tree keeps, as a multiple of its hard quota. One `rm -r` cannot reach it.
 pub const EXEMPT_QUOTAS_MAX: u64 = 4;
 /// The locked files, and separately the handles, of one restricted principal in one tree. Each holder counts.

@@ -19,6 +19,8 @@ use super::values::{DecodeRowError, PendingRename, Row, decode_current, decode_f
 pub const SINCE: u8 = 12;
 /// First state-machine version in which the trash records grants, and a lost file replaces no other.
 pub const SAFE_RESTORE_SINCE: u8 = 16;
+/// First state-machine version that keeps the deleted files of a shared namespace even without a trash period.
+pub const SHARED_DELETES_SINCE: u8 = 29;
 
 /// The due time of the task that completes a snapshot.
 pub const CAPTURE: u64 = 0;

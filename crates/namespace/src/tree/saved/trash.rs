@@ -10,7 +10,7 @@ use crate::access::permissions::object_of;
 use crate::command::Context;
 use crate::contents::{encryption, quota};
 use crate::limits::{
-    DELETE_BATCH_MAX, ENCRYPTION_POLICIES_MAX, EXEMPT_QUOTAS_MAX, FORMER_GRANTS_MAX, LINKED_DELETE_KEPT,
+    DELETE_BATCH_MAX, ENCRYPTION_POLICIES_MAX, EXEMPT_QUOTAS_MAX, FOREIGN_DELETE_KEPT, FORMER_GRANTS_MAX,
 };
 use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::grants::{GrantRow, grants_on};
@@ -27,16 +27,26 @@ fn retention(
 ) -> Result<Option<(u64, Accounting)>, RowsError> {
     let Some(tree) = context.read::<TenantRow>(&keys::tenant(tenant))? else { return Ok(None) };
     let period = tree.trash_keep_ms.map(Duration::from_millis);
-    // Only a delete with the option `edit` follows a link, and the gateway then sends it to the target's tree.
-    let may_follow_link = *kind == SavedKind::Deleted
-        && context.options.is_edit
-        && matches!(context.actor, Actor::Foreign(home, _) if home != tenant)
-        && !tree.is_shared_namespace();
-    if may_follow_link && context.version >= SAFEGUARDS_SINCE && period < Some(LINKED_DELETE_KEPT) {
+    if *kind == SavedKind::Deleted
+        && period < Some(FOREIGN_DELETE_KEPT)
+        && may_be_of_others(context, tenant, &tree)
+    {
         limit_exempt(context, tenant)?;
-        return Ok(Some((context.expiry_after(LINKED_DELETE_KEPT), Accounting::Exempt)));
+        return Ok(Some((context.expiry_after(FOREIGN_DELETE_KEPT), Accounting::Exempt)));
     }
     Ok(period.map(|period| (context.expiry_after(period), Accounting::Quota)))
+}
+
+/// Whether a delete may remove another tenant's files without its caller having noticed.
+fn may_be_of_others(context: &Context<'_, '_>, tenant: TenantId, tree: &TenantRow) -> bool {
+    if tree.is_shared_namespace() {
+        // A file does not record which member wrote it, so this also covers the deletes of the namespace's owners.
+        return context.version >= saved::SHARED_DELETES_SINCE && context.actor != Actor::Lifecycle;
+    }
+    // Only a delete with the option `edit` follows a link, and the gateway then sends it to the target's tree.
+    context.version >= SAFEGUARDS_SINCE
+        && context.options.is_edit
+        && matches!(context.actor, Actor::Foreign(home, _) if home != tenant)
 }
 
 /// Discards the oldest exempt items while they exceed [`EXEMPT_QUOTAS_MAX`]. Two tenants could otherwise store any amount.
