@@ -13,9 +13,9 @@ use crate::features::query::locate::chunks_of;
 use crate::rows::{OpResult, TreeView};
 use crate::schema::s3::objects::etag_of;
 use crate::schema::values::{Attribute, EntryRow};
-use crate::tree::audited;
 use crate::tree::versioning::history::Version;
 use crate::tree::versioning::lock;
+use crate::tree::{arrival, audited};
 
 /// Looks up an object. Reports a stale location hint and a cross-tenant read to `host`.
 pub(crate) fn look_up(
@@ -79,7 +79,7 @@ pub(crate) fn look_up(
         Vec::new()
     };
     let expiry = match is_current && bucket.settings.has_lifecycle {
-        true => lifecycle::expiry_of(&bucket.lifecycle(rows)?, &bucket.settings_key(&object.key), &entry),
+        true => expiry(rows, bucket, &object.key, &path, &entry)?,
         false => None,
     };
     let is_native = stored.is_none_or(|stored| stored.digests.is_none());
@@ -96,6 +96,24 @@ pub(crate) fn look_up(
     }
     let owner = if *aspect == ObjectAspect::Acl { bucket.owner_name(rows)? } else { String::new() };
     Ok(ObjectLookup::Found(Box::new(FoundObject { info, chunks, parts, tag_count, owner, is_native })))
+}
+
+/// When the current version of an object expires, and by which rule.
+fn expiry(
+    rows: &TreeView<'_>,
+    bucket: &Bucket,
+    key: &str,
+    path: &str,
+    entry: &EntryRow,
+) -> OpResult<Option<(u64, String)>> {
+    let rules = bucket.lifecycle(rows)?;
+    let key = bucket.settings_key(key);
+    // Only an object that a rule selects needs the reads of its directories.
+    if lifecycle::expiry_of(&rules, &key, entry, entry.modified_ms).is_none() {
+        return Ok(None);
+    }
+    let arrival = arrival::of_path(&bucket.objects(rows), bucket.tenant, path, entry)?;
+    Ok(lifecycle::expiry_of(&rules, &key, entry, arrival.ms))
 }
 
 /// Converts a version, with all its settings.

@@ -1,5 +1,6 @@
 //! The filer's persistent schema: keys and values, without the logic that writes them.
 
+pub mod arrival;
 mod audit;
 mod backups;
 pub mod charging;

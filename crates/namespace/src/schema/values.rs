@@ -8,6 +8,7 @@ use hay_common::model::{Chunk, EntryInfo, EntryKind};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::arrival::Arrival;
 use super::hints::LocationHint;
 use super::hot_rows::{HotRow, hot_row};
 use super::links::StoredTarget;
@@ -376,6 +377,8 @@ pub enum Attribute {
     BoundUntil(u64),
     /// The tree's owner has allowed writes through this read-only link, while the link has this path.
     AcceptedAt(String),
+    /// The last move or restore of the entry. It also counts for everything below a directory.
+    Arrived(Arrival),
 }
 
 /// SHA-256 of the empty input.
@@ -471,6 +474,7 @@ impl EntryRow {
                 | Attribute::Permanent
                 | Attribute::BoundUntil(_)
                 | Attribute::AcceptedAt(_)
+                | Attribute::Arrived(_)
                 | Attribute::LocationHint(_) => {}
             }
         }

@@ -1,5 +1,6 @@
 //! Changes to the entries of a tree, which the native API and S3 share.
 
+pub(crate) mod arrival;
 pub mod audited;
 pub(crate) mod buckets;
 pub mod delete;

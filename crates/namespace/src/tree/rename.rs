@@ -16,6 +16,7 @@ use crate::schema::path::EntryPath;
 use crate::schema::values::{
     Answer, FileSummary, ObjectEvent, PendingRename, TenantRow, TokenRow, TreeChange,
 };
+use crate::tree::arrival;
 use crate::tree::buckets::{self, check_renamable};
 use crate::tree::delete::remove_all;
 use crate::tree::directory::{
@@ -49,7 +50,7 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
         check_no_kind_conflict(context.batch, tenant, from)?;
     }
     check_condition(&request.condition, from.as_str(), existing.as_ref())?;
-    let Some(existing) = existing else {
+    let Some(mut existing) = existing else {
         check_no_link(context.batch, tenant, from)?;
         return refuse(ErrorCode::NotFound, format!("{:?} not found", request.from));
     };
@@ -80,6 +81,12 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
             replaced,
         });
     }
+    let old_key = keys::entry(tenant, from.as_str().as_bytes());
+    arrival::stamp(context, tenant, &mut existing)?;
+    if existing.stamp().is_some() {
+        // The stamp moves with the row, at once or in the background.
+        context.batch.put(old_key.clone(), &existing);
+    }
     let renamed = TreeChange::Renamed {
         id: existing.id,
         from: request.from.clone(),
@@ -96,7 +103,6 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
     buckets::on_rename(context, tenant, from, to, existing.id)?;
     moves::on_rename(context, tenant, existing.id, to.as_str())?;
     let batch_size = (request.batch_size as usize).clamp(1, RENAME_BATCH_ENTRIES_MAX);
-    let old_key = keys::entry(tenant, from.as_str().as_bytes());
     let range = match from.is_directory() {
         true => keys::under(old_key.clone()),
         false => old_key.clone()..[old_key.as_slice(), &[0]].concat(),

@@ -13,6 +13,7 @@ use crate::contents::quota;
 use crate::rows::OpResult;
 use crate::schema::keys;
 use crate::schema::values::{Attribute, EntryRow, FileSummary, ObjectEvent, TreeChange};
+use crate::tree::arrival;
 use crate::tree::directory::{shared_entries, track_path_size};
 use crate::tree::feed::{append_events, append_object_event};
 use crate::tree::saved::trash;
@@ -53,6 +54,7 @@ pub(super) fn save_by_rename(
         release(context, tenant, &replaced)?;
     }
     file.version = version;
+    arrival::stamp(context, tenant, &mut file)?;
     context.batch.put(keys::entry(tenant, to.as_bytes()), &file);
     track_path_size(context, tenant, to)?;
     let change = TreeChange::Renamed {

@@ -499,7 +499,8 @@ fn describes_content(attribute: &Attribute) -> bool {
         | Attribute::Placeholder
         | Attribute::Permanent
         | Attribute::BoundUntil(_)
-        | Attribute::AcceptedAt(_) => false,
+        | Attribute::AcceptedAt(_)
+        | Attribute::Arrived(_) => false,
     }
 }
 

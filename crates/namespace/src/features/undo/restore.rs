@@ -27,7 +27,6 @@ use crate::schema::keys;
 use crate::schema::path::EntryPath;
 use crate::schema::saved::{self, SetRow};
 use crate::schema::values::{Attribute, Content, EntryRow, UsageRow};
-use crate::tree::audited;
 use crate::tree::directory::{make_parents, missing_parents, track_path_size};
 use crate::tree::lost_files::{affecting_files, may_be_lost};
 use crate::tree::pending_renames::check_name_available;
@@ -35,6 +34,7 @@ use crate::tree::put::{EntryWrite, store_entry};
 use crate::tree::saved::{
     Scanned, addressed_entry, count, detached, prefetch_contents, scan_entries, store, totals_of, unlink,
 };
+use crate::tree::{arrival, audited};
 
 /// Applies one step of a restore.
 pub(super) fn restore(
@@ -305,7 +305,9 @@ impl Run<'_> {
         missing.iter().rev().try_for_each(|parent| self.restore_policy(context, parent, parent))?;
         self.next_id = id.wrapping_add(1 + missing.len() as u128);
         self.work += missing.len();
-        let entry = EntryRow { id: EntryId::from_random(id), ..detached(entry) };
+        let mut entry = EntryRow { id: EntryId::from_random(id), ..detached(entry) };
+        // Each entry gets its own stamp. One on an existing directory would also cover the files that never left it.
+        arrival::stamp(context, tenant, &mut entry)?;
         match content {
             Content::Directory if existing.is_some() => return Ok(()),
             Content::Directory => {
@@ -392,8 +394,11 @@ impl Run<'_> {
             .extend(existing.as_ref().is_some_and(EntryRow::has_grants).then_some(Attribute::HasGrants));
         let write = EntryWrite { path, existing, entry_id, content, attributes };
         let row = store_entry(context, tenant, write, settings.as_ref(), &self.usage_before)?;
-        // With its old time, a version would be out of order, and a lifecycle rule would expire the file again.
-        if settings.is_none_or(|settings| settings.versioning == Versioning::Off && !settings.has_lifecycle) {
+        // With its old time, a version would be out of order, and a lifecycle rule would expire an unstamped file again.
+        let is_stamped = row.stamp().is_some();
+        if settings.is_none_or(|settings| {
+            settings.versioning == Versioning::Off && (is_stamped || !settings.has_lifecycle)
+        }) {
             context.batch.put(keys::entry(tenant, path.as_bytes()), &EntryRow { modified_ms, ..row });
         }
         Ok(())

@@ -16,6 +16,7 @@ use crate::schema::path::escape::unescape;
 use crate::schema::s3::multipart::{MultipartRow, upload, upload_in, upload_prefix};
 use crate::schema::s3::objects::{history, history_in, history_of, history_under};
 use crate::schema::values::{EntryRow, Row, TenantRow};
+use crate::tree::arrival::Arrivals;
 use crate::tree::versioning::lock::is_locked;
 
 /// A bucket's rules at one time.
@@ -95,11 +96,21 @@ impl Expirer {
     }
 
     /// Whether the item whose row is `value` has expired. `rows` has the tenant's overlay.
-    pub fn is_due(&self, rows: &dyn Rows, item: &Expired, value: &[u8]) -> Result<bool, RowsError> {
+    pub fn is_due(
+        &self,
+        rows: &dyn Rows,
+        arrivals: &mut Arrivals,
+        item: &Expired,
+        value: &[u8],
+    ) -> Result<bool, RowsError> {
         match item {
             // The bucket's own directory is not an object.
-            Expired::Current(key) => {
-                Ok(!key.is_empty() && self.is_latest_due(&self.key_of(item), &EntryRow::decode(value)?))
+            Expired::Current(key) if key.is_empty() => Ok(false),
+            Expired::Current(_) => {
+                let (key, entry) = (self.key_of(item), EntryRow::decode(value)?);
+                // A file did not arrive before it was written, so a young one needs no further reads.
+                Ok(self.is_latest_due(&key, &entry, entry.modified_ms)
+                    && self.is_latest_due(&key, &entry, arrivals.of(rows, &self.path(item), &entry)?.ms))
             }
             Expired::History(..) => self.is_history_due(rows, item, &EntryRow::decode(value)?),
             Expired::Upload(..) => {
@@ -121,8 +132,8 @@ impl Expirer {
     }
 
     /// A lock does not matter here, because a bucket with locks keeps the version behind a delete marker.
-    fn is_latest_due(&self, key: &str, latest: &EntryRow) -> bool {
-        self.schedule().current(key, latest).is_some_and(|(ms, _)| ms <= self.now_ms)
+    fn is_latest_due(&self, key: &str, latest: &EntryRow, arrived_ms: u64) -> bool {
+        self.schedule().current(key, latest, arrived_ms).is_some_and(|(ms, _)| ms <= self.now_ms)
     }
 
     fn is_history_due(&self, rows: &dyn Rows, item: &Expired, version: &EntryRow) -> Result<bool, RowsError> {
@@ -130,7 +141,7 @@ impl Expirer {
         let needed =
             |replaced_ms| self.schedule().newer_versions_needed(&key, version, replaced_ms, self.now_ms);
         // A version was not replaced before it was written, so a young one needs no further reads.
-        let is_due_marker = version.delete_marker && self.is_latest_due(&key, version);
+        let is_due_marker = version.delete_marker && self.is_latest_due(&key, version, version.modified_ms);
         if (needed(version.modified_ms).is_none() && !is_due_marker) || is_locked(version, self.log_ms) {
             return Ok(false);
         }

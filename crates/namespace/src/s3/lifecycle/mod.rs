@@ -14,6 +14,7 @@ use crate::command::{Context, Expired, Expiry};
 use crate::limits::LIFECYCLE_BATCH_MAX;
 use crate::rows::{OpResult, RenameOverlay, Rows, RowsError};
 use crate::schema::values::{EntryRow, Row};
+use crate::tree::arrival::Arrivals;
 
 pub use self::rules::DAY;
 pub(crate) use self::rules::expiry_of;
@@ -29,11 +30,12 @@ pub(crate) fn expire(context: &mut Context<'_, '_>, request: &Expiry) -> OpResul
     context.batch.set_overlay(overlay);
     let items = || request.items.iter().take(LIFECYCLE_BATCH_MAX);
     context.batch.prefetch(items().map(|item| expirer.row_key(item)).collect())?;
+    let mut arrivals = Arrivals::new(tenant);
     let mut removed = 0;
     for item in items() {
         let row_key = expirer.row_key(item);
         let Some(value) = context.batch.get(&row_key)? else { continue };
-        if !expirer.is_due(context.batch, item, &value)? {
+        if !expirer.is_due(context.batch, &mut arrivals, item, &value)? {
             continue;
         }
         // A delete takes consecutive ids from its seed, at most one for each segment of its path.

@@ -10,8 +10,13 @@ use crate::schema::values::{Content, EntryRow};
 pub const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Returns when the current version of an object expires, with the id of the rule that expires it first.
-pub(crate) fn expiry_of(rules: &[LifecycleRule], key: &str, entry: &EntryRow) -> Option<(u64, String)> {
-    let (ms, rule) = Schedule { rules, day_ms: DAY.as_millis() as u64 }.current(key, entry)?;
+pub(crate) fn expiry_of(
+    rules: &[LifecycleRule],
+    key: &str,
+    entry: &EntryRow,
+    arrived_ms: u64,
+) -> Option<(u64, String)> {
+    let (ms, rule) = Schedule { rules, day_ms: DAY.as_millis() as u64 }.current(key, entry, arrived_ms)?;
     Some((ms, rule.id.clone()))
 }
 
@@ -43,14 +48,14 @@ impl<'r> Schedule<'r> {
     }
 
     /// When the latest version expires. A delete marker must also be the only version.
-    pub fn current(self, key: &str, latest: &EntryRow) -> Option<(u64, &'r LifecycleRule)> {
+    pub fn current(self, key: &str, latest: &EntryRow, arrived_ms: u64) -> Option<(u64, &'r LifecycleRule)> {
         let can_expire = match latest.content {
             // Removing a folder marker would also end its directory's grants, shares and policies.
             Content::Directory | Content::Link | Content::Mount => false,
             Content::Empty | Content::Chunk(_) | Content::Manifest { .. } => true,
         };
         let expiry = |rule: &'r LifecycleRule| match rule.expiration.filter(|_| can_expire)? {
-            Expiration::Days(days) => Some((self.after_days(latest.modified_ms, days), rule)),
+            Expiration::Days(days) => Some((self.after_days(arrived_ms, days), rule)),
             Expiration::Date(ms) => Some((ms, rule)),
             Expiration::ExpiredDeleteMarker(is_on) => (is_on && latest.delete_marker).then_some((0, rule)),
         };
@@ -74,6 +79,7 @@ impl<'r> Schedule<'r> {
     }
 
     /// A time before which a version does not expire, whatever happens to its tags and to the key's other versions.
+    /// Its arrival is never earlier than its write.
     pub fn earliest(self, key: &str, version: &EntryRow, is_history: bool) -> Option<u64> {
         let is_object = !matches!(version.content, Content::Directory | Content::Link | Content::Mount);
         let may_be_latest = is_object && (!is_history || version.delete_marker);

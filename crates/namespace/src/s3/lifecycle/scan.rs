@@ -14,6 +14,7 @@ use crate::schema::keys::{self, Family, Key};
 use crate::schema::path::escape::rows_under;
 use crate::schema::s3::buckets::bucket_in;
 use crate::schema::values::FeedRow;
+use crate::tree::arrival::Arrivals;
 
 /// The families that hold a bucket's items, in key order.
 const FAMILIES: [Family; 3] = [Family::Entry, Family::History, Family::Multipart];
@@ -83,6 +84,7 @@ fn scan_bucket(
     survey: &mut Option<Survey>,
 ) -> Result<Option<Key>, RowsError> {
     let (mut examined, mut next_row) = (0, None);
+    let mut arrivals = Arrivals::new(expirer.tenant);
     for family in FAMILIES {
         let (ranges, order) = remaining_ranges(expirer, family, start);
         for range in ranges {
@@ -94,7 +96,7 @@ fn scan_bucket(
                 examined += 1;
                 let item =
                     expirer.item_at(family, row_key).ok_or_else(|| RowsError::truncated_key(family))?;
-                if expirer.is_due(rows, &item, value)? {
+                if expirer.is_due(rows, &mut arrivals, &item, value)? {
                     survey.iter_mut().filter(|_| family != Family::Multipart).for_each(Survey::add_expired);
                     items.push(item);
                 } else if let Some(survey) = survey.as_mut()

@@ -13,6 +13,7 @@ use crate::rows::{OpResult, entry_at};
 use crate::s3::{AGREEMENT_SINCE, audit};
 use crate::schema::keys;
 use crate::schema::values::{Attribute, EntryRow, FileSummary, ObjectEvent, TreeChange};
+use crate::tree::arrival;
 use crate::tree::directory::track_path_size;
 use crate::tree::feed::{append_changes, append_events, append_object_event};
 use crate::tree::saved::trash;
@@ -201,6 +202,7 @@ fn uncover(
         folders::make_implicit_parents(context, tenant, &missing, seed.wrapping_add(1))?;
         track_path_size(context, tenant, path)?;
     }
+    arrival::stamp(context, tenant, &mut entry)?;
     context.batch.put(keys::entry(tenant, path.as_bytes()), &entry);
     let change = FileSummary::of(&entry.content).map(|file| TreeChange::Put {
         id: entry.id,

@@ -129,7 +129,10 @@ fn is_empty(rows: &dyn Rows, tenant: TenantId, directory: &str, gap: Range<Key>)
 /// Replaces the attributes that a folder marker sets.
 fn set_marker(entry: &mut EntryRow, attributes: impl IntoIterator<Item = Attribute>) {
     entry.attributes.retain(|attribute| {
-        matches!(attribute, Attribute::HasGrants | Attribute::HasSettings | Attribute::BoundUntil(_))
+        matches!(
+            attribute,
+            Attribute::HasGrants | Attribute::HasSettings | Attribute::BoundUntil(_) | Attribute::Arrived(_)
+        )
     });
     entry.attributes.extend(attributes);
 }

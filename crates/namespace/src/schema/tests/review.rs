@@ -25,6 +25,7 @@ fn golden_review_commands_and_attributes() {
     }
     check_bytes(&Attribute::BoundUntil(300), "0f ac02");
     check_bytes(&Attribute::AcceptedAt("a".into()), "10 0161");
+    check_bytes(&Attribute::Arrived(crate::schema::arrival::Arrival { ms: 300, change: 7 }), "11 ac02 07");
 }
 
 #[test]

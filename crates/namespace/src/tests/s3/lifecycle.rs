@@ -119,7 +119,10 @@ fn expiry_is_the_earliest_rule_rounded_up_to_midnight() {
     let file =
         EntryRow { content: Content::Empty, ..EntryRow::directory(EntryId::from_random(1), day_ms + 1) };
     let rules = [rule("", 9), rule("a", 3), rule("b", 1), LifecycleRule { is_enabled: false, ..rule("", 1) }];
-    assert_eq!(crate::s3::lifecycle::expiry_of(&rules, "a", &file), Some((5 * day_ms, "a3".to_owned())));
+    assert_eq!(
+        crate::s3::lifecycle::expiry_of(&rules, "a", &file, file.modified_ms),
+        Some((5 * day_ms, "a3".to_owned()))
+    );
 }
 
 #[test]

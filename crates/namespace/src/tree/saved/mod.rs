@@ -117,6 +117,7 @@ pub(crate) fn detached(mut entry: EntryRow) -> EntryRow {
                 | Attribute::FormerGrants(_)
                 | Attribute::Placeholder
                 | Attribute::BoundUntil(_)
+                | Attribute::Arrived(_)
                 | Attribute::LocationHint(_)
         )
     });

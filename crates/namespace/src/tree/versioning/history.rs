@@ -110,10 +110,10 @@ fn archive(
             number
         }
     };
-    // Grants belong to the entry at the path, and nothing refreshes the hints of history rows.
-    entry
-        .attributes
-        .retain(|attribute| !matches!(attribute, Attribute::HasGrants | Attribute::LocationHint(_)));
+    // Grants and stamps belong to the entry at the path, and nothing refreshes the hints of history rows.
+    entry.attributes.retain(|attribute| {
+        !matches!(attribute, Attribute::HasGrants | Attribute::Arrived(_) | Attribute::LocationHint(_))
+    });
     context.batch.put(history(tenant, path.as_bytes(), number), &entry);
     Ok(number)
 }
