@@ -38,7 +38,7 @@ impl Identity {
     }
 }
 
-/// Identifies a request's sender, and copies a presigned URL's `x-amz-*` parameters into the headers.
+/// Identifies a request's sender, and copies the `x-amz-*` parameters of a presigned URL or a write into the headers.
 ///
 /// # Errors
 /// Fails unless the request is unsigned or has a valid signature.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hay_client::filer::s3::{ETag, ErrorFields, S3Code, WriteCondition};
+use hay_client::filer::s3::{ETag, ErrorFields, S3Code};
 use hay_common::error::Failure;
 use hay_s3::address::ESCAPED;
 use hay_s3::checksum::Declared;
@@ -79,8 +79,8 @@ pub(super) async fn post_object(
     request.prepare_access_change(Operation::PostObject);
     let mut declared = Declared::from_headers(&request.headers)?;
     declared.algorithm = declared.algorithm.or(hay_s3::checksum::algorithm_from_headers(&request.headers)?);
-    let object =
-        new_object(&request, request.key.clone(), new_settings(&request)?, WriteCondition::default());
+    let condition = hay_s3::headers::write_condition(&request.headers)?;
+    let object = new_object(&request, request.key.clone(), new_settings(&request)?, condition);
     let file = futures::stream::try_unfold(reader, FormReader::next_data);
     let request = Arc::new(request);
     let stored =

@@ -2,10 +2,11 @@
 
 use hay_common::error::Failure;
 use hay_metadata::s3::{LockSettings, Retention, RetentionMode, RetentionPeriod, S3Code};
-use http::HeaderMap;
+use http::{HeaderMap, HeaderValue};
 
 use crate::headers::text;
 use crate::limits::RETENTION_YEARS_MAX;
+use crate::operation::unsupported;
 use crate::time::{iso8601, parse_iso8601};
 use crate::xml::{Element, XmlWriter, malformed};
 
@@ -41,6 +42,18 @@ fn retention(name: Option<&str>, until: Option<&str>) -> Option<Option<Retention
 const RETENTION_RULE: &str = "a retention needs both a mode, GOVERNANCE or COMPLIANCE, and an ISO 8601 time";
 const HOLD_RULE: &str = "the status of a legal hold must be ON or OFF";
 
+const EVENT_HOLD: &str = "an event hold (use a legal hold or a retention date)";
+
+/// Whether a header asks for a kind of lock that [`from_headers`] does not read. Ignoring it would leave a version
+/// deletable that its writer believes to be protected.
+pub(crate) fn is_unsupported_header(name: &str, value: &HeaderValue) -> bool {
+    match name.strip_prefix("x-amz-object-lock-") {
+        None | Some("mode" | "retain-until-date" | "legal-hold") => false,
+        Some("event-hold") => value != "OFF",
+        Some(_) => true,
+    }
+}
+
 /// Reads the retention and the legal hold of a new object.
 pub fn from_headers(headers: &HeaderMap) -> Result<(Option<Retention>, Option<bool>), Failure> {
     let until = text(headers, "x-amz-object-lock-retain-until-date")?;
@@ -58,6 +71,9 @@ pub fn bypasses_governance(headers: &HeaderMap) -> bool {
 /// Parses a `Retention` document. An empty one removes the retention.
 pub fn parse_retention(body: &[u8]) -> Result<Option<Retention>, Failure> {
     let root = Element::parse(body, "Retention")?;
+    if root.child("EventHold")?.or(root.child("EventHoldDuration")?).is_some() {
+        return unsupported(EVENT_HOLD);
+    }
     root.only(&["Mode", "RetainUntilDate"])?;
     retention(root.text_of("Mode")?, root.text_of("RetainUntilDate")?)
         .ok_or_else(|| malformed(RETENTION_RULE))
@@ -89,6 +105,9 @@ pub(super) fn parse_settings(body: &[u8]) -> Result<LockSettings, Failure> {
     }
     let Some(rule) = root.child("Rule")? else { return Ok(LockSettings::default()) };
     let default = rule.only(&["DefaultRetention"])?.required("DefaultRetention")?;
+    if default.child("DefaultEventHold")?.is_some() {
+        return unsupported(EVENT_HOLD);
+    }
     let mode = mode(&default.only(&["Mode", "Days", "Years"])?.required("Mode")?.text)
         .ok_or_else(|| malformed("Mode must be GOVERNANCE or COMPLIANCE"))?;
     let within = |count: i64, max| u32::try_from(count).ok().filter(|count| (1..=max).contains(count));

@@ -52,7 +52,9 @@ impl Form {
                 | "content-language"
                 | "content-md5"
                 | "content-type"
-                | "expires" => name,
+                | "expires"
+                | "if-match"
+                | "if-none-match" => name,
                 _ if name.starts_with("x-amz-") => name,
                 _ => continue,
             };

@@ -5,10 +5,12 @@ mod query;
 
 use hay_common::error::Failure;
 use hay_metadata::s3::{ErrorFields, S3Code, STANDARD_CLASS, SettingKind};
+use http::header::IF_UNMODIFIED_SINCE;
 use http::{HeaderMap, Method};
 
 use self::query::{BUCKET_SETTINGS, OBJECT_SETTINGS, find, selector};
 use crate::address::Address;
+use crate::documents::lock;
 use crate::headers::text_of;
 use crate::minio;
 use crate::params::Params;
@@ -60,8 +62,13 @@ pub enum ObjectSetting {
 }
 
 /// Headers that promise something that Haystore does not provide.
-const UNSUPPORTED_HEADERS: [&str; 4] =
-    ["x-amz-mfa", "x-amz-rename-source", "x-amz-website-redirect-location", "x-amz-write-offset-bytes"];
+const UNSUPPORTED_HEADERS: [&str; 5] = [
+    "x-amz-if-match-initiated-time",
+    "x-amz-mfa",
+    "x-amz-rename-source",
+    "x-amz-website-redirect-location",
+    "x-amz-write-offset-bytes",
+];
 
 /// The storage classes that an object can have. They are only labels.
 pub const STORAGE_CLASSES: [&str; 6] =
@@ -82,6 +89,9 @@ impl Operation {
     ) -> Result<Self, Failure> {
         check_headers(headers)?;
         minio::check_headers(headers, address)?;
+        if !method.is_safe() && headers.contains_key(IF_UNMODIFIED_SINCE) {
+            return unsupported_header(IF_UNMODIFIED_SINCE.as_str());
+        }
         let selector = selector(method, params, headers)?;
         let operation = match (address.bucket.is_empty(), address.key.is_empty()) {
             (true, _) => (method == Method::GET && selector.is_empty()).then_some(Self::ListBuckets),
@@ -155,9 +165,8 @@ fn on_object(method: &str, selector: &str, has_source: bool) -> Option<Operation
 /// Refuses headers, or the fields of a form, that ask for an unsupported feature.
 pub fn check_headers(headers: &HeaderMap) -> Result<(), Failure> {
     for (name, value) in headers {
-        if UNSUPPORTED_HEADERS.contains(&name.as_str()) {
-            return unsupported(format_args!("the header {name}"))
-                .map_err(|failure| failure.with("Header", name));
+        if UNSUPPORTED_HEADERS.contains(&name.as_str()) || lock::is_unsupported_header(name.as_str(), value) {
+            return unsupported_header(name.as_str());
         }
         if name == "x-amz-storage-class" && !STORAGE_CLASSES.contains(&text_of(value)) {
             let (class, known) = (text_of(value), STORAGE_CLASSES.join(", "));
@@ -172,6 +181,11 @@ pub fn check_headers(headers: &HeaderMap) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+fn unsupported_header<T>(name: &str) -> Result<T, Failure> {
+    unsupported(format_args!("the header {name:.64}"))
+        .map_err(|failure| failure.with("Header", format_args!("{name:.64}")))
 }
 
 /// Fails with `NotImplemented`.

@@ -53,8 +53,8 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Reads a request's signature, or returns `None` if it has none. The parameters of a presigned URL that
-    /// stand for headers are copied into the headers. `host_bucket` is the bucket of a virtual-host request.
+    /// Reads a request's signature, or returns `None` if it has none. The parameters of a presigned URL or a
+    /// write that stand for headers are copied into the headers. `host_bucket` is the bucket of a virtual-host request.
     ///
     /// # Errors
     /// Fails if the signature is malformed, is not valid at `now_ms`, or leaves out an `x-amz-*` header.
@@ -68,12 +68,30 @@ impl Claim {
         let has_any = |names: &[&str]| names.iter().any(|name| query.get(name).is_some());
         let is_v4_url = has_any(&["X-Amz-Algorithm", "X-Amz-Credential", "X-Amz-Signature"]);
         let is_v2_url = has_any(&["AWSAccessKeyId", "Signature"]);
+        // A write must not succeed without the lock or encryption that its URL asks for.
+        let is_write = !head.method.is_safe();
         let mut authorizations = head.headers.get_all(AUTHORIZATION).iter();
         let claim = match (authorizations.next(), authorizations.next(), is_v4_url, is_v2_url) {
+            (None, _, false, false) if is_write => {
+                return query.copy_to_headers(&mut head.headers).map(|()| None);
+            }
             (None, _, false, false) => return Ok(None),
             (Some(value), None, false, false) => match text_of(value).split_once(' ') {
-                Some((v4::ALGORITHM, fields)) => v4::from_header(head, &query, fields, None, now_ms)?,
-                Some(("AWS", fields)) => v2::from_header(head, &query, host_bucket, fields, now_ms)?,
+                Some((v4::ALGORITHM, fields)) => {
+                    let claim = v4::from_header(head, &query, fields, None, now_ms)?;
+                    if is_write {
+                        query.copy_to_headers(&mut head.headers)?;
+                    }
+                    claim
+                }
+                Some(("AWS", fields)) => {
+                    let fields = fields.to_owned();
+                    // Version 2 signs these parameters only as headers, so they must be copied first.
+                    if is_write {
+                        query.copy_to_headers(&mut head.headers)?;
+                    }
+                    v2::from_header(head, &query, host_bucket, &fields, now_ms)?
+                }
                 other => return Err(unsupported_scheme(other.unwrap_or_default().0)),
             },
             (None, _, true, false) => v4::from_url(head, &query, now_ms)?,

@@ -76,10 +76,6 @@ async fn copy_part(request: &Arc<S3Request>) -> Result<Reply, Failure> {
 
 /// Handles AbortMultipartUpload.
 pub(super) async fn abort_upload(request: &S3Request) -> Result<Reply, Failure> {
-    if request.headers.contains_key("x-amz-if-match-initiated-time") {
-        return S3Code::NotImplemented
-            .fail("x-amz-if-match-initiated-time is not supported; omit the header");
-    }
     request.commit(S3Write::Multipart(MultipartWrite::Abort(upload_ref(request)?))).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
