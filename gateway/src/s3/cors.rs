@@ -27,6 +27,10 @@ use crate::identity::auth::Authenticated;
 use crate::message::reply::{Reply, empty};
 
 const REQUEST_METHOD: &str = "access-control-request-method";
+/// Browsers send it only over HTTPS and to loopback addresses.
+const FETCH_SITE: &str = "sec-fetch-site";
+/// How long a browser may keep a preflight answer that comes from no bucket. No change of rules can outdate it.
+const UNCHECKED_MAX_AGE_S: u32 = 3600;
 
 /// Answers an OPTIONS request. A missing bucket gets the same answer as one without a matching rule.
 pub(super) async fn preflight(request: &S3Request) -> Result<Reply, Failure> {
@@ -49,8 +53,7 @@ pub(super) async fn preflight(request: &S3Request) -> Result<Reply, Failure> {
             allowed_origins: vec![origin.to_owned()],
             allowed_methods: vec![method.to_owned()],
             allowed_headers: vec!["*".to_owned()],
-            // A browser would reuse a cached answer for an unsigned request with the same method.
-            max_age_s: Some(0),
+            max_age_s: Some(if may_cache(request, method) { UNCHECKED_MAX_AGE_S } else { 0 }),
             ..CorsRule::default()
         }],
         None => rules(request, None).await?,
@@ -73,12 +76,20 @@ fn hides_tenant(request: &S3Request, method: &str, names: &[&str]) -> bool {
     !request.bucket.is_empty() && (is_form || is_signed)
 }
 
-/// Refuses a browser's cross-origin write that is signed in a header, unless a rule allows it. Its preflight request
-/// could not be checked. A read needs no check, because a browser hides a response that has no CORS headers.
+/// Whether a browser may cache an answer that comes from no bucket. It reuses that answer for an unsigned request with
+/// the same method, which must then be a read, be refused anyway, or be recognised by [`check_write`].
+fn may_cache(request: &S3Request, method: &str) -> bool {
+    matches!(method, "GET" | "HEAD")
+        || !request.app.config.s3.allow_anonymous
+        || request.headers.contains_key(FETCH_SITE)
+}
+
+/// Refuses a browser's cross-origin write, unless a rule allows it. Only the preflight request of a presigned URL is
+/// certain to have been checked. A read needs no check, because a browser hides a response that has no CORS headers.
 pub(super) async fn check_write(request: &S3Request) -> Result<(), Failure> {
     // Other programs also send `Origin`, and S3 does not refuse them.
-    let is_cross_origin = matches!(request.header("sec-fetch-site")?, Some("cross-site" | "same-site"));
-    if !is_cross_origin || request.method.is_safe() || !request.headers.contains_key(AUTHORIZATION) {
+    let is_cross_origin = matches!(request.header(FETCH_SITE)?, Some("cross-site" | "same-site"));
+    if !is_cross_origin || request.method.is_safe() || request.caller.is_presigned() {
         return Ok(());
     }
     let (origin, method) = (request.header("origin")?.unwrap_or_default(), request.method.as_str());
