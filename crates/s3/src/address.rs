@@ -36,6 +36,13 @@ impl Address {
     }
 }
 
+/// The failure for a name that no bucket can have.
+pub fn invalid_bucket_name(name: &str) -> Failure {
+    S3Code::InvalidBucketName.failure(format_args!(
+        "{name:?} is not a valid bucket name; use 3 to 63 lower-case letters, digits, dots and hyphens"
+    ))
+}
+
 /// If several domains match, the longest counts.
 fn bucket_in_host(host: &str, domains: &[String]) -> Option<String> {
     if domains.is_empty() {

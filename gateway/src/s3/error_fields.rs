@@ -1,7 +1,9 @@
 //! Adds the elements of an error document that repeat a part of the request.
 
-use hay_client::filer::s3::{ConditionKey, ErrorFields, S3Code};
+use hay_client::filer::s3::{ConditionKey, ErrorFields, S3Code, is_bucket_name};
+use hay_client::filer::undo::split_bucket;
 use hay_common::error::Failure;
+use hay_s3::address::invalid_bucket_name;
 
 use super::request::S3Request;
 
@@ -22,6 +24,10 @@ impl S3Request {
     pub(crate) fn describe(&self, failure: Failure) -> Failure {
         if failure.fields().next().is_some() {
             return failure;
+        }
+        // The filer reports any name that it cannot open as missing.
+        if S3Code::of(&failure).0 == S3Code::NoSuchBucket && !is_bucket_name(split_bucket(&self.bucket).0) {
+            return self.describe(invalid_bucket_name(&self.bucket));
         }
         let (bucket, key) = (Some(self.bucket.as_str()), Some(self.key.as_str()));
         let resource = if self.key.is_empty() { "BUCKET" } else { "OBJECT" };
