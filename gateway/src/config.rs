@@ -265,7 +265,7 @@ pub struct S3Config {
     pub allow_anonymous: bool,
     /// How long a copy or completion may take before its response begins. `None` selects the default.
     pub keep_alive_after: Option<std::time::Duration>,
-    /// The endpoint to show to users, where a proxy or port mapping hides `port`.
+    /// The endpoint for the console and for the `Location` of uploads, where a proxy or port mapping hides `port`.
     pub public_url: Option<String>,
     /// The listening port. The gateway sets it when it starts.
     pub port: Option<u16>,

@@ -160,15 +160,21 @@ impl S3Request {
         self.connection.is_tls
     }
 
-    /// The URL of the object, in the style that the request used.
+    /// The URL of the object at the public endpoint, or else at the one that the request used. It is virtual-hosted
+    /// if the request was, below that endpoint.
     pub(crate) fn object_url(&self) -> String {
-        let scheme = if self.is_https() { "https" } else { "http" };
-        let host = self.header("host").ok().flatten().unwrap_or_default();
+        let config = &self.app.config.s3;
         let (bucket, key) = (&self.bucket, utf8_percent_encode(&self.key, ESCAPED_IN_PATH));
-        let name = host.split(':').next().unwrap_or_default();
-        match self.app.config.s3.domains.iter().any(|domain| name == format!("{bucket}.{domain}")) {
-            true => format!("{scheme}://{host}/{key}"),
-            false => format!("{scheme}://{host}/{bucket}/{key}"),
+        let host = self.header("host").ok().flatten().unwrap_or_default();
+        let parent = host.strip_prefix(bucket.as_str()).and_then(|rest| rest.strip_prefix('.'));
+        let parent =
+            parent.filter(|parent| config.domains.iter().any(|domain| domain == without_port(parent)));
+        let own_scheme = if self.is_https() { "https" } else { "http" };
+        let public = config.public_url.as_deref().and_then(|url| url.split_once("://"));
+        let (scheme, endpoint) = public.unwrap_or((own_scheme, parent.unwrap_or(host)));
+        match parent.map(without_port) == Some(without_port(endpoint)) {
+            true => format!("{scheme}://{bucket}.{endpoint}/{key}"),
+            false => format!("{scheme}://{endpoint}/{bucket}/{key}"),
         }
     }
 
@@ -225,4 +231,8 @@ impl S3Request {
         );
         BucketRequest { bucket: self.bucket.clone(), context, op }
     }
+}
+
+fn without_port(host: &str) -> &str {
+    host.split_once(':').map_or(host, |(name, _port)| name)
 }
