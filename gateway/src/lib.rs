@@ -51,6 +51,7 @@ pub use encryption::{
     VaultConfig, VaultError, VaultKeys,
 };
 pub use hay_s3::access_key::AccessKey;
+pub use hay_s3::initial_bucket::InitialBucket;
 pub use hay_s3::key_file::Ambiguous;
 pub use identity::oidc::{Algorithm, OidcConfig, OidcConfigError, OidcRule, ParseAlgorithmError, SsoClient};
 pub use identity::root_key::RootKey;

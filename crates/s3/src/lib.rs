@@ -8,6 +8,7 @@ pub mod chunked;
 pub mod documents;
 pub mod form;
 pub mod headers;
+pub mod initial_bucket;
 pub mod key_file;
 pub mod limits;
 pub mod minio;

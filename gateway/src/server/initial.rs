@@ -1,16 +1,19 @@
 //! Creates the keys and buckets of a server's configuration, before the gateway serves its first request.
 //!
 //! Each takes one command, which the filer accepts once in the life of the store. A start after a crash creates
-//! what is missing, and gateways that start together need no coordination.
+//! what is missing, and gateways that start together need no coordination. A bucket's policy takes a second command;
+//! a crash before it leaves the bucket private.
 
 use std::time::Duration;
 
+use hay_client::filer::s3::{BucketRequest, RequestContext, S3Code, S3Read, S3Write, Setting};
 use hay_client::filer::{
     Access, Caller, Change, InitialItem, MetadataQuery, MetadataReply, NewKey, TokenHash,
 };
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
 use hay_s3::access_key::AccessKey;
+use hay_s3::initial_bucket::InitialBucket;
 use hay_s3::key_file::bare_secret;
 
 use crate::config::GatewayDeps;
@@ -22,7 +25,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Keys and buckets for the administrator's tenant.
 pub struct InitialSetup {
     pub keys: Vec<AccessKey>,
-    pub buckets: Vec<String>,
+    pub buckets: Vec<InitialBucket>,
 }
 
 impl InitialSetup {
@@ -31,12 +34,10 @@ impl InitialSetup {
     /// # Errors
     /// Fails if one is refused, or if the filers stay unavailable.
     pub async fn apply(&self, deps: &GatewayDeps, token: TokenHash) -> Result<(), Failure> {
-        let creator = Creator { deps, caller: Caller::from(&token) };
+        let creator = Creator { deps, token, caller: Caller::from(&token) };
         // Buckets come first, so that a key which works on another gateway also finds them.
-        for name in &self.buckets {
-            let entry_id = EntryId::from_random(deps.random.u128());
-            let change = |_| Ok(Change::CreateInitialBucket { name: name.clone(), entry_id });
-            creator.ensure(&format!("bucket {name}"), InitialItem::Bucket(name.clone()), &change).await?;
+        for bucket in &self.buckets {
+            creator.ensure_bucket(bucket).await?;
         }
         for key in &self.keys {
             let change = |tenant| import(deps, key, tenant);
@@ -98,18 +99,67 @@ async fn compare_secret(deps: &GatewayDeps, key: &AccessKey) -> Result<(), Failu
     Ok(())
 }
 
+fn in_bucket<Op>(name: &str, op: Op) -> BucketRequest<Op> {
+    BucketRequest { bucket: name.to_owned(), context: RequestContext::default(), op }
+}
+
 type BuildChange<'a> = &'a (dyn Fn(TenantId) -> Result<Change, Failure> + Sync);
 
 struct Creator<'a> {
     deps: &'a GatewayDeps,
+    token: TokenHash,
     caller: Caller,
 }
 
 impl Creator<'_> {
+    async fn ensure_bucket(&self, bucket: &InitialBucket) -> Result<(), Failure> {
+        let (name, label) = (&bucket.name, format!("bucket {}", bucket.name));
+        let policy = match &bucket.policy {
+            Some(policy) => self.retry(&label, || self.is_new_bucket(name)).await?.then_some(policy),
+            None => None,
+        };
+        let entry_id = EntryId::from_random(self.deps.random.u128());
+        let change = |_| Ok(Change::CreateInitialBucket { name: name.clone(), entry_id });
+        self.ensure(&label, InitialItem::Bucket(name.clone()), &change).await?;
+        if let Some(policy) = policy {
+            let command = in_bucket(name, S3Write::SetBucket(Setting::Policy(Some(policy.clone()))));
+            self.retry(&label, || self.deps.filer.s3_commit(self.token, command.clone())).await?;
+            tracing::info!(bucket = name.as_str(), "bucket admits unsigned requests by configuration");
+        }
+        Ok(())
+    }
+
+    /// Whether the bucket is about to be created: it does not exist, and the configuration never created it.
+    async fn is_new_bucket(&self, name: &str) -> Result<bool, Failure> {
+        if self.was_created(&MetadataQuery::WasCreated(InitialItem::Bucket(name.to_owned()))).await? {
+            return Ok(false);
+        }
+        let found = self.deps.filer.s3_query(self.token, in_bucket(name, S3Read::HeadBucket)).await;
+        let Err(failure) = found else { return Ok(false) };
+        match S3Code::of(&failure).0 {
+            S3Code::NoSuchBucket => Ok(true),
+            S3Code::AccessDenied => Ok(false),
+            _ => Err(failure),
+        }
+    }
+
     async fn ensure(&self, label: &str, item: InitialItem, change: BuildChange<'_>) -> Result<(), Failure> {
+        let query = MetadataQuery::WasCreated(item);
+        self.retry(label, || self.create(label, &query, change)).await
+    }
+
+    /// Repeats a step of creating `label` while the filers are unavailable.
+    async fn retry<T, F>(&self, label: &str, step: impl Fn() -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
         let deadline = self.deps.clock.monotonic() + INITIAL_SETUP_TIMEOUT;
-        let (query, mut logged) = (MetadataQuery::WasCreated(item), None);
-        while let Err(error) = self.create(label, &query, change).await {
+        let mut logged = None;
+        loop {
+            let error = match step().await {
+                Ok(value) => return Ok(value),
+                Err(error) => error,
+            };
             let is_transient = matches!(error.code.remedy(), Remedy::RetryLater | Remedy::Refresh);
             if !is_transient || self.deps.clock.monotonic() >= deadline {
                 let cause = match error.code {
@@ -126,7 +176,6 @@ impl Creator<'_> {
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        Ok(())
     }
 
     async fn create(

@@ -17,6 +17,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Args as _, FromArgMatches};
 use hay_common::text_file;
+use hay_gateway::InitialBucket;
 
 use crate::limits::SETTINGS_BYTES_MAX;
 use crate::standalone::{self, Args};
@@ -44,7 +45,7 @@ pub fn main() -> ExitCode {
 fn run(command_line: &CommandLine) -> anyhow::Result<()> {
     let variables = Variables::load(std::env::vars_os(), &read_file)?;
     let translation = translate::translate(command_line, variables, &read_file)?;
-    let buckets = data_directory::inspect(&translation.directory)?;
+    let subdirectories = data_directory::inspect(&translation.directory)?;
     let server = Args::augment_args(clap::Command::new("hay server").no_binary_name(true));
     let server = server.mut_args(ignore_empty_variable);
     let parsed =
@@ -53,7 +54,8 @@ fn run(command_line: &CommandLine) -> anyhow::Result<()> {
     anyhow::ensure!(args.cluster.peers.is_empty(), "the drop-in mode runs a single server; unset HAY_PEERS");
     anyhow::ensure!(args.config.is_none(), "the drop-in mode reads no configuration file; unset HAY_CONFIG");
     args.dir = translation.directory.join(data_directory::STORE_SUBDIR);
-    args.s3.add_initial_buckets(buckets);
+    args.s3.add_initial_buckets(translation.buckets);
+    args.s3.add_initial_buckets(subdirectories.iter().map(|name| InitialBucket::private(name)));
     args.drop_in = Some(Box::new(translation.settings));
     if let Some(link) = std::env::var_os("HAY_STORE_LINK")
         && let Err(error) = link_store(Path::new(&link), &args.dir)

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail, ensure};
-use hay_gateway::AccessKey;
+use anyhow::{Context, anyhow, bail, ensure};
+use hay_client::filer::s3::S3Code;
+use hay_gateway::{AccessKey, InitialBucket};
 
 use super::command_line::CommandLine;
 use super::variables::{ReadFile, Variables, is_off};
@@ -27,6 +28,7 @@ pub(super) struct Translation {
     pub directory: PathBuf,
     /// Flags of `hay server`. They contain no secret.
     pub flags: Vec<String>,
+    pub buckets: Vec<InitialBucket>,
     pub settings: DropInSettings,
 }
 
@@ -43,13 +45,15 @@ pub(super) fn translate(
         flags.extend(variables.take(name).map(|value| format!("{flag}={value}")));
     }
     flags.extend(command_line.json.then(|| "--log-format=json".to_owned()));
+    let buckets = InitialBucket::parse_list(&variables.take("MINIO_DEFAULT_BUCKETS").unwrap_or_default())
+        .map_err(|failure| anyhow!("MINIO_DEFAULT_BUCKETS: {}", S3Code::of(&failure).1))?;
     let origins = variables.take("MINIO_API_CORS_ALLOW_ORIGIN").unwrap_or_else(|| "*".to_owned());
     let settings = DropInSettings {
         root: root_credentials(&mut variables)?,
         cors_origins: origins.split(',').map(|origin| origin.trim().to_owned()).collect(),
         ignored_variables: variables.into_ignored()?,
     };
-    Ok(Translation { directory, flags, settings })
+    Ok(Translation { directory, flags, buckets, settings })
 }
 
 fn single_drive(command_line: &CommandLine, variables: &mut Variables) -> anyhow::Result<PathBuf> {

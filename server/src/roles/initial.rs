@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use hay_client::filer::s3::is_bucket_name;
-use hay_gateway::{AccessKey, Ambiguous, InitialSetup};
+use hay_gateway::{AccessKey, Ambiguous, InitialBucket, InitialSetup};
 
 use crate::secret_file::check_private;
 
@@ -27,7 +27,9 @@ pub struct InitialFlags {
     /// revoked key
     #[arg(id = "initial_buckets", long = "initial-buckets", value_name = "NAME,…", value_delimiter = ',')]
     #[arg(env = "HAY_INITIAL_BUCKETS")]
-    pub(super) buckets: Vec<String>,
+    buckets: Vec<String>,
+    #[arg(skip)]
+    pub(super) drop_in_buckets: Vec<InitialBucket>,
 }
 
 impl std::fmt::Debug for InitialFlags {
@@ -58,7 +60,10 @@ impl InitialFlags {
                  digits, dots and hyphens"
             );
         }
-        Ok(InitialSetup { keys, buckets: items(&self.buckets).map(str::to_owned).collect() })
+        // Of two buckets with one name the first is created, and only those of the drop-in mode can have a policy.
+        let mut buckets = self.drop_in_buckets.clone();
+        buckets.extend(items(&self.buckets).map(InitialBucket::private));
+        Ok(InitialSetup { keys, buckets })
     }
 }
 

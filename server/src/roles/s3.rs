@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use hay_common::address::parse_listen_address;
 use hay_common::units::parse_duration;
-use hay_gateway::{InitialSetup, S3Config};
+use hay_gateway::{InitialBucket, InitialSetup, S3Config};
 use http::uri::Authority;
 use tokio::net::TcpListener;
 
@@ -18,7 +18,7 @@ pub struct S3Flags {
     /// Serve the S3 API on this address; port 0 picks a free port. --tls-cert applies to it too
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, env = "HAY_S3")]
     pub s3: Option<SocketAddr>,
-    /// S3 endpoint that the console shows with a new key [default: the console's host, with the port of --s3]
+    /// S3 endpoint in the Location of uploads, and that the console shows with a new key [default: the request's host, with the S3 port]
     #[arg(long, value_name = "URL", value_parser = parse_public_url, env = "HAY_S3_PUBLIC_URL")]
     pub s3_public_url: Option<String>,
     /// Domains for virtual-hosted S3 requests: the host BUCKET.DOMAIN then selects a bucket
@@ -51,8 +51,8 @@ impl S3Flags {
             .with_context(|| format!("cannot listen on {address}; choose another address with --s3"))
     }
 
-    pub(crate) fn add_initial_buckets(&mut self, names: Vec<String>) {
-        self.initial.buckets.extend(names);
+    pub(crate) fn add_initial_buckets(&mut self, buckets: impl IntoIterator<Item = InitialBucket>) {
+        self.initial.drop_in_buckets.extend(buckets);
     }
 
     /// The keys and buckets to create.
