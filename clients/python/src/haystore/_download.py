@@ -11,7 +11,7 @@ from email.utils import parsedate_to_datetime
 from hashlib import sha256
 from pathlib import Path
 from threading import Lock
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 from urllib.parse import unquote
 from zlib import crc32
 
@@ -27,6 +27,8 @@ from ._threads import submit
 from .models import Stat
 
 METADATA_PREFIX = "x-haystore-meta-"
+# The smallest hole of common file systems.
+ZERO_BLOCK = bytes(4096)
 
 
 class ChunkList(NamedTuple):
@@ -192,7 +194,9 @@ def save(pieces: Iterable[bytes], local_path: LocalPath) -> None:
         with partial.open("xb") as file:
             if target.exists():
                 shutil.copymode(target, partial)
-            file.writelines(pieces)
+            for piece in pieces:
+                _write_sparse(file, piece)
+            file.truncate()
             # Otherwise a power failure could replace the old file with an incomplete one.
             file.flush()
             os.fsync(file.fileno())
@@ -203,6 +207,18 @@ def save(pieces: Iterable[bytes], local_path: LocalPath) -> None:
         raise
     finally:
         partial.unlink(missing_ok=True)
+
+
+def _write_sparse(file: BinaryIO, data: bytes) -> None:
+    """Seeks over blocks of zeros, so that they become holes. The caller sets the length of the file."""
+    view, size = memoryview(data), len(ZERO_BLOCK)
+    written = 0
+    for start in range(-file.tell() % size, len(data), size):
+        if data.startswith(ZERO_BLOCK, start):
+            file.write(view[written:start])
+            file.seek(size, os.SEEK_CUR)
+            written = start + size
+    file.write(view[written:])
 
 
 def list_chunks(http: Transport, path: str, etag: str | None = None) -> ChunkList:

@@ -5,4 +5,5 @@ pub mod error;
 pub mod overwrite;
 pub mod root;
 pub mod source;
+pub mod sparse;
 pub mod walk;

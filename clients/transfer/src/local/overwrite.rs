@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Seek};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, fchown};
 
@@ -16,6 +17,7 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use super::error::LocalError;
+use super::sparse;
 use crate::limits::EXTENDED_ATTRIBUTE_BYTES_MAX;
 
 /// What a destination name refers to, with symlinks followed.
@@ -107,35 +109,46 @@ fn attributes(file: &File) -> rustix::io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
     names.split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(read).collect()
 }
 
-/// Replaces the contents of `old` with those of `new`, and syncs them. Blocks.
-pub fn copy_into(mut new: &File, mut old: &File) -> io::Result<()> {
+/// Replaces the contents of `old` with those of `new`, and syncs them. A hole that both have stays one. Blocks.
+pub fn copy_into(new: &File, old: &File) -> io::Result<()> {
     // Two names of one download may be links to the same file, whose writes must not interleave.
     static COPYING: Mutex<()> = Mutex::new(());
     let _exclusive = COPYING.lock();
-    // Reserve the space first, so that a full disk leaves the old contents intact.
     let length = new.metadata()?.len();
-    reserve(old, length)?;
-    new.rewind()?;
-    let copied =
-        io::copy(&mut new, &mut old).and_then(|_| old.set_len(length)).and_then(|()| old.sync_data());
+    let ranges = sparse::data_ranges(&[new, old], length)?;
+    // Reserve the space first, so that a full disk leaves the old contents intact.
+    reserve(old, &ranges)?;
+    let copied = ranges.iter().try_for_each(|range| copy_range(new, old, range));
+    let copied = copied.and_then(|()| old.set_len(length)).and_then(|()| old.sync_data());
     copied.map_err(|error| {
         io::Error::new(error.kind(), format!("{error}; the file is partly overwritten, so download it again"))
     })
 }
 
-/// Reserves space for `length` bytes without changing the file. Fails only if there is none.
+fn copy_range(mut from: &File, mut to: &File, range: &Range<u64>) -> io::Result<()> {
+    from.seek(SeekFrom::Start(range.start))?;
+    to.seek(SeekFrom::Start(range.start))?;
+    io::copy(&mut from.take(range.end - range.start), &mut to).map(drop)
+}
+
+/// Reserves space for `ranges` without changing the file. Fails only if there is none.
 #[cfg(target_os = "linux")]
-fn reserve(file: &File, length: u64) -> io::Result<()> {
-    match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, length) {
-        Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG)) => Err(error.into()),
-        _ => Ok(()),
+fn reserve(file: &File, ranges: &[Range<u64>]) -> io::Result<()> {
+    let flags = rustix::fs::FallocateFlags::KEEP_SIZE;
+    for range in ranges {
+        let reserved = rustix::fs::fallocate(file, flags, range.start, range.end - range.start);
+        if let Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::FBIG)) = reserved {
+            return Err(error.into());
+        }
     }
+    Ok(())
 }
 
 /// Other systems cannot reserve space without changing the file's size, so this only compares it with the free space.
 /// A copy-on-write file system, such as APFS, may need it for the overwritten bytes too.
 #[cfg(not(target_os = "linux"))]
-fn reserve(file: &File, length: u64) -> io::Result<()> {
+fn reserve(file: &File, ranges: &[Range<u64>]) -> io::Result<()> {
+    let length: u64 = ranges.iter().map(|range| range.end - range.start).sum();
     match rustix::fs::fstatvfs(file) {
         // Some network file systems report no size.
         Ok(disk) if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < length => {

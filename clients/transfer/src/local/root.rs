@@ -27,6 +27,7 @@ use rustix::io::Errno;
 
 use super::error::LocalError;
 use super::overwrite::{self, Existing};
+use super::sparse;
 
 /// Splits a stored path into local names.
 ///
@@ -442,6 +443,9 @@ impl PartFile {
 
 impl Write for PartFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if !self.is_direct() {
+            return sparse::append(&self.file, bytes).map(|()| bytes.len());
+        }
         // Commands ignore a broken pipe on stdout, but a named destination must get every byte.
         self.file.write(bytes).map_err(|error| match error.kind() {
             io::ErrorKind::BrokenPipe => io::Error::other("the pipe's reader closed it before the end"),

@@ -27,7 +27,7 @@ use super::link::Link;
 use super::patch::{self, Patches, Planner};
 use crate::limits::DOWNLOAD_VERSIONS_MAX;
 use crate::local::root::{LocalRoot, PartFile};
-use crate::local::source;
+use crate::local::{source, sparse};
 use crate::plan::matcher::PlacedChunk;
 use crate::store::chunk_list::{ChunkList, LocalChunks, has_chunk};
 use crate::store::download::{DownloadError, combine_results};
@@ -241,7 +241,7 @@ impl FileVersion {
             let this = Arc::clone(self);
             if let Some(steps) = patches.remove(&placed.offset) {
                 match patch::apply(&self.link, &self.list, base, placed, steps, &self.progress).await? {
-                    Some(data) => blocking(move || Ok(this.file.write_all_at(&data, placed.offset)?)).await?,
+                    Some(data) => blocking(move || Ok(this.write_at(&data, placed.offset)?)).await?,
                     None => missing.push(placed),
                 }
             } else if blocking(move || Ok(this.copy_from_base(&placed)?)).await? {
@@ -261,7 +261,12 @@ impl FileVersion {
         if base.file.read_exact_at(&mut data, found.offset).is_err() || crc32c(&data) != found.checksum {
             return Ok(false);
         }
-        self.file.write_all_at(&data, placed.offset).map(|()| true)
+        self.write_at(&data, placed.offset).map(|()| true)
+    }
+
+    /// An attempt writes each range once. Blocks.
+    fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
+        sparse::write_at(&self.file, data, offset, self.resumed_bytes)
     }
 
     /// Writes a span as it arrives and verifies each chunk's hash. Blocks.
@@ -283,7 +288,7 @@ impl FileVersion {
                 }
                 let remaining_bytes = usize::try_from(end - offset).unwrap_or(usize::MAX);
                 let data = piece.split_to(piece.len().min(remaining_bytes));
-                self.file.write_all_at(&data, offset)?;
+                self.write_at(&data, offset)?;
                 hasher.update(&data);
                 self.progress.advance(data.len() as u64);
                 offset += data.len() as u64;
