@@ -37,6 +37,7 @@ impl SavedDirectory {
                 content_type: None,
                 target: None,
                 metadata: None,
+                revocable: false,
             }
         })
     }

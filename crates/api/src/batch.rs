@@ -56,6 +56,9 @@ pub struct BatchEntry {
     /// User metadata.
     #[serde(default)]
     pub metadata: BTreeMap<String, String>,
+    /// Whether the file comes from a revocable share. Present only if true.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub revocable: bool,
 }
 
 /// One file of a batch write: a line of JSON, which is followed by `length` bytes of data. The optional fields mean the

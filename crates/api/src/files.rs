@@ -28,6 +28,10 @@ pub struct Entry {
     /// and for a directory if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metadata: Option<BTreeMap<String, String>>,
+    /// Whether the file comes from a revocable share, and becomes unreadable with it. Present only if true, in a
+    /// listing or a lookup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub revocable: bool,
 }
 
 /// A file, a directory, a link, or the mount point of a shared namespace.

@@ -146,7 +146,7 @@ fn next_item(rest: &mut &[u8], path: &RemotePath) -> Option<Result<BatchItem, Ap
     if let Some(error) = error {
         return Some(Err(file_error(status, error)));
     }
-    let api::BatchEntry { file, id, content_type, metadata } = file?;
+    let api::BatchEntry { file, id, content_type, metadata, revocable } = file?;
     let mut data = Vec::new();
     for chunk in file.chunks.iter().filter(|_| status == 200) {
         let content = bytes.split_off(..chunk.size as usize)?;
@@ -162,6 +162,7 @@ fn next_item(rest: &mut &[u8], path: &RemotePath) -> Option<Result<BatchItem, Ap
         etag: file.etag.as_deref().and_then(parse_etag),
         modified: parse_time(&file.modified),
         attributes: Attributes { content_type, metadata },
+        is_revocable: revocable,
     };
     Some(Ok(BatchItem { version: FileVersion { node, chunks: file.chunks }, data }))
 }

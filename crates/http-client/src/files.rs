@@ -24,6 +24,7 @@ use crate::remote::RemotePath;
 const META_PREFIX: &str = "x-haystore-meta-";
 const TYPE_HEADER: &str = "x-haystore-type";
 const LINK_HEADER: &str = "x-haystore-link";
+const REVOCABLE_HEADER: &str = "x-haystore-revocable";
 /// Request header that asks for the ETag the body would have if stored in fixed 8 MiB chunks. The client can
 /// compute that ETag itself, and so verify an upload that the server chunks differently.
 const WANT_SENT_ETAG: &str = "x-haystore-want-sent-etag";
@@ -256,6 +257,7 @@ fn stat_from_headers(path: &RemotePath, headers: &HeaderMap) -> Stat {
         metadata,
         link: text(headers, LINK_HEADER)
             .map(|link| percent_decode_str(link).decode_utf8_lossy().into_owned()),
+        revocable: headers.contains_key(REVOCABLE_HEADER),
         chunks: None,
     }
 }

@@ -43,6 +43,8 @@ pub struct Node {
     pub modified: SystemTime,
     /// The content type and user metadata.
     pub attributes: Attributes,
+    /// Whether the file comes from a revocable share.
+    pub is_revocable: bool,
 }
 
 impl From<api::IdentifiedEntry> for Node {
@@ -58,6 +60,7 @@ impl From<api::IdentifiedEntry> for Node {
                 content_type: entry.content_type,
                 metadata: entry.metadata.unwrap_or_default(),
             },
+            is_revocable: entry.revocable,
         }
     }
 }

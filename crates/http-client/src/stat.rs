@@ -25,6 +25,9 @@ pub struct Stat {
     /// The real path, if the request followed a link.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
+    /// Whether the file comes from a revocable share.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub revocable: bool,
     /// The file's chunks, if they were requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chunks: Option<Vec<FileChunk>>,

@@ -244,6 +244,14 @@ async fn try_patch(
         Err(error) => return Err(error),
     };
     let (source, version) = ByteSource::file(target.caller, target.put.path.clone(), &entry)?;
+    if !entry.is_irrevocable {
+        let message = format!(
+            "{:?} was imported from a revocable share, whose revocation would take this change away too; download \
+             the file, change it, and upload all of it",
+            target.put.path
+        );
+        return Err(Failure::new(ErrorCode::Forbidden, message));
+    }
     let (start, end) = match position {
         Position::End => (entry.size, entry.size),
         Position::At(start, _) if start > entry.size => {

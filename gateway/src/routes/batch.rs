@@ -42,7 +42,7 @@ use crate::limits::{
 use crate::memory::downloads::Reservation;
 use crate::memory::responses::ResponseReservation;
 use crate::message::json;
-use crate::message::reply::entry::{is_specified, sandbox};
+use crate::message::reply::entry::{is_revocable, is_specified, sandbox};
 use crate::message::reply::{HttpError, Reply, ReplyBody};
 use crate::message::request::conditions::entity_tag;
 use crate::message::request::path::TreePath;
@@ -275,6 +275,7 @@ impl Batch {
             id: Some(entry.id.to_string()),
             content_type: entry.content_type.clone().filter(|text| is_specified(text)),
             metadata: entry.user_metadata.iter().cloned().collect(),
+            revocable: is_revocable(entry),
         };
         let is_cached = size > 0 && chunks.iter().all(|located| self.cached.contains(&located.chunk.hash));
         let (status, length) = if is_cached { (StatusCode::NOT_MODIFIED, 0) } else { (StatusCode::OK, size) };

@@ -13,7 +13,7 @@ use super::table::{AccessLevel, HttpRequest, NO_FOLLOW, Operation, Parameter, WR
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply::entry::entry_json;
+use crate::message::reply::entry::{entry_json, is_revocable};
 use crate::message::reply::{HttpError, Reply};
 use crate::message::request::attributes::metadata_pairs;
 use crate::message::request::conditions::{Conditions, unsatisfiable_if_match};
@@ -159,7 +159,9 @@ fn describe(found: Option<FoundEntry>, mut path: String, with_chunks: bool) -> a
     }
     entry.path = path;
     let metadata = std::mem::take(&mut entry.user_metadata).into_iter().collect();
+    let revocable = is_revocable(&entry);
     let mut json = entry_json(entry, "");
+    json.entry.revocable = revocable;
     json.entry.metadata = Some(metadata);
     let chunks = with_chunks.then(|| chunks.iter().map(file_chunk_json).collect());
     api::EntryDetails { entry: json, chunks, quota_bytes: None }
@@ -177,6 +179,7 @@ fn root_json(path: String) -> api::Entry {
         content_type: None,
         target: None,
         metadata: Some(Default::default()),
+        revocable: false,
     }
 }
 

@@ -17,7 +17,7 @@ use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::message::reply;
-use crate::message::reply::entry::entry_json;
+use crate::message::reply::entry::{entry_json, is_revocable};
 use crate::message::reply::{HttpError, Reply};
 use crate::message::request::path::{TreePath, public_path};
 use crate::message::request::query::Query;
@@ -82,7 +82,9 @@ pub(super) async fn list(
     // The filer's limit on the bytes of a page always counts the user metadata.
     let entries = entries.into_iter().map(|mut entry| {
         let metadata = if with_metadata { take_readable_metadata(&mut entry) } else { None };
+        let revocable = is_revocable(&entry);
         let mut json = entry_json(entry, &tree_prefix);
+        json.entry.revocable = revocable;
         json.entry.metadata = metadata;
         json
     });

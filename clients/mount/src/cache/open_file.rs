@@ -66,6 +66,11 @@ impl OpenFile {
         self.version.as_ref().map_or(0, |version| version.node().size)
     }
 
+    /// Whether the stored version comes from a revocable share. The server does not append to such a file.
+    pub fn is_revocable(&self) -> bool {
+        self.version.as_ref().is_some_and(|version| version.node().is_revocable)
+    }
+
     pub fn size(&self) -> u64 {
         self.draft.as_ref().map_or(self.stored_size(), |draft| draft.extents.size())
     }
@@ -91,6 +96,7 @@ impl OpenFile {
         match self.changes.appended_from {
             Some(start) => Method::Append(start),
             None if self.changes.overwrites && !self.stays_empty() => Method::Overwrite,
+            None if self.is_revocable() => Method::Replace,
             None if self.stored_size() > 0 && self.has_only_grown() && !self.changes.sets_status => {
                 Method::Extend(self.stored_size())
             }

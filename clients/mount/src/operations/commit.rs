@@ -265,6 +265,7 @@ impl FileSystem {
             etag,
             modified: self.wall_time(),
             attributes: plan.attributes(),
+            is_revocable: false,
         };
         if !attempt.is_outdated {
             return Ok(Some(node));

@@ -111,7 +111,8 @@ impl FileSystem {
     ) -> Result<()> {
         let is_first = !self.is_dirty(number)?
             || (file.stays_empty() && !file.changes.sets_status && self.draft(file)?.attempt.is_none());
-        let appended_from = file.changes.appended_from.or(is_first.then_some(start)).filter(|_| appends);
+        let may_append = appends && !file.is_revocable();
+        let appended_from = file.changes.appended_from.or(is_first.then_some(start)).filter(|_| may_append);
         if file.is_orphan {
             if self.draft(file)?.extents.count() > 10 * DIRTY_RANGES_MAX {
                 return Err(Errno::ENOSPC);

@@ -13,6 +13,12 @@ use crate::server::Result;
 impl Publisher {
     /// Uploads the unsent ranges end to end, and returns the parts of the new version.
     pub(super) async fn send_parts(&self, draft: &mut Draft) -> Result<Vec<Part>> {
+        // A file with a part of a revocable import would end with the share, and take the written bytes along.
+        let is_revocable = self.base.as_ref().is_some_and(|base| base.version.node().is_revocable);
+        if is_revocable && draft.extents.all().iter().any(|extent| !matches!(extent.source, Source::Stored)) {
+            let stored = draft.extents.stored();
+            self.copy_to_spill(draft, stored).await?;
+        }
         let gaps = draft.extents.gaps_to_fill();
         self.copy_to_spill(draft, gaps).await?;
         loop {

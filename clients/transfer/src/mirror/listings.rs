@@ -156,6 +156,7 @@ fn node_of(entry: &hay_http_client::Node) -> Node {
             Node::File(FileState {
                 size: entry.size,
                 etag: entry.etag,
+                is_revocable: entry.is_revocable,
                 metadata_hash: hasher.finish(),
                 ..FileState::default()
             })

@@ -42,7 +42,7 @@ async fn predict(rename: &Rename, target: &Site) -> Result<Option<Renamed>, Erro
         // The path leads into a shared namespace.
         _ if above.iter().any(|parent| *parent != Some(Node::Directory)) => false,
         Some(Node::Directory) => rename.etag.is_none(),
-        Some(Node::File(file)) => rename.etag.is_some() && file.etag == rename.etag,
+        Some(Node::File(file)) => rename.etag.is_some() && file.etag == rename.etag && file.is_reusable(),
         _ => false,
     };
     Ok(match to {

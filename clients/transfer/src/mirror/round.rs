@@ -18,7 +18,7 @@ use crate::plan::backlog::{Hints, Rename, Work, covering};
 use crate::plan::bases::Bases;
 use crate::plan::copy_queue::{Before, CopyStep, Job};
 use crate::plan::filter::parents;
-use crate::plan::sync::{Action, Outcome, Plan, Step, Tree, file, has_overlong_name, name};
+use crate::plan::sync::{Action, FileState, Outcome, Plan, Step, Tree, file, has_overlong_name, name};
 use crate::store::batch::Slots;
 
 /// Receives the path and the result of each step.
@@ -258,8 +258,10 @@ impl<'a> Round<'a> {
     /// rename, and the old file's grants would follow it.
     async fn move_to(&self, path: &str) -> Result<bool, Error> {
         let Listings { source, target, .. } = self.listings;
+        // The source may be an import, but its copy must not be one.
+        let wanted = file(source, path).map(|file| FileState { is_revocable: false, ..file });
         match self.old_paths.get(path) {
-            Some(old) if self.is_moved(old) && file(target, old) == file(source, path) => {
+            Some(old) if self.is_moved(old) && file(target, old) == wanted => {
                 let rename =
                     Rename { from: (*old).to_owned(), to: path.to_owned(), etag: etag_at(source, path) };
                 Ok(renames::repeat(&rename, &self.mirror.target).await?.is_some())

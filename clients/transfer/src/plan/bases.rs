@@ -31,7 +31,7 @@ impl Bases {
 
     pub fn insert(&mut self, path: &str, file: &FileState) {
         self.remove(path);
-        let is_useful = file.size > MIRROR_SMALL_FILE_BYTES_MAX && !file.is_lost;
+        let is_useful = file.size > MIRROR_SMALL_FILE_BYTES_MAX && file.is_reusable();
         let Some(etag) = file.etag.filter(|_| is_useful) else { return };
         self.by_path.insert(path.to_owned(), (file.size, etag));
         self.by_content.insert((file.size, etag, path.to_owned()));

@@ -19,7 +19,7 @@ pub struct OldPaths<'a, Group = u64>(BTreeMap<(Group, Vec<u8>), &'a str>);
 impl<'a> OldPaths<'a> {
     /// The files that a sync will delete, grouped by size.
     pub fn new(deletions: &[Step<'a>], target: &Tree) -> Self {
-        let size = |path| file(target, path).filter(|file| !file.is_lost).map(|file| file.size);
+        let size = |path| file(target, path).filter(FileState::is_reusable).map(|file| file.size);
         Self::of(deletions.iter().filter_map(|step| Some((step.0, size(step.0)?))))
     }
 }
@@ -72,7 +72,7 @@ impl<'a> RenamedFiles<'a> {
         for (path, node) in target {
             if let Node::File(file) = node
                 && file.size > BATCH_FILE_BYTES_MAX
-                && !file.is_lost
+                && file.is_reusable()
                 && filter.selects(path, false)
             {
                 files.push((path.as_str(), file));

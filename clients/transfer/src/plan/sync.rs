@@ -48,6 +48,8 @@ pub struct FileState {
     pub etag: Option<ContentHash>,
     /// The stored target of an upload only: its data cannot be read.
     pub is_lost: bool,
+    /// Stored files only: the file comes from a revocable share.
+    pub is_revocable: bool,
     /// Mirrors only: a hash of the content type and the user metadata.
     pub metadata_hash: u64,
     /// The target of a mirror only, if it has the data of its source.
@@ -56,6 +58,13 @@ pub struct FileState {
     pub inode: u64,
     /// Local files only: the time of the last change of data or metadata (`ctime`).
     pub changed: Option<SystemTime>,
+}
+
+impl FileState {
+    /// Whether this file of a target can stand in for equal data of the source, which is then not sent.
+    pub fn is_reusable(&self) -> bool {
+        !self.is_lost && !self.is_revocable
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,6 +176,16 @@ pub struct Plan<'a> {
     pub target_files: usize,
     /// Number of those that are deleted.
     pub deleted_files: usize,
+    /// Counted only with `delete`.
+    pub census: Census,
+}
+
+/// The numbers of selected files on both sides. A renamed file changes none of them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Census {
+    pub source: usize,
+    pub target_before: usize,
+    pub target_after: usize,
 }
 
 /// Plans how to make `target` equal to `source`. Both listings must be complete, apart from the entries that
@@ -222,6 +241,7 @@ pub fn plan<'a>(source: &'a Tree, target: &'a Tree, options: &Options) -> Plan<'
                 plan.deleted_files += usize::from(deletable.contains(path.as_str()));
             }
         }
+        plan.census = census(source, target, &options.filter, &plan);
         (plan.obstacles, plan.deletions) = (deletable.iter().rev().map(|path| (*path, Action::Delete)))
             .partition(|(path, _)| {
                 obstacles.contains(path) || directories(path).any(|d| obstacles.contains(d))
@@ -230,7 +250,24 @@ pub fn plan<'a>(source: &'a Tree, target: &'a Tree, options: &Options) -> Plan<'
     plan
 }
 
+fn census(source: &Tree, target: &Tree, filter: &Filter, plan: &Plan<'_>) -> Census {
+    let source_files = source.iter().filter(|(_, node)| matches!(node, Node::File(_)));
+    let copied = plan.transfers.iter().chain(&plan.replacements).filter(|step| step.1 == Action::Copy);
+    let created_files = copied.filter(|step| file(target, step.0).is_none()).count();
+    Census {
+        source: source_files.filter(|(path, node)| is_selected(filter, path, node)).count(),
+        target_before: plan.target_files,
+        target_after: plan.target_files - plan.deleted_files + created_files,
+    }
+}
+
 impl<'a> Plan<'a> {
+    /// Whether a mirror's plan changes the target.
+    pub fn has_changes(&self) -> bool {
+        let steps = [&self.transfers, &self.obstacles, &self.replacements, &self.deletions];
+        steps.into_iter().flatten().any(|step| step.1 != Action::Verify)
+    }
+
     fn skip(&mut self, path: &'a str, kind: SkippedKind) {
         match kind {
             SkippedKind::Link => self.skipped.symlinks += 1,
@@ -325,7 +362,7 @@ fn deletable<'a>(source: &Tree, target: &'a Tree, options: &Options) -> BTreeSet
 
 /// Chooses the action for a file that both sides have. Equal times prove nothing: a write can keep them.
 fn compare(source: &FileState, target: &FileState, options: &Options) -> Action {
-    if source.size != target.size || target.is_lost {
+    if source.size != target.size || !target.is_reusable() {
         return Action::Copy;
     }
     if options.direction == Direction::Mirror {

@@ -45,6 +45,7 @@ async fn describe_file(client: &Client, path: &RemotePath) -> Result<Entry, Erro
         content_type: stat.content_type,
         target: None,
         metadata: None,
+        revocable: stat.revocable,
     })
 }
 

@@ -2,7 +2,7 @@
 
 use hay_api as api;
 use hay_common::ids::ContentHash;
-use hay_common::model::{EntryInfo, LinkTarget};
+use hay_common::model::{EntryInfo, EntryKind, LinkTarget};
 use http::header::{
     ACCEPT_RANGES, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, LAST_MODIFIED, VARY,
     X_CONTENT_TYPE_OPTIONS,
@@ -25,6 +25,9 @@ const CHUNKS_HEADER: HeaderName = HeaderName::from_static("x-haystore-chunks");
 
 /// Has the value `customer` for an object that S3 stored with SSE-C.
 const ENCRYPTION_HEADER: HeaderName = HeaderName::from_static("x-haystore-encryption");
+
+/// Has the value `?1` for a file that comes from a revocable share.
+const REVOCABLE_HEADER: HeaderName = HeaderName::from_static("x-haystore-revocable");
 
 /// The ETag computed with the client's chunk boundaries. If the server stored different chunks, the client
 /// cannot predict the file's real ETag, and verifies its upload against this one instead.
@@ -59,8 +62,14 @@ pub(crate) fn entry_json(entry: EntryInfo, tree_prefix: &str) -> api::Identified
         content_type: entry.content_type.filter(|t| is_specified(t)),
         target: entry.link.as_deref().map(link_path),
         metadata: None,
+        revocable: false,
     };
     api::IdentifiedEntry { entry: json, id: Some(entry.id.to_string()) }
+}
+
+/// Whether a listed or looked-up entry is a file that comes from a revocable share.
+pub(crate) fn is_revocable(entry: &EntryInfo) -> bool {
+    entry.kind == EntryKind::File && !entry.is_irrevocable
 }
 
 /// Adds the headers of every response to a file read, including 304.
@@ -128,6 +137,9 @@ pub(crate) fn content_headers(entry: &EntryInfo, headers: &mut HeaderMap) {
     if entry.is_ciphertext {
         headers.insert(ENCRYPTION_HEADER, HeaderValue::from_static("customer"));
     }
+    if is_revocable(entry) {
+        headers.insert(REVOCABLE_HEADER, HeaderValue::from_static("?1"));
+    }
     link_header(entry, headers);
     headers.extend(metadata_headers(&entry.user_metadata));
 }
@@ -141,7 +153,6 @@ fn etag_value(hash: ContentHash) -> Option<HeaderValue> {
 mod tests {
     use super::*;
     use hay_common::ids::EntryId;
-    use hay_common::model::EntryKind;
 
     #[test]
     fn entry_name_is_last_segment() {

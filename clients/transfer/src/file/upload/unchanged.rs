@@ -49,8 +49,8 @@ pub struct LocalFile<'a> {
     pub comparison: Option<Comparison>,
 }
 
-/// Whether uploading `local` with `attributes` would store what is already at `path` and
-/// readable.
+/// Whether uploading `local` with `attributes` would store what is already at `path`, and stays
+/// readable there. A revocable import does not.
 ///
 /// # Errors
 /// Fails only if the server is unavailable. Any other failure means "changed": the caller may be allowed to
@@ -67,6 +67,7 @@ pub async fn is_unchanged(
     let is_checked = matches!(&existing, Existing::Listed(entry) if entry.kind == EntryKind::File);
     let (content, stored) = match existing {
         Existing::Nothing | Existing::Changed => return Ok(false),
+        Existing::Listed(entry) if entry.revocable => return Ok(false),
         Existing::Listed(entry) if entry.kind == EntryKind::File && entry.size != size => return Ok(false),
         Existing::Listed(entry) if entry.kind == EntryKind::File && entry.metadata.is_some() => (
             expected_content(entry.etag.as_deref(), Some(entry.size)),
@@ -74,6 +75,7 @@ pub async fn is_unchanged(
         ),
         // A listing describes a link instead of its target, and an older server lists no metadata.
         Existing::Listed(_) | Existing::Unknown => match client.stat(path).await {
+            Ok(stat) if stat.revocable => return Ok(false),
             Ok(stat) => (
                 expected_content(stat.etag.as_deref(), stat.size),
                 Attributes { content_type: stat.content_type, metadata: stat.metadata },

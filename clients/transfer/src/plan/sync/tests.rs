@@ -36,9 +36,11 @@ fn copies_what_is_missing_and_deletes_contents_first() {
     assert_eq!(planned.deletions, [("old/x", Delete), ("old/", Delete), ("old-y", Delete)]);
     assert_eq!((planned.deleted_files, planned.target_files), (2, 3));
     assert!(plan(&source, &target, &Options { delete: false, ..options(&[], &[]) }).deletions.is_empty());
+    assert_eq!(planned.census, Census { source: 2, target_before: 3, target_after: 2 });
+    let census = Census { source: 2, target_before: 2, target_after: 2 };
     assert_eq!(
         plan(&source, &source, &options(&[], &[])),
-        Plan { transfers: vec![("a/b/new", Verify), ("same", Verify)], target_files: 2, ..Plan::default() }
+        Plan { transfers: vec![("a/b/new", Verify), ("same", Verify)], target_files: 2, census, ..Plan::default() }
     );
 }
 
@@ -59,9 +61,10 @@ fn links_protect_their_name_on_both_sides() {
     let (source, target) = (tree("a@ b@ c d/ d/x"), tree("a b/ b/x c@ d@ e/ e/link@"));
     let conflicts = [("c", Conflict::Skipped), ("d", Conflict::Skipped)].into();
     let skipped = Skipped { symlinks: 2, ..Skipped::default() };
+    let census = Census { source: 2, target_before: 2, target_after: 2 };
     assert_eq!(
         plan(&source, &target, &options(&[], &[])),
-        Plan { conflicts, skipped, target_files: 2, ..Plan::default() }
+        Plan { conflicts, skipped, target_files: 2, census, ..Plan::default() }
     );
 }
 

@@ -173,6 +173,7 @@ async fn stored_node(
                 size: entry.size,
                 attributes: FileAttributes::of_entry(&entry),
                 etag,
+                is_revocable: entry.revocable,
                 ..FileState::default()
             })
         }
