@@ -77,6 +77,7 @@ async fn sync_local(
     let listings = sync.list().await?.ok_or_else(|| missing_source(&args.source, direction))?;
     note_ambiguous_patterns(&args, &prefixes, &listings.source, out);
     let plan = plan(&listings.source, &listings.target, &sync.options);
+    guard::check_history(&args, &listings.review)?;
     guard::check(&args, &plan)?;
 
     let progress = Progress::new("synchronising");

@@ -40,7 +40,7 @@ pub struct SyncArgs {
     /// Change nothing if more files would be deleted than this number or percentage, e.g. 100 or 10%; with --follow, within an hour, not counting files created in it
     #[arg(long, value_name = "LIMIT", requires = "delete")]
     pub max_delete: Option<DeleteLimit>,
-    /// Do not ask before deleting all files in TARGET
+    /// Do not ask if SOURCE is empty, or if a TARGET of over 20 files would shrink to less than half
     #[arg(short, long)]
     pub yes: bool,
     /// Show what would change, and change nothing
@@ -70,8 +70,8 @@ pub struct SyncArgs {
     /// File in which --follow keeps its position, so that it notices a restored SOURCE
     #[arg(long, value_name = "FILE", requires = "follow", conflicts_with = "dry_run")]
     pub state: Option<PathBuf>,
-    /// Start although SOURCE may be older than TARGET, and make TARGET equal to it; use it once, after a restore
-    #[arg(long, requires = "follow")]
+    /// Run although a stored SOURCE may be older than TARGET; use it once, after a restore
+    #[arg(long)]
     pub accept_restored_source: bool,
     /// Serve /metrics, /healthz and /readyz for --follow on this address, without authentication
     #[arg(long, value_name = "ADDR", requires = "follow")]

@@ -21,6 +21,9 @@ pub const EXTENDED_ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 /// Maximum files and directories on each side of `hay sync`, which holds both listings in memory.
 pub const SYNC_ENTRIES_MAX: usize = 5_000_000;
 
+/// `hay sync --delete` asks before it halves a target with more files than this.
+pub const SYNC_UNGUARDED_FILES_MAX: usize = 20;
+
 /// `hay sync` remembers a comparison only if the local file is this old. File times are as coarse as 2 s.
 pub const SYNC_FILE_AGE_MIN: Duration = Duration::from_secs(3);
 

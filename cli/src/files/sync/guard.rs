@@ -1,26 +1,47 @@
-//! Stops a sync that would delete too much, or asks first.
-
-use std::io::{self, IsTerminal};
+//! Stops a sync that would delete too much or take its target back in time, or asks first.
 
 use hay_command::CommandError;
 use hay_common::text::escape_controls;
 use hay_common::units::pluralize;
-use hay_transfer::plan::guard::{self, Refusal};
+use hay_transfer::plan::guard::{self, Refusal, Suspicion};
 use hay_transfer::plan::sync::Plan;
+use hay_transfer::store::history::Review;
 
 use crate::flags::SyncArgs;
 use crate::support::prompt::confirm;
 
 pub const TOO_MANY_DELETIONS: &str = "too_many_deletions";
 
-/// Enforces `--max-delete`. Without it, asks on a terminal before all of the target's files are deleted.
+/// Enforces `--max-delete`. Without it, needs consent if the source looks incomplete.
 pub fn check(args: &SyncArgs, plan: &Plan<'_>) -> Result<(), CommandError> {
     guard::check(plan, &args.include, args.max_delete).map_err(|refusal| refused(args, &refusal))?;
+    let Some(suspicion) = guard::suspicion(plan.census) else { return Ok(()) };
     let [source, target] = labels(args);
-    let files = pluralize(plan.target_files as u64, "file", "files");
-    let is_decided = args.yes || args.dry_run || args.max_delete.is_some() || !io::stdin().is_terminal();
-    let question = format!("{source} has none of the files in {target}. Delete all of them ({files})?");
-    confirm(is_decided || !guard::deletes_everything(plan), &question, "", "nothing was changed")
+    let cause = match suspicion {
+        Suspicion::EmptySource => "has no files to copy",
+        Suspicion::TargetHalved => "has far fewer files",
+    };
+    let before = pluralize(plan.census.target_before as u64, "file", "files");
+    let finding =
+        format!("{source} {cause}, so {target} would go from {before} to {}", plan.census.target_after);
+    let no_terminal = format!(
+        "{finding}; nothing was changed. Check that the source is mounted and complete, or add --yes or --max-delete"
+    );
+    let is_decided = args.yes || args.dry_run || args.max_delete.is_some();
+    confirm(is_decided, &format!("{finding}. Continue?"), &no_terminal, "nothing was changed")
+}
+
+/// Stops a single run whose source has gone back in time. `--yes` does not count, because scripts always pass it.
+pub fn check_history(args: &SyncArgs, review: &Review) -> Result<(), CommandError> {
+    if args.accept_restored_source || !review.is_source_restored() {
+        return Ok(());
+    }
+    let [source, target] = labels(args);
+    let error = CommandError::local(format!(
+        "{source} was restored to an earlier time, or replaced; nothing was changed. {target} may have newer files: \
+         copy back those that you need, and then run once with --accept-restored-source"
+    ));
+    Err(CommandError { code: "source_restored".into(), ..error })
 }
 
 /// Words a refusal in terms of the flags.

@@ -74,12 +74,15 @@ async fn run_once(command: Command) -> Result<Exit, CommandError> {
     let started = clock.monotonic();
     let mirror = Mirror::connect(source, target, settings, clock.clone()).await.map_err(command_error)?;
     let listings = mirror.list().await.map_err(command_error)?;
+    let review = mirror.review_source().await.map_err(command_error)?;
+    guard::check_history(&args, &review)?;
     let mut plan = mirror.plan(&listings);
     let progress = Progress::new("synchronising");
     let round = Round::new(&mirror, &listings, &mut plan, &progress);
     let mut guarded = Ok(());
     progress.suspend(|| guarded = guard::check(&args, &plan));
     guarded?;
+    mirror.save_position(&review, &plan).await.map_err(command_error)?;
 
     let mut report = Report::new(&args);
     report.totals.skipped = plan.skipped;

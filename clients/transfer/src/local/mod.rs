@@ -3,6 +3,7 @@
 pub mod disk;
 pub mod error;
 pub mod overwrite;
+pub mod position;
 pub mod root;
 pub mod source;
 pub mod sparse;

@@ -13,6 +13,7 @@ mod pair;
 mod position;
 mod renames;
 mod round;
+mod single_run;
 mod site;
 mod state;
 

@@ -7,8 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use hay_common::error::ErrorCode;
-use hay_common::hashing::content_hash;
 use hay_http_client::Precondition;
 use hay_transfer_types::Error;
 
@@ -16,33 +14,17 @@ use super::events::Stop;
 use super::pair::Mirror;
 use super::site::{POSITION_KEY, PROMOTED_KEY, Site};
 use super::state::{Endpoint, State};
-
-/// What a position proves about a directory.
-enum Verdict {
-    /// The directory's feed knows the cursor.
-    Known,
-    /// The directory was restored to an earlier time, or replaced.
-    Gone,
-    /// The position names the directory, but its feed no longer reaches back to the cursor.
-    Expired,
-    /// The position belongs to another directory.
-    Foreign,
-}
-
-/// Identifies a mirror's source without revealing its path to the target's readers.
-fn source_id(source: &Endpoint) -> String {
-    content_hash(format!("{} {}", source.tenant, source.path).as_bytes()).to_string()
-}
+use crate::store::history::{self, History, Verdict};
 
 /// Reads one name of the directory's user metadata. An empty value counts as none.
-async fn read(site: &Site, key: &str) -> Result<Option<String>, Error> {
+pub async fn read(site: &Site, key: &str) -> Result<Option<String>, Error> {
     let node = site.found(site.client.node(&site.root).await)?;
     Ok(node.and_then(|mut node| node.attributes.metadata.remove(key)).filter(|value| !value.is_empty()))
 }
 
 pub async fn save(target: &Site, state: &State) -> Result<(), Error> {
     let Some(cursor) = &state.cursor else { return Ok(()) };
-    let value = format!("{} {cursor}", source_id(&state.source));
+    let value = history::position(&state.source.tenant, &state.source.path, cursor);
     let position = BTreeMap::from([(POSITION_KEY.to_owned(), value)]);
     let saved = target.client.update_metadata(&target.root, &position, Precondition::None).await;
     saved.map(drop).map_err(|error| target.error(error))
@@ -50,16 +32,8 @@ pub async fn save(target: &Site, state: &State) -> Result<(), Error> {
 
 /// Tests whether `position` was taken from the feed of `site`, which `endpoint` identifies.
 async fn test(position: &str, site: &Site, endpoint: &Endpoint) -> Result<Verdict, Error> {
-    let Some((_, cursor)) = position.split_once(' ').filter(|(id, _)| *id == source_id(endpoint)) else {
-        return Ok(Verdict::Foreign);
-    };
-    match site.client.changes(&site.root, Some(cursor), 0).await {
-        Ok(_) => Ok(Verdict::Known),
-        Err(error) if error.is_expired_cursor() => Ok(Verdict::Expired),
-        Err(error) if error.code() == Some(ErrorCode::InvalidArgument) => Ok(Verdict::Foreign),
-        Err(error) if error.code() == Some(ErrorCode::ChangesGone) => Ok(Verdict::Gone),
-        Err(error) => Err(site.error(error)),
-    }
+    let history = History::new(&site.client, &site.root, &endpoint.tenant);
+    history.test(position).await.map_err(|error| site.error(error))
 }
 
 /// Stops a mirror that could take the target back in time.

@@ -3,7 +3,8 @@
 use std::str::FromStr;
 
 use super::filter::Filter;
-use super::sync::{Plan, name};
+use super::sync::{Census, Plan, name};
+use crate::limits::SYNC_UNGUARDED_FILES_MAX;
 
 /// The most files that a sync may delete.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -56,9 +57,22 @@ pub fn check(plan: &Plan<'_>, include: &[String], limit: Option<DeleteLimit>) ->
     Ok(())
 }
 
-/// Whether the target has files, and the plan deletes all of them.
-pub fn deletes_everything(plan: &Plan<'_>) -> bool {
-    plan.deleted_files > 0 && plan.deleted_files >= plan.target_files
+/// A sign that the source is incomplete, as an unmounted disk is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Suspicion {
+    EmptySource,
+    /// Fewer than half as many files would be left.
+    TargetHalved,
+}
+
+/// Why a plan for the whole directory needs the user's consent. It compares the numbers of files before and after,
+/// so renames and deployments that replace every file need none.
+pub fn suspicion(Census { source, target_before, target_after }: Census) -> Option<Suspicion> {
+    if source == 0 && target_after < target_before {
+        return Some(Suspicion::EmptySource);
+    }
+    let is_halved = target_before > SYNC_UNGUARDED_FILES_MAX && target_after * 2 < target_before;
+    is_halved.then_some(Suspicion::TargetHalved)
 }
 
 fn doubtful_deletion<'a>(plan: &Plan<'a>, include: &[String]) -> Option<&'a str> {
@@ -88,6 +102,20 @@ mod tests {
         assert_eq!(limited("10%", 10), Ok(()));
         assert_eq!(limited("0", 10), Err(Refusal::TooManyDeletions { count: 1, total: 10 }));
         assert_eq!(limited("10%", 9), Err(Refusal::TooManyDeletions { count: 1, total: 9 }));
+    }
+
+    #[test]
+    fn only_an_empty_source_or_a_halved_target_is_suspicious() {
+        for (source, target_before, target_after, expected) in [
+            (0, 0, 0, None),
+            (0, 1, 0, Some(Suspicion::EmptySource)),
+            (1, 20, 1, None),
+            (10, 21, 10, Some(Suspicion::TargetHalved)),
+            (11, 22, 11, None),
+        ] {
+            let census = Census { source, target_before, target_after };
+            assert_eq!(suspicion(census), expected, "{census:?}");
+        }
     }
 
     #[test]

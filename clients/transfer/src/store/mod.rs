@@ -4,6 +4,7 @@ pub mod batch;
 pub mod chunk_list;
 pub mod download;
 pub mod entries;
+pub mod history;
 pub mod labels;
 pub mod lost;
 pub mod scan;

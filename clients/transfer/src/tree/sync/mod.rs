@@ -20,10 +20,12 @@ pub use self::run::{Ending, Observer};
 use self::scan::Unreadable;
 use self::verified::Verified;
 use crate::file::download::downloader::Downloader;
+use crate::local::position;
 use crate::local::root::open_root;
 use crate::plan::renamed::RenamedFiles;
 use crate::plan::sync::{Direction, Node, Options, Plan, Tree};
 use crate::store::batch::Batcher;
+use crate::store::history::Review;
 use crate::store::lost;
 
 /// A sync between a local and a stored directory.
@@ -45,6 +47,8 @@ pub struct DirectorySync {
 pub struct Listings {
     pub source: Tree,
     pub target: Tree,
+    /// Whether a stored source is older than the target. A local source has no history to ask.
+    pub review: Review,
     target_exists: bool,
     unreadable: Unreadable,
     started_ms: u64,
@@ -75,7 +79,8 @@ impl DirectorySync {
                 }
             }
         }
-        Ok(Some(Listings { source, target, target_exists, unreadable, started_ms }))
+        let review = self.review_source().await?;
+        Ok(Some(Listings { source, target, review, target_exists, unreadable, started_ms }))
     }
 
     /// Carries out `plan`, and reports each path's result to `observer`.
@@ -120,6 +125,15 @@ impl DirectorySync {
         Ok(ending)
     }
 
+    async fn review_source(&self) -> Result<Review, Error> {
+        if self.is_upload() {
+            return Ok(Review::default());
+        }
+        let saved = position::read(&self.local);
+        let reviewed = Review::of(&self.client, &self.stored, saved.as_deref()).await;
+        reviewed.map_err(|error| Error::from(error).about(&self.stored.display()))
+    }
+
     fn is_upload(&self) -> bool {
         self.options.direction == Direction::Upload
     }
@@ -132,6 +146,9 @@ impl DirectorySync {
         if !self.is_upload() {
             std::fs::create_dir_all(&self.local)
                 .map_err(|error| Error::local(format!("{}: {error}", self.local.display())))?;
+            if let Some(current) = listings.review.current() {
+                position::save(&self.local, current);
+            }
             return Ok(Writer::Local(open_root(&self.local)?.replacing()));
         }
         if !listings.target_exists {
