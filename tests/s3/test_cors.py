@@ -17,8 +17,8 @@ def allowed_origin(response):
     return response.headers.get("access-control-allow-origin")
 
 
-def preflight(server, url, origin, method="PUT", names=None):
-    headers = {"Origin": origin, "Access-Control-Request-Method": method}
+def preflight(server, url, origin, method="PUT", names=None, site=None):
+    headers = {"Origin": origin, "Access-Control-Request-Method": method, "Sec-Fetch-Site": site}
     headers["Access-Control-Request-Headers"] = names
     return requests.options(url, headers=headers, verify=server.verify, timeout=60)
 
@@ -45,7 +45,7 @@ def test_presigned_url_gets_the_rules_of_its_tenant(server, tenant, second, buck
 
 def test_request_signed_in_a_header_is_checked_against_its_own_rules(server, second, bucket):
     answer = preflight(server, f"{server.s3_url}/{bucket}/k", SECOND, names="authorization,x-amz-date")
-    assert (allowed_origin(answer), answer.headers["access-control-max-age"]) == (SECOND, "0")
+    assert allowed_origin(answer) == SECOND
 
     def send(method, origin, site="cross-site"):
         headers = {"Origin": origin} | ({"Sec-Fetch-Site": site} if site else {})
@@ -56,6 +56,21 @@ def test_request_signed_in_a_header_is_checked_against_its_own_rules(server, sec
     assert [send("PUT", SECOND), send("DELETE", SECOND)] == [(200, SECOND), (403, None)]
     assert send("DELETE", server.s3_url, "same-origin") == (204, None)
     assert send("PUT", "app://notes", site=None) == (200, None)
+
+
+def test_cached_preflight_admits_no_unsigned_write(server, s3, bucket):
+    allow(s3, bucket, FIRST)
+    s3.put_bucket_acl(Bucket=bucket, ACL="public-read-write")
+    url = f"{server.s3_url}/{bucket}/k"
+
+    def max_age(method, site):
+        return preflight(server, url, SECOND, method, "authorization", site).headers["access-control-max-age"]
+
+    # Over plain HTTP, a browser does not mark the write that would reuse the answer.
+    assert [max_age("GET", None), max_age("PUT", "cross-site"), max_age("PUT", None)] == ["3600", "3600", "0"]
+    for origin, status in (SECOND, 403), (FIRST, 200):
+        headers = {"Origin": origin, "Sec-Fetch-Site": "cross-site"}
+        assert requests.put(url, headers=headers, verify=server.verify, timeout=60).status_code == status
 
 
 def test_form_gets_the_rules_of_its_signer(server, second, bucket):

@@ -148,6 +148,31 @@ def test_changed_credentials_end_the_old_ones_and_their_sessions(tmp_path):
             session.head_bucket(Bucket="logs")
 
 
+def test_default_buckets_are_created_once_and_publish_no_older_bucket(tmp_path):
+    def unsigned(bucket):
+        """The statuses of a read and a write."""
+        url = f"{store.s3_url}/{bucket}/a"
+        store.root.s3.put_object(Bucket=bucket, Key="a")
+        return [requests.request(method, url, timeout=60).status_code for method in ("GET", "PUT")]
+
+    buckets = "media:public, logs;site:download inbox:upload,gone:public"
+    with DropIn(tmp_path / "server", prepare="mkdir -p data/site", MINIO_DEFAULT_BUCKETS=buckets) as store:
+        access = {"media": [200, 200], "logs": [403, 403], "site": [200, 403], "inbox": [403, 200]}
+        assert {bucket: unsigned(bucket) for bucket in access} == access
+        assert "MINIO_DEFAULT_BUCKETS" not in store.logs()
+        store.root.s3.delete_bucket(Bucket="gone")
+        store.root.s3.delete_bucket_policy(Bucket="media")
+        store.root.s3.create_bucket(Bucket="older")
+        store.restart_with(MINIO_DEFAULT_BUCKETS=f"{buckets},older:public")
+        assert [unsigned("media"), unsigned("older"), unsigned("site")] == [
+            [403, 403],
+            [403, 403],
+            [200, 403],
+        ]
+        with fails("404"):
+            store.root.s3.head_bucket(Bucket="gone")
+
+
 def test_root_credentials_end_with_the_mode(tmp_path):
     with DropIn(tmp_path / "server", prepare="mkdir -p data/logs") as server:
         server.root.s3.put_object(Bucket="logs", Key="a", Body=b"kept")
@@ -209,6 +234,8 @@ MINIO = "minio server data --address 127.0.0.1:0"
         ("cluster.key", MINIO, "hay server --dir"),
         (".gitkeep", f"{MINIO} --ftp address=127.0.0.1:0", "--ftp"),
         (".gitkeep", f"env MINIO_KMS_AUTO_ENCRYPTION=on {MINIO}", "encryption.md"),
+        (".gitkeep", f"env MINIO_DEFAULT_BUCKETS=Media {MINIO}", "not a valid bucket name"),
+        (".gitkeep", f"env MINIO_DEFAULT_BUCKETS=media:open {MINIO}", "unknown policy"),
         (".gitkeep", f"env HAY_INITIAL_KEYS=app:minioadmin {MINIO}", "weak"),
     ],
 )

@@ -97,3 +97,17 @@ def test_refused_head_of_a_bucket_names_the_region(anonymous, bucket):
     with fails("403") as caught:
         anonymous.head_bucket(Bucket=bucket)
     assert caught.value.response["ResponseMetadata"]["HTTPHeaders"]["x-amz-bucket-region"] == "us-east-1"
+
+
+def test_name_that_no_bucket_can_have_is_invalid_and_not_missing(tenant, bucket):
+    for name in "a%20b", "ab", "Upper", "10.0.0.1", f"{bucket}_-":
+        copy = {"x-amz-copy-source": f"{name}/k"}
+        for response in [
+            tenant.request("GET", f"/{name}?location="),
+            tenant.request("PUT", f"/{name}/k", b"x"),
+            tenant.request("POST", f"/{name}?delete=", b"<Delete><Object><Key>k</Key></Object></Delete>"),
+            tenant.request("PUT", f"/{bucket}/k", headers=copy),
+        ]:
+            assert (response.status_code, "<Code>InvalidBucketName<" in response.text) == (400, True), name
+    for name in "missing", "missing_snapshot", f"{bucket}_snapshot":
+        assert tenant.request("GET", f"/{name}?location=").status_code == 404

@@ -9,6 +9,7 @@ import pytest
 import requests
 
 from harness import MIB, Tenant, error_code, fails
+from servers import DOMAIN
 
 DATA = b"form data\r\n--"
 ETAG = hashlib.md5(DATA).hexdigest()
@@ -145,3 +146,20 @@ def test_unsigned_form_needs_a_public_grant(server, tenant, bucket, post, refuse
     tenant.s3.put_bucket_acl(Bucket=bucket, ACL="public-read-write")
     assert post(form).status_code == 204
     assert tenant.get(bucket, "k") == DATA
+
+
+def test_location_of_an_upload_is_at_the_public_url(new_server):
+    with new_server("--s3-public-url", f"https://{DOMAIN}:8443") as server:
+        tenant = Tenant(server)
+        s3, bucket = tenant.s3, tenant.new_bucket()
+        upload = {"Bucket": bucket, "Key": "a b"}
+        upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+        part = {"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=DATA)["ETag"]}
+        completed = s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+        assert completed["Location"] == f"https://{DOMAIN}:8443/{bucket}/a%20b"
+        form = sign(s3, bucket, key="k")
+        options = {"data": form["fields"], "files": {"file": DATA}, "verify": server.verify, "timeout": 60}
+        by_path = requests.post(form["url"], **options)
+        assert by_path.headers["location"] == f"https://{DOMAIN}:8443/{bucket}/k"
+        by_host = requests.post(server.s3_url, headers={"Host": f"{bucket}.{DOMAIN}"}, **options)
+        assert by_host.headers["location"] == f"https://{bucket}.{DOMAIN}:8443/k"
