@@ -39,7 +39,8 @@ Examples:
 
 Administrators only. The source's key comes from HAY_SOURCE_ACCESS_KEY_ID and HAY_SOURCE_SECRET_ACCESS_KEY, or from
 --source-key-file. The source is only read, and can stay in use until --finish. If a run is interrupted, run it
-again. The exit code is 6 if objects failed or were left out, or if --finish did not finish. See docs/migration.md.")]
+again. The exit code is 6 if anything failed, is left out or is unverified, or if --finish did not finish.
+See docs/migration.md.")]
 pub struct MigrateArgs {
     /// URL of the old store's S3 API
     source: String,
@@ -52,14 +53,14 @@ pub struct MigrateArgs {
     /// Migrate only this bucket; can be repeated
     #[arg(long = "bucket", value_name = "NAME")]
     buckets: Vec<String>,
-    /// Only list what will behave differently
+    /// Only list what will be left out, fail or behave differently
     #[arg(long)]
     dry_run: bool,
     /// Copy the last changes, then add locks, bucket settings and keys. No run can follow, so stop the source's
     /// writers first
     #[arg(long)]
     finish: bool,
-    /// Finish although some objects cannot be copied
+    /// Finish although objects, settings or keys are left out, or copies are unverified
     #[arg(long, requires = "finish")]
     allow_incomplete: bool,
     /// Delete the copies in a bucket that has become empty in the source
@@ -142,8 +143,9 @@ pub async fn run(args: MigrateArgs, context: Context) -> Result<Exit, CommandErr
     bar.finish_and_clear();
     let report = result.map_err(command_error)?;
     print(context.out, &report, summary)?;
+    let counts = report.counts;
     let is_partial =
-        report.not_finished_because.is_some() || report.counts.failed + report.counts.left_out > 0;
+        report.not_finished_because.is_some() || counts.failed + counts.left_out + counts.unverified > 0;
     Ok(if is_partial && !report.finished { Exit::Partial } else { Exit::Ok })
 }
 
@@ -212,6 +214,7 @@ fn show_events(bar: ProgressBar, context: &Context) -> impl Fn(Event<'_>) + Send
             Event::Step(step) => bar.set_message(step.to_owned()),
             Event::Copied(bytes) => bar.inc(bytes),
             Event::LeftOut(note) => show(format!("left out {}", note_text(note))),
+            Event::Unverified(note) => show(format!("cannot verify {}", note_text(note))),
             Event::Failed(note) => show(format!("cannot copy {}", note_text(note))),
             Event::Retrying(cause) if is_due(&next_retry) => {
                 show(format!("{}; retrying", escape_controls(cause)))
@@ -246,6 +249,7 @@ fn summary(report: &Report) -> String {
         ("retagged", counts.retagged_versions),
         ("locked", counts.locked_versions),
         ("left out", counts.left_out),
+        ("unverified", counts.unverified),
         ("failed", counts.failed),
     ];
     totals
@@ -253,6 +257,9 @@ fn summary(report: &Report) -> String {
     lines.push(totals.join(", "));
     lines.push(match report.not_finished_because {
         Some(cause) => format!("not finished: {cause}"),
+        None if report.finished && counts.left_out + counts.unverified > 0 => {
+            "finished with the gaps named above; keep the old store until they are settled".to_owned()
+        }
         None if report.finished => "finished: point the applications at the new store".to_owned(),
         None if report.dry_run => "dry run: nothing was changed".to_owned(),
         None => "next: run this again to catch up, or stop the source's writers and add --finish".to_owned(),

@@ -13,6 +13,7 @@ use crate::report::Note;
 use crate::run::{Reporter, Run};
 use crate::settings::Dialect;
 use crate::source::Source;
+use crate::state::AccountFiles;
 
 /// Whether a document changes the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,24 +78,48 @@ impl<'a> Accounts<'a> {
         for note in &translation.notes {
             reporter.differs(Note::new(note.subject.clone(), note.text.clone()));
         }
+        for note in &translation.left_out {
+            reporter.left_out(Note::new(note.subject.clone(), note.text.clone()));
+        }
     }
 
     /// Writes the document without its secrets, for review.
-    pub fn write(&self, run: Run<'_>) -> Result<()> {
+    pub fn write(&self, files: AccountFiles<'_>) -> Result<()> {
         let Some(translation) = &self.translation else { return Ok(()) };
-        run.state.write_accounts(&translation.document, &translation.policies)
+        files.write_document(&translation.document, &translation.policies)
     }
 
-    /// Checks or applies the written document. Its secrets are on disk only meanwhile.
+    /// Checks the document for a dry run, which has no state directory.
+    pub async fn preview(&self, reporter: &Reporter<'_>) -> Result<()> {
+        if self.translation.is_none() {
+            return Ok(());
+        }
+        let directory =
+            tempfile::tempdir().map_err(|cause| Error::State { path: std::env::temp_dir(), cause })?;
+        let files = AccountFiles { directory: directory.path() };
+        self.write(files)?;
+        if let Err(error) = self.submit(files, ApplyMode::Check).await {
+            reporter.failed(Note::new("accounts".to_owned(), error.to_string()));
+        }
+        Ok(())
+    }
+
+    /// Checks or applies the document in the state directory.
     pub async fn apply(&self, run: Run<'_>, mode: ApplyMode) -> Result<()> {
-        let Some(translation) = &self.translation else { return Ok(()) };
-        run.state.write_secrets(&translation.secrets)?;
-        let result = self.applier.apply(&run.state.accounts_path(), mode).await;
-        run.state.remove_secrets()?;
-        for warning in result.map_err(Error::Accounts)?.into_iter().filter(|_| mode == ApplyMode::Apply) {
+        let warnings = self.submit(run.state.accounts(), mode).await?;
+        for warning in warnings.into_iter().filter(|_| mode == ApplyMode::Apply) {
             run.reporter.differs(Note::new("accounts".to_owned(), warning));
         }
         Ok(())
+    }
+
+    /// Returns the warnings. The secrets are on disk only meanwhile.
+    async fn submit(&self, files: AccountFiles<'_>, mode: ApplyMode) -> Result<Vec<String>> {
+        let Some(translation) = &self.translation else { return Ok(Vec::new()) };
+        files.write_secrets(&translation.secrets)?;
+        let result = self.applier.apply(&files.document_path(), mode).await;
+        files.remove_secrets()?;
+        result.map_err(Error::Accounts)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Turns the response to a HEAD request into the headers of an equal object.
 
-use hay_metadata::s3::{ObjectSettings, Tags};
+use hay_common::limits::CONTENT_TYPE_BYTES_MAX;
+use hay_metadata::s3::{ETag, ObjectSettings, Tags};
 use hay_s3::address::ESCAPED;
 use hay_s3::operation::STORAGE_CLASSES;
 use hay_s3::time::parse_http_date;
@@ -9,6 +10,7 @@ use http::{HeaderMap, HeaderValue};
 use percent_encoding::utf8_percent_encode;
 
 use crate::error::{Error, Result, message_of};
+use crate::limits::STORED_HEADERS_BYTES_MAX;
 use crate::version::{Version, unquoted};
 
 const COPIED_HEADERS: [&str; 6] = [
@@ -36,6 +38,10 @@ pub(crate) struct Attributes {
     pub etag: String,
     pub tags: Tags,
     pub is_encrypted: bool,
+    /// Whether the ETag is known not to be derived from the bytes, as under SSE-KMS. SSE-S3 keeps the MD5.
+    pub has_opaque_etag: bool,
+    /// Whether a read may need a restore first.
+    pub may_be_archived: bool,
     pub differences: Vec<&'static str>,
     /// The headers as the target stores them, without the tags.
     stored: ObjectSettings,
@@ -86,6 +92,7 @@ impl Attributes {
         differences.dedup();
         let mut stored =
             headers::object_settings(&copied).map_err(|failure| Error::NotCopyable(message_of(&failure)))?;
+        check_sizes(&stored)?;
         // The target returns this type for an object without one.
         stored.content_type.take_if(|content_type| content_type == "binary/octet-stream");
         let is_encrypted = response.contains_key(ENCRYPTION);
@@ -97,13 +104,62 @@ impl Attributes {
         }
         let etag = header(response, "etag").map(unquoted).unwrap_or_default();
         let checksum = whole_checksum(response);
-        Ok(Self { headers: copied, checksum, etag, tags, is_encrypted, differences, stored })
+        let has_opaque_etag = header(response, ENCRYPTION).is_some_and(|algorithm| algorithm != "AES256");
+        let may_be_archived = matches!(header(response, STORAGE_CLASS), Some("GLACIER" | "DEEP_ARCHIVE"))
+            || response.contains_key("x-amz-archive-status");
+        Ok(Self {
+            headers: copied,
+            checksum,
+            etag,
+            tags,
+            is_encrypted,
+            has_opaque_etag,
+            may_be_archived,
+            differences,
+            stored,
+        })
+    }
+
+    /// Whether the ETag should have matched that of `copy` but does not, and no checksum shows that the bytes are
+    /// right. Either the source's ETag only looks like an MD5, or the source has damaged the bytes.
+    pub fn is_contradicted_by(&self, copy: &Version) -> bool {
+        let (Some(claimed), Some(found)) =
+            (ETag::parse(&self.etag), copy.etag.as_deref().and_then(ETag::parse))
+        else {
+            return false;
+        };
+        let is_comparable = match claimed.parts {
+            // The target has verified a checksum that came with the object.
+            0 => self.checksum.is_empty(),
+            // Some stores give the suffix `-1` to an object for which they have no MD5.
+            1 => false,
+            _ => true,
+        };
+        is_comparable
+            && !self.has_opaque_etag
+            && copy.size > 0
+            && claimed.parts == found.parts
+            && claimed != found
     }
 
     /// Whether a copy has the attributes that only a new write could change.
     pub fn are_kept_by(&self, copy: &Self) -> bool {
         self.stored == copy.stored && (copy.is_encrypted || !self.is_encrypted)
     }
+}
+
+/// Checks the limits that only the target's filer would apply.
+fn check_sizes(stored: &ObjectSettings) -> Result<()> {
+    let refuse = |what: &str, bytes_max: usize| {
+        Err(Error::NotCopyable(format!("{what} more than {bytes_max} bytes; shorten that in the source")))
+    };
+    if stored.content_type.as_ref().is_some_and(|content_type| content_type.len() > CONTENT_TYPE_BYTES_MAX) {
+        return refuse("its Content-Type has", CONTENT_TYPE_BYTES_MAX);
+    }
+    if stored.headers.iter().map(|(_, value)| 1 + value.len()).sum::<usize>() > STORED_HEADERS_BYTES_MAX {
+        return refuse("its headers such as Content-Disposition have", STORED_HEADERS_BYTES_MAX);
+    }
+    Ok(())
 }
 
 fn encode_tags(tags: &Tags) -> String {

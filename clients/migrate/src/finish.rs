@@ -3,16 +3,17 @@
 use hay_metadata::s3::SettingKind;
 
 use crate::accounts::{Accounts, ApplyMode};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::key::Depth;
 use crate::locks::copy_locks;
 use crate::pass::pass_all;
+use crate::preflight::Preflight;
 use crate::record::Phase;
 use crate::report::{Event, Note};
 use crate::run::{Reporter, Run};
 use crate::s3::Resource;
 use crate::settings::{Bucket, Document, is_unset};
-use crate::tenant::Tenant;
+use crate::tenant::{Capabilities, Tenant};
 
 const STILL_CHANGING: &str = "the source is still changing; stop its writers";
 
@@ -22,12 +23,19 @@ pub(crate) async fn finish(
     buckets: &[Bucket],
     accounts: &Accounts<'_>,
 ) -> Result<()> {
-    if tenant.record.in_phase(Phase::Finishing).is_empty() {
+    let capabilities = tenant.capabilities().await?;
+    let has_begun = !tenant.record.in_phase(Phase::Finishing).is_empty();
+    let obstacle = if has_begun {
+        preflight(run, &capabilities, buckets).await?
+    } else {
         accounts.apply(run, ApplyMode::Check).await?;
-        if let Some(obstacle) = last_pass(run, buckets).await? {
-            run.reporter.report.lock().not_finished_because = Some(obstacle);
-            return Ok(());
-        }
+        Box::pin(last_pass(run, &capabilities, buckets)).await?
+    };
+    if obstacle.is_some() {
+        run.reporter.report.lock().not_finished_because = obstacle;
+        return Ok(());
+    }
+    if !has_begun {
         for bucket in buckets {
             tenant.record.set_phase(&bucket.name, &run.source.url, Phase::Finishing);
         }
@@ -54,9 +62,11 @@ pub(crate) async fn finish(
 }
 
 /// Returns what stands in the way of the final step.
-async fn last_pass(run: Run<'_>, buckets: &[Bucket]) -> Result<Option<&'static str>> {
+async fn last_pass(run: Run<'_>, target: &Capabilities, buckets: &[Bucket]) -> Result<Option<&'static str>> {
+    let left_out_before = run.reporter.report.lock().counts.left_out;
     pass_all(run, buckets, Depth::Attributes).await?;
-    if let Some(obstacle) = obstacle(run) {
+    let left_out_by_pass = run.reporter.report.lock().counts.left_out - left_out_before;
+    if let Some(obstacle) = preflight(run, target, buckets).await? {
         return Ok(Some(obstacle));
     }
     // One more comparison of the listings confirms the copies, and that nothing was written meanwhile.
@@ -66,8 +76,19 @@ async fn last_pass(run: Run<'_>, buckets: &[Bucket]) -> Result<Option<&'static s
     run.reporter.add_work_of(&reporter);
     let again = reporter.report.into_inner().counts;
     let has_changed = again.copied_versions + again.removed_versions + again.changing_keys > 0
-        || again.left_out > run.reporter.report.lock().counts.left_out;
+        || again.left_out > left_out_by_pass;
     Ok(obstacle(run).or(has_changed.then_some(STILL_CHANGING)))
+}
+
+/// Returns what stands in the way of the final step, including all that the run has reported so far.
+async fn preflight(run: Run<'_>, target: &Capabilities, buckets: &[Bucket]) -> Result<Option<&'static str>> {
+    let preflight = Preflight { source: run.source, target, options: run.options, reporter: run.reporter };
+    for bucket in buckets {
+        Box::pin(preflight.check(bucket))
+            .await
+            .map_err(|error| error.about(format!("bucket {}", bucket.name)))?;
+    }
+    Ok(obstacle(run))
 }
 
 fn obstacle(run: Run<'_>) -> Option<&'static str> {
@@ -76,8 +97,8 @@ fn obstacle(run: Run<'_>) -> Option<&'static str> {
         Some("some copies have failed")
     } else if counts.changing_keys > 0 {
         Some(STILL_CHANGING)
-    } else if counts.left_out > 0 && !run.options.allows_incomplete {
-        Some("something was left out; to accept that, add --allow-incomplete")
+    } else if counts.left_out + counts.unverified > 0 && !run.options.allows_incomplete {
+        Some("something is left out or unverified; to accept what is named, add --allow-incomplete")
     } else {
         None
     }
@@ -115,6 +136,13 @@ async fn add_setting(run: Run<'_>, bucket: &Bucket, document: &Document) -> Resu
     let is_optional = matches!(kind, SettingKind::Notifications | SettingKind::Policy);
     match run.target.put_document(&resource.subresource(name), text.clone()).await {
         Err(error) if is_optional && error.status().is_some() && !error.is_fatal() => {
+            if !run.options.allows_incomplete {
+                let advice = "to finish without it, add --allow-incomplete";
+                return Err(Error::Refused(format!(
+                    "cannot set `{name}` of bucket {}: {error}; {advice}",
+                    bucket.name
+                )));
+            }
             differs(format!("the setting `{name}` is not copied: {error}"));
             Ok(())
         }

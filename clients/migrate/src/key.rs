@@ -135,11 +135,11 @@ impl Updater<'_> {
 
     async fn plan(&self, state: &mut KeyState) -> Result<Plan> {
         // Versions that cannot be copied are found first. Each pass would otherwise copy their neighbours again.
-        for original in state.plan().copy.iter().rev().filter(|version| !version.is_delete_marker()) {
+        for original in state.plan().copy.iter().rev() {
             if state.source.len() <= 1 {
                 break;
             }
-            let result = self.run.source.attributes(self.bucket, &state.key, original).await;
+            let result = self.run.source.examine(self.bucket, &state.key, original).await;
             match self.leave_out_on_refusal(state, original, result) {
                 Ok(_) | Err(Error::NotCopyable(_)) => {}
                 Err(error) => return Err(error),
@@ -205,6 +205,9 @@ impl Updater<'_> {
         if wanted.tags != found.tags {
             target.put_document(&object.subresource("tagging"), tags::write(&wanted.tags)).await?;
             reporter.report.lock().counts.retagged_versions += 1;
+        }
+        if wanted.is_contradicted_by(copy) {
+            reporter.unverified(&self.bucket.name, key, &original.id);
         }
         for text in wanted.differences {
             reporter.object_differs(&self.bucket.name, key, text);

@@ -9,17 +9,18 @@
 //! A module imports only from its own layer and those before it.
 //!
 //! 1. `limits`, `error`, `options`, `report`, `version`: shared types.
-//! 2. `plan`, `attributes`, `settings`, `iam`, `record`: decisions, without I/O.
+//! 2. `plan`, `attributes`, `settings`, `iam`, `record`, `hidden`, `protection`: decisions, without I/O.
 //! 3. `s3`, `state`: the S3 client and the state directory.
 //! 4. `source`, `tenant`, `run`: the two stores.
-//! 5. `transfer`, `key`, `merge`, `pass`, `preview`: copies a version, a key and a bucket.
-//! 6. `locks`, `accounts`, `finish`: the final step.
+//! 5. `transfer`, `key`, `merge`, `pass`: copies a version, a key and a bucket.
+//! 6. `preflight`, `preview`, `locks`, `accounts`, `finish`: the dry run and the final step.
 //! 7. `migration`: a whole run.
 
 mod accounts;
 mod attributes;
 mod error;
 mod finish;
+mod hidden;
 mod iam;
 mod key;
 mod limits;
@@ -29,7 +30,9 @@ mod migration;
 mod options;
 mod pass;
 mod plan;
+mod preflight;
 mod preview;
+mod protection;
 mod record;
 mod report;
 mod run;

@@ -3,13 +3,12 @@
 use futures::{TryStreamExt, stream};
 use hay_s3::documents::lock;
 
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::merge::Merge;
 use crate::plan::KeyState;
 use crate::run::Run;
 use crate::s3::Resource;
-use crate::settings::{Bucket, is_unset};
-use crate::source::resource_of;
+use crate::settings::Bucket;
 use crate::version::Version;
 
 /// The copies are found by listing them, because the version map may be lost or restored from an earlier run.
@@ -44,16 +43,10 @@ async fn copy_lock(
     original: &Version,
     copy: &Version,
 ) -> Result<()> {
-    let original = resource_of(bucket, key, original);
     let copy = Resource::object(&bucket.name, key).version(&copy.id);
-    // HEAD would omit the locks silently if the source's key may not read them.
-    let read = async |name| {
-        let document = run.source.reader.setting(&original, name).await?;
-        Ok::<_, Error>(document.filter(|document| !is_unset(document)))
-    };
-    let retention = read("retention").await?.map_or(Ok(None), |document| lock::parse_retention(&document))?;
-    let retention = retention.filter(|retention| retention.until_ms > run.environment.clock.wall_ms());
-    let is_held = read("legal-hold").await?.map_or(Ok(false), |document| lock::parse_hold(&document))?;
+    let protection = run.source.protection(bucket, key, original).await?;
+    let retention = protection.retention;
+    let is_held = protection.needs_legal_hold();
     if let Some(retention) = retention {
         run.target.put_document(&copy.subresource("retention"), lock::write_retention(retention)).await?;
     }

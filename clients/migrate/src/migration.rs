@@ -1,7 +1,7 @@
 //! One run, from its checks to its report.
 
 use hay_http_client::Client;
-use hay_metadata::s3::{SettingKind, Versioning, is_bucket_name};
+use hay_metadata::s3::{Versioning, is_bucket_name};
 use hay_s3::key_file::KeyPair;
 
 use crate::accounts::{Accounts, Applier};
@@ -10,6 +10,7 @@ use crate::finish::finish;
 use crate::key::Depth;
 use crate::options::{Mode, Options};
 use crate::pass::pass_all;
+use crate::preflight::Preflight;
 use crate::preview::preview;
 use crate::record::Phase;
 use crate::report::{Note, Report};
@@ -48,8 +49,12 @@ impl Migration<'_> {
         let survey = Box::pin(self.survey(source, &tenant, &reporter)).await?;
         let dry_run = self.options.mode == Mode::DryRun;
         if dry_run {
+            let target = &tenant.capabilities().await?;
+            let preflight =
+                Preflight { source: &survey.source, target, options: &self.options, reporter: &reporter };
+            Box::pin(survey.accounts.preview(&reporter)).await?;
             for bucket in &survey.buckets {
-                Box::pin(preview(&survey.source, bucket, &self.options, &reporter)).await?;
+                Box::pin(preview(preflight, bucket)).await?;
             }
         } else {
             Box::pin(self.write(&survey, &mut tenant, &reporter)).await?;
@@ -72,6 +77,7 @@ impl Migration<'_> {
             }
             let bucket = source.bucket(name).await?;
             bucket.differences.iter().for_each(|text| reporter.differs(Note::on_bucket(name, text)));
+            bucket.left_out.iter().for_each(|text| reporter.left_out(Note::on_bucket(name, text)));
             buckets.push(bucket);
         }
         for name in record.in_phase(Phase::Copying) {
@@ -150,7 +156,7 @@ async fn migrate(run: Run<'_>, tenant: &mut Tenant, survey: &Survey<'_>) -> Resu
     for upload in run.state.uploads()? {
         transfer::abort(run, &upload).await?;
     }
-    survey.accounts.write(run)?;
+    survey.accounts.write(run.state.accounts())?;
     match run.options.mode {
         Mode::Finish => finish(run, tenant, &survey.buckets, &survey.accounts).await,
         _ => pass_all(run, &survey.buckets, Depth::Listing).await,
@@ -168,9 +174,6 @@ fn report_general_differences(dialect: Dialect, buckets: &[Bucket], reporter: &R
             );
         }
     }
-    if buckets.iter().any(|bucket| bucket.document(SettingKind::Encryption).is_some()) {
-        differs("default encryption", "the target needs a master key");
-    }
     if buckets.iter().any(|bucket| bucket.quota_bytes.is_some()) {
         differs("quotas", "a migrated key cannot delete a bucket that has one");
         differs(
@@ -183,11 +186,6 @@ fn report_general_differences(dialect: Dialect, buckets: &[Bucket], reporter: &R
             differs(
                 "object keys",
                 "MinIO drops their leading slashes; outside the drop-in mode, /a and a are two objects",
-            );
-            differs(
-                "hidden objects",
-                "MinIO lists no a/b while it has an object a, so such an a/b is not copied; to find them, \
-                 see docs/migration.md#objects-that-the-source-does-not-list",
             );
             differs("CORS", "outside the drop-in mode, browsers need CORS rules on each bucket");
             differs("ACLs", "outside the drop-in mode, those that applications send from now on take effect");

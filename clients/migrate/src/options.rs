@@ -33,7 +33,7 @@ pub struct Options {
     pub state_dir: PathBuf,
     /// The number of keys that are copied at once.
     pub jobs: NonZeroUsize,
-    /// Whether the final step may follow a pass that has left something out.
+    /// Whether the final step may follow a pass that has left something out, or unverified.
     pub allows_incomplete: bool,
     /// Whether a bucket that has become empty in the source is emptied in the target.
     pub allows_empty: bool,

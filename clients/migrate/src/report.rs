@@ -16,8 +16,10 @@ pub struct Report {
     pub buckets: Vec<String>,
     pub counts: Counts,
     pub differences: Vec<Note>,
-    /// The first of the keys and versions that cannot be copied.
+    /// The first of the objects, settings and access keys that cannot be copied.
     pub left_out: Vec<Note>,
+    /// The first of the versions that were copied although their bytes do not match their ETags.
+    pub unverified: Vec<Note>,
     /// The first of the keys whose copy has failed.
     pub failed: Vec<Note>,
 }
@@ -36,6 +38,7 @@ pub struct Counts {
     /// Keys that changed in the source during the run, and need another.
     pub changing_keys: u64,
     pub left_out: u64,
+    pub unverified: u64,
     pub failed: u64,
 }
 
@@ -71,6 +74,7 @@ pub enum Event<'e> {
     /// So many more bytes have been copied.
     Copied(u64),
     LeftOut(&'e Note),
+    Unverified(&'e Note),
     Failed(&'e Note),
     /// Requests are being repeated because of this error.
     Retrying(&'e str),
@@ -89,6 +93,13 @@ impl Report {
         self.counts.left_out += 1;
         if self.left_out.len() < REPORTED_KEYS_MAX {
             self.left_out.push(note);
+        }
+    }
+
+    pub(crate) fn add_unverified(&mut self, note: Note) {
+        self.counts.unverified += 1;
+        if self.unverified.len() < REPORTED_KEYS_MAX {
+            self.unverified.push(note);
         }
     }
 

@@ -39,10 +39,10 @@ impl<'r> Reporter<'r> {
         (self.notify)(Event::Copied(bytes));
     }
 
-    /// Passes on an event of a repeated scan, except for what the other scan also leaves out.
+    /// Passes on an event of a repeated scan, except for what the last pass also names.
     pub fn forward_progress(&self, event: Event<'_>) {
         match event {
-            Event::LeftOut(_) => {}
+            Event::LeftOut(_) | Event::Unverified(_) => {}
             Event::Failed(note) => self.failed(note.clone()),
             _ => (self.notify)(event),
         }
@@ -74,6 +74,16 @@ impl<'r> Reporter<'r> {
     pub fn left_out(&self, note: Note) {
         (self.notify)(Event::LeftOut(&note));
         self.report.lock().add_left_out(note);
+    }
+
+    pub fn unverified(&self, bucket: &str, key: &str, version_id: &str) {
+        let text = format!(
+            "version {version_id} is copied as the source serves it, but its ETag is not the MD5 of those bytes; \
+             unless the source makes up ETags, as MinIO does with --no-compat, check it for damage"
+        );
+        let note = Note::on_object(bucket, key, text);
+        (self.notify)(Event::Unverified(&note));
+        self.report.lock().add_unverified(note);
     }
 
     pub fn failed(&self, note: Note) {

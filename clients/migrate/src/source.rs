@@ -1,15 +1,22 @@
 //! The store that is migrated. It has only a [`Reader`], so nothing can write to it.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
+use hay_common::clock::SharedClock;
+use hay_common::date::rfc3339;
 use hay_common::limits::S3_KEY_BYTES_MAX;
 use hay_metadata::s3::{Tags, Versioning};
 use hay_s3::key_file::KeyPair;
+use hay_s3::limits::CLOCK_SKEW_MS_MAX;
 use hay_s3::xml::Element;
 use http::HeaderMap;
 use serde_json::Value;
 
 use crate::attributes::{Attributes, describes};
 use crate::error::{Error, Result};
+use crate::hidden;
+use crate::protection::Protection;
 use crate::s3::{BucketList, Endpoint, Environment, Listing, ListingKind, Reader, Resource};
 use crate::settings::{Bucket, COPIED, Dialect, UNSUPPORTED, is_unset};
 use crate::version::Version;
@@ -23,6 +30,7 @@ pub(crate) struct Source {
     pub key_id: String,
     pub dialect: Dialect,
     pub buckets: BucketList,
+    pub clock: SharedClock,
 }
 
 /// Names a version in the source. A store without versioning may refuse even the id `null`.
@@ -35,10 +43,11 @@ impl Source {
     pub async fn connect(endpoint: Endpoint, key: KeyPair, environment: Environment) -> Result<Self> {
         let url = endpoint.url().to_owned();
         let key_id = key.id.clone();
+        let clock = environment.clock.clone();
         let reader = Reader::new("source", endpoint, key, environment)?;
         let buckets = BucketList::read(&reader).await?;
         let dialect = if buckets.owner_id == MINIO_OWNER_ID { Dialect::Minio } else { Dialect::Aws };
-        Ok(Self { reader, url, key_id, dialect, buckets })
+        Ok(Self { reader, url, key_id, dialect, buckets, clock })
     }
 
     /// Reads a bucket's settings. One that cannot be read is an error, since it may be a lock or encryption.
@@ -62,7 +71,7 @@ impl Source {
                 && Element::parse(&document, root).is_ok()
             {
                 bucket
-                    .differences
+                    .left_out
                     .push(format!("the setting `{setting}` is not copied: Haystore does not have it"));
             }
         }
@@ -70,9 +79,7 @@ impl Source {
             match self.quota_bytes(name).await {
                 Ok(bytes) => bucket.quota_bytes = bytes,
                 Err(error) if error.status() == Some(404) => {}
-                Err(error) => {
-                    bucket.differences.push(format!("a quota, if it has one, is not copied: {error}"))
-                }
+                Err(error) => bucket.left_out.push(format!("a quota, if it has one, is not copied: {error}")),
             }
         }
         Ok(bucket)
@@ -99,8 +106,8 @@ impl Source {
         Listing::new(&self.reader, kind, &bucket.name, prefix)
     }
 
-    /// Reads the attributes of a listed object, and checks that the target can store it.
-    pub async fn attributes(&self, bucket: &Bucket, key: &str, version: &Version) -> Result<Attributes> {
+    /// Checks that the target can store a listed version, and returns its attributes. A delete marker has none.
+    pub async fn examine(&self, bucket: &Bucket, key: &str, version: &Version) -> Result<Option<Attributes>> {
         if key.len() > S3_KEY_BYTES_MAX || key.contains('\0') {
             return Err(Error::NotCopyable(format!(
                 "its key has a NUL, or more than {S3_KEY_BYTES_MAX} bytes"
@@ -109,6 +116,20 @@ impl Source {
         if key.ends_with('/') && version.size > 0 {
             return Err(Error::NotCopyable("its key ends in a slash, but it has data".to_owned()));
         }
+        if version.modified_ms > self.clock.wall_ms().saturating_add(CLOCK_SKEW_MS_MAX) {
+            return Err(Error::NotCopyable(format!(
+                "its time {} is in the future; write it again in the source",
+                rfc3339(version.modified_ms)
+            )));
+        }
+        if version.is_delete_marker() {
+            return Ok(None);
+        }
+        self.attributes(bucket, key, version).await.map(Some)
+    }
+
+    /// Reads the attributes of a listed object, and checks that the target can store them.
+    pub async fn attributes(&self, bucket: &Bucket, key: &str, version: &Version) -> Result<Attributes> {
         let object = resource_of(bucket, key, version);
         let response = match self.reader.head(&object).await {
             Ok(response) if describes(&response, version) => response,
@@ -136,6 +157,32 @@ impl Source {
             },
             _ => head_error,
         }
+    }
+
+    /// Reads a version's locks. HEAD would omit them silently if the key may not read them.
+    pub async fn protection(&self, bucket: &Bucket, key: &str, version: &Version) -> Result<Protection> {
+        let object = resource_of(bucket, key, version);
+        let retention = self.reader.setting(&object, "retention").await?.filter(|found| !is_unset(found));
+        let legal_hold = self.reader.setting(&object, "legal-hold").await?.filter(|found| !is_unset(found));
+        Protection::parse(retention.as_deref(), legal_hold.as_deref(), self.clock.wall_ms())
+    }
+
+    /// Returns the keys that MinIO does not list because of the object `key`.
+    pub async fn hidden_below(&self, bucket: &Bucket, key: &str) -> Result<Vec<String>> {
+        let mut stored = BTreeSet::new();
+        for glob in hidden::globs_below(key) {
+            let search = Resource::new("minio/admin/v3/inspect-data").with("file", &glob);
+            let response = self.reader.document(&search.with("volume", &bucket.name)).await?;
+            stored.extend(hidden::keys_below(&bucket.name, key, &response)?);
+        }
+        let mut unlisted = Vec::new();
+        for below in stored {
+            // MinIO does list a key that is in another erasure set than `key`.
+            if self.list(bucket, &below).peek().await? != Some(below.as_str()) {
+                unlisted.push(below);
+            }
+        }
+        Ok(unlisted)
     }
 
     /// Returns the headers of an object that is no longer listed, if it can still be read.

@@ -28,6 +28,14 @@ pub(crate) struct Tenant {
     is_unchanged: Precondition,
 }
 
+/// The target's configuration, as far as it can refuse a part of a migration.
+pub(crate) struct Capabilities {
+    pub has_master_key: bool,
+    pub retention_days_max: Option<u32>,
+    /// The names of the webhook targets that the tenant may use.
+    pub webhook_targets: Vec<String>,
+}
+
 fn found<T>(result: std::result::Result<T, ApiError>) -> Result<Option<T>> {
     match result {
         Err(error) if error.code() == Some(ErrorCode::NotFound) => Ok(None),
@@ -66,6 +74,17 @@ impl Tenant {
     fn path(&self, relative: &str) -> Result<RemotePath> {
         RemotePath::parse(&format!("/tenant:{}/{relative}", self.name))
             .map_err(|error| Error::Usage(error.to_string()))
+    }
+
+    pub async fn capabilities(&self) -> Result<Capabilities> {
+        let master_keys = self.client.encryption_status().await?.master_keys;
+        let mut targets = self.client.webhook_targets().await?.targets;
+        targets.retain(|target| target.tenants.as_ref().is_none_or(|tenants| tenants.contains(&self.name)));
+        Ok(Capabilities {
+            has_master_key: master_keys.iter().any(|key| key.problem.is_none() && key.lost != Some(true)),
+            retention_days_max: self.client.s3_settings().await?.retention_days_max,
+            webhook_targets: targets.into_iter().map(|target| target.name).collect(),
+        })
     }
 
     pub async fn create(&self) -> Result<TenantId> {

@@ -1,6 +1,6 @@
 //! Streams one version from the source to the target, which publishes it only after its bytes are verified.
 //!
-//! Where the source's ETag is not derived from the bytes, a second read takes its place.
+//! Where the bytes do not give the source's ETag, a second read takes its place.
 
 use std::ops::Range;
 
@@ -30,10 +30,9 @@ pub(crate) async fn copy(
 ) -> Result<Version> {
     let current_etag = current.and_then(|current| current.etag.as_deref());
     let new = NewVersion { object: Resource::object(&bucket.name, key), original, current_etag };
-    if original.is_delete_marker() {
+    let Some(attributes) = run.source.examine(bucket, key, original).await? else {
         return run.target.put_delete_marker(&new).await;
-    }
-    let attributes = run.source.attributes(bucket, key, original).await?;
+    };
     let etag = ETag::parse(&attributes.etag);
     let transfer = Transfer { run, object: resource_of(bucket, key, original), etag, attributes, new };
     let has_parts = etag.is_some_and(|etag| etag.parts > 0) && !key.ends_with('/');
@@ -41,6 +40,9 @@ pub(crate) async fn copy(
         true => Box::pin(transfer.in_parts(&bucket.name, key)).await?,
         false => Box::pin(transfer.whole()).await?,
     };
+    if transfer.attributes.is_contradicted_by(&copy) {
+        run.reporter.unverified(&bucket.name, key, &original.id);
+    }
     for text in transfer.attributes.differences {
         run.reporter.object_differs(&bucket.name, key, text);
     }
@@ -59,7 +61,8 @@ fn resource_of_upload(upload: &Upload) -> Resource {
 
 fn corrupt() -> Error {
     Error::InvalidResponse(
-        "the bytes from the source do not match its ETag or checksum; check the object there".to_owned(),
+        "the bytes from the source do not match its checksum or a second read; check the object there"
+            .to_owned(),
     )
 }
 
@@ -76,17 +79,25 @@ struct Transfer<'t> {
 impl Transfer<'_> {
     async fn whole(&self) -> Result<Version> {
         let range = 0..self.new.original.size;
-        let md5 = match self.etag.filter(|_| !self.attributes.is_encrypted && !range.is_empty()) {
-            Some(etag) => etag.digest,
-            None => self.md5(&range).await?,
-        };
-        let body = self.run.source.reader.stream(&self.object, &self.attributes.etag, &range).await?;
+        let claimed = self.etag.filter(|_| !self.attributes.has_opaque_etag && !range.is_empty());
+        if let Some(etag) = claimed
+            && let Some(copy) = self.put(&range, etag.digest).await?
+        {
+            return Ok(copy);
+        }
+        let md5 = self.md5(&range).await?;
+        self.put(&range, md5).await?.ok_or_else(corrupt)
+    }
+
+    /// Returns `None`, and stores nothing, if the bytes do not have this MD5 and the source's checksum.
+    async fn put(&self, range: &Range<u64>, md5: [u8; 16]) -> Result<Option<Version>> {
+        let body = self.run.source.reader.stream(&self.object, &self.attributes.etag, range).await?;
         let copy = match self.run.target.put_object(&self.new, &self.attributes, md5, body).await {
-            Err(error) if error.code() == "BadDigest" => return Err(corrupt()),
+            Err(error) if error.code() == "BadDigest" => return Ok(None),
             result => result?,
         };
         self.run.reporter.copied(copy.size);
-        Ok(copy)
+        Ok(Some(copy))
     }
 
     async fn in_parts(&self, bucket: &str, key: &str) -> Result<Version> {
@@ -105,16 +116,10 @@ impl Transfer<'_> {
 
     async fn fill(&self, upload: &Resource) -> Result<Version> {
         let original = self.original_parts().await?;
-        // Some stores give the suffix `-1` to an object for which they have no MD5.
-        let must_match =
-            !self.attributes.is_encrypted && original.as_ref().is_some_and(|parts| parts.len() > 1);
         let ranges = original.unwrap_or_else(|| parts::even(self.new.original.size));
         let copies = ranges.iter().zip(1..).map(|(range, number)| self.part(upload, number, range));
         let etags: Vec<ETag> = stream::iter(copies).buffered(PARTS_IN_FLIGHT).try_collect().await?;
         if Some(multipart_etag(&etags)) != self.etag {
-            if must_match {
-                return Err(corrupt());
-            }
             for (range, etag) in ranges.iter().zip(&etags) {
                 if self.md5(range).await? != etag.digest {
                     return Err(corrupt());

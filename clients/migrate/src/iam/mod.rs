@@ -13,7 +13,7 @@ mod patterns;
 mod policy;
 #[cfg(test)]
 mod tests;
-mod zip;
+pub(crate) mod zip;
 
 use std::collections::BTreeSet;
 
@@ -62,7 +62,10 @@ pub struct Translation {
     pub document: String,
     pub secrets: Vec<(String, String)>,
     pub policies: Vec<(String, String)>,
+    /// What will behave differently.
     pub notes: Vec<Note>,
+    /// The keys and external accounts that are not migrated.
+    pub left_out: Vec<Note>,
 }
 
 /// Something that is left out, or will behave differently. It never contains a secret.
@@ -92,8 +95,10 @@ fn translate_export(export: &Export, context: &Context<'_>) -> Translation {
         .map(|(id, account)| (id, export.service_key(account, context.source_key_id)));
     for (id, key) in users.chain(accounts) {
         let added = key.and_then(|key| translator.add_key(id, &key));
-        for text in added.unwrap_or_else(|cause| vec![format!("left out: {cause}")]) {
-            translator.note(format!("key {id}"), text);
+        let subject = format!("key {id}");
+        match added {
+            Ok(notes) => notes.into_iter().for_each(|text| translator.note(&subject, text)),
+            Err(cause) => translator.leave_out(subject, cause),
         }
     }
     translator.add_groups(export);
@@ -181,34 +186,35 @@ impl Translator<'_> {
             let members: Vec<_> = migrated.map(|user| format!("user:{user}")).collect();
             match stored_name(name) {
                 Ok(_) if members.is_empty() => {
-                    self.note(format!("group {name}"), "left out: no member is migrated")
+                    self.note(format!("group {name}"), "it is not created, because no member is migrated")
                 }
                 Ok(stored) => _ = self.document.groups.insert(stored, json!({ "members": members })),
                 Err(cause) => self.note(
                     format!("group {name}"),
-                    format!("left out, but its members keep their access: {cause}"),
+                    format!("it is not created, but its members keep their access: {cause}"),
                 ),
             }
         }
     }
 
     fn note_the_rest(&mut self, export: &Export) {
-        let external = "left out: it comes from LDAP or OpenID Connect; see docs/users.md#openid-connect";
+        let external = "it comes from LDAP or OpenID Connect; see docs/users.md#openid-connect";
         for name in export.external_mappings.keys().filter(|name| !export.users.contains_key(*name)) {
-            self.note(format!("user {name}"), external);
+            self.leave_out(format!("user {name}"), external);
         }
         for name in export.group_mappings.keys().filter(|name| !export.groups.contains_key(*name)) {
-            self.note(format!("group {name}"), external);
+            self.leave_out(format!("group {name}"), external);
         }
-        self.note(
-            "root key",
-            "left out: it is not in the export; if applications use it, run `hay key import`",
-        );
+        self.note("root key", "it is not in the export; if applications use it, run `hay key import`");
         if !self.document.keys.is_empty() {
             for text in COMMON_NOTES {
                 self.note("all keys", text);
             }
         }
+    }
+
+    fn leave_out(&mut self, subject: String, cause: impl Into<String>) {
+        self.result.left_out.push(Note { subject, text: cause.into() });
     }
 
     fn note(&mut self, subject: impl Into<String>, text: impl Into<String>) {

@@ -68,11 +68,11 @@ fn accounts_without_known_access_are_reported_and_left_out() {
     };
     let translation = translate_export(&export(&accounts).unwrap(), &context);
     assert_eq!(translation.secrets, [("secrets/1-good".to_owned(), "s".to_owned())]);
-    assert!(translation.notes.iter().any(|note| note.text.contains("whether it expires")));
-    let left_out = translation.notes.iter().filter(|note| note.text.starts_with("left out"));
+    assert!(translation.left_out.iter().any(|note| note.text.contains("whether it expires")));
+    let left_out = translation.left_out.iter();
     assert_eq!(
         left_out.map(|note| note.subject.trim_start_matches("key ")).collect::<Vec<_>>().join(", "),
-        "ann, ../up, expired, ldap, oidc, old, orphan, unknown, user uid=bob, group cn=staff, root key"
+        "ann, ../up, expired, ldap, oidc, old, orphan, unknown, user uid=bob, group cn=staff"
     );
 }
 

@@ -12,12 +12,11 @@ const ENTRY_HEADER_BYTES: usize = 46;
 const LOCAL_HEADER_BYTES: usize = 30;
 const STORED: usize = 0;
 const DEFLATED: usize = 8;
-const FILES_MAX: usize = 100;
 
 /// Returns the files by path. `None` if the archive is damaged, or unpacks to more than `bytes_max`.
-pub(super) fn unpack(zip: &[u8], bytes_max: usize) -> Option<BTreeMap<String, Vec<u8>>> {
+pub(crate) fn unpack(zip: &[u8], bytes_max: usize) -> Option<BTreeMap<String, Vec<u8>>> {
     let end = zip.windows(END_MAGIC.len()).rposition(|bytes| bytes == END_MAGIC)?;
-    let count = u16_at(zip, end + 10).filter(|count| *count <= FILES_MAX)?;
+    let count = u16_at(zip, end + 10)?;
     // Only the central directory has the sizes of a streamed archive.
     let mut directory = zip.get(u32_at(zip, end + 16)?..)?;
     let mut bytes_left = bytes_max;

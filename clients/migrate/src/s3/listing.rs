@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::path::Path;
 
+use futures::{Stream, stream};
 use hay_s3::time::parse_iso8601;
 use hay_s3::xml::Element;
 
@@ -125,8 +126,14 @@ impl<'r> Listing<'r> {
         }
     }
 
-    /// Returns the next key, in whatever order the store has.
-    pub async fn next(&mut self) -> Result<Option<History<Version>>> {
+    /// Returns the keys in whatever order the store has.
+    pub fn into_stream(self) -> impl Stream<Item = Result<History<Version>>> {
+        stream::try_unfold(self, |mut listing| async move {
+            Ok::<_, Error>(listing.next().await?.map(|history| (history, listing)))
+        })
+    }
+
+    async fn next(&mut self) -> Result<Option<History<Version>>> {
         let Some(key) = self.peek().await?.map(str::to_owned) else { return Ok(None) };
         Ok(Some(History { versions: self.versions_of(&key).await?, key }))
     }

@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout};
 use super::proxy;
 use super::request::Resource;
 use crate::error::{Error, Result, message_of};
-use crate::limits::{CONNECT_TIMEOUT, DOCUMENT_BYTES_MAX, RETRIES, STALL_TIMEOUT};
+use crate::limits::{CONNECT_TIMEOUT, DOCUMENT_BYTES_MAX, RESPONSE_HEADERS_MAX, RETRIES, STALL_TIMEOUT};
 use crate::report::Event;
 
 const PAYLOAD_HASH: &str = "x-amz-content-sha256";
@@ -115,7 +115,9 @@ impl Transport {
         connector.enforce_http(false);
         connector.set_nodelay(true);
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        let client = Client::builder(TokioExecutor::new()).build(HttpsConnector::from((connector, tls)));
+        let client = Client::builder(TokioExecutor::new())
+            .http1_max_headers(RESPONSE_HEADERS_MAX)
+            .build(HttpsConnector::from((connector, tls)));
         let store = format!("the {role} {}", endpoint.url);
         Ok(Self {
             store,

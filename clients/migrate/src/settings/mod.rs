@@ -54,6 +54,8 @@ pub(crate) struct Bucket {
     pub documents: Vec<Document>,
     pub quota_bytes: Option<u64>,
     pub differences: Vec<String>,
+    /// The settings and rules that are not copied.
+    pub left_out: Vec<String>,
 }
 
 impl Bucket {
@@ -81,6 +83,11 @@ impl Bucket {
         self.documents.iter().find(|document| document.kind == kind)
     }
 
+    /// Returns a setting as the target will store it.
+    pub fn setting(&self, kind: SettingKind) -> Option<Setting> {
+        parse_setting(kind, &self.name, &HeaderMap::new(), self.document(kind)?.text.as_bytes()).ok()
+    }
+
     pub fn add_versioning(&mut self, document: &[u8]) -> Result<()> {
         self.versioning = parse_versioning(document)?;
         if self.versioning != Versioning::Off && self.normalize(SettingKind::Versioning, document).is_err() {
@@ -97,7 +104,7 @@ impl Bucket {
         dialect: Dialect,
     ) -> Result<()> {
         match self.translate(kind, document, dialect) {
-            Ok(text) => self.documents.push(Document { name, kind, text }),
+            Ok(text) => self.documents.extend(text.map(|text| Document { name, kind, text })),
             // Without its locks, lifecycle rules would delete what must be kept.
             Err(cause) if kind == SettingKind::Lock => {
                 return Err(Error::Refused(format!(
@@ -105,33 +112,31 @@ impl Bucket {
                     self.name
                 )));
             }
-            Err(cause) => self.differences.push(format!("the setting `{name}` is not copied: {cause}")),
+            Err(cause) => self.left_out.push(format!("the setting `{name}` is not copied: {cause}")),
         }
         Ok(())
     }
 
+    /// Returns `None` for a setting that has no effect in the source.
     fn translate(
         &mut self,
         kind: SettingKind,
         document: &[u8],
         dialect: Dialect,
-    ) -> std::result::Result<String, String> {
+    ) -> std::result::Result<Option<String>, String> {
         let text = match kind {
-            SettingKind::Policy => policy::translate(document, dialect, &mut self.differences)?,
-            SettingKind::Lifecycle => lifecycle::translate(document, &mut self.differences)?,
+            SettingKind::Policy => match policy::translate(document, dialect, &mut self.differences)? {
+                Some(text) => text,
+                None => return Ok(None),
+            },
+            SettingKind::Lifecycle => lifecycle::translate(document, self)?,
             SettingKind::Encryption if self.normalize(kind, document).is_err() => {
                 self.differences.push("its default encryption becomes plain SSE-S3".to_owned());
                 write_setting(&Setting::Encryption(true), "").map_err(|failure| message_of(&failure))?
             }
-            SettingKind::Notifications => {
-                let text = self.normalize(kind, document)?;
-                self.differences
-                    .push("its notifications need webhook targets with the names of their queues".to_owned());
-                text
-            }
-            _ => return self.normalize(kind, document),
+            _ => return self.normalize(kind, document).map(Some),
         };
-        self.normalize(kind, text.as_bytes())
+        self.normalize(kind, text.as_bytes()).map(Some)
     }
 
     /// Returns a document as the target would return it.

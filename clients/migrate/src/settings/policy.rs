@@ -7,14 +7,21 @@ use serde_json::{Map, Value, json};
 use super::Dialect;
 use crate::iam::translate_statement;
 
+/// Returns `None` for a policy that the source ignores.
 pub(super) fn translate(
     document: &[u8],
     dialect: Dialect,
     differences: &mut Vec<String>,
-) -> Result<String, String> {
+) -> Result<Option<String>, String> {
     let mut policy: Value = serde_json::from_slice(document).map_err(|error| error.to_string())?;
     let statements = items(policy.get("Statement"));
     match dialect {
+        Dialect::Minio if !statements.iter().any(is_for_everyone) => {
+            differences.push(
+                "its policy is dropped: MinIO ignores it, since it names no unsigned requests".to_owned(),
+            );
+            return Ok(None);
+        }
         Dialect::Minio => policy = for_unsigned_requests(statements)?,
         Dialect::Aws if statements.iter().any(depends_on_identity) => {
             return Err("it names accounts of the source".to_owned());
@@ -27,7 +34,7 @@ pub(super) fn translate(
                 .to_owned(),
         );
     }
-    Ok(policy.to_string())
+    Ok(Some(policy.to_string()))
 }
 
 /// The same name may be another user's here.
@@ -52,7 +59,7 @@ fn for_unsigned_requests(statements: &[Value]) -> Result<Value, String> {
         }
     }
     if translated.is_empty() {
-        return Err("it says nothing about unsigned requests, so MinIO ignores it".to_owned());
+        return Err("it names no request that this store has".to_owned());
     }
     Ok(json!({"Version": "2012-10-17", "Statement": translated}))
 }

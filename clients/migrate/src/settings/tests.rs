@@ -27,7 +27,7 @@ fn a_policy_is_left_out_with_its_untranslatable_denial() {
         let bucket =
             translated(SettingKind::Policy, &json!({"Statement": [allow, deny]}).to_string(), dialect);
         assert!(bucket.documents.is_empty(), "{deny}");
-        assert!(bucket.differences.last().unwrap().contains("is not copied"));
+        assert!(bucket.left_out.last().unwrap().contains("is not copied"));
     }
 }
 
@@ -47,5 +47,5 @@ fn a_lifecycle_rule_loses_a_transition_but_never_a_filter() {
     assert!(text.contains("<Prefix>a&amp;b/</Prefix>") && !text.contains("unknown"), "{text}");
     assert!(text.contains("<ID>all</ID>") && !text.contains("<Filter"), "{text}");
     hay_s3::documents::lifecycle::require_filters(text.as_bytes()).unwrap();
-    assert_eq!(bucket.differences.len(), 2);
+    assert_eq!((bucket.differences.len(), bucket.left_out.len()), (1, 1));
 }

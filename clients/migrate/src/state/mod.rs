@@ -9,22 +9,21 @@
 //! secrets/         its secrets, during the final step
 //! ```
 
+mod accounts;
 mod map;
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use hay_common::ids::TenantId;
 use hay_common::random::Random;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::accounts::AccountFiles;
 pub(crate) use self::map::{MapReader, MapWriter};
 use crate::error::{Error, Result};
-
-const ACCOUNTS: &str = "accounts.yaml";
-const SECRETS: &str = "secrets";
 
 pub(crate) struct StateDir {
     path: PathBuf,
@@ -84,7 +83,7 @@ impl StateDir {
         }
         sync_parent(&id_path).map_err(at(path))?;
         let directory = Self { path: path.to_owned(), id, _lock: lock };
-        directory.remove_secrets()?;
+        directory.accounts().remove_secrets()?;
         Ok(directory)
     }
 
@@ -125,31 +124,7 @@ impl StateDir {
         Ok(uploads)
     }
 
-    pub fn accounts_path(&self) -> PathBuf {
-        self.path.join(ACCOUNTS)
-    }
-
-    /// Each policy comes with its path, which starts with `policies/`.
-    pub fn write_accounts(&self, document: &str, policies: &[(String, String)]) -> Result<()> {
-        create_private_directory(&self.path.join("policies"))?;
-        policies.iter().try_for_each(|(name, policy)| self.write_private(name, policy))?;
-        self.write_private(ACCOUNTS, document)
-    }
-
-    /// Each secret comes with its path, which starts with `secrets/`.
-    pub fn write_secrets(&self, secrets: &[(String, String)]) -> Result<()> {
-        create_private_directory(&self.path.join(SECRETS))?;
-        secrets.iter().try_for_each(|(name, secret)| self.write_private(name, secret))
-    }
-
-    pub fn remove_secrets(&self) -> Result<()> {
-        let path = self.path.join(SECRETS);
-        ignore_missing(fs::remove_dir_all(&path)).map_err(at(&path))
-    }
-
-    fn write_private(&self, name: &str, text: &str) -> Result<()> {
-        let path = self.path.join(name);
-        let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path);
-        file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(at(&path))
+    pub fn accounts(&self) -> AccountFiles<'_> {
+        AccountFiles { directory: &self.path }
     }
 }
