@@ -171,7 +171,7 @@ s3:
   # With ingress.enabled, the host names that the Ingress sends to the S3 API, such as s3.example.com and
   # "*.s3.example.com". The certificate in ingress.tlsSecretName must cover them.
   ingressHosts: []
-  # The endpoint that the console shows with a new key, such as https://s3.example.com.
+  # The endpoint in the Location of uploads and in the console, such as https://s3.example.com.
   publicUrl: ""
 
 # Tenants, buckets and keys, which a Job creates with `hay apply`: see docs/apply.md. Applies to all modes.
