@@ -6,8 +6,11 @@
 use std::fmt;
 use std::str::FromStr;
 
+use unicode_normalization::UnicodeNormalization;
+
 /// A shell pattern, interpreted as in a `.gitignore` file. Without a slash it matches a name at any depth.
 /// With one it matches the whole relative path. A trailing slash restricts it to directories.
+/// It matches a name whether its accents are composed (NFC) or decomposed (NFD).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
     text: String,
@@ -27,7 +30,7 @@ impl Segment {
         if text == "**" {
             return Ok(Self::AnyDirectories);
         }
-        glob::Pattern::new(text).map(Self::Name).map_err(|error| {
+        glob::Pattern::new(&text.nfc().collect::<String>()).map(Self::Name).map_err(|error| {
             format!("{}; to match one of * ? [ literally, put it in brackets, as in [*]", error.msg)
         })
     }
@@ -81,6 +84,10 @@ impl Pattern {
     }
 
     fn advance(&self, positions: &[usize], name: &str) -> Vec<usize> {
+        let composed: Option<String> = (!name.is_ascii()).then(|| name.nfc().collect());
+        let is_match = |glob: &glob::Pattern| {
+            glob.matches(name) || composed.as_deref().is_some_and(|composed| glob.matches(composed))
+        };
         let mut next = Vec::new();
         let mut follows_any_directories = false;
         for (position, segment) in self.segments.iter().enumerate() {
@@ -88,7 +95,7 @@ impl Pattern {
             follows_any_directories = is_reached && *segment == Segment::AnyDirectories;
             match segment {
                 Segment::AnyDirectories if is_reached => next.push(position),
-                Segment::Name(glob) if is_reached && glob.matches(name) => next.push(position + 1),
+                Segment::Name(glob) if is_reached && is_match(glob) => next.push(position + 1),
                 _ => {}
             }
         }
@@ -146,12 +153,23 @@ mod tests {
             ("build/", "build", false),
             ("build/", "a/build/x", true),
             ("[*]", "*", true),
+            ("Privé/", "Prive\u{301}/x", true),
+            ("Prive\u{301}/", "Privé/x", true),
+            ("Priv?", "Prive\u{301}", true),
+            ("Priv[èé]", "Prive\u{301}", true),
+            ("Prive", "Prive\u{301}", false),
         ] {
             assert_eq!(pattern.parse::<Pattern>().unwrap().covers(file, false), expected, "{pattern} {file}");
         }
         for invalid in ["", "/", "[a", "a**"] {
             assert!(invalid.parse::<Pattern>().is_err(), "{invalid}");
         }
+    }
+
+    /// Other tables could change what an old Raft log does.
+    #[test]
+    fn unicode_version_is_fixed() {
+        assert_eq!(unicode_normalization::UNICODE_VERSION, (18, 0, 0));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use hay_transfer_types::Error;
+use unicode_normalization::UnicodeNormalization;
 
 use super::filter::{Filter, Pattern};
 
@@ -66,9 +67,10 @@ pub fn without_prefix(text: &str, prefixes: &[String]) -> Option<String> {
     (!is_subdirectory).then(|| format!("/{rest}{slash}"))
 }
 
-/// Removes empty and `.` segments, and with them the slashes at both ends.
+/// Removes empty and `.` segments, and with them the slashes at both ends. Composes accents.
 pub fn normalise(path: &str) -> String {
-    path.split('/').filter(|segment| !matches!(*segment, "" | ".")).collect::<Vec<_>>().join("/")
+    let segments: Vec<_> = path.split('/').filter(|segment| !matches!(*segment, "" | ".")).collect();
+    segments.join("/").nfc().collect()
 }
 
 fn is_anchored(text: &str) -> bool {
