@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hay_api as api;
+use hay_common::error::ErrorCode;
 use hay_common::ids::ContentHash;
 use hay_common::limits::CDC_CHUNK_BYTES_MIN;
 use hay_common::model::EntryKind;
@@ -221,6 +222,15 @@ impl Client {
             }
         })
         .await
+    }
+
+    /// Replaces a `not_found` of [`Client::stat`], whose response has no body, by one with the server's message. That
+    /// names an entry that differs only in its Unicode form.
+    pub async fn explain_missing(&self, path: &RemotePath, error: ApiError) -> ApiError {
+        if error.code() != Some(ErrorCode::NotFound) || path.as_str().is_ascii() {
+            return error;
+        }
+        self.node(path).await.err().filter(|explained| explained.code() == error.code()).unwrap_or(error)
     }
 }
 

@@ -93,6 +93,8 @@ pub const LIFECYCLE_SKIPPED_DAYS_MAX: u64 = 30;
 pub const LIST_PAGE_BYTES_MAX: usize = 2 * MIB;
 /// Entries that one page of a search examines.
 pub const SEARCH_EXAMINED_MAX: usize = 10_000;
+/// Mixtures of Unicode forms in which a missing path is looked up, for the hint in its error.
+pub const OTHER_FORMS_MAX: usize = 16;
 /// Bytes of entries that one rename command moves, not counting the last entry. One write may apply many such
 /// commands.
 pub const RENAME_BATCH_BYTES_MAX: usize = 512 * KIB;

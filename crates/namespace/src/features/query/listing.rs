@@ -10,7 +10,7 @@ use hay_metadata::lookup::ListQuery;
 use hay_metadata::s3::S3Action;
 use hay_metadata::undo::{Address, Source};
 
-use super::{not_saved, redact_entry};
+use super::{not_saved, other_form, redact_entry};
 use crate::access::buckets::Denials;
 use crate::access::permissions::{Requester, RequiredAccess, identify};
 use crate::command::Caller;
@@ -41,6 +41,15 @@ pub fn list(
 /// Checks the caller's access to the query's directory, and calls `read` where that directory is stored: in the
 /// tree, in a snapshot or behind a link.
 pub(super) fn read_directory<T>(
+    rows: &dyn Rows,
+    caller: Caller,
+    query: &ListQuery,
+    read: impl FnOnce(&dyn Rows, &Requester, &ListQuery) -> OpResult<(Vec<EntryInfo>, T)>,
+) -> OpResult<(Vec<EntryInfo>, T)> {
+    read_exact_directory(rows, caller, query, read).map_err(|refusal| other_form::with_hint(rows, caller, &query.directory, refusal))
+}
+
+fn read_exact_directory<T>(
     rows: &dyn Rows,
     caller: Caller,
     query: &ListQuery,

@@ -52,6 +52,7 @@ pub mod labels;
 mod listing;
 pub(crate) mod locate;
 mod name_search;
+mod other_form;
 pub mod traits;
 
 pub use hay_metadata::lookup::{ChunkRange, HintUse, ListQuery};
@@ -252,6 +253,16 @@ pub struct Resolution {
 /// # Errors
 /// As [`resolve`].
 pub fn resolve_reporting_hints(
+    rows: &dyn Rows,
+    caller: Caller,
+    path: &str,
+    request: ChunkRange,
+    report: &dyn Fn(FilePath),
+) -> OpResult<Resolution> {
+    resolve_exact(rows, caller, path, request, report).map_err(|refusal| other_form::with_hint(rows, caller, path, refusal))
+}
+
+fn resolve_exact(
     rows: &dyn Rows,
     caller: Caller,
     path: &str,
