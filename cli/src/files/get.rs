@@ -8,6 +8,7 @@ use hay_common::text::escape_controls;
 use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
 use hay_transfer::file::download::downloader::{Downloader, download_unlisted};
+use hay_transfer::local::names::LocalNames;
 use hay_transfer::local::overwrite;
 use hay_transfer::local::root::{local_segments, open_root, sync_directories};
 use hay_transfer::tree::get::{DirectoryGet, Event};
@@ -140,6 +141,7 @@ async fn get_directory(args: &GetArgs, source: &RemotePath, context: &Context) -
         source,
         listed,
         root: &root,
+        names: LocalNames::new(&args.target),
         downloader: Downloader::new(&context.client, jobs, args.bandwidth, &context.clock),
         jobs,
         preserve: args.preserve,

@@ -2,6 +2,7 @@
 
 pub mod disk;
 pub mod error;
+pub mod names;
 pub mod overwrite;
 pub mod position;
 pub mod root;

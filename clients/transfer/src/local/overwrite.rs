@@ -40,7 +40,7 @@ pub fn examine(directory: &OwnedFd, name: &str) -> Result<Existing, LocalError> 
         Ok(_) => Ok(Existing::Special),
         Err(Errno::NOENT) if is_symlink(directory, name) => Err(LocalError::Dangling),
         Err(Errno::NOENT) => Ok(Existing::Missing),
-        Err(error) => Err(LocalError::Io(error.into())),
+        Err(error) => Err(LocalError::of_name(name, error)),
     }
 }
 

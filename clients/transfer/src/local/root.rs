@@ -3,6 +3,7 @@
 //! a symlink; see [`overwrite`].
 
 mod remove;
+mod rename;
 mod symlink;
 
 use std::collections::BTreeSet;
@@ -20,11 +21,12 @@ use hay_transfer_types::Error;
 use hay_transfer_types::attributes::FileAttributes;
 use parking_lot::Mutex;
 use rustix::fs::{
-    AtFlags, FileType, FlockOperation, Mode, OFlags, flock, fstat, fsync, mkdirat, open, openat, renameat,
-    statat, unlinkat,
+    AtFlags, FileType, FlockOperation, Mode, OFlags, flock, fstat, fsync, mkdirat, open, openat, statat,
+    unlinkat,
 };
 use rustix::io::Errno;
 
+use self::rename::Placement;
 use super::error::LocalError;
 use super::overwrite::{self, Existing};
 use super::sparse;
@@ -59,8 +61,7 @@ pub struct LocalRoot {
     directory: Arc<OwnedFd>,
     /// Directories with new entries that have not been synced yet.
     unsynced: Arc<Mutex<BTreeSet<String>>>,
-    /// See [`LocalRoot::replacing`].
-    replaces: bool,
+    placement: Placement,
 }
 
 /// Suffix of partially downloaded files.
@@ -75,13 +76,19 @@ impl LocalRoot {
     /// Opens an existing directory. It may be a symlink, because the user named it.
     pub fn open(path: &Path) -> io::Result<Self> {
         let directory = Arc::new(open(path, DIRECTORY_FLAGS, Mode::empty())?);
-        Ok(Self { directory, unsynced: Arc::default(), replaces: false })
+        Ok(Self { directory, unsynced: Arc::default(), placement: Placement::Overwrite })
     }
 
     /// Makes downloads replace an existing entry by a rename instead of overwriting it. Nothing is then
     /// written through a symlink or a hard link, which may lead out of the root.
     pub fn replacing(self) -> Self {
-        Self { replaces: true, ..self }
+        Self { placement: Placement::Replace, ..self }
+    }
+
+    /// Makes downloads fail instead of replacing anything. This is for a name that the target did not have, so that
+    /// no download replaces another, whatever names the disk treats as equal.
+    pub fn creating(self) -> Self {
+        Self { placement: Placement::Create, ..self }
     }
 
     /// Creates a directory and its missing parents.
@@ -99,7 +106,7 @@ impl LocalRoot {
                     match mkdirat(&current, *segment, Mode::from_raw_mode(0o777)) {
                         // A concurrent transfer may have just created it.
                         Ok(()) | Err(Errno::EXIST) => {}
-                        Err(error) => return Err(LocalError::Io(error.into())),
+                        Err(error) => return Err(LocalError::of_name(segment, error)),
                     }
                     openat(&current, *segment, DIRECTORY_FLAGS | OFlags::NOFOLLOW, Mode::empty())
                 }
@@ -110,7 +117,7 @@ impl LocalRoot {
                 Err(Errno::NOTDIR | Errno::LOOP) => {
                     return Err(LocalError::NotADirectory((*segment).to_owned()));
                 }
-                Err(error) => return Err(LocalError::Io(error.into())),
+                Err(error) => return Err(LocalError::of_name(segment, error)),
             };
         }
         Ok(current)
@@ -121,7 +128,7 @@ impl LocalRoot {
     /// resumed. An existing FIFO or device is opened instead.
     pub fn create(&self, relative: &str, random: &dyn Random) -> Result<PartFile, LocalError> {
         let target = Target::resolve(self, relative)?;
-        if !self.replaces {
+        if self.placement.overwrites() {
             overwrite::check(&target.directory, &target.name)?;
         }
         if target.existing == Existing::Special {
@@ -168,7 +175,7 @@ impl LocalRoot {
             state,
             parent,
             unsynced: self.unsynced.clone(),
-            replaces: self.replaces,
+            placement: self.placement,
         }
     }
 
@@ -248,7 +255,7 @@ impl LocalRoot {
         // Opening a FIFO or device has side effects.
         overwrite::examine(&current, name).ok().filter(|existing| *existing == Existing::File)?;
         let mut flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        flags.set(OFlags::NOFOLLOW, self.replaces);
+        flags.set(OFlags::NOFOLLOW, !self.placement.overwrites());
         openat(&current, *name, flags, Mode::empty()).ok().map(File::from)
     }
 
@@ -258,7 +265,8 @@ impl LocalRoot {
         let path = segments.join("/");
         match statat(&self.directory, &path, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(_) => Ok(true),
-            Err(Errno::NOENT | Errno::NOTDIR) => Ok(false),
+            // A name that the disk refuses is reported when it is written.
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::INVAL | Errno::ILSEQ | Errno::NAMETOOLONG) => Ok(false),
             Err(error) => Err(LocalError::Io(error.into())),
         }
     }
@@ -279,7 +287,11 @@ impl Target {
         let segments = local_segments(relative)?;
         let (name, parent) = segments.split_last().ok_or(LocalError::UnsafeName)?;
         let directory = root.open_or_create_directory(parent)?;
-        let existing = if root.replaces { Existing::Missing } else { overwrite::examine(&directory, name)? };
+        let existing = if root.placement.overwrites() {
+            overwrite::examine(&directory, name)?
+        } else {
+            Existing::Missing
+        };
         Ok(Self { directory, parent: parent.join("/"), name: (*name).to_owned(), existing })
     }
 
@@ -357,7 +369,7 @@ pub struct PartFile {
     state: PartState,
     parent: String,
     unsynced: Arc<Mutex<BTreeSet<String>>>,
-    replaces: bool,
+    placement: Placement,
 }
 
 impl PartFile {
@@ -385,7 +397,7 @@ impl PartFile {
 
     /// Fails if the destination exists and must not be overwritten.
     pub fn check_destination(&self) -> Result<(), LocalError> {
-        if self.replaces { Ok(()) } else { overwrite::check(&self.directory, &self.final_name) }
+        if self.placement.overwrites() { overwrite::check(&self.directory, &self.final_name) } else { Ok(()) }
     }
 
     /// Moves the contents to the destination, by a rename if that preserves an existing file's properties and
@@ -399,7 +411,9 @@ impl PartFile {
                 Err(error) => Err(LocalError::Io(error.into())),
             };
         }
-        if self.replaces || overwrite::examine(&self.directory, &self.final_name)? == Existing::Missing {
+        if !self.placement.overwrites()
+            || overwrite::examine(&self.directory, &self.final_name)? == Existing::Missing
+        {
             return self.rename();
         }
         let old = overwrite::open(&self.directory, &self.final_name)?;
@@ -431,11 +445,13 @@ impl PartFile {
         if !is_only_link(&self.directory, &self.temporary_name, &self.file) {
             return Err(LocalError::Moved(self.temporary_name.clone()));
         }
-        match renameat(&self.directory, &self.temporary_name, &self.directory, &self.final_name) {
-            Ok(()) => self.state = PartState::Published,
-            Err(Errno::ISDIR | Errno::EXIST | Errno::NOTEMPTY) => return Err(LocalError::IsDirectory),
-            Err(error) => return Err(LocalError::Io(error.into())),
+        let renamed = self.placement.rename(&self.directory, &self.temporary_name, &self.final_name);
+        if matches!(renamed, Err(LocalError::RefusedName { .. } | LocalError::Appeared)) {
+            // Resuming would end in the same way.
+            self.state = PartState::Disposable;
         }
+        renamed?;
+        self.state = PartState::Published;
         self.unsynced.lock().insert(std::mem::take(&mut self.parent));
         Ok(())
     }

@@ -105,7 +105,7 @@ pub enum Outcome {
     AttributesSet,
     DirectoryMade,
     Deleted,
-    /// A stored file was moved here from a path that was to be deleted.
+    /// An entry was moved here from a path that was to be deleted, or from another spelling of this one.
     Moved,
     /// The entry to delete has been moved, or was a partial download that has been completed.
     AlreadyGone,

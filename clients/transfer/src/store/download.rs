@@ -45,6 +45,7 @@ impl From<DownloadError> for Error {
         match error {
             DownloadError::Api(error) => error.into(),
             DownloadError::Local(LocalError::Io(error)) => error.into(),
+            DownloadError::Local(error @ LocalError::RefusedName { .. }) => Self::local(error.to_string()),
             DownloadError::Local(error) => Self::new(ErrorKind::UnsafeTarget, error.to_string()),
             DownloadError::HashMismatch { .. } => Self::new(ErrorKind::Damaged, error.to_string()),
         }

@@ -3,6 +3,7 @@
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hay_api::{Entry, EntryPage};
+use hay_common::error::ErrorCode;
 use hay_common::model::EntryKind;
 use hay_http_client::Fetched;
 use hay_http_client::remote::{RemotePath, RemotePathError};
@@ -12,6 +13,7 @@ use hay_transfer_types::{Error, ErrorKind, Progress};
 use crate::file::download::downloader::{Downloader, download_one};
 use crate::file::download::symlink;
 use crate::local::error::LocalError;
+use crate::local::names::{Claim, LocalNames, split};
 use crate::local::root::LocalRoot;
 use crate::store::batch::Transfers;
 use crate::store::download::DownloadError;
@@ -50,6 +52,8 @@ pub struct DirectoryGet<'a> {
     /// `source`, or the directory below it at which a snapshot starts.
     pub listed: &'a RemotePath,
     pub root: &'a LocalRoot,
+    /// The names in `root`.
+    pub names: LocalNames,
     pub downloader: Downloader,
     pub jobs: usize,
     /// Whether files get their stored mode and modification time.
@@ -80,8 +84,8 @@ impl DirectoryGet<'_> {
 struct Run<'a, R> {
     get: DirectoryGet<'a>,
     report: R,
-    /// Restored after all files, because two stored names can be one local name where case is ignored.
-    symlinks: Vec<(RemotePath, String)>,
+    /// Restored after all files, so that none is written through them.
+    symlinks: Vec<(RemotePath, String, LocalRoot)>,
     running: Transfers<(String, Result<Fetched, Error>)>,
     fatal_error: Option<Error>,
 }
@@ -98,7 +102,7 @@ impl<R: FnMut(Event)> Run<'_, R> {
                 if self.fatal_error.is_some() {
                     break;
                 }
-                self.start(entry);
+                self.start(entry).await;
                 while self.running.is_full() {
                     self.join_one().await;
                 }
@@ -114,9 +118,22 @@ impl<R: FnMut(Event)> Run<'_, R> {
         }
     }
 
-    fn start(&mut self, entry: &Entry) {
+    async fn start(&mut self, entry: &Entry) {
         let Some(relative) = relative_to(self.get.source, entry) else {
             return self.fail(&entry.path, unsafe_name());
+        };
+        let is_written = match entry.kind {
+            EntryKind::Directory => true,
+            EntryKind::File => self.get.restores_symlinks || !symlink::is_symlink(entry),
+            EntryKind::Symlink | EntryKind::Mount => false,
+        };
+        let claimed = if is_written { self.claim(relative).await } else { Ok(Claim::Existing) };
+        let root = match claimed {
+            Ok(Claim::New) => self.get.root.clone().creating(),
+            Ok(Claim::Existing | Claim::Alias(_)) => self.get.root.clone(),
+            Err(error) => {
+                return self.fail_transfer(&format!("/{}", entry.path.trim_start_matches('/')), error);
+            }
         };
         match entry.kind {
             EntryKind::Directory => match self.get.root.make_directory(relative) {
@@ -128,17 +145,31 @@ impl<R: FnMut(Event)> Run<'_, R> {
             EntryKind::File => match self.get.source.join(relative) {
                 Ok(path) if symlink::is_symlink(entry) => {
                     if self.get.restores_symlinks {
-                        self.symlinks.push((path, relative.to_owned()));
+                        self.symlinks.push((path, relative.to_owned(), root));
                     } else {
                         self.get.progress.skip(entry.size);
                         (self.report)(Event::SkippedSymlink { path });
                     }
                 }
-                Ok(path) => self.fetch(path, relative.to_owned(), entry),
+                Ok(path) => self.fetch(path, relative.to_owned(), root, entry),
                 Err(RemotePathError::NoName) => {}
                 // An invalid name cannot be requested from the server either.
                 Err(_) => self.fail(&entry.path, unsafe_name()),
             },
+        }
+    }
+
+    /// Claims a local entry. One that is spelled as another stored name belongs to that name.
+    async fn claim(&mut self, relative: &str) -> Result<Claim, Error> {
+        let claim = self.get.names.claim(relative)?;
+        let Claim::Alias(listed) = &claim else { return Ok(claim) };
+        let twin = self.get.source.join(&format!("{}{listed}", split(relative).0))?;
+        match self.get.downloader.link.client.node(&twin).await {
+            Ok(_) => Err(self.get.names.cede(relative, listed)),
+            Err(error) if matches!(error.code(), Some(ErrorCode::NotFound | ErrorCode::Forbidden)) => {
+                Ok(claim)
+            }
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -147,9 +178,8 @@ impl<R: FnMut(Event)> Run<'_, R> {
         let mut running = FuturesUnordered::new();
         loop {
             let free = if self.fatal_error.is_some() { 0 } else { self.get.jobs - running.len() };
-            for (path, relative) in waiting.by_ref().take(free) {
+            for (path, relative, root) in waiting.by_ref().take(free) {
                 let client = self.get.downloader.link.client.clone();
-                let root = self.get.root.clone();
                 let progress = self.get.progress.child();
                 running.push(async move {
                     let restored = symlink::restore(&client, &path, root, relative, &progress).await;
@@ -165,7 +195,7 @@ impl<R: FnMut(Event)> Run<'_, R> {
         }
     }
 
-    fn fetch(&mut self, path: RemotePath, relative: String, entry: &Entry) {
+    fn fetch(&mut self, path: RemotePath, relative: String, mut root: LocalRoot, entry: &Entry) {
         let expected = expected_content(entry.etag.as_deref(), Some(entry.size));
         let attributes = match (self.get.preserve, &entry.metadata) {
             (false, _) => Some(FileAttributes::default()),
@@ -173,7 +203,6 @@ impl<R: FnMut(Event)> Run<'_, R> {
             // An older server lists no metadata.
             (true, None) => None,
         };
-        let mut root = self.get.root.clone();
         // Writing through the link would overwrite another file, which the link's author chose.
         if root.may_be_restored_symlink(&relative) {
             if !self.get.restores_symlinks {

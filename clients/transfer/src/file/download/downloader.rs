@@ -100,6 +100,8 @@ pub async fn download_one(
             }
             fetched?
         }
+        // A concurrent command may have downloaded the same content, which the second attempt accepts.
+        Err(DownloadError::Local(LocalError::Appeared)) => Box::pin(fetch()).await?,
         fetched => fetched?,
     };
     if attributes != FileAttributes::default() {

@@ -12,7 +12,7 @@ use super::{DIRECTORY_FLAGS, LocalRoot, local_segments};
 
 impl LocalRoot {
     /// Opens an entry's existing parent directory, and returns it with the entry's name.
-    fn open_parent<'a>(&self, relative: &'a str) -> io::Result<(Arc<OwnedFd>, &'a str)> {
+    pub(super) fn open_parent<'a>(&self, relative: &'a str) -> io::Result<(Arc<OwnedFd>, &'a str)> {
         let segments = local_segments(relative).map_err(io::Error::other)?;
         let (name, parents) = segments.split_last().ok_or(io::ErrorKind::InvalidInput)?;
         let mut current = self.directory.clone();

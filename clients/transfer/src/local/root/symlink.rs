@@ -2,8 +2,7 @@
 
 use hay_common::random::Random;
 
-use rustix::fs::{AtFlags, FileType, Timespec, Timestamps, renameat, statat, symlinkat, unlinkat, utimensat};
-use rustix::io::Errno;
+use rustix::fs::{AtFlags, FileType, Timespec, Timestamps, statat, symlinkat, unlinkat, utimensat};
 
 use super::{LocalRoot, Target};
 use crate::local::error::LocalError;
@@ -12,7 +11,7 @@ use crate::local::error::LocalError;
 const RESTORED_TIME_S: i64 = 946_684_800;
 
 impl LocalRoot {
-    /// Atomically replaces any entry but a directory. Blocks.
+    /// Atomically replaces any entry but a directory, unless the root is [`LocalRoot::creating`]. Blocks.
     pub fn create_symlink(
         &self,
         relative: &str,
@@ -25,13 +24,11 @@ impl LocalRoot {
         let time = Timespec { tv_sec: RESTORED_TIME_S, tv_nsec: 0 };
         let times = Timestamps { last_access: time, last_modification: time };
         let marked = utimensat(&directory, &temporary, &times, AtFlags::SYMLINK_NOFOLLOW);
-        if let Err(error) = marked.and_then(|()| renameat(&directory, &temporary, &directory, &name)) {
+        let marked = marked.map_err(|error| LocalError::Io(error.into()));
+        if let Err(error) = marked.and_then(|()| self.placement.rename(&directory, &temporary, &name)) {
             // If this fails, the leftover is recognisable by its name.
             let _ = unlinkat(&directory, &temporary, AtFlags::empty());
-            return Err(match error {
-                Errno::ISDIR => LocalError::IsDirectory,
-                error => LocalError::Io(error.into()),
-            });
+            return Err(error);
         }
         self.mark_unsynced(relative);
         Ok(())

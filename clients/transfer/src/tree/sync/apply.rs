@@ -113,6 +113,16 @@ impl Applier<'_> {
         Ok(is_equal)
     }
 
+    /// Gives the local entry `listed` the spelling that `relative` has in the source.
+    pub async fn respell(&self, relative: &str, listed: &str) -> Result<Outcome, Error> {
+        if let Writer::Local(root) = &self.writer {
+            let (listed, random) = (listed.to_owned(), Arc::clone(self.client.random()));
+            on_disk(root, relative, move |root, relative| root.respell(relative, &listed, random.as_ref()))
+                .await?;
+        }
+        Ok(Outcome::Moved)
+    }
+
     /// Whether the stored file `old` has the content of the local file `new`.
     pub async fn was_renamed(&self, old: &str, new: &str) -> bool {
         let (Ok(path), Some(stored)) = (self.stored_path(old), file(self.target, old).and_then(content))
@@ -195,15 +205,17 @@ impl Applier<'_> {
                     .unwrap_or_default()
             }
             Writer::Local(root) => {
+                let mut root = root.clone();
                 if !self.target.contains_key(relative) {
-                    check_absent(root, relative).await?;
+                    check_absent(&root, relative).await?;
+                    root = root.creating();
                 }
                 let mut attributes = if preserve { source.attributes } else { FileAttributes::default() };
                 // A private file must not become readable by being replaced.
                 attributes.mode = attributes.mode.or_else(|| file(self.target, relative)?.attributes.mode);
                 let base = base.map(|base| self.local.join(base));
                 let downloader = Downloader { base, ..self.downloader.clone() };
-                download_one(&downloader, path, root, relative, content(source), attributes, &progress)
+                download_one(&downloader, path, &root, relative, content(source), attributes, &progress)
                     .await?
                     .size
             }
@@ -307,14 +319,14 @@ fn content(stored: FileState) -> Option<Fetched> {
     stored.etag.map(|etag| Fetched { etag, size: stored.size })
 }
 
-/// Fails if a file exists although the listing did not have it. On a file system that ignores case, it may be
-/// listed under another spelling, and `--delete` would then remove the only copy.
+/// Fails if a file exists although the listing did not have it. It may be listed under a name that only the
+/// disk knows to be equal, and `--delete` would then remove the only copy.
 async fn check_absent(root: &LocalRoot, relative: &str) -> Result<(), Error> {
     if !on_disk(root, relative, |root, relative| root.exists(relative).map_err(io::Error::other)).await? {
         return Ok(());
     }
     Err(changed_meanwhile(
-        "was created during the sync, or exists under a name that differs only in case; run the command \
+        "was created during the sync, or this disk treats its name as that of another file; run the command \
          again, or rename it",
     ))
 }

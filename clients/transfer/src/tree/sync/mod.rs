@@ -5,6 +5,7 @@
 mod apply;
 mod run;
 pub mod scan;
+mod spelling;
 mod verified;
 
 use std::path::PathBuf;
@@ -18,6 +19,7 @@ use self::apply::{Applier, Writer};
 use self::run::Run;
 pub use self::run::{Ending, Observer};
 use self::scan::Unreadable;
+use self::spelling::Spellings;
 use self::verified::Verified;
 use crate::file::download::downloader::Downloader;
 use crate::local::position;
@@ -51,6 +53,7 @@ pub struct Listings {
     pub review: Review,
     target_exists: bool,
     unreadable: Unreadable,
+    spellings: Spellings,
     started_ms: u64,
 }
 
@@ -69,6 +72,11 @@ impl DirectorySync {
         let stored = stored.map_err(|error| error.about(&self.stored.display()))?;
 
         let (source, target) = if self.is_upload() { (local, stored) } else { (stored, local) };
+        if source.is_none() && !self.is_upload() && !self.stored.as_str().is_ascii() {
+            // The server's error names a directory that differs only in its Unicode form.
+            let listed = self.client.list(&self.stored, false, None).await;
+            listed.map_err(|error| Error::from(error).about(&self.stored.display()))?;
+        }
         let Some(source) = source else { return Ok(None) };
         let target_exists = target.is_some();
         let mut target = target.unwrap_or_default();
@@ -80,7 +88,19 @@ impl DirectorySync {
             }
         }
         let review = self.review_source().await?;
-        Ok(Some(Listings { source, target, review, target_exists, unreadable, started_ms }))
+        let spellings = Spellings::default();
+        let mut listings =
+            Listings { source, target, review, target_exists, unreadable, spellings, started_ms };
+        if self.is_upload() {
+            return Ok(Some(listings));
+        }
+        let (root, filter) = (self.local.clone(), self.options.filter.clone());
+        let reconciled = tokio::task::spawn_blocking(move || {
+            listings.spellings =
+                spelling::reconcile(&root, &filter, &mut listings.source, &mut listings.target);
+            listings
+        });
+        reconciled.await.map(Some).map_err(|panicked| Error::local(panicked.to_string()))
     }
 
     /// Carries out `plan`, and reports each path's result to `observer`.
@@ -117,6 +137,7 @@ impl DirectorySync {
                 run.fail(path, error.clone());
             }
         }
+        run.correct_spellings(&listings.spellings).await;
         let ending = run.execute(plan).await;
         if !self.is_dry_run && ending.fatal_error.is_none() {
             // Without the records, the next run is only slower.

@@ -9,6 +9,7 @@ use hay_common::error::ErrorCode;
 use hay_transfer_types::Error;
 
 use super::apply::Applier;
+use super::spelling::Spellings;
 use crate::plan::failures::Failures;
 use crate::plan::filter::parents;
 use crate::plan::renamed::OldPaths;
@@ -71,6 +72,16 @@ impl<'r, 'a> Run<'r, 'a> {
         }
         self.delete(plan.deletions).await;
         Ending { not_deleted: self.not_deleted, fatal_error: self.failures.fatal_error }
+    }
+
+    /// Reports the names that the local disk cannot keep apart, and renames what it has under another spelling.
+    pub async fn correct_spellings(&mut self, spellings: &'a Spellings) {
+        for (path, error) in &spellings.refused {
+            self.fail(path, error.clone());
+        }
+        for rename in &spellings.renames {
+            self.record(&rename.path, self.applier.respell(&rename.path, &rename.listed).await);
+        }
     }
 
     /// Reports a failure outside the steps.
