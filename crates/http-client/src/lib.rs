@@ -60,6 +60,7 @@ mod limits;
 mod listings;
 mod losses;
 mod maintenance;
+mod mirror_fences;
 #[cfg(any(test, feature = "testing"))]
 pub mod mock;
 mod namespaces;

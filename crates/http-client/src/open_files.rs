@@ -29,6 +29,8 @@ pub struct WriteOptions {
     pub anchor: Option<String>,
     /// The id of a file, and the holder that must still have its locks.
     pub lease: Option<(String, u64)>,
+    /// The run of a mirror. The write fails unless that run [holds the fence](Client::claim_fence) of its path.
+    pub mirror: Option<u64>,
     /// Lets the caller repeat or [settle](Client::settle_write) the write. The client then serves only that write.
     pub idempotency_key: Option<String>,
 }
@@ -45,6 +47,7 @@ impl WriteOptions {
             flags.iter().filter(|(is_set, _)| *is_set).map(|(_, name)| (*name).to_owned()).collect();
         options.extend(self.anchor.as_ref().map(|id| format!("anchor={id}")));
         options.extend(self.lease.as_ref().map(|(id, holder)| format!("lease={id}.{holder}")));
+        options.extend(self.mirror.map(|run| format!("mirror={run}")));
         if options.is_empty() {
             request
         } else {

@@ -283,6 +283,10 @@ pub fn directory_quota(directory: &RemotePath) -> String {
     at("/api/nfs/directory-quota", directory)
 }
 
+/// The fence of a mirror's target.
+pub const FENCE: &str = "/api/nfs/fence";
+/// Claims that fence for a run of the mirror.
+pub const FENCE_CLAIM: &str = "/api/nfs/fence/claim";
 /// Renames a file or directory.
 pub const RENAME: &str = "/api/nfs/rename";
 /// Concatenates files.

@@ -11,6 +11,7 @@ use crate::files::{
 };
 use crate::labels::NewLabels;
 use crate::leases::{LeaseAnswer, LeaseOp};
+use crate::mirror_fences::ChangeFence;
 use crate::permissions::{PermissionChange, SetPermission};
 use crate::presigned::{PresignedEvent, PresignedMethod};
 use crate::principals::IssuedSession;
@@ -96,6 +97,8 @@ pub enum Action {
     /// Like [`Action::AddReferences`], but `credit_bytes` of the chunks count against the quota only once the manifest
     /// is published. The gateway vouches that they already count, in an upload or in the file that will be replaced.
     AddCreditedReferences { request: AddReferences, credit_bytes: u64 },
+    /// Sets, releases or claims the fence of a mirror's target.
+    MirrorFence(Box<ChangeFence>),
 }
 
 impl Action {
@@ -123,6 +126,8 @@ impl Action {
             | Self::RecordSession(_)
             | Self::Review(_)
             | Self::Discard(_) => false,
+            // A failover must work even on a full disk.
+            Self::MirrorFence(_) => false,
             Self::Upload(request) => !matches!(request, UploadOp::Abort { .. } | UploadOp::Forget { .. }),
             Self::SetPermission(set) => matches!(set.change, PermissionChange::Grant { .. }),
             Self::Administer(request) => request.change.grows(),
@@ -230,6 +235,7 @@ impl Action {
             | Self::ReportDamaged { .. }
             | Self::Discard(_)
             | Self::Presigned(_)
+            | Self::MirrorFence(_)
             | Self::ReplaceCopy(_)
             | Self::S3(_) => None,
         }

@@ -22,6 +22,9 @@ pub struct WriteOptions {
     pub anchor: Option<EntryId>,
     /// A file on which this holder must still have its locks.
     pub lease: Option<(EntryId, u64)>,
+    /// The run of the mirror that writes. The log and the wire have it outside these options.
+    #[serde(skip)]
+    pub mirror_run: Option<u64>,
 }
 
 /// A lock on an inclusive range of bytes.

@@ -20,6 +20,7 @@ pub mod leases;
 mod limits;
 pub mod lookup;
 pub mod losses;
+pub mod mirror_fences;
 pub mod namespaces;
 pub mod offsite;
 pub mod permissions;

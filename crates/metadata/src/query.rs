@@ -16,6 +16,7 @@ use crate::keys::{KeyState, KeyUse};
 use crate::labels::FileLabels;
 use crate::leases::{DeltaCheck, DeltaProspect, WriteCheck, WriteProspect};
 use crate::lookup::{SearchPage, SearchQuery};
+use crate::mirror_fences::MirrorFence;
 use crate::offsite::{LastPoint, LastPointStep, OffsiteReply, OffsiteRequest, OffsiteStatus, PlacedContent};
 use crate::policies::DirectoryPolicy;
 use crate::presigned::{LinkAllowance, LinkBinding, LinkTerms, PublicLinkPage, PublicLinkQuery};
@@ -159,6 +160,8 @@ pub enum MetadataQuery {
     Labels(Vec<String>),
     /// From a server that is about to stop. The caller is ignored.
     LastPoint(LastPointStep),
+    /// The fence of the directory with this path, which is empty or ends in a slash. Needs read access to it.
+    MirrorFence(String),
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -213,6 +216,7 @@ pub enum MetadataReply {
     CheckDelta(DeltaProspect),
     Labels(Vec<Option<FileLabels>>),
     LastPoint(LastPoint),
+    MirrorFence(Option<MirrorFence>),
 }
 
 /// How a gateway chooses the filer for a request.

@@ -53,9 +53,9 @@ pub use contents::{
     spares, staged, stored_backup,
 };
 pub use features::{
-    charging, compose, conversion, denials, directory_quotas, events, leases, links, offsite, presigned,
-    principals, public_links, query, refused, review, shared_namespaces, shared_with_me, shares, staging,
-    tenants, undo, uploads,
+    charging, compose, conversion, denials, directory_quotas, events, leases, links, mirror_fences, offsite,
+    presigned, principals, public_links, query, refused, review, shared_namespaces, shared_with_me, shares,
+    staging, tenants, undo, uploads,
 };
 pub use rows::{log_state, refusal};
 pub use tree::{audited, delete, feed, follow, hints, labels, lost_files, pending_renames, user_metadata};

@@ -434,6 +434,10 @@ pub const ORIGINAL_TIME_LEAD_MAX: Duration = Duration::from_secs(15 * 60);
 pub const QUOTA_DEPTH_MAX: u16 = 8;
 /// The rows that one command reads for a quota's first count.
 pub const QUOTA_SCAN_ROWS_MAX: u32 = 2_000;
+/// The fenced directories of one tree. Each of its writes reads all of them.
+pub const MIRROR_FENCES_MAX: usize = 256;
+/// The id, user, source and patterns of one fence together.
+pub const MIRROR_FENCE_TEXT_BYTES_MAX: usize = 4 * KIB;
 /// The rows that one query reads to measure a bucket.
 pub const SIZE_SCAN_ROWS_MAX: usize = 10_000;
 /// The buckets in one page of summaries.

@@ -122,6 +122,7 @@ impl ReplyContext {
             Action::Lease(op) => other(Attempt::READ, op.path()),
             Action::UpdateMetadata(update) => other(Attempt::WRITE, &update.path),
             Action::Rename(rename) => other(Attempt::WRITE, &rename.from),
+            Action::MirrorFence(change) => other(Attempt::ADMINISTER, &change.path),
             Action::SetPermission(set) => other(Attempt::ADMINISTER, &set.path),
             Action::Presigned(event)
             | Action::CreatePublicLink { event, .. }

@@ -18,7 +18,7 @@ use super::verify::{cause_of, snapshot_database, verify};
 use crate::limits::{INSPECT_PREFIX_BYTES_MAX, INSPECT_RANGES_MAX};
 
 /// The kinds of rows, each with the first family that belongs to it.
-const KINDS: [(Family, &str); 26] = [
+const KINDS: [(Family, &str); 27] = [
     (Family::Format, "counters and global state"),
     (Family::Tenant, "tenants, keys and users"),
     (Family::Entry, "paths"),
@@ -45,6 +45,7 @@ const KINDS: [(Family, &str); 26] = [
     (Family::LastSignIn, "sign-ins"),
     (Family::KeyPolicy, "policies of keys"),
     (Family::DirectoryQuota, "quotas of directories"),
+    (Family::MirrorFences, "fences of mirrors"),
 ];
 
 /// The families whose rows are described with their tenant, whose id follows the family byte.

@@ -37,6 +37,7 @@ mod links;
 mod list;
 mod losses;
 mod maintenance;
+mod mirror_fences;
 mod namespaces;
 mod offsite;
 mod open_files;
@@ -125,6 +126,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Buckets", bucket_list::operations()),
         ("Buckets", buckets::operations()),
         ("Buckets", directory_quota::operations()),
+        ("Mirrors", mirror_fences::operations()),
         ("Undo", undo::operations()),
         ("Webhooks", webhooks::operations()),
         ("The caller", admin::caller_operations()),

@@ -120,7 +120,8 @@ pub(crate) const IDEMPOTENCY_KEY: Parameter = Parameter::text(
 
 pub(crate) const WRITE_OPTIONS: Parameter = Parameter::text(
     "X-Haystore-Write",
-    "Options for open files: `edit`, `placeholder`, `encrypted`, `anchor=ID` and `lease=ID.HOLDER`.",
+    "Options for open files: `edit`, `placeholder`, `encrypted`, `anchor=ID` and `lease=ID.HOLDER`. A mirror sends \
+     `mirror=RUN`.",
 );
 pub(crate) const NO_FOLLOW: Parameter = Parameter::text(
     "X-Haystore-No-Follow",

@@ -8,6 +8,7 @@ use hay_common::ids::{PrincipalId, TenantId};
 use hay_common::model::Principal;
 use hay_metadata::caller::{Caller, Connection, Idempotency, TokenHash, Whoami};
 use hay_metadata::keys::Access;
+use hay_metadata::leases::WriteOptions;
 
 use super::encoded::{from_postcard, to_postcard};
 use super::keys::decode_access;
@@ -33,6 +34,7 @@ impl From<Caller> for v1::Caller {
             is_tls,
             is_link: caller.is_link,
             write_options: caller.options.as_ref().map(to_postcard).unwrap_or_default(),
+            mirror_run: caller.options.and_then(|options| options.mirror_run),
         }
     }
 }
@@ -50,11 +52,12 @@ impl TryFrom<v1::Caller> for Caller {
             4 => Some(IpAddr::from(array::<4>("caller.peer", &caller.peer)?)),
             _ => Some(IpAddr::from(array::<16>("caller.peer", &caller.peer)?)),
         };
+        let options: Option<WriteOptions> = (!caller.write_options.is_empty())
+            .then(|| from_postcard("caller.write_options", &caller.write_options))
+            .transpose()?;
         Ok(Self {
             connection: peer.map(|peer| Connection { peer, is_tls: caller.is_tls }),
-            options: (!caller.write_options.is_empty())
-                .then(|| from_postcard("caller.write_options", &caller.write_options))
-                .transpose()?,
+            options: options.map(|options| WriteOptions { mirror_run: caller.mirror_run, ..options }),
             is_link: caller.is_link,
             tree: optional("caller.tree", &caller.tree)?,
             token: TokenHash::from_wire("caller.token_hash", &caller.token_hash)?,

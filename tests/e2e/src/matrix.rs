@@ -123,6 +123,9 @@ const SAMPLES: &[(&str, &str)] = &[
     ("bucket", "common"),
     ("getDirectoryQuota.path", "tenant:matrix-a/common"),
     ("setDirectoryQuota.path", "nothing/here"),
+    ("getFence.path", "tenant:matrix-a/common"),
+    ("setFence.path", "tenant:matrix-a/common"),
+    ("claimFence.path", "tenant:matrix-a/common"),
     ("setting", "notification"),
     ("document", "<NotificationConfiguration/>"),
     ("createSnapshot.path", "tenant:matrix-a/common"),
@@ -359,6 +362,10 @@ fn expected_outcome(call: &Call<'_>, caller: usize) -> Outcome {
     }
     // A batch copies only within the caller's own tree.
     if (call.id, CALLERS[caller]) == ("copyBatch", "admin") {
+        return Outcome::Declined;
+    }
+    // The sample's directory has no fence to claim.
+    if call.id == "claimFence" && row[caller] == Yes {
         return Outcome::Declined;
     }
     // A tenant's read-only key can list permissions but not grant them.

@@ -59,6 +59,7 @@ pub(crate) fn destination(action: &Action) -> Option<&str> {
         | Action::CreatePublicLink { .. }
         | Action::CreateProtectedLink { .. }
         | Action::RevokePublicLink { .. }
+        | Action::MirrorFence(_)
         | Action::Review(_)
         | Action::ReplaceCopy(_)
         | Action::RecordSession(_)

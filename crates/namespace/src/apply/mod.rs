@@ -22,8 +22,8 @@ use crate::features::principals::sign_in::Request;
 use crate::features::principals::{credentials, sign_in};
 use crate::features::session::{self, Admission};
 use crate::features::{
-    charging, compose, conversion, directory_quotas, events, leases, links, offsite, presigned, public_links,
-    refused, review, shares, staging, tenants, undo, uploads,
+    charging, compose, conversion, directory_quotas, events, leases, links, mirror_fences, offsite,
+    presigned, public_links, refused, review, shares, staging, tenants, undo, uploads,
 };
 use crate::rows::log_state::{next_log_time, supported_log_row};
 use crate::rows::{Batch, OpResult, Refusal, RenameOverlay, RowsError, refuse};
@@ -33,7 +33,7 @@ use crate::schema::values::{
 };
 use crate::schema::{jobs, keys};
 use crate::tree::{
-    delete, directory, feed, hints, labels, pending_renames, put, rename, saved, user_metadata,
+    self, delete, directory, feed, hints, labels, pending_renames, put, rename, saved, user_metadata,
 };
 
 /// Applies `proposal` to `batch`. A refused command leaves the batch unchanged, except for recording the
@@ -66,6 +66,7 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
         actor: Actor::System,
         client_address: None,
         is_link: false,
+        mirror_run: None,
         operation: ObjectOperation::Put,
         counters: None,
         deferred_releases: Vec::new(),
@@ -201,6 +202,10 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
             context.is_link = true;
             dispatch(context, op)
         }
+        Op::FromMirror(run, op) => {
+            context.mirror_run = Some(*run);
+            dispatch(context, op)
+        }
         Op::AcrossTenants(op) => {
             context.across_tenants = true;
             dispatch(context, op)
@@ -251,6 +256,7 @@ fn run_client_command(
 ) -> Result<Result<Answer, Failure>, RowsError> {
     let answer = run_or_rollback(context, |context| {
         let answer = apply_client_command(context, command, tree)?;
+        tree::mirror_fences::enforce(context, &command.action)?;
         counter::enforce(context)?;
         Ok(answer)
     })?;
@@ -423,6 +429,7 @@ fn apply_action(
         }
         Action::RevokePublicLink { id, .. } => public_links::revoke(context, command.token, requester, *id),
         Action::Review(change) => review::apply(context, command.token, requester, change),
+        Action::MirrorFence(request) => mirror_fences::apply(context, requester, request),
         Action::ReplaceCopy(chunk) => conversion::replace_copy(context, auth, chunk),
         Action::S3(_) => refuse(ErrorCode::InvalidArgument, "an S3 command names a bucket, not a tree"),
     }
@@ -449,6 +456,9 @@ fn activate_version(context: &mut Context<'_, '_>, version: u8) -> Result<Reply,
     }
     if context.version < hints::SINCE && version >= hints::SINCE {
         hints::start_scan(context)?;
+    }
+    if context.version < mirror_fences::SINCE && version >= mirror_fences::SINCE {
+        mirror_fences::upgrade::convert_statements(context)?;
     }
     buckets::on_activation(context, version);
     Ok(Reply::Progress { done: is_raised.into(), more: false })

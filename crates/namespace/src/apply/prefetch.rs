@@ -119,6 +119,7 @@ pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
         | Action::Upload(_)
         | Action::Undo(_)
         | Action::RevokePublicLink { .. }
+        | Action::MirrorFence(_)
         | Action::Review(_)
         | Action::RecordSession(_) => {}
     }

@@ -14,7 +14,7 @@ use crate::schema::keys::{self, Family, Key};
 use crate::schema::leaves::Part;
 use crate::schema::refused::refused_uploads_key;
 use crate::schema::values::{ManifestRow, ManifestState, Row};
-use crate::tree::{delete, event_rules, feed, saved};
+use crate::tree::{delete, event_rules, feed, mirror_fences, saved};
 
 /// Releases a batch of the chunk references of manifests that no file uses any more.
 pub(crate) fn drain(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
@@ -222,6 +222,7 @@ pub(crate) fn clear_tenants(context: &mut Context<'_, '_>) -> Result<Reply, Rows
         context.batch.remove(keys::usage(tenant));
         context.batch.remove(refused_uploads_key(tenant));
         context.batch.remove(keys::feed(tenant));
+        mirror_fences::clear(context, tenant);
         audit::remove_empty_chains(context, tenant)?;
         context.batch.remove(key);
         done = 1;

@@ -50,6 +50,8 @@ pub(crate) struct Context<'c, 'b> {
     pub client_address: Option<IpAddr>,
     /// Whether the command comes from the holder of a link that the caller created.
     pub is_link: bool,
+    /// See [`super::Op::FromMirror`].
+    pub mirror_run: Option<u64>,
     /// The event of the objects that the command creates.
     pub operation: ObjectOperation,
     /// The counters as updated so far. Cached because one command may update them several times.

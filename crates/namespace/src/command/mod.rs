@@ -244,6 +244,8 @@ pub enum Op {
     WithLabels(Box<NewLabels>, Box<Op>),
     /// Returns a tenant from its `current` copy to a [spare](crate::spares). See [`crate::reuse::SINCE`].
     Reinstate { tenant: TenantId, hash: ContentHash, spare: CopyId, current: CopyId },
+    /// A native command of this run of a mirror. See [`crate::schema::mirror_fences::SINCE`].
+    FromMirror(u64, Box<Op>),
 }
 
 /// What the gateway knows about a native command besides its action.
@@ -261,6 +263,7 @@ impl Op {
             Self::Audited(audited) => audited.op.inner(),
             Self::AcrossTenants(op)
             | Self::ThroughLink(op)
+            | Self::FromMirror(_, op)
             | Self::Detailed(_, op)
             | Self::WithLabels(_, op)
             | Self::WithOptions { op, .. } => op.inner(),

@@ -8,6 +8,7 @@ pub mod directory_quotas;
 pub mod events;
 pub mod leases;
 pub mod links;
+pub mod mirror_fences;
 pub mod offsite;
 pub mod presigned;
 pub mod principals;

@@ -381,6 +381,7 @@ pub fn is_valid_answer(action: &action::Action, answer: &Answer) -> bool {
             | (action::Action::CreateProtectedLink { .. }, Answer::Done)
             | (action::Action::RevokePublicLink { .. }, Answer::Done)
             | (action::Action::RecordSession(_), Answer::Done)
+            | (action::Action::MirrorFence(_), Answer::Done)
             | (action::Action::Review(_), Answer::Done)
             | (action::Action::ReplaceCopy(_), Answer::Done)
             | (action::Action::ReportDamaged { .. }, Answer::Reported)

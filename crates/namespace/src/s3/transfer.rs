@@ -26,6 +26,7 @@ use crate::rows::{OpResult, Refusal, Rows, TreeView, entry_at, read, refuse, unl
 use crate::schema::keys;
 use crate::schema::s3::multipart::{MultipartRow, PartRow, part};
 use crate::schema::values::{ManifestRow, UsageRow};
+use crate::tree::mirror_fences;
 
 /// A [`WriteTarget`] that the caller may write.
 struct Transfer {
@@ -94,6 +95,7 @@ pub(super) fn check_write(
 ) -> OpResult<WriteCheck> {
     let checked = object.map(|object| objects::check_new_object(rows, bucket, object)).transpose()?;
     let transfer = Transfer::authorize(rows, bucket, target)?;
+    mirror_fences::admit(rows, bucket.tenant, &transfer.path, None)?;
     let chunking = chunking::policy_for(rows, bucket.tenant, &transfer.path, size)?;
     transfer.check_directory_quota(rows, bucket, target, size.unwrap_or_default())?;
     let usage_after = match checked {

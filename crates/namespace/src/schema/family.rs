@@ -288,4 +288,8 @@ pub enum Family {
     DirectoryQuota = 0xcc,
     /// {tenant}{top-level directory id}{path below it} → empty: the existing data is still being counted.
     QuotaScan = 0xcd,
+
+    // ---- the targets of mirrors: see [`super::mirror_fences`] ----
+    /// {tenant} → the fenced directories of its tree.
+    MirrorFences = 0xce,
 }

@@ -65,7 +65,8 @@ pub fn is_hot(key: &[u8]) -> bool {
     match key {
         [first, ..] if *first == Family::Entry as u8 => is_directory(key),
         [first, ..] => {
-            const HOT: [Family; 13] = [
+            const HOT: [Family; 14] = [
+                Family::MirrorFences,
                 Family::DirectoryQuota,
                 Family::KeyPolicy,
                 Family::Bucket,

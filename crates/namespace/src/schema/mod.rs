@@ -23,6 +23,7 @@ pub mod leases;
 pub mod leaves;
 pub mod links;
 pub mod losses;
+pub mod mirror_fences;
 pub mod moves;
 pub mod offsite;
 pub mod path;

@@ -41,6 +41,9 @@ pub struct TenantRow {
     /// An upper bound on the depth of its directories that have a quota, or 0 if none has.
     #[serde(skip)]
     pub quota_depth_max: u16,
+    /// Whether its row of [`super::mirror_fences::mirror_fences`] has a fence.
+    #[serde(skip)]
+    pub has_mirror_fences: bool,
 }
 
 impl TenantRow {
@@ -60,6 +63,7 @@ impl TenantRow {
             limits: RateLimits::default(),
             is_audited: false,
             quota_depth_max: 0,
+            has_mirror_fences: false,
         }
     }
 }
@@ -92,13 +96,14 @@ impl TenantRow {
             limits: RateLimits::default(),
             is_audited: false,
             quota_depth_max: 0,
+            has_mirror_fences: false,
         }
     }
 }
 
 impl Row for TenantRow {
     const NAME: &'static str = "tenant";
-    const VERSION: u8 = 9;
+    const VERSION: u8 = 10;
     hot_row!(Tenant);
 
     /// Uses the oldest version that can hold the row, so that older filers in the same group write identical
@@ -118,9 +123,13 @@ impl Row for TenantRow {
             limits,
             is_audited,
             quota_depth_max,
+            has_mirror_fences,
         } = self;
         let v2_fields = (name, created_ms, has_pending_renames, path_bytes_max, path_depth_max);
         let encoded = match (suspended_ms, is_encrypted, has_bucket_settings) {
+            _ if *has_mirror_fences => {
+                return encode_fields(10, &(self, is_audited, quota_depth_max, has_mirror_fences), 0);
+            }
             _ if *quota_depth_max > 0 => return encode_fields(9, &(self, is_audited, quota_depth_max), 0),
             _ if *is_audited => return encode_fields(8, &(self, is_audited), 0),
             _ if *limits != RateLimits::default() => return encode_fields(7, self, 0),
@@ -191,6 +200,10 @@ impl Row for TenantRow {
             Some((9, rest)) => {
                 let (row, is_audited, quota_depth_max) = decode_fields(Self::NAME, rest)?;
                 Ok(Self { is_audited, quota_depth_max, ..row })
+            }
+            Some((10, rest)) => {
+                let (row, is_audited, quota_depth_max, has_mirror_fences) = decode_fields(Self::NAME, rest)?;
+                Ok(Self { is_audited, quota_depth_max, has_mirror_fences, ..row })
             }
             _ => decode_current(bytes),
         }

@@ -11,6 +11,7 @@ pub mod follow;
 pub mod hints;
 pub mod labels;
 pub mod lost_files;
+pub(crate) mod mirror_fences;
 pub mod pending_renames;
 pub(crate) mod put;
 pub(crate) mod rename;

@@ -38,7 +38,7 @@ impl Postgres {
     /// Whether a client's action needs the exclusive queue. No write that a revocation forbids may commit after it.
     pub fn is_exclusive(&self, action: &Action) -> bool {
         match action {
-            Action::Administer(_) => true,
+            Action::Administer(_) | Action::MirrorFence(_) => true,
             Action::Sharing(Sharing { change: SharingChange::Revoke(_), .. }) => !self.is_distributed(),
             _ => false,
         }

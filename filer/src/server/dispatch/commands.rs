@@ -21,7 +21,7 @@ use hay_namespace::schema::shares::SharingAnswer;
 use hay_namespace::schema::values::{Answer, PERMISSIONS_SINCE};
 use hay_namespace::undo::SINCE as UNDO_SINCE;
 use hay_namespace::uploads::{SINCE as UPLOADS_SINCE, UploadOp};
-use hay_namespace::{leases, query};
+use hay_namespace::{leases, mirror_fences, query};
 
 use crate::server::core::{AddressedCommand, Core, unexpected_reply};
 use crate::server::state::command_gate::CommandPermit;
@@ -78,6 +78,7 @@ fn required_version(action: &Action) -> Option<u8> {
         }
         Action::CreateProtectedLink { .. } => Some(hay_namespace::schema::public_links::TERMS_SINCE),
         Action::Review(_) => Some(hay_namespace::schema::values::SAFEGUARDS_SINCE),
+        Action::MirrorFence(_) => Some(mirror_fences::SINCE),
         Action::ReplaceCopy(_) => Some(hay_namespace::conversion::SINCE),
         Action::AddCreditedReferences { .. } => Some(hay_namespace::schema::values::CREDIT_SINCE),
         Action::ContinueDelete(..) => Some(DELETE_REST_SINCE),
@@ -180,6 +181,7 @@ impl Core {
                 | Action::RecordSession(_)
                 | Action::Presigned(_)
                 | Action::Undo(_)
+                | Action::MirrorFence(_)
                 | Action::Review(_)
                 | Action::CreatePublicLink { .. }
                 | Action::CreateProtectedLink { .. }
@@ -236,7 +238,11 @@ impl Core {
     }
 
     /// While an older filer may be running, no lease exists, and a write behaves as it does in that release.
-    async fn with_options(&self, options: WriteOptions, op: Op) -> Result<Op, Failure> {
+    async fn with_options(&self, mut options: WriteOptions, mut op: Op) -> Result<Op, Failure> {
+        if let Some(run) = options.mirror_run.take() {
+            self.require_version(mirror_fences::SINCE).await?;
+            op = Op::FromMirror(run, Box::new(op));
+        }
         let (Op::Client(command) | Op::ClientInTree { command, .. }) = op.inner() else { return Ok(op) };
         if options.lease.is_some() {
             self.require_version(leases::SINCE).await?;

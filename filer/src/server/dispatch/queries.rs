@@ -13,6 +13,7 @@ use hay_namespace::directory_quotas::{enclosing_quota, quota_of};
 use hay_namespace::events::query::{rules, targets};
 use hay_namespace::feed::history::history;
 use hay_namespace::leases::{check_delta, check_write};
+use hay_namespace::mirror_fences::fence_of;
 use hay_namespace::principals::credentials::check_sign_in;
 use hay_namespace::principals::sign_in::Request;
 use hay_namespace::public_links::query as public_links;
@@ -213,6 +214,11 @@ impl Core {
             MetadataQuery::DirectoryQuota(path) => {
                 let read =
                     move |rows: &dyn Rows| quota_of(rows, caller, &path).map(MetadataReply::DirectoryQuota);
+                self.read_as(caller, Attempt::READ, Effort::Small, read).await
+            }
+            MetadataQuery::MirrorFence(path) => {
+                let read =
+                    move |rows: &dyn Rows| fence_of(rows, caller, &path).map(MetadataReply::MirrorFence);
                 self.read_as(caller, Attempt::READ, Effort::Small, read).await
             }
             MetadataQuery::EnclosingQuota(path) => {

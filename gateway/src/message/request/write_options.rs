@@ -12,7 +12,7 @@ pub(crate) fn parse(headers: &HeaderMap) -> Result<Option<WriteOptions>, Failure
     for value in headers.get_all(WRITE_OPTIONS_HEADER) {
         for option in String::from_utf8_lossy(value.as_bytes()).split(',') {
             add(options.get_or_insert_default(), option.trim()).ok_or_else(|| {
-                let valid = "edit, placeholder, encrypted, anchor=ID and lease=ID.HOLDER";
+                let valid = "edit, placeholder, encrypted, anchor=ID, lease=ID.HOLDER and mirror=RUN";
                 Failure::new(
                     ErrorCode::InvalidArgument,
                     format!("X-Haystore-Write has an invalid or repeated option {option:?}; use {valid}"),
@@ -33,6 +33,7 @@ fn add(options: &mut WriteOptions, option: &str) -> Option<()> {
             let (id, holder) = lease.split_once('.')?;
             options.lease = Some((id.parse().ok()?, holder.parse().ok()?));
         }
+        Some(("mirror", run)) if options.mirror_run.is_none() => options.mirror_run = Some(run.parse().ok()?),
         _ => return None,
     }
     Some(())

@@ -233,6 +233,7 @@ pub fn record_write(
         | ClientAction::CreateProtectedLink { .. }
         | ClientAction::RevokePublicLink { .. }
         | ClientAction::RecordSession(_)
+        | ClientAction::MirrorFence(_)
         | ClientAction::Review(_)
         | ClientAction::ReplaceCopy(_)
         | ClientAction::Sharing(_) => return Ok(()),

@@ -9,6 +9,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{TenantId, UploadId};
 use hay_metadata::files::PutStaged;
 use hay_metadata::leases::LeaseOp;
+use hay_metadata::mirror_fences::FenceOp;
 use hay_metadata::presigned::PresignedMethod;
 use hay_metadata::shares::{Sharing, SharingChange};
 use hay_metadata::undo::{Address, Source, UndoOp};
@@ -98,6 +99,10 @@ impl<'p> RequiredAccess<'p> {
                 PresignedMethod::Upload => Self::Write(&event.path),
             }),
             Action::SetPermission(permit) => single(Self::Share(&permit.path)),
+            Action::MirrorFence(change) => single(match change.op {
+                FenceOp::Set { .. } => Self::Share(&change.path),
+                FenceOp::Claim { .. } => Self::Write(&change.path),
+            }),
             Action::Upload(UploadOp::Begin(begin)) if !begin.file.path.is_empty() => {
                 single(Self::Write(&begin.file.path))
             }

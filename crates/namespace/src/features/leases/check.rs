@@ -17,6 +17,7 @@ use crate::schema::keys;
 use crate::schema::path::EntryPath;
 use crate::schema::values::{TenantRow, UsageRow};
 use crate::tree::follow::check_no_link;
+use crate::tree::mirror_fences;
 use crate::tree::versioning::native::versioning_at;
 
 /// # Errors
@@ -25,6 +26,7 @@ pub fn check_write(rows: &dyn Rows, caller: Caller, check: &WriteCheck) -> OpRes
     let requester = identify(rows, caller)?;
     let tenant = requester.auth.tenant;
     let tree = writable_tree(rows, &requester, &check.path)?;
+    mirror_fences::admit(&tree, tenant, &check.path, mirror_fences::stated_run(&caller, &requester.auth))?;
 
     let keeps_versions = versioning_at(&tree, tenant, &check.path)? == Versioning::Enabled;
     let keeps_old = keeps_versions || (has_trash(rows, tenant)? && !check.is_append);

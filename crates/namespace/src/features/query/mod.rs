@@ -46,6 +46,7 @@ use crate::schema::values::{
 use crate::tree::directory::not_found;
 use crate::tree::follow::follow;
 use crate::tree::labels::check_stated;
+use crate::tree::mirror_fences;
 use crate::tree::{audited, put};
 
 pub mod labels;
@@ -160,6 +161,7 @@ pub fn check_put<'k>(
     hint: impl Into<ContentHint<'k>>,
     sequence_id: Option<(SessionId, u64)>,
 ) -> OpResult<PutCheck> {
+    let caller: Caller = caller.into();
     let requester = identify(rows, caller)?;
     let auth = requester.auth;
     let tenant = auth.tenant;
@@ -201,6 +203,7 @@ pub fn check_put<'k>(
     let target_state = (target.existing.as_ref(), target.missing.len());
     // A retry needs no more quota if its first attempt was applied.
     if !is_key_used {
+        mirror_fences::admit(&tree, tenant, &request.path, mirror_fences::stated_run(&caller, &auth))?;
         directory_quota::admit_put(&tree, tenant, &request.path, size)?;
         let usage_after =
             requester.redact(quota::admit(rows, tenant, target_state.0, target_state.1, size, chunking))?;
@@ -259,7 +262,8 @@ pub fn resolve_reporting_hints(
     request: ChunkRange,
     report: &dyn Fn(FilePath),
 ) -> OpResult<Resolution> {
-    resolve_exact(rows, caller, path, request, report).map_err(|refusal| other_form::with_hint(rows, caller, path, refusal))
+    resolve_exact(rows, caller, path, request, report)
+        .map_err(|refusal| other_form::with_hint(rows, caller, path, refusal))
 }
 
 fn resolve_exact(

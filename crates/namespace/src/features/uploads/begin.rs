@@ -19,6 +19,7 @@ use crate::rows::{OpResult, Order, collect_keys, refuse};
 use crate::schema::tenants::UploadUsage;
 use crate::schema::uploads::{self, UploadKey, UploadMode, UploadRow};
 use crate::schema::values::{Answer, EmptyValue};
+use crate::tree::mirror_fences;
 use crate::tree::put;
 
 pub(super) fn begin(
@@ -65,6 +66,7 @@ pub(super) fn begin(
 fn admit(context: &Context<'_, '_>, tenant: TenantId, request: &BeginUpload) -> OpResult<bool> {
     if !request.file.path.is_empty() {
         let target = put::check_target(context.batch, tenant, &request.file)?;
+        mirror_fences::admit(context.batch, tenant, &request.file.path, mirror_fences::run_of(context))?;
         let existing = target.existing.as_ref();
         quota::admit(context.batch, tenant, existing, target.missing.len(), request.size, Chunking::Fixed)?;
         // The old file counts until the upload is complete.

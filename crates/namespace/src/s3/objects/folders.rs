@@ -24,6 +24,7 @@ use crate::tree::delete::remove_all;
 use crate::tree::directory::shared_entries;
 use crate::tree::directory::{make_parents, make_parents_with, track_path_size};
 use crate::tree::feed::{append_events, append_object_event};
+use crate::tree::mirror_fences;
 use crate::tree::pending_renames::check_name_available;
 use crate::tree::user_metadata;
 
@@ -264,5 +265,6 @@ fn has_policy(rows: &dyn Rows, tenant: TenantId, directory: &str) -> Result<bool
     let chunking: ChunkingRow = read(rows, &chunking(tenant))?.unwrap_or_default();
     Ok(encryption.directories.iter().any(|policy| policy.path == directory)
         || chunking.directories.iter().any(|policy| policy.path == directory)
+        || mirror_fences::keeps(rows, tenant, directory)?
         || directory_quota::of(rows, tenant, directory)?.is_some())
 }

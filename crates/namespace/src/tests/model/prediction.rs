@@ -337,6 +337,7 @@ impl Model {
             | Action::CreatePublicLink { .. }
             | Action::CreateProtectedLink { .. }
             | Action::RevokePublicLink { .. }
+            | Action::MirrorFence(_)
             | Action::Review(_)
             | Action::ReplaceCopy(_)
             | Action::AddCreditedReferences { .. }
