@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use hay_common::disk::{DirLock, Disk, OpenMode, atomic_publish, is_full, read_exact_at};
 use hay_common::limits::FREE_SPACE_RESERVE_BYTES;
 use hay_common::random::Random;
+use hay_common::shell;
 use hay_common::text_file;
 use hay_settings::credentials::CredentialsFile;
 use serde::Deserialize;
@@ -75,7 +76,7 @@ pub enum DirectoryError {
     )]
     Minio(PathBuf),
     /// The directory holds metadata that no server can use yet.
-    #[error("{0} holds a standby or an unfinished restore; run `hay offsite restore --dir {0}` first")]
+    #[error("{0} holds a standby or an unfinished restore; run `hay offsite restore --dir {word}` first", word = shell::word(.0.display()))]
     Standby(PathBuf),
     /// The directory has a different format version.
     #[error(

@@ -4,14 +4,17 @@ use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use hay_common::shell;
+
 /// Fails if other users can access the file. `danger` says what it gives them, as in "contains a password".
 pub(crate) fn check_private(path: &Path, metadata: &Metadata, danger: &str) -> anyhow::Result<()> {
     let mode = metadata.mode() & 0o777;
     anyhow::ensure!(
         is_private(metadata.uid(), mode),
-        "{0} {danger}, but other users can access it (mode {mode:04o}); run `chmod 600 {0}`, or let root own \
+        "{} {danger}, but other users can access it (mode {mode:04o}); run `chmod 600 {}`, or let root own \
          it with mode 0640 or 0440",
-        path.display()
+        path.display(),
+        shell::word(path.display())
     );
     Ok(())
 }

@@ -10,6 +10,7 @@ use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::disk::{OpenMode, RealDisk};
 use hay_common::limits::ISSUED_TOKEN_TTL_MAX;
+use hay_common::shell;
 use hay_common::text_file;
 use hay_common::units::parse_duration;
 use hay_http_client::ApiError;
@@ -312,7 +313,9 @@ async fn create(
         created.map_err(|error| suggest_user(error, request.tenant.as_deref(), request.user.as_deref()))?;
     let (tenant, name) = (request.tenant.as_deref().unwrap_or_default(), request.name.as_str());
     let recovery_hint = format!(
-        "the key was created but its token was not saved; revoke it with `hay key revoke {tenant} {name}`"
+        "the key was created but its token was not saved; revoke it with `hay key revoke {} {}`",
+        shell::word(tenant),
+        shell::word(name)
     );
     if policy.is_some() && !context.out.json() {
         context.out.note("hay: this key has a policy, so it signs only S3 requests");
@@ -352,6 +355,7 @@ fn suggest_user(error: ApiError, tenant: Option<&str>, user: Option<&str>) -> Co
         && error.exit == Exit::NotFound
         && error.message.starts_with("user ")
     {
+        let (tenant, user) = (shell::word(tenant), shell::word(user));
         error.message = format!("{}; create the user with `hay user create {tenant} {user}`", error.message);
     }
     error

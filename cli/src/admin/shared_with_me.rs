@@ -4,10 +4,11 @@ use clap::Args;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::error::ErrorCode;
+use hay_common::shell;
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use crate::support::display::{optional, print, shell_word, table_of, text};
+use crate::support::display::{optional, print, table_of, text};
 use crate::support::paging::all_pages;
 
 /// `hay shared`.
@@ -67,13 +68,13 @@ pub async fn shared(args: SharedArgs, context: Context) -> Result<Exit, CommandE
 
 /// The command that uses an item. Empty for an action that only a newer release knows.
 fn next_step(item: &api::SharedItem) -> String {
-    let path = shell_word(item.path.as_deref().unwrap_or_default());
+    let path = shell::word(item.path.as_deref().unwrap_or_default());
     match item.action.as_str() {
         "list" => format!("hay ls {path}"),
         "read" => format!("hay get {path}"),
-        "join" => format!("hay namespace join {}", shell_word(&item.name)),
+        "join" => format!("hay namespace join {}", shell::word(&item.name)),
         "import" => {
-            let target = shell_word(&format!("/{}", item.name));
+            let target = shell::word(format_args!("/{}", item.name));
             let (flag, also) =
                 if item.password { (" --password-file FILE", " and password") } else { ("", "") };
             format!("ask the owner for the reference{also}, then: hay import REFERENCE {target}{flag}")
@@ -97,16 +98,4 @@ pub async fn suggest_shared(
         error.message.push_str("; run `hay shared` to see what is shared with you");
     }
     result
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn shell_metacharacters_are_quoted() {
-        assert_eq!(shell_word("/tenant:acme/año-1/a_b.txt"), "/tenant:acme/año-1/a_b.txt");
-        assert_eq!(shell_word("/a b/$(c)"), "'/a b/$(c)'");
-        assert_eq!(shell_word("/it's"), r"'/it'\''s'");
-    }
 }

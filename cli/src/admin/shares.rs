@@ -8,6 +8,7 @@ use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::ids::ShareId;
 use hay_common::model::EntryKind;
+use hay_common::shell;
 use hay_common::text::escape_controls;
 use hay_common::text_file;
 use hay_common::units::{format_bytes, pluralize};
@@ -178,9 +179,7 @@ async fn create(args: ShareArgs, context: Context) -> Result<Exit, CommandError>
 /// Returns the shell command that revokes the share `id` of `path`.
 fn revoke_command(id: &str, path: &RemotePath) -> String {
     let Some(name) = path.tenant() else { return format!("hay share revoke {id}") };
-    let is_shell_safe = name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
-    let name = if is_shell_safe { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) };
-    format!("hay share revoke {id} --tenant {name}")
+    format!("hay share revoke {id} --tenant {}", shell::word(name))
 }
 
 /// Reads a password from the first line of a file, or of stdin for `-`.
@@ -378,7 +377,7 @@ mod tests {
         for (path, expected) in [
             ("/photos", "hay share revoke 0a"),
             ("/tenant:acme/photos/", "hay share revoke 0a --tenant acme"),
-            ("/tenant:Bob's firm/a", r"hay share revoke 0a --tenant 'Bob'\''s firm'"),
+            ("/tenant:Bob's firm/a", r#"hay share revoke 0a --tenant "Bob's firm""#),
         ] {
             assert_eq!(revoke_command("0a", &RemotePath::parse_argument(path).unwrap()), expected);
         }

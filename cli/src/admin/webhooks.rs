@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
+use hay_common::shell;
 use hay_common::units::pluralize;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
@@ -161,8 +162,9 @@ async fn set_target(args: TargetArgs, context: &Context) -> Result<Exit, Command
     };
     print(context.out, &context.client.set_webhook_target(&name, &request).await?, |target| {
         text(format_args!(
-            "set target {name} ({}); `hay webhook target secret {name}` prints its secret",
-            target.arn
+            "set target {name} ({}); `hay webhook target secret {}` prints its secret",
+            target.arn,
+            shell::word(&name)
         ))
     })
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use hay_command::{CommandError, Context, Exit, Output, Progress};
 use hay_common::model::EntryKind;
-use hay_common::text::escape_controls;
+use hay_common::shell;
 use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
 use hay_transfer::plan::labels::GapCounts;
@@ -14,7 +14,6 @@ use super::gaps::{note_gap_counts, note_gaps};
 use super::rename::resolve_destination;
 use super::totals::{PrintTotals, Summary, Totals};
 use crate::flags::{ConcatArgs, CpArgs};
-use crate::support::display::shell_word;
 use crate::support::lookup::stat_file_or_directory;
 
 /// Copies a file or a directory's contents on the server.
@@ -67,8 +66,7 @@ fn suggest_transfer(mut error: CommandError, args: &CpArgs) -> CommandError {
         _ => return error,
     };
     let flag = if is_recursive { " -r" } else { "" };
-    let call =
-        escape_controls(&format!("hay {command}{flag} {} {}", shell_word(&args.from), shell_word(&args.to)));
+    let call = format!("hay {command}{flag} {} {}", shell::word(&args.from), shell::word(&args.to));
     error.message += &format!("; `hay cp` copies within the server. To {action}, run `{call}`");
     error
 }

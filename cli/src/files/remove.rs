@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hay_command::{CommandError, Context, Exit};
 use hay_common::error::ErrorCode;
+use hay_common::shell;
 use hay_common::text::escape_controls;
 use hay_common::units::pluralize;
 use hay_http_client::remote::RemotePath;
@@ -12,7 +13,6 @@ use serde::Serialize;
 
 use super::stat::GONE_CODE;
 use crate::flags::RmArgs;
-use crate::support::display::shell_word;
 use crate::support::lookup::stat_file_or_directory;
 use crate::support::prompt::confirm;
 
@@ -82,7 +82,7 @@ pub async fn remove(args: RmArgs, context: Context) -> Result<Exit, CommandError
         && let Ok(Some(command)) = tokio::time::timeout(HINT_TIMEOUT, undo_command(path, &context)).await
     {
         let others = if removed.len() > 1 { " (and likewise for the other paths)" } else { "" };
-        context.out.note(format_args!("to undo{others}: {command} {}", shell_word(&path.display())));
+        context.out.note(format_args!("to undo{others}: {command} {}", shell::word(path.display())));
     }
     Ok(Exit::Ok)
 }

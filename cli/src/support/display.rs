@@ -78,14 +78,6 @@ pub fn print_unsorted<T: Serialize>(
     Ok(Exit::Ok)
 }
 
-/// Quotes a word for a POSIX shell. Other tenants choose these names, and users paste the commands.
-pub fn shell_word(word: &str) -> String {
-    match word.chars().all(|c| c.is_alphanumeric() || "/:._-".contains(c)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
-}
-
 /// Names who made a change.
 pub fn describe_actor(actor: &hay_api::ChangeActor) -> String {
     match (actor.name.as_ref().or(actor.principal.as_ref()), &actor.tenant) {

@@ -3,9 +3,8 @@
 //! Such a path is refused and not translated, because its bucket may be at another provider, and because some keys
 //! are stored under other names.
 
+use hay_common::shell;
 use hay_http_client::remote::RemotePath;
-
-use super::display::shell_word;
 
 const SCHEME: &str = "s3://";
 
@@ -31,7 +30,7 @@ pub fn stored_path(location: &str) -> Option<String> {
 /// Says what to write instead. `prefix` is the store's prefix that the argument needs, if any.
 pub fn replacement(location: &str, prefix: &str) -> String {
     match stored_path(location) {
-        Some(path) => format!("write {}", shell_word(&format!("{prefix}{path}"))),
+        Some(path) => format!("write {}", shell::word(format_args!("{prefix}{path}"))),
         None => format!("write {prefix}/BUCKET/KEY, with the names that `hay ls` shows"),
     }
 }

@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use hay_command::CommandError;
+use hay_common::shell;
 use hay_common::text::escape_controls;
 use hay_http_client::remote::STORED_PREFIX;
 
-use super::display::shell_word;
 use super::environment::Global;
 use super::s3_urls;
 use super::sides::split_profile;
@@ -223,9 +223,9 @@ impl<'a> Arguments<'a> {
             return None;
         }
         let local =
-            |text: &str| (!has_prefix(text) && machine.could_be_local(text)).then(|| shell_word(text));
+            |text: &str| (!has_prefix(text) && machine.could_be_local(text)).then(|| shell::word(text));
         let stored = |location: &str| {
-            s3_urls::stored_path(location).map_or_else(|| "/BUCKET/KEY".to_owned(), |path| shell_word(&path))
+            s3_urls::stored_path(location).map_or_else(|| "/BUCKET/KEY".to_owned(), |path| shell::word(path))
         };
         let (command, from, to) = match (s3_urls::location(from), s3_urls::location(to)) {
             (None, Some(location)) => ("put", local(from)?, stored(location)),

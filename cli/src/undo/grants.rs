@@ -4,12 +4,13 @@
 
 use hay_api::{Grant, RestoreRequest};
 use hay_command::{CommandError, Context};
+use hay_common::shell;
 use hay_http_client::Grantee;
 use hay_http_client::remote::RemotePath;
 use serde::Serialize;
 
 use super::restore::exists;
-use crate::support::display::{shell_word, text};
+use crate::support::display::text;
 
 /// What a restore does about former grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -194,8 +195,8 @@ fn command(grant: &Grant) -> String {
     let expiry = grant.expires_at.as_ref().map(|time| format!(" --expires {}", time.0)).unwrap_or_default();
     format!(
         "hay permission grant {} --to {} --permission {}{key}{expiry}",
-        shell_word(&grant.path),
-        shell_word(&grant.to),
+        shell::word(&grant.path),
+        shell::word(&grant.to),
         grant.permission
     )
 }

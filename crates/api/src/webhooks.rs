@@ -1,5 +1,6 @@
 //! Webhook targets and event rules.
 
+use hay_common::shell;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +54,7 @@ impl WebhookTarget {
     /// What an administrator must attend to.
     pub fn warnings(&self) -> Vec<String> {
         let Self { name, lost_changes, .. } = self;
-        let resume = format!("run `hay webhook target set {name} --resume`");
+        let resume = format!("run `hay webhook target set {} --resume`", shell::word(name));
         let problem = self.problem.as_ref().filter(|_| !self.paused);
         let warnings = [
             self.paused.then(|| format!("is paused because the store was restored; unless this is a drill, {resume}")),

@@ -33,6 +33,7 @@ pub mod process;
 pub mod random;
 pub mod resources;
 pub mod retry;
+pub mod shell;
 pub mod space;
 pub mod staged;
 pub mod telemetry;

@@ -12,6 +12,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use hay_common::address::is_loopback;
+use hay_common::shell;
 use hay_common::text_file;
 use serde::{Deserialize, Serialize};
 
@@ -73,7 +74,7 @@ pub enum ConfigError {
     Missing(PathBuf),
     /// The credentials file is accessible to other users.
     #[error(
-        "the credentials file {} is accessible to other users (mode {mode:04o}): run `chmod 600 {}`", .path.display(), .path.display()
+        "the credentials file {} is accessible to other users (mode {mode:04o}): run `chmod 600 {}`", .path.display(), shell::word(.path.display())
     )]
     Exposed {
         /// The credentials file.
@@ -94,7 +95,8 @@ pub enum ConfigError {
     Malformed(PathBuf, String),
     /// There is no profile of this name.
     #[error(
-        "there is no profile {0}: create it with `hay login URL --profile {0}`, or see `hay profile list`"
+        "there is no profile {0}: create it with `hay login URL --profile {word}`, or see `hay profile list`",
+        word = shell::word(.0)
     )]
     NoProfile(String),
     /// The name is not quoted, because it could be a misplaced token.

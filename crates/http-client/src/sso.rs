@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use hay_api::{SsoLogout, SsoStart, SsoStatus, SsoToken};
 use hay_common::clock::SharedClock;
 use hay_common::error::ErrorCode;
+use hay_common::shell;
 use http::Method;
 use tokio::sync::Mutex;
 
@@ -126,8 +127,10 @@ impl Renewer {
     }
 
     fn ended(&self, cause: &str) -> ApiError {
-        let message =
-            format!("the sign-in has expired: {cause}; run `hay login --sso --profile {}`", self.name);
+        let message = format!(
+            "the sign-in has expired: {cause}; run `hay login --sso --profile {}`",
+            shell::word(&self.name)
+        );
         ApiError::Server { status: 401, code: Some(ErrorCode::Unauthenticated), message }
     }
 }

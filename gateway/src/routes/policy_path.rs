@@ -2,6 +2,7 @@
 
 use hay_client::filer::{ChunkRange, Intent, Member};
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::shell;
 
 use super::namespaces;
 use super::tree::open_for;
@@ -46,8 +47,10 @@ pub(super) async fn open_for_policy(
 }
 
 fn not_joined(name: &str) -> Failure {
-    let message =
-        format!("your tenant has not joined shared namespace {name:?}; run `hay namespace join {name}`");
+    let message = format!(
+        "your tenant has not joined shared namespace {name:?}; run `hay namespace join {}`",
+        shell::word(name)
+    );
     Failure::new(ErrorCode::NotFound, message)
 }
 

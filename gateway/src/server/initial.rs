@@ -12,6 +12,7 @@ use hay_client::filer::{
 };
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
+use hay_common::shell;
 use hay_s3::access_key::AccessKey;
 use hay_s3::initial_bucket::InitialBucket;
 use hay_s3::key_file::bare_secret;
@@ -88,8 +89,9 @@ async fn compare_secret(deps: &GatewayDeps, key: &AccessKey) -> Result<(), Failu
         Ok(Some(_)) => {
             let text = format!(
                 "initial key {id} exists with another secret; configure that secret, or start without this \
-                 key and run `hay key import default initial-{id} --replace`",
-                id = key.id
+                 key and run `hay key import default {name} --replace`",
+                id = key.id,
+                name = shell::word(format_args!("initial-{}", key.id))
             );
             return Err(Failure::new(ErrorCode::AlreadyExists, text));
         }

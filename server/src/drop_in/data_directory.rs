@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use hay_client::filer::s3::is_bucket_name;
+use hay_common::shell;
 
 use crate::directory::{DirectoryError, MINIO_SUBDIR};
 use crate::limits::DROP_IN_ENTRIES_MAX;
@@ -34,8 +35,9 @@ pub(super) fn inspect(directory: &Path) -> anyhow::Result<Vec<String>> {
     }
     ensure!(
         !directory.join("cluster.key").is_file(),
-        "{0} holds a store that was not created in the drop-in mode; start it with `hay server --dir {0}`",
-        directory.display()
+        "{} holds a store that was not created in the drop-in mode; start it with `hay server --dir {}`",
+        directory.display(),
+        shell::word(directory.display())
     );
     let mut buckets = Vec::new();
     for path in &subdirectories {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
+use hay_common::shell;
 use hay_gateway::{KeyFile, Keyring, LocalKeys, MasterKeys, VaultAuth, VaultConfig, VaultKeys};
 
 use crate::secret_file::check_private;
@@ -230,8 +231,9 @@ fn check_token_file(file: &Path) -> anyhow::Result<()> {
     let mode = metadata(file)?.mode() & 0o777;
     anyhow::ensure!(
         mode & 0o007 == 0,
-        "{0} gives access to encrypted data, but other users can access it (mode {mode:04o}); run `chmod 640 {0}`",
-        file.display()
+        "{} gives access to encrypted data, but other users can access it (mode {mode:04o}); run `chmod 640 {}`",
+        file.display(),
+        shell::word(file.display())
     );
     Ok(())
 }

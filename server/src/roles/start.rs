@@ -9,6 +9,7 @@ use hay_common::clock::{SharedClock, SystemClock};
 use hay_common::disk::{RealDisk, SharedDisk};
 use hay_common::ids::NodeId;
 use hay_common::random::{SharedRandom, SystemRandom};
+use hay_common::shell;
 use hay_gateway::RenderMetrics;
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::tls::InternalTls;
@@ -123,9 +124,10 @@ async fn load_key(disk: &SharedDisk, path: &Path) -> anyhow::Result<ClusterKey> 
         crate::key_origin::mark_in_use(&path);
         ClusterKey::load(disk.as_ref(), &path)?.with_context(|| {
             format!(
-                "cluster key file {0} not found; copy the cluster's key there, or for a new cluster run `hay \
-                 cluster new-key {0}`",
-                path.display()
+                "cluster key file {} not found; copy the cluster's key there, or for a new cluster run `hay \
+                 cluster new-key {}`",
+                path.display(),
+                shell::word(path.display())
             )
         })
     })

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use hay_common::disk::{Disk, SharedDisk};
+use hay_common::shell;
 use rustix::io::Errno;
 use tokio::sync::oneshot;
 
@@ -92,7 +93,10 @@ impl Probe {
     }
 
     fn describe(&self, cause: &str) -> String {
-        format!("{cause}; mount its disk again, or mount a new one and run `mkdir -p {}`", self.dir.display())
+        format!(
+            "{cause}; mount its disk again, or mount a new one and run `mkdir -p {}`",
+            shell::word(self.dir.display())
+        )
     }
 }
 

@@ -5,6 +5,7 @@ use hay_api as api;
 use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::error::ErrorCode;
 use hay_common::model::EntryKind;
+use hay_common::shell;
 use hay_common::units::{format_bytes, pluralize};
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Client};
@@ -42,7 +43,7 @@ pub async fn delete(args: DeleteArgs, context: &Context) -> Result<Exit, Command
         return Err(not_empty(format!(
             "bucket {name} has object versions or delete markers; delete them through S3 first, as with \
              `mc rm --recursive --versions --force ALIAS/{}`, or expire them with a lifecycle rule",
-            name.bucket
+            shell::word(&name.bucket)
         )));
     }
     if !force && !client.list(directory, false, None).await?.entries.is_empty() {

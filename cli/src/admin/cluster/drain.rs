@@ -5,6 +5,7 @@ use hay_command::{CommandError, Context, Exit};
 use hay_common::error::ErrorCode;
 use hay_common::limits::HEARTBEAT_TIMEOUT;
 use hay_common::maintenance::Drain;
+use hay_common::shell;
 use hay_common::units::{format_bytes, pluralize};
 
 use crate::admin::follow::{Poll, Remaining, Work, follow};
@@ -61,9 +62,10 @@ pub async fn drain(args: DrainArgs, context: Context) -> Result<Exit, CommandErr
             }
             (false, false) => format!(
                 "volume server {name} is empty and gets no new volumes\n\
-                 To remove it, stop it, wait {} s, and run `hay cluster forget-server {name}`.\n\
-                 To use it again, run `hay cluster drain {name} --cancel`.",
-                HEARTBEAT_TIMEOUT.as_secs()
+                 To remove it, stop it, wait {} s, and run `hay cluster forget-server {word}`.\n\
+                 To use it again, run `hay cluster drain {word} --cancel`.",
+                HEARTBEAT_TIMEOUT.as_secs(),
+                word = shell::word(&args.volume_server)
             ),
         }
     })
@@ -79,7 +81,10 @@ async fn wait(started: &Drain, server: &str, context: &Context) -> Result<Drain,
     let work = Work {
         label: "draining",
         started: &format!("moving {} off volume server {name}", held(started)),
-        continues: &format!("the drain continues; to stop it, run `hay cluster drain {name} --cancel`"),
+        continues: &format!(
+            "the drain continues; to stop it, run `hay cluster drain {} --cancel`",
+            shell::word(server)
+        ),
     };
     // Unlike the maintenance status, a dry run adds up all directories of a server with several disks.
     let poll = async || match context.client.drain(server, false, true).await {

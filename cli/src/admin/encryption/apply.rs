@@ -2,11 +2,12 @@
 
 use hay_api::{ApplyEncryptionRequest, EncryptionCounts, EncryptionFailure};
 use hay_command::{CommandError, Context, Exit, Progress};
+use hay_common::shell;
 use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
 use serde::Serialize;
 
-use crate::support::display::{print, shell_word, text};
+use crate::support::display::{print, text};
 
 /// The report lists this many unreadable chunks. `unencrypted` counts the files of all.
 const FAILURES_LISTED_MAX: usize = 100;
@@ -45,7 +46,7 @@ pub(super) async fn run(context: &Context, path: &RemotePath, dry_run: bool) -> 
     };
     print(context.out, &report, describe)?;
     let problem = if state.exempt > 0 && state.exempt == state.files + state.versions + state.saved_files {
-        let path = shell_word(&text(&report.path));
+        let path = shell::word(&report.path);
         format!("no file has an encryption policy; first run `hay encryption set {path} content`")
     } else if state.unencrypted > 0 && !dry_run {
         let advice = if report.failures.is_empty() { "" } else { "see `hay lost` for unreadable data, and " };

@@ -6,6 +6,7 @@
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
+use hay_common::shell;
 use hay_metadata::files::PutStaged;
 use hay_metadata::shares::{Sharing, SharingChange};
 use hay_metadata::uploads::UploadOp;
@@ -83,9 +84,10 @@ pub(crate) fn invited_at<'p>(
 
 /// The error message for a tenant that uses a namespace before it has joined.
 pub(crate) fn not_joined(name: &str) -> String {
+    let word = shell::word(name);
     format!(
         "your tenant is invited to shared namespace {name:?} but has not joined; accept with `hay namespace \
-         join {name}`, or decline with `hay namespace leave {name}` to use the path for your own files"
+         join {word}`, or decline with `hay namespace leave {word}` to use the path for your own files"
     )
 }
 

@@ -7,6 +7,7 @@
 use hay_common::audit::{Action as AuditAction, Event};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, TenantId};
+use hay_common::shell;
 
 use super::Namespace;
 use crate::access::accounts::name_of;
@@ -62,9 +63,10 @@ fn write_mount(
     }
     let path = match check_unused_name(context.batch, tenant, &target) {
         Err(Refusal::Failure(Failure { code: code @ ErrorCode::AlreadyExists, .. })) => {
+            let word = shell::word(format_args!("/{target}"));
             let text = format!(
                 "\"/{target}\" already exists in the tenant's own tree; as that tenant, move it away with \
-                 `hay mv /{target} /{target}.own`, then try again"
+                 `hay mv {word} {word}.own`, then try again"
             );
             return refuse(code, text);
         }

@@ -55,11 +55,9 @@ impl Display for Text<'_> {
     }
 }
 
-/// The characters that the console also spells out. A direction mark could show `exe.txt` for a program's name.
+/// The characters that the console also spells out.
 fn is_invisible(c: char) -> bool {
-    let sets_direction =
-        matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    sets_direction || c.is_control() || matches!(c, '\u{200b}' | '\u{2028}' | '\u{2029}' | '\u{feff}')
+    hay_common::text::is_control(c) || matches!(c, '\u{200b}' | '\u{feff}')
 }
 
 pub(super) struct Page<'a> {
