@@ -153,14 +153,6 @@ fn stop_error(stop: Stop<CommandError>, [source, target]: &[String; 2]) -> Comma
                  {source}`, with a manager's profile for each store"
             ),
         ),
-        Stop::OppositeMirror => (
-            "opposite_mirror",
-            format!(
-                "another mirror has been copying {target} to {source}, and may have deleted or replaced files. \
-                 Keep only one of the two mirrors. Compare with `hay diff -r`, and copy the changes that you need \
-                 to that mirror's source. Then remove its state file, and start it"
-            ),
-        ),
     };
     CommandError { code: code.into(), ..CommandError::local(message) }
 }

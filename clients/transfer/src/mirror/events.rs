@@ -62,8 +62,6 @@ pub enum Stop<E> {
     PositionUnverified,
     /// A failover has made the target the writable site.
     TargetPromoted,
-    /// Another mirror has copied the target to the source. Each would undo the changes that the other has yet to copy.
-    OppositeMirror,
     Observer(E),
 }
 

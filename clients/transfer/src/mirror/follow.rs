@@ -67,9 +67,6 @@ impl Follow {
         let mirror = Mirror::connect(source.clone(), target.clone(), settings.clone(), clock.clone()).await?;
         file.bind(identify(&mirror.source).await?, identify(&mirror.target).await?)?;
         position::check_not_promoted(&mirror.target).await?;
-        if file.state.has_met_opposite {
-            return Err(Stop::OppositeMirror);
-        }
         if self.accepts_restored_source {
             file.state.cursor = None;
         } else {
@@ -130,8 +127,6 @@ struct Follower<'m, O> {
     /// All changes before this time have been read from the feed.
     read_until_ms: u64,
     position: Position,
-    /// Whether another mirror may have saved its position in the source since the last check.
-    is_opposite_check_due: bool,
     /// Whether something has happened since the last report of the status.
     is_report_due: bool,
     /// Set from an error until the end of the next round.
@@ -166,7 +161,6 @@ impl<'m, O: Observer> Follower<'m, O> {
             started_ms,
             read_until_ms: started_ms,
             position: Position::default(),
-            is_opposite_check_due: true,
             is_report_due: false,
             is_interrupted: false,
             target_files: 0,

@@ -2,8 +2,6 @@
 //!
 //! It is a cursor of the source's feed, saved before the changes up to it are applied. A source that does not know
 //! the cursor is older than the target. Unlike the state file, the position cannot get lost without the target.
-//!
-//! An *opposite mirror* copies the target to the source, so it keeps its position in the source.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +10,7 @@ use hay_transfer_types::Error;
 
 use super::events::Stop;
 use super::pair::Mirror;
-use super::site::{POSITION_KEY, PROMOTED_KEY, Site};
+use super::site::{POSITION_KEY, Site};
 use super::state::{Endpoint, State};
 use crate::store::history::{self, History, Verdict};
 
@@ -45,26 +43,5 @@ pub async fn check<E>(mirror: &Mirror, state: &State) -> Result<(), Stop<E>> {
         // A position that cannot be tested is no obstacle while the state file has a cursor that will be.
         Verdict::Expired | Verdict::Foreign if state.cursor.is_some() => Ok(()),
         Verdict::Expired | Verdict::Foreign => Err(Stop::PositionUnverified),
-    }
-}
-
-/// Whether an opposite mirror has run since the first call with this state.
-///
-/// The position that the first call finds proves nothing: an operator may have reversed the direction.
-pub async fn has_opposite_run(mirror: &Mirror, state: &mut State) -> Result<bool, Error> {
-    let position = read(&mirror.source, POSITION_KEY).await?.unwrap_or_default();
-    if *state.first_source_position.get_or_insert_with(|| position.clone()) == position {
-        return Ok(false);
-    }
-    // The source may also be the target of a mirror from a third directory.
-    let verdict = test(&position, &mirror.target, &state.target).await?;
-    Ok(matches!(verdict, Verdict::Known | Verdict::Expired))
-}
-
-/// Stops a mirror whose target has taken over from the source.
-pub async fn check_not_promoted<E>(target: &Site) -> Result<(), Stop<E>> {
-    match read(target, PROMOTED_KEY).await? {
-        Some(_) => Err(Stop::TargetPromoted),
-        None => Ok(()),
     }
 }

@@ -37,12 +37,6 @@ pub struct State {
     /// How many files the target had then, without the recently created ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files_at_refusal: Option<usize>,
-    /// The position that another mirror had left in the source when this one first looked. Empty if there was none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub first_source_position: Option<String>,
-    /// Whether an opposite mirror has stopped this one. Only an operator can choose the direction.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_met_opposite: bool,
 }
 
 impl State {
@@ -138,19 +132,9 @@ mod tests {
     #[test]
     fn released_state_opens_and_deletions_count_for_an_hour() {
         let json = r#"{"source": {"tenant": "a", "path": "/x/"}, "target": {"tenant": "b", "path": "/y/"},
-            "cursor": "00", "deletions": {"1": 5}}"#;
+            "cursor": "00", "deletions": {"1": 5}, "first_source_position": "", "has_met_opposite": true}"#;
         let mut state: State = serde_json::from_str(json).unwrap();
         *state.deletions_at(30 * MINUTE_MS) += 1;
         assert_eq!([61, 62, 91].map(|minute| state.recent_deletions(minute * MINUTE_MS)), [6, 1, 0]);
-        assert_eq!(state.first_source_position, None);
-    }
-
-    #[test]
-    fn state_keeps_what_it_knows_of_an_opposite_mirror() {
-        let json = r#"{"source":{"tenant":"a","path":"/x/"},"target":{"tenant":"b","path":"/y/"},"cursor":"00","deletions":{},"first_source_position":"","has_met_opposite":true}"#;
-        let state: State = serde_json::from_str(json).unwrap();
-        assert_eq!(state.first_source_position.as_deref(), Some(""));
-        assert!(state.has_met_opposite);
-        assert_eq!(serde_json::to_string(&state).unwrap(), json);
     }
 }

@@ -28,7 +28,6 @@ impl<O: Observer> Follower<'_, O> {
                     self.observer.observe(Event::CursorExpired);
                     self.backlog.compare_everything(self.read_until_ms);
                     self.position.is_outdated = true;
-                    self.is_opposite_check_due = true;
                     continue;
                 }
                 Err(error) if error.code() == Some(ErrorCode::ChangesGone) => {
@@ -38,7 +37,6 @@ impl<O: Observer> Follower<'_, O> {
             };
             for change in &read.page.changes {
                 self.backlog.add_change(source.root.as_str(), &change.event, clock.wall_ms());
-                self.is_opposite_check_due |= change.event.path == source.root.as_str();
             }
             if let Some(path) = &read.withheld {
                 self.backlog.add_withheld(source.root.as_str(), path, &options.filter, self.read_until_ms);
@@ -48,26 +46,9 @@ impl<O: Observer> Follower<'_, O> {
             self.file.state.cursor.clone_from(&cursor);
             if !read.page.more {
                 self.read_until_ms = requested_ms;
-                self.file.save()?;
-                return self.check_no_opposite().await;
+                return Ok(self.file.save()?);
             }
         }
-    }
-
-    /// A mirror saves its position before it writes, so the feed reveals an opposite mirror before any of its changes.
-    async fn check_no_opposite(&mut self) -> Result<(), Stop<O::Error>> {
-        if self.is_opposite_check_due {
-            let state = &mut self.file.state;
-            state.has_met_opposite |= position::has_opposite_run(self.mirror, state).await?;
-            self.file.save()?;
-            self.is_opposite_check_due = false;
-        }
-        if self.file.state.has_met_opposite {
-            // A new position stops the other mirror too. Either direction may be the mistake.
-            self.save_position().await?;
-            return Err(Stop::OppositeMirror);
-        }
-        Ok(())
     }
 
     /// Precedes each group of changes to the target, and saves the position unless it covers them. The promotion's
