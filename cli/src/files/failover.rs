@@ -21,8 +21,8 @@ use crate::support::sides::Side;
 /// Runs a failover subcommand.
 pub async fn failover(command: FailoverCommand, global: &Global) -> Result<Exit, CommandError> {
     let confirmation = match &command {
-        FailoverCommand::Protect { dry_run, .. } => Confirmation { dry_run: *dry_run, yes: false },
-        FailoverCommand::Promote { confirmation, .. }
+        FailoverCommand::Protect { confirmation, .. }
+        | FailoverCommand::Promote { confirmation, .. }
         | FailoverCommand::Return { confirmation, .. }
         | FailoverCommand::Release { confirmation, .. } => *confirmation,
     };
@@ -37,25 +37,26 @@ pub async fn failover(command: FailoverCommand, global: &Global) -> Result<Exit,
     };
     let open = |argument: &Path| site(argument, None, global);
     let finished = match command {
-        FailoverCommand::Protect { target, .. } => {
-            let options = Options { mirror_user: target.mirror_user, ..defaults };
-            Box::pin(failover::protect(open(&target.target)?, &options, terminal)).await
+        FailoverCommand::Protect { target, source, patterns, .. } => {
+            let source = source.as_deref().map(open).transpose()?;
+            let filter = filter(&patterns, source.as_ref())?;
+            let options = Options { mirror_user: target.mirror_user, filter, ..defaults };
+            Box::pin(failover::protect(open(&target.target)?, source, &options, terminal)).await
         }
         FailoverCommand::Release { directory, .. } => {
             Box::pin(failover::release(open(&directory)?, &defaults, terminal)).await
         }
         FailoverCommand::Promote { target, source, patterns, .. } => {
             let source = source.as_deref().map(open).transpose()?;
-            let filter = source.as_ref().map(|source| filter(&patterns, source)).transpose()?;
-            let options =
-                Options { mirror_user: target.mirror_user, filter: filter.unwrap_or_default(), ..defaults };
+            let filter = filter(&patterns, source.as_ref())?;
+            let options = Options { mirror_user: target.mirror_user, filter, ..defaults };
             Box::pin(failover::promote(open(&target.target)?, source, &options, terminal)).await
         }
         FailoverCommand::Return { target, source, patterns, jobs, bandwidth, .. } => {
             let source = open(&source)?;
             let options = Options {
                 mirror_user: target.mirror_user,
-                filter: filter(&patterns, &source)?,
+                filter: filter(&patterns, Some(&source))?,
                 jobs: hay_transfer::tree::jobs::jobs(jobs, bandwidth),
                 bandwidth,
                 ..defaults
@@ -78,9 +79,10 @@ fn site(argument: &Path, bandwidth: Option<u64>, global: &Global) -> Result<Site
 }
 
 /// Interprets the patterns as the mirror does.
-fn filter(given: &MirrorPatterns, source: &Site) -> Result<Filter, CommandError> {
-    let prefixes = patterns::prefixes(Path::new(&source.label), source.root.as_str(), false);
-    Ok(patterns::filter(&given.include, &given.exclude, &prefixes)?)
+fn filter(given: &MirrorPatterns, source: Option<&Site>) -> Result<Filter, CommandError> {
+    let prefixes =
+        source.map(|source| patterns::prefixes(Path::new(&source.label), source.root.as_str(), false));
+    Ok(patterns::filter(&given.include, &given.exclude, &prefixes.unwrap_or_default())?)
 }
 
 struct Terminal {
@@ -128,6 +130,11 @@ impl Operator for Terminal {
 
     fn confirm(&mut self, question: Question) -> Result<(), CommandError> {
         let (doubt, action, next_step) = match question {
+            Question::Protect => (
+                "the mirror can overwrite or delete these files",
+                "Fence it",
+                "nothing was changed: copy the files that you need to the source, or leave them out with --exclude",
+            ),
             Question::PromoteWithoutSource => {
                 ("the target may lack the source's last writes", "Promote it", "the target was not promoted")
             }
@@ -143,7 +150,7 @@ impl Operator for Terminal {
                 "the source stays read-only: copy the files that you need into the target, and repeat the command",
             ),
             Question::Release => (
-                "a mirror that still runs can delete what is written in this directory",
+                "its mirror or failover cannot continue without the fence",
                 "Release it",
                 "nothing was changed",
             ),
@@ -160,12 +167,18 @@ impl Operator for Terminal {
 fn describe(step: &Step<'_>) -> Vec<String> {
     let line = match step {
         Step::ReadOnly { directory } => format!("{directory} is read-only"),
-        Step::Protected { directory, user } => {
-            format!("{directory} accepts writes only from the user {user}")
+        Step::Differing { directory, paths } => {
+            let files = pluralize(paths.len() as u64, "file", "files");
+            let heading = format!("{directory} has {files} that the source may lack:");
+            return [heading].into_iter().chain(paths.iter().map(|path| format!("  {path}"))).collect();
         }
-        Step::Promoted { directory, user } => {
-            format!("{directory} accepts writes, except from the user {user}")
+        Step::Protected { directory, user: None } => {
+            format!("{directory} accepts writes only from its mirror")
         }
+        Step::Protected { directory, user: Some(user) } => {
+            format!("{directory} accepts writes only from its mirror, as the user {user}")
+        }
+        Step::Promoted { directory, .. } => format!("{directory} accepts writes, except from its mirror"),
         Step::Released { directory } => format!("{directory} accepts writes"),
         Step::Snapshot { directory, name } => format!("{directory} is saved in the snapshot {name}"),
         Step::NoSnapshot { cause, .. } => {

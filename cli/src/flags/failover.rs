@@ -11,18 +11,24 @@ use crate::support::prompt::Confirmation;
 /// `hay failover …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum FailoverCommand {
-    /// Make a mirror's target read-only for everyone except the mirror
+    /// Fence a mirror's target, so that it refuses all writers except the mirror
     #[command(after_help = "\
 Examples:
-  hay failover protect berlin:/datasets --mirror-user mirror
+  hay failover protect berlin:/datasets --source paris:/datasets --mirror-user mirror
+  hay failover protect berlin:/work --source paris:/work --exclude scratch/
 
-This adds a statement to the policy of the directory's bucket. It also binds managers and the tenant's own keys.")]
+`hay sync --follow` needs a fenced target. The fence also binds managers and the tenant's own keys. Paths that the
+patterns leave out stay writable. The command lists the files that the mirror could overwrite or delete, and asks.")]
     Protect {
         #[command(flatten)]
         target: MirrorTarget,
-        /// Only show what would be done
-        #[arg(long)]
-        dry_run: bool,
+        /// The mirror's source, as PROFILE:/PATH; without it, every file in TARGET is listed
+        #[arg(long, value_name = "SOURCE")]
+        source: Option<PathBuf>,
+        #[command(flatten)]
+        patterns: MirrorPatterns,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Admit the writers to a mirror's target, and shut out the mirror
     #[command(after_help = "\
@@ -69,12 +75,12 @@ It is safe to repeat.")]
         #[command(flatten)]
         confirmation: Confirmation,
     },
-    /// Lift the restriction that these commands have put on a directory
+    /// Remove a directory's fence, so that it accepts writes
     #[command(after_help = "\
 Examples:
   hay failover release berlin:/datasets
 
-Stop the directory's mirror first. Otherwise it can delete what is written there.")]
+The directory's mirror stops, and changes nothing more.")]
     Release {
         /// A mirror's source or target, as PROFILE:/PATH
         directory: PathBuf,
@@ -87,7 +93,7 @@ Stop the directory's mirror first. Otherwise it can delete what is written there
 #[derive(Debug, Clone, Args)]
 #[group(skip)]
 pub struct MirrorTarget {
-    /// The mirror's target, as PROFILE:/PATH, with a manager's profile
+    /// The mirror's target, as PROFILE:/PATH, with the profile of an owner or a manager
     pub target: PathBuf,
     /// The user as which the mirror writes TARGET; later commands remember it
     #[arg(long, value_name = "NAME")]

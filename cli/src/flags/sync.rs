@@ -64,7 +64,7 @@ pub struct SyncArgs {
     /// Maximum bytes per second, e.g. 10MiB
     #[arg(long, value_name = "RATE", value_parser = parse_bandwidth)]
     pub bandwidth: Option<u64>,
-    /// Keep running, and apply each change of a stored SOURCE to a stored TARGET
+    /// Keep running, and apply each change of a stored SOURCE to a stored TARGET that `hay failover protect` has fenced
     #[arg(long, requires = "state", conflicts_with = "dry_run")]
     pub follow: bool,
     /// File in which --follow keeps its position, so that it notices a restored SOURCE

@@ -4,11 +4,9 @@ use hay_api as api;
 use hay_command::CommandError;
 use hay_common::error::ErrorCode::{self, AlreadyExists, NotFound};
 use hay_http_client::{ApiError, Client, Grantee};
-use hay_metadata::s3::SettingKind;
-use hay_transfer::failover::policy::with_fences_of;
 
 use super::change::{Change, Step, directory};
-use super::document::{BucketSetting, is_same_policy};
+use super::document::is_same_policy;
 
 pub async fn execute(client: &Client, step: &Step) -> Result<(), CommandError> {
     let tenant = step.tenant.as_deref().unwrap_or_default();
@@ -51,9 +49,6 @@ pub async fn execute(client: &Client, step: &Step) -> Result<(), CommandError> {
         }
         Change::CreateBucket => client.make_directory(path).await,
         Change::SetBucketQuota { limit_bytes } => client.set_directory_quota(path, *limit_bytes).await,
-        Change::SetBucket(setting) if setting.kind == SettingKind::Policy => {
-            return set_policy(client, tenant, bucket.unwrap_or_default(), setting).await;
-        }
         Change::SetBucket(setting) => {
             let document = setting.document.as_deref();
             client.set_bucket_setting(tenant, bucket.unwrap_or_default(), &setting.name, document).await
@@ -90,16 +85,4 @@ async fn import(
         && (policy.is_none()
             || is_same_policy(policy, client.key_policy(tenant, &key.name).await?.policy.as_deref()));
     if is_imported { Ok(()) } else { Err(error) }
-}
-
-/// Keeps the statements of `hay failover`. They are read only now, because they may have changed since the plan.
-async fn set_policy(
-    client: &Client,
-    tenant: &str,
-    bucket: &str,
-    wanted: &BucketSetting,
-) -> Result<(), CommandError> {
-    let stored = client.bucket_setting(tenant, bucket, &wanted.name).await?.document;
-    let document = with_fences_of(wanted.document.as_deref(), stored.as_deref())?;
-    Ok(client.set_bucket_setting(tenant, bucket, &wanted.name, document.as_deref()).await?)
 }

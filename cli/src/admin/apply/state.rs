@@ -314,10 +314,7 @@ impl Reader<'_> {
         let mut settings = Vec::new();
         for (name, kind) in kinds {
             let found = self.client.bucket_setting(self.tenant, bucket, &name).await;
-            let mut document = found.map_err(|error| about_setting(error, &name))?.document;
-            if kind == SettingKind::Policy {
-                document = hay_transfer::failover::policy::without_fences(document.as_deref())?;
-            }
+            let document = found.map_err(|error| about_setting(error, &name))?.document;
             let value = parse_comparable(kind, bucket, document.as_deref()).map_err(|cause| {
                 CommandError::local(format!("cannot parse the stored {name}: {cause}; upgrade this client"))
             })?;

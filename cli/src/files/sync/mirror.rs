@@ -9,7 +9,7 @@ use hay_command::{CommandError, Exit, Output, Progress};
 use hay_common::clock::SharedClock;
 use hay_common::error::ErrorCode;
 use hay_common::text::escape_controls;
-use hay_transfer::mirror::{Follow, Mirror, Round, Settings, Site, StateFile, Stop};
+use hay_transfer::mirror::{Follow, Mirror, Refusal, Round, Settings, Site, StateFile, Stop};
 use hay_transfer::plan::patterns;
 use hay_transfer::plan::sync::Direction;
 use hay_transfer::tree::jobs::jobs;
@@ -128,6 +128,8 @@ async fn follow(command: Command, state: &Path) -> Result<Exit, CommandError> {
 }
 
 fn stop_error(stop: Stop<CommandError>, [source, target]: &[String; 2]) -> CommandError {
+    let protect = "Run `hay failover protect TARGET --source SOURCE` with the mirror's patterns, as an owner or a \
+                   manager of the target";
     let (code, message) = match stop {
         Stop::Failed(error) => return command_error(error),
         Stop::Observer(error) => return error,
@@ -146,7 +148,36 @@ fn stop_error(stop: Stop<CommandError>, [source, target]: &[String; 2]) -> Comma
                  start once with --accept-restored-source"
             ),
         ),
-        Stop::TargetPromoted => (
+        Stop::Refused(Refusal::NotFenced) => (
+            "target_not_fenced",
+            format!("{target} is not fenced, so a mirror could delete what others write there. {protect}"),
+        ),
+        Stop::Refused(Refusal::OtherUser(user)) => (
+            "fence_mismatch",
+            format!("the fence of {target} admits only the user {user:?}; use a key of that user"),
+        ),
+        Stop::Refused(Refusal::OtherSource) => (
+            "fence_mismatch",
+            format!(
+                "{target} is fenced for another source than {source}. If both paths are right: {protect}"
+            ),
+        ),
+        Stop::Refused(Refusal::OtherPatterns) => (
+            "fence_mismatch",
+            format!("the mirror selects paths that the fence of {target} leaves writable. {protect}"),
+        ),
+        Stop::Refused(Refusal::Displaced) => (
+            "fence_lost",
+            format!(
+                "another `hay sync` has taken over {target}, or its fence was changed; make sure that no other \
+                 mirror writes it, and start this one again"
+            ),
+        ),
+        Stop::Refused(Refusal::Demoted) => (
+            "target_demoted",
+            format!("{target} is the source in a failover; finish that with `hay failover return` first"),
+        ),
+        Stop::Refused(Refusal::Promoted) => (
             "target_promoted",
             format!(
                 "{target} was promoted; nothing was changed. First run `hay failover return {target} --source \

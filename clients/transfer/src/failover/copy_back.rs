@@ -1,15 +1,10 @@
 //! Makes a read-only source equal to its promoted target.
-//!
-//! The copy writes as a temporary user, whose key only this process has. A fence that admitted the operator's key
-//! would also admit each application that shares it, and the copy would delete that application's writes.
 
-use hay_api as api;
-use hay_http_client::config::{Target, Token};
-use hay_http_client::{ApiError, Client, Grantee};
+use hay_api::{FenceRole as Role, FenceSettings as Fence};
 use hay_transfer_types::{Error, ErrorKind};
 
 use super::directory::Directory;
-use super::policy::{Fence, Role};
+use super::stage::with_role;
 use super::{Operator, Options, Step};
 use crate::mirror::{Applied, Mirror, Round, Settings, Site};
 use crate::plan::labels::GapCounts;
@@ -27,18 +22,13 @@ pub async fn copy_back<O: Operator>(
 ) -> Result<(), O::Error> {
     let copied = copy_twice(source, demotion, target, returning, options, operator).await;
     if copied.is_err()
-        && target.state.role() == Some(Role::Returning)
-        && target.set_fence(returning.with_role(Role::Promoted)).await.is_ok()
+        && target.fence().is_some_and(|fence| fence.role == Role::Returning)
+        && target.set_fence(with_role(returning, Role::Promoted)).await.is_ok()
     {
-        operator.report(&Step::Promoted { directory: target.label(), user: &returning.user })?;
+        operator.report(&Step::Promoted { directory: target.label(), user: returning.user.as_deref() })?;
     }
-    // A policy that names a deleted user cannot be edited, so the fence changes first. That also shows that the
-    // source has kept its fence.
-    let closed = async {
-        source.set_fence(demotion.clone()).await?;
-        delete_user(source, &demotion.user, options).await
-    };
-    let closed = closed.await;
+    // This also shows that the source has kept its fence.
+    let closed = source.set_fence(demotion.clone()).await;
     copied?;
     Ok(closed?)
 }
@@ -52,27 +42,18 @@ async fn copy_twice<O: Operator>(
     options: &Options,
     operator: &mut O,
 ) -> Result<(), O::Error> {
-    // A mirror that may write the target would put the first pass's copies over newer writes.
-    target.set_mark(Some(&returning.id)).await?;
-    if target.state.fence.is_none() {
-        target.set_fence(returning.with_role(Role::Promoted)).await?;
-    }
-    delete_user(source, &demotion.user, options).await?;
-    let writer = match options.is_dry_run {
-        true => source.site.client.clone(),
-        false => create_user(source, &demotion.user).await.map_err(|error| source.site.error(error))?,
-    };
-    source.set_fence(demotion.with_role(Role::Restoring)).await?;
+    let target_id = target.site.id().await?;
+    source.set_fence(Fence { source: Some(target_id), ..with_role(demotion, Role::Restoring) }).await?;
 
     if !options.is_dry_run {
         // Files that change meanwhile can fail. The second pass reports the failures that last.
-        let pass = copy_once(source, &writer, target, options, operator).await?;
+        let pass = copy_once(source, target, options, operator).await?;
         operator.report(&Step::CopiedBack { copied: pass.copied, deleted: pass.deleted })?;
     }
     target.set_fence(returning.clone()).await?;
     operator.report(&Step::ReadOnly { directory: target.label() })?;
 
-    let pass = copy_once(source, &writer, target, options, operator).await?;
+    let pass = copy_once(source, target, options, operator).await?;
     operator.report(&Step::CopiedBack { copied: pass.copied, deleted: pass.deleted })?;
     if !pass.gaps.is_empty() {
         operator.report(&Step::Gaps { gaps: &pass.gaps })?;
@@ -114,14 +95,13 @@ impl Pass {
 /// One run of a mirror in the opposite direction.
 async fn copy_once<O: Operator>(
     source: &Directory,
-    writer: &Client,
     target: &Directory,
     options: &Options,
     operator: &mut O,
 ) -> Result<Pass, Error> {
     let Options { filter, jobs, bandwidth, is_dry_run, clock, .. } = options;
     let from = Site::new(target.site.client.clone(), &target.site.root, target.label().to_owned());
-    let to = Site::new(writer.clone(), &source.site.root, source.label().to_owned());
+    let to = Site::new(source.site.client.clone(), &source.site.root, source.label().to_owned());
     let settings = Settings {
         filter: filter.clone(),
         delete: true,
@@ -131,7 +111,7 @@ async fn copy_once<O: Operator>(
     };
     let mirror = Mirror::connect(from, to, settings, clock.clone()).await?;
     let listings = mirror.list().await?;
-    // With the fence still in place, the listing has no write that the snapshot lacks.
+    // With the fence still in place, the listing has no write that the snapshot lacks, and the run can claim it.
     source.check_fence().await?;
 
     let mut plan = mirror.plan(&listings);
@@ -140,28 +120,4 @@ async fn copy_once<O: Operator>(
     let mut pass = Pass::default();
     round.run(plan, &mut |path, result| pass.record(path, result)).await?;
     Ok(pass)
-}
-
-/// Creates a user who may write the directory, and returns a client with its key.
-async fn create_user(source: &Directory, name: &str) -> Result<Client, ApiError> {
-    let Site { client, root, .. } = &source.site;
-    client.create_user(&source.caller.tenant_name, name, api::Role::Member).await?;
-    client.grant(root, Grantee { to: &format!("user:{name}"), principal: None }, "editor", None).await?;
-    let request = api::CreateKeyRequest {
-        tenant: None,
-        name: name.to_owned(),
-        access: api::Access::Write,
-        user: Some(name.to_owned()),
-        expires_at: None,
-    };
-    let token = Token::new(&client.create_key(&request).await?.token);
-    Client::new(Target { token, ..client.target().clone() }, client.random().clone())
-}
-
-/// This also ends the writes of an earlier return that still runs.
-async fn delete_user(source: &Directory, name: &str, options: &Options) -> Result<(), Error> {
-    if !options.is_dry_run {
-        source.site.found(source.site.client.delete_user(&source.caller.tenant_name, name).await)?;
-    }
-    Ok(())
 }

@@ -1,11 +1,11 @@
 //! The return: copies a promoted target back to its source, and admits the writers there again.
 
+use hay_api::{FenceRole, FenceSettings};
 use hay_transfer_types::Error;
 
 use super::copy_back::copy_back;
 use super::directory::{Directory, promotion_snapshot, return_snapshot};
-use super::policy::{Fence, Role};
-use super::stage::Return;
+use super::stage::{Return, with_role};
 use super::{Operator, Options, Question, Step, Write, unmirrored};
 use crate::mirror::Site;
 
@@ -18,19 +18,15 @@ pub async fn fail_back<O: Operator>(
     operator: &mut O,
 ) -> Result<(), O::Error> {
     let mut target = Directory::open(target, options).await?;
-    let decision = target.state.fail_back(&target.new_id, options.mirror_user.as_deref());
-    let decision = decision.map_err(|error| target.about(error))?;
+    let options = &options.with_patterns_of(&target)?;
+    let decision = target.stage(options).fail_back().map_err(|error| target.about(error))?;
     let (Return::CopyBack(fence) | Return::Finish(fence)) = &decision;
-    target.check_mirror_user(&fence.user).await?;
+    target.check_mirror_user(options).await?;
 
     let mut source = Directory::open(source, options).await?;
-    let demotion = source.state.demotion(&source.new_id).map_err(|error| source.about(error))?;
-    source.check_apart_from(&target).await?;
+    let demotion = source.stage(options).demotion().map_err(|error| source.about(error))?;
+    source.check_apart_from(&target.site).await?;
     if let Return::CopyBack(fence) = &decision {
-        if !(source.caller.manager || source.caller.administrator) {
-            let error = Error::usage("a return creates a temporary user there; use a manager's profile");
-            return Err(source.about(error).into());
-        }
         source.set_fence(demotion.clone()).await?;
         operator.report(&Step::ReadOnly { directory: source.label() })?;
         let snapshot = return_snapshot(&demotion);
@@ -48,13 +44,18 @@ pub async fn fail_back<O: Operator>(
             // The position may have expired, or be unknown to a source that was restored.
             target.site.forget_position().await?;
         }
+        let mut protection = with_role(fence, FenceRole::Protected);
+        // The source may be a new store, and the mirror's key may have another name for it than the operator's.
+        protection.source = match fence.user {
+            Some(_) => None,
+            None => Some(source.site.id().await?),
+        };
+        // This fails if the target was released since the copy.
+        target.set_fence(protection).await?;
     }
 
-    // This fails if the target has lost its fence since the copy. The mark then still keeps the mirror away.
-    target.set_fence(fence.with_role(Role::Protected)).await?;
-    target.set_mark(None).await?;
-    operator.report(&Step::Protected { directory: target.label(), user: &fence.user })?;
-    source.remove_fence().await?;
+    operator.report(&Step::Protected { directory: target.label(), user: fence.user.as_deref() })?;
+    source.replace_fence(None).await?;
     operator.report(&Step::Released { directory: source.label() })
 }
 
@@ -64,7 +65,7 @@ async fn find_unmirrored(
     source: &Directory,
     snapshot: &str,
     target: &Directory,
-    fence: &Fence,
+    fence: &FenceSettings,
     options: &Options,
 ) -> Result<(Vec<Write>, bool), Error> {
     let written = match source.list_snapshot(snapshot).await? {

@@ -1,15 +1,14 @@
 //! Moves the writers of a mirrored directory to the target, and back (docs/design/failover.md).
 //!
-//! A *fence* is a statement in a bucket's policy that limits who may write a directory. It also records how far a
-//! failover has come, so the stores hold all state, and each command can be repeated after a crash at any step.
+//! A directory's *fence* makes its store refuse writes. The fence's role also records how far a failover has come, so
+//! the stores hold all state, and each command can be repeated after a crash at any step.
 //!
-//! `policy`, `stage` and `unmirrored` decide without I/O.
+//! `stage` and `unmirrored` decide without I/O.
 
 mod copy_back;
 mod directory;
 mod fail_back;
 mod listing;
-pub mod policy;
 mod promote;
 mod protect;
 mod stage;
@@ -19,18 +18,21 @@ use hay_common::clock::SharedClock;
 use hay_transfer_types::{Error, Progress};
 use serde::Serialize;
 
+use self::directory::Directory;
 pub use self::fail_back::fail_back;
 pub use self::promote::promote;
 pub use self::protect::{protect, release};
 pub use self::unmirrored::{Change, Write};
+use crate::mirror::fence::filter_of;
 use crate::plan::filter::Filter;
 use crate::plan::labels::GapCounts;
 
 /// What the commands have in common.
+#[derive(Clone)]
 pub struct Options {
     /// The user as which the mirror writes the target. By default, it is the one that the target's fence names.
     pub mirror_user: Option<String>,
-    /// The mirror's patterns.
+    /// The mirror's patterns. A promotion and a return add those of the target's fence.
     pub filter: Filter,
     pub jobs: usize,
     pub bandwidth: Option<u64>,
@@ -47,15 +49,20 @@ pub enum Step<'a> {
     ReadOnly {
         directory: &'a str,
     },
-    /// The directory refuses all writers except the mirror's `user`.
+    /// The target's files that a mirror could overwrite or delete.
+    Differing {
+        directory: &'a str,
+        paths: &'a [String],
+    },
+    /// The directory refuses all writers except the mirror, which writes as `user` if the fence names one.
     Protected {
         directory: &'a str,
-        user: &'a str,
+        user: Option<&'a str>,
     },
-    /// The directory refuses only the mirror's `user`.
+    /// The directory refuses only the mirror.
     Promoted {
         directory: &'a str,
-        user: &'a str,
+        user: Option<&'a str>,
     },
     /// The directory has no fence.
     Released {
@@ -102,13 +109,15 @@ pub enum Step<'a> {
 /// A step that needs the operator's consent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Question {
+    /// The mirror can overwrite or delete the files that were just reported.
+    Protect,
     /// The source may still accept writes, and may have some that the target lacks.
     PromoteWithoutSource,
     /// The source is read-only, and has the writes that were just reported.
     PromoteIncomplete,
     /// The writes that were just reported will remain only in the source's snapshot.
     Overwrite,
-    /// Without its fence, the directory is open to writes that a mirror can delete.
+    /// Without its fence, the directory accepts writes, and its mirror stops.
     Release,
 }
 
@@ -126,6 +135,19 @@ pub trait Operator {
 }
 
 impl Options {
+    /// Adds the exclusions of the target's fence, and its inclusions unless the command has its own.
+    fn with_patterns_of(&self, target: &Directory) -> Result<Self, Error> {
+        let mut options = self.clone();
+        if let Some(fence) = target.fence() {
+            let fenced = filter_of(fence).map_err(|error| target.about(error))?;
+            options.filter.exclude.extend(fenced.exclude);
+            if options.filter.include.is_empty() {
+                options.filter.include = fenced.include;
+            }
+        }
+        Ok(options)
+    }
+
     fn confirm<O: Operator>(&self, operator: &mut O, question: Question) -> Result<(), O::Error> {
         if self.is_dry_run { Ok(()) } else { operator.confirm(question) }
     }

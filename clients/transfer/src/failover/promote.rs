@@ -1,10 +1,10 @@
 //! Admits the writers to a target, and shuts out its mirror.
 
+use hay_api::{FenceRole, FenceSettings};
 use hay_transfer_types::{Error, ErrorKind};
 
 use super::directory::{Directory, promotion_snapshot};
-use super::policy::{Fence, Role};
-use super::stage::Promotion;
+use super::stage::{Promotion, with_role};
 use super::{Operator, Options, Question, Step, Write, unmirrored};
 use crate::limits::{FAILOVER_POLL_INTERVAL, FAILOVER_SOURCE_TIMEOUT};
 use crate::mirror::Site;
@@ -17,10 +17,10 @@ pub async fn promote<O: Operator>(
     operator: &mut O,
 ) -> Result<(), O::Error> {
     let mut target = Directory::open(target, options).await?;
-    let promotion = target.state.promotion(&target.new_id, options.mirror_user.as_deref());
-    let promotion = promotion.map_err(|error| target.about(error))?;
+    let options = &options.with_patterns_of(&target)?;
+    let promotion = target.stage(options).promotion().map_err(|error| target.about(error))?;
     let (Promotion::Begin(fence) | Promotion::Reopen(fence)) = &promotion;
-    target.check_mirror_user(&fence.user).await?;
+    target.check_mirror_user(options).await?;
 
     let source = match source {
         Some(source) => demote_if_available(source, &target, options, operator).await?,
@@ -32,9 +32,8 @@ pub async fn promote<O: Operator>(
         }
         record_mirrored_state(&mut target, fence, operator).await?;
     }
-    target.set_mark(Some(&fence.id)).await?;
-    target.set_fence(fence.with_role(Role::Promoted)).await?;
-    operator.report(&Step::Promoted { directory: target.label(), user: &fence.user })
+    target.set_fence(with_role(fence, FenceRole::Promoted)).await?;
+    operator.report(&Step::Promoted { directory: target.label(), user: fence.user.as_deref() })
 }
 
 /// Only a mistake in the arguments fails. No fault of the source may prevent a promotion.
@@ -62,8 +61,8 @@ async fn demote_if_available<O: Operator>(
 /// Makes a source read-only.
 async fn demote(source: Site, target: &Directory, options: &Options) -> Result<Directory, Error> {
     let mut source = Directory::open(source, options).await?;
-    let fence = source.state.demotion(&source.new_id).map_err(|error| source.about(error))?;
-    source.check_apart_from(target).await?;
+    let fence = source.stage(options).demotion().map_err(|error| source.about(error))?;
+    source.check_apart_from(&target.site).await?;
     source.set_fence(fence).await?;
     Ok(source)
 }
@@ -111,7 +110,7 @@ async fn wait_for_mirror(
 /// meanwhile, so that the snapshot has all of the mirror's writes and no others.
 async fn record_mirrored_state<O: Operator>(
     target: &mut Directory,
-    fence: &Fence,
+    fence: &FenceSettings,
     operator: &mut O,
 ) -> Result<(), O::Error> {
     target.set_fence(fence.clone()).await?;

@@ -1,26 +1,108 @@
 //! Sets and removes the fence of a directory outside a failover.
 
-use super::directory::Directory;
-use super::{Operator, Options, Question, Step};
-use crate::mirror::Site;
+use hay_api::{FenceRole, FenceSettings};
 
-/// Makes a target read-only for every writer except the mirror.
-pub async fn protect<O: Operator>(target: Site, options: &Options, operator: &mut O) -> Result<(), O::Error> {
+use super::directory::Directory;
+use super::listing::list_with_labels;
+use super::stage::with_role;
+use super::{Operator, Options, Question, Step, unmirrored};
+use crate::mirror::Site;
+use crate::mirror::fence::{covers, filter_of};
+use crate::plan::filter::Filter;
+use crate::plan::sync::Tree;
+
+/// Makes a target read-only for every writer except the mirror, once the operator has given up the files that the
+/// mirror could overwrite or delete. Without a `source`, those are all files.
+pub async fn protect<O: Operator>(
+    target: Site,
+    mut source: Option<Site>,
+    options: &Options,
+    operator: &mut O,
+) -> Result<(), O::Error> {
     let mut target = Directory::open(target, options).await?;
-    let fence = target.state.protection(&target.new_id, options.mirror_user.as_deref());
-    let fence = fence.map_err(|error| target.about(error))?;
-    target.check_mirror_user(&fence.user).await?;
+    let mut source_id = None;
+    if let Some(source) = &mut source {
+        source.resolve().await?;
+        target.check_apart_from(source).await?;
+        source_id = Some(source.id().await?);
+    }
+    let fence = target.stage(options).protection(source_id).map_err(|error| target.about(error))?;
+    target.check_mirror_user(options).await?;
+
+    // What a fence for the same source covers has no writes of its own.
+    let earlier = target.fence().filter(|old| old.role == FenceRole::Protected && old.source == fence.source);
+    if !earlier.is_some_and(|earlier| covers(earlier, &options.filter)) {
+        let review = Review {
+            source: match &source {
+                Some(source) => list_with_labels(source).await?,
+                None => Tree::new(),
+            },
+            fenced: earlier.map(filter_of).transpose()?,
+            options,
+        };
+        review.close(&mut target, &fence, operator).await?;
+    }
     target.set_fence(fence.clone()).await?;
-    operator.report(&Step::Protected { directory: target.label(), user: &fence.user })
+    operator.report(&Step::Protected { directory: target.label(), user: fence.user.as_deref() })
 }
 
-/// Removes a directory's fence and mark, whatever its role is.
+/// Shows the operator which of the target's files a mirror could overwrite or delete.
+struct Review<'a> {
+    source: Tree,
+    /// The paths that only the mirror could write.
+    fenced: Option<Filter>,
+    options: &'a Options,
+}
+
+impl Review<'_> {
+    /// Leaves the target read-only, without a differing file that the operator has not accepted.
+    ///
+    /// The first question comes before any change, so that naming the wrong directory stops no writer. The second
+    /// is about the writes that were acknowledged meanwhile.
+    async fn close<O: Operator>(
+        &self,
+        target: &mut Directory,
+        fence: &FenceSettings,
+        operator: &mut O,
+    ) -> Result<(), O::Error> {
+        let accepted = self.ask(target, &Tree::new(), operator).await?;
+        if self.options.is_dry_run {
+            return Ok(());
+        }
+        let previous = target.fence().cloned();
+        target.set_fence(with_role(fence, FenceRole::Protecting)).await?;
+        let asked = self.ask(target, &accepted, operator).await;
+        if asked.is_err() {
+            target.replace_fence(previous).await?;
+        }
+        asked.map(drop)
+    }
+
+    /// Asks about the differing files that are not as in `accepted`, and returns the target's listing.
+    async fn ask<O: Operator>(
+        &self,
+        target: &Directory,
+        accepted: &Tree,
+        operator: &mut O,
+    ) -> Result<Tree, O::Error> {
+        let listed = target.list().await?;
+        let mut paths = unmirrored::at_risk(&self.source, &listed, &self.options.filter);
+        paths.retain(|path| accepted.get(path) != listed.get(path));
+        paths.retain(|path| !self.fenced.as_ref().is_some_and(|fenced| fenced.selects(path, false)));
+        if !paths.is_empty() {
+            operator.report(&Step::Differing { directory: target.label(), paths: &paths })?;
+            self.options.confirm(operator, Question::Protect)?;
+        }
+        Ok(listed)
+    }
+}
+
+/// Removes a directory's fence, whatever its role is.
 pub async fn release<O: Operator>(site: Site, options: &Options, operator: &mut O) -> Result<(), O::Error> {
     let mut directory = Directory::open(site, options).await?;
-    if directory.state.fence.is_some() || directory.state.mark.is_some() {
+    if directory.fence().is_some() {
         options.confirm(operator, Question::Release)?;
-        directory.remove_fence().await?;
-        directory.set_mark(None).await?;
+        directory.replace_fence(None).await?;
     }
     operator.report(&Step::Released { directory: directory.label() })
 }

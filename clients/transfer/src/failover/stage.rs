@@ -1,15 +1,18 @@
-//! Decides from a directory's fence and mark what a command may do with it. No I/O.
+//! Decides from a directory's fence what a command may do with it. No I/O.
 
+use hay_api::{FenceRole as Role, FenceSettings as Fence};
 use hay_transfer_types::{Error, ErrorKind};
 
-use super::policy::{Fence, Role};
+use crate::mirror::fence::{covers, texts};
+use crate::plan::filter::Filter;
 
-/// What a store has recorded about a directory.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct State {
-    pub fence: Option<Fence>,
-    /// The id of a promotion, from the directory's user metadata. It outlasts a policy that is overwritten.
-    pub mark: Option<String>,
+/// A directory's fence, and the arguments of a command.
+pub struct Stage<'a> {
+    pub fence: Option<&'a Fence>,
+    /// Differs from the ids of all earlier fences.
+    pub new_id: &'a str,
+    pub mirror_user: Option<&'a str>,
+    pub filter: &'a Filter,
 }
 
 /// What a promotion must do in the target.
@@ -26,7 +29,7 @@ pub enum Promotion {
 pub enum Return {
     /// Everything. The fence has the role `Returning`.
     CopyBack(Fence),
-    /// The target has no writes of its own, so only the source's fence must go.
+    /// The target has this fence and no writes of its own, so only the source's fence must go.
     Finish(Fence),
 }
 
@@ -34,75 +37,86 @@ fn conflict(text: &str) -> Error {
     Error::new(ErrorKind::Conflict, text)
 }
 
-impl State {
-    pub fn role(&self) -> Option<Role> {
-        self.fence.as_ref().map(|fence| fence.role)
+pub fn with_role(fence: &Fence, role: Role) -> Fence {
+    Fence { role, ..fence.clone() }
+}
+
+impl Stage<'_> {
+    fn new_fence(&self, role: Role, id: &str) -> Fence {
+        let include = texts(&self.filter.include);
+        let exclude = texts(&self.filter.exclude);
+        Fence { role, id: id.to_owned(), user: None, source: None, include, exclude }
     }
 
-    /// The id of the promotion after which the directory may have accepted writes.
-    fn promotion_id(&self) -> Option<&str> {
-        let fence =
-            self.fence.as_ref().filter(|fence| matches!(fence.role, Role::Promoted | Role::Returning));
-        fence.map(|fence| fence.id.as_str()).or(self.mark.as_deref())
-    }
-
-    fn target_fence(&self, role: Role, id: &str, mirror_user: Option<&str>) -> Result<Fence, Error> {
-        if matches!(self.role(), Some(Role::Demoted | Role::Restoring)) {
+    /// Keeps the user and the source of the present fence, unless the command names another user.
+    fn target_fence(&self, role: Role, id: &str) -> Result<Fence, Error> {
+        if self.fence.is_some_and(|fence| matches!(fence.role, Role::Demoted | Role::Restoring)) {
             return Err(conflict(
                 "is the source in a failover, and may have writes that were never mirrored; name the mirror's \
                  target instead",
             ));
         }
-        let recorded = self.fence.as_ref().map(|fence| fence.user.as_str());
-        let user = mirror_user.or(recorded).ok_or_else(|| {
-            Error::usage("its bucket's policy does not name the mirror's user; add --mirror-user NAME")
-        })?;
-        Ok(Fence { role, id: id.to_owned(), user: user.to_owned() })
+        let user = self.mirror_user.map(str::to_owned).or_else(|| self.fence?.user.clone());
+        let source = self.fence.and_then(|fence| fence.source.clone());
+        Ok(Fence { user, source, ..self.new_fence(role, id) })
     }
 
-    /// The fence that lets only the mirror write. `new_id` must differ from all earlier ids.
-    pub fn protection(&self, new_id: &str, mirror_user: Option<&str>) -> Result<Fence, Error> {
-        if self.promotion_id().is_some() || self.role() == Some(Role::Promoting) {
-            return Err(conflict(
-                "was promoted, so a mirror could delete its writes; run `hay failover return` instead",
-            ));
-        }
-        self.target_fence(Role::Protected, new_id, mirror_user)
-    }
-
-    pub fn promotion(&self, new_id: &str, mirror_user: Option<&str>) -> Result<Promotion, Error> {
-        let begun = self.fence.as_ref().filter(|fence| fence.role == Role::Promoting);
-        match (begun, self.promotion_id()) {
-            (Some(begun), _) => {
-                self.target_fence(Role::Promoting, &begun.id, mirror_user).map(Promotion::Begin)
+    /// The fence that lets only the mirror write.
+    pub fn protection(&self, source_id: Option<String>) -> Result<Fence, Error> {
+        let id = match self.fence {
+            Some(Fence { role: Role::Promoting | Role::Promoted | Role::Returning, .. }) => {
+                return Err(conflict(
+                    "was promoted, so a mirror could delete its writes; run `hay failover return` instead",
+                ));
             }
-            (None, Some(id)) => self.target_fence(Role::Promoted, id, mirror_user).map(Promotion::Reopen),
-            (None, None) => self.target_fence(Role::Promoting, new_id, mirror_user).map(Promotion::Begin),
+            Some(fence) => fence.id.as_str(),
+            None => self.new_id,
+        };
+        let mut fence = self.target_fence(Role::Protected, id)?;
+        fence.source = source_id.or(fence.source);
+        if fence.user.is_none() && fence.source.is_none() {
+            return Err(Error::usage("name its mirror with --source SOURCE, --mirror-user NAME or both"));
+        }
+        Ok(fence)
+    }
+
+    pub fn promotion(&self) -> Result<Promotion, Error> {
+        match self.fence {
+            Some(Fence { role: Role::Promoting, id, .. }) => {
+                self.target_fence(Role::Promoting, id).map(Promotion::Begin)
+            }
+            Some(Fence { role: Role::Promoted | Role::Returning, id, .. }) => {
+                self.target_fence(Role::Promoted, id).map(Promotion::Reopen)
+            }
+            _ => self.target_fence(Role::Promoting, self.new_id).map(Promotion::Begin),
         }
     }
 
-    pub fn fail_back(&self, new_id: &str, mirror_user: Option<&str>) -> Result<Return, Error> {
-        match (self.role(), self.promotion_id()) {
-            (Some(Role::Promoting), _) => {
+    pub fn fail_back(&self) -> Result<Return, Error> {
+        match self.fence {
+            Some(Fence { role: Role::Promoting, .. }) => {
                 Err(conflict("its promotion was interrupted; repeat `hay failover promote` first"))
             }
-            (Some(Role::Protected), None) => self.protection(new_id, mirror_user).map(Return::Finish),
-            // A target without any fence may have been promoted with grants alone.
-            (_, id) => {
-                self.target_fence(Role::Returning, id.unwrap_or(new_id), mirror_user).map(Return::CopyBack)
+            Some(fence @ Fence { role: Role::Protected, .. }) => Ok(Return::Finish(fence.clone())),
+            Some(Fence { role: Role::Promoted | Role::Returning, id, .. }) => {
+                self.target_fence(Role::Returning, id).map(Return::CopyBack)
             }
+            // A target without a fence may have been promoted by releasing it.
+            _ => self.target_fence(Role::Returning, self.new_id).map(Return::CopyBack),
         }
     }
 
-    /// The fence that makes a source read-only. A source that had no fence gets a new id, and thus a new snapshot,
-    /// because it may have accepted writes since the last one.
-    pub fn demotion(&self, new_id: &str) -> Result<Fence, Error> {
-        let id = match (&self.fence, &self.mark) {
-            (None, None) => new_id,
-            (Some(Fence { role: Role::Demoted | Role::Restoring, id, .. }), None) => id,
-            _ => return Err(conflict("is the target of a mirror; give the mirror's source as --source")),
+    /// The fence that makes a source read-only. If any of its paths were writable, it gets a new id, and thus a new
+    /// snapshot, because they may have accepted writes since the last one.
+    pub fn demotion(&self) -> Result<Fence, Error> {
+        let id = match self.fence {
+            Some(fence) if !matches!(fence.role, Role::Demoted | Role::Restoring) => {
+                return Err(conflict("is the target of a mirror; give the mirror's source as --source"));
+            }
+            Some(fence) if covers(fence, self.filter) => fence.id.as_str(),
+            _ => self.new_id,
         };
-        Ok(Fence { role: Role::Demoted, id: id.to_owned(), user: format!("failover-{id}") })
+        Ok(self.new_fence(Role::Demoted, id))
     }
 }
 

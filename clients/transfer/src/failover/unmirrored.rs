@@ -58,13 +58,20 @@ pub fn find(source: &Tree, promoted: &Tree, now: &Tree, filter: &Filter) -> Vec<
     writes
 }
 
-/// The files of `target` that `source` lacks or has in another state, and that `filter` keeps from being copied.
-pub fn left_behind(source: &Tree, target: &Tree, filter: &Filter) -> Vec<String> {
+/// The files of `target` that `source` lacks or has in another state.
+fn differing_files<'t>(source: &'t Tree, target: &'t Tree) -> impl Iterator<Item = &'t String> {
     let files = target.iter().filter(|(_, node)| matches!(node, Node::File(_))).map(|(path, _)| path);
-    files
-        .filter(|path| !is_selected(filter, path) && change(target, source, path).is_some())
-        .cloned()
-        .collect()
+    files.filter(move |path| change(target, source, path).is_some())
+}
+
+/// The differing files of `target` that a mirror with `filter` could overwrite or delete.
+pub fn at_risk(source: &Tree, target: &Tree, filter: &Filter) -> Vec<String> {
+    differing_files(source, target).filter(|path| is_selected(filter, path)).cloned().collect()
+}
+
+/// The differing files of `target` that `filter` keeps from being copied.
+pub fn left_behind(source: &Tree, target: &Tree, filter: &Filter) -> Vec<String> {
+    differing_files(source, target).filter(|path| !is_selected(filter, path)).cloned().collect()
 }
 
 #[cfg(test)]

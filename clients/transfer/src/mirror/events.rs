@@ -3,6 +3,7 @@
 use hay_transfer_types::Error;
 
 use super::copies::Applied;
+use super::fence::Refusal;
 use crate::plan::sync::Plan;
 
 /// The paths are relative to the two directories.
@@ -60,8 +61,8 @@ pub enum Stop<E> {
     SourceRestored,
     /// There is no state file, and the target's position has expired or belongs to another source.
     PositionUnverified,
-    /// A failover has made the target the writable site.
-    TargetPromoted,
+    /// The mirror cannot claim the fence of its target, or has lost it.
+    Refused(Refusal),
     Observer(E),
 }
 

@@ -12,6 +12,7 @@ use hay_common::error::ErrorCode;
 use hay_transfer_types::{Error, ErrorKind};
 
 use super::background::Background;
+use super::claim;
 use super::events::{Event, Observer, Status, Stop};
 use super::pair::{Mirror, Settings};
 use super::position;
@@ -66,13 +67,13 @@ impl Follow {
         let Self { source, target, settings, clock, file, .. } = self;
         let mirror = Mirror::connect(source.clone(), target.clone(), settings.clone(), clock.clone()).await?;
         file.bind(identify(&mirror.source).await?, identify(&mirror.target).await?)?;
-        position::check_not_promoted(&mirror.target).await?;
+        let claim = mirror.claim.as_ref().map_err(|refusal| Stop::<E>::Refused(refusal.clone()))?;
         if self.accepts_restored_source {
             file.state.cursor = None;
         } else {
             position::check(&mirror, &file.state).await?;
         }
-        mirror.target.make_root().await?;
+        claim.send_to_follow::<E>(&mirror.target).await?;
         Ok(mirror)
     }
 }
@@ -225,7 +226,7 @@ impl<'m, O: Observer> Follower<'m, O> {
             let now = self.mirror.clock.monotonic();
             let until_retry = self.retry_at.map_or(MIRROR_POLL_WAIT, |due| due.saturating_sub(now));
             tokio::select! {
-                read = self.read_feed(until_retry.min(MIRROR_POLL_WAIT)) => return read,
+                read = self.read_feed(until_retry.min(MIRROR_POLL_WAIT)) => return self.check_if_idle(read).await,
                 () = background.wait_for_results() => {}
             }
             self.take_results().await?;
@@ -237,6 +238,12 @@ impl<'m, O: Observer> Follower<'m, O> {
             self.observer.report(&status).map_err(Stop::Observer)?;
         }
         Ok(())
+    }
+
+    /// An idle mirror has no write whose refusal would reveal that it has lost its fence.
+    async fn check_if_idle(&self, read: Result<(), Stop<O::Error>>) -> Result<(), Stop<O::Error>> {
+        read?;
+        if self.backlog.hints().is_empty() { claim::check_held(&self.mirror.target).await } else { Ok(()) }
     }
 
     fn status(&self) -> Status {
@@ -267,6 +274,6 @@ impl<'m, O: Observer> Follower<'m, O> {
     /// Looks for a cause of failures that concerns the whole target.
     async fn check_target(&self) -> Result<(), Stop<O::Error>> {
         self.mirror.target.check_root().await?;
-        position::check_not_promoted(&self.mirror.target).await
+        claim::check_held(&self.mirror.target).await
     }
 }

@@ -4,8 +4,10 @@
 //! there. A single run is one round over the whole directory.
 
 mod background;
+mod claim;
 mod copies;
 mod events;
+pub(crate) mod fence;
 mod follow;
 mod labels;
 mod listings;
@@ -19,9 +21,10 @@ mod state;
 
 pub use self::copies::Applied;
 pub use self::events::{Event, Observer, Status, Stop};
+pub use self::fence::Refusal;
 pub use self::follow::Follow;
 pub use self::listings::{Listings, list_site};
 pub use self::pair::{Mirror, Settings};
 pub use self::round::Round;
-pub use self::site::{POSITION_KEY, PROMOTED_KEY, Site};
+pub use self::site::{POSITION_KEY, Site};
 pub use self::state::StateFile;

@@ -3,6 +3,8 @@
 use hay_common::clock::SharedClock;
 use hay_transfer_types::Error;
 
+use super::claim::Claim;
+use super::fence::Refusal;
 use super::labels;
 use super::listings::Listings;
 use super::site::{Site, write_options};
@@ -24,6 +26,8 @@ pub struct Settings {
 pub struct Mirror {
     pub source: Site,
     pub target: Site,
+    /// Without a claim, a single run writes like any other client.
+    pub(super) claim: Result<Claim, Refusal>,
     pub(super) options: Options,
     pub(super) copier: Copier,
     pub(super) jobs: usize,
@@ -45,7 +49,6 @@ impl Mirror {
             return Err(Error::usage("a snapshot is read-only; name a directory").about(&target.label));
         }
         tokio::try_join!(source.resolve(), target.resolve())?;
-        target.client = target.client.with_write_options(write_options(&target.root));
         source.check_root().await?;
         if source.overlaps(&target).await? {
             return Err(Error::usage(format!(
@@ -53,10 +56,13 @@ impl Mirror {
                 source.label, target.label
             )));
         }
+        let claim = Claim::prepare(&source, &target, &filter).await?;
+        target.run = claim.as_ref().ok().map(Claim::run);
+        target.client = target.client.with_write_options(write_options(&target));
         let options =
             Options { direction: Direction::Mirror, filter, delete, checksum: false, preserve: true };
         let copier = Copier::new(&source.client, &target.client, jobs, bandwidth, &clock);
-        Ok(Self { source, target, options, copier, jobs, bandwidth, is_dry_run, clock })
+        Ok(Self { source, target, claim, options, copier, jobs, bandwidth, is_dry_run, clock })
     }
 
     /// Lists both directories completely.

@@ -55,7 +55,7 @@ async fn predict(rename: &Rename, target: &Site) -> Result<Option<Renamed>, Erro
 async fn attempt(rename: &Rename, target: &Site) -> Result<Option<Renamed>, Error> {
     let predicted = predict(rename, target).await?;
     if predicted.is_some() {
-        let mut options = write_options(&target.root);
+        let mut options = write_options(target);
         options.encrypted = true;
         let client = target.client.with_write_options(options);
         let renamed = client

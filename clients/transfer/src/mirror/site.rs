@@ -1,6 +1,7 @@
 //! One of the two directories of a mirror, with its client.
 
 use hay_common::error::{ErrorCode, Remedy};
+use hay_common::hashing::content_hash;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Client, WriteOptions};
 use hay_transfer_types::{Error, ErrorKind};
@@ -10,8 +11,6 @@ use crate::tree::sync::scan::not_a_directory;
 
 /// The name in the target directory's user metadata under which a following mirror keeps its position.
 pub const POSITION_KEY: &str = "hay-mirror-position";
-/// The name in a directory's user metadata that marks it as promoted. No following mirror writes to it then.
-pub const PROMOTED_KEY: &str = "hay-mirror-promoted";
 
 #[derive(Clone)]
 pub struct Site {
@@ -19,16 +18,25 @@ pub struct Site {
     pub root: RemotePath,
     /// Names the directory in errors.
     pub label: String,
+    /// The run with which a mirror writes a fenced target.
+    pub(super) run: Option<u64>,
 }
 
 impl Site {
     pub fn new(client: Client, root: &RemotePath, label: String) -> Self {
-        Self { client, root: root.as_directory(), label }
+        Self { client, root: root.as_directory(), label, run: None }
     }
 
     /// Whether the directory is in a snapshot or in the trash.
     pub fn is_saved(&self) -> bool {
         self.root.original() != self.root.as_str()
+    }
+
+    /// Names the directory in the fence of its mirror's target, without revealing its path to the readers there.
+    /// A snapshot has the id of its original.
+    pub async fn id(&self) -> Result<String, Error> {
+        let caller = self.client.whoami().await.map_err(|error| self.error(error))?;
+        Ok(content_hash(format!("{} /{}", caller.tenant, self.root.original()).as_bytes()).to_string())
     }
 
     pub fn path(&self, relative: &str) -> Result<RemotePath, Error> {
@@ -98,6 +106,11 @@ impl Site {
 
     /// Lets the next mirror without a state file begin as if the directory had never been a target.
     pub async fn forget_position(&self) -> Result<(), Error> {
+        let node = self.client.node(&self.root).await.map_err(|error| self.error(error))?;
+        // The root of a tree refuses any change of metadata.
+        if !node.attributes.metadata.contains_key(POSITION_KEY) {
+            return Ok(());
+        }
         let removed = self.client.remove_metadata(&self.root, &[POSITION_KEY]).await;
         removed.map(drop).map_err(|error| self.error(error))
     }
@@ -120,13 +133,14 @@ impl Site {
     }
 }
 
-/// The options for every change below the target directory `root`. A link or a mount can appear there after
+/// The options for every change below the directory `target`. A link or a mount can appear there after
 /// any listing, so only the store can rule one out.
-pub fn write_options(root: &RemotePath) -> WriteOptions {
+pub fn write_options(target: &Site) -> WriteOptions {
     let mut options = WriteOptions::default();
+    options.mirror = target.run;
     options.no_follow = true;
     // No other directory can contain a mount, and a deeper one may be in a shared namespace on purpose.
-    options.no_follow_mounts = matches!(path_in_tree(root), "" | "shared/");
+    options.no_follow_mounts = matches!(path_in_tree(&target.root), "" | "shared/");
     options
 }
 

@@ -1,61 +1,64 @@
-//! Tests of the decisions, in each state that a crash or an overwritten policy can leave.
+//! Tests of the decisions, in each state that a crash can leave.
 
 use super::*;
 
+static EVERYTHING: Filter = Filter { include: Vec::new(), exclude: Vec::new() };
+
 fn fence(role: Role, id: &str) -> Fence {
-    Fence { role, id: id.to_owned(), user: "mirror".to_owned() }
+    let user = Some("mirror".to_owned());
+    Fence { role, id: id.to_owned(), user, source: None, include: Vec::new(), exclude: Vec::new() }
 }
 
-fn state(role: Option<Role>, is_marked: bool) -> State {
-    State { fence: role.map(|role| fence(role, "old")), mark: is_marked.then(|| "old".to_owned()) }
+fn stage(fence: Option<&Fence>) -> Stage<'_> {
+    Stage { fence, new_id: "new", mirror_user: None, filter: &EVERYTHING }
 }
 
 #[test]
-fn a_target_that_may_have_writes_is_only_protected_by_a_copy_back() {
-    let roles = [None, Some(Role::Protected), Some(Role::Promoted), Some(Role::Returning)];
-    let unmarked = [Role::Promoted, Role::Returning].map(|role| state(Some(role), false));
-    for target in roles.map(|role| state(role, true)).into_iter().chain(unmarked) {
-        assert!(target.protection("new", Some("mirror")).is_err());
-        let promotion = target.promotion("new", Some("mirror"));
-        assert_eq!(promotion, Ok(Promotion::Reopen(fence(Role::Promoted, "old"))));
-        let fail_back = target.fail_back("new", Some("mirror"));
-        assert_eq!(fail_back, Ok(Return::CopyBack(fence(Role::Returning, "old"))));
+fn a_promoted_target_is_only_protected_by_a_copy_back() {
+    for stored in [Role::Promoted, Role::Returning].map(|role| fence(role, "old")) {
+        let target = stage(Some(&stored));
+        assert!(target.protection(None).is_err());
+        assert_eq!(target.promotion(), Ok(Promotion::Reopen(fence(Role::Promoted, "old"))));
+        assert_eq!(target.fail_back(), Ok(Return::CopyBack(fence(Role::Returning, "old"))));
     }
 }
 
 #[test]
 fn an_interrupted_promotion_can_only_be_finished() {
-    for is_marked in [false, true] {
-        let target = state(Some(Role::Promoting), is_marked);
-        assert_eq!(target.promotion("new", None), Ok(Promotion::Begin(fence(Role::Promoting, "old"))));
-        assert!(target.protection("new", None).is_err());
-        assert!(target.fail_back("new", None).is_err());
-    }
+    let stored = fence(Role::Promoting, "old");
+    let target = stage(Some(&stored));
+    assert_eq!(target.promotion(), Ok(Promotion::Begin(stored.clone())));
+    assert!(target.protection(None).is_err());
+    assert!(target.fail_back().is_err());
 }
 
 #[test]
 fn a_protected_target_gets_a_new_snapshot_and_is_never_copied_back() {
-    let target = state(Some(Role::Protected), false);
-    assert_eq!(target.promotion("new", None), Ok(Promotion::Begin(fence(Role::Promoting, "new"))));
-    assert!(matches!(target.fail_back("new", None), Ok(Return::Finish(_))));
+    let stored = fence(Role::Protected, "old");
+    let target = stage(Some(&stored));
+    assert_eq!(target.protection(None), Ok(stored.clone()));
+    assert_eq!(target.promotion(), Ok(Promotion::Begin(fence(Role::Promoting, "new"))));
+    assert_eq!(target.fail_back(), Ok(Return::Finish(stored.clone())));
 }
 
 #[test]
-fn a_source_keeps_its_snapshot_only_while_it_keeps_its_fence() {
-    let ids = [None, Some(Role::Demoted), Some(Role::Restoring)]
-        .map(|role| state(role, false).demotion("new").unwrap().id);
-    assert_eq!(ids, ["new", "old", "old"]);
+fn a_source_keeps_its_snapshot_only_while_none_of_its_paths_was_writable() {
+    let id = |stored: Option<Fence>| stage(stored.as_ref()).demotion().unwrap().id;
+    assert_eq!(id(None), "new");
+    assert_eq!(id(Some(fence(Role::Demoted, "old"))), "old");
+    assert_eq!(id(Some(fence(Role::Restoring, "old"))), "old");
+    assert_eq!(id(Some(Fence { exclude: vec!["tmp/".to_owned()], ..fence(Role::Demoted, "old") })), "new");
 }
 
 #[test]
 fn swapped_directories_are_refused() {
-    for role in [Role::Protected, Role::Promoting, Role::Promoted, Role::Returning] {
-        assert!(state(Some(role), false).demotion("new").is_err());
+    for role in [Role::Protecting, Role::Protected, Role::Promoting, Role::Promoted, Role::Returning] {
+        assert!(stage(Some(&fence(role, "old"))).demotion().is_err());
     }
-    assert!(state(None, true).demotion("new").is_err());
-    for source in [Role::Demoted, Role::Restoring].map(|role| state(Some(role), false)) {
-        assert!(source.protection("new", None).is_err());
-        assert!(source.promotion("new", None).is_err());
-        assert!(source.fail_back("new", None).is_err());
+    for stored in [Role::Demoted, Role::Restoring].map(|role| fence(role, "old")) {
+        let source = stage(Some(&stored));
+        assert!(source.protection(None).is_err());
+        assert!(source.promotion().is_err());
+        assert!(source.fail_back().is_err());
     }
 }

@@ -6,6 +6,7 @@ use hay_common::error::ErrorCode;
 
 use super::{Follower, Position};
 use crate::limits::MIRROR_POSITION_AGE_MAX;
+use crate::mirror::claim;
 use crate::mirror::events::{Event, Observer, Stop};
 use crate::mirror::pair::Mirror;
 use crate::mirror::position;
@@ -51,10 +52,10 @@ impl<O: Observer> Follower<'_, O> {
         }
     }
 
-    /// Precedes each group of changes to the target, and saves the position unless it covers them. The promotion's
-    /// mark is checked here because no write fails if the target has lost its fence.
+    /// Precedes each group of changes to the target, and saves the position unless it covers them. Without the
+    /// fence, each of the changes would fail on its own.
     pub(super) async fn prepare_changes(&mut self) -> Result<(), Stop<O::Error>> {
-        position::check_not_promoted(&self.mirror.target).await?;
+        claim::check_held(&self.mirror.target).await?;
         if self.position.is_outdated && !self.position.is_refused {
             self.save_position().await
         } else {

@@ -8,10 +8,10 @@ use hay_transfer_types::Error;
 
 use super::Follower;
 use crate::limits::MIRROR_SMALL_FILE_BYTES_MAX;
+use crate::mirror::claim;
 use crate::mirror::events::{Event, Observer, Stop};
 use crate::mirror::listings::Listings;
 use crate::mirror::pair::Mirror;
-use crate::mirror::position;
 use crate::mirror::renames::{self, Renamed};
 use crate::mirror::round::{Round, etag_at};
 use crate::plan::backlog::{Failure, Hints, Rename, covering};
@@ -52,7 +52,7 @@ impl<O: Observer> Follower<'_, O> {
             Some(error) => Err(error.into()),
             None if has_failed => self.check_target().await,
             // The waiting jobs need no further round.
-            None if has_results => position::check_not_promoted(&self.mirror.target).await,
+            None if has_results => claim::check_held(&self.mirror.target).await,
             None => Ok(()),
         }
     }

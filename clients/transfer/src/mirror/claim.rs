@@ -1,0 +1,71 @@
+//! The requests with which a mirror claims the fence of its target, and learns that it has lost it.
+
+use hay_api::{self as api, FenceRole};
+use hay_common::error::ErrorCode;
+use hay_transfer_types::Error;
+
+use super::events::Stop;
+use super::fence::{Applicant, Refusal, refusal_of};
+use super::site::Site;
+use crate::plan::filter::Filter;
+
+/// A fence that admits a mirror, and the request that claims it.
+pub struct Claim {
+    role: FenceRole,
+    request: api::ClaimFenceRequest,
+}
+
+impl Claim {
+    /// Changes nothing, because a claim stops the mirror that holds the fence.
+    pub async fn prepare(
+        source: &Site,
+        target: &Site,
+        filter: &Filter,
+    ) -> Result<Result<Self, Refusal>, Error> {
+        let Some(fence) = target.found(target.client.fence(&target.root).await)?.flatten() else {
+            return Ok(Err(Refusal::NotFenced));
+        };
+        let role = fence.settings.role;
+        // A return copies into its source with single runs.
+        if let Some(refusal) = refusal_of(role).filter(|_| role != FenceRole::Restoring) {
+            return Ok(Err(refusal));
+        }
+        let caller = target.client.whoami().await.map_err(|error| target.error(error))?;
+        let source_id = source.id().await?;
+        let applicant = Applicant { user: caller.user.as_deref(), source_id: &source_id, filter };
+        let admitted = applicant.check(&fence.settings);
+        let run = target.client.random().u64();
+        let request = api::ClaimFenceRequest { revision: fence.revision, source: source_id, run };
+        Ok(admitted.map(|()| Self { role, request }))
+    }
+
+    pub fn run(&self) -> u64 {
+        self.request.run
+    }
+
+    pub async fn send(&self, target: &Site) -> Result<(), Error> {
+        target.client.claim_fence(&target.root, &self.request).await.map_err(|error| target.error(error))
+    }
+
+    /// Claims the fence for a following mirror.
+    pub async fn send_to_follow<E>(&self, target: &Site) -> Result<(), Stop<E>> {
+        if let Some(refusal) = refusal_of(self.role) {
+            return Err(Stop::Refused(refusal));
+        }
+        match self.send(target).await {
+            Err(error) if error.is(ErrorCode::PreconditionFailed) => Err(Stop::Refused(Refusal::Displaced)),
+            sent => Ok(sent?),
+        }
+    }
+}
+
+/// Stops a following mirror that no longer holds the fence. The store refuses its writes in any case.
+pub async fn check_held<E>(target: &Site) -> Result<(), Stop<E>> {
+    let fence = target.found(target.client.fence(&target.root).await)?.ok_or_else(|| target.missing())?;
+    let refusal = match fence {
+        None => Refusal::NotFenced,
+        Some(fence) if fence.run == target.run => return Ok(()),
+        Some(fence) => refusal_of(fence.settings.role).unwrap_or(Refusal::Displaced),
+    };
+    Err(Stop::Refused(refusal))
+}
