@@ -73,6 +73,10 @@ async fn run_once(command: Command) -> Result<Exit, CommandError> {
     let Command { args, source, target, settings, out, clock } = command;
     let started = clock.monotonic();
     let mirror = Mirror::connect(source, target, settings, clock.clone()).await.map_err(command_error)?;
+    if mirror.is_target_promoted() {
+        let labels = [mirror.source.label.clone(), mirror.target.label.clone()];
+        return Err(stop_error(Stop::Refused(Refusal::Promoted), &labels));
+    }
     let listings = mirror.list().await.map_err(command_error)?;
     let review = mirror.review_source().await.map_err(command_error)?;
     guard::check_history(&args, &review)?;
@@ -82,6 +86,7 @@ async fn run_once(command: Command) -> Result<Exit, CommandError> {
     let mut guarded = Ok(());
     progress.suspend(|| guarded = guard::check(&args, &plan));
     guarded?;
+    mirror.claim_fence(&plan).await.map_err(command_error)?;
     mirror.save_position(&review, &plan).await.map_err(command_error)?;
 
     let mut report = Report::new(&args);

@@ -115,6 +115,7 @@ async fn copy_once<O: Operator>(
     source.check_fence().await?;
 
     let mut plan = mirror.plan(&listings);
+    mirror.claim_fence(&plan).await?;
     let progress = operator.start_progress();
     let round = Round::new(&mirror, &listings, &mut plan, &progress);
     let mut pass = Pass::default();

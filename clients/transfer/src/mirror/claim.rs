@@ -26,10 +26,6 @@ impl Claim {
             return Ok(Err(Refusal::NotFenced));
         };
         let role = fence.settings.role;
-        // A return copies into its source with single runs.
-        if let Some(refusal) = refusal_of(role).filter(|_| role != FenceRole::Restoring) {
-            return Ok(Err(refusal));
-        }
         let caller = target.client.whoami().await.map_err(|error| target.error(error))?;
         let source_id = source.id().await?;
         let applicant = Applicant { user: caller.user.as_deref(), source_id: &source_id, filter };

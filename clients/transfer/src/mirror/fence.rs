@@ -34,8 +34,16 @@ pub struct Applicant<'a> {
 }
 
 impl Applicant<'_> {
-    /// Checks everything except the role.
     pub fn check(&self, fence: &FenceSettings) -> Result<(), Refusal> {
+        let is_its_user = self.user.is_some() && fence.user.as_deref() == self.user;
+        let is_its_mirror = is_its_user || fence.source.as_deref() == Some(self.source_id);
+        match (fence.role, refusal_of(fence.role)) {
+            // To all others, a promoted target is an ordinary directory.
+            (FenceRole::Promoted, _) if !is_its_mirror => return Err(Refusal::NotFenced),
+            // A return copies into its source with single runs.
+            (FenceRole::Restoring, _) | (_, None) => {}
+            (_, Some(refusal)) => return Err(refusal),
+        }
         if let Some(user) = fence.user.as_deref().filter(|user| Some(*user) != self.user) {
             return Err(Refusal::OtherUser(user.to_owned()));
         }

@@ -78,6 +78,20 @@ impl Mirror {
         labels::compare(&self.source, &self.target, &self.options.filter, self.jobs, listings).await
     }
 
+    /// Whether the target was promoted, and this is its mirror. The store cannot tell that from its other writers.
+    pub fn is_target_promoted(&self) -> bool {
+        matches!(self.claim, Err(Refusal::Promoted))
+    }
+
+    /// Lets a single run write a target whose fence admits it. That stops the following mirror, which a run without
+    /// changes must not do.
+    pub async fn claim_fence(&self, plan: &Plan<'_>) -> Result<(), Error> {
+        match &self.claim {
+            Ok(claim) if plan.has_changes() && !self.is_dry_run => claim.send(&self.target).await,
+            _ => Ok(()),
+        }
+    }
+
     pub fn plan<'a>(&self, listings: &'a Listings) -> Plan<'a> {
         sync::plan(&listings.source, &listings.target, &self.options)
     }

@@ -118,21 +118,13 @@ impl<'a> Round<'a> {
         self.moved.contains(path)
     }
 
-    /// Carries out the plan of a single run, and creates the target's directory or claims its fence if necessary.
+    /// Carries out the plan of a single run, and creates the target's directory if necessary.
     ///
     /// # Errors
     /// Ends early with an error that the remaining steps would get too.
     pub async fn run(&self, plan: Plan<'a>, record: Recorder<'_, 'a>) -> Result<(), Error> {
         if !self.mirror.is_dry_run && self.listings.target.is_empty() {
             self.mirror.target.make_root().await?;
-        }
-        // A claim stops the following mirror, which a run without changes must not do.
-        let steps = [&plan.transfers, &plan.obstacles, &plan.replacements, &plan.deletions];
-        if let Ok(claim) = &self.mirror.claim
-            && !self.mirror.is_dry_run
-            && steps.into_iter().flatten().any(|step| step.1 != Action::Verify)
-        {
-            claim.send(&self.mirror.target).await?;
         }
         self.execute(plan, BTreeSet::new(), record).await
     }

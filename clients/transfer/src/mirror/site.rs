@@ -1,12 +1,12 @@
 //! One of the two directories of a mirror, with its client.
 
 use hay_common::error::{ErrorCode, Remedy};
-use hay_common::hashing::content_hash;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Client, WriteOptions};
 use hay_transfer_types::{Error, ErrorKind};
 
 use crate::plan::filter::parents;
+use crate::store::history::source_id;
 use crate::tree::sync::scan::not_a_directory;
 
 /// The name in the target directory's user metadata under which a following mirror keeps its position.
@@ -36,7 +36,7 @@ impl Site {
     /// A snapshot has the id of its original.
     pub async fn id(&self) -> Result<String, Error> {
         let caller = self.client.whoami().await.map_err(|error| self.error(error))?;
-        Ok(content_hash(format!("{} /{}", caller.tenant, self.root.original()).as_bytes()).to_string())
+        Ok(source_id(&caller.tenant.to_string(), &format!("/{}", self.root.original())))
     }
 
     pub fn path(&self, relative: &str) -> Result<RemotePath, Error> {

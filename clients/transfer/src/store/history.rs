@@ -23,7 +23,7 @@ pub enum Verdict {
 
 /// Identifies a source without revealing its path to the target's readers. The id of the caller's tenant differs
 /// between stores.
-fn source_id(tenant: &str, path: &str) -> String {
+pub fn source_id(tenant: &str, path: &str) -> String {
     content_hash(format!("{tenant} {path}").as_bytes()).to_string()
 }
 
