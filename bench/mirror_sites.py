@@ -77,6 +77,8 @@ class HaystoreSites(Sites):
             profile.parent.mkdir(parents=True, exist_ok=True)
             profile.touch(0o600)
             profile.write_text(f'server = "http://{addresses[name]}"\ntoken = "{token}"\n')
+        for words in (f"mkdir {ROOT}", f"failover protect hay:{ROOT} --source source:{ROOT}"):
+            commands.run([self.program, *words.split()], self.target, self.group.directory)
         words = f"sync --delete --follow --state mirror.json source:{ROOT} target:{ROOT}"
         self.group.start("mirror", [self.program, *words.split()])
 

@@ -133,6 +133,8 @@ class Running(unittest.TestCase):
         self.hay(side, "user", "create", tenant, "mirror")
         self.hay(side, "permission", "grant", path, "--to=user:mirror", f"--permission={permission}")
         self.hay(side, "key", "create", tenant, "mirror", "--user=mirror", f"--save={profile}")
+        if side == "target":
+            self.hay(side, "failover", "protect", f"hay:{path}", "--mirror-user=mirror")
         return tomllib.loads(profile.read_text())
 
     def assert_copies(self, source: str, target: str) -> None:

@@ -28,9 +28,9 @@ def tree(key, directory):
         params["after"] = page["next"]
 
 
-def remove(key, *paths):
+def remove(key, *paths, **options):
     for path in paths:
-        key.file("DELETE", path, params={"recursive": "true"} if path.endswith("/") else {})
+        key.file("DELETE", path, params={"recursive": "true"} if path.endswith("/") else {}, **options)
 
 
 class Sites(ExitStack):
@@ -78,8 +78,26 @@ class Sites(ExitStack):
         stdout, _ = self.hay("sync", "--json", *flags, *sides, code=code)
         return json.loads(stdout)
 
-    def follow(self, *flags, sides=SIDES, state="state.json"):
-        """Starts a mirror, which ends with the test."""
+    def fence_of(self, tenant, path):
+        return tenant.native("GET", "fence", params={"path": path}).json()["fence"]
+
+    def fence(self, tenant, path="/copy/", **settings):
+        """Creates and fences a directory, unless it has a fence. No request passes a wire."""
+        if path != "/":
+            tenant.file("PUT", path.lstrip("/"))
+        if not self.fence_of(tenant, path):
+            fence = {"role": "protected", "id": "test", **settings}
+            tenant.native("PUT", "fence", params={"path": path}, json={"fence": fence})
+
+    def as_mirror(self, path="/copy/"):
+        """The headers with which the mirror's key can change the fenced target."""
+        return {"X-Haystore-Write": f"mirror={self.fence_of(self.target, path)['run']}"}
+
+    def follow(self, *flags, sides=SIDES, state="state.json", fence=True):
+        """Starts a mirror, which ends with the test. Fences a target in the profile `source` or `target`."""
+        profile, path = sides[1].split(":", 1)
+        if fence and profile in ("source", "target"):
+            self.fence(getattr(self, profile), f"{path.rstrip('/')}/")
         return self.enter_context(closing(Mirror(self, "--state", state, *flags, *sides)))
 
     def mirror(self, *flags, **options):

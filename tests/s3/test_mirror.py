@@ -196,7 +196,7 @@ def test_unusual_s3_keys_arrive_and_leave(sites):
         assert sites.target.keys("copy") == sites.source.keys("data")
 
 
-def test_an_idle_mirror_only_polls_the_feed(sites, monkeypatch):
+def test_an_idle_mirror_only_polls_the_feed_and_its_fence(sites, monkeypatch):
     def ask_without_waiting(handler, body, ask=Handler.ask_server):
         handler.path = re.sub(r"wait=\d+", "wait=0", handler.path)
         return ask(handler, body)
@@ -211,7 +211,7 @@ def test_an_idle_mirror_only_polls_the_feed(sites, monkeypatch):
     target.exchanges.clear()
     put(sites.source, "data2/elsewhere")
     eventually(lambda: len(source.statuses("GET changes")) >= 5)
-    assert source.statuses("(?!GET changes)") == target.exchanges == []
+    assert source.statuses("(?!GET changes)") == target.statuses("(?!GET fence)") == []
 
 
 @pytest.mark.parametrize("target", ["hay:/data", "hay:/data/below", "hay:/", "hay:/tenant:NAME/data/below"])

@@ -15,22 +15,18 @@ from urllib.parse import urljoin
 import pytest
 import requests
 
-from harness import MIB, Tenant, fails
+from harness import MIB, Tenant, fails, unique
 from observed import eventually
-from sites import Mirror, Sites, tree
+from sites import Mirror, tree
 from test_batch_write import store
 from test_delta_faults import quota
 from test_feed import move
+from test_mirror import move_again
+from test_mirror_faults import assert_stays_stopped
 
 DOCS = Path(__file__).parents[2] / "docs"
 PROMOTE = ("promote", "target:/copy", "--source", "source:/data")
 RETURN = ("return", "target:/copy", "--source", "source:/data")
-OWN_STATEMENT = {
-    "Effect": "Deny",
-    "Principal": "*",
-    "Action": "s3:GetObject",
-    "Resource": "arn:aws:s3:::copy/x",
-}
 
 
 def manual(page, heading):
@@ -188,15 +184,15 @@ def diverge(pair):
 
 
 def writable(pair):
-    """Which of the source, the target and the mirror's user may write. The test changes nothing."""
-    sides = {"source": (pair.source, "data"), "target": (pair.target, "copy"), "mirror": (pair.key, "copy")}
-    params = {
-        name: {"path": f"/{bucket}/absent", "permission": "editor"} for name, (_, bucket) in sides.items()
-    }
-    answers = {
-        name: key.native("GET", "permissions/check", params=params[name]) for name, (key, _) in sides.items()
-    }
-    return {name for name, answer in answers.items() if answer.json()["allowed"]}
+    """Which of the source's writers, the target's writers and the mirror the fences admit."""
+
+    def role(tenant, path):
+        fence = pair.fence_of(tenant, path)
+        return fence and fence["settings"]["role"]
+
+    in_target = {None: {"target"}, "promoted": {"target"}, "protected": {"mirror"}}
+    in_source = set() if role(pair.source, "/data/") else {"source"}
+    return in_source | in_target.get(role(pair.target, "/copy/"), set())
 
 
 def run_killed(pair, wires, words, limit):
@@ -242,9 +238,8 @@ def test_a_killed_return_is_finished_by_repeating_it_and_reports_the_same(pair):
     assert reports and all(report == expected for report in reports)
     assert writable(pair) == {"source", "mirror"}
     assert tree(pair.source, "data") == pair.copied() == wanted
-    assert [user["name"] for user in pair.manager.native("GET", "users").json()["users"]] == [
-        pair.manager.user
-    ]
+    assert put(pair.source, "data/late") and not put(pair.target, "copy/late")
+    pair.mirror("--delete", sides=("source:/data", "mirror:/copy")).settle()
 
 
 def test_a_return_overwrites_nothing_without_consent(pair):
@@ -256,8 +251,6 @@ def test_a_return_overwrites_nothing_without_consent(pair):
     assert writable(pair) == {"target"}
     failover(pair, "return", "source:/data", "--source", "target:/copy", "--yes", code=1)
     failover(pair, "protect", "target:/copy", code=1)
-    pair.save_profile("source", pair.source)
-    failover(pair, *RETURN, "--yes", code=2)
     assert tree(pair.source, "data") == before
 
 
@@ -294,6 +287,10 @@ def test_a_return_names_what_it_cannot_copy_and_leaves_the_target_writable(pair)
     steps = failover(pair, *RETURN, "--yes", "--exclude", "secret")
     assert step(steps, "left_behind")["paths"] == ["secret"]
     assert step(steps, "gaps")["gaps"] == {"encryption": {"files": 1, "first_path": "encrypted"}}
+    # A mirror that would delete the file does not start.
+    assert "fence_mismatch" in pair.follow("--delete", sides=("source:/data", "mirror:/copy")).wait_for_exit(
+        1
+    )
 
 
 def test_writes_that_began_before_the_fence_are_refused(pair):
@@ -329,42 +326,32 @@ def test_writes_that_began_before_the_fence_are_refused(pair):
 
 
 def test_a_fence_covers_one_directory_and_lets_its_writer_rename_large_ones(sites):
-    target, mirror = sites.target, sites.target.new_user("manager")
+    source, target = sites.source, sites.target
     for start in 0, 501:
-        store(target, {f"copy/part/first/{number}": b"" for number in range(start, start + 501)})
-    failover(sites, "protect", "target:/copy/part", "--mirror-user", mirror.user)
+        store(source, {f"data/first/{number}": b"" for number in range(start, start + 501)})
+    mirror = sites.mirror("--delete", sides=("source:/data", "target:/copy/part"))
     assert put(target, "copy/partner") and not put(target, "copy/part/new")
-    move(mirror, "copy/part/first/", "copy/part/second/")
+    move(source, "data/first/", "data/second/")
+    eventually(lambda: "move second/" in mirror.changes())
 
     failover(sites, "promote", "target:/copy/part", "--yes")
-    assert put(mirror, "copy/partner") and not put(mirror, "copy/part/new")
-    move(target, "copy/part/second/", "copy/part/third/")
+    move_again(target, "copy/part/second/", "copy/part/third/")
 
 
-def test_apply_keeps_the_fence_and_an_overwritten_policy_admits_no_mirror(pair):
-    policy = {"Version": "2012-10-17", "Statement": [OWN_STATEMENT]}
-    document = {"tenants": {pair.target.name: {"buckets": {"copy": {"policy": json.dumps(policy)}}}}}
-    (pair.directory / "store.yaml").write_text(json.dumps(document))
-    pair.hay("--profile", "target", "apply", "store.yaml")
-    pair.hay("--profile", "target", "apply", "store.yaml", "--dry-run")
-    assert writable(pair) == {"source", "mirror"}
-
-    expected = diverge(pair)
-    assert OWN_STATEMENT in json.loads(pair.target.s3.get_bucket_policy(Bucket="copy")["Policy"])["Statement"]
+def test_a_policy_neither_shows_nor_replaces_the_fence(pair):
+    with fails("NoSuchBucketPolicy"):
+        pair.target.s3.get_bucket_policy(Bucket="copy")
     pair.target.s3.delete_bucket_policy(Bucket="copy")
-    pair.follow("--delete", sides=("source:/data", "mirror:/copy")).wait_for_exit(1)
-    failover(pair, "protect", "target:/copy", "--mirror-user", pair.key.user, code=1)
-    assert unmirrored(failover(pair, *RETURN, "--yes", "--mirror-user", pair.key.user)) == expected
-    assert "theirs-new" in tree(pair.source, "data")
+    assert not put(pair.target, "copy/new")
 
 
-@pytest.mark.parametrize("fence", ["kept", "lost"])
+@pytest.mark.parametrize(
+    ("command", "cause"), [("promote", "target_promoted"), ("release", "target_not_fenced")]
+)
 @pytest.mark.parametrize("change", ["write", "remove", "rename"])
-def test_a_running_mirror_stops_at_a_promoted_target(pair, change, fence):
+def test_a_running_mirror_stops_at_a_promoted_or_released_target(pair, change, command, cause):
     mirror = pair.mirror("--delete", sides=("source:/data", "mirror:/copy"))
-    failover(pair, "promote", "target:/copy", "--yes")
-    if fence == "lost":
-        pair.target.s3.delete_bucket_policy(Bucket="copy")
+    failover(pair, command, "target:/copy", "--yes")
     put(pair.target, "copy/theirs", "target")
     before = pair.copied()
     if change == "write":
@@ -373,18 +360,45 @@ def test_a_running_mirror_stops_at_a_promoted_target(pair, change, fence):
         pair.source.file("DELETE", "data/theirs")
     else:
         move(pair.source, "data/gone", "data/theirs", replace=True)
-    assert "target_promoted" in mirror.wait_for_exit(1)
+    assert_stays_stopped(mirror, 1, cause)
     assert pair.copied() == before
 
 
-def test_a_return_shuts_out_the_mirror_of_a_target_without_a_fence(pair):
+def test_a_mirror_that_runs_from_cron_stops_at_a_promoted_target(pair):
+    diverge(pair)
+    before = pair.copied()
+    assert "was promoted" in pair.hay("sync", "--delete", "source:/data", "mirror:/copy", code=1)[1]
+    assert pair.copied() == before
+
+
+def test_a_return_copies_back_a_target_without_a_fence(pair):
     failover(pair, "release", "target:/copy", "--yes")
     put(pair.target, "copy/theirs", "target")
-    writers = []
-    pair.wire("target").before["POST batch/read"] = lambda: writers.append(writable(pair))
     failover(pair, *RETURN, "--yes", "--mirror-user", pair.key.user)
-    assert writers[0] == {"target"}
     assert tree(pair.source, "data") == pair.copied()
+    assert writable(pair) == {"source", "mirror"}
+
+
+@pytest.mark.parametrize("place", ["root", "namespace"])
+def test_a_failover_of_a_whole_tree_remembers_the_patterns(sites, place):
+    path = "" if place == "root" else f"shared/{unique('lab')}/"
+    paris, berlin = Tenant(sites.source.server), sites.target
+    sites.save_profile("source", paris)
+    for tenant in (paris, berlin) if path else ():
+        tenant.native("POST", "namespaces", json={"path": f"/{path.rstrip('/')}", "members": []})
+    sides = (f"source:/{path}", f"target:/{path}")
+    names = (sides[1], "--source", sides[0])
+    put(paris, f"{path}d/old")
+    failover(sites, "protect", *names, "--exclude", "own/")
+    sites.mirror("--delete", "--exclude", "own/", sides=sides, fence=False).kill()
+    assert put(berlin, f"{path}own/a")
+    failover(sites, "promote", *names)
+    assert put(berlin, f"{path}d/new") and not put(paris, f"{path}d/late") and put(paris, f"{path}own/b")
+    assert step(failover(sites, "return", *names), "left_behind")["paths"] == ["own/a"]
+    for name in "d/old", "d/new", "own/b":
+        paris.file("GET", f"{path}{name}")
+    sites.mirror("--delete", "--exclude", "own/", sides=sides, fence=False)
+    assert put(paris, f"{path}d/late") and not put(berlin, f"{path}d/late")
 
 
 def test_a_return_stops_if_the_source_loses_its_fence(pair):
@@ -393,20 +407,14 @@ def test_a_return_stops_if_the_source_loses_its_fence(pair):
 
     def overwrite():
         wire.before.clear()
-        pair.source.s3.delete_bucket_policy(Bucket="data")
+        pair.source.native("PUT", "fence", params={"path": "/data/"}, json={"fence": None})
         assert put(pair.source, "data/late")
 
-    wire.before["POST users"] = overwrite
+    wire.before["POST fence/claim"] = overwrite
     failover(pair, *RETURN, "--yes", code=1)
     assert "late" in unmirrored(failover(pair, *RETURN, "--yes"))
 
 
-def test_a_directory_that_cannot_be_made_read_only_is_refused(new_server, server, tmp_path):
-    with new_server() as own, Sites(own, server, tmp_path) as sites:
-        protect = ("protect", "--mirror-user", sites.source.new_user().user)
-        failover(sites, *protect, "source:/", code=2)
-        failover(sites, "protect", "source:/data", "--mirror-user", "unknown", code=2)
-        sites.source.admin("PUT", "s3/settings", json={"native_denials": False})
-        assert "--native-denials" in sites.hay("failover", *protect, "source:/data", code=1)[1]
-        with fails("NoSuchBucketPolicy"):
-            sites.source.s3.get_bucket_policy(Bucket="data")
+def test_an_unknown_mirror_user_is_refused(sites):
+    failover(sites, "protect", "source:/data", "--mirror-user", "unknown", code=2)
+    assert put(sites.source, "data/a")

@@ -105,6 +105,7 @@ def test_grants_on_the_two_directories_suffice_and_are_needed(sites):
     writer = sites.target.new_user()
     grant(sites.target, "/copy/", writer, "editor")
     sites.save_profile("target", writer)
+    sites.fence(sites.target, user=writer.user)
     mirror = sites.mirror("--delete")
     for old, new in [("data/d/", "data/e/"), ("private/d/", "data/in/"), ("data/b", "private/b")]:
         move(sites.source, old, new)
@@ -177,6 +178,7 @@ def test_without_a_state_file_only_a_verified_position_starts_the_mirror(sites):
     put(sites.source, "data/a", "other/b")
     sites.mirror("--delete").kill()
     sites.mirror("--delete", state="second.json").kill()
+    sites.hay("failover", "protect", SIDES[1], "--source", "source:/other", "--yes")
     other = sites.follow("--delete", sides=("source:/other", SIDES[1]), state="third.json")
     assert "source_unverified" in other.wait_for_exit(1)
     sites.assert_equal()
@@ -206,7 +208,7 @@ def test_the_state_of_another_pair_is_refused(sites, tmp_path, sides):
     put(sites.source, "data/d/a")
     sites.mirror("--delete").kill()
     state = (tmp_path / "state.json").read_text()
-    assert "state.json" in sites.follow("--delete", sides=sides.split()).wait_for_exit(2)
+    assert "state.json" in sites.follow("--delete", sides=sides.split(), fence=False).wait_for_exit(2)
     assert (tmp_path / "state.json").read_text() == state
     assert other.keys("copy") == ["other"]
     sites.assert_equal()
@@ -455,10 +457,11 @@ def test_no_write_follows_a_link_that_is_made_while_the_mirror_runs(sites):
     other.native("POST", "permissions", json=access)
     sites.source.file("PUT", "data/d/")
     mirror = sites.mirror()
-    remove(sites.target, "copy/d/")
+    headers = sites.as_mirror()
+    remove(sites.target, "copy/d/", headers=headers)
     for name, destination in [("d", "elsewhere"), ("f", "elsewhere/kept")]:
         link = {"source": f"/tenant:{other.name}/{destination}", "target": f"/copy/{name}"}
-        sites.target.native("POST", "symlinks", json=link)
+        sites.target.native("POST", "symlinks", json=link, headers=headers)
     put(sites.source, "data/d/small", "data/f")
     sites.source.file("PUT", "data/d/large", data=os.urandom(2 << 20))
     sites.source.file("PUT", "data/d/empty/")
@@ -466,13 +469,14 @@ def test_no_write_follows_a_link_that_is_made_while_the_mirror_runs(sites):
     mirror.settle(failing=["d/empty", "d/equal", "d/large", "d/small", "f"])
     assert tree(other, "elsewhere") == before
 
-    remove(sites.target, "copy/d", "copy/f")
+    remove(sites.target, "copy/d", "copy/f", headers=headers)
     mirror.wait_for_status()
     sites.assert_equal()
 
 
 @pytest.mark.parametrize("target", ["/", "link"])
 def test_no_write_enters_a_namespace_that_is_mounted_while_the_mirror_runs(sites, target):
+    sites.fence(sites.target, "/")
     if target == "link":
         target = f"/{unique('link')}"
         link = {"source": f"/tenant:{sites.target.name}/", "target": target}
@@ -483,8 +487,10 @@ def test_no_write_enters_a_namespace_that_is_mounted_while_the_mirror_runs(sites
     shared = f"shared/{name}"
     other = Tenant(sites.target.server)
     put(sites.source, f"data/{shared}/replaced", f"data/{shared}/removed")
-    mirror = sites.mirror("--delete", sides=["source:/data", f"target:{target}"])
-    remove(sites.target, f"{shared}/")
+    mirror = sites.mirror("--delete", sides=["source:/data", f"target:{target}"], fence=False)
+    key = sites.target.admin if target != "/" else sites.target.native
+    directory = f"files/tenant:{sites.target.name}/{shared}/"
+    key("DELETE", directory, params={"recursive": "true"}, headers=sites.as_mirror("/"))
     members = [{"tenant": sites.target.name, "permission": "editor"}]
     other.native("POST", "namespaces", json={"path": f"/{shared}", "members": members})
     sites.target.native("POST", f"namespaces/{name}/join")

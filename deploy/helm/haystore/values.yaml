@@ -342,6 +342,7 @@ encryption:
   source: ""
 
 # Each entry keeps a directory current in another store: see docs/mirror.md. Applies to all modes.
+# Fence its target with `hay failover protect` first.
 mirrors: []
 #  - name: datasets
 #    # Each Secret has the entry `token`. `caKey` names its entry with the CA certificate, unless that is publicly

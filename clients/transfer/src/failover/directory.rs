@@ -92,9 +92,11 @@ impl Directory {
             return Ok(());
         }
         let request = api::SetFenceRequest { fence, if_revision: Some(revision(self.stored.as_ref())) };
-        match self.site.client.set_fence(&self.site.root, &request).await {
-            Err(error) if error.code() == Some(ErrorCode::PreconditionFailed) => return Err(self.changed()),
-            set => set.map_err(|error| self.site.error(error))?,
+        if let Err(error) = self.site.client.set_fence(&self.site.root, &request).await {
+            if error.code() == Some(ErrorCode::PreconditionFailed) {
+                self.check_fence().await?;
+            }
+            return Err(self.site.error(error));
         }
         let stored = read_fence(&self.site).await?;
         // A mirror that claims the fence may already have filled in the source.

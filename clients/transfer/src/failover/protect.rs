@@ -31,7 +31,9 @@ pub async fn protect<O: Operator>(
 
     // What a fence for the same source covers has no writes of its own.
     let earlier = target.fence().filter(|old| old.role == FenceRole::Protected && old.source == fence.source);
-    if !earlier.is_some_and(|earlier| covers(earlier, &options.filter)) {
+    if earlier.is_some_and(|earlier| covers(earlier, &options.filter)) {
+        target.set_fence(fence.clone()).await?;
+    } else {
         let review = Review {
             source: match &source {
                 Some(source) => list_with_labels(source).await?,
@@ -40,9 +42,8 @@ pub async fn protect<O: Operator>(
             fenced: earlier.map(filter_of).transpose()?,
             options,
         };
-        review.close(&mut target, &fence, operator).await?;
+        review.set_fence(&mut target, &fence, operator).await?;
     }
-    target.set_fence(fence.clone()).await?;
     operator.report(&Step::Protected { directory: target.label(), user: fence.user.as_deref() })
 }
 
@@ -55,11 +56,11 @@ struct Review<'a> {
 }
 
 impl Review<'_> {
-    /// Leaves the target read-only, without a differing file that the operator has not accepted.
+    /// Sets the fence if the operator accepts every differing file, and otherwise leaves the target as it was.
     ///
     /// The first question comes before any change, so that naming the wrong directory stops no writer. The second
     /// is about the writes that were acknowledged meanwhile.
-    async fn close<O: Operator>(
+    async fn set_fence<O: Operator>(
         &self,
         target: &mut Directory,
         fence: &FenceSettings,
@@ -71,11 +72,14 @@ impl Review<'_> {
         }
         let previous = target.fence().cloned();
         target.set_fence(with_role(fence, FenceRole::Protecting)).await?;
-        let asked = self.ask(target, &accepted, operator).await;
-        if asked.is_err() {
+        let admitted = match self.ask(target, &accepted, operator).await {
+            Ok(_) => target.set_fence(fence.clone()).await.map_err(O::Error::from),
+            Err(error) => Err(error),
+        };
+        if admitted.is_err() {
             target.replace_fence(previous).await?;
         }
-        asked.map(drop)
+        admitted
     }
 
     /// Asks about the differing files that are not as in `accepted`, and returns the target's listing.
