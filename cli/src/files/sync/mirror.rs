@@ -8,6 +8,7 @@ use std::path::Path;
 use hay_command::{CommandError, Exit, Output, Progress};
 use hay_common::clock::SharedClock;
 use hay_common::error::ErrorCode;
+use hay_common::shell;
 use hay_common::text::escape_controls;
 use hay_transfer::mirror::{Follow, Mirror, Refusal, Round, Settings, Site, StateFile, Stop};
 use hay_transfer::plan::patterns;
@@ -133,8 +134,9 @@ async fn follow(command: Command, state: &Path) -> Result<Exit, CommandError> {
 }
 
 fn stop_error(stop: Stop<CommandError>, [source, target]: &[String; 2]) -> CommandError {
-    let protect = "Run `hay failover protect TARGET --source SOURCE` with the mirror's patterns, as an owner or a \
-                   manager of the target";
+    let directories = format!("{} --source {}", shell::word(target), shell::word(source));
+    let protect =
+        format!("Run `hay failover protect {directories}` with a manager's profile, and the mirror's user and patterns");
     let (code, message) = match stop {
         Stop::Failed(error) => return command_error(error),
         Stop::Observer(error) => return error,
@@ -164,7 +166,7 @@ fn stop_error(stop: Stop<CommandError>, [source, target]: &[String; 2]) -> Comma
         Stop::Refused(Refusal::OtherSource) => (
             "fence_mismatch",
             format!(
-                "{target} is fenced for another source than {source}. If both paths are right: {protect}"
+                "{target} is fenced for another source than {source}; check both paths. {protect}"
             ),
         ),
         Stop::Refused(Refusal::OtherPatterns) => (
@@ -185,8 +187,8 @@ fn stop_error(stop: Stop<CommandError>, [source, target]: &[String; 2]) -> Comma
         Stop::Refused(Refusal::Promoted) => (
             "target_promoted",
             format!(
-                "{target} was promoted; nothing was changed. First run `hay failover return {target} --source \
-                 {source}`, with a manager's profile for each store"
+                "{target} was promoted; nothing was changed. First run `hay failover return {directories}`, with a \
+                 manager's profile for each store"
             ),
         ),
     };
