@@ -10,7 +10,7 @@ import requests
 from harness import Tenant, unique
 from observed import eventually, json_lines
 from sites import Sites
-from test_mirror_property import LONG, rng  # noqa: F401
+from test_mirror_property import LONG, seeded
 
 # Each shape has the source and the target of its mirrors, as indexes of three places.
 SHAPES = {
@@ -193,6 +193,11 @@ class World:
             file: content for file, content in self.written.items() if content and file not in excused
         }
         return [f"{file} {content}" for file, content in expected.items() if self.read(file) != content]
+
+
+@pytest.fixture
+def rng(request):
+    return seeded(request)
 
 
 def run(sites, rng, shapes, steps, crash=lambda: None):

@@ -131,12 +131,16 @@ class Workload:
             self.move(parked, other)
 
 
-@pytest.fixture
-def rng(request):
+def seeded(request):
     is_soak = request.node.get_closest_marker("soak")
     seed = int(os.environ.get("HAY_SEED", random.getrandbits(32) if is_soak else 1))
     print(f"To repeat: HAY_SEED={seed} .cache/python/bin/pytest 'tests/s3/{request.node.nodeid}'")
     return random.Random(seed)
+
+
+@pytest.fixture
+def rng(request):
+    return seeded(request)
 
 
 def assert_rclone_finds_no_difference(sites):
