@@ -31,6 +31,15 @@ def test_ranges_are_slices(client, data):
         assert client.read("f", start, end) == data[start:end], (start, end)
 
 
+def test_download_leaves_holes(client, tmp_path):
+    data = bytes(9 << 20) + b"data" * 2000 + bytes(1 << 20)
+    client.write("image", data)
+    client.download("image", tmp_path / "image")
+    is_equal = (tmp_path / "image").read_bytes() == data
+    assert is_equal
+    assert (tmp_path / "image").stat().st_blocks * 512 < 100_000
+
+
 def test_streams_and_uneven_chunks(client, large, tmp_path):
     # More chunks than are in flight at once, and no short one at the end.
     data = large[: 16 << 20] * 3

@@ -79,6 +79,7 @@ class Entry(TypedDict):
     content_type: str | None
     metadata: NotRequired[dict[str, str]]
     target: NotRequired[str]
+    revocable: NotRequired[bool]
     id: NotRequired[str]
 
 
