@@ -19,6 +19,7 @@ mod store;
 
 // Each of these covers the data of one feature.
 mod applications;
+mod arrivals;
 mod conversion;
 mod copies;
 mod entries;

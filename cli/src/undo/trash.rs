@@ -31,7 +31,7 @@ Examples:
   hay trash period off --path /tenant:acme
 
 The trash is off until a period is set. Its files count against the quota. Items that are already in the
-trash keep their expiry.")]
+trash keep their expiry. A shared namespace keeps deleted files for at least a day, even with the trash off.")]
     Period {
         /// A duration such as 30d, or `off`
         #[arg(value_parser = parse_trash_period)]

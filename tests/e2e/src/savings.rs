@@ -54,6 +54,7 @@ async fn savings_count_duplicates_and_compression_but_no_garbage() {
     assert_eq!(sizes(&api).await, [3 * MIB, 3 * MIB, stored - MIB]);
 
     api.delete("shared/lab/log").await.ok();
+    run(&["trash", "empty", "/shared/lab", "--yes"]);
     api.send(Method::DELETE, &format!("/api/nfs/upload/{upload}"), &[], "").await.ok();
     eventually_async("the upload's references are released", Duration::from_secs(60), || async {
         let sizes = sizes(&api).await;
