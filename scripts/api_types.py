@@ -53,18 +53,26 @@ def json_type(messages: list[Schema]) -> str:
     return " | ".join(sorted({type_of(body.get("schema", {})) for body in bodies if body})) or "undefined"
 
 
+def query_type(operation: Schema) -> str:
+    """The server refuses any other parameter. An empty object type would accept them all."""
+    names = [parameter["name"] for parameter in operation["parameters"] if parameter["in"] == "query"]
+    fields = " ".join(f"'{name}'?: QueryValue;" for name in names)
+    return f"{{ {fields} }}" if names else "{ [name: string]: never }"
+
+
 def main() -> None:
     document = json.loads((Path(__file__).parent.parent / "docs/openapi.json").read_text())
     print("declare namespace Api {")
     for name, schema in document["components"]["schemas"].items():
         print(f"  type {name} = {type_of(schema)};")
+    print("  type QueryValue = string | number | boolean | null | undefined;")
     print("  interface Routes {")
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
             route = f"{method.upper()} {path.removeprefix('/api/nfs/')}"
             body = json_type([operation.get("requestBody", {})])
             reply = json_type([r for status, r in operation["responses"].items() if status.startswith("2")])
-            print(f"    '{route}': {{ body: {body}; reply: {reply} }};")
+            print(f"    '{route}': {{ query: {query_type(operation)}; body: {body}; reply: {reply} }};")
     print("  }\n}")
 
 

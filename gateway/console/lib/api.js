@@ -53,7 +53,7 @@ const SIGNED_OUT = new ApiError(401, 'unauthenticated', 'You have signed out.');
 /**
  * @typedef {object} Options
  * @property {Record<string, string | number>} [params] Values of the route's `{placeholders}`.
- * @property {Record<string, string | number | boolean | null | undefined>} [query] Empty values are omitted.
+ * @property {Record<string, Api.QueryValue>} [query] Empty values are omitted.
  * @property {Record<string, string>} [headers]
  * @property {AbortSignal} [signal]
  * @property {string} [token] Used instead of the session's token.
@@ -229,7 +229,7 @@ export async function send(route, options = {}) {
  * Sends a request and returns its JSON response.
  * @template {keyof Api.Routes} R
  * @param {R} route
- * @param {Options & { body?: Api.Routes[R]['body'] }} [options]
+ * @param {Omit<Options, 'query'> & Partial<Pick<Api.Routes[R], 'query' | 'body'>>} [options]
  * @returns {Promise<Api.Routes[R]['reply']>}
  */
 export async function call(route, options) {

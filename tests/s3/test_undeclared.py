@@ -1,0 +1,143 @@
+"""The native API refuses the query parameters, bodies and JSON fields that a route does not declare."""
+
+import re
+from typing import NamedTuple
+
+import pytest
+import requests
+
+from harness import Tenant
+
+# Browsers, mail programs, sign-on services and monitors add their own parameters to these.
+LENIENT = re.compile(
+    r"(GET|HEAD) /api/nfs/(files|stream)/.*|\w+ /api/nfs/presigned/.*|GET /(ui/.*|healthz|readyz|metrics)"
+)
+
+
+class Operation(NamedTuple):
+    method: str
+    path: str
+    spec: dict
+
+    def __repr__(self):
+        return f"{self.method} {self.path}"
+
+    def send(self, server, token, **options):
+        """Sends a request in which every path parameter is 1."""
+        url = server.native_url + re.sub(r"\{\w+\}", "1", self.path)
+        headers = {"Authorization": f"Bearer {token}"}
+        return requests.request(
+            self.method, url, headers=headers, verify=server.verify, timeout=60, **options
+        )
+
+
+@pytest.fixture(scope="module")
+def document(server):
+    return Tenant(server).native("GET", "openapi.json").json()
+
+
+@pytest.fixture(scope="module")
+def strict(document):
+    paths = document["paths"].items()
+    found = [Operation(method.upper(), path, spec) for path, item in paths for method, spec in item.items()]
+    return [operation for operation in found if not LENIENT.fullmatch(repr(operation))]
+
+
+def is_refused(response, reason):
+    return response.status_code == 400 and (response.request.method == "HEAD" or reason in response.text)
+
+
+def test_every_route_refuses_an_unknown_parameter_and_no_declared_one(server, tenant, strict):
+    for operation in strict:
+        declared = {item["name"]: "1" for item in operation.spec["parameters"] if item["in"] == "query"}
+        # The error names the first unknown parameter.
+        response = operation.send(server, tenant.token, params=declared | {"surprise": "1"})
+        assert is_refused(response, r"unknown parameter \"surprise\""), (operation, response.text)
+
+
+def test_every_route_without_a_body_refuses_one(server, tenant, strict):
+    for operation in strict:
+        if "requestBody" not in operation.spec:
+            response = operation.send(server, tenant.token, json={"dry_run": True})
+            assert is_refused(response, "takes no body"), (operation, response.text)
+
+
+def test_every_json_body_refuses_an_unknown_field(server, strict):
+    for operation in strict:
+        if "application/json" in operation.spec.get("requestBody", {}).get("content", {}):
+            response = operation.send(server, server.admin_token, json={"surprise": 1})
+            # Some routes look up the object in their URL first.
+            assert response.status_code in (400, 404), (operation, response.text)
+
+
+def test_every_object_in_a_request_is_closed(document, strict):
+    def open_objects(schema, name):
+        if isinstance(schema, list):
+            for item in schema:
+                yield from open_objects(item, name)
+        elif isinstance(schema, dict):
+            if target := schema.get("$ref"):
+                name = target.rsplit("/", 1)[1]
+                schema = document["components"]["schemas"][name]
+            if "properties" in schema and schema.get("additionalProperties") is not False:
+                yield name
+            yield from open_objects(list(schema.values()), name)
+
+    bodies = [operation.spec.get("requestBody") for operation in strict]
+    assert set(open_objects(bodies, "")) == set(), "add #[serde(deny_unknown_fields)]"
+
+
+def test_delete_with_a_dry_run_deletes_nothing(tenant):
+    tenant.file("PUT", "docs/a", data=b"x")
+    refusal = tenant.native("DELETE", "files/docs/?recursive=true&dry_run=true", expect=400).json()["error"]
+    assert refusal["code"] == "invalid_argument"
+    assert '"dry_run"' in refusal["message"] and "only recursive" in refusal["message"]
+    tenant.native("DELETE", "files/docs/?recursive=true", json={"dry_run": True}, expect=400)
+    assert tenant.file("GET", "docs/a").content == b"x"
+
+
+def test_request_for_a_narrow_token_gets_no_full_one(tenant):
+    wish = {"access": "read", "path": "/docs/"}
+    tenant.native("POST", "tokens", params=wish, expect=400)
+    for body in [
+        {"json": wish},
+        {"data": wish},
+        {"data": iter([b"{", b'"a":1}'])},
+        {"data": b" " * 999 + b"1"},
+    ]:
+        tenant.native("POST", "tokens", expect=400, **body)
+
+
+def test_blank_bodies_are_accepted(tenant):
+    for body in [b"", b"{}", b"null", b"{ }\n", iter([])]:
+        tenant.native("POST", "tokens?&ttl=60&", data=body)
+        tenant.native("GET", "sso", data=body)
+
+
+def test_invalid_token_learns_nothing_about_its_request(tenant):
+    key = tenant.new_key()
+    tenant.admin("DELETE", f"keys/{key.name}", params={"tenant": tenant.name})
+    key.native("POST", "tokens?surprise=1", expect=401)
+    key.native("POST", "tokens", json={"surprise": 1}, expect=401)
+
+
+def test_downloads_links_pages_and_probes_ignore_extra_parameters(server, tenant, bucket):
+    extra, path = {"utm_source": "mail", "fbclid": "1"}, f"{bucket}/a"
+
+    def fetch(url, method="GET", **options):
+        return requests.request(
+            method, server.native_url + url, params=extra, verify=server.verify, timeout=60, **options
+        )
+
+    def url_from(route, **fields):
+        return tenant.native("POST", route, json={"path": f"/{path}", **fields}).json()["url"]
+
+    assert fetch(url_from("presign", method="upload"), "PUT", data=b"x").ok
+    assert fetch(url_from("presign")).content == b"x"
+    assert fetch(url_from("public-links"), headers={"Accept": "text/html"}).ok
+    for method, route in [("GET", "files"), ("HEAD", "files"), ("GET", "stream")]:
+        tenant.native(method, f"{route}/{path}", params=extra)
+    tenant.admin("GET", "../../metrics", params=extra)
+    for url in ["/ui", "/ui/", "/ui/console/lib/api.js", "/ui/upload", "/healthz", "/readyz"]:
+        assert fetch(url).ok, url
+    assert tenant.request("GET", f"/{path}?utm_source=mail").content == b"x"
