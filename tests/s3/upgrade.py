@@ -21,13 +21,15 @@ from bench.errors import BenchError
 from bench.processes import free_address
 from bench.servers import minio_s3, start_postgres
 
-from harness import Tenant, native
+from harness import Tenant, fails, native
 from machines import growth
 from machines.cluster import temporary_cluster
 from machines.workloads import Stock
+from mounts import environment as client_variables
 from observed import eventually
 from servers import ROOT, Server, hay_binary
-from test_access import audited
+from test_access import audited, grant, put_policy, statement
+from test_mirror_fence import claim, fence_of, put
 from test_sessions import allow, readable, session
 from test_upgrade_wait import contents, require_waiting, sql, stop_waiting, wait_for_reason
 from upgrade_load import SEVERAL_CHUNKS_BYTES, SIZES, Balancer, Files, Load
@@ -426,3 +428,52 @@ def test_peers_upgrade_after(event):
         eventually(lambda: any(newest_version_activated() in machine.log() for machine in survivors))
         cluster.wait_until_ready(survivors[0], "?for=traffic")
         stock.verify(survivors[0])
+
+
+class OldServer(Server):
+    """Runs the previous release until `binary` is replaced."""
+
+    binary = OLD_BINARY
+
+    def _start(self, name, arguments, environment=None):
+        self._commands[name] = (arguments, environment)
+        self.group.start(name, [self.binary, *arguments], environment=environment)
+
+
+@pytest.mark.parametrize("engine", ["rocksdb", "postgres", "distributed"])
+def test_failover_statements_become_fences(engine):
+    options = {"postgres": engine != "rocksdb", "distributed": engine == "distributed"}
+    with tempfile.TemporaryDirectory(prefix="hay-upgrade-") as parent:
+        os.chmod(parent, 0o755)
+        with OldServer(Path(parent) / "server", **options) as server:
+            tenant = Tenant(server)
+            mirror = tenant.new_user()
+            stages = {"plain": "protect", "mixed/copy": "protect", "mixed/promoted": "promote"}
+            for directory in stages:
+                assert put(tenant, f"{directory}/a")
+                grant(tenant, f"/{directory}", mirror, "editor")
+            own = statement("Deny", "*", "s3:GetObject", "mixed/secret")
+            put_policy(tenant.s3, "mixed", own)
+            for directory, stage in stages.items():
+                words = ["failover", stage, f"hay:/{directory}", "--mirror-user", mirror.user]
+                words += ["--yes"] if stage == "promote" else []
+                subprocess.run([OLD_BINARY, *words], env=client_variables(tenant), check=True)
+
+            server.kill()
+            server.binary = hay_binary()
+            server.restart()
+            tenant.file("PUT", "plain/a", data=b"x", expect=403)
+            eventually(lambda: fence_of(tenant, "/plain"))
+
+            roles = [fence_of(tenant, f"/{directory}")["settings"]["role"] for directory in stages]
+            assert roles == ["protected", "protected", "promoted"]
+            for directory in "plain", "mixed/copy":
+                assert not put(tenant, f"{directory}/a")
+                assert put(mirror, f"{directory}/a", claim(mirror, f"/{directory}"))
+            assert put(tenant, "mixed/promoted/a") and put(tenant, "mixed/secret")
+            policy = json.loads(tenant.s3.get_bucket_policy(Bucket="mixed")["Policy"])
+            assert policy == {"Version": "2012-10-17", "Statement": [own]}
+            with fails("AccessDenied"):
+                tenant.get("mixed", "secret")
+            with fails("NoSuchBucketPolicy"):
+                tenant.s3.get_bucket_policy(Bucket="plain")

@@ -27,6 +27,7 @@ mod fences;
 mod limits;
 mod link_terms;
 mod migrated;
+mod mirror_fences;
 mod open_files;
 mod ownership;
 mod public_links;

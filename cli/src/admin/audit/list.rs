@@ -129,6 +129,7 @@ fn action_name(event: &api::AuditEvent) -> &str {
         ("create_share", Some("public")) => "create_public_link",
         ("revoke_share", Some("public")) => "revoke_public_link",
         ("configure_bucket", Some("link")) => "set_link_policy",
+        ("configure_bucket", Some("fence")) => "set_fence",
         (action, _) => action,
     }
 }

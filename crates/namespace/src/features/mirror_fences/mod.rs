@@ -5,7 +5,7 @@ pub(crate) mod upgrade;
 use hay_common::audit::{Action, Event};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::filter::Filter;
-use hay_metadata::mirror_fences::{ChangeFence, FenceOp, FenceSettings, MirrorFence, MirrorRun};
+use hay_metadata::mirror_fences::{ChangeFence, FenceOp, FenceRole, FenceSettings, MirrorFence, MirrorRun};
 
 use crate::access::audit::{
     attribute_to, foreign_caller_tenant, in_permissions_stream, new_event, record_bounded,
@@ -92,11 +92,11 @@ fn check_settings(fences: &MirrorFencesRow, path: &str, settings: &FenceSettings
         let text = format!("a tree can have at most {MIRROR_FENCES_MAX} fences; release one first");
         return refuse(ErrorCode::TooLarge, text);
     }
-    // A fence that admits no mirror can always be set, because nothing may prevent a failover.
-    if !settings.role.admits_mirror() {
+    // Nothing may prevent a promotion, or the demotion of a source that lies in another mirror's target.
+    if !settings.role.admits_mirror() && settings.role != FenceRole::Protecting {
         return Ok(());
     }
-    for other in others().filter(|other| other.fence.settings.role.admits_mirror()) {
+    for other in others().filter(|other| other.fence.settings.role != FenceRole::Demoted) {
         let is_apart = match (other.path.strip_prefix(path), path.strip_prefix(&other.path)) {
             (Some(below), _) => filter.excludes(below.trim_end_matches('/'), true),
             (_, Some(below)) => {

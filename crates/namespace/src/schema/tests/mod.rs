@@ -42,6 +42,7 @@ mod events;
 mod features;
 mod key_layouts;
 mod leases;
+mod mirror_fences;
 mod offsite;
 mod public_links;
 mod quotas_and_key_policies;
