@@ -262,7 +262,8 @@ def test_checked_headers_stop_each_operation_that_has_them(caller):
         value, *statuses = CHECKED[name]
         if (status := caller.status(operation, {name: value})) not in statuses:
             ignored.append((operation, name, status))
-    assert ignored == []
+    # A listing uses the key only to show the checksums of encrypted parts, and this upload has none.
+    assert ignored == [("ListParts", f"x-amz-{name}", 200) for name in CUSTOMER_KEY]
 
 
 def test_stored_headers_are_kept_by_each_operation_that_has_them(caller):
