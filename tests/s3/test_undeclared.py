@@ -23,8 +23,8 @@ class Operation(NamedTuple):
         return f"{self.method} {self.path}"
 
     def send(self, server, token, **options):
-        """Sends a request in which every path parameter is 1."""
-        url = server.native_url + re.sub(r"\{\w+\}", "1", self.path)
+        """Sends a request with a well-formed value for each path parameter."""
+        url = server.native_url + re.sub(r"\{\w+\}", "1", self.path.replace("{setting}", "cors"))
         headers = {"Authorization": f"Bearer {token}"}
         return requests.request(
             self.method, url, headers=headers, verify=server.verify, timeout=60, **options
@@ -67,7 +67,8 @@ def test_every_json_body_refuses_an_unknown_field(server, strict):
         if "application/json" in operation.spec.get("requestBody", {}).get("content", {}):
             response = operation.send(server, server.admin_token, json={"surprise": 1})
             # Some routes look up the object in their URL first.
-            assert response.status_code in (400, 404), (operation, response.text)
+            is_missing = response.status_code == 404
+            assert is_missing or is_refused(response, "unknown field `surprise`"), (operation, response.text)
 
 
 def test_every_object_in_a_request_is_closed(document, strict):
