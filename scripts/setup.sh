@@ -135,6 +135,11 @@ if [ "$mode" = tests ]; then
     need e2fsprogs e2fsprogs command -v mkfs.ext4
     need btrfs-progs btrfs-progs command -v mkfs.btrfs
     need mount util-linux command -v mount
+    # Downloads are tested on file systems that ignore case.
+    need ntfs-3g "ntfs-3g ntfsprogs" command -v mkntfs
+    need exfatprogs exfatprogs command -v mkfs.exfat
+    # Fedora has no package of this driver.
+    need exfat-fuse "" sh -c 'command -v dnf || command -v mount.exfat-fuse'
     need python3-venv python3 python3 -c 'import venv, ensurepip'
     # The Helm chart's tests parse its output.
     need python3-yaml python3-pyyaml /usr/bin/python3 -c 'import yaml'

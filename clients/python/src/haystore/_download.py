@@ -58,7 +58,7 @@ def stat(http: Transport, path: str) -> Stat:
         raise
     except errors.ApiError as error:
         if error.status == 404:
-            raise error.from_code("not_found", f"{path} does not exist", 404, error.request_id) from None
+            raise error.from_code("not_found", _explain_missing(http, path), 404, error.request_id) from None
         if not is_transient(error):
             # An error of HEAD has no body. The same error of GET has the code and the reason.
             read_range(http, path, 0, 1, None)
@@ -77,6 +77,18 @@ def stat(http: Transport, path: str) -> Stat:
         },
         target=unquote(fields.get("x-haystore-link", "")) or None,
     )
+
+
+def _explain_missing(http: Transport, path: str) -> str:
+    """The server's message, which HEAD lacks, names an entry that differs only in its Unicode form."""
+    if not path.isascii():
+        try:
+            http.call("GET", f"entries/{encode_path(path)}")
+        except errors.NotFound as error:
+            return str(error)
+        except errors.ApiError:
+            pass
+    return f"{path} does not exist"
 
 
 def read_range(http: Transport, path: str, start: int, end: int | None, etag: str | None) -> bytes:

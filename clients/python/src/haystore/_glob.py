@@ -1,11 +1,24 @@
 """Narrows the listings of a glob. fsspec still matches the paths, so a filter may accept too much."""
 
 import re
+import unicodedata
 from collections.abc import Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from glob import has_magic
-from itertools import dropwhile
+from itertools import dropwhile, product
+
+
+def unicode_forms(pattern: str) -> list[str]:
+    """The pattern with each of its names as given, composed (NFC) and decomposed (NFD)."""
+    names = ({name, unicodedata.normalize("NFC", name), _decompose(name)} for name in pattern.split("/"))
+    return sorted("/".join(path) for path in product(*names))
+
+
+def _decompose(pattern: str) -> str:
+    """Leaves brackets alone, because they match a single character."""
+    parts = re.split(r"(\[[^]]*\])", pattern)
+    return "".join(part if part.startswith("[") else unicodedata.normalize("NFD", part) for part in parts)
 
 
 @dataclass(frozen=True)

@@ -27,6 +27,10 @@ class FileChanged(HaystoreError):
     """The source of an upload or download changed during the transfer."""
 
 
+class UnusableNames(HaystoreError):
+    """The local disk refuses some names of a download, or treats them as equal. The other files were saved."""
+
+
 class ApiError(HaystoreError):
     """A refused or failed request. Raised as such if the code is unknown or, as from a proxy, absent."""
 

@@ -20,11 +20,12 @@ from fsspec.utils import isfilelike, stringify_path
 
 from . import _batch, _batch_write, _moves, errors
 from ._download import RangeReader, read_changed, save
-from ._glob import NameFilter
+from ._glob import NameFilter, unicode_forms
 from ._http import is_transient, log
 from ._local import LocalFile
 from ._manifest import CHUNK_BYTES
 from ._pairs import Pair, PairRecorder, can_batch
+from ._targets import Targets
 from ._unwinding import is_aborting
 from ._upload import Destination, Upload
 from .client import Client
@@ -138,9 +139,12 @@ class HayFileSystem(AbstractFileSystem):
         if has_magic(path) and "*" not in path and self.exists(path):
             info = self.info(path)
             return {info["name"]: info} if kwargs.get("detail") else [info["name"]]
-        names = NameFilter.for_glob(self._strip_protocol(path))
-        # The base class passes further options to `find`.
-        return super().glob(path, maxdepth, _name_filter=names, **kwargs)
+        found: dict[str, Info] = {}
+        for form in unicode_forms(path) if has_magic(path) else [path]:
+            names = NameFilter.for_glob(self._strip_protocol(form))
+            # The base class passes further options to `find`.
+            found |= super().glob(form, maxdepth, _name_filter=names, **kwargs | {"detail": True})
+        return dict(sorted(found.items())) if kwargs.get("detail") else sorted(found)
 
     def _names(self, path: str | list[str]) -> list[str]:
         """Expands patterns, but takes an existing name literally, so that removing "a*" spares "a1"."""
@@ -355,24 +359,30 @@ class HayFileSystem(AbstractFileSystem):
         pairs = recorder.pairs
         callback.set_size(len(pairs))
         has_file_objects = "outfile" in kwargs or any(isfilelike(target) for _, target in pairs)
-        if can_batch(pairs) and not has_file_objects:
-            pairs = self._get_small(pairs, callback)
+        targets = Targets()
+        if not has_file_objects:
+            pairs = targets.without_collisions(pairs)
+            if can_batch(pairs):
+                pairs = self._get_small(pairs, targets, callback)
         for source, target in callback.wrap(pairs):
-            with callback.branched(source, target) as child:
+            with callback.branched(source, target) as child, targets.writing(source):
                 self.get_file(source, target, callback=child, **kwargs)
+        targets.raise_failures()
 
-    def _get_small(self, pairs: list[Pair], callback: Any) -> list[Pair]:
+    def _get_small(self, pairs: list[Pair], targets: Targets, callback: Any) -> list[Pair]:
         """Saves directories and small files. Returns the other pairs, including symlinks and failures."""
         others = []
         records = _batch.read_records(self.client._http, (self._strip_protocol(path) for path, _ in pairs))
         for (source, target), (_, record) in zip(pairs, records, strict=True):
             match record:
                 case errors.IsDirectory():
-                    os.makedirs(target, exist_ok=True)
+                    with targets.writing(source):
+                        os.makedirs(target, exist_ok=True)
                     _report_file(callback, source, target, 0)
                 case _batch.SmallFile(data, metadata) if metadata is not None and not _is_symlink(metadata):
-                    os.makedirs(os.path.dirname(target) or ".", exist_ok=True)
-                    save([data], target)
+                    with targets.writing(source):
+                        os.makedirs(os.path.dirname(target) or ".", exist_ok=True)
+                        save([data], target)
                     _report_file(callback, source, target, len(data))
                 case _:
                     others.append((source, target))
