@@ -3,6 +3,8 @@
 import pytest
 from fsspec.spec import AbstractFileSystem
 
+# Unlike the generic glob, each of these matches both.
+FORMS = ["e\u0301", "é"]
 ODD_NAMES = [
     "a b",
     "a+b",
@@ -12,8 +14,7 @@ ODD_NAMES = [
     "a[1]",
     "a*",
     "a\\b",
-    "é",
-    "e\u0301",
+    *FORMS,
     "😀",
     ".a",
     "..a",
@@ -59,7 +60,7 @@ PATTERNS = [
         f"t/{'a' * 300}*",
         f"t/{'a' * 2000}*",
     ],
-    *[f"odd/{name}*/f" for name in ODD_NAMES if "*" not in name],
+    *[f"odd/{name}*/f" for name in ODD_NAMES if "*" not in name and name not in FORMS],
 ]
 
 
@@ -121,3 +122,10 @@ def test_the_server_selects_by_prefix(fs, proxy, pattern):
     fs.pipe({f"t/day={n}/f": b"x" for n in range(100)})
     assert len(proxy.fs.glob(pattern)) == 1
     assert sum(proxy.sizes) < 2_000
+
+
+def test_pattern_matches_both_unicode_forms(client, fs):
+    paths = [f"{directory}/{name}1" for directory in FORMS for name in FORMS]
+    client.write_many(dict.fromkeys(paths, b"x"))
+    for form in FORMS:
+        assert fs.glob(f"{form}/{form}*") == fs.glob(f"*/{form}[0-9]") == paths
