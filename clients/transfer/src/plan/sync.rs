@@ -180,10 +180,12 @@ pub struct Plan<'a> {
     pub census: Census,
 }
 
-/// The numbers of selected files on both sides. A renamed file changes none of them.
+/// The numbers of files on both sides. A renamed file changes none of them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Census {
+    /// All that are not excluded. A source is not empty because an include pattern matches nothing in it.
     pub source: usize,
+    /// The selected files.
     pub target_before: usize,
     pub target_after: usize,
 }
@@ -255,7 +257,7 @@ fn census(source: &Tree, target: &Tree, filter: &Filter, plan: &Plan<'_>) -> Cen
     let copied = plan.transfers.iter().chain(&plan.replacements).filter(|step| step.1 == Action::Copy);
     let created_files = copied.filter(|step| file(target, step.0).is_none()).count();
     Census {
-        source: source_files.filter(|(path, node)| is_selected(filter, path, node)).count(),
+        source: source_files.filter(|(path, _)| !filter.excludes(path, false)).count(),
         target_before: plan.target_files,
         target_after: plan.target_files - plan.deleted_files + created_files,
     }
