@@ -127,7 +127,7 @@ def native_writes(tenant):
         ),
         "mkdir": lambda: put(tenant, "data/copy/directory/", data=b""),
         "append": patch("files/data/copy/a", params={"append": "true"}, data=b"+"),
-        "metadata": patch("entries/data/copy/sub/", json={"metadata": {"state": "final"}}),
+        "metadata": patch("entries/data/copy/sub/", json={"set": {"state": "final"}}),
         "concat": post("concat", {"path": "data/copy/joined", "parts": [{"path": "data/own"}]}),
         "batch write": lambda: statuses(tenant, record("data/copy/batch")) != [403],
         "batch copy": batch_copy,
@@ -226,7 +226,7 @@ def test_the_directory_and_its_ancestors_stay(tenant, s3, bucket):
     assert changes_after(tenant, start) == []
     assert remove(tenant, "data/zone/") and put(tenant, "data/copy-2/a")
     tenant.native("POST", "snapshots", json={"path": "/data/copy", "name": "saved"})
-    tenant.native("PATCH", "entries/data/copy/", json={"metadata": {"position": "1"}}, headers=run)
+    tenant.native("PATCH", "entries/data/copy/", json={"set": {"position": "1"}}, headers=run)
 
 
 def test_only_the_last_run_of_one_source_writes(tenant):
