@@ -283,7 +283,7 @@ fn files_that_change_during_the_run_are_kept() {
     });
     sides.download(&["--delete"]).assert_fails_with(&["extra: changed during the sync"]);
     fs::remove_file(sides.up.join("new")).unwrap();
-    sides.upload(&["--delete"]).assert_fails_with(&["new: changed during the sync"]);
+    sides.upload(&["--delete", "--yes"]).assert_fails_with(&["new: changed during the sync"]);
     assert_eq!(sides.hay(&["cat", "/sync-race/new"]).ok().text(), "edited meanwhile");
 }
 
@@ -359,8 +359,8 @@ fn run_without_changes_is_one_listing_and_other_trees_are_left_alone() {
         {
             assert_eq!(output.ok().json()["skipped"]["unchanged"], count);
         }
-        // Each upload also asks for the lost files.
-        assert_eq!((requests() - before) as u64, 3 + 2, "{count} files");
+        // Each upload also asks for the lost files. A download asks for its tenant, and twice for the feed.
+        assert_eq!((requests() - before) as u64, 3 + 2 + 3, "{count} files");
     }
 
     let file = sides.up.join("d0/f0").display().to_string();
