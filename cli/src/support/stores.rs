@@ -41,6 +41,7 @@ pub const ROLES: &[(&str, &str, Role)] = &[
     ("diff", "old", Role::Side),
     ("failover promote", "source", Role::Side),
     ("failover promote", "target", Role::Side),
+    ("failover protect", "source", Role::Side),
     ("failover protect", "target", Role::Side),
     ("failover release", "directory", Role::Side),
     ("failover return", "source", Role::Side),

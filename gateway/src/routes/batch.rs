@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use hay_api as api;
 use hay_client::filer::HintUse;
+use hay_client::filer::leases::WriteOptions;
 use hay_client::run_in_task;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
@@ -46,6 +47,7 @@ use crate::message::reply::entry::{is_revocable, is_specified, sandbox};
 use crate::message::reply::{HttpError, Reply, ReplyBody};
 use crate::message::request::conditions::entity_tag;
 use crate::message::request::path::TreePath;
+use crate::message::request::write_options;
 use crate::message::unread::RequestBody;
 use crate::meters::RouteLabel;
 use crate::operations::read::{
@@ -118,15 +120,11 @@ pub(super) async fn read_paths<T: DeserializeOwned>(
 
 /// Refuses the headers that describe a single write, because ignoring a condition could overwrite a file.
 pub(super) fn refuse_file_headers(headers: &HeaderMap, further: &[&str]) -> Result<(), Failure> {
-    let names = [
-        "if-match",
-        "if-none-match",
-        "x-haystore-write",
-        "x-haystore-sha256",
-        "content-digest",
-        "repr-digest",
-    ];
-    match names.iter().chain(further).find(|name| headers.contains_key(**name)) {
+    let names = ["if-match", "if-none-match", "x-haystore-sha256", "content-digest", "repr-digest"];
+    // The run of a mirror describes the writer, so it applies to every file.
+    let options = WriteOptions { mirror_run: None, ..write_options::parse(headers)?.unwrap_or_default() };
+    let file_options = (options != WriteOptions::default()).then_some(&"x-haystore-write");
+    match names.iter().chain(further).find(|name| headers.contains_key(**name)).or(file_options) {
         Some(name) => Err(Failure::new(
             ErrorCode::InvalidArgument,
             format!("the header {name} does not apply to a batch; use the fields of its body"),
