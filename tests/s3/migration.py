@@ -15,6 +15,9 @@ from urllib.parse import urlsplit
 
 from servers import hay_binary
 
+# MinIO can send more headers than Python's default limit of 100.
+http.client._MAXHEADERS = 1000
+
 ATTRIBUTES = ["ETag", "Metadata", "ContentType", "ContentEncoding", "ContentLanguage", "ContentDisposition"]
 ATTRIBUTES += ["CacheControl", "ExpiresString", "StorageClass", "ObjectLockMode", "ObjectLockRetainUntilDate"]
 

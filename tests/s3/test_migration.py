@@ -44,7 +44,8 @@ OBJECTS = {
 
 
 @pytest.fixture
-def minio(server, tmp_path_factory):
+def minio(server, tmp_path_factory, request):
+    """An indirect parameter is a list of flags."""
     group, address = Group(tmp_path_factory.mktemp("minio") / "server"), free_address()
     root = SimpleNamespace(access_key_id="root", token=secrets.token_hex(16), url=f"http://{address}")
     settings = {"MINIO_ROOT_USER": "root", "MINIO_ROOT_PASSWORD": root.token}
@@ -62,10 +63,10 @@ def minio(server, tmp_path_factory):
 
     try:
         command = [ROOT / ".cache/minio/bin/minio", "server", "--quiet", "--address", address, "data"]
+        command[1:1] = getattr(request, "param", [])
         group.start("minio", command, environment=settings)
         group.wait_for(is_ready)
         root.mc, root.s3 = mc, client(server, root, root.url, request_checksum_calculation="when_required")
-        root.drive = group.directory / "data"
         yield root
     finally:
         group.remove()
@@ -228,14 +229,12 @@ def test_the_guide_moves_a_minio_into_the_drop_in_mode(minio, tmp_path):
         environment = {"HAY_SERVER": server.native_url, "HAY_TOKEN": server.admin_token}
         environment["PATH"] = f"{tmp_path}:{os.environ['PATH']}"
 
-        def run(pattern, directory=tmp_path):
+        def run(pattern):
             script = re.search(pattern, guide, re.DOTALL)[1]
             assert "https://" not in script
-            options = {"cwd": directory, "env": environment, "input": f"{minio.token}\n", "text": True}
+            options = {"cwd": tmp_path, "env": environment, "input": f"{minio.token}\n", "text": True}
             return subprocess.check_output(["bash", "-ec", script], timeout=240, **options)
 
-        assert "Versions" not in old.list_object_versions(Bucket="photos", Prefix="a/")
-        assert run("    (find .*?)\n\n", minio.drive) == "photos/a/b/\n"
         old.delete_object(Bucket="photos", Key="a", VersionId=ids["a"])
         assert "\nfinished:" in run("```sh\n(.*?)```")
 
@@ -266,6 +265,97 @@ def test_encrypted_objects_stay_encrypted_and_changed_etags_are_reported(minio, 
     assert before == after
     assert [1 + note["others"] for note in report["differences"] if "ETag" in note["text"]] == [len(changed)]
     assert tenant.s3.put_object(Bucket="vault", Key="new", Body=b"new")["ServerSideEncryption"] == "AES256"
+
+
+def subjects(report, kind):
+    return sorted(note["subject"] for note in report[kind])
+
+
+def test_objects_that_minio_hides_are_named_and_stop_the_final_step(minio, migration, tenant):
+    hidden = ["item/7/image", "item/7/a/b/c", "item/7/folder/", "odd[*?/x[1]/y", "back\\slash/x/y"]
+    listed = ["item/7", "item/70/image", "item/7.txt", "odd[*?", "back\\slash"]
+    minio.s3.create_bucket(Bucket="shop")
+    for key in hidden + listed:
+        # MinIO's answer includes the bytes of small objects, and so spans several encrypted fragments.
+        minio.s3.put_object(Bucket="shop", Key=key, Body=b"" if key.endswith("/") else os.urandom(20_000))
+    expected = sorted(f"object shop/{key}" for key in hidden)
+    for mode in ("--dry-run", "--finish"):
+        report = migration.run(mode, code=6)
+        assert subjects(report, "left_out") == expected and not report["finished"]
+
+    def forbid_search(exchange):
+        if "inspect-data" in exchange.path:
+            exchange.status, exchange.body = 403, b'{"Code": "AccessDenied"}'
+
+    migration.source.hook = forbid_search
+    assert notes(migration.run("--finish", code=6), "left_out").count("admin:InspectData") == 1
+    migration.source.hook = None
+    report = migration.run("--finish", "--allow-incomplete")
+    assert subjects(report, "left_out") == expected and report["finished"]
+    assert tenant.keys("shop") == sorted(listed)
+
+
+def test_the_dry_run_names_the_headers_keys_and_settings_that_cannot_move(minio, migration, tenant):
+    minio.s3.create_bucket(Bucket="mail")
+    refused = {
+        "long-disposition": {"ContentDisposition": "x" * 5000, "CacheControl": "y"},
+        "long-type": {"ContentType": "a/" + "x" * 254},
+        "many-pairs": {"Metadata": {f"k{number}": "v" for number in range(120)}},
+    }
+    for key, fields in (refused | {"longest-type": {"ContentType": "a/" + "x" * 253}}).items():
+        minio.s3.put_object(Bucket="mail", Key=key, Body=b"x", **fields)
+    minio.mc("admin", "user", "add", "old", "weak", "weak-1234")
+    minio.mc("admin", "policy", "attach", "old", "readonly", "--user", "weak")
+    statement = {
+        "Effect": "Deny",
+        "Principal": "*",
+        "Action": "s3:GetObject",
+        "Resource": "arn:aws:s3:::mail/*",
+    }
+    statement["Condition"] = {"StringLike": {"aws:UserAgent": "bot*"}}
+    minio.s3.put_bucket_policy(
+        Bucket="mail", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    )
+
+    def exceed_minios_limit(exchange):
+        if exchange.path == "/mail/long-disposition":
+            exchange.headers["cache-control"] = "y" * 5000
+
+    migration.source.hook = exceed_minios_limit
+    expected = ["bucket mail", "key weak", *(f"object mail/{key}" for key in refused)]
+    for mode in ("--dry-run", "--finish"):
+        assert subjects(migration.run(mode, code=6), "left_out") == expected
+    assert migration.run("--finish", "--allow-incomplete")["finished"]
+    assert tenant.keys("mail") == ["longest-type"]
+
+
+@pytest.mark.parametrize("minio", [["--no-compat"]], indirect=True)
+def test_objects_with_random_etags_are_copied_and_named(minio, migration, tenant):
+    old = minio.s3
+    old.create_bucket(Bucket="data")
+    old.put_object(Bucket="data", Key="whole", Body=b"intact")
+    old.put_object(Bucket="data", Key="empty", Body=b"")
+    old.put_object(Bucket="data", Key="summed", Body=b"intact", ChecksumAlgorithm="CRC32")
+    put_parts(old, "data", "parts", {1: 5 * MIB, 2: 9})
+    for flags in ([], ["--finish"]):
+        report = migration.run(*flags, code=6)
+        assert subjects(report, "unverified") == ["object data/parts", "object data/whole"]
+        assert report["failed"] == []
+    assert migration.run("--finish", "--allow-incomplete")["finished"]
+    for key in ("whole", "empty", "summed", "parts"):
+        assert tenant.get("data", key) == old.get_object(Bucket="data", Key=key)["Body"].read()
+
+
+def test_encrypted_objects_are_downloaded_once(minio, migration):
+    minio.s3.create_bucket(Bucket="vault")
+    minio.s3.put_object(Bucket="vault", Key="whole", Body=b"secret", ServerSideEncryption="AES256")
+    put_parts(minio.s3, "vault", "parts", {1: 5 * MIB, 2: 9}, ServerSideEncryption="AES256")
+    sizes = []
+    migration.source.hook = lambda exchange: (
+        exchange.method == "GET" and exchange.status == 206 and sizes.append(len(exchange.body))
+    )
+    assert migration.run("--finish")["finished"]
+    assert sorted(sizes) == [6, 9, 5 * MIB]
 
 
 def test_a_bucket_policy_still_applies_to_unsigned_requests_alone(server, minio, migration, tenant):
@@ -363,7 +453,7 @@ def test_the_key_and_the_accounts_can_come_from_files(minio, migration, tmp_path
     migration.environment["HAY_SOURCE_SECRET_ACCESS_KEY"] = secrets.token_hex(16)
     assert "SignatureDoesNotMatch" in migration.refusal("--dry-run", code=4)
     flags = ["--dry-run", "--source-key-file", "key"]
-    assert "key exported" in notes(migration.run(*flags, "--iam-export", "iam.zip"))
+    assert "key exported" in notes(migration.run(*flags, "--iam-export", "iam.zip", code=6), "left_out")
     assert "--no-accounts" in migration.refusal(*flags, "--iam-export", "key")
     assert "accounts: they are not copied" in notes(migration.run(*flags, "--no-accounts"))
 
@@ -375,5 +465,7 @@ def test_the_key_and_the_accounts_can_come_from_files(minio, migration, tmp_path
     for added in ({}, {"expiration": "1970-01-01T00:00:00Z"}):
         path.write_text(json.dumps({name: account | added}))
         archive = shutil.make_archive(str(tmp_path / "edited"), "zip", tmp_path / "iam")
-        is_left_out = f"key {name}: left out" in notes(migration.run(*flags, "--iam-export", archive))
+        is_left_out = f"key {name}:" in notes(
+            migration.run(*flags, "--iam-export", archive, code=6), "left_out"
+        )
         assert is_left_out == (not added)

@@ -268,7 +268,9 @@ class Move:
 
     def finish_and_compare(self):
         """Returns the report about each key that was left out."""
-        notes = json.loads(self.migrate("--finish").stdout)["differences"]
+        finished = json.loads(self.migrate("--finish", "--allow-incomplete").stdout)
+        notes = finished["differences"]
+        causes = {note["subject"]: note["text"] for note in finished["left_out"]}
         made = self.admin("POST", "keys", json={"tenant": "acme", "name": "owner", "access": "write"}).json()
         new = Store(self.server.s3_url, (made["access_key_id"], made["token"]))
         left_out, unreported, outcomes = {}, [], set()
@@ -277,8 +279,8 @@ class Move:
             report = "\n".join(
                 note["text"] for note in notes if note["subject"] in (f"key {name}", "all keys")
             )
-            if "left out" in report:
-                left_out[name] = report
+            if f"key {name}" in causes:
+                left_out[name] = causes[f"key {name}"]
                 assert error_code(new.send(key, "GET", "photos/ann/old")) == "InvalidAccessKeyId"
                 continue
             before, after = self.old.decisions(key), new.decisions(key)
@@ -376,6 +378,7 @@ def test_the_successor_of_a_revoked_key_gains_nothing(move):
     move.admin("POST", "imported-keys", json=owner | imported)
     move.admin("DELETE", "keys/ann?tenant=acme")
     move.admin("POST", "keys", json=owner | {"name": "desk"})
+    assert "desk would gain access" in move.migrate("--dry-run", code=6).stdout
     refused = move.migrate("--finish", code=1)
     assert "desk would gain access" in refused.stdout + refused.stderr
 

@@ -1,8 +1,10 @@
 """`hay migrate` from another tenant: unusual keys, faults, and what it refuses."""
 
+import itertools
 import re
 import shutil
 import threading
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -85,16 +87,107 @@ def test_a_copy_is_recognised_after_a_kill_and_the_deletion_of_its_original(migr
 
 def test_corrupt_bytes_are_never_published(migration, old, tenant):
     put_parts(old.s3, "data", "parts", {1: 5 * MIB, 2: 9})
+    put(old, "summed", ChecksumAlgorithm="CRC32")
+    reads = itertools.count()
 
     def corrupt(exchange):
+        if exchange.method == "GET" and exchange.status == 206:
+            # Only a checksum can expose damage that is the same in every read.
+            damage = b"!!!" if "summed" in exchange.path else b"%03d" % next(reads)
+            exchange.body = damage + exchange.body[3:]
+
+    migration.source.hook = corrupt
+    report = migration.run("--finish", "--allow-incomplete", code=6)
+    assert notes(report, "failed").count("do not match") == 3
+    assert tenant.keys("data") == []
+    assert "Uploads" not in tenant.s3.list_multipart_uploads(Bucket="data")
+
+
+def test_lasting_damage_without_a_checksum_is_named_until_it_is_repaired(migration, old, tenant):
+    put(old, "first", ServerSideEncryption="AES256")
+
+    def corrupt(exchange):
+        exchange.headers = {name: value for name, value in exchange.headers.items() if "checksum" not in name}
         if exchange.method == "GET" and exchange.status == 206:
             exchange.body = exchange.body[::-1]
 
     migration.source.hook = corrupt
-    report = migration.run("--finish", "--allow-incomplete", code=6)
-    assert notes(report, "failed").count("do not match") == 2
-    assert tenant.keys("data") == []
-    assert "Uploads" not in tenant.s3.list_multipart_uploads(Bucket="data")
+    assert "data/first" in notes(migration.run(code=6), "unverified")
+    assert "data/first" in notes(migration.run("--finish", code=6), "unverified")
+    migration.source.hook = None
+    put(old, "first", b"repaired")
+    assert migration.run("--finish")["finished"]
+    assert_equal(old, tenant)
+
+
+def test_an_event_hold_is_named_before_the_final_step_and_becomes_a_legal_hold(migration, old, tenant):
+    until = datetime.now(UTC).replace(microsecond=0) + timedelta(days=1)
+    old.s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": until}
+    old.s3.put_object(Bucket="locked", Key="contract", Body=b"x", **lock)
+
+    def add_event_hold(exchange):
+        hold = b"<EventHold>ON</EventHold><EventHoldDuration><Years>7</Years></EventHoldDuration>"
+        exchange.body = exchange.body.replace(b"</Retention>", hold + b"</Retention>")
+
+    migration.source.hook = add_event_hold
+    for mode in ("--dry-run", "--finish"):
+        assert re.search("locked/contract.*event hold", notes(migration.run(mode, code=6), "left_out"))
+    migration.run()
+    assert migration.run("--finish", "--allow-incomplete")["finished"]
+    [copy] = contents(tenant.s3, "locked")["contract"]
+    assert copy["is_held"] and copy["ObjectLockRetainUntilDate"] == until
+
+
+def test_the_dry_run_names_future_times_and_archived_objects(migration, old, tenant):
+    set_versioning(old.s3, "data")
+    put(old, "future")
+    put(old, "archived")
+    old.s3.delete_object(Bucket="data", Key="future-marker")
+
+    def disturb(exchange):
+        exchange.body = re.sub(rb"(<Key>future.*?<LastModified>)\d{4}", rb"\g<1>2999", exchange.body)
+        if exchange.path.startswith("/data/archived") and "tagging" not in exchange.path:
+            exchange.headers["x-amz-storage-class"] = "GLACIER"
+            if exchange.method == "GET":
+                exchange.status, exchange.body = 403, b"<Error><Code>InvalidObjectState</Code></Error>"
+
+    migration.source.hook = disturb
+    for mode in ("--dry-run", "--finish"):
+        left_out = notes(migration.run(mode, code=6), "left_out")
+        assert (left_out.count("in the future"), left_out.count("it is archived")) == (2, 1)
+    assert migration.run("--finish", "--allow-incomplete")["finished"]
+    assert list(contents(tenant.s3, "data")) == ["first"]
+
+
+def test_the_dry_run_names_what_the_targets_configuration_would_refuse(new_server, server, old, tmp_path):
+    put(old, "secret", ServerSideEncryption="AES256")
+    old.s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 3}}
+    old.s3.put_object_lock_configuration(
+        Bucket="locked", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": rule}
+    )
+    old.s3.put_object(Bucket="locked", Key="kept", Body=b"x")
+
+    def add_notification(exchange):
+        if exchange.path.startswith("/data?notification"):
+            queue = "<Queue>arn:aws:sqs:::thumbnails</Queue><Event>s3:ObjectCreated:*</Event>"
+            queue = f"<QueueConfiguration>{queue}</QueueConfiguration>"
+            exchange.body = f"<NotificationConfiguration>{queue}</NotificationConfiguration>".encode()
+
+    with new_server(master_key=False, postgres=False) as plain:
+        tenant = Tenant(plain)
+        tenant.admin("PUT", "s3/settings", json={"retention_days_max": 2})
+        with Migration(Proxy(server.s3_url, server.ca_file), old, tenant, tmp_path) as migration:
+            migration.source.hook = add_notification
+            for flags in (["--dry-run"], ["--finish", "--allow-incomplete"]):
+                report = migration.run(*flags, code=6)
+                assert "master key" in notes(report, "failed")
+                assert notes(report, "failed").count("--retention-days-max") == 2
+                assert "thumbnails" in notes(report, "left_out")
+            assert tenant.keys("data") == ["first"]
+            old.s3.delete_object(Bucket="data", Key="secret")
+            migration.run()
 
 
 def test_what_others_wrote_is_neither_replaced_nor_deleted(migration, old, tenant):
@@ -151,15 +244,6 @@ def test_customer_encrypted_versions_are_reported_and_uncover_nothing(migration,
     assert report["counts"]["copied_versions"] == 0
     assert migration.run("--finish", "--allow-incomplete")["finished"]
     assert tenant.keys("data") == ["middle"]
-
-
-def test_an_encrypted_object_needs_a_master_key(new_server, server, old, tmp_path):
-    put(old, "secret", ServerSideEncryption="AES256")
-    with new_server(master_key=False, postgres=False) as plain:
-        tenant = Tenant(plain)
-        with Migration(Proxy(server.s3_url, server.ca_file), old, tenant, tmp_path) as migration:
-            assert "master key" in notes(migration.run("--finish", "--allow-incomplete", code=6), "failed")
-        assert tenant.keys("data") == ["first"]
 
 
 def test_a_second_run_is_refused_or_stops_the_first(migration, old, tenant):
