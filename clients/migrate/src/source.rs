@@ -1,8 +1,10 @@
 //! The store that is migrated. It has only a [`Reader`], so nothing can write to it.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 
 use bytes::Bytes;
+use futures::TryStreamExt;
 use hay_common::clock::SharedClock;
 use hay_common::date::rfc3339;
 use hay_common::limits::S3_KEY_BYTES_MAX;
@@ -168,21 +170,23 @@ impl Source {
     }
 
     /// Returns the keys that MinIO does not list because of the object `key`.
-    pub async fn hidden_below(&self, bucket: &Bucket, key: &str) -> Result<Vec<String>> {
+    pub async fn hidden_below(&self, bucket: &Bucket, key: &str) -> Result<BTreeSet<String>> {
         let mut stored = BTreeSet::new();
         for glob in hidden::globs_below(key) {
             let search = Resource::new("minio/admin/v3/inspect-data").with("file", &glob);
             let response = self.reader.document(&search.with("volume", &bucket.name)).await?;
             stored.extend(hidden::keys_below(&bucket.name, key, &response)?);
         }
-        let mut unlisted = Vec::new();
-        for below in stored {
-            // MinIO does list a key that is in another erasure set than `key`.
-            if self.list(bucket, &below).peek().await? != Some(below.as_str()) {
-                unlisted.push(below);
-            }
+        // MinIO does list a key that is in another erasure set than `key`. A longer prefix could also reveal keys
+        // that a pass never sees.
+        let prefix = format!("{key}/");
+        let mut listed = pin!(self.list(bucket, &prefix).into_stream());
+        while !stored.is_empty()
+            && let Some(history) = listed.try_next().await?
+        {
+            stored.remove(&history.key);
         }
-        Ok(unlisted)
+        Ok(stored)
     }
 
     /// Returns the headers of an object that is no longer listed, if it can still be read.

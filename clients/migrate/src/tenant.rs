@@ -77,11 +77,10 @@ impl Tenant {
     }
 
     pub async fn capabilities(&self) -> Result<Capabilities> {
-        let master_keys = self.client.encryption_status().await?.master_keys;
         let mut targets = self.client.webhook_targets().await?.targets;
         targets.retain(|target| target.tenants.as_ref().is_none_or(|tenants| tenants.contains(&self.name)));
         Ok(Capabilities {
-            has_master_key: master_keys.iter().any(|key| key.problem.is_none() && key.lost != Some(true)),
+            has_master_key: self.client.encryption_status().await?.has_master_key,
             retention_days_max: self.client.s3_settings().await?.retention_days_max,
             webhook_targets: targets.into_iter().map(|target| target.name).collect(),
         })

@@ -109,6 +109,8 @@ pub struct EncryptionStatus {
     /// Whether `trees` is truncated.
     pub more: bool,
     pub master_keys: Vec<MasterKey>,
+    /// Whether the responding gateway has a master key. `master_keys` omits one that is not in use yet.
+    pub has_master_key: bool,
     /// Number of deleted tenants' encryption secrets that are kept because other tenants imported files from
     /// those tenants. A background job removes these dependencies and then the secrets.
     pub retired_secrets: u64,

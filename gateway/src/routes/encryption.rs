@@ -196,6 +196,7 @@ async fn status(app: &App, caller: &Authenticated) -> Result<Reply, HttpError> {
                 lost: Some(false),
             }))
             .collect(),
+        has_master_key: app.secrets.has_master_key(),
         retired_secrets: found.retired_secrets,
     };
     Ok(reply::json(StatusCode::OK, &body))
