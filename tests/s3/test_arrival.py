@@ -1,6 +1,5 @@
 """Lifecycle rules count from a file's arrival. The files here were written in 2001."""
 
-from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
 
@@ -63,11 +62,12 @@ def test_moved_folder_keeps_its_stamp_through_changes(tenant, s3, bucket, ruled)
 
 
 def test_folder_that_moves_in_the_background(tenant, s3, bucket, ruled):
-    keys = [f"d/{number:04}" for number in range(1010)]
-    with ThreadPoolExecutor(8) as pool:
-        list(pool.map(lambda key: put_old(tenant, bucket, key), keys))
+    # With their directories, these are more than the 1,000 entries that one command moves.
+    keys = [f"d/{number}/{'x/' * 25}f" for number in range(40)]
+    for key in keys:
+        put_old(tenant, bucket, key)
     move(tenant, f"{bucket}/d/", f"{ruled}/d/")
-    assert {counts_from(s3, ruled, key) for key in keys[::100]} == {"arrival"}
+    assert {counts_from(s3, ruled, key) for key in keys} == {"arrival"}
 
 
 def test_stamp_ends_with_its_folder(tenant, s3, bucket, ruled):

@@ -54,7 +54,7 @@ def test_only_an_owner_makes_a_delete_final(tenant, partner, name):
     [item] = trash(tenant, name)
     kept = datetime.fromisoformat(item["expires"]) - datetime.fromisoformat(item["trashed"])
     assert kept == timedelta(days=1)
-    partner.native("DELETE", "trash", params={"path": f"/shared/{name}"}, expect=403)
+    partner.native("DELETE", "trash", params={"path": f"/shared/{name}"}, expect=404)
     hay(tenant, "trash", "empty", f"/shared/{name}", "--yes")
     assert trash(tenant, name) == []
 

@@ -5,6 +5,9 @@ import { formatDuration, visible } from '../../lib/format.js';
 import { nameOf, parentOf } from '../../lib/paths.js';
 import { loadTraits } from './traits.js';
 
+/** How long a shared namespace keeps deleted files, whatever the period of its trash. */
+const SHARED_DELETE_KEPT_S = 24 * 3600;
+
 /** @type {(path: string) => string | undefined} */
 const treeOf = (path) => /^\/(tenant:[^/]+\/)?(shared\/[^/]+\/)?/.exec(path)?.[0];
 
@@ -17,6 +20,8 @@ const treeOf = (path) => /^\/(tenant:[^/]+\/)?(shared\/[^/]+\/)?/.exec(path)?.[0
  */
 async function withoutVersions(folder, paths, signal) {
   const { period_s: period } = await call('GET trash', { query: { path: folder, limit: 1 }, signal });
+  if (period < SHARED_DELETE_KEPT_S && treeOf(folder)?.includes('/shared/'))
+    return 'In a shared namespace, you can undo this for a day, with "hay trash restore".';
   if (period > 0) {
     const how = treeOf(folder) !== '/' ? ', with "hay trash restore"' : '';
     return `You can undo this from the trash for ${formatDuration(period * 1000)}${how}.`;
