@@ -65,7 +65,11 @@ def test_every_route_without_a_body_refuses_one(server, tenant, strict):
 def test_every_json_body_refuses_an_unknown_field(server, strict):
     for operation in strict:
         if "application/json" in operation.spec.get("requestBody", {}).get("content", {}):
-            response = operation.send(server, server.admin_token, json={"surprise": 1})
+            has_path = any(
+                item["in"] == "query" and item["name"] == "path" for item in operation.spec["parameters"]
+            )
+            params = {"path": "/a/"} if has_path else {}
+            response = operation.send(server, server.admin_token, params=params, json={"surprise": 1})
             # Some routes look up the object in their URL first.
             is_missing = response.status_code == 404
             assert is_missing or is_refused(response, "unknown field `surprise`"), (operation, response.text)
