@@ -68,7 +68,7 @@ def test_every_json_body_refuses_an_unknown_field(server, strict):
             has_path = any(
                 item["in"] == "query" and item["name"] == "path" for item in operation.spec["parameters"]
             )
-            params = {"path": "/a/"} if has_path else {}
+            params = {"path": "/a/" if "quota" in operation.path else "/"} if has_path else {}
             response = operation.send(server, server.admin_token, params=params, json={"surprise": 1})
             # Some routes look up the object in their URL first.
             is_missing = response.status_code == 404
