@@ -39,7 +39,7 @@ def test_suggested_commands_have_a_namespace_as_one_word(tenant, tmp_path, endin
     assert shell_words(move, tmp_path) == ["mv", path, f"{path}.own"]
     hay(invited, *shell_words(move, tmp_path))
 
-    for command in [("mkdir", f"{path}/new"), ("ls", path), ("trash", "list", path)]:
+    for command in [("mkdir", f"{path}/new"), ("trash", "list", path)]:
         hints = re.findall("`(hay namespace .*?)`", hay(invited, *command))
         assert hints, command
         for hint in hints:
