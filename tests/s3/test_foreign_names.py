@@ -47,6 +47,17 @@ def test_suggested_commands_have_a_namespace_as_one_word(tenant, tmp_path, endin
     assert not list(tmp_path.iterdir())
 
 
+def test_suggested_commands_do_not_read_a_namespace_as_a_flag(tenant, tmp_path):
+    name, invited = unique("--server=team"), Tenant(tenant.server)
+    path = f"/shared/{name}"
+    tenant.native("POST", "namespaces", json={"path": path, "members": [{"tenant": invited.name}]})
+
+    outputs = [hay(invited, *command) for command in [("shared",), ("ls", path), ("trash", "list", path)]]
+    [join] = {re.search("hay namespace join [^`\n]*", output)[0].strip() for output in outputs}
+    hay(invited, *shell_words(join, tmp_path))
+    assert "hay namespace join" not in hay(invited, "ls", path)
+
+
 def test_listings_escape_direction_overrides_but_not_letters(tenant):
     partner = Tenant(tenant.server)
     tenant.file("PUT", "inbox/שלום", data=b"x")

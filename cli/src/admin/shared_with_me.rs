@@ -72,7 +72,7 @@ fn next_step(item: &api::SharedItem) -> String {
     match item.action.as_str() {
         "list" => format!("hay ls {path}"),
         "read" => format!("hay get {path}"),
-        "join" => format!("hay namespace join {}", shell::word(&item.name)),
+        "join" => format!("hay namespace join {}", shell::last_argument(&item.name)),
         "import" => {
             let target = shell::word(format_args!("/{}", item.name));
             let (flag, also) =

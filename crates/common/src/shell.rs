@@ -14,6 +14,12 @@ pub fn word(value: impl Display) -> String {
     shlex::try_quote(&printable).expect("NUL has been escaped").into_owned()
 }
 
+/// Quotes a name as a command's last argument. `--` precedes one that the command would read as a flag.
+pub fn last_argument(name: &str) -> String {
+    let end_of_flags = if name.starts_with('-') { "-- " } else { "" };
+    format!("{end_of_flags}{}", word(name))
+}
+
 #[cfg(test)]
 mod tests {
     use std::process::Command;

@@ -49,7 +49,7 @@ pub(super) async fn open_for_policy(
 fn not_joined(name: &str) -> Failure {
     let message = format!(
         "your tenant has not joined shared namespace {name:?}; run `hay namespace join {}`",
-        shell::word(name)
+        shell::last_argument(name)
     );
     Failure::new(ErrorCode::NotFound, message)
 }

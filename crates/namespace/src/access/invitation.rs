@@ -84,7 +84,7 @@ pub(crate) fn invited_at<'p>(
 
 /// The error message for a tenant that uses a namespace before it has joined.
 pub(crate) fn not_joined(name: &str) -> String {
-    let word = shell::word(name);
+    let word = shell::last_argument(name);
     format!(
         "your tenant is invited to shared namespace {name:?} but has not joined; accept with `hay namespace \
          join {word}`, or decline with `hay namespace leave {word}` to use the path for your own files"
