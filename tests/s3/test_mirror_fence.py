@@ -239,6 +239,10 @@ def test_only_the_last_run_of_one_source_writes(tenant):
     )
     assert not put(tenant, "data/copy/a") and not put(tenant.new_key(), "data/copy/a", first)
     assert not put(tenant, "data/own", first)
+    batch = tenant.native(
+        "POST", "batch/write", data=record("data/copy/new") + record("data/new"), headers=first
+    )
+    assert [result["status"] for result in batch.json()["results"]] == [201, 403]
     claim(tenant, "/data/copy", source="rome:/data", expect=412)
     set_fence(tenant, "/data/copy", source="paris:/data")
     assert put(tenant, "data/copy/a", first), "equal settings keep the claim"
