@@ -127,7 +127,8 @@ def test_invalid_token_learns_nothing_about_its_request(tenant):
 
 
 def test_downloads_links_pages_and_probes_ignore_extra_parameters(server, tenant, bucket):
-    extra, path = {"utm_source": "mail", "fbclid": "1"}, f"{bucket}/a"
+    # A forwarded link is tagged twice, and not always in UTF-8.
+    extra, path = "utm_source=mail&utm_source=chat&utm_campaign=M%E4rz", f"{bucket}/a"
 
     def fetch(url, method="GET", **options):
         return requests.request(
@@ -146,3 +147,25 @@ def test_downloads_links_pages_and_probes_ignore_extra_parameters(server, tenant
     for url in ["/ui", "/ui/", "/ui/console/lib/api.js", "/ui/upload", "/healthz", "/readyz"]:
         assert fetch(url).ok, url
     assert tenant.request("GET", f"/{path}?utm_source=mail").content == b"x"
+
+
+def test_upload_link_for_one_file_refuses_another_name(server, tenant):
+    tenant.file("PUT", "a", data=b"old")
+    url = tenant.native("POST", "public-links", json={"path": "/a", "method": "upload"}).json()["url"]
+    response = requests.put(f"{server.native_url}{url}&entry=b", b"new", verify=server.verify, timeout=60)
+    assert is_refused(response, "`entry`"), response.text
+    assert tenant.file("GET", "a").content == b"old"
+
+
+@pytest.mark.parametrize(
+    "method, route, reason",
+    [
+        ("GET", "permissions/check?path=/&permission=owner&principal=1", "needs `to`"),
+        ("GET", "permissions?path=/&tenant=other", "does not apply"),
+        ("POST", "volumes/1/repair?dry_run&give_up&without=a", "either"),
+        ("POST", "volumes/adopt?dry_run&merge&delete_damaged", "either"),
+        ("POST", "volumes/adopt?dry_run=false&dry_run=true", "more than once"),
+    ],
+)
+def test_parameter_that_would_have_no_effect_is_refused(tenant, method, route, reason):
+    assert reason in tenant.admin(method, route, expect=400).text

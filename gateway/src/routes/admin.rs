@@ -163,6 +163,9 @@ pub(super) async fn volume_repair(
     let query = Query::parse(query)?;
     let (dry_run, cancel, lost_server) =
         (query.flag("dry_run")?, query.flag("give_up")?, query.text("without"));
+    if cancel && lost_server.is_some() {
+        return Err(HttpError::new(ErrorCode::InvalidArgument, "specify either `give_up` or `without`"));
+    }
     if !dry_run {
         tracing::info!(by = %admin_id, volume = %id, cancel, lost_server, "volume repair requested");
     }

@@ -168,6 +168,11 @@ pub(super) async fn list(
     let identity = app.whoami(&caller).await?;
     let query = Query::parse(query)?;
     let (selector, tree_prefix, caller) = match query.text("path") {
+        Some(_) if query.text("tenant").is_some_and(|name| !name.is_empty()) => {
+            let text =
+                "`tenant` does not apply to `path`; name the tenant in the path, as in /tenant:NAME/docs";
+            return Err(invalid_argument(text).into());
+        }
         Some(_) => {
             let (path, caller) = tree::open_for_grant(app, caller, required_path(&query)?).await?;
             (GrantSelector::At(path.as_str().to_owned()), path.tree_prefix(), caller)
@@ -224,6 +229,9 @@ pub(super) async fn check(
     let query = Query::parse(query)?;
     let permission =
         query.required("permission", "the parameter `permission` is required: owner, editor or viewer")?;
+    if query.text("to").is_none() && query.text("principal").is_some_and(|id| !id.is_empty()) {
+        return Err(invalid_argument("`principal` needs `to`, the tenant that it belongs to").into());
+    }
     let subject = query.text("to").map(|to| grantee(to, query.text("principal"))).transpose()?;
     let (path, caller) = tree::open(app, caller, required_path(&query)?).await?;
     let allowed = app

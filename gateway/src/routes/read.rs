@@ -135,7 +135,7 @@ async fn read_once(
     // HEAD shows nothing of the plaintext, and clients need it to replace or delete the file.
     if entry.is_ciphertext
         && !request.is_head()
-        && !Query::parse(request.head.uri.query())?.flag(CIPHERTEXT.name)?
+        && !Query::parse_only(request.head.uri.query(), &[CIPHERTEXT.name])?.flag(CIPHERTEXT.name)?
     {
         refuse_ciphertext(entry)?;
     }

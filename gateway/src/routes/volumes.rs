@@ -140,6 +140,9 @@ pub(super) async fn adopt(
     let dry_run = query.flag("dry_run")?;
     let merge = query.flag("merge")?;
     let delete_damaged = query.flag("delete_damaged")?;
+    if merge && delete_damaged {
+        return Err(HttpError::new(ErrorCode::InvalidArgument, "specify either `merge` or `delete_damaged`"));
+    }
     if !dry_run {
         tracing::info!(by = %admin_id, merge, delete_damaged, "volume adoption requested");
     }

@@ -30,6 +30,19 @@ impl Query {
         Ok(Self(pairs))
     }
 
+    /// Like [`Query::parse`], but skips every pair whose name is not in `names`, even a repeated or malformed one.
+    /// For URLs to which mail programs and the like add parameters of their own.
+    ///
+    /// # Errors
+    /// As for [`Query::parse`].
+    pub(crate) fn parse_only(raw: Option<&str>, names: &[&str]) -> Result<Self, Failure> {
+        let is_wanted = |pair: &&str| {
+            form_urlencoded::parse(pair.as_bytes()).any(|(name, _)| names.iter().any(|known| name == *known))
+        };
+        let wanted: Vec<&str> = raw.unwrap_or("").split('&').filter(is_wanted).collect();
+        Self::parse(Some(&wanted.join("&")))
+    }
+
     /// Returns the value of `name`, if present.
     pub(crate) fn text(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str())

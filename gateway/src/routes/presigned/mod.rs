@@ -49,6 +49,9 @@ const PREVIEW: Parameter =
 const UNLOCK: Parameter =
     Parameter::text("unlock", "With any value, only checks a public link's password, and returns 204.");
 
+/// All parameters of a public link. [`NAME`] has the name of [`ENTRY`].
+const LINK_PARAMETERS: [Parameter; 6] = [SIGNATURE, ENTRY, AFTER, DOWNLOAD, PREVIEW, UNLOCK];
+
 pub(super) fn operations() -> Vec<Operation> {
     let mut operations = vec![
         Operation::post("/api/nfs/presign", "presign", AccessLevel::Viewer)
@@ -62,7 +65,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .errors(create::CREATION_ERRORS),
         Operation::get(ROUTE, "readPresigned", AccessLevel::Presigned)
             .handler(handler!(call => serve(call)))
-            .query([SIGNATURE, ENTRY, AFTER, DOWNLOAD, PREVIEW, UNLOCK])
+            .query(LINK_PARAMETERS)
             .lenient()
             .headers(super::read::CONDITIONS)
             .binary_response("application/octet-stream", [200, 206])
@@ -108,7 +111,7 @@ pub(super) fn authenticate(
     raw_path: &str,
     request: &mut HttpRequest,
 ) -> Result<Authenticated, Failure> {
-    let query = Query::parse(request.head.uri.query()).unwrap_or_default();
+    let query = Query::parse_only(request.head.uri.query(), &[SIGNATURE.name]).unwrap_or_default();
     let signature = query.text(SIGNATURE.name).unwrap_or_default();
     let grant =
         app.credentials.url_signer.verify(&path::decode(raw_path)?, signature, app.deps.clock.wall_ms())?;
@@ -140,7 +143,8 @@ async fn serve(
         unlocked => unlocked?,
     };
     // A plain presigned URL has no parameter but its signature.
-    let query = Query::parse(request.head.uri.query().filter(|_| grant.is_public_link()))?;
+    let raw_query = request.head.uri.query().filter(|_| grant.is_public_link());
+    let query = Query::parse_only(raw_query, &LINK_PARAMETERS.map(|parameter| parameter.name))?;
     let result = match (grant.purpose, request.head.method.is_safe()) {
         (_, true) if query.text(UNLOCK.name).is_some() => Ok(reply::empty(StatusCode::NO_CONTENT)),
         (Purpose::Upload, true) => upload::page(app, &caller, &grant, &visit).await,
@@ -149,6 +153,10 @@ async fn serve(
             if grant.is_folder_upload() {
                 let name = query.text(NAME.name).unwrap_or_default();
                 Box::pin(upload::upload_into_folder(app, caller, &grant, name, request)).await
+            } else if query.text(NAME.name).is_some() {
+                let text =
+                    "this link is for one file, which an upload replaces; remove the parameter `entry`";
+                Err(HttpError::new(ErrorCode::InvalidArgument, text))
             } else {
                 Box::pin(upload::upload(app, caller, &grant, raw_path, request)).await
             }
