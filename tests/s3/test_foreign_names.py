@@ -39,7 +39,7 @@ def test_suggested_commands_have_a_namespace_as_one_word(tenant, tmp_path, endin
     assert shell_words(move, tmp_path) == ["mv", path, f"{path}.own"]
     hay(invited, *shell_words(move, tmp_path))
 
-    for command in [("mkdir", f"{path}/new"), ("trash", "list", path)]:
+    for command in [("mkdir", f"{path}/new"), ("encryption", "show", path)]:
         hints = re.findall("`(hay namespace .*?)`", hay(invited, *command))
         assert hints, command
         for hint in hints:
@@ -52,7 +52,9 @@ def test_suggested_commands_do_not_read_a_namespace_as_a_flag(tenant, tmp_path):
     path = f"/shared/{name}"
     tenant.native("POST", "namespaces", json={"path": path, "members": [{"tenant": invited.name}]})
 
-    outputs = [hay(invited, *command) for command in [("shared",), ("ls", path), ("trash", "list", path)]]
+    outputs = [
+        hay(invited, *command) for command in [("shared",), ("ls", path), ("encryption", "show", path)]
+    ]
     [join] = {re.search("hay namespace join [^`\n]*", output)[0].strip() for output in outputs}
     hay(invited, *shell_words(join, tmp_path))
     assert "hay namespace join" not in hay(invited, "ls", path)
