@@ -321,7 +321,9 @@ def test_writes_that_began_before_the_fence_are_refused(pair):
     source.file("PATCH", "data/edited", params={"append": "true"}, data=b"x", expect=403)
     source.file("DELETE", "data/", params={"recursive": "true"}, expect=403)
     with fails("AccessDenied"):
-        source.s3.delete_object_tagging(Bucket="data", Key="edited")
+        source.s3.put_object_tagging(
+            Bucket="data", Key="edited", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]}
+        )
     assert tree(source, "data") == before
 
 

@@ -1,17 +1,15 @@
-//! The requests with which a mirror claims the fence of its target, and learns that it has lost it.
+//! The requests with which a mirror claims the fence of its target.
 
 use hay_api::{self as api, FenceRole};
-use hay_common::error::ErrorCode;
 use hay_transfer_types::Error;
 
-use super::events::Stop;
-use super::fence::{Applicant, Refusal, refusal_of};
+use super::fence::{Applicant, Refusal};
 use super::site::Site;
 use crate::plan::filter::Filter;
 
 /// A fence that admits a mirror, and the request that claims it.
 pub struct Claim {
-    role: FenceRole,
+    pub role: FenceRole,
     request: api::ClaimFenceRequest,
 }
 
@@ -42,26 +40,4 @@ impl Claim {
     pub async fn send(&self, target: &Site) -> Result<(), Error> {
         target.client.claim_fence(&target.root, &self.request).await.map_err(|error| target.error(error))
     }
-
-    /// Claims the fence for a following mirror.
-    pub async fn send_to_follow<E>(&self, target: &Site) -> Result<(), Stop<E>> {
-        if let Some(refusal) = refusal_of(self.role) {
-            return Err(Stop::Refused(refusal));
-        }
-        match self.send(target).await {
-            Err(error) if error.is(ErrorCode::PreconditionFailed) => Err(Stop::Refused(Refusal::Displaced)),
-            sent => Ok(sent?),
-        }
-    }
-}
-
-/// Stops a following mirror that no longer holds the fence. The store refuses its writes in any case.
-pub async fn check_held<E>(target: &Site) -> Result<(), Stop<E>> {
-    let fence = target.found(target.client.fence(&target.root).await)?.ok_or_else(|| target.missing())?;
-    let refusal = match fence {
-        None => Refusal::NotFenced,
-        Some(fence) if fence.run == target.run => return Ok(()),
-        Some(fence) => refusal_of(fence.settings.role).unwrap_or(Refusal::Displaced),
-    };
-    Err(Stop::Refused(refusal))
 }

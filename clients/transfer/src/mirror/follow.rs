@@ -1,6 +1,7 @@
 //! The loop of a following mirror: reads the source's change feed, and runs a round for the changed paths.
 
 mod feed;
+mod hold;
 mod jobs;
 mod rounds;
 
@@ -12,7 +13,6 @@ use hay_common::error::ErrorCode;
 use hay_transfer_types::{Error, ErrorKind};
 
 use super::background::Background;
-use super::claim;
 use super::events::{Event, Observer, Status, Stop};
 use super::pair::{Mirror, Settings};
 use super::position;
@@ -73,7 +73,7 @@ impl Follow {
         } else {
             position::check(&mirror, &file.state).await?;
         }
-        claim.send_to_follow::<E>(&mirror.target).await?;
+        hold::take::<E>(claim, &mirror.target).await?;
         Ok(mirror)
     }
 }
@@ -243,7 +243,7 @@ impl<'m, O: Observer> Follower<'m, O> {
     /// An idle mirror has no write whose refusal would reveal that it has lost its fence.
     async fn check_if_idle(&self, read: Result<(), Stop<O::Error>>) -> Result<(), Stop<O::Error>> {
         read?;
-        if self.backlog.hints().is_empty() { claim::check_held(&self.mirror.target).await } else { Ok(()) }
+        if self.backlog.hints().is_empty() { hold::check(&self.mirror.target).await } else { Ok(()) }
     }
 
     fn status(&self) -> Status {
@@ -274,6 +274,6 @@ impl<'m, O: Observer> Follower<'m, O> {
     /// Looks for a cause of failures that concerns the whole target.
     async fn check_target(&self) -> Result<(), Stop<O::Error>> {
         self.mirror.target.check_root().await?;
-        claim::check_held(&self.mirror.target).await
+        hold::check(&self.mirror.target).await
     }
 }

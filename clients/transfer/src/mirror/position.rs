@@ -1,4 +1,4 @@
-//! The *position* that a following mirror keeps in the user metadata of the target directory.
+//! The position that a following mirror keeps in the user metadata of the target directory.
 //!
 //! It is a cursor of the source's feed, saved before the changes up to it are applied. A source that does not know
 //! the cursor is older than the target. Unlike the state file, the position cannot get lost without the target.

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use hay_common::error::ErrorCode;
 
-use super::{Follower, Position};
+use super::{Follower, Position, hold};
 use crate::limits::MIRROR_POSITION_AGE_MAX;
-use crate::mirror::claim;
 use crate::mirror::events::{Event, Observer, Stop};
 use crate::mirror::pair::Mirror;
 use crate::mirror::position;
@@ -55,7 +54,7 @@ impl<O: Observer> Follower<'_, O> {
     /// Precedes each group of changes to the target, and saves the position unless it covers them. Without the
     /// fence, each of the changes would fail on its own.
     pub(super) async fn prepare_changes(&mut self) -> Result<(), Stop<O::Error>> {
-        claim::check_held(&self.mirror.target).await?;
+        hold::check(&self.mirror.target).await?;
         if self.position.is_outdated && !self.position.is_refused {
             self.save_position().await
         } else {

@@ -6,9 +6,8 @@ use futures::future::join_all;
 use hay_common::ids::ContentHash;
 use hay_transfer_types::Error;
 
-use super::Follower;
+use super::{Follower, hold};
 use crate::limits::MIRROR_SMALL_FILE_BYTES_MAX;
-use crate::mirror::claim;
 use crate::mirror::events::{Event, Observer, Stop};
 use crate::mirror::listings::Listings;
 use crate::mirror::pair::Mirror;
@@ -52,7 +51,7 @@ impl<O: Observer> Follower<'_, O> {
             Some(error) => Err(error.into()),
             None if has_failed => self.check_target().await,
             // The waiting jobs need no further round.
-            None if has_results => claim::check_held(&self.mirror.target).await,
+            None if has_results => hold::check(&self.mirror.target).await,
             None => Ok(()),
         }
     }
