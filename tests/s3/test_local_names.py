@@ -151,6 +151,34 @@ def test_change_of_case_does_not_end_an_exclusion(tenant, hay, disk):
     assert contents(disk / "d") == {"docs/private": "docs/private"}
 
 
+@on("exfat", RCLONE)
+def test_upload_keeps_what_the_disk_could_not_take(tenant, hay, sync, disk):
+    put(tenant, "A", "a", "Trip/n", "trip/only")
+    hay("sync", "--no-preserve", "hay:/d", disk / "d", code=6)
+    words = ["--delete", "--no-preserve", disk / "d", "hay:/d"]
+    assert sorted(failures(hay("sync", "--json", *words, code=6))) == ["a", "trip/", "trip/only"]
+    assert sync("--exclude", "/a", "--exclude", "/trip/", *words) == []
+    for name in ["A", "a", "Trip/n", "trip/only"]:
+        assert tenant.file("GET", f"d/{name}").text == name
+
+
+@on("exfat")
+def test_upload_follows_a_change_of_case(tenant, sync, disk):
+    put(tenant, "readme", "docs/a")
+    create(disk / "d", "README", "Docs/a")
+    changes = sync("--delete", "--no-preserve", disk / "d", "hay:/d")
+    assert changes == ["delete docs/", "delete docs/a", "delete readme", "upload Docs/a", "upload README"]
+
+
+def test_dry_run_writes_nothing(tenant, sync, tmp_path):
+    put(tenant, "A", "a")
+    (tmp_path / "out").mkdir()
+    os.utime(tmp_path / "out", (0, 0))
+    for target in ["out", "out/missing"]:
+        assert sync("--dry-run", "hay:/d", target) == ["download A", "download a"]
+    assert (tmp_path / "out").stat().st_mtime == 0
+
+
 @on("ntfs", "exfat")
 def test_python_reports_collisions_and_refused_names(tenant, disk):
     put(tenant, "A", "a", "why?", "z")

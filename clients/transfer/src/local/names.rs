@@ -28,6 +28,7 @@ pub enum Claim {
 /// recursive listing, because only the directories above the latest one are remembered. All methods block.
 pub struct LocalNames {
     root: PathBuf,
+    lookup: Lookup,
     /// Outermost first.
     open: Vec<Directory>,
     /// The latest directory that was refused, and the error for its contents.
@@ -37,7 +38,12 @@ pub struct LocalNames {
 impl LocalNames {
     /// `root` need not exist.
     pub fn new(root: &Path) -> Self {
-        Self { root: root.to_owned(), open: Vec::new(), refused: None }
+        Self { root: root.to_owned(), lookup: Lookup::Probing, open: Vec::new(), refused: None }
+    }
+
+    /// Never writes to the disk, and so finds only the collisions at entries that exist.
+    pub fn read_only(root: &Path) -> Self {
+        Self { lookup: Lookup::ReadOnly, ..Self::new(root) }
     }
 
     /// Reserves the local entry of a file, or of a directory if `relative` ends in a slash.
@@ -51,7 +57,8 @@ impl LocalNames {
             return Err(error.clone());
         }
         let (parent, name) = split(relative);
-        self.enter(parent).claim(name).map_err(|owner| self.collide(relative, &owner))
+        let lookup = self.lookup;
+        self.enter(parent).claim(name, lookup).map_err(|owner| self.collide(relative, &owner))
     }
 
     /// Gives up the latest claim, which was an alias of `listed`, because the download has that very name too.
@@ -63,20 +70,25 @@ impl LocalNames {
     /// The other spelling under which the disk lists `relative`, if any. Claims nothing.
     pub fn alias(&mut self, relative: &str) -> Option<String> {
         let (parent, name) = split(relative);
-        self.enter(parent).find(name).map(|(found, _)| found).filter(|found| found != name)
+        let lookup = self.lookup;
+        self.enter(parent).find(name, lookup).map(|(found, _)| found).filter(|found| found != name)
     }
 
     /// Whether renaming `listed` to its alias `relative` would change nothing, because the disk chooses the spelling.
     pub fn is_spelled_by_disk(&mut self, relative: &str, listed: &str) -> bool {
         let (parent, name) = split(relative);
+        if self.lookup == Lookup::ReadOnly {
+            return false;
+        }
         let spelled = self.enter(parent).probe(name).and_then(|probe| list(probe.path()));
         spelled.is_ok_and(|names| names.contains_key(&slot(listed)))
     }
 
     fn collide(&mut self, relative: &str, owner: &str) -> Error {
         let name = split(relative).1;
-        let cause = format!("this disk treats {name:?} and {owner:?} as one name; rename one of them");
-        let error = Error::new(ErrorKind::Conflict, format!("{cause}, or download to another disk"));
+        let cause =
+            format!("this disk treats {name:?} and {owner:?} as one name; rename or remove one of them");
+        let error = Error::new(ErrorKind::Conflict, format!("{cause}, or use another disk"));
         if relative.ends_with('/') {
             self.refused = Some((relative.to_owned(), error.clone()));
         }
@@ -99,6 +111,13 @@ impl LocalNames {
 pub fn split(relative: &str) -> (&str, &str) {
     let path = relative.strip_suffix('/').unwrap_or(relative);
     path.split_at(path.rfind('/').map_or(0, |slash| slash + 1))
+}
+
+/// How the disk is asked whether two names are equal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lookup {
+    Probing,
+    ReadOnly,
 }
 
 /// The state of one name in a directory.
@@ -170,8 +189,8 @@ impl Directory {
     }
 
     /// The error is the name that has claimed the entry.
-    fn claim(&mut self, name: &str) -> Result<Claim, String> {
-        let (found, state) = self.find(name).unwrap_or_else(|| (name.to_owned(), Slot::New));
+    fn claim(&mut self, name: &str, lookup: Lookup) -> Result<Claim, String> {
+        let (found, state) = self.find(name, lookup).unwrap_or_else(|| (name.to_owned(), Slot::New));
         match state {
             Slot::New if found != name => Err(found),
             Slot::New => {
@@ -187,7 +206,7 @@ impl Directory {
     }
 
     /// The listed or claimed name that the disk treats as equal to `name`.
-    fn find(&self, name: &str) -> Option<(String, Slot)> {
+    fn find(&self, name: &str, lookup: Lookup) -> Option<(String, Slot)> {
         let wanted = slot(name);
         if let Some(state) = self.slots.get(&wanted) {
             return Some((name.to_owned(), state.clone()));
@@ -198,6 +217,10 @@ impl Directory {
         let (key, state) = match similar.as_slice() {
             [] => return None,
             [only @ (_, Slot::Free | Slot::Claimed(_))] => exists(&self.path, name).then_some(*only)?,
+            _ if lookup == Lookup::ReadOnly => {
+                let listed = similar.iter().find(|(_, state)| !matches!(state, Slot::New))?;
+                exists(&self.path, name).then_some(*listed)?
+            }
             _ => {
                 // If the probe cannot be written, neither can the download, which reports the cause.
                 let probe = self.probe(name).ok()?;

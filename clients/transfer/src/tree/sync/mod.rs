@@ -22,6 +22,7 @@ use self::scan::Unreadable;
 use self::spelling::Spellings;
 use self::verified::Verified;
 use crate::file::download::downloader::Downloader;
+use crate::local::names::LocalNames;
 use crate::local::position;
 use crate::local::root::open_root;
 use crate::plan::renamed::RenamedFiles;
@@ -91,13 +92,21 @@ impl DirectorySync {
         let spellings = Spellings::default();
         let mut listings =
             Listings { source, target, review, target_exists, unreadable, spellings, started_ms };
-        if self.is_upload() {
+        let (is_upload, filter) = (self.is_upload(), self.options.filter.clone());
+        if is_upload && !self.options.delete {
             return Ok(Some(listings));
         }
-        let (root, filter) = (self.local.clone(), self.options.filter.clone());
+        let names = if is_upload || self.is_dry_run {
+            LocalNames::read_only(&self.local)
+        } else {
+            LocalNames::new(&self.local)
+        };
         let reconciled = tokio::task::spawn_blocking(move || {
-            listings.spellings =
-                spelling::reconcile(&root, &filter, &mut listings.source, &mut listings.target);
+            listings.spellings = if is_upload {
+                spelling::find_twins(names, &filter, &listings.source, &listings.target)
+            } else {
+                spelling::reconcile(names, &filter, &mut listings.source, &mut listings.target)
+            };
             listings
         });
         reconciled.await.map(Some).map_err(|panicked| Error::local(panicked.to_string()))

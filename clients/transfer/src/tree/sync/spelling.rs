@@ -1,10 +1,9 @@
-//! Matches the stored names of a download to the local entries, on a disk that treats some names as equal.
+//! Matches the stored names of a sync to the local entries, on a disk that treats some names as equal.
 //!
 //! A plan compares paths by their bytes. So the listing of the target gets the spellings of the source, and the source
 //! loses the names that cannot have a local entry of their own.
 
 use std::ops::Bound;
-use std::path::Path;
 
 use hay_transfer_types::Error;
 
@@ -12,12 +11,12 @@ use crate::local::names::{Claim, LocalNames, split};
 use crate::plan::filter::Filter;
 use crate::plan::sync::{Conflict, Node, Tree, name};
 
-/// What a download must do about names, besides its plan.
+/// What a sync must do about names, besides its plan.
 #[derive(Default)]
 pub struct Spellings {
     /// The local entries to rename, parents first.
     pub renames: Vec<Respelling>,
-    /// The selected entries of the source that are left out.
+    /// The selected stored entries that cannot have a local entry of their own.
     pub refused: Vec<(String, Error)>,
 }
 
@@ -28,9 +27,8 @@ pub struct Respelling {
     pub listed: String,
 }
 
-/// Adjusts both listings of a download into `root`. Blocks.
-pub fn reconcile(root: &Path, filter: &Filter, source: &mut Tree, target: &mut Tree) -> Spellings {
-    let mut names = LocalNames::new(root);
+/// Adjusts both listings of a download. Blocks.
+pub fn reconcile(mut names: LocalNames, filter: &Filter, source: &mut Tree, target: &mut Tree) -> Spellings {
     let mut spellings = Spellings::default();
     for (path, node) in source.iter() {
         let parent = split(path).0;
@@ -73,7 +71,29 @@ pub fn reconcile(root: &Path, filter: &Filter, source: &mut Tree, target: &mut T
     spellings
 }
 
-/// Whether the download writes this entry of the source, or something in it.
+/// Finds the names in the target of an upload that share a local entry. The source can have only one of them, so the
+/// absence of the other does not mean that it was deleted. Blocks.
+pub fn find_twins(mut names: LocalNames, filter: &Filter, source: &Tree, target: &Tree) -> Spellings {
+    let mut spellings = Spellings::default();
+    if target.keys().all(|path| source.contains_key(path)) {
+        return spellings;
+    }
+    for (path, _) in target.iter().filter(|(path, node)| is_written(target, filter, path, node)) {
+        let is_stored = |listed: &str| {
+            let twin = format!("{}{listed}", split(path).0);
+            target.contains_key(&twin) || target.contains_key(&format!("{twin}/"))
+        };
+        let error = match names.claim(path) {
+            Ok(Claim::Alias(listed)) if is_stored(&listed) => names.cede(path, &listed),
+            Ok(_) => continue,
+            Err(error) => error,
+        };
+        spellings.refused.push((path.clone(), error));
+    }
+    spellings
+}
+
+/// Whether the sync selects this stored entry, or something in it.
 fn is_written(source: &Tree, filter: &Filter, path: &str, node: &Node) -> bool {
     let is_selected = |(path, node): (&str, &Node)| match node {
         Node::File(_) => filter.selects(path, false),
