@@ -52,12 +52,11 @@ def test_suggested_commands_do_not_read_a_namespace_as_a_flag(tenant, tmp_path):
     path = f"/shared/{name}"
     tenant.native("POST", "namespaces", json={"path": path, "members": [{"tenant": invited.name}]})
 
-    outputs = [
-        hay(invited, *command) for command in [("shared",), ("ls", path), ("encryption", "show", path)]
-    ]
+    commands = [("shared",), ("mkdir", f"{path}/new"), ("encryption", "show", path)]
+    outputs = [hay(invited, *command) for command in commands]
     [join] = {re.search("hay namespace join [^`\n]*", output)[0].strip() for output in outputs}
     hay(invited, *shell_words(join, tmp_path))
-    assert "hay namespace join" not in hay(invited, "ls", path)
+    assert name in hay(invited, "ls", "/shared")
 
 
 def test_listings_escape_direction_overrides_but_not_letters(tenant):
