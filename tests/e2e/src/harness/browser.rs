@@ -28,6 +28,8 @@ const ARGUMENTS: &[&str] = &[
     "--disable-component-update",
     "--disable-sync",
     "--window-size=1360,1000",
+    // On a busy machine, Chromium would otherwise log that the network is slow.
+    "--force-effective-connection-type=4G",
     // No request can leave this machine.
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
 ];
