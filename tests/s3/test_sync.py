@@ -191,7 +191,7 @@ def test_delete_keeps_what_may_not_be_meant(tenant, s3, bucket, hay, sync, tmp_p
     for key in keys:
         s3.put_object(Bucket=bucket, Key=key)
     (tmp_path / "d").mkdir()
-    sides = ["--delete", "d", f"hay:/{bucket}"]
+    sides = ["--delete", "--yes", "d", f"hay:/{bucket}"]
     assert "old/logs/x" in hay("sync", "--include=logs/x", *sides, code=2).stderr
     assert stored(tenant, bucket) == keys
     assert sync("--include=/logs/x", *sides) == ["delete logs/x"]

@@ -372,8 +372,11 @@ fn run_without_changes_is_one_listing_and_other_trees_are_left_alone() {
     sides.hay(&["link", "/tenant:other/docs", "/link"]).ok();
     (sides.stored, sides.up) = ("hay:/".to_owned(), sides.dir.path().join("root"));
     create(&sides.up, &["link/x", "shared/team/x", "tenant:other/docs/x"]);
-    let output =
-        sides.upload(&["--delete"]).assert_fails_with(&["link: ", "shared/team: ", "another tenant"]);
+    let output = sides.upload(&["--delete", "--yes"]).assert_fails_with(&[
+        "link: ",
+        "shared/team: ",
+        "another tenant",
+    ]);
     assert_eq!(changes(&output), NONE);
     fs::remove_dir_all(&sides.up).unwrap();
     fs::create_dir(&sides.up).unwrap();
