@@ -4,8 +4,10 @@ import os
 from datetime import datetime, timedelta
 
 import pytest
+from botocore.exceptions import ClientError
 
 from harness import Tenant, unique
+from test_lifecycle import set_rules
 from test_open_files import read
 from test_undo import hay
 
@@ -65,3 +67,21 @@ def test_kept_files_take_no_quota_and_are_bounded(tenant, partner, name):
         partner.file("PUT", f"shared/{name}/{number}", data=os.urandom(1000))
         partner.file("DELETE", f"shared/{name}/{number}")
     assert [item["path"][-1] for item in trash(tenant, name)] == list("76543")
+
+
+def test_move_out_in_a_mount_is_a_delete(tenant, partner, name, new_mount):
+    tenant.file("PUT", f"shared/{name}/d/f", data=b"work")
+    new_mount(partner).shell(f"mv shared/{name}/d taken")
+    assert read(partner, "taken/f") == b"work"
+    hay(tenant, "trash", "restore", f"/shared/{name}", "--since", "1h")
+    assert read(tenant, f"shared/{name}/d/f") == b"work"
+
+
+def test_editor_cannot_shorten_the_day(tenant, partner, name):
+    tenant.file("PUT", f"shared/{name}/f", data=b"work")
+    partner.file("DELETE", f"shared/{name}/f")
+    partner.file("PUT", f"shared/{name}/f", data=b"other")
+    partner.s3.delete_object(Bucket=f"shared--{name}", Key="f", VersionId="null")
+    with pytest.raises(ClientError):
+        set_rules(partner.s3, f"shared--{name}", {"Expiration": {"Days": 1}})
+    assert [read(tenant, item["address"]) for item in trash(tenant, name)] == [b"other", b"work"]
