@@ -1,6 +1,7 @@
 """`hay migrate` from another tenant: unusual keys, faults, and what it refuses."""
 
 import itertools
+import json
 import re
 import shutil
 import threading
@@ -118,6 +119,61 @@ def test_lasting_damage_without_a_checksum_is_named_until_it_is_repaired(migrati
     put(old, "first", b"repaired")
     assert migration.run("--finish")["finished"]
     assert_equal(old, tenant)
+
+
+def test_lasting_damage_in_an_upload_of_one_part_is_named(migration, old):
+    put_parts(old.s3, "data", "one-part", {1: 100}, ServerSideEncryption="AES256")
+
+    def corrupt(exchange):
+        if exchange.status == 206 and exchange.path == "/data/one-part":
+            exchange.body = exchange.body[::-1]
+
+    migration.source.hook = corrupt
+    for flags in ([], ["--finish"]):
+        assert "data/one-part" in notes(migration.run(*flags, code=6), "unverified")
+
+
+def test_an_etag_that_admits_to_be_no_md5_needs_no_flag(migration, old, tenant):
+    etag = old.s3.head_object(Bucket="data", Key="first")["ETag"].strip('"')
+
+    def replace_etag(exchange):
+        exchange.body = exchange.body.replace(etag.encode(), b"0" * 32 + b"-1")
+        exchange.headers.pop("x-amz-mp-parts-count", None)
+        if "etag" in exchange.headers:
+            exchange.headers["etag"] = f'"{"0" * 32}-1"'
+
+    migration.source.hook = replace_etag
+    assert migration.run("--finish")["finished"]
+    assert tenant.get("data", "first") == b"bytes"
+
+
+def test_a_resumed_final_step_remembers_that_something_was_left_out(migration, old):
+    old.s3.put_bucket_tagging(Bucket="data", Tagging={"TagSet": [{"Key": "team", "Value": "a"}]})
+    put(old, "long-type")
+
+    def lengthen(exchange):
+        if exchange.path == "/data/long-type":
+            exchange.headers["content-type"] = "a/" + "x" * 254
+
+    migration.source.hook = lengthen
+    migration.kill_at(lambda exchange: "/data?tagging" in exchange.path, "--finish", "--allow-incomplete")
+    assert "interrupted" in notes(migration.run("--finish", code=6), "left_out")
+    report = migration.run("--finish", "--allow-incomplete")
+    assert report["finished"] and report["left_out"]
+
+
+def test_the_dry_run_names_a_public_policy_that_is_older_than_its_block(migration, old):
+    bucket = unique("web")
+    old.s3.create_bucket(Bucket=bucket)
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
+    statement["Resource"] = f"arn:aws:s3:::{bucket}/*"
+    old.s3.put_bucket_policy(
+        Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    )
+    old.s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration={"BlockPublicPolicy": True})
+    for mode in ("--dry-run", "--finish"):
+        assert "BlockPublicPolicy" in notes(migration.run(mode, code=6), "left_out")
+    assert migration.run("--finish", "--allow-incomplete")["finished"]
 
 
 def test_an_event_hold_is_named_before_the_final_step_and_becomes_a_legal_hold(migration, old, tenant):

@@ -128,14 +128,9 @@ impl Attributes {
         else {
             return false;
         };
-        let is_comparable = match claimed.parts {
-            // The target has verified a checksum that came with the object.
-            0 => self.checksum.is_empty(),
-            // Some stores give the suffix `-1` to an object for which they have no MD5.
-            1 => false,
-            _ => true,
-        };
-        is_comparable
+        // The target verifies the checksum of an object that is not sent in parts.
+        let is_verified = found.parts == 0 && !self.checksum.is_empty();
+        !is_verified
             && !self.has_opaque_etag
             && copy.size > 0
             && claimed.parts == found.parts

@@ -26,6 +26,11 @@ pub(crate) async fn finish(
     let capabilities = tenant.capabilities().await?;
     let has_begun = !tenant.record.in_phase(Phase::Finishing).is_empty();
     let obstacle = if has_begun {
+        // No pass may follow, so what the last one found cannot be named again.
+        if tenant.record.has_gaps {
+            let text = "all that it named as left out or unverified".to_owned();
+            run.reporter.left_out(Note::new("the interrupted --finish".to_owned(), text));
+        }
         preflight(run, &capabilities, buckets).await?
     } else {
         accounts.apply(run, ApplyMode::Check).await?;
@@ -36,6 +41,8 @@ pub(crate) async fn finish(
         return Ok(());
     }
     if !has_begun {
+        let counts = run.reporter.report.lock().counts;
+        tenant.record.has_gaps = counts.left_out + counts.unverified > 0;
         for bucket in buckets {
             tenant.record.set_phase(&bucket.name, &run.source.url, Phase::Finishing);
         }
@@ -143,7 +150,8 @@ async fn add_setting(run: Run<'_>, bucket: &Bucket, document: &Document) -> Resu
                     bucket.name
                 )));
             }
-            differs(format!("the setting `{name}` is not copied: {error}"));
+            let text = format!("the setting `{name}` is not copied: {error}");
+            run.reporter.left_out(Note::on_bucket(&bucket.name, text));
             Ok(())
         }
         result => result.map_err(|error| error.about(format!("cannot set `{name}`"))),

@@ -11,6 +11,7 @@ use crate::report::Note;
 use crate::run::Run;
 use crate::s3::{Listing, ListingKind, Resource};
 use crate::settings::Bucket;
+use crate::source::resource_of;
 use crate::transfer;
 use crate::version::{Mapping, NULL_ID, Version};
 
@@ -206,7 +207,7 @@ impl Updater<'_> {
             target.put_document(&object.subresource("tagging"), tags::write(&wanted.tags)).await?;
             reporter.report.lock().counts.retagged_versions += 1;
         }
-        if wanted.is_contradicted_by(copy) {
+        if source.is_in_doubt(&resource_of(self.bucket, key, original), &wanted, copy).await? {
             reporter.unverified(&self.bucket.name, key, &original.id);
         }
         for text in wanted.differences {

@@ -55,6 +55,15 @@ impl Preflight<'_> {
         {
             self.reporter.failed(note(format!("its default retention {cause}")));
         }
+        if let Some(Setting::PublicAccessBlock(Some(block))) = bucket.setting(SettingKind::PublicAccessBlock)
+            && let Some(Setting::Policy(Some(document))) = bucket.setting(SettingKind::Policy)
+            && block.block_public_policy
+            && document.policy.is_public()
+        {
+            let text =
+                "its policy is public, which its BlockPublicPolicy forbids; remove either in the source";
+            self.reporter.left_out(note(text.to_owned()));
+        }
         if let Some(Setting::Notifications(rules)) = bucket.setting(SettingKind::Notifications)
             && let Some(rule) = rules.iter().find(|rule| !self.target.webhook_targets.contains(&rule.target))
         {

@@ -15,6 +15,9 @@ pub(crate) struct Record {
     /// The names of the keys that runs have created, and may not have revoked.
     pub keys: Vec<String>,
     pub buckets: BTreeMap<String, BucketRecord>,
+    /// Whether the latest final step began with something left out or unverified.
+    #[serde(default)]
+    pub has_gaps: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -144,6 +144,25 @@ impl Source {
         Attributes::parse(&response, tags)
     }
 
+    /// Whether `copy` casts doubt on the bytes of `object`, which has these attributes.
+    pub async fn is_in_doubt(
+        &self,
+        object: &Resource,
+        attributes: &Attributes,
+        copy: &Version,
+    ) -> Result<bool> {
+        let is_contradicted = attributes.is_contradicted_by(copy);
+        if !is_contradicted || !attributes.etag.ends_with("-1") {
+            return Ok(is_contradicted);
+        }
+        // Some stores give this suffix to an object for which they have no MD5. Only a real upload has parts.
+        match self.reader.head(&object.with("partNumber", "1")).await {
+            Ok(response) => Ok(response.contains_key("x-amz-mp-parts-count")),
+            Err(error) if error.status().is_some() && !error.is_transient() => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
     async fn explain(&self, object: &Resource, head_error: Error) -> Error {
         match head_error.status() {
             Some(404 | 405) => Error::SourceChanged,

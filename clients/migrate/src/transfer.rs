@@ -40,7 +40,7 @@ pub(crate) async fn copy(
         true => Box::pin(transfer.in_parts(&bucket.name, key)).await?,
         false => Box::pin(transfer.whole()).await?,
     };
-    if transfer.attributes.is_contradicted_by(&copy) {
+    if run.source.is_in_doubt(&transfer.object, &transfer.attributes, &copy).await? {
         run.reporter.unverified(&bucket.name, key, &original.id);
     }
     for text in transfer.attributes.differences {
