@@ -171,6 +171,7 @@ def test_every_s3_write_is_refused_whatever_the_policy(tenant, s3, bucket, versi
         s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": versioning})
     old = s3.put_object(Bucket=bucket, Key="a", Body=b"old")
     s3.put_object(Bucket=bucket, Key="a", Body=b"a")
+    s3.put_object(Bucket=bucket, Key="marker/")
     upload = Upload(s3, bucket)
     part = upload.part(1, b"part")
     set_fence(tenant, f"/{bucket}")
@@ -178,12 +179,15 @@ def test_every_s3_write_is_refused_whatever_the_policy(tenant, s3, bucket, versi
         s3.get_bucket_policy(Bucket=bucket)
     put_policy(s3, bucket, statement("Allow", f"arn:aws:iam::{tenant.name}:root", "s3:*", f"{bucket}/*"))
     start, file = position(tenant), {"Bucket": bucket, "Key": "a"}
+    tags = {"TagSet": [{"Key": "a", "Value": "b"}]}
     writes = [
         lambda: s3.put_object(**file, Body=b"new"),
         lambda: s3.put_object(**file, Body=os.urandom(100_000)),
         lambda: s3.put_object(Bucket=bucket, Key="folder/"),
         lambda: s3.copy_object(Bucket=bucket, Key="b", CopySource=file),
-        lambda: s3.put_object_tagging(**file, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]}),
+        lambda: s3.put_object_tagging(**file, Tagging=tags),
+        lambda: s3.put_object_tagging(**file, VersionId=old.get("VersionId", "null"), Tagging=tags),
+        lambda: s3.put_object_tagging(Bucket=bucket, Key="marker/", Tagging=tags),
         lambda: s3.delete_object(**file),
         lambda: s3.delete_object(**file, VersionId=old.get("VersionId", "null")),
         lambda: upload.complete(part),
@@ -293,6 +297,23 @@ def test_excluded_paths_belong_to_the_other_writers(tenant, s3):
         assert not rename(tenant, "data/copy/src/", "data/copy/lib/", writer)
 
 
+def test_a_recursive_delete_spares_an_excluded_empty_directory(tenant):
+    store(tenant, FILES)
+    set_fence(tenant, "/data/copy", exclude=["cache/"])
+    run = claim(tenant, "/data/copy")
+    assert put(tenant, "data/copy/sub/cache/", data=b"") and not remove(tenant, "data/copy/sub/", run)
+    assert remove(tenant, "data/copy/sub/cache/") and remove(tenant, "data/copy/sub/", run)
+    refusal = send(tenant, "DELETE", "files/data/", params={"recursive": "true"})
+    assert "/data/copy/" in refusal.text
+
+
+def test_a_tree_has_few_patterns_and_can_still_be_promoted(tenant):
+    store(tenant, FILES)
+    set_fence(tenant, "/data/copy", exclude=["x"] * 1024)
+    set_fence(tenant, "/data/zone", exclude=["x"], expect=413)
+    set_fence(tenant, "/data/copy", "promoted", exclude=["x"] * 1024)
+
+
 def test_nested_mirrors_share_no_path(tenant):
     store(tenant, FILES)
     set_fence(tenant, "/data/copy")
@@ -318,6 +339,7 @@ def test_owners_set_a_fence_and_its_user_claims_it(tenant):
         set_fence(key, "/data/copy", expect=403)
     set_fence(tenant, "/data/missing", expect=404)
     set_fence(owner, "/data/copy", user=mirror.user)
+    owner.native("PUT", "fence", params={"path": "/data/copy"}, json={}, expect=400)
     claim(editor, "/data/copy", expect=403)
     assert put(mirror, "data/copy/a", claim(mirror, "/data/copy")) and not put(mirror, "data/copy/a")
     new_key = tenant.new_key(user=mirror.user)

@@ -61,8 +61,11 @@ pub struct FenceStatus {
 /// Sets, changes or releases a directory's fence. Any change ends the claim of its mirror.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(extend("required" = ["fence"]))]
 pub struct SetFenceRequest {
-    /// Null or omitted releases the directory.
+    /// Null releases the directory.
+    // Without this, serde takes an omitted field for null.
+    #[serde(deserialize_with = "Option::deserialize")]
     pub fence: Option<FenceSettings>,
     /// The request fails unless the fence has this revision. 0 stands for no fence.
     pub if_revision: Option<u64>,

@@ -438,6 +438,8 @@ pub const QUOTA_SCAN_ROWS_MAX: u32 = 2_000;
 pub const MIRROR_FENCES_MAX: usize = 256;
 /// The id, user, source and patterns of one fence together.
 pub const MIRROR_FENCE_TEXT_BYTES_MAX: usize = 4 * KIB;
+/// The patterns of all fences of one tree. Each of its writes parses them, while other tenants' commands wait.
+pub const MIRROR_FENCE_PATTERNS_MAX: usize = 1_024;
 /// The rows that one query reads to measure a bucket.
 pub const SIZE_SCAN_ROWS_MAX: usize = 10_000;
 /// The buckets in one page of summaries.

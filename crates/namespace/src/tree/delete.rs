@@ -21,6 +21,7 @@ use crate::tree::buckets::{self, record_bucket_deleted};
 use crate::tree::directory::{check_condition, check_no_directory_conflict, check_no_file_conflict};
 use crate::tree::feed::append_events;
 use crate::tree::follow::check_no_link;
+use crate::tree::mirror_fences;
 use crate::tree::saved::trash;
 use crate::tree::versioning::native::{retain_versions, versioning_at};
 
@@ -82,6 +83,11 @@ pub(crate) fn delete(
         .iter()
         .map(|(key, entry)| removal(key, entry, more || keys::entry_path(key) == request.path.as_bytes()))
         .collect();
+    if path.is_directory() {
+        // The directory itself goes last, but the delete must not begin if a fence would stop it there.
+        let below = records.iter().map(|(change, _)| change.path());
+        mirror_fences::admit_removal(context, tenant, [path.as_str()].into_iter().chain(below))?;
+    }
     let mut markers = BTreeMap::new();
     let to_remove = retain_versions(context, tenant, path, to_remove, &mut markers)?;
     for (change, event) in &mut records {

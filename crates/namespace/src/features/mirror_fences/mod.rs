@@ -13,7 +13,9 @@ use crate::access::audit::{
 use crate::access::permissions::{Requester, RequiredAccess, authorize_for};
 use crate::command::{Caller, Context};
 use crate::contents::policy::check_directory;
-use crate::limits::{AUDIT_PERMISSIONS_KEPT_MAX, MIRROR_FENCE_TEXT_BYTES_MAX, MIRROR_FENCES_MAX};
+use crate::limits::{
+    AUDIT_PERMISSIONS_KEPT_MAX, MIRROR_FENCE_PATTERNS_MAX, MIRROR_FENCE_TEXT_BYTES_MAX, MIRROR_FENCES_MAX,
+};
 use crate::rows::{OpResult, Rows, RowsError, refuse, unless_refused};
 use crate::schema::mirror_fences::{FencedDirectory, MirrorFencesRow};
 use crate::schema::path::EntryPath;
@@ -90,6 +92,15 @@ fn check_settings(fences: &MirrorFencesRow, path: &str, settings: &FenceSettings
     let others = || fences.directories.iter().filter(|other| other.path != path);
     if fences.find(path).is_none() && others().count() >= MIRROR_FENCES_MAX {
         let text = format!("a tree can have at most {MIRROR_FENCES_MAX} fences; release one first");
+        return refuse(ErrorCode::TooLarge, text);
+    }
+    let all_settings = others().map(|other| &other.fence.settings).chain([settings]);
+    if all_settings.map(|one| one.include.len() + one.exclude.len()).sum::<usize>()
+        > MIRROR_FENCE_PATTERNS_MAX
+    {
+        let text = format!(
+            "the fences of a tree can have {MIRROR_FENCE_PATTERNS_MAX} patterns together; use fewer patterns"
+        );
         return refuse(ErrorCode::TooLarge, text);
     }
     // Nothing may prevent a promotion, or the demotion of a source that lies in another mirror's target.

@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 use crate::command::Context;
 use crate::rows::{Order, RenameOverlay, Rows, RowsError, TreeView, Walk, entry_at};
 use crate::schema::keys::{self, Family};
+use crate::schema::path::EntryPath;
 use crate::schema::s3::buckets::{BucketSettings, Document, PolicyRow, PolicyTextRow, bucket, bucket_in};
 use crate::schema::values::{Attribute, Row};
 use crate::tree::mirror_fences::{load, store};
@@ -31,9 +32,9 @@ struct Bucket {
     settings: BucketSettings,
 }
 
-/// A fence, and the path of its directory below the bucket.
+/// A fence, and the path of its directory.
 struct Converted {
-    prefix: String,
+    path: String,
     settings: FenceSettings,
 }
 
@@ -68,9 +69,8 @@ fn convert_policy(context: &mut Context<'_, '_>, target: Bucket) -> Result<(), R
     let mut kept = Vec::new();
     // The parsed policy has one statement for each written one, in the same order.
     for (json, parsed) in written.into_iter().zip(std::mem::take(&mut policy.statements)) {
-        match parse_statement(&json) {
-            Some(Converted { prefix, settings }) => {
-                let path = format!("{}/{prefix}", target.settings.name);
+        match parse_statement(&json, &target.settings.name) {
+            Some(Converted { path, settings }) => {
                 let settings = with_mark(context.batch, target.tenant, &path, settings)?;
                 fences.insert(&path, target.tenant, settings);
             }
@@ -117,12 +117,14 @@ fn parse_document(text: &str) -> Option<Map<String, Value>> {
     serde_json::from_str(text.trim_start_matches('\u{feff}')).ok()
 }
 
-fn parse_statement(statement: &Value) -> Option<Converted> {
+fn parse_statement(statement: &Value, bucket_name: &str) -> Option<Converted> {
     let sid = statement.get("Sid")?.as_str()?.strip_prefix(SID_PREFIX)?;
     let (role, rest) = sid.split_once(':')?;
     let (id, user) = rest.split_once(':')?;
     let (_, pattern) = statement.pointer("/Resource/0")?.as_str()?.split_once('/')?;
-    let prefix = pattern.strip_suffix("?*").filter(|prefix| prefix.is_empty() || prefix.ends_with('/'))?;
+    let path = format!("{bucket_name}/{}", pattern.strip_suffix("?*")?);
+    // No request could release a fence on an invalid path, so such a statement stays in the policy.
+    EntryPath::directory(&path).ok()?;
     let settings = FenceSettings {
         role: ROLES.into_iter().find(|known| known.name() == role)?,
         id: id.to_owned(),
@@ -132,7 +134,7 @@ fn parse_statement(statement: &Value) -> Option<Converted> {
         exclude: Vec::new(),
     };
     let is_denial = statement.get("Effect")?.as_str()? == "Deny";
-    is_denial.then(|| Converted { prefix: prefix.to_owned(), settings })
+    is_denial.then(|| Converted { path, settings })
 }
 
 /// A bucket has its row of settings only while one differs from its default.

@@ -12,6 +12,7 @@ use crate::schema::s3::objects::history;
 use crate::schema::values::{EntryRow, FileSummary, MIGRATION_SINCE, TreeChange};
 use crate::tree::feed::append_changes;
 use crate::tree::labels;
+use crate::tree::mirror_fences;
 use crate::tree::versioning::history::Version;
 use crate::tree::versioning::lock;
 
@@ -35,6 +36,10 @@ pub(crate) fn update(
     if entry.delete_marker {
         let code = if object.version.is_some() { S3Code::MethodNotAllowed } else { S3Code::NoSuchKey };
         return code.fail(format_args!("this version of {key:?} is a delete marker; name another version"));
+    }
+    // The tags of an old version or a folder marker make no record in the feed.
+    if matches!(update, ObjectUpdate::PutTags(_) | ObjectUpdate::DeleteTags) {
+        mirror_fences::admit(context.batch, bucket.tenant, &path, None)?;
     }
     let mut attributes = entry.object().cloned().unwrap_or_default();
     match update {

@@ -1,7 +1,7 @@
 //! Enforces the fences of mirrors' targets (docs/design/failover.md).
 //!
-//! At the end of a client's command, its change-feed records are compared with the tree's fences, so no operation
-//! can forget the check. A refusal rolls the command back.
+//! At the end of a client's command, its change-feed records are compared with the tree's fences, and a refusal
+//! rolls the command back. An operation that changes an entry without a record must check it itself.
 
 mod rules;
 
@@ -66,12 +66,25 @@ pub(crate) fn run_of(context: &Context<'_, '_>) -> Option<MirrorRun> {
     Some(MirrorRun { principal, number: context.mirror_run? })
 }
 
-/// The early check of a write at `path`, before its bytes are received.
+/// Checks a write at `path` before its bytes are received, or one for which the feed may get no record.
 ///
 /// # Errors
 /// `forbidden`.
 pub(crate) fn admit(rows: &dyn Rows, tenant: TenantId, path: &str, run: Option<MirrorRun>) -> OpResult<()> {
     rules_of(rows, tenant)?.check(path, Effect::Write, run)
+}
+
+/// Checks the removal of entries for which the feed may get no record.
+///
+/// # Errors
+/// `forbidden`.
+pub(crate) fn admit_removal<'p>(
+    context: &Context<'_, '_>,
+    tenant: TenantId,
+    paths: impl IntoIterator<Item = &'p str>,
+) -> OpResult<()> {
+    let (rules, run) = (rules_of(context.batch, tenant)?, run_of(context));
+    paths.into_iter().try_for_each(|path| rules.check(path, Effect::Remove, run))
 }
 
 /// Whether a fence keeps a directory that S3 would remove with its last object.
@@ -97,10 +110,6 @@ pub(crate) fn enforce(context: &Context<'_, '_>, action: &Action) -> OpResult<()
         let rules = rules_of(context.batch, tenant)?;
         if rules.is_empty() && run.is_none() {
             continue;
-        }
-        // A recursive delete takes several commands, and must not begin if a fence would stop it later.
-        if let Action::Delete(delete) | Action::ContinueDelete(_, delete) = action {
-            rules.check(&delete.path, Effect::Remove, run)?;
         }
         let mut changes = Vec::new();
         for key in record_keys {

@@ -87,12 +87,15 @@ impl Rules {
 
     pub fn check(&self, path: &str, effect: Effect, run: Option<MirrorRun>) -> OpResult<()> {
         let text = match run {
-            None if self.admit_other(path, effect) => return Ok(()),
+            None => {
+                let Some(rule) = self.refusing_others(path, effect) else { return Ok(()) };
+                let fenced = format!("/{}", rule.directory.path);
+                format!(
+                    "{path:?} is protected by the fence of a mirror or a failover on {fenced:?}; write at the site that \
+                     accepts writes, or have an owner promote or release the fenced directory"
+                )
+            }
             Some(run) if self.admit_mirror(path, effect, run) => return Ok(()),
-            None => format!(
-                "{path:?} is protected by the fence of a mirror or a failover; write at the site that accepts \
-                 writes, or have an owner promote or release the fenced directory"
-            ),
             Some(_) => format!(
                 "this run of the mirror holds no fence that lets it change {path:?}; check the fence's patterns, \
                  and whether it was released, promoted or claimed by another run"
@@ -101,10 +104,10 @@ impl Rules {
         refuse(ErrorCode::Forbidden, text)
     }
 
-    fn admit_other(&self, path: &str, effect: Effect) -> bool {
-        self.0.iter().all(|rule| {
-            rule.directory.fence.settings.role == FenceRole::Promoted
-                || matches!(rule.writers(path, effect), Writers::Unfenced | Writers::Both)
+    fn refusing_others(&self, path: &str, effect: Effect) -> Option<&Rule> {
+        self.0.iter().find(|rule| {
+            rule.directory.fence.settings.role != FenceRole::Promoted
+                && matches!(rule.writers(path, effect), Writers::Holder | Writers::Neither)
         })
     }
 
