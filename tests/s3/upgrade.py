@@ -28,6 +28,7 @@ from machines.workloads import Stock
 from mounts import environment as client_variables
 from observed import eventually
 from servers import ROOT, Server, hay_binary
+from sites import Sites
 from test_access import audited, grant, put_policy, statement
 from test_mirror_fence import claim, fence_of, put
 from test_sessions import allow, readable, session
@@ -477,3 +478,28 @@ def test_failover_statements_become_fences(engine):
                 tenant.get("mixed", "secret")
             with fails("NoSuchBucketPolicy"):
                 tenant.s3.get_bucket_policy(Bucket="plain")
+
+
+def test_a_mirror_continues_with_its_converted_fence_and_its_old_state(tmp_path, monkeypatch):
+    with tempfile.TemporaryDirectory(prefix="hay-upgrade-") as parent:
+        os.chmod(parent, 0o755)
+        with OldServer(Path(parent) / "server") as server, Sites(server, server, tmp_path) as sites:
+            user = sites.target.new_user()
+            sites.save_profile("mirror", user)
+            sites.target.file("PUT", "copy/")
+            grant(sites.target, "/copy", user, "editor")
+            assert put(sites.source, "data/old")
+            with monkeypatch.context() as patch:
+                patch.setattr("sites.hay_binary", lambda: OLD_BINARY)
+                sites.hay("failover", "protect", "target:/copy", "--mirror-user", user.user)
+                mirror = sites.mirror(
+                    "--delete", "--exclude", "*.tmp", sides=("source:/data", "mirror:/copy")
+                )
+            with mirror.stopped():
+                server.kill()
+                server.binary = hay_binary()
+                server.restart()
+                eventually(lambda: fence_of(sites.target, "/copy"))
+            assert put(sites.source, "data/new") and not put(sites.target, "copy/own")
+            mirror.settle()
+            assert set(sites.copied()) == {"old", "new"}
