@@ -118,6 +118,42 @@ def test_a_second_mirror_takes_over_but_a_run_without_changes_does_not(sites):
     assert "fence_lost" in first.wait_for_exit(1)
 
 
+def test_a_mistyped_single_run_leaves_the_mirrors_claim_and_position_alone(sites):
+    put(sites.source, "data/a")
+    put(sites.source, "other/b")
+    failover(sites, *PROTECT)
+    sites.sync()
+    position = sites.target.native("GET", "entries/copy/").json()["metadata"]["hay-mirror-position"]
+    fence = sites.fence_of(sites.target, "/copy/")
+    assert sites.spawn("sync", "--delete", "--yes", "source:/other", SIDES[1]).wait() != 0
+    assert sites.fence_of(sites.target, "/copy/") == fence
+    assert sites.target.native("GET", "entries/copy/").json()["metadata"]["hay-mirror-position"] == position
+    sites.assert_equal()
+
+
+def test_a_single_run_without_the_fences_patterns_deletes_no_excluded_file(sites):
+    put(sites.source, "data/a")
+    failover(sites, *PROTECT, "--exclude", "*.tmp")
+    sites.sync("--exclude", "*.tmp")
+    assert put(sites.target, "copy/own.tmp")
+    assert "writable" in sites.hay("sync", "--delete", *SIDES, code=1)[1]
+    assert set(sites.copied()) == {"a", "own.tmp"}
+
+
+def test_protect_says_when_the_target_becomes_read_only(sites):
+    put(sites.source, "data/a")
+    assert step(failover(sites, *PROTECT), "read_only")["directory"] == SIDES[1]
+
+
+def test_protect_escapes_names_and_accepts_the_default_profile(sites):
+    put(sites.source, "data/a")
+    put(sites.source, "copy/own\u202etxt")
+    stdout, _ = sites.hay("failover", "protect", "hay:/copy", "--source", "hay:/data", "--yes")
+    assert "own" in stdout and "\u202e" not in stdout
+    sites.sync(sides=("hay:/data", "hay:/copy"))
+    assert not put(sites.source, "copy/late")
+
+
 def test_a_state_file_with_the_fields_of_an_earlier_release_opens(sites, tmp_path):
     mirror = sites.mirror()
     with mirror.stopped():

@@ -74,9 +74,9 @@ async fn run_once(command: Command) -> Result<Exit, CommandError> {
     let Command { args, source, target, settings, out, clock } = command;
     let started = clock.monotonic();
     let mirror = Mirror::connect(source, target, settings, clock.clone()).await.map_err(command_error)?;
-    if mirror.is_target_promoted() {
+    if let Some(refusal) = mirror.single_run_refusal() {
         let labels = [mirror.source.label.clone(), mirror.target.label.clone()];
-        return Err(stop_error(Stop::Refused(Refusal::Promoted), &labels));
+        return Err(stop_error(Stop::Refused(refusal), &labels));
     }
     let listings = mirror.list().await.map_err(command_error)?;
     let review = mirror.review_source().await.map_err(command_error)?;
@@ -135,8 +135,9 @@ async fn follow(command: Command, state: &Path) -> Result<Exit, CommandError> {
 
 fn stop_error(stop: Stop<CommandError>, [source, target]: &[String; 2]) -> CommandError {
     let directories = format!("{} --source {}", shell::word(target), shell::word(source));
-    let protect =
-        format!("Run `hay failover protect {directories}` with a manager's profile, and the mirror's user and patterns");
+    let protect = format!(
+        "Run `hay failover protect {directories}` with a manager's profile, and the mirror's user and patterns"
+    );
     let (code, message) = match stop {
         Stop::Failed(error) => return command_error(error),
         Stop::Observer(error) => return error,
@@ -165,9 +166,7 @@ fn stop_error(stop: Stop<CommandError>, [source, target]: &[String; 2]) -> Comma
         ),
         Stop::Refused(Refusal::OtherSource) => (
             "fence_mismatch",
-            format!(
-                "{target} is fenced for another source than {source}; check both paths. {protect}"
-            ),
+            format!("{target} is fenced for another source than {source}; check both paths. {protect}"),
         ),
         Stop::Refused(Refusal::OtherPatterns) => (
             "fence_mismatch",

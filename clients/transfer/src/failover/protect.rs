@@ -72,7 +72,12 @@ impl Review<'_> {
         }
         let previous = target.fence().cloned();
         target.set_fence(with_role(fence, FenceRole::Protecting)).await?;
-        let admitted = match self.ask(target, &accepted, operator).await {
+        // An operator who interrupts the command from here on must know that.
+        let reviewed = match operator.report(&Step::ReadOnly { directory: target.label() }) {
+            Ok(()) => self.ask(target, &accepted, operator).await,
+            Err(error) => Err(error),
+        };
+        let admitted = match reviewed {
             Ok(_) => target.set_fence(fence.clone()).await.map_err(O::Error::from),
             Err(error) => Err(error),
         };

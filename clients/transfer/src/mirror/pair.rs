@@ -78,9 +78,11 @@ impl Mirror {
         labels::compare(&self.source, &self.target, &self.options.filter, self.jobs, listings).await
     }
 
-    /// Whether the target was promoted, and this is its mirror. The store cannot tell that from its other writers.
-    pub fn is_target_promoted(&self) -> bool {
-        matches!(self.claim, Err(Refusal::Promoted))
+    /// Why a single run must not start: it is the fence's mirror, and would change paths that others write. The store
+    /// cannot tell it from those writers.
+    pub fn single_run_refusal(&self) -> Option<Refusal> {
+        let refusal = self.claim.as_ref().err();
+        refusal.filter(|refusal| matches!(refusal, Refusal::Promoted | Refusal::OtherPatterns)).cloned()
     }
 
     /// Lets a single run write a target whose fence admits it. That stops the following mirror, which a run without

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use hay_http_client::Precondition;
 use hay_transfer_types::Error;
 
+use super::fence::Refusal;
 use super::pair::Mirror;
 use super::position;
 use super::site::{POSITION_KEY, is_outage};
@@ -21,7 +22,9 @@ impl Mirror {
 
     /// Saves the source's position before `plan` is carried out, unless the one that the target has will do.
     pub async fn save_position(&self, review: &Review, plan: &Plan<'_>) -> Result<(), Error> {
-        let is_due = !self.is_dry_run && (plan.has_changes() || !review.is_known());
+        // The position in a fenced target belongs to the fence's mirror.
+        let is_own = matches!(self.claim, Ok(_) | Err(Refusal::NotFenced));
+        let is_due = is_own && !self.is_dry_run && (plan.has_changes() || !review.is_known());
         let Some(current) = review.current().filter(|_| is_due) else { return Ok(()) };
         let target = &self.target;
         target.make_root().await?;
