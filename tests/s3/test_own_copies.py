@@ -1,5 +1,6 @@
 """What a user stores over a revocable import outlasts the share."""
 
+import os
 import random
 
 import pytest
@@ -98,3 +99,17 @@ def test_mount_stores_all_of_a_changed_import(tenant, new_mount, mode):
             file.write(b"work")
     revoke()
     assert_stored(tenant, "d", b"work")
+
+
+@pytest.mark.parametrize("offset", [0, 8 * MIB])
+def test_mount_stores_all_of_an_import_that_was_cut_first(tenant, new_mount, offset):
+    revoke = import_files(tenant, "d")
+    with open(new_mount(tenant, "/d") / "large", "r+b") as file:
+        file.truncate(8 * MIB)
+        os.fsync(file.fileno())
+        file.seek(offset)
+        file.write(b"work")
+    revoke()
+    kept = FILES["large"][: 8 * MIB]
+    is_equal = tenant.file("GET", "d/large").content == kept[:offset] + b"work" + kept[offset + 4 :]
+    assert is_equal

@@ -265,7 +265,8 @@ impl FileSystem {
             etag,
             modified: self.wall_time(),
             attributes: plan.attributes(),
-            is_revocable: false,
+            // The attempt may have kept parts of its base.
+            is_revocable: file.base_version().is_some_and(|version| version.node().is_revocable),
         };
         if !attempt.is_outdated {
             return Ok(Some(node));

@@ -157,7 +157,9 @@ impl Publisher {
             };
             node = self.server.call_slowly(commit_time(draft), put).await;
         }
-        Ok(Published { node: node?, bytes: None })
+        // A file that is only cut or copied from a revocable import is one too.
+        let is_revocable = self.is_base_revocable() && !draft.extents.stored().is_empty();
+        Ok(Published { node: Node { is_revocable, ..node? }, bytes: None })
     }
 }
 

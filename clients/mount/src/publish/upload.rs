@@ -14,8 +14,9 @@ impl Publisher {
     /// Uploads the unsent ranges end to end, and returns the parts of the new version.
     pub(super) async fn send_parts(&self, draft: &mut Draft) -> Result<Vec<Part>> {
         // A file with a part of a revocable import would end with the share, and take the written bytes along.
-        let is_revocable = self.base.as_ref().is_some_and(|base| base.version.node().is_revocable);
-        if is_revocable && draft.extents.all().iter().any(|extent| !matches!(extent.source, Source::Stored)) {
+        if self.is_base_revocable()
+            && draft.extents.all().iter().any(|extent| !matches!(extent.source, Source::Stored))
+        {
             let stored = draft.extents.stored();
             self.copy_to_spill(draft, stored).await?;
         }
@@ -30,6 +31,10 @@ impl Publisher {
         }
         draft.wait_for_chunks().await?;
         draft.extents.all().into_iter().map(|extent| self.part(draft, extent)).collect()
+    }
+
+    pub(super) fn is_base_revocable(&self) -> bool {
+        self.base.as_ref().is_some_and(|base| base.version.node().is_revocable)
     }
 
     fn part(&self, draft: &Draft, extent: Extent) -> Result<Part> {
