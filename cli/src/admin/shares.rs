@@ -36,6 +36,9 @@ Give the reference to the recipients, who pass it to `hay import`. Importing cop
 files belong to the importer, and your later changes do not affect them. `hay share revoke` makes them
 unreadable, unless the share was created with --keep.
 
+The share offers the files that are there now. Imports leave out a file that is added, changed, moved or
+restored later.
+
 Without --to, any tenant that has the reference can import it.")]
     Create(ShareArgs),
     /// List a tenant's shares
@@ -304,7 +307,8 @@ pub async fn import(args: ImportArgs, context: Context) -> Result<Exit, CommandE
     if result.skipped > 0 {
         let files = pluralize(result.skipped, "file", "files");
         context.out.note(format_args!(
-            "hay: skipped {files} that the owner may not share, or whose destination already exists"
+            "hay: skipped {files} that the share does not offer, or whose destination already exists; for files \
+             that were added or changed after the share was created, ask its owner for a new reference"
         ));
     }
     print(context.out, &result, |result| {

@@ -159,8 +159,8 @@ pub struct ImportResult {
     pub files: u64,
     pub directories: u64,
     pub bytes: u64,
-    /// Number of skipped files: those that the sharing tenant may not share, and those whose destination was
-    /// written during the import.
+    /// Number of skipped files: those that were written or moved after the share was created, those that the
+    /// sharing tenant may not share, and those whose destination was written during the import.
     #[serde(rename = "left_out")]
     pub skipped: u64,
 }

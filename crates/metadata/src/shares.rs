@@ -118,7 +118,7 @@ pub struct ImportProgress {
     pub directories: u64,
     /// The sum of the files' sizes.
     pub bytes: u64,
-    /// Files skipped because the owner may not share them or their destination was occupied.
+    /// Files skipped because the share does not offer them or their destination was occupied.
     pub skipped: u64,
     /// Whether the share is a directory.
     pub is_directory: bool,

@@ -65,7 +65,7 @@ export const ShareDialog = ({ path }) => {
       id: 'reference',
       title: 'Send a copy',
       summary:
-        'Another organisation (tenant) imports its own copy with a code, called a reference. It gets the contents at the time of the import.',
+        'Another organisation (tenant) imports its own copy with a code, called a reference. Files that you add or change later are left out.',
       content: html`<${ReferenceTab} path=${path} />`,
       isShown: managesTree && canWrite() && inner !== '/' && !namespace,
     },

@@ -7,7 +7,7 @@ use hay_common::ids::{EntryId, ImportId, ManifestId, ShareId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, ID_BYTES, Key, key, under};
-use super::values::{Attribute, DecodeRowError, EntryRow, ManifestRow, Row, decode_current};
+use super::values::{Attribute, DecodeRowError, EntryRow, ManifestRow, Row, decode_current, encode_fields};
 use crate::limits::SHARE_WRONG_PASSWORDS_MAX;
 
 pub use hay_metadata::shares::SecretHash;
@@ -72,6 +72,10 @@ pub struct ShareRow {
     pub wrong_passwords: u32,
     /// Whether imported files stay readable after the share is revoked.
     pub keep: bool,
+    /// The newest number in the owner's change feed at the creation. `None` before [`super::arrival::SINCE`]. Only
+    /// version 2 of the row has it, after the other fields.
+    #[serde(skip)]
+    pub last_change: Option<u64>,
 }
 
 impl ShareRow {
@@ -132,7 +136,7 @@ pub struct ImportTotals {
     pub directories: u64,
     /// The sum of the files' sizes.
     pub bytes: u64,
-    /// Files skipped because the owner may not share them, or because their target path was taken.
+    /// Files skipped because the share does not offer them, or because their target path was taken.
     pub skipped: u64,
 }
 
@@ -201,6 +205,27 @@ impl Row for ManifestRow {
 
 impl Row for ShareRow {
     const NAME: &'static str = "share";
+    const VERSION: u8 = 2;
+
+    fn encode(&self) -> Vec<u8> {
+        match self.last_change {
+            None => encode_fields(1, self, 0),
+            Some(last_change) => encode_fields(Self::VERSION, &(self, last_change), 0),
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        let read = match bytes.split_first() {
+            Some((1, rest)) => postcard::take_from_bytes::<Self>(rest),
+            Some((2, rest)) => postcard::take_from_bytes::<(Self, u64)>(rest)
+                .map(|((row, change), rest)| (Self { last_change: Some(change), ..row }, rest)),
+            _ => return decode_current(bytes),
+        };
+        match read {
+            Ok((row, [])) => Ok(row),
+            Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
+        }
+    }
 }
 
 impl Row for ReferenceRow {

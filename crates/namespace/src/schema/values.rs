@@ -377,7 +377,7 @@ pub enum Attribute {
     BoundUntil(u64),
     /// The tree's owner has allowed writes through this read-only link, while the link has this path.
     AcceptedAt(String),
-    /// The last move or restore of the entry. It also counts for everything below a directory.
+    /// The last write, move or restore of the entry. It also counts for everything below a directory.
     Arrived(Arrival),
 }
 

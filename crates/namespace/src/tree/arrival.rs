@@ -1,7 +1,8 @@
 //! When a file came to its path.
 //!
 //! A file's *arrival* is the latest of its write and the *stamps* on its path. A move stamps only its top entry, so its
-//! cost does not depend on the directory's size. A stamp is an attribute, which moves and ends with its entry.
+//! cost does not depend on the directory's size. A stamp is an attribute, which moves and ends with its entry. A write
+//! also leaves one, because its time can be backdated and does not order two commands.
 
 use hay_common::ids::TenantId;
 
@@ -19,12 +20,32 @@ pub(crate) fn stamp(
     tenant: TenantId,
     entry: &mut EntryRow,
 ) -> Result<(), RowsError> {
+    set_stamp(context, tenant, entry, context.timestamp_ms())
+}
+
+/// Like [`stamp`], for a file that is being written or a new directory. It adds no time, so that a migrated file keeps
+/// its age.
+pub(crate) fn stamp_write(
+    context: &Context<'_, '_>,
+    tenant: TenantId,
+    entry: &mut EntryRow,
+) -> Result<(), RowsError> {
+    let ms = entry.stamp().unwrap_or_default().ms;
+    set_stamp(context, tenant, entry, ms)
+}
+
+fn set_stamp(
+    context: &Context<'_, '_>,
+    tenant: TenantId,
+    entry: &mut EntryRow,
+    ms: u64,
+) -> Result<(), RowsError> {
     if context.version < SINCE {
         return Ok(());
     }
     let change = read_feed(context.batch, tenant)?.last + 1;
     entry.attributes.retain(|attribute| !matches!(attribute, Attribute::Arrived(_)));
-    entry.attributes.push(Attribute::Arrived(Arrival { ms: context.timestamp_ms(), change }));
+    entry.attributes.push(Attribute::Arrived(Arrival { ms, change }));
     Ok(())
 }
 
@@ -48,6 +69,12 @@ pub(crate) struct Arrivals {
 impl Arrivals {
     pub fn new(tenant: TenantId) -> Self {
         Self { tenant, directories: Vec::new() }
+    }
+
+    /// For the entries at or below `path`. Ignores the stamps of the directories in `path`.
+    pub fn below(tenant: TenantId, path: &str) -> Self {
+        let directories = directories_in(path).map(|directory| (directory.to_owned(), Arrival::default()));
+        Self { tenant, directories: directories.collect() }
     }
 
     /// Like [`of_path`].

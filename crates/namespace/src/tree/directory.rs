@@ -17,6 +17,7 @@ use crate::schema::shares::shares;
 use crate::schema::values::Row;
 use crate::schema::values::{Answer, Attribute, EntryRow, TenantRow, TokenRow, TreeChange};
 use crate::schema::{keys, leases};
+use crate::tree::arrival;
 use crate::tree::feed::append_changes;
 use crate::tree::pending_renames::check_name_available;
 
@@ -105,7 +106,9 @@ pub(crate) fn make_parents_with(
     let mut created = Vec::with_capacity(missing_directories.len());
     for (index, parent) in missing_directories.iter().enumerate() {
         let id = EntryId::from_random(id_base.wrapping_add(index as u128));
-        let row = EntryRow { attributes: attributes.to_vec(), ..EntryRow::directory(id, context.wall_ms) };
+        let mut row =
+            EntryRow { attributes: attributes.to_vec(), ..EntryRow::directory(id, context.wall_ms) };
+        arrival::stamp_write(context, tenant, &mut row)?;
         context.batch.put(keys::entry(tenant, parent.as_bytes()), &row);
         created.push(TreeChange::DirectoryCreated { id, path: (*parent).to_owned() });
     }
@@ -177,8 +180,8 @@ pub(crate) fn make_directory(
     let usage_before = quota::usage(context.batch, tenant)?;
     let missing_directories = missing_parents(context.batch, tenant, path)?;
     make_parents(context, tenant, &missing_directories, request.directory_seed)?;
-    let row = EntryRow::directory(request.entry_id, context.wall_ms);
-
+    let mut row = EntryRow::directory(request.entry_id, context.wall_ms);
+    arrival::stamp_write(context, tenant, &mut row)?;
     context.batch.put(keys::entry(tenant, path.as_str().as_bytes()), &row);
     context.update_usage(tenant, |u| u.directories += 1)?;
     quota::enforce(context, tenant, &usage_before)?;

@@ -23,6 +23,7 @@ use crate::schema::values::{
     Answer, Attribute, Content, EntryRow, FileSummary, ObjectEvent, SAME_KIND_SINCE, TokenRow, TreeChange,
     UsageRow,
 };
+use crate::tree::arrival;
 use crate::tree::directory::{
     check_condition, check_no_directory_conflict, is_link_error, make_parents, missing_parents,
     track_path_size,
@@ -262,6 +263,7 @@ pub(crate) fn store_entry(
         apply_default_retention(context, settings, &mut row)?;
         check_not_imported(context, path, &row)?;
     }
+    arrival::stamp_write(context, tenant, &mut row)?;
     context.batch.put(keys::entry(tenant, path.as_bytes()), &row);
     context.update_usage(tenant, |u| {
         u.logical_bytes = logical_bytes;

@@ -46,7 +46,8 @@ export const ImportDialog = ({ share }) => {
     const { files, bytes, path, left_out: skipped } = await runImport(body, last.current.key);
     toast(`Imported ${plural(files, 'file')} (${formatBytes(bytes)}) to /${path}`);
     if (skipped > 0) {
-      toast(`Skipped ${plural(skipped, 'file')} that the owner may not share, or whose destination exists.`, 'bad');
+      const reason = 'that the share does not offer, such as later ones, or whose destination exists';
+      toast(`Skipped ${plural(skipped, 'file')} ${reason}.`, 'bad');
     }
   };
   const source = html`Ask <${Name} text=${share?.owner ?? 'the owner'} wrap /> for it. It starts with hays_.`;

@@ -11,7 +11,8 @@ use crate::access::buckets::{Prospect, s3_prospect, scope};
 use crate::access::permissions::{Requester, identify};
 use crate::command::Caller;
 use crate::features::public_links::query::active_terms;
-use crate::rows::{OpResult, Order, Walk, entry_at};
+use crate::features::shares::offer::{Offer, is_available};
+use crate::rows::{OpResult, Order, Walk};
 use crate::schema::public_links::{PublicLinkRow, links};
 use crate::schema::shares::{self, ShareRow};
 use crate::schema::values::Row;
@@ -75,7 +76,10 @@ pub(super) fn shares(target: &Target<'_>) -> OpResult<Vec<AccessItem>> {
     })?;
     let mut items = Vec::new();
     for (id, row) in found {
-        if entry_at(&target.tree, target.tenant, &row.path)?.is_none_or(|entry| entry.id != row.entry) {
+        let mut offer = Offer::new(target.rows, target.tenant, &row)?;
+        if !is_available(target.rows, target.tenant, &row)?
+            || !offer.includes(&target.tree, &target.path, &target.entry)?
+        {
             continue;
         }
         // The names are repeated as the owner gave them, which does not reveal whether those tenants exist.

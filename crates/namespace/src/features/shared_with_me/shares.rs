@@ -5,12 +5,12 @@ use hay_metadata::shared_with_me::{SharedItem, SharedKind};
 use hay_permissions::Relation;
 
 use super::{Listing, kind_at};
+use crate::features::shares::offer::is_available;
 use crate::rows::scan::{Scan, successor};
-use crate::rows::{OpResult, RowsError, TreeView};
+use crate::rows::{OpResult, RowsError};
 use crate::schema::keys::{self, Family, ID_BYTES, Key};
 use crate::schema::shares::{ShareRow, share_in};
 use crate::schema::values::{Access, Row};
-use crate::tree::saved::addressed_entry;
 
 impl Listing<'_> {
     /// Examines the next share that the caller could import. Returns where to continue, or `None` after the
@@ -46,9 +46,8 @@ impl Listing<'_> {
         let Some(tree) = self.active_tree(owner)?.filter(|_| owner != self.auth.tenant) else {
             return Ok(None);
         };
-        let entry = addressed_entry(&TreeView::new(self.rows, owner)?, owner, &row.path)?;
         // The item has no path, because the recipient has no access to the directories above the entry.
-        Ok(entry.filter(|entry| entry.id == row.entry).map(|_| SharedItem {
+        Ok(is_available(self.rows, owner, row)?.then(|| SharedItem {
             owner: tree.owner,
             expires_ms: row.expires_ms,
             share: Some(id),

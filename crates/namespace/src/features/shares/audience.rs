@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use hay_common::ids::{ContentHash, EntryId, ShareId, TenantId};
 use hay_permissions::{Id, Kind, Object, Subject};
 
+use super::offer::Offer;
 use crate::access::accounts::keys_of_principal;
 use crate::access::permissions::principal_in;
 use crate::limits::SHARE_WRONG_PASSWORDS_MAX;
+use crate::rows::origin::contains;
 use crate::rows::{Order, Rows, RowsError, TreeView, Walk, read};
 use crate::schema::charging::ShareType;
 use crate::schema::keys::{self, Family};
@@ -82,19 +84,26 @@ pub fn shared_files(
     let entry_ids: Vec<EntryId> = files_and_ancestors.values().map(|entry| entry.id).collect();
     let found = find(&entry_ids, &Vec::from_iter(imports))?;
     rows.prefetch(found.iter().map(|(owner, id)| shares::share(*owner, *id)).collect())?;
+    let view = TreeView::new(rows, tenant)?;
     let mut owners = BTreeMap::new();
     for (owner, id) in found {
         let Some(share) = read::<ShareRow>(rows, &shares::share(owner, id))? else { continue };
         owners.insert(id, owner);
-        let Some((path, entry)) = files_and_ancestors.get_key_value(share.path.as_str()) else { continue };
+        let Some(entry) = files_and_ancestors.get(share.path.as_str()) else { continue };
         let is_importable = accepts_imports(&share) && share.expires_ms.is_none_or(|ms| ms > now_ms);
         if owner == tenant && entry.id == share.entry && is_importable {
             let recipients = share.allowed.iter().filter_map(|allowed| allowed.tenant);
-            audiences.entry(path).or_default().add(&Audience {
+            let audience = Audience {
                 is_public: share.allowed.is_empty(),
                 tenants: recipients.filter(|recipient| *recipient != tenant).collect(),
                 expires_ms: share.expires_ms,
-            });
+            };
+            let mut offer = Offer::new(rows, tenant, &share)?;
+            for (path, file, _) in files().filter(|(path, ..)| contains(&share.path, path)) {
+                if offer.includes(&view, path, file)? {
+                    audiences.entry(path.as_str()).or_default().add(&audience);
+                }
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The first commit imports up to [`IMPORT_BATCH_MAX`] files, directories and chunks, so a small import is
 //! atomic. For a larger one, the gateway sends further commands in turn, which continue from a progress row.
-//! Each file is imported in the state that it has when the import reaches it.
+//! Each file is imported if the share still [offers](super::offer) it when the import reaches it.
 
 use hay_common::audit::{Action as AuditAction, Event};
 use hay_common::encryption::Encryption;
@@ -12,6 +12,7 @@ use hay_common::limits::PATH_DEPTH_MAX;
 use hay_metadata::s3::S3Action;
 
 use super::ImportShared;
+use super::offer::{Offer, is_available};
 use crate::access::accounts::is_active;
 use crate::access::audit;
 use crate::access::buckets::Denials;
@@ -101,7 +102,7 @@ pub(super) fn resume(
                 "the import is incomplete: the share was revoked, or its owner was deleted or suspended";
             return refuse(ErrorCode::ShareWithdrawn, text);
         };
-        if !is_entry_unchanged(context, import.owner, &share)? {
+        if !is_available(context.batch, import.owner, &share)? {
             let text = "the import is incomplete: the shared entry was deleted, renamed or replaced";
             return refuse(ErrorCode::NotFound, text);
         }
@@ -147,17 +148,6 @@ fn check_may_import(context: &Context<'_, '_>, share: &ShareRow, tenant: TenantI
     Ok(())
 }
 
-/// Whether the shared entry is still at its path. Another entry at that path is not shared, even for an
-/// import in progress.
-fn is_entry_unchanged(
-    context: &Context<'_, '_>,
-    owner: TenantId,
-    share: &ShareRow,
-) -> Result<bool, RowsError> {
-    let existing = addressed_entry(&TreeView::new(context.batch, owner)?, owner, &share.path)?;
-    Ok(existing.is_some_and(|existing| existing.id == share.entry))
-}
-
 /// Builds the progress row of a new import. The target path must be free.
 fn new_import(
     context: &Context<'_, '_>,
@@ -167,8 +157,8 @@ fn new_import(
     id: ShareId,
     share: &ShareRow,
 ) -> OpResult<ImportRow> {
-    if !is_entry_unchanged(context, owner, share)? {
-        let text = "the shared entry no longer exists; it was deleted, renamed or replaced";
+    if !is_available(context.batch, owner, share)? {
+        let text = "the shared entry was deleted, renamed or replaced; ask its owner for a new reference";
         return refuse(ErrorCode::NotFound, text);
     }
     let file = check_unused_name(context.batch, tenant, &request.target)?;
@@ -239,7 +229,7 @@ fn import_and_meter(
     let share_type = if share.allowed.is_empty() { ShareType::Public } else { ShareType::Explicit };
     let bytes_before = import.totals.bytes;
     let remaining = batch_size.clamp(1, IMPORT_BATCH_MAX) as usize;
-    advance(context, auth, &mut Step { id, import, share_type, remaining })?;
+    advance(context, auth, &mut Step { id, import, share, share_type, remaining })?;
     let bytes = import.totals.bytes.saturating_sub(bytes_before);
     Ok(charging::record_import(context, import.owner, auth.tenant, bytes)?)
 }
@@ -248,6 +238,7 @@ fn import_and_meter(
 struct Step<'i> {
     id: ImportId,
     import: &'i mut ImportRow,
+    share: &'i ShareRow,
     share_type: ShareType,
     /// How many more entries and chunks the command may import.
     remaining: usize,
@@ -255,15 +246,19 @@ struct Step<'i> {
 
 /// Imports the next entries and advances the cursor.
 fn advance(context: &mut Context<'_, '_>, auth: &TokenRow, step: &mut Step<'_>) -> OpResult<()> {
-    let (found, more) = next_entries(context.batch, step.import, step.remaining)?;
+    let (found, more) = next_entries(context.batch, step)?;
     context.batch.prefetch(prefetch_keys(step.import, auth.tenant, &found))?;
-    for (relative_path, entry) in found {
+    for Found { relative_path, entry, is_offered } in found {
         step.import.next = Some(relative_path.clone());
         if step.remaining == 0 {
             return Ok(());
         }
         let path = format!("{}{}", step.import.to, String::from_utf8_lossy(&relative_path));
         let is_complete = match entry.content {
+            content if !is_offered => {
+                step.import.totals.skipped += u64::from(content != Content::Directory);
+                true
+            }
             Content::Directory => import_directory(context, auth, step.id, step.import, path)?,
             _ => import_file(context, auth, step, path, entry)?,
         };
@@ -275,7 +270,7 @@ fn advance(context: &mut Context<'_, '_>, auth: &TokenRow, step: &mut Step<'_>) 
     }
     if !more {
         step.import.next = None;
-        // The owner has deleted the partly imported file.
+        // The owner has deleted or replaced the partly imported file.
         if let Some((_, partial)) = step.import.part.take() {
             manifest::abandon(context, auth, partial)?;
         }
@@ -283,13 +278,19 @@ fn advance(context: &mut Context<'_, '_>, auth: &TokenRow, step: &mut Step<'_>) 
     Ok(())
 }
 
-type Entries = Vec<(Vec<u8>, EntryRow)>;
+/// An entry at or below the share's path.
+struct Found {
+    /// Relative to the share.
+    relative_path: Vec<u8>,
+    entry: EntryRow,
+    is_offered: bool,
+}
 
 /// The keys to prefetch: the target path of each entry, and both tenants' references to its content.
-fn prefetch_keys(import: &ImportRow, tenant: TenantId, found: &Entries) -> Vec<Key> {
+fn prefetch_keys(import: &ImportRow, tenant: TenantId, found: &[Found]) -> Vec<Key> {
     let mut out = Vec::new();
-    for (relative_path, entry) in found {
-        let path = [import.to.as_bytes(), relative_path].concat();
+    for Found { relative_path, entry, .. } in found.iter().filter(|found| found.is_offered) {
+        let path = [import.to.as_bytes(), relative_path.as_slice()].concat();
         let file = path.strip_suffix(b"/").unwrap_or(&path);
         out.extend([keys::entry(tenant, file), keys::entry(tenant, &[file, b"/"].concat())]);
         if let Content::Chunk(chunk) = entry.content {
@@ -299,10 +300,11 @@ fn prefetch_keys(import: &ImportRow, tenant: TenantId, found: &Entries) -> Vec<K
     out
 }
 
-/// Returns the next shared entries, each with its path relative to the share, and whether there are more.
-fn next_entries(rows: &dyn Rows, import: &ImportRow, max: usize) -> Result<(Entries, bool), RowsError> {
-    let (mut found, mut bytes, mut more) = (Vec::new(), 0, false);
-    let Some(next) = &import.next else { return Ok((found, more)) };
+/// Returns the next entries, and whether there are more.
+fn next_entries(rows: &dyn Rows, step: &Step<'_>) -> Result<(Vec<Found>, bool), RowsError> {
+    let import = &*step.import;
+    let Some(next) = &import.next else { return Ok((Vec::new(), false)) };
+    let (mut entries, mut bytes, mut more) = (Vec::new(), 0, false);
     let prefix = keys::entry(import.owner, import.from.as_bytes());
     let end = match import.from.ends_with('/') {
         true => keys::under(prefix.clone()).end,
@@ -310,15 +312,23 @@ fn next_entries(rows: &dyn Rows, import: &ImportRow, max: usize) -> Result<(Entr
     };
     let range = [prefix.as_slice(), next].concat()..end;
     let tree = TreeView::new(rows, import.owner)?;
-    SavedView::at(&tree, import.owner, &import.from)?.walk(&range, Order::Forward, &mut |key, value| {
-        if found.len() == max || bytes >= RENAME_BATCH_BYTES_MAX {
+    let view = SavedView::at(&tree, import.owner, &import.from)?;
+    view.walk(&range, Order::Forward, &mut |key, value| {
+        if entries.len() == step.remaining || bytes >= RENAME_BATCH_BYTES_MAX {
             more = true;
             return Ok(Walk::Stop);
         }
         bytes += key.len() + value.len();
-        found.push((key.get(prefix.len()..).unwrap_or_default().to_vec(), EntryRow::decode(value)?));
+        entries.push((key.get(prefix.len()..).unwrap_or_default().to_vec(), EntryRow::decode(value)?));
         Ok(Walk::Continue)
     })?;
+    let mut offer = Offer::new(rows, import.owner, step.share)?;
+    let mut found = Vec::new();
+    for (relative_path, entry) in entries {
+        let path = format!("{}{}", import.from, String::from_utf8_lossy(&relative_path));
+        let is_offered = offer.includes(&view, &path, &entry)?;
+        found.push(Found { relative_path, entry, is_offered });
+    }
     Ok((found, more))
 }
 

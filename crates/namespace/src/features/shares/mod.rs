@@ -19,16 +19,18 @@ use crate::features::links;
 use crate::limits::{SHARE_TENANTS_MAX, SHARES_BYTES_MAX, SHARES_PER_TENANT_MAX};
 use crate::rows::saved::{SavedView, check_captured, require_set};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, collect_keys, entry_at, read, refuse};
-use crate::schema::keys;
 use crate::schema::path::EntryPath;
 use crate::schema::shares::{self, Allowed, ReferenceRow, ShareRow, SharingAnswer};
 use crate::schema::values::{Answer, EmptyValue, Row, TenantNameRow, TokenRow};
+use crate::schema::{arrival, keys};
 use crate::tree::directory::{check_no_directory_conflict, check_no_file_conflict, make_explicit};
+use crate::tree::feed::read_feed;
 
 pub use hay_metadata::shares::{CreateShare, ImportShared, Sharing, SharingChange};
 
 pub mod audience;
 mod import;
+pub(crate) mod offer;
 pub mod query;
 
 /// First state-machine version with shares.
@@ -113,6 +115,7 @@ fn create(context: &mut Context<'_, '_>, auth: &TokenRow, request: &CreateShare)
         return refuse(ErrorCode::AlreadyExists, "the share reference is already in use; generate a new one");
     }
     let allowed = request.allowed.iter().map(|name| resolve_recipient(context.batch, name));
+    let last_change = read_feed(context.batch, tenant)?.last;
     let row = ShareRow {
         path: request.path.clone(),
         entry: existing.id,
@@ -125,6 +128,7 @@ fn create(context: &mut Context<'_, '_>, auth: &TokenRow, request: &CreateShare)
         password: request.password,
         wrong_passwords: 0,
         keep: request.keep,
+        last_change: (context.version >= arrival::SINCE).then_some(last_change),
     };
     // The share refers to this entry, so it must outlast its objects.
     if snapshot.is_none() {

@@ -23,7 +23,10 @@ fn golden_shares() {
         password: None,
         wrong_passwords: 3,
         keep: true,
+        last_change: None,
     };
+    let numbered = ShareRow { last_change: Some(300), ..row.clone() };
+    check(numbered, &format!("02016110{M}{h}0501ac020101620110{T}010201000301ac02"));
     check(row, &format!("01016110{M}{h}0501ac020101620110{T}010201000301"));
     check(ReferenceRow { tenant: tenant(), share }, &format!("0110{T}10{M}"));
     let totals = ImportTotals { files: 1, directories: 2, bytes: 300, skipped: 4 };
