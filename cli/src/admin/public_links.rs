@@ -26,14 +26,15 @@ pub enum PublicLinkCommand {
     #[command(after_help = "\
 Examples:
   hay public-link create /reports/2026.pdf --label auditor --expires 30d
-  hay public-link create /inbox/ --upload
+  hay public-link create /inbox --upload
   hay public-link create /photos --ask-password
 
 Anyone who has the URL can use it until it expires, it is revoked, or you lose access to the path.
 A browser gets a page. Other programs get the file, or a directory as a zip archive.
 
-An upload link for a path that ends in a slash takes many files and replaces
-none: PUT each to URL&entry=NAME. One for a file creates or replaces that file.
+An upload link for a folder takes many files and replaces none: PUT each to
+URL&entry=NAME. One for a file creates or replaces that file. A path that does
+not exist names a folder, unless it ends in an extension such as .pdf.
 
 The link works only while its path has the same folder, or for a file the same
 parent. With --follow-name, it serves whatever has the path.")]
@@ -88,6 +89,7 @@ Examples:
   hay public-link policy --creators editors --max-lifetime 30d
   hay public-link policy /shared/lab --creators nobody
 
+By default, a link needs `editor` access in your own tenant, and `owner` in another.
 Existing links stop working while the policy forbids them. It also shortens new presigned URLs.")]
     Policy(PolicyArgs),
 }
@@ -97,7 +99,7 @@ pub struct PolicyArgs {
     /// The tree: /, /shared/NAME or /tenant:NAME
     #[arg(default_value = "/")]
     path: String,
-    /// Who may create links: viewers, editors, owners, managers or nobody
+    /// Who may create links: default, viewers, editors, owners, managers or nobody
     #[arg(long, value_parser = parse_creators, value_name = "WHO")]
     creators: Option<LinkCreators>,
     /// The longest lifetime of a link, at most 365d
@@ -106,12 +108,13 @@ pub struct PolicyArgs {
 }
 
 fn parse_creators(name: &str) -> Result<LinkCreators, &'static str> {
-    serde_json::from_value(json!(name)).map_err(|_| "use viewers, editors, owners, managers or nobody")
+    serde_json::from_value(json!(name))
+        .map_err(|_| "use default, viewers, editors, owners, managers or nobody")
 }
 
 #[derive(Debug, Clone, Args)]
 pub struct CreateArgs {
-    /// The stored file or directory; with --upload, the file to write or a FOLDER/ to add to
+    /// The stored file or directory; with --upload, the file to write or the folder to add to
     path: String,
     /// A title for the list of links, which the link's visitors see too
     #[arg(long, value_name = "TEXT")]

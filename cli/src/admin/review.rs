@@ -17,9 +17,9 @@ Examples:
   hay permission who /reports/2026.pdf
   hay permission who /shared/lab --json
 
-The answer includes roles, grants, groups, public links, shares, shared
-namespaces, bucket policies and ACLs. For a directory, it omits what is given
-only below it; see `hay permission list` and `hay public-link list`.")]
+The answer includes roles, grants, groups, download and upload links, shares,
+shared namespaces, bucket policies and ACLs. For a directory, it omits what is
+given only below it; see `hay permission list` and `hay public-link list`.")]
     Who {
         /// File or directory
         path: String,
@@ -73,7 +73,8 @@ pub async fn run(command: ReviewCommand, context: &Context) -> Result<Exit, Comm
                 client.readers(&path, after).await.map(|page| (page.items, page.next))
             })
             .await;
-            print_access(&items.map_err(|error| CommandError::from(error).about(&path.display()))?, context)
+            let items = items.map_err(|error| CommandError::from(error).about(&path.display()))?;
+            print(context.out, &json!({ "items": items }), |_| readers_text(&items))
         }
         ReviewCommand::What { principal, tenant } => {
             let items = all_pages(async |after| {
@@ -82,7 +83,8 @@ pub async fn run(command: ReviewCommand, context: &Context) -> Result<Exit, Comm
                     .await
                     .map(|page| (page.items, page.next))
             });
-            print_access(&items.await?, context)
+            let items = items.await?;
+            print(context.out, &json!({ "items": items }), |_| access_table(&items))
         }
         ReviewCommand::OpenFiles { path, holder, end, dry_run } => {
             let path = RemotePath::parse_argument(&path)?;
@@ -106,21 +108,28 @@ pub async fn run(command: ReviewCommand, context: &Context) -> Result<Exit, Comm
     }
 }
 
-fn print_access(items: &[api::AccessItem], context: &Context) -> Result<Exit, CommandError> {
-    print(context.out, &json!({ "items": items }), |_| {
-        let header = ["WHO", "TENANT", "PERMISSION", "REASON", "VIA", "PATH", "EXPIRES", "CONDITION"];
-        table_of(header, items, |item| {
-            [
-                if item.who == "principal" { optional(item.principal) } else { text(&item.who) },
-                optional(item.tenant.as_ref()),
-                text(&item.permission),
-                text(&item.reason),
-                optional(item.via.as_ref()),
-                text(format_args!("/{}", item.path)),
-                optional(item.expires_at.as_ref()),
-                optional(item.condition.as_ref()),
-            ]
-        })
+fn readers_text(items: &[api::AccessItem]) -> String {
+    let table = access_table(items);
+    if items.iter().any(|item| item.reason == "namespace") {
+        format!("{table}\n\nEach member of the shared namespace can admit its own users.")
+    } else {
+        table
+    }
+}
+
+fn access_table(items: &[api::AccessItem]) -> String {
+    let header = ["WHO", "TENANT", "PERMISSION", "REASON", "VIA", "PATH", "EXPIRES", "CONDITION"];
+    table_of(header, items, |item| {
+        [
+            if item.who == "principal" { optional(item.principal) } else { text(&item.who) },
+            optional(item.tenant.as_ref()),
+            text(&item.permission),
+            text(&item.reason),
+            optional(item.via.as_ref()),
+            text(format_args!("/{}", item.path)),
+            optional(item.expires_at.as_ref()),
+            optional(item.condition.as_ref()),
+        ]
     })
 }
 

@@ -137,6 +137,8 @@ pub struct BoundPublicLinkPage {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum LinkCreators {
+    /// The tenant's own callers who can write to the path, and those of other tenants who can grant access to it.
+    Default,
     /// Every caller who can read the path.
     Viewers,
     /// Callers who can write to the path.

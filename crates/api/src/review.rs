@@ -17,12 +17,14 @@ pub struct AccessItem {
     pub tenant: Option<String>,
     pub principal: Option<PrincipalId>,
     /// `role`, `grant`, `group`, `link`, `share`, `namespace` or `policy` (a bucket policy or an ACL).
+    /// A member of a shared namespace can admit its own users, whom only it and administrators see.
     pub reason: String,
     /// The role, tenant, group, public link, link target or share through which the access comes.
     pub via: Option<String>,
     /// The file or directory on which the access is given.
     pub path: String,
-    /// `viewer`, `editor` or `owner`. For the reason `policy`, only reading is examined.
+    /// `viewer`, `editor`, `owner`, or `upload` for an upload link, which allows no reads.
+    /// For the reason `policy`, only reading is examined.
     pub permission: String,
     pub expires_at: Option<Timestamp>,
     /// What else the access depends on, or null if it is unconditional.

@@ -109,12 +109,14 @@ pub struct LinkPolicy {
 /// The least access to a path that the creator of a public link needs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LinkCreators {
-    #[default]
     Viewers,
     Editors,
     Owners,
     Managers,
     Nobody,
+    /// Editors of the tenant that owns the tree, and owners from other tenants.
+    #[default]
+    Default,
 }
 
 /// A link policy, applied to one caller and path.

@@ -98,6 +98,8 @@ pub enum Reason {
     Namespace,
     /// A bucket policy or an ACL, which applies only to S3.
     Policy,
+    /// A public link that accepts uploads. It allows no reads, whatever the item's relation.
+    UploadLink,
 }
 
 /// The saved files that a grant opens besides the current ones.

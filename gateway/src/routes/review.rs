@@ -130,7 +130,7 @@ fn access_json(item: AccessItem) -> api::AccessItem {
         Reason::Role => "role",
         Reason::Grant => "grant",
         Reason::Group => "group",
-        Reason::Link => "link",
+        Reason::Link | Reason::UploadLink => "link",
         Reason::Share => "share",
         Reason::Namespace => "namespace",
         Reason::Policy => "policy",
@@ -142,7 +142,10 @@ fn access_json(item: AccessItem) -> api::AccessItem {
     json.reason = reason.to_owned();
     json.via = item.via;
     json.path = item.path;
-    json.permission = item.relation.to_string();
+    json.permission = match item.reason {
+        Reason::UploadLink => "upload".to_owned(),
+        _ => item.relation.to_string(),
+    };
     json.expires_at = item.expires_ms.map(api::Timestamp::from_unix_ms);
     json.condition = item.condition;
     json

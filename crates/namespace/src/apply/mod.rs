@@ -460,6 +460,10 @@ fn activate_version(context: &mut Context<'_, '_>, version: u8) -> Result<Reply,
     if context.version < mirror_fences::SINCE && version >= mirror_fences::SINCE {
         mirror_fences::upgrade::convert_statements(context)?;
     }
+    if context.version < public_links::policy::DEFAULT_SINCE && version >= public_links::policy::DEFAULT_SINCE
+    {
+        public_links::policy_upgrade::apply_default(context)?;
+    }
     buckets::on_activation(context, version);
     Ok(Reply::Progress { done: is_raised.into(), more: false })
 }

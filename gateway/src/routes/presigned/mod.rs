@@ -8,6 +8,7 @@ mod policy;
 mod public_links;
 mod target;
 mod upload;
+mod upload_path;
 
 use hay_api as api;
 use hay_client::filer::{Action, MetadataQuery};

@@ -71,6 +71,7 @@ async fn describe(app: &App, caller: &Authenticated, path: &str) -> Result<Reply
 
 fn creators_json(creators: LinkCreators) -> api::LinkCreators {
     match creators {
+        LinkCreators::Default => api::LinkCreators::Default,
         LinkCreators::Viewers => api::LinkCreators::Viewers,
         LinkCreators::Editors => api::LinkCreators::Editors,
         LinkCreators::Owners => api::LinkCreators::Owners,
@@ -81,6 +82,7 @@ fn creators_json(creators: LinkCreators) -> api::LinkCreators {
 
 fn creators_from_json(creators: api::LinkCreators) -> LinkCreators {
     match creators {
+        api::LinkCreators::Default => LinkCreators::Default,
         api::LinkCreators::Viewers => LinkCreators::Viewers,
         api::LinkCreators::Editors => LinkCreators::Editors,
         api::LinkCreators::Owners => LinkCreators::Owners,

@@ -11,7 +11,7 @@ use hay_fair::Owner;
 use http::StatusCode;
 
 use super::create::{CREATION_ERRORS, commit, creator, expiry, prepare, shorten, url_of};
-use super::password;
+use super::{password, upload_path};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::identity::presigned::UrlKind;
@@ -29,7 +29,7 @@ use crate::routes::{review, tree};
 const FILTER: Parameter = Parameter::text(
     "path",
     "Selects the links at, below and above this path, in its tree. Default: the links to the files of the \
-     caller's tenant, and those that the tenant has created elsewhere.",
+     caller's tenant and of the shared namespaces that it owns, and those that the tenant has created elsewhere.",
 );
 const TREE: Parameter = Parameter::text(
     "path",
@@ -49,7 +49,8 @@ pub(super) fn operations() -> [Operation; 4] {
             .json_response::<api::IssuedPublicLink>(201)
             .summary(
                 "Creates a presigned URL that can be listed and revoked. Uploads require `editor` access. An \
-                 upload link whose path ends in a slash accepts any number of files into that directory.",
+                 upload link for a directory accepts any number of files. A new path names a directory if it ends \
+                 in a slash or has no extension.",
             )
             .query([FOLLOW_NAME])
             .idempotent()
@@ -89,6 +90,7 @@ async fn create(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Ht
     let expires_ms = expiry(lifetime_s, PUBLIC_LINK_TTL_MAX, app.deps.clock.wall_ms(), end_ms)?;
     let params = api::PresignRequest { path, method, expires_in, inline };
     let (mut grant, caller) = prepare(app, caller, home, &params, expires_ms).await?;
+    upload_path::complete(app, caller, &mut grant).await?;
     grant.kind = if password.is_some() { UrlKind::ProtectedLink } else { UrlKind::PublicLink };
     if expires_in.is_none() {
         let allowed = app.deps.filer.link_allowance(token(&caller), &grant.path).await?;

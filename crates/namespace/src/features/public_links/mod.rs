@@ -2,7 +2,9 @@
 //! (docs/design/sharing.md).
 
 pub(crate) mod binding;
+pub(crate) mod namespaces;
 pub mod policy;
+pub(crate) mod policy_upgrade;
 pub mod query;
 
 use hay_common::audit::Action;
@@ -114,6 +116,11 @@ impl Authority {
         Ok(Self { caller: authenticate(rows, token)?, manages_tree })
     }
 
+    /// The shared namespaces whose links the caller manages through the addressed tenant.
+    fn namespaces(&self, rows: &dyn Rows, tenant: TenantId) -> Result<Vec<TenantId>, RowsError> {
+        if self.manages_tree { namespaces::owned_by(rows, tenant) } else { Ok(Vec::new()) }
+    }
+
     fn covers(&self, row: &PublicLinkRow) -> bool {
         let acts_for_creator = row.creator == self.caller.principal || !self.caller.is_ordinary_user();
         self.manages_tree || (row.home == self.caller.tenant && acts_for_creator)
@@ -128,7 +135,12 @@ fn find_changeable(
     id: u64,
 ) -> OpResult<PublicLinkRow> {
     let authority = Authority::new(context.batch, &token, requester)?;
-    let found = context.read::<PublicLinkRow>(&link(requester.auth.tenant, id))?;
+    let mut found = context.read::<PublicLinkRow>(&link(requester.auth.tenant, id))?;
+    if found.is_none() && context.version >= namespaces::SINCE {
+        for namespace in authority.namespaces(context.batch, requester.auth.tenant)? {
+            found = found.or(context.read::<PublicLinkRow>(&link(namespace, id))?);
+        }
+    }
     let Some(row) = found.filter(|row| authority.covers(row)) else {
         let text = format!("public link {id:016x} not found; it may have expired or been revoked");
         return refuse(ErrorCode::NotFound, text);

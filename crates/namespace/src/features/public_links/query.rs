@@ -1,6 +1,8 @@
 //! Checks and lists public links.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
@@ -10,7 +12,7 @@ use hay_metadata::presigned::{
 };
 use hay_metadata::undo::Address;
 
-use super::{Authority, binding, policy, unless_refused};
+use super::{Authority, binding, namespaces, policy, unless_refused};
 use crate::access::permissions::{Requester, RequiredAccess, identify};
 use crate::command::Caller;
 use crate::features::principals::credentials::check_sign_in;
@@ -45,6 +47,9 @@ pub fn check(rows: &dyn Rows, caller: Caller, id: u64, expires_ms: u64) -> OpRes
 }
 
 fn check_policy(rows: &dyn Rows, creator: &Requester, row: &PublicLinkRow) -> OpResult<LinkTerms> {
+    if namespaces::is_of_earlier_membership(rows, creator, row)? {
+        return refuse(ErrorCode::Unauthenticated, "the public link ended with its creator's membership");
+    }
     let allowed = current_allowance(rows, creator, &row.url.path)?;
     let terms = terms_of(row, allowed.policy);
     // The gateway checks the URL's own expiry, and lets a running upload finish.
@@ -65,7 +70,7 @@ fn terms_of(row: &PublicLinkRow, policy: LinkPolicy) -> LinkTerms {
 }
 
 fn current_allowance(rows: &dyn Rows, requester: &Requester, path: &str) -> OpResult<LinkAllowance> {
-    policy::allowance(rows, &requester.auth, path, |need| requester.authorize_now(rows, need))
+    policy::allowance(rows, requester, path, |need| requester.authorize_now(rows, need))
 }
 
 /// Applies the link policy of the tree that has `path` to the caller.
@@ -100,44 +105,59 @@ pub fn list(
         PublicLinkSelector::All | PublicLinkSelector::Id(_) => (requester, String::new()),
     };
     let (tenant, authority) = (requester.auth.tenant, Authority::new(rows, &caller.token, &requester)?);
+    let mut trees = vec![tenant];
+    for namespace in authority.namespaces(rows, tenant)? {
+        if overlaps(&tree_prefix(rows, namespace, tenant)?, &path) {
+            trees.push(namespace);
+        }
+    }
     let now_ms = rows.clock_ms();
     let is_selected = |row: &PublicLinkRow| match query.selector {
         PublicLinkSelector::Id(_) => true,
         _ if row.url.expires_ms <= now_ms => false,
         PublicLinkSelector::All => true,
-        PublicLinkSelector::Path(_) => {
-            row.tree == tenant && overlaps(Address::parse(&row.url.path).original.as_str(), &path)
-        }
-    };
-    let range = match query.selector {
-        PublicLinkSelector::Id(id) => keys::under(link(tenant, id)),
-        _ => links(tenant),
+        PublicLinkSelector::Path(_) if row.tree != tenant => trees.contains(&row.tree),
+        PublicLinkSelector::Path(_) => overlaps(Address::parse(&row.url.path).original.as_str(), &path),
     };
     let position = |row: &PublicLinkRow| (u128::from(row.created_ms) << 64) | u128::from(row.url.id);
     let mut found = Vec::new();
-    rows.walk(&range, Order::Forward, &mut |_, value| {
-        let row = PublicLinkRow::decode(value)?;
-        if authority.covers(&row)
-            && is_selected(&row)
-            && query.after.is_none_or(|after| position(&row) < after)
-        {
-            found.push(row);
-        }
-        Ok(Walk::Continue)
-    })?;
-    found.sort_unstable_by_key(|row| Reverse(position(row)));
+    for &tree in &trees {
+        let range = match query.selector {
+            PublicLinkSelector::Id(id) => keys::under(link(tree, id)),
+            _ => links(tree),
+        };
+        rows.walk(&range, Order::Forward, &mut |_, value| {
+            let row = PublicLinkRow::decode(value)?;
+            // The tenant's own links to a namespace are stored under both.
+            let is_repeated = tree != tenant && row.home == tenant;
+            if !is_repeated
+                && authority.covers(&row)
+                && is_selected(&row)
+                && query.after.is_none_or(|after| position(&row) < after)
+            {
+                found.push(row);
+            }
+            Ok(Walk::Continue)
+        })?;
+        found.sort_unstable_by_key(|row| Reverse(position(row)));
+        found.truncate(PUBLIC_LINKS_PAGE_MAX + 1);
+    }
     let has_more = found.len() > PUBLIC_LINKS_PAGE_MAX;
     found.truncate(PUBLIC_LINKS_PAGE_MAX);
 
     let mut page =
         PublicLinkPage { links: Vec::new(), next: found.last().filter(|_| has_more).map(position) };
-    let mut names = ActorNames::for_reader(rows, tenant, &authority.caller)?;
+    let mut names = BTreeMap::new();
     let mut terms = Vec::new();
     for row in found {
+        let names_in_tree = match names.entry(row.tree) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(ActorNames::for_reader(rows, row.tree, &authority.caller)?),
+        };
         terms.push((terms_of(&row, policy::load(rows, row.tree)?), row.binding));
         page.links.push(PublicLinkInfo {
             tree_prefix: tree_prefix(rows, row.tree, authority.caller.tenant)?,
-            creator: names.name(Actor::Foreign(row.home, row.creator))?,
+            creator: names_in_tree.name(Actor::Foreign(row.home, row.creator))?,
             state: unless_refused(state(rows, &row, idle_ms_max))?.unwrap_or(PublicLinkState::NoAccess),
             created_ms: row.created_ms,
             url: row.url,

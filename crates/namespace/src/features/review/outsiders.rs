@@ -1,6 +1,6 @@
-//! Lists the ways to read an entry without a grant or an account: unsigned S3 requests, public links and shares.
+//! Lists the ways to reach an entry without a grant or an account: unsigned S3 requests, public links and shares.
 
-use hay_metadata::presigned::PresignedMethod;
+use hay_metadata::presigned::{PresignedEvent, PresignedMethod};
 use hay_metadata::review::{AccessItem, Reader, Reason};
 use hay_metadata::s3::ANONYMOUS;
 use hay_permissions::s3::Known;
@@ -36,10 +36,7 @@ pub(super) fn public_links(target: &Target<'_>, idle_ms_max: Option<u64>) -> OpR
     let mut found = Vec::new();
     target.rows.walk(&links(target.tenant), Order::Forward, &mut |_, value| {
         let row = PublicLinkRow::decode(value)?;
-        if row.tree == target.tenant
-            && row.url.method == PresignedMethod::Download
-            && target.is_within(&row.url.path)
-        {
+        if row.tree == target.tenant && concerns(&row.url, target) {
             found.push(row);
         }
         Ok(Walk::Continue)
@@ -48,9 +45,12 @@ pub(super) fn public_links(target: &Target<'_>, idle_ms_max: Option<u64>) -> OpR
     for row in found {
         let Some(terms) = active_terms(target.rows, &row, idle_ms_max)? else { continue };
         let creator = identify(target.rows, Caller::new(row.token, Some(row.tree)))?;
-        let prospect = target.prospect(&creator, Known::Principal)?;
+        let (reason, prospect) = match row.url.method {
+            PresignedMethod::Download => (Reason::Link, target.prospect(&creator, Known::Principal)?),
+            PresignedMethod::Upload => (Reason::UploadLink, Prospect::Allowed),
+        };
         if prospect != Prospect::Denied {
-            let mut item = target.item(Reader::class("anonymous"), Reason::Link, &row.url.path, prospect);
+            let mut item = target.item(Reader::class("anonymous"), reason, &row.url.path, prospect);
             item.via = Some(format!("public link {:016x}", row.url.id));
             item.expires_ms = Some(terms.expires_ms);
             item.condition =
@@ -59,6 +59,16 @@ pub(super) fn public_links(target: &Target<'_>, idle_ms_max: Option<u64>) -> OpR
         }
     }
     Ok(items)
+}
+
+/// A folder's upload link adds files only to the folder itself.
+fn concerns(url: &PresignedEvent, target: &Target<'_>) -> bool {
+    match url.method {
+        PresignedMethod::Download => target.is_within(&url.path),
+        PresignedMethod::Upload => {
+            url.path == target.path || url.path == target.path.trim_end_matches(|c| c != '/')
+        }
+    }
 }
 
 /// The shares through which the entry can still be imported.

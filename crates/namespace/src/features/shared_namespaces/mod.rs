@@ -19,6 +19,7 @@ use crate::access::permissions::{revoke_member, set_member_relation};
 use crate::command::Context;
 use crate::contents::{chunking, encryption, quota};
 use crate::features::leases::holders::end_revoked;
+use crate::features::public_links;
 use crate::limits::{INVITATIONS_PER_INVITER_MAX, NAMESPACE_MEMBERS_MAX, NAMESPACES_PER_TENANT_MAX};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, collect_keys, read, refuse};
 use crate::schema::keys::{self, Family};
@@ -355,6 +356,7 @@ fn remove_member(
     if is_last_owner(context.batch, id, tenant)? && !auth.administrator {
         return last_owner_error();
     }
+    public_links::namespaces::on_member_removed(context, id, tenant)?;
     remove_membership(context, auth, namespace, tenant, row)
 }
 

@@ -6,6 +6,7 @@ use hay_common::ids::TenantId;
 use hay_metadata::keys::{Access, NewKey};
 use hay_metadata::namespaces::{ChangeNamespace, NamespaceOp, NewMember};
 use hay_metadata::policies::{SetChunking, SetEncryption};
+use hay_metadata::presigned::LinkCreators;
 use hay_metadata::principals::{PrincipalChange, PrincipalKind, PrincipalRef, Role};
 use hay_metadata::tenants::Quota;
 
@@ -55,6 +56,9 @@ pub fn required_version(change: &Change) -> u8 {
         Change::SetRateLimits { .. } => rate_limits::SINCE,
         Change::SetQuotaCount { .. } => DISTINCT_QUOTA_SINCE,
         Change::AuditDirectory { .. } => audited::SINCE,
+        Change::SetLinkPolicy { creators: Some(LinkCreators::Default), .. } => {
+            public_links::policy::DEFAULT_SINCE
+        }
         Change::SetLinkPolicy { .. } => TERMS_SINCE,
         Change::ImportKey { .. } | Change::CreateInitialBucket { .. } => imported::SINCE,
         Change::ReplaceSecret { .. } => imported::REPLACEMENT_SINCE,
