@@ -128,7 +128,10 @@ pub async fn run(args: MigrateArgs, context: Context) -> Result<Exit, CommandErr
         .ok_or_else(|| invalid("--to"))?;
     let source_key = read_source_key(args.source_key_file.as_deref()).map_err(CommandError::usage)?;
     if config::is_exposed(target.url()) && !args.dry_run {
-        context.out.note(format_args!("hay: warning: the token is sent to {} without TLS", target.url()));
+        context.out.note(format_args!(
+            "hay: warning: the token is sent to {} without TLS, if that server allows it",
+            target.url()
+        ));
     }
     let bar = spinner();
     let environment = Environment {

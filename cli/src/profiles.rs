@@ -39,6 +39,7 @@ pub async fn login(
     match saved {
         Some(saved) if config::overlap(&server, &saved.server) => {
             target.ca_file = target.ca_file.or(saved.ca_file.filter(|file| file.exists()));
+            target.ca_certificates = target.ca_certificates.or(saved.ca_certificates);
         }
         // The profile may hold the only copy of its token.
         Some(saved) if !args.force => {

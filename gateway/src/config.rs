@@ -46,8 +46,8 @@ pub struct GatewayConfig {
     pub metrics_open: bool,
     /// The certificate for HTTPS, which the gateway reloads. With `None`, it serves plain HTTP.
     pub certificate: Option<Arc<ReloadingCertificate>>,
-    /// Whether the gateway may serve plain HTTP on a non-loopback address.
-    pub allow_insecure_http: bool,
+    /// Whether S3 requests from other machines may carry secrets over plain HTTP.
+    pub allow_plain_http: bool,
     /// Origins whose pages may call the native API. If it is empty, no CORS headers are sent.
     pub cors_origins: Vec<CorsOrigin>,
     /// The proxies whose headers give a client's address and scheme.
@@ -125,7 +125,7 @@ impl Default for GatewayConfig {
         Self {
             metrics_open: false,
             certificate: None,
-            allow_insecure_http: false,
+            allow_plain_http: false,
             cors_origins: Vec::new(),
             trusted_proxies: Vec::new(),
             oidc: OidcConfig::default(),

@@ -58,6 +58,6 @@ pub use identity::root_key::RootKey;
 pub use limits::READ_CACHE_BYTES;
 pub use outbound::{CaBundle, CaBundleError};
 pub use routes::openapi::openapi;
-pub use server::accept::Listeners;
+pub use server::accept::{HttpsListener, Listeners};
 pub use server::initial::InitialSetup;
 pub use server::start::{Gateway, StartError};

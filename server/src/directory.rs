@@ -8,6 +8,7 @@
 //! DIR/key-generated      empty; during the first start, if the server has generated the key
 //! DIR/key-fingerprint    after a rotation: the newest cluster key in use, and the number of retired ones
 //! DIR/credentials.toml   server address and administrator's token, 0600
+//! DIR/root-password      in the drop-in mode, if no variable sets one, 0600
 //! DIR/joined             empty; marks a machine of a cluster (`hay server --peers`)
 //! DIR/protocol-N         empty; a release with the protocol number N has used the directory
 //! DIR/followed-masters   after a forced recovery: the group that this server follows; likewise for filers
@@ -359,6 +360,8 @@ pub struct Credentials {
     pub token: String,
     /// Certificates that clients trust for HTTPS.
     pub ca_file: Option<PathBuf>,
+    /// The CA certificates of `--https`, as PEM.
+    pub ca_certificates: Option<String>,
 }
 
 impl Credentials {
@@ -399,11 +402,26 @@ impl Credentials {
         server: &str,
         ca_file: Option<PathBuf>,
     ) -> Result<Self, DirectoryError> {
-        let updated = Self { server: server.to_owned(), token: self.token.clone(), ca_file };
+        let updated = Self { server: server.to_owned(), ca_file, ..self.clone() };
+        self.replace(disk, path, updated)
+    }
+
+    /// Like [`Self::update`], for the CA certificates of `--https`.
+    pub(crate) fn trust(
+        self,
+        disk: &dyn Disk,
+        path: &Path,
+        ca_certificates: Option<String>,
+    ) -> Result<Self, DirectoryError> {
+        let updated = Self { ca_certificates, ..self.clone() };
+        self.replace(disk, path, updated)
+    }
+
+    fn replace(self, disk: &dyn Disk, path: &Path, updated: Self) -> Result<Self, DirectoryError> {
         if updated != self {
             match updated.store(disk, path) {
                 Err(DirectoryError::Io { source, .. }) if is_full(&source) => {
-                    tracing::warn!(path = %path.display(), server, "disk is full; the file keeps the old address");
+                    tracing::warn!(path = %path.display(), server = updated.server, "disk is full; the file keeps the old address");
                 }
                 stored => stored?,
             }
@@ -415,7 +433,12 @@ impl Credentials {
     pub fn generate(server: &str, random: &dyn Random) -> Self {
         let mut secret = [0; 32];
         random.fill(&mut secret);
-        Self { server: server.to_owned(), token: format!("hay_{}", hex::encode(secret)), ca_file: None }
+        Self {
+            server: server.to_owned(),
+            token: format!("hay_{}", hex::encode(secret)),
+            ca_file: None,
+            ca_certificates: None,
+        }
     }
 
     /// Reads the file. Returns `None` if it does not exist.
@@ -436,8 +459,12 @@ impl Credentials {
 
     /// Writes the file atomically, with mode 0600.
     pub fn store(&self, disk: &dyn Disk, path: &Path) -> Result<(), DirectoryError> {
-        let file =
-            CredentialsFile { server: &self.server, token: &self.token, ca_file: self.ca_file.as_deref() };
+        let file = CredentialsFile {
+            server: &self.server,
+            token: &self.token,
+            ca_file: self.ca_file.as_deref(),
+            ca_certificates: self.ca_certificates.as_deref(),
+        };
         file.store(disk, path).map_err(|source| DirectoryError::Io { path: path.to_owned(), source })
     }
 

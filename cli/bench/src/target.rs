@@ -37,7 +37,7 @@ pub fn server_address(target: &Target) -> Result<Address, CommandError> {
     let Some(url) = Url::parse(server).ok().filter(|url| url.scheme() == "https") else {
         return resolve_url(server).map(Address::from);
     };
-    let config = hay_tls::client_config(target.ca_file.as_deref())
+    let config = hay_tls::client_config_with(target.ca_file.as_deref(), target.ca_certificates.as_deref())
         .map_err(|error| CommandError::usage(error.to_string()))?;
     let name = ServerName::try_from(host(&url).to_owned())
         .map_err(|error| CommandError::usage(format!("{server}: {error}")))?;

@@ -449,7 +449,12 @@ fn deliver_token(
     let target = context.client.target();
     let ca_file = target.ca_file.as_ref().and_then(|file| std::path::absolute(file).ok());
     let server = target.servers.join(",");
-    let credentials = CredentialsFile { server: &server, token, ca_file: ca_file.as_deref() };
+    let credentials = CredentialsFile {
+        server: &server,
+        token,
+        ca_file: ca_file.as_deref(),
+        ca_certificates: target.ca_certificates.as_deref(),
+    };
     let stored = credentials.store(RealDisk::shared().as_ref(), file);
     stored.map_err(|error| CommandError::local(format!("{}: {error}: {recovery_hint}", file.display())))?;
     if let Some(ca_file) = &credentials.ca_file {

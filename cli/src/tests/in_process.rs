@@ -51,7 +51,7 @@ impl InProcess {
         let args: Args = parse_flags(&[&["--scrub-every", "0", "--free-space-reserve", "0"], flags].concat());
         let s3 = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let s3_address = s3.local_addr().unwrap();
-        let listeners = hay_gateway::Listeners { http: listener, s3: Some(s3) };
+        let listeners = hay_gateway::Listeners { http: listener, https: None, s3: Some(s3) };
         let roles = Box::pin(Roles::start(&args, &directory, env, listeners, token, is_new)).await.unwrap();
         directory.mark_started(disk.as_ref()).unwrap();
         let token = Some(Token::new(&credentials.token));

@@ -181,6 +181,8 @@ pub struct Target {
     pub credentials: Option<PathBuf>,
     /// PEM certificates that are trusted in addition to the system's.
     pub ca_file: Option<PathBuf>,
+    /// More such certificates, from the credentials file itself.
+    pub ca_certificates: Option<String>,
     /// Why the credentials file's `ca_file` was ignored, if it was.
     pub ca_file_problem: Option<String>,
 }
@@ -191,6 +193,7 @@ struct CredentialsFile {
     token: String,
     /// Relative to the directory of the credentials file.
     ca_file: Option<PathBuf>,
+    ca_certificates: Option<String>,
     sso: Option<profiles::Renewal>,
 }
 
@@ -247,6 +250,7 @@ fn complete(sources: &Sources, file: CredentialsFile, origin: Option<String>) ->
         (None, _) => Token::new(&file.token),
     };
     let mut target = target(server, token, sources.ca_file.clone())?;
+    target.ca_certificates = file.ca_certificates;
     if let Some(ca_file) = file.ca_file.filter(|_| target.ca_file.is_none()) {
         // The credentials may have been copied from another machine, and the system's CAs may suffice.
         match hay_tls::check_ca_file(&ca_file) {
@@ -289,7 +293,7 @@ fn target(servers: &str, token: Token, ca_file: Option<PathBuf>) -> Result<Targe
     if token.reveal().is_empty() || !token.reveal().bytes().all(|b| b.is_ascii_graphic()) {
         return Err(ConfigError::BadToken);
     }
-    Ok(Target { servers, token, credentials: None, ca_file, ca_file_problem: None })
+    Ok(Target { servers, token, credentials: None, ca_file, ca_certificates: None, ca_file_problem: None })
 }
 
 fn read_credentials(path: &Path) -> Result<CredentialsFile, ConfigError> {

@@ -82,6 +82,7 @@ pub async fn start_mock(script: Vec<Step>) -> (Client, RequestLog) {
         token: Token::new("hay_test"),
         credentials: None,
         ca_file: None,
+        ca_certificates: None,
         ca_file_problem: None,
     };
     (Client::new(target, SeededRandom::shared(11)).unwrap(), log)

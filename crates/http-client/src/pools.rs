@@ -65,8 +65,12 @@ fn new_pool(target: &Target, silence_timeout: Duration) -> Result<reqwest::Clien
             without_certificates()
         }
     } else {
-        let config = hay_tls::client_config(target.ca_file.as_deref())
-            .map_err(|error| ApiError::Tls { server: target.servers.join(", "), cause: error.to_string() })?;
+        let config =
+            hay_tls::client_config_with(target.ca_file.as_deref(), target.ca_certificates.as_deref())
+                .map_err(|error| ApiError::Tls {
+                    server: target.servers.join(", "),
+                    cause: error.to_string(),
+                })?;
         builder().tls_backend_preconfigured(config).build()
     };
     pool.map_err(|error| ApiError::Connection {

@@ -33,7 +33,7 @@ pub(super) fn handshake_failure(error: &reqwest::Error) -> Option<String> {
     });
     Some(match causes.find_map(|cause| cause.downcast_ref::<rustls::Error>())? {
         rustls::Error::InvalidMessage(_) => {
-            "it does not serve HTTPS; use http:// in the address, or start the server with --tls-cert"
+            "it does not serve HTTPS; use http:// in the address, or start the server with --https or --tls-cert"
                 .to_owned()
         }
         rustls::Error::InvalidCertificate(error) => certificate_failure(error),
@@ -75,7 +75,7 @@ fn certificate_failure(error: &CertificateError) -> String {
             };
             format!(
                 "its certificate is not trusted ({cause}); pass the CA's certificate, or the server's own, with \
-                 --ca-file or HAY_CA_FILE"
+                 --ca-file or HAY_CA_FILE, or use a current credentials file"
             )
         }
     }

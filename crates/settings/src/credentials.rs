@@ -13,6 +13,9 @@ pub struct CredentialsFile<'a> {
     pub token: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<&'a Path>,
+    /// PEM. It is in the file itself, so that a copy of the file works on another machine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_certificates: Option<&'a str>,
 }
 
 impl CredentialsFile<'_> {

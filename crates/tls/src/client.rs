@@ -7,6 +7,7 @@ use std::time::Duration;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
@@ -17,7 +18,19 @@ use crate::{Error, provider, read_certificates};
 /// Configures an HTTP/1.1 client that trusts the system's certificate authorities and those in `ca_file`. The
 /// file may also contain the server's own certificate.
 pub fn client_config(ca_file: Option<&Path>) -> Result<ClientConfig, Error> {
+    client_config_with(ca_file, None)
+}
+
+/// Like [`client_config`], but also trusts `ca_certificates`, the PEM text in a credentials file.
+pub fn client_config_with(
+    ca_file: Option<&Path>,
+    ca_certificates: Option<&str>,
+) -> Result<ClientConfig, Error> {
     let mut verifier = Verifier::new(ca_file)?;
+    for certificate in CertificateDer::pem_slice_iter(ca_certificates.unwrap_or_default().as_bytes()) {
+        let certificate = certificate.map_err(|_| Error::InvalidInlineCa)?;
+        verifier.roots.add(certificate).map_err(|_| Error::InvalidInlineCa)?;
+    }
     // A machine without certificate authorities can still use `ca_file`.
     verifier.roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;

@@ -36,6 +36,10 @@ pub enum Error {
         rfc3339(*not_before_ms)
     )]
     NotYetValid { path: PathBuf, not_before_ms: u64 },
+    #[error(
+        "ca_certificates in the credentials file is corrupt; copy it again from the server's credentials.toml"
+    )]
+    InvalidInlineCa,
     #[error("cannot configure TLS: {0}")]
     Configuration(#[from] rustls::Error),
 }

@@ -14,7 +14,7 @@ use std::sync::{Arc, LazyLock};
 
 use rustls::crypto::CryptoProvider;
 
-pub use client::{check_ca_file, client_config};
+pub use client::{check_ca_file, client_config, client_config_with};
 pub use ec_key::complete_ec_key;
 pub use error::Error;
 pub use inspect::{host_names, is_valid_for};

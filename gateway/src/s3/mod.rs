@@ -17,6 +17,7 @@ mod object_settings;
 mod objects;
 mod original_time;
 mod payload;
+mod plain_http;
 pub(crate) mod request;
 mod response;
 mod service;

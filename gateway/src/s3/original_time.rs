@@ -11,7 +11,7 @@ use crate::config::S3Config;
 
 /// In Unix milliseconds. The response repeats it, because an older gateway would ignore it.
 pub(super) const HEADER: &str = "x-hay-original-time";
-const TOKEN_HEADER: &str = "x-hay-administrator-token";
+pub(super) const TOKEN_HEADER: &str = "x-hay-administrator-token";
 
 /// Refuses a key that the drop-in mode would change. The other store may have both `/a` and `a`.
 pub(super) fn check_key(config: &S3Config, headers: &HeaderMap, key: &str) -> Result<(), Failure> {

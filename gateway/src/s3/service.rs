@@ -16,7 +16,7 @@ use http_body::Body;
 use super::auth::{Identity, authenticate};
 use super::payload::Payload;
 use super::request::S3Request;
-use super::{buckets, cors, dispatch, form, health, original_time, response, sts};
+use super::{buckets, cors, dispatch, form, health, original_time, plain_http, response, sts};
 use crate::admission::notes::OperationName;
 use crate::admission::{Admission, Api, RequestKind, Subject};
 use crate::app::App;
@@ -59,6 +59,9 @@ async fn admit(
 ) -> Result<Reply, Failure> {
     let host = head.uri.host().or_else(|| head.headers.get(HOST)?.to_str().ok());
     let mut address = Address::parse(host.unwrap_or_default(), head.uri.path(), &app.config.s3.domains)?;
+    if head.headers.contains_key(original_time::TOKEN_HEADER) {
+        plain_http::check(&app.config, connection, "an administrator's token")?;
+    }
     original_time::check_key(&app.config.s3, &head.headers, &address.key)?;
     app.config.s3.normalize_key(&mut address.key);
     if address.is_virtual_host {
@@ -76,7 +79,7 @@ async fn admit(
     }
     if sts::is_call(&head.method, &address, &params) {
         admission.notes.lock().operation = Some(OperationName::Native("STS"));
-        return without_bucket(&head, Box::pin(sts::answer(app, &head, body)).await);
+        return without_bucket(&head, Box::pin(sts::answer(app, connection, &head, body)).await);
     }
     if app.config.s3.drop_in.is_some() {
         minio::remove_unsigned_acl(&params, &mut head.headers);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_client::filer::s3::S3Code;
-use hay_client::filer::{Action, IssuedSession, Signer, TokenHash, is_from_older_filer};
+use hay_client::filer::{Action, Connection, IssuedSession, Signer, TokenHash, is_from_older_filer};
 use hay_common::error::{ErrorCode, Failure};
 use hay_proto::rpc::request_id;
 use hay_s3::address::Address;
@@ -19,6 +19,7 @@ use http::{Method, StatusCode};
 
 use super::auth::{self, Identity};
 use super::payload::Payload;
+use super::plain_http;
 use super::response::{self, set_header};
 use crate::admission::{Admission, Api, RequestKind, Subject};
 use crate::app::{App, Lifetime};
@@ -37,13 +38,18 @@ pub(super) fn is_call(method: &Method, address: &Address, params: &Params) -> bo
 }
 
 /// Answers an STS request.
-pub(super) async fn answer(app: &Arc<App>, head: &Parts, body: RequestBody) -> Reply {
-    let mut reply = handle(app, head, body).await.unwrap_or_else(|failure| error(&failure));
+pub(super) async fn answer(app: &Arc<App>, connection: Connection, head: &Parts, body: RequestBody) -> Reply {
+    let mut reply = handle(app, connection, head, body).await.unwrap_or_else(|failure| error(&failure));
     set_header(&mut reply, "cache-control", "no-store");
     reply
 }
 
-async fn handle(app: &Arc<App>, head: &Parts, body: RequestBody) -> Result<Reply, Failure> {
+async fn handle(
+    app: &Arc<App>,
+    connection: Connection,
+    head: &Parts,
+    body: RequestBody,
+) -> Result<Reply, Failure> {
     let sender = Identity::anonymous();
     // The client sets the pace until its token has arrived.
     app.admission.begin_transfer(&Admission::current(), 1)?;
@@ -53,7 +59,11 @@ async fn handle(app: &Arc<App>, head: &Parts, body: RequestBody) -> Result<Reply
         tokio::time::timeout(Duration::from_millis(FORM_FIELDS_MS_MAX), form).await.map_err(too_slow)??;
     let query = head.uri.query().unwrap_or_default();
     let params = Params::parse(&format!("{query}&{}", String::from_utf8_lossy(&form)))?;
-    match Call::parse(&params)? {
+    let call = Call::parse(&params)?;
+    if !matches!(call, Call::GetCallerIdentity) {
+        plain_http::check(&app.config, connection, "temporary credentials")?;
+    }
+    match call {
         Call::GetCallerIdentity => {
             let caller = signer(app, head, &form).await?;
             admit(app, &caller).await?;

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hay_proto::rpc::tls::HttpsIssuer;
 use http::Request;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -33,18 +34,29 @@ const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// The same interval during shutdown.
 const SHUTDOWN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A gateway's listening sockets. They share the certificate and all limits.
+/// A gateway's listening sockets. They share all limits.
 #[derive(Debug)]
 pub struct Listeners {
     /// The native API.
     pub http: TcpListener,
+    /// The native API again, with a certificate from the cluster key in place of the configured one.
+    pub https: Option<HttpsListener>,
     /// The S3 API, if it is enabled.
     pub s3: Option<TcpListener>,
 }
 
+/// The port of `--https`.
+#[derive(Debug)]
+pub struct HttpsListener {
+    /// The listening socket.
+    pub socket: TcpListener,
+    /// Issues the certificate of each connection.
+    pub issuer: Arc<HttpsIssuer>,
+}
+
 impl From<TcpListener> for Listeners {
     fn from(http: TcpListener) -> Self {
-        Self { http, s3: None }
+        Self { http, https: None, s3: None }
     }
 }
 
@@ -57,12 +69,35 @@ impl Listeners {
                 .await
                 .map(|(stream, peer)| (stream, Port::S3 { peer: peer.ip().to_canonical() }))
         };
+        let https = async {
+            let Some(listener) = &self.https else { return std::future::pending().await };
+            let accepted = listener.socket.accept().await;
+            accepted.map(|(stream, peer)| (stream, Port::Https { peer: peer.ip().to_canonical() }))
+        };
         tokio::select! {
+            accepted = https => accepted,
             accepted = self.http.accept() => {
                 accepted.map(|(stream, peer)| (stream, Port::Native { peer: peer.ip().to_canonical() }))
             }
             accepted = s3 => accepted,
         }
+    }
+
+    /// Accepts a connection, and chooses its handshake. `configured` is that of the `http` and `s3` ports.
+    async fn accept_with_tls(
+        &self,
+        configured: Option<&Acceptor>,
+        header_timeout: Duration,
+    ) -> io::Result<(TcpStream, Port, Option<Acceptor>)> {
+        let (stream, port) = self.accept().await?;
+        let tls = match (&self.https, port) {
+            (Some(https), Port::Https { .. }) => {
+                let certificate = https.issuer.resolver(stream.local_addr()?.ip());
+                Some(Acceptor::new(certificate, header_timeout).map_err(io::Error::other)?)
+            }
+            _ => configured.cloned(),
+        };
+        Ok((stream, port, tls))
     }
 }
 
@@ -78,16 +113,16 @@ pub(crate) async fn run(
     loop {
         let accepted = tokio::select! {
             () = shutdown.cancelled() => break,
-            accepted = listeners.accept() => accepted,
+            accepted = listeners.accept_with_tls(tls.as_ref(), app.config.header_timeout) => accepted,
         };
         match accepted {
-            Ok((stream, port)) => {
+            Ok((stream, port, tls)) => {
                 let activity = Activity::new(app.partial_headers.clone(), app.deps.clock.clone());
                 let connection_permit = tokio::select! {
                     () = shutdown.cancelled() => break,
                     connection_permit = limit.take(&activity) => connection_permit,
                 };
-                let (task_app, builder, tls) = (Arc::clone(&app), Arc::clone(&builder), tls.clone());
+                let (task_app, builder) = (Arc::clone(&app), Arc::clone(&builder));
                 // Each request polls this token, which takes its lock. A child has a lock of its own.
                 let shutdown = shutdown.child_token();
                 app.tasks.spawn(async move {

@@ -2,7 +2,7 @@
 
 use hay_client::filer::{Access, Caller, Change, KeyQuery, NewKey, TokenHash};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{KeyId, PrincipalId};
+use hay_common::ids::{KeyId, PrincipalId, TenantId};
 use hay_common::limits::KEYS_PER_TENANT_MAX;
 use hay_s3::access_key::AccessKey;
 
@@ -31,6 +31,52 @@ impl RootKey {
         }
         Ok(key)
     }
+
+    /// Whether `credentials` are the ones that were registered last.
+    ///
+    /// # Errors
+    /// Fails like [`Self::register`].
+    pub async fn is_registered(
+        credentials: &AccessKey,
+        deps: &GatewayDeps,
+        administrator: TokenHash,
+    ) -> Result<bool, Failure> {
+        let (_, stored) = find(credentials, deps, Caller::from(&administrator)).await.map_err(explain)?;
+        Ok(matches!(stored, Stored::Same(_)))
+    }
+}
+
+/// How the stored key relates to some credentials.
+enum Stored {
+    Missing,
+    Different,
+    Same(TokenHash),
+}
+
+/// The stored secret ends with this, which shows whether the credentials have changed.
+fn suffix(credentials: &AccessKey) -> String {
+    hex::encode(digest(credentials))
+}
+
+/// Looks up the stored key in the caller's tenant.
+async fn find(
+    credentials: &AccessKey,
+    deps: &GatewayDeps,
+    caller: Caller,
+) -> Result<(TenantId, Stored), Failure> {
+    let tenant = deps.filer.whoami(caller).await?.principal.tenant;
+    let query = KeyQuery { tenant, after: String::new(), limit: KEYS_PER_TENANT_MAX };
+    let (keys, _) = deps.filer.tenant_keys(caller, query).await?;
+    let Some(existing) = keys.iter().find(|key| key.name == KEY_NAME) else {
+        return Ok((tenant, Stored::Missing));
+    };
+    if let Some(id) = existing.id
+        && let Some(stored) = fetch(&deps.filer, &deps.key, id).await?
+        && stored.secret.ends_with(suffix(credentials).as_bytes())
+    {
+        return Ok((tenant, Stored::Same(TokenHash(stored.token_hash))));
+    }
+    Ok((tenant, Stored::Different))
 }
 
 async fn stored_token(
@@ -38,28 +84,20 @@ async fn stored_token(
     deps: &GatewayDeps,
     caller: Caller,
 ) -> Result<TokenHash, Failure> {
-    let tenant = deps.filer.whoami(caller).await?.principal.tenant;
-    let query = KeyQuery { tenant, after: String::new(), limit: KEYS_PER_TENANT_MAX };
-    let (keys, _) = deps.filer.tenant_keys(caller, query).await?;
-    let existing = keys.iter().find(|key| key.name == KEY_NAME);
-    // The stored secret ends with this, which shows whether the credentials have changed.
-    let suffix = hex::encode(digest(credentials));
-    if let Some(id) = existing.and_then(|key| key.id)
-        && let Some(stored) = fetch(&deps.filer, &deps.key, id).await?
-        && stored.secret.ends_with(suffix.as_bytes())
-    {
-        return Ok(TokenHash(stored.token_hash));
+    let (tenant, stored) = find(credentials, deps, caller).await?;
+    if let Stored::Same(token) = stored {
+        return Ok(token);
     }
     let replacement = AccessKey {
         id: KeyId::from_random(deps.random.u128()).to_string(),
-        secret: format!("{:032x}{suffix}", deps.random.u128()),
+        secret: format!("{:032x}{}", deps.random.u128(), suffix(credentials)),
     };
     let secret = encrypt_imported(&replacement, &deps.key, deps.random.as_ref())?;
     let token = secret.token;
     let name = KEY_NAME.to_owned();
-    let change = match existing {
-        Some(_) => Change::RotateKey { tenant, name, secret, overlap_ms: 0 },
-        None => Change::MakeKey(NewKey {
+    let change = match stored {
+        Stored::Different | Stored::Same(_) => Change::RotateKey { tenant, name, secret, overlap_ms: 0 },
+        Stored::Missing => Change::MakeKey(NewKey {
             tenant,
             name,
             user: None,

@@ -39,8 +39,16 @@ const GATEWAY_MARK: HeaderName = HeaderName::from_static("x-haystore-gateway");
 /// The port on which a request arrived, with the peer's address.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Port {
-    Native { peer: IpAddr },
-    S3 { peer: IpAddr },
+    Native {
+        peer: IpAddr,
+    },
+    /// The native API on the port that always has TLS.
+    Https {
+        peer: IpAddr,
+    },
+    S3 {
+        peer: IpAddr,
+    },
 }
 
 /// Serves one request. Never fails, because errors become responses.
@@ -56,7 +64,7 @@ pub(crate) async fn serve(
     let fallback_label = if grpc::is_call(&request) { RouteLabel::Admin } else { RouteLabel::Refused };
     // The clone shares the URI's bytes.
     let uri = request.uri().clone();
-    let is_native = matches!(port, Port::Native { .. });
+    let is_native = !matches!(port, Port::S3 { .. });
     let path = routes::console::routed_path(request.method(), uri.path(), request.headers());
     let found = is_native.then(|| TABLE.find(path)).flatten();
     let label = match found {
@@ -64,8 +72,9 @@ pub(crate) async fn serve(
         None if is_native => fallback_label,
         None => RouteLabel::of_s3(request.method()),
     };
-    let (Port::Native { peer } | Port::S3 { peer }) = port;
-    let socket = Connection { peer, is_tls: app.config.certificate.is_some() };
+    let (Port::Native { peer } | Port::Https { peer } | Port::S3 { peer }) = port;
+    let socket =
+        Connection { peer, is_tls: app.config.certificate.is_some() || matches!(port, Port::Https { .. }) };
     let connection = forwarded::resolve(&app.config.trusted_proxies, socket, request.headers());
     if app.config.trusted_proxies.is_empty() && forwarded::is_forwarded(request.headers()) {
         app.admission.reports().note_forwarding();
@@ -93,7 +102,7 @@ pub(crate) async fn serve(
     let span = tracing::debug_span!("http", request_id = %id, method = %request.method(), path = request.uri().path());
     let cors_origin = cors::matching(&app.config.cors_origins, request.headers());
     let mut reply = match port {
-        Port::Native { .. } => {
+        Port::Native { .. } | Port::Https { .. } => {
             // Pinned, so that the wrappers move a pointer instead of the whole future.
             let reply = pin!(check_and_route(&app, &in_flight, &admission, connection, found, request));
             context.clone().scope(reply).instrument(span.clone()).await

@@ -31,12 +31,6 @@ pub enum StartError {
     /// The spill directory is unusable.
     #[error("cannot use {0} as the spill directory: {1}")]
     SpillDir(PathBuf, std::io::Error),
-    /// The gateway would serve unencrypted HTTP on a non-loopback address.
-    #[error(
-        "{0} is reachable from other machines and the gateway has no TLS certificate; pass --tls-cert and \
-         --tls-key, listen on 127.0.0.1, or pass --insecure-no-tls"
-    )]
-    InsecureAddress(SocketAddr),
     /// The access log cannot be opened.
     #[error("cannot open the access log {0}: {1}; choose another file with --access-log")]
     AccessLog(PathBuf, std::io::Error),
@@ -81,20 +75,19 @@ impl Gateway {
         let s3_address = listeners.s3.as_ref().map(|listener| listener.local_addr()).transpose()?;
         let tls = Acceptor::of(&config)?;
         let is_https = tls.is_some();
-        let addresses = std::iter::once(address).chain(s3_address);
-        for address in addresses.filter(|address| !is_https && !address.ip().is_loopback()) {
-            if !config.allow_insecure_http {
-                return Err(StartError::InsecureAddress(address));
-            }
+        let is_local = |address: SocketAddr| address.ip().to_canonical().is_loopback();
+        if !is_https && !is_local(address) {
             tracing::warn!(
                 %address,
                 "serving HTTP without TLS on a non-loopback address; tokens and files can be intercepted"
             );
         }
+        // Behind a proxy on this machine, or one that connects with TLS, the S3 port is as private as the native one.
+        let allow_plain_http = config.allow_plain_http || is_https || s3_address.is_some_and(is_local);
         let spill = spill_dir(&config, &deps).await?;
         let computes_md5 = config.computes_md5 || s3_address.is_some();
         let s3 = S3Config { port: s3_address.map(|address| address.port()), ..config.s3 };
-        let config = GatewayConfig { computes_md5, s3, ..config };
+        let config = GatewayConfig { allow_plain_http, computes_md5, s3, ..config };
         let app = app::App::new(config, deps, spill, shutdown.clone());
         if let Some(path) = &app.config.records.access_log {
             app.records.open_access_log(path).map_err(|error| StartError::AccessLog(path.clone(), error))?;

@@ -4,8 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_tls::{HTTPS_REQUIRED_HEADER, ReloadingCertificate};
+use hay_tls::HTTPS_REQUIRED_HEADER;
 use rustls::ServerConfig;
+use rustls::server::ResolvesServerCert;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -33,14 +34,17 @@ pub(crate) struct Acceptor {
 impl Acceptor {
     /// Returns `None` if the gateway has no certificate.
     pub(crate) fn of(config: &GatewayConfig) -> Result<Option<Self>, rustls::Error> {
-        let timeout = TLS_HANDSHAKE_TIMEOUT.min(config.header_timeout);
-        config.certificate.clone().map(|certificate| Self::new(certificate, timeout)).transpose()
+        config
+            .certificate
+            .clone()
+            .map(|certificate| Self::new(certificate, config.header_timeout))
+            .transpose()
     }
 
     /// Offers TLS 1.3 and 1.2, with HTTP/2 and HTTP/1.1.
     pub(crate) fn new(
-        certificate: Arc<ReloadingCertificate>,
-        timeout: Duration,
+        certificate: Arc<dyn ResolvesServerCert>,
+        header_timeout: Duration,
     ) -> Result<Self, rustls::Error> {
         let mut config = ServerConfig::builder_with_provider(hay_tls::provider())
             .with_safe_default_protocol_versions()?
@@ -48,7 +52,11 @@ impl Acceptor {
             .with_cert_resolver(certificate);
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
         let failures = metrics::counter!("hay_tls_handshake_failures_total", "port" => "http");
-        Ok(Self { tls: Arc::new(config).into(), timeout, failures })
+        Ok(Self {
+            tls: Arc::new(config).into(),
+            timeout: TLS_HANDSHAKE_TIMEOUT.min(header_timeout),
+            failures,
+        })
     }
 
     /// Returns `None` if the handshake fails or times out.

@@ -56,6 +56,8 @@ fn run(command_line: &CommandLine) -> anyhow::Result<()> {
     args.dir = translation.directory.join(data_directory::STORE_SUBDIR);
     args.s3.add_initial_buckets(translation.buckets);
     args.s3.add_initial_buckets(subdirectories.iter().map(|name| InitialBucket::private(name)));
+    // MinIO serves plain HTTP on all addresses unless it finds a certificate.
+    args.https.allow_plain_http = true;
     args.drop_in = Some(Box::new(translation.settings));
     if let Some(link) = std::env::var_os("HAY_STORE_LINK")
         && let Err(error) = link_store(Path::new(&link), &args.dir)

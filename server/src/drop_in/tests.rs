@@ -50,18 +50,18 @@ fn addresses_and_certificates_become_flags() {
 }
 
 #[test]
-fn root_credentials_come_from_files_then_variables_then_the_default() {
+fn root_credentials_come_from_files_then_variables() {
     let old = "MINIO_ACCESS_KEY=old MINIO_SECRET_KEY=old-secret";
     let both = format!("{old} MINIO_ROOT_USER=new MINIO_ROOT_PASSWORD=new-secret");
     for (variables, expected) in [
-        ("MINIO_ROOT_USER= MINIO_ROOT_USER_FILE=access_key", "minioadmin minioadmin"),
+        ("MINIO_ROOT_USER= MINIO_ROOT_USER_FILE=access_key", ""),
         (old, "old old-secret"),
         (&both, "new new-secret"),
         (&format!("{both} MINIO_ROOT_PASSWORD_FILE=secret_key"), "new from-a-secret"),
         (&format!("{both} MINIO_CONFIG_ENV_FILE=/env"), "new a=b c#d,e"),
     ] {
         let root = translated(&format!("{variables} minio server /data")).unwrap().settings.root;
-        assert_eq!(format!("{} {}", root.id, root.secret), expected);
+        assert_eq!(root.map(|root| format!("{} {}", root.id, root.secret)).unwrap_or_default(), expected);
     }
 }
 

@@ -11,9 +11,6 @@ use super::variables::{ReadFile, Variables, is_off};
 use crate::limits::{ROOT_PASSWORD_BYTES_MIN, ROOT_USER_BYTES_MIN};
 use crate::standalone::DropInSettings;
 
-/// MinIO's user and password if neither is set.
-const DEFAULT_CREDENTIAL: &str = "minioadmin";
-
 /// Variables whose value a flag takes unchanged.
 const PLAIN_VARIABLES: [(&str, &str); 3] = [
     ("MINIO_DOMAIN", "--s3-domains"),
@@ -114,7 +111,7 @@ fn certificate_flags(
     Ok(vec![format!("--tls-cert={}", certificate.display()), format!("--tls-key={}", key.display())])
 }
 
-fn root_credentials(variables: &mut Variables) -> anyhow::Result<AccessKey> {
+fn root_credentials(variables: &mut Variables) -> anyhow::Result<Option<AccessKey>> {
     for (user, password) in
         [("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), ("MINIO_ACCESS_KEY", "MINIO_SECRET_KEY")]
     {
@@ -132,7 +129,7 @@ fn root_credentials(variables: &mut Variables) -> anyhow::Result<AccessKey> {
             secret.len() >= ROOT_PASSWORD_BYTES_MIN,
             "{password} needs at least {ROOT_PASSWORD_BYTES_MIN} characters"
         );
-        return Ok(AccessKey { id, secret });
+        return Ok(Some(AccessKey { id, secret }));
     }
-    Ok(AccessKey { id: DEFAULT_CREDENTIAL.to_owned(), secret: DEFAULT_CREDENTIAL.to_owned() })
+    Ok(None)
 }

@@ -31,16 +31,23 @@ pub struct Administrator {
     renew: bool,
 }
 
+/// Where the credentials file sends clients, and which certificates they trust there.
+pub struct GatewayAddress<'a> {
+    pub url: &'a str,
+    pub ca_file: Option<PathBuf>,
+    pub ca_certificates: Option<String>,
+}
+
 impl Administrator {
     /// Uses the token in the credentials file. Without that file, generates a random token if `renew` is set,
     /// or else derives one from the cluster key.
     pub fn for_directory(
         env: &Environment,
         directory: &DataDirectory,
-        gateway: &str,
-        ca_file: Option<PathBuf>,
+        address: GatewayAddress<'_>,
         renew: bool,
     ) -> Result<Self, DirectoryError> {
+        let GatewayAddress { url: gateway, ca_file, ca_certificates } = address;
         let (disk, path) = (env.disk.as_ref(), directory.join("credentials.toml"));
         let existing = match Credentials::load(disk, &path) {
             // The filer serves without this file, and the token may still be legible in it.
@@ -58,13 +65,19 @@ impl Administrator {
         let credentials = match existing {
             Some(existing) => {
                 let ca_file = ca_file.or_else(|| existing.ca_file.clone());
-                existing.update(disk, &path, gateway, ca_file)?.follow_key(disk, &path, &env.key)?
+                let updated = existing.update(disk, &path, gateway, ca_file)?;
+                updated.trust(disk, &path, ca_certificates)?.follow_key(disk, &path, &env.key)?
             }
-            None if renew => Credentials { ca_file, ..Credentials::generate(gateway, env.random.as_ref()) },
+            None if renew => Credentials {
+                ca_file,
+                ca_certificates,
+                ..Credentials::generate(gateway, env.random.as_ref())
+            },
             None => Credentials {
                 server: gateway.to_owned(),
                 token: env.key.seeds().current().first_token(),
                 ca_file,
+                ca_certificates,
             },
         };
         if renew {

@@ -16,9 +16,10 @@ use hay_consensus::{GrpcTransport, RaftEndpoint};
 use hay_filer::{
     CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PackerConfig, PostgresAddress, StartError,
 };
+use hay_proto::rpc::tls::HttpsIssuer;
 use hay_proto::rpc::{Role, serve_filer, serve_raft, transport};
 
-use super::administrator::{Administrator, RegistrationDeps};
+use super::administrator::{Administrator, GatewayAddress, RegistrationDeps};
 use super::database::{LostCommitsFlag, PostgresFlags};
 use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
 use super::integrity::{IntegrityFlags, Membership, Startup};
@@ -45,7 +46,7 @@ Example:
 Three filers on three machines, tolerating one failure:
   hay filer --dir /srv/filer --cluster-key /etc/haystore/cluster.key \\
       --listen 10.0.0.21:7003 \\
-      --gateway http://10.0.0.31:8080 \\
+      --gateway https://10.0.0.31:8443 \\
       --masters 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001 \\
       --peers 10.0.0.21:7003,10.0.0.22:7003,10.0.0.23:7003
 
@@ -237,8 +238,11 @@ pub(crate) async fn start(
     offsite.begins_empty = args.begin_empty;
     offsite.directory_identity = crate::copies::directory_identity(directory.path(), env.random.as_ref());
     let ca_file = args.gateway_ca_file.clone();
-    let administrator =
-        Administrator::for_directory(&env, directory, &args.gateway, ca_file, args.new_token)?;
+    // A separate filer cannot know whether its gateways have --https or a certificate of their own.
+    let may_use_cluster_key = ca_file.is_none() && args.gateway.starts_with("https://");
+    let ca_certificates = may_use_cluster_key.then(|| HttpsIssuer::ca_certificates(&env.key)).transpose()?;
+    let address = GatewayAddress { url: &args.gateway, ca_file, ca_certificates };
+    let administrator = Administrator::for_directory(&env, directory, address, args.new_token)?;
     let signer = env.credentials(Role::Filer, env.new_node());
     env.followed.load(directory.path());
     let master_members = master_members.admitted_by(env.followed.masters(&signer));

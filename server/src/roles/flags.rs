@@ -28,8 +28,8 @@ pub struct ProcessFlags {
     /// publicly
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, env = "HAY_OPERATIONS")]
     pub operations: Option<SocketAddr>,
-    /// Allow connections without TLS on non-loopback addresses. Anyone on the network can read and forge
-    /// such traffic
+    /// Allow connections between servers, and to PostgreSQL, without TLS. Anyone on the network can read and
+    /// forge such traffic
     #[arg(long, env = "HAY_INSECURE_NO_TLS")]
     pub insecure_no_tls: bool,
     /// Number of worker threads; 0 uses all cores for a gateway, and half of them for the other roles

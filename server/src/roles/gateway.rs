@@ -48,7 +48,8 @@ Gateways are stateless, so you can run any number of them. The HTTP port also se
 and, for administrators, /metrics. --operations serves all three without a token. Point load balancers at
 /readyz?for=traffic.")]
 pub struct GatewayArgs {
-    /// Address to listen on for the HTTP API; port 0 picks a free port
+    /// Address to listen on for the HTTP API; port 0 picks a free port. Beyond loopback, it needs
+    /// --tls-cert or --allow-plain-http
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, default_value = "127.0.0.1:8080", env = "HAY_HTTP")]
     pub http: SocketAddr,
     /// The certificate for HTTPS.
@@ -119,6 +120,7 @@ pub struct GatewayArgs {
 
 /// Runs a gateway until it receives a stop signal.
 pub fn run(args: GatewayArgs) -> anyhow::Result<()> {
+    args.https.check(args.http)?;
     let flags = args.process.clone();
     run_role(&flags, Role::Gateway, |env, stop| serve(args, env, stop))
 }
@@ -151,7 +153,13 @@ pub(crate) struct Greeting(String);
 impl Greeting {
     pub fn new(https: &HttpsFlags, http: SocketAddr, s3: Option<SocketAddr>) -> Self {
         let s3 = s3.map(|address| format!("S3 API on {}\n", https.url(address)));
-        Self(format!("listening on {}\n{}", https.url(http), s3.unwrap_or_default()))
+        let secure = https.https.map(|address| format!("HTTPS on https://{address}\n"));
+        Self(format!(
+            "listening on {}\n{}{}",
+            https.url(http),
+            s3.unwrap_or_default(),
+            secure.unwrap_or_default()
+        ))
     }
 
     pub fn print(&self) {
@@ -175,7 +183,8 @@ pub(crate) async fn start(
     let certificate = args.https.certificate(&env.clock)?;
     let (tenant_weights, backups) = (args.weights.by_tenant()?, args.backups.schedule()?);
     let master_members = Members::from_addresses(&args.masters).context("--masters")?;
-    let listeners = Listeners { http: listener, s3: args.s3.listen().await? };
+    let https = HttpsFlags::listener(args.https.bind().await?, &env.key, &env.clock)?;
+    let listeners = Listeners { http: listener, https, s3: args.s3.listen().await? };
     // The spill directory is emptied at startup, so no other gateway may use it.
     let spill_lock =
         args.spill_dir.as_deref().map(|dir| lock_spill_dir(env.disk.as_ref(), dir)).transpose()?;
@@ -236,7 +245,7 @@ pub(crate) async fn start(
     let memory = crate::process::memory_limit();
     let mut config = GatewayConfig {
         certificate,
-        allow_insecure_http: args.process.insecure_no_tls,
+        allow_plain_http: args.https.allow_plain_http,
         cors_origins: args.cors.cors_origins.clone(),
         trusted_proxies: args.proxies.trusted_proxies.clone(),
         records: args.records.config(),

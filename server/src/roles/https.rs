@@ -1,17 +1,31 @@
 //! The HTTPS flags of `hay gateway` and `hay server`.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
+use hay_common::address::parse_listen_address;
 use hay_common::clock::SharedClock;
+use hay_gateway::HttpsListener;
+use hay_proto::rpc::credential::ClusterKey;
+use hay_proto::rpc::tls::HttpsIssuer;
 use hay_tls::{CertificateFiles, ReloadingCertificate};
+use tokio::net::TcpListener;
 
-/// The certificate of the HTTP port.
+/// How the HTTP API is protected on the network.
 #[derive(Debug, Clone, clap::Args)]
 pub struct HttpsFlags {
-    /// Serve HTTPS with this PEM certificate, followed by any intermediates. It is reloaded when it changes
+    /// Also serve the HTTP API on this address, over TLS with a certificate from the cluster key. Clients trust it
+    /// through credentials.toml
+    #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, env = "HAY_HTTPS")]
+    pub https: Option<SocketAddr>,
+    /// Accept tokens and other secrets over plain HTTP from other machines, as behind a proxy that ends TLS. Traffic
+    /// between servers keeps its TLS
+    #[arg(long, env = "HAY_ALLOW_PLAIN_HTTP")]
+    pub allow_plain_http: bool,
+    /// Serve HTTPS on --http and --s3 with this PEM certificate, followed by any intermediates. It is reloaded when
+    /// it changes
     #[arg(long, value_name = "FILE", env = "HAY_TLS_CERT")]
     pub tls_cert: Option<PathBuf>,
     /// Private key for --tls-cert, in PEM format and without a passphrase
@@ -22,6 +36,46 @@ pub struct HttpsFlags {
 }
 
 impl HttpsFlags {
+    /// Refuses to take tokens in plaintext from the network. `http` is the address of `--http`.
+    pub(crate) fn check(&self, http: SocketAddr) -> anyhow::Result<()> {
+        let has_certificate = self.tls_cert.is_some() || self.tls_key.is_some();
+        anyhow::ensure!(
+            has_certificate || self.allow_plain_http || http.ip().to_canonical().is_loopback(),
+            "--http {http} would take tokens from other machines without TLS; replace it with --https {}, add \
+             --tls-cert and --tls-key, or behind a proxy add --allow-plain-http",
+            SocketAddr::new(http.ip(), 8443)
+        );
+        anyhow::ensure!(
+            self.https.is_none_or(|address| address.port() != 0),
+            "--https needs a fixed port, such as 8443"
+        );
+        Ok(())
+    }
+
+    /// Opens the port of `--https`, if there is one.
+    pub(crate) async fn bind(&self) -> anyhow::Result<Option<TcpListener>> {
+        let Some(address) = self.https else { return Ok(None) };
+        let socket = TcpListener::bind(address).await;
+        socket.map(Some).with_context(|| {
+            format!("cannot listen on {address}; choose another address with --https, whose port must differ from that of --http")
+        })
+    }
+
+    /// Gives the result of [`Self::bind`] its certificates.
+    pub(crate) fn listener(
+        socket: Option<TcpListener>,
+        key: &ClusterKey,
+        clock: &SharedClock,
+    ) -> anyhow::Result<Option<HttpsListener>> {
+        let Some(socket) = socket else { return Ok(None) };
+        Ok(Some(HttpsListener { socket, issuer: HttpsIssuer::new(key, clock.clone())? }))
+    }
+
+    /// The CA certificates of `--https`, for the credentials file.
+    pub(crate) fn ca_certificates(&self, key: &ClusterKey) -> anyhow::Result<Option<String>> {
+        Ok(self.https.map(|_| HttpsIssuer::ca_certificates(key)).transpose()?)
+    }
+
     /// Loads the certificate on the first call. Returns `None` for plain HTTP.
     pub fn certificate(&self, clock: &SharedClock) -> anyhow::Result<Option<Arc<ReloadingCertificate>>> {
         if let Some(loaded) = self.loaded.get() {
@@ -52,6 +106,11 @@ impl HttpsFlags {
         address: SocketAddr,
         clock: &SharedClock,
     ) -> anyhow::Result<(String, Option<PathBuf>)> {
+        if let Some(https) = self.https {
+            // Reports an unusable --tls-cert before the data directory is opened.
+            self.certificate(clock)?;
+            return Ok((format!("https://{}", SocketAddr::new(local_ip(https), https.port())), None));
+        }
         let (Some(certificate), Some(file)) = (self.certificate(clock)?, &self.tls_cert) else {
             return Ok((self.url(address), None));
         };
@@ -73,13 +132,18 @@ impl HttpsFlags {
     }
 }
 
-/// A URL that reaches `address` without DNS and whose host is among the certificate's `names`.
-fn local_url(address: SocketAddr, names: &[String]) -> Option<String> {
-    let ip = match address {
+/// The IP address at which this machine reaches the listening `address`.
+fn local_ip(address: SocketAddr) -> IpAddr {
+    match address {
         _ if !address.ip().is_unspecified() => address.ip(),
         SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
         SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-    };
+    }
+}
+
+/// A URL that reaches `address` without DNS and whose host is among the certificate's `names`.
+fn local_url(address: SocketAddr, names: &[String]) -> Option<String> {
+    let ip = local_ip(address);
     let is_named = |host: &str| names.iter().any(|name| name.eq_ignore_ascii_case(host));
     if is_named(&ip.to_string()) {
         return Some(format!("https://{}", SocketAddr::new(ip, address.port())));

@@ -15,7 +15,7 @@ use super::initial::InitialFlags;
 /// Settings of the S3 API.
 #[derive(Debug, Clone, clap::Args)]
 pub struct S3Flags {
-    /// Serve the S3 API on this address; port 0 picks a free port. --tls-cert applies to it too
+    /// Serve the S3 API on this address; port 0 picks a free port. --tls-cert applies to it too, but not --https
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, env = "HAY_S3")]
     pub s3: Option<SocketAddr>,
     /// S3 endpoint in the Location of uploads, and that the console shows with a new key [default: the request's host, with the S3 port]

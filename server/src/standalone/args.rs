@@ -36,7 +36,7 @@ Examples:
 
 Three machines that tolerate the failure of one, with the same command and key on each:
   hay server --dir /srv/haystore --cluster-key /etc/haystore/cluster.key \\
-      --http 0.0.0.0:8080 --peers 10.0.0.1,10.0.0.2,10.0.0.3
+      --https 0.0.0.0:8443 --peers 10.0.0.1,10.0.0.2,10.0.0.3
 
 The first start creates the tenant `default` and writes the server URL and an administrator's token to
 DIR/credentials.toml. Other commands find this file automatically if DIR is ./data or HAY_DIR; otherwise,
@@ -51,8 +51,8 @@ pub struct Args {
     /// The default of --dir in the image, where that flag would override HAY_DIR and the configuration file
     #[arg(long, hide = true, value_name = "DIR")]
     pub default_dir: Option<String>,
-    /// Address to listen on for the HTTP API; port 0 picks a free port. Without --tls-cert, keep it on
-    /// loopback
+    /// Address to listen on for the HTTP API; port 0 picks a free port. Beyond loopback, it needs
+    /// --tls-cert or --allow-plain-http
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, default_value = "127.0.0.1:8080", env = "HAY_HTTP")]
     pub http: SocketAddr,
     /// Also serve /healthz, /readyz and /metrics on this address. It has no authentication, so do not expose

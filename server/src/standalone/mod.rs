@@ -26,7 +26,7 @@ use tokio::net::TcpListener;
 use crate::directory::{Credentials, DataDirectory};
 use crate::restart::restart;
 use crate::roles::gateway::Greeting;
-use crate::roles::operations;
+use crate::roles::{HttpsFlags, operations};
 use crate::tiers::Tiers;
 use crate::{key_origin, process, signals};
 
@@ -39,6 +39,7 @@ pub use roles::{Environment, Roles};
 /// Runs all roles until the process receives a stop signal.
 pub fn run(args: Args) -> anyhow::Result<()> {
     // Validate these flags before touching the data directory.
+    args.https.check(args.http)?;
     args.oidc.config()?;
     args.master_key.keys()?;
     args.tiering.policy()?;
@@ -91,6 +92,7 @@ async fn serve_until(
 ) -> anyhow::Result<()> {
     // Bind first, so that a server that cannot listen leaves its data untouched.
     let listener = TcpListener::bind(args.http).await.map_err(|error| args.bind_error(&error))?;
+    let https_socket = args.https.bind().await?;
     let s3_listener = args.s3.listen().await?;
     let s3_address = s3_listener.as_ref().map(TcpListener::local_addr).transpose()?;
     let address = listener.local_addr().context("the HTTP listener has no address")?;
@@ -128,13 +130,17 @@ async fn serve_until(
         args.new_token,
         random.as_ref(),
     )?;
-    let credentials = credentials.follow_key(disk.as_ref(), &directory.join("credentials.toml"), &key)?;
+    let credentials_path = directory.join("credentials.toml");
+    let credentials =
+        credentials.trust(disk.as_ref(), &credentials_path, args.https.ca_certificates(&key)?)?;
+    let credentials = credentials.follow_key(disk.as_ref(), &credentials_path, &key)?;
+    let https = HttpsFlags::listener(https_socket, &key, &clock)?;
 
     let metrics = crate::recorder::install()?;
     crate::rotation::report_step(&key);
     let env = Environment { disk: disk.clone(), clock, random, key: Arc::new(key), metrics: metrics.clone() };
     let token = hay_filer::TokenHash(credentials.stored_hash(&env.key));
-    let listeners = hay_gateway::Listeners { http: listener, s3: s3_listener };
+    let listeners = hay_gateway::Listeners { http: listener, https, s3: s3_listener };
     let roles = Roles::start(&args, &directory, env, listeners, token, is_new).await?;
     directory.mark_started(disk.as_ref())?;
     key_origin::remove_marker(&directory);

@@ -198,11 +198,10 @@ impl Roles {
             ready: ready_checks(&master, &volumes, &filer),
         };
         redundancy::warn_if_unfit(&tiers, &master);
-        let s3 = prepare_s3(args, &filer, &deps, token).await?;
-        // `--http` defaults to loopback, so any other address is an explicit choice.
+        let s3 = prepare_s3(args, directory, &filer, &deps, token).await?;
         let config = GatewayConfig {
             certificate: args.https.certificate(&deps.clock)?,
-            allow_insecure_http: true,
+            allow_plain_http: args.https.allow_plain_http,
             cors_origins: args.cors.cors_origins.clone(),
             trusted_proxies: args.proxies.trusted_proxies.clone(),
             records: args.records.config(),
@@ -287,6 +286,7 @@ impl Roles {
 /// the start, because only a running filer can recover.
 async fn prepare_s3(
     args: &Args,
+    directory: &DataDirectory,
     filer: &Filer,
     deps: &GatewayDeps,
     token: TokenHash,
@@ -297,7 +297,7 @@ async fn prepare_s3(
     }
     let mut config = args.s3.config();
     if let Some(drop_in) = &args.drop_in {
-        match drop_in.apply(&mut config, deps, token).await {
+        match drop_in.apply(&mut config, directory, deps, token).await {
             Err(error) if is_damaged() => tracing::warn!(%error, "root credentials are not usable"),
             applied => applied?,
         }

@@ -123,6 +123,7 @@ fn server_must_be_one_url() {
         token: Token::new("t"),
         credentials: None,
         ca_file: None,
+        ca_certificates: None,
         ca_file_problem: None,
     };
     for (server, socket, is_https) in [

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hay_http_client::config::Token;
+use hay_http_client::config::{Token, is_exposed};
 use hay_metadata::s3::ETag;
 use hay_s3::headers::put_text;
 use hay_s3::key_file::KeyPair;
@@ -54,7 +54,14 @@ impl Writer {
         if buckets.owner_id != tenant {
             return Err(Error::Refused(format!("{} is another store; {advice}", endpoint.url())));
         }
+        let is_exposed = is_exposed(endpoint.url());
         let transport = Transport::new("target", endpoint, key, environment)?.known_reachable();
+        if is_exposed {
+            // A target that refuses tokens over plain HTTP must say so before the real one has crossed the network.
+            let mut headers = HeaderMap::new();
+            put_text(&mut headers, ADMINISTRATOR_TOKEN, "none");
+            transport.call(Method::GET, &Resource::new(""), headers, Bytes::new()).await?;
+        }
         Ok(Self { reader, transport, administrator })
     }
 

@@ -34,6 +34,8 @@ pub struct Profile {
     pub server: String,
     /// PEM certificates that are trusted in addition to the system's.
     pub ca_file: Option<PathBuf>,
+    /// More such certificates, from the profile itself.
+    pub ca_certificates: Option<String>,
 }
 
 /// A token from single sign-on, with the means to renew it.
@@ -120,7 +122,11 @@ impl Profiles {
 
     /// Reads a profile.
     pub fn get(&self, name: &str) -> Result<Profile, ConfigError> {
-        self.read(name).map(|file| Profile { server: file.server, ca_file: file.ca_file })
+        self.read(name).map(|file| Profile {
+            server: file.server,
+            ca_file: file.ca_file,
+            ca_certificates: file.ca_certificates,
+        })
     }
 
     pub(super) fn read(&self, name: &str) -> Result<CredentialsFile, ConfigError> {
@@ -187,7 +193,13 @@ impl Profiles {
 impl CredentialsFile {
     fn of(target: &Target) -> Self {
         let (server, token) = (target.servers.join(","), target.token.reveal().to_owned());
-        Self { server, token, ca_file: target.ca_file.clone(), sso: None }
+        Self {
+            server,
+            token,
+            ca_file: target.ca_file.clone(),
+            ca_certificates: target.ca_certificates.clone(),
+            sso: None,
+        }
     }
 
     fn with(self, sign_in: &SignIn) -> Self {

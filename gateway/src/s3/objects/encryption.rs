@@ -17,6 +17,7 @@ use crate::limits::DOWNLOAD_PIECE_BYTES;
 use crate::memory::downloads::attach_guard;
 use crate::operations::read::FileData;
 use crate::s3::payload::Payload;
+use crate::s3::plain_http;
 use crate::s3::request::S3Request;
 use crate::transfer::download::producer::StreamError;
 
@@ -43,7 +44,7 @@ pub(super) fn requested_encryption(request: &S3Request) -> Result<ObjectEncrypti
         RequestedEncryption::Default => Ok(ObjectEncryption::None),
         RequestedEncryption::Server => require_master_key(&request.app).map(|()| ObjectEncryption::Server),
         RequestedEncryption::Customer(key) => {
-            require_private_connection(request)?;
+            plain_http::check(&request.app.config, request.connection, "a customer-provided key")?;
             Ok(ObjectEncryption::Customer(key.new_check(random_bytes(&request.app))))
         }
     }
@@ -62,7 +63,7 @@ pub(super) fn verify_key(
 ) -> Result<Option<CustomerKey>, Failure> {
     match (key, encryption) {
         (Some(key), ObjectEncryption::Customer(check)) => {
-            require_private_connection(request)?;
+            plain_http::check(&request.app.config, request.connection, "a customer-provided key")?;
             match key.matches(check) {
                 true => Ok(Some(key)),
                 false => {
@@ -76,14 +77,6 @@ pub(super) fn verify_key(
         (Some(_), _) => S3Code::InvalidRequest
             .fail("the object is not encrypted with a customer-provided key; omit the key"),
         (None, _) => Ok(None),
-    }
-}
-
-fn require_private_connection(request: &S3Request) -> Result<(), Failure> {
-    let is_local = request.connection.peer.to_canonical().is_loopback();
-    match request.is_https() || is_local || request.app.config.allow_insecure_http {
-        true => Ok(()),
-        false => S3Code::InvalidRequest.fail("a customer-provided key must be sent over HTTPS"),
     }
 }
 
@@ -226,39 +219,5 @@ impl Decryptor {
             (self.offset, rest) = (self.offset + bytes, after);
         }
         Ok(attach_guard(plaintext.into(), app.reads.downloads.count_piece(stored.len())))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use hay_client::filer::Connection;
-    use hay_client::filer::s3::RequestContext;
-    use hay_s3::params::Params;
-    use http::{HeaderMap, Method};
-
-    use super::*;
-    use crate::identity::auth::Authenticated;
-
-    #[tokio::test]
-    async fn customer_key_over_plain_http_needs_a_local_peer() {
-        let app = crate::faults::test_app();
-        let is_accepted = |peer: &str| {
-            let request = S3Request {
-                app: Arc::clone(&app),
-                caller: Authenticated::from_signature([1; 32]),
-                is_anonymous: false,
-                connection: Connection { peer: peer.parse().unwrap(), is_tls: false },
-                method: Method::PUT,
-                headers: HeaderMap::new(),
-                params: Params::default(),
-                bucket: String::new(),
-                key: String::new(),
-                context: RequestContext::default(),
-                session: None,
-            };
-            require_private_connection(&request).is_ok()
-        };
-        let peers = ["127.0.0.1", "::ffff:127.0.0.1", "192.0.2.1", "0.0.0.0"];
-        assert_eq!(peers.map(is_accepted), [true, true, false, false]);
     }
 }

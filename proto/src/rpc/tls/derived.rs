@@ -25,6 +25,20 @@ const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x
 /// The start of the year 9000. Dates beyond the year 9999 would make the date library panic.
 const WALL_MS_MAX: u64 = 221_845_392_000_000;
 
+/// The key that `seed` yields for the purpose `label`.
+pub(super) fn derived_key(seed: Seed, label: &str) -> Result<KeyPair, TlsError> {
+    let pkcs8 = PrivatePkcs8KeyDer::from([PKCS8_PREFIX, &seed.derive(label)].concat());
+    Ok(KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ED25519)?)
+}
+
+/// Sets the validity period of a certificate that is issued at `now_ms`.
+pub(super) fn set_validity(params: &mut CertificateParams, now_ms: u64) {
+    let epoch = rcgen::date_time_ymd(1970, 1, 1);
+    let now = Duration::from_millis(now_ms.min(WALL_MS_MAX));
+    params.not_before = epoch + now.saturating_sub(CLOCK_SKEW_MAX);
+    params.not_after = epoch + (now + TLS_CERTIFICATE_TTL + CLOCK_SKEW_MAX);
+}
+
 pub(super) struct DerivedCa {
     issuer: CertifiedIssuer<'static, KeyPair>,
     /// The CA that is also trusted during a rotation.
@@ -42,8 +56,7 @@ impl DerivedCa {
     }
 
     fn issuer(key: &ClusterKey, seed: Seed) -> Result<CertifiedIssuer<'static, KeyPair>, TlsError> {
-        let pkcs8 = PrivatePkcs8KeyDer::from([PKCS8_PREFIX, &seed.derive(DERIVATION_LABEL)].concat());
-        let pair = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ED25519)?;
+        let pair = derived_key(seed, DERIVATION_LABEL)?;
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, format!("Haystore cluster {}", key.cluster()));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -74,11 +87,9 @@ impl DerivedCa {
     }
 
     fn issue(&self, now_ms: u64, provider: &CryptoProvider) -> Result<CertifiedKey, TlsError> {
-        let (epoch, now) = (rcgen::date_time_ymd(1970, 1, 1), Duration::from_millis(now_ms.min(WALL_MS_MAX)));
         let mut params = CertificateParams::new([dns_name(self.role).to_owned()])?;
         params.distinguished_name.push(DnType::CommonName, dns_name(self.role));
-        params.not_before = epoch + now.saturating_sub(CLOCK_SKEW_MAX);
-        params.not_after = epoch + (now + TLS_CERTIFICATE_TTL + CLOCK_SKEW_MAX);
+        set_validity(&mut params, now_ms);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];

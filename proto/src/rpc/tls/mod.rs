@@ -5,6 +5,7 @@ mod accept;
 mod connect;
 mod derived;
 mod files;
+mod https;
 mod read_buffer;
 mod roles;
 #[cfg(test)]
@@ -29,6 +30,7 @@ pub use accept::Accepted;
 pub(super) use connect::refusal;
 use derived::DerivedCa;
 use files::OperatorFiles;
+pub use https::HttpsIssuer;
 pub use roles::{CertifiedRoles, dns_name};
 
 use super::Role;

@@ -86,6 +86,7 @@ async fn serve(
     let http = reserve(args.http).map_err(|error| args.bind_error(&error))?;
     let filer_args = settings.filer(args.https.client_settings(http.local_addr()?, &env.clock)?);
     filer_args.check(env)?;
+    drop(args.https.bind().await?);
     drop(args.s3.listen().await?);
     drop(volume_server::bind(&settings.volume_server(), env).await.context(PORTS_HINT)?);
     let mut master_port = None;

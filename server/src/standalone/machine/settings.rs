@@ -162,8 +162,7 @@ impl Settings<'_> {
             oidc: args.oidc.clone(),
             master_key: args.master_key.clone(),
             lost_master_keys: args.lost_master_keys.clone(),
-            // A gateway reads this only to allow plain HTTP, which `hay server` always does.
-            process: ProcessFlags { insecure_no_tls: true, ..self.process() },
+            process: self.process(),
             weights: args.weights.clone(),
         }
     }

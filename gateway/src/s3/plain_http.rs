@@ -1,0 +1,17 @@
+//! Keeps secrets off plain HTTP. A signature reveals none, so other S3 requests need no TLS.
+
+use hay_client::filer::Connection;
+use hay_client::filer::s3::S3Code;
+use hay_common::error::Failure;
+
+use crate::config::GatewayConfig;
+
+/// Refuses a request or response with `secret`, unless the connection is private or the operator allows it.
+pub(super) fn check(config: &GatewayConfig, connection: Connection, secret: &str) -> Result<(), Failure> {
+    if connection.is_tls || connection.peer.to_canonical().is_loopback() || config.allow_plain_http {
+        return Ok(());
+    }
+    S3Code::InvalidRequest.fail(format_args!(
+        "{secret} must be sent over HTTPS; start the server with --tls-cert, or behind a proxy with --allow-plain-http"
+    ))
+}
