@@ -48,7 +48,7 @@ impl Caller {
 /// How a request's client has connected, to the gateway or to a trusted proxy. A bucket policy can test it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Connection {
-    /// The unspecified address if a trusted proxy has not named the client.
+    /// The unspecified address if the request has passed a proxy, and no trusted one has named the client.
     pub peer: IpAddr,
     pub is_tls: bool,
 }

@@ -35,7 +35,7 @@ pub(crate) use accounts::Direction;
 pub(crate) use callers::Subject;
 pub(crate) use limit::{Limit, Overload};
 pub(crate) use meter::{Meter, Suspended};
-pub(crate) use request::{Admission, Api, RequestKind, current_owner};
+pub(crate) use request::{Admission, Api, RequestKind, current_owner, current_sender};
 
 /// How many of each a gateway serves at once.
 #[derive(Clone, Copy)]

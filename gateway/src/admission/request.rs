@@ -48,6 +48,7 @@ impl RequestKind {
 
 /// The tenant and the permit of one request, and what is known about its client.
 pub(crate) struct Admission {
+    sender: Option<IpAddr>,
     state: Mutex<State>,
     clock: SharedClock,
     /// HTTP/2 keeps a response's body until the client's window admits it. HTTP/1.1 takes it at once.
@@ -79,10 +80,16 @@ pub(crate) fn current_owner() -> Owner {
     RequestContext::attachment::<Admission>().map_or(Owner::UNKNOWN, |admission| admission.owner())
 }
 
+/// Returns the address against which the current request is counted: its client's, or that of the connection if the
+/// client is unknown.
+pub(crate) fn current_sender() -> Option<IpAddr> {
+    RequestContext::attachment::<Admission>().and_then(|admission| admission.sender)
+}
+
 impl Admission {
     /// Starts the admission of a request. Until its tenant is known, its address distinguishes it from others.
-    pub(crate) fn new(peer: Option<IpAddr>, is_http2: bool, clock: SharedClock) -> Arc<Self> {
-        let key = BuildHasherDefault::<DefaultHasher>::default().hash_one(peer);
+    pub(crate) fn new(sender: Option<IpAddr>, is_http2: bool, clock: SharedClock) -> Arc<Self> {
+        let key = BuildHasherDefault::<DefaultHasher>::default().hash_one(sender);
         let state = State {
             owner: Owner { tenant: None, key },
             account: None,
@@ -101,6 +108,7 @@ impl Admission {
             notes: Mutex::default(),
             stopwatch: Stopwatch::new(clock.clone()),
             clock,
+            sender,
             is_http2,
         })
     }

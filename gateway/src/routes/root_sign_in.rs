@@ -1,7 +1,7 @@
 //! Exchanges MinIO's root credentials for a temporary token, in the drop-in mode.
 
 use hay_api as api;
-use hay_client::filer::{Connection, SecretHash};
+use hay_client::filer::SecretHash;
 use hay_common::error::ErrorCode;
 use hay_common::limits::ISSUED_TOKEN_TTL_MAX;
 use hay_s3::access_key::AccessKey;
@@ -9,6 +9,7 @@ use http::StatusCode;
 use http::request::Parts;
 
 use super::table::{AccessLevel, Handler, Operation};
+use crate::admission::current_sender;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, basic_credentials};
 use crate::identity::root_key::digest;
@@ -52,7 +53,7 @@ async fn sign_in(app: &App, head: &Parts) -> Result<Reply, HttpError> {
     };
     let given = digest(&AccessKey { id, secret });
     let expected = SecretHash(digest(&root.credentials));
-    let peer = head.extensions.get::<Connection>().map(|connection| connection.peer);
+    let peer = current_sender();
     let guess = hex::encode(given);
     if !app.link_guesses.verify(GUESS_QUEUE_ID, peer, None, expected, &guess, async { Ok(given) }).await? {
         let text = "the user or password is wrong; use those of MINIO_ROOT_USER and MINIO_ROOT_PASSWORD";

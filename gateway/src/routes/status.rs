@@ -285,7 +285,7 @@ fn collection_warning(filer: &FilerStatus) -> Option<String> {
 fn untrusted_proxy_warning(bucket: &str) -> String {
     format!(
         "the policy of bucket {bucket:?} tests aws:SourceIp or aws:SecureTransport, but a gateway that receives \
-         forwarded requests sees only its proxy's address and scheme; set --trusted-proxies on every gateway"
+         forwarded requests knows neither their address nor their scheme; set --trusted-proxies on every gateway"
     )
 }
 

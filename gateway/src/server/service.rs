@@ -76,12 +76,15 @@ pub(crate) async fn serve(
     let socket =
         Connection { peer, is_tls: app.config.certificate.is_some() || matches!(port, Port::Https { .. }) };
     let connection = forwarded::resolve(&app.config.trusted_proxies, socket, request.headers());
-    if app.config.trusted_proxies.is_empty() && forwarded::is_forwarded(request.headers()) {
+    let is_client_unknown = connection.peer.is_unspecified();
+    if is_client_unknown && app.config.trusted_proxies.is_empty() {
         app.admission.reports().note_forwarding();
     }
     let is_http2 = request.version() == Version::HTTP_2;
     let is_last = app.is_stopping() && request.version() == Version::HTTP_11;
-    let admission = Admission::new(Some(connection.peer), is_http2, app.deps.clock.clone());
+    // With one address for all unknown clients, a header would let a client use up the limits of the others.
+    let sender = if is_client_unknown { peer } else { connection.peer };
+    let admission = Admission::new(Some(sender), is_http2, app.deps.clock.clone());
     let operation = found.and_then(|found| found.route.operation(request.method()));
     admission.notes.lock().operation = operation.map(|operation| OperationName::Native(operation.id));
     let arrival = Arrival {

@@ -24,7 +24,8 @@ pub fn check(input: &[u8]) -> bool {
     let from_client = Connection { peer: client, is_tls: false };
 
     let Some(sent) = headers(input, "", "") else { return false };
-    assert_eq!(resolve(&proxies, from_client, &sent), from_client);
+    let claimed = resolve(&proxies, from_client, &sent);
+    assert!(claimed.peer.is_unspecified() && !claimed.is_tls);
     assert!(!proxies[0].contains(resolve(&proxies, from_proxy, &sent).peer));
 
     let appended = headers(input, &format!(", {CLIENT}"), ", http").unwrap();

@@ -41,6 +41,7 @@ pub fn check(input: &[u8]) -> bool {
             action,
             key: Some(key),
             values: &values,
+            is_address_unknown: false,
             object_tags: &[],
             now_ms: NOW_MS,
         };

@@ -34,7 +34,15 @@ pub fn check(input: &[u8]) -> bool {
     let arn = Some("arn:aws:iam::t:user/ann");
     let requester = Requester { user_name: Some("ann"), arn, ..Requester::default() };
     for (action, key) in [(S3Action::GetObject, Some(key)), (S3Action::ListBucket, None)] {
-        let request = Request { requester, action, key, values: &values, object_tags: &[], now_ms: NOW_MS };
+        let request = Request {
+            requester,
+            action,
+            key,
+            values: &values,
+            is_address_unknown: false,
+            object_tags: &[],
+            now_ms: NOW_MS,
+        };
         check_decisions(&policy, &request);
     }
     true

@@ -128,7 +128,7 @@ proptest! {
             for key in [None, Some("a"), Some("b"), Some("a/"), Some("ab"), Some("b/a")] {
                 let action = if key.is_some() { S3Action::GetObject } else { S3Action::ListBucket };
                 let requester = Requester::default();
-                let request = Request { requester, action, key, values: &[], object_tags: &[], now_ms: 0 };
+                let request = Request { requester, action, key, values: &[], is_address_unknown: false, object_tags: &[], now_ms: 0 };
                 let is_allowed = policy.as_ref().is_some_and(|policy| policy.allows(bucket, None, &request));
                 let path = format!("{bucket}/{}", key.unwrap_or_default());
                 prop_assert_eq!(is_allowed, minio_allows(&user, &path) && minio_allows(&own, &path), "{}", path);

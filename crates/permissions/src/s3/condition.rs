@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::pattern::Matcher;
-use super::{ConditionKey, Pattern, Request};
+use super::{ConditionKey, Effect, Pattern, Request};
 
 /// One key under one condition operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,12 @@ impl Comparison {
 }
 
 impl Condition {
-    pub(super) fn holds(&self, request: &Request<'_>, matcher: &Matcher) -> bool {
+    /// `effect` is that of the condition's statement.
+    pub(super) fn holds(&self, effect: Effect, request: &Request<'_>, matcher: &Matcher) -> bool {
+        // Any client can make its address unknown with a header, so no operator may let it gain from that.
+        if request.is_address_unknown && self.key == ConditionKey::SourceIp {
+            return effect == Effect::Deny;
+        }
         let value = request.value(&self.key);
         if value.is_none() && !matches!(self.test, Test::Null(_)) {
             return self.if_exists || self.is_negated;

@@ -152,6 +152,7 @@ impl Policy {
             action: S3Action::GetObject,
             key: Some(key),
             values: &[],
+            is_address_unknown: false,
             object_tags: &[],
             now_ms: 0,
         };
@@ -210,7 +211,10 @@ pub(super) fn effect_of(
         let applies = statement.names(&request.requester)
             && statement.actions.selects(|pattern| matcher.matches(pattern, &action, None))
             && covers_resource()
-            && statement.conditions.iter().all(|condition| condition.holds(request, matcher));
+            && statement
+                .conditions
+                .iter()
+                .all(|condition| condition.holds(statement.effect, request, matcher));
         if matcher.is_exhausted() || (applies && statement.effect == Effect::Deny) {
             return Some(Effect::Deny);
         }

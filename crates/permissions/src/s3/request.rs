@@ -148,6 +148,8 @@ pub struct Request<'a> {
     pub key: Option<&'a str>,
     /// The values that the gateway supplies.
     pub values: &'a [(ConditionKey, String)],
+    /// If set, a condition on `aws:SourceIp` is met in every Deny, and in no Allow.
+    pub is_address_unknown: bool,
     /// The tags of the existing object.
     pub object_tags: &'a [(String, String)],
     pub now_ms: u64,

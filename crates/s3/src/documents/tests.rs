@@ -59,6 +59,7 @@ fn get(key: &str) -> Request<'_> {
         action: S3Action::GetObject,
         key: Some(key),
         values: &[],
+        is_address_unknown: false,
         object_tags: &[],
         now_ms,
     }

@@ -12,7 +12,7 @@ use crate::config::proxies::TrustedProxy;
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
-/// Stands for a client that the proxies have not named. A proxy's own address would give it the access of the
+/// Stands for a client that no trusted proxy has named. A proxy's own address would give it the access of the
 /// internal network.
 const UNKNOWN_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
@@ -21,7 +21,7 @@ const UNKNOWN_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 pub(crate) fn resolve(proxies: &[TrustedProxy], socket: Connection, headers: &HeaderMap) -> Connection {
     let is_trusted = |address: IpAddr| proxies.iter().any(|proxy| proxy.contains(address));
     if !is_trusted(socket.peer) {
-        return socket;
+        return if is_forwarded(headers) { Connection { peer: UNKNOWN_CLIENT, ..socket } } else { socket };
     }
     // Each proxy appends its own peer. The client may have written everything before its own entry, so the search
     // must not skip an unreadable one.
@@ -37,9 +37,9 @@ pub(crate) fn resolve(proxies: &[TrustedProxy], socket: Connection, headers: &He
 }
 
 /// Whether the request claims to have passed a proxy.
-pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
+fn is_forwarded(headers: &HeaderMap) -> bool {
     let mut names = headers.keys().map(HeaderName::as_str);
-    names.any(|name| matches!(name, "x-forwarded-for" | "x-forwarded-proto" | "forwarded" | "x-real-ip"))
+    names.any(|name| name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "via" | "x-real-ip"))
 }
 
 /// The client's address according to the nearest proxy. Without a proxy, the client chooses it.
@@ -95,7 +95,8 @@ mod tests {
             ("", "0.0.0.0"),
         ] {
             assert_eq!(resolved("10.0.0.1", "x-forwarded-for", lines).peer.to_string(), client, "{lines}");
-            assert_eq!(resolved("10.2.0.1", "x-forwarded-for", lines).peer.to_string(), "10.2.0.1");
+            let untrusted = if lines.is_empty() { "10.2.0.1" } else { "0.0.0.0" };
+            assert_eq!(resolved("10.2.0.1", "x-forwarded-for", lines).peer.to_string(), untrusted);
         }
         assert_eq!(resolved("10.0.0.1", "x-real-ip", "10.9.9.9").peer, UNKNOWN_CLIENT);
     }

@@ -7,7 +7,7 @@ use http::header::{ACCEPT_LANGUAGE, COOKIE, SET_COOKIE, USER_AGENT, WWW_AUTHENTI
 use http::{HeaderMap, HeaderValue};
 use unicode_normalization::UnicodeNormalization;
 
-use crate::admission::current_owner;
+use crate::admission::{current_owner, current_sender};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, basic_credentials, token};
 use crate::identity::presigned::Grant;
@@ -56,7 +56,7 @@ impl Link {
             return Ok(Visit { label, expires_ms, cookie: None });
         };
         let password = basic_password(headers).ok_or_else(|| password_required(headers))?;
-        let peer = caller.connection().map(|connection| connection.peer);
+        let peer = current_sender();
         // With trusted proxies, `peer` already tells the clients apart.
         let claimed = claimed_address(headers).filter(|_| app.config.trusted_proxies.is_empty());
         // Each link takes turns with its tenant's other links and keys.

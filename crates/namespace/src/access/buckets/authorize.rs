@@ -2,6 +2,7 @@
 //! [`hay_metadata::s3::decide`] combines them.
 
 use std::borrow::Cow;
+use std::net::IpAddr;
 
 use hay_common::error::Failure;
 use hay_metadata::s3::{
@@ -14,6 +15,7 @@ use super::snapshot::Placement;
 use crate::access::accounts::{find_tenant, is_user_key};
 use crate::access::invitation::check_not_reserved;
 use crate::access::permissions::RequiredAccess;
+use crate::rows::log_state::active_version;
 use crate::rows::{OpResult, Refusal, Rows, RowsError, entry_at, read};
 use crate::schema::keys;
 use crate::schema::path::EntryPath;
@@ -21,6 +23,9 @@ use crate::schema::principals::principal_name;
 use crate::schema::s3::objects::ObjectAttributes;
 use crate::schema::shared_namespaces::MOUNT_DIRECTORY;
 use crate::schema::values::{Access, EntryRow, KeyRow, PrincipalNameRow};
+
+/// First state-machine version in which policies take the unspecified address as unknown, and not as `0.0.0.0`.
+const UNKNOWN_ADDRESS_SINCE: u8 = 29;
 
 /// The native right that allows an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -244,6 +249,17 @@ impl Bucket {
         self.policy.as_ref().is_some_and(|policy| policy.may_apply_below(&self.caller_ids(), action, prefix))
     }
 
+    /// Whether a policy applies, and the gateway does not know the client's address.
+    fn is_address_unknown(&self, rows: &dyn Rows) -> Result<bool, RowsError> {
+        let is_unspecified = |(key, value): &(ConditionKey, String)| {
+            *key == ConditionKey::SourceIp
+                && value.parse().is_ok_and(|address: IpAddr| address.is_unspecified())
+        };
+        Ok((self.policy.is_some() || self.is_narrowed())
+            && self.values.iter().any(is_unspecified)
+            && active_version(rows, u8::MAX)? >= UNKNOWN_ADDRESS_SINCE)
+    }
+
     /// Describes a request and the settings that govern it to `judge`.
     pub(super) fn with_request<T>(
         &self,
@@ -284,6 +300,7 @@ impl Bucket {
             action,
             key: key.as_deref(),
             values: &self.owner_values(right),
+            is_address_unknown: self.is_address_unknown(rows)?,
             object_tags: object.map_or(&[], |object| &object.tags),
             now_ms: self.now_ms(rows)?,
         };
