@@ -13,14 +13,10 @@ pub enum S3Command {
     #[command(after_help = "\
 Examples:
   hay s3 settings
-  hay s3 settings --native-denials true
   hay s3 settings --retention-days-max 3660
 
 Administrators only. A limit on retention does not shorten the periods that versions already have.")]
     Settings {
-        /// Whether the denials of bucket policies also bind the native API
-        #[arg(long, value_name = "BOOL")]
-        native_denials: Option<bool>,
         /// Longest retention period that tenants can set; 0 removes the limit
         #[arg(long, value_name = "DAYS")]
         retention_days_max: Option<u32>,
@@ -29,8 +25,8 @@ Administrators only. A limit on retention does not shorten the periods that vers
 
 /// Shows the S3 settings, after changing those that are given.
 pub async fn run(command: S3Command, context: Context) -> Result<Exit, CommandError> {
-    let S3Command::Settings { native_denials, retention_days_max } = command;
-    let change = api::SetS3SettingsRequest { native_denials, retention_days_max };
+    let S3Command::Settings { retention_days_max } = command;
+    let change = api::SetS3SettingsRequest { retention_days_max };
     let settings = match change == api::SetS3SettingsRequest::default() {
         true => context.client.s3_settings().await?,
         false => context.client.set_s3_settings(&change).await?,
@@ -38,7 +34,6 @@ pub async fn run(command: S3Command, context: Context) -> Result<Exit, CommandEr
     print(context.out, &settings, |settings| {
         let limit =
             settings.retention_days_max.map_or_else(|| "no limit".to_owned(), |days| format!("{days} days"));
-        let apis = if settings.native_denials { "S3 and the native API" } else { "S3 only" };
-        format!("policy denials bind: {apis}\nlongest retention:   {limit}")
+        format!("longest retention: {limit}")
     })
 }

@@ -6,8 +6,6 @@ use serde::{Deserialize, Serialize};
 /// The S3 settings for all tenants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct S3Settings {
-    /// Whether the denials of bucket policies also bind the native API.
-    pub native_denials: bool,
     /// The longest retention period that can be set, or null if there is no limit.
     pub retention_days_max: Option<u32>,
 }
@@ -16,7 +14,6 @@ pub struct S3Settings {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetS3SettingsRequest {
-    pub native_denials: Option<bool>,
     /// 0 removes the limit.
     pub retention_days_max: Option<u32>,
 }

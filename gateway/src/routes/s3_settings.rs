@@ -5,8 +5,7 @@ use std::sync::Arc;
 use hay_api as api;
 use hay_client::filer::s3::{
     AccessRule, AccessRules, AclGrantee, AclPermission, BucketRequest, ChangeStoreSettings, Effect, Member,
-    NativeDenials, Pattern, Principal, RequestContext, S3Action, S3Read, S3Write, Selection,
-    StoreSettingsReport,
+    Pattern, Principal, RequestContext, S3Action, S3Read, S3Write, Selection, StoreSettings,
 };
 use hay_common::error::Failure;
 use http::StatusCode;
@@ -31,35 +30,22 @@ pub(super) fn operations() -> Vec<Operation> {
     ]
 }
 
-/// The status's warning for [`StoreSettingsReport::needs_decision`].
-pub(super) const UNDECIDED_WARNING: &str = "the denials of bucket policies do not bind the native API, so a denied \
-     key can bypass them; decide with `hay s3 settings --native-denials true` or `false`";
-
 fn without_bucket<Op>(op: Op) -> BucketRequest<Op> {
     BucketRequest { bucket: String::new(), context: RequestContext::default(), op }
 }
 
-pub(super) async fn report(app: &App, caller: &Authenticated) -> Result<StoreSettingsReport, Failure> {
-    Ok(app
-        .deps
-        .filer
-        .s3_query(token(caller).token, without_bucket(S3Read::StoreSettings))
-        .await?
-        .try_into()?)
-}
-
 async fn show(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
     app.administrator(caller).await?;
-    let settings = report(app, caller).await?.settings;
-    let native_denials = settings.native_denials == NativeDenials::On;
-    let settings = api::S3Settings { native_denials, retention_days_max: settings.retention_days_max };
+    let stored = app.deps.filer.s3_query(token(caller).token, without_bucket(S3Read::StoreSettings)).await?;
+    let StoreSettings { retention_days_max, .. } = stored.try_into().map_err(Failure::from)?;
+    let settings = api::S3Settings { retention_days_max };
     Ok(reply::json(StatusCode::OK, &settings))
 }
 
 async fn set(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
     app.administrator(caller).await?;
-    let api::SetS3SettingsRequest { native_denials, retention_days_max } = json::read(request.body).await?;
-    let change = S3Write::SetStore(ChangeStoreSettings { native_denials, retention_days_max });
+    let api::SetS3SettingsRequest { retention_days_max } = json::read(request.body).await?;
+    let change = S3Write::SetStore(ChangeStoreSettings { native_denials: None, retention_days_max });
     app.deps.filer.s3_commit(token(caller).token, without_bucket(change)).await?;
     show(app, caller).await
 }

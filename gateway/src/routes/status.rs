@@ -12,7 +12,7 @@ use http::StatusCode;
 
 use super::health::not_ready_reasons;
 use super::table::{AccessLevel, Operation, handler};
-use super::{s3_settings, webhooks};
+use super::webhooks;
 use crate::admission::{Limit, Overload};
 use crate::app::App;
 use crate::app::space::Totals;
@@ -99,7 +99,6 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         backups,
         losses,
         offsite,
-        s3,
         webhook_warnings,
         bucket_behind_proxy,
         volumes,
@@ -113,7 +112,6 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         within(time, "filer", app.deps.filer.backups(None, None)),
         within(time, "filer", app.deps.filer.losses(None)),
         within(time, "filer", app.deps.filer.offsite_status()),
-        within(time, "filer", s3_settings::report(app, caller)),
         within(time, "filer", webhooks::warnings(app, caller)),
         within(time, "filer", app.deps.filer.bucket_behind_proxy(token(caller))),
         within(time, "master", Totals::of_volumes(app)),
@@ -139,9 +137,6 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     for (name, cause) in &unusable_master_keys {
         let warning = format!("files encrypted under master key {name} cannot be read: {cause}");
         warnings.get_or_insert_default().push(warning);
-    }
-    if s3.is_ok_and(|report| report.needs_decision) {
-        warnings.get_or_insert_default().push(s3_settings::UNDECIDED_WARNING.to_owned());
     }
     if let Some(warning) = app.config.s3.root_key.as_ref().and_then(RootKey::warning) {
         warnings.get_or_insert_default().push(warning.to_owned());

@@ -47,7 +47,7 @@ pub enum S3Read {
     Multipart(MultipartRead),
     /// `()`: fails if every delete in the bucket would be denied, whatever its key and the policy.
     CheckDelete,
-    /// [`super::StoreSettingsReport`]. For administrators, without a bucket.
+    /// [`super::StoreSettings`]. For administrators, without a bucket.
     StoreSettings,
     /// [`super::AccessRules`] for a native path, or for all buckets of the tree. Without a bucket.
     AccessRules { tree: Option<hay_common::ids::TenantId>, path: Option<String> },
@@ -180,7 +180,7 @@ replies! {
     Owned(OwnedContents),
     Listing(ListingReply),
     Multipart(MultipartReply),
-    StoreSettings(super::StoreSettingsReport),
+    StoreSettings(super::StoreSettings),
     AccessRules(super::AccessRules),
 }
 

@@ -11,30 +11,23 @@ pub struct StoreSettings {
     pub retention_days_max: Option<u32>,
 }
 
-/// Whether the denials of bucket policies bind the native API.
+/// Whether the denials of bucket policies bind the native API. From state-machine version 29 they always do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum NativeDenials {
     #[default]
     On,
     Off,
-    /// Off, because the store was upgraded and the operator has not decided yet.
+    /// Off, because the store was upgraded and the operator had not decided.
     Undecided,
 }
 
 /// Changes the [`StoreSettings`]. `None` leaves a setting as it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeStoreSettings {
+    /// Set only in old log entries.
     pub native_denials: Option<bool>,
     /// 0 removes the limit.
     pub retention_days_max: Option<u32>,
-}
-
-/// The [`StoreSettings`] in force.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoreSettingsReport {
-    pub settings: StoreSettings,
-    /// Whether the operator has not decided yet, and a bucket may have a policy with a denial.
-    pub needs_decision: bool,
 }
 
 /// The policy statements and ACL grants that concern a path.

@@ -2,15 +2,12 @@
 
 use hay_common::audit::{Action, CLUSTER, Event};
 use hay_common::ids::{EntryId, TenantId};
-use hay_metadata::s3::{
-    ChangeStoreSettings, ConditionKey, Effect, NativeDenials, Statement, StoreSettings, StoreSettingsReport,
-    Written,
-};
+use hay_metadata::s3::{ChangeStoreSettings, ConditionKey, NativeDenials, Statement, StoreSettings, Written};
 
 use crate::access::accounts::name_of;
 use crate::access::audit::{self, attribute_to, new_event};
 use crate::access::authentication::{authenticate, require_administrator};
-use crate::access::buckets::settings_in_force;
+use crate::access::buckets::{DENIALS_BIND_SINCE, settings_in_force};
 use crate::command::{Context, TokenHash};
 use crate::limits::BUCKETS_SEARCHED_MAX;
 use crate::rows::{OpResult, Order, Rows, RowsError, collect_keys, read};
@@ -31,28 +28,22 @@ pub(super) fn change(
         retention_days_max: change.retention_days_max.or(old.retention_days_max).filter(|days| *days > 0),
     };
     context.batch.put(store_settings(), &new);
-    let detail = format!(
-        "native denials {}, retention {}",
-        if new.native_denials == NativeDenials::On { "on" } else { "off" },
-        new.retention_days_max.map_or_else(|| "unlimited".to_owned(), |days| format!("at most {days} days"))
-    );
+    let limit =
+        new.retention_days_max.map_or_else(|| "unlimited".to_owned(), |days| format!("at most {days} days"));
+    let detail = match new.native_denials {
+        _ if context.version >= DENIALS_BIND_SINCE => format!("retention {limit}"),
+        NativeDenials::On => format!("native denials on, retention {limit}"),
+        NativeDenials::Off | NativeDenials::Undecided => format!("native denials off, retention {limit}"),
+    };
     let event = Event { detail, ..new_event(Action::ConfigureBucket, "*".to_owned()) };
     let (chain, event) = attribute_to(context, Some(caller), CLUSTER, event);
     audit::record(context, chain, event)?;
     Ok(Written::default())
 }
 
-pub(super) fn report(rows: &dyn Rows, caller: &TokenRow) -> OpResult<StoreSettingsReport> {
+pub(super) fn report(rows: &dyn Rows, caller: &TokenRow) -> OpResult<StoreSettings> {
     require_administrator(caller)?;
-    let settings = settings_in_force(rows)?;
-    let needs_decision = settings.native_denials == NativeDenials::Undecided && may_have_denials(rows)?;
-    Ok(StoreSettingsReport { settings, needs_decision })
-}
-
-fn may_have_denials(rows: &dyn Rows) -> Result<bool, RowsError> {
-    let buckets = searched_buckets(rows)?;
-    let found = find_policy(rows, &buckets, |statement| statement.effect == Effect::Deny)?;
-    Ok(found.is_some() || buckets.len() == BUCKETS_SEARCHED_MAX)
+    Ok(settings_in_force(rows)?)
 }
 
 /// Returns a bucket whose policy tests the client's address or scheme, as `TENANT:BUCKET`.

@@ -16,7 +16,7 @@ use hay_metadata::s3::{NativeDenials, StoreSettings};
 use hay_metadata::undo::{Address, OriginalPath};
 
 use crate::command::Context;
-use crate::rows::log_state::is_agreement_active;
+use crate::rows::log_state::active_version;
 use crate::rows::{Order, Rows, RowsError, Walk, entry_at, read};
 use crate::schema::keys;
 use crate::schema::s3::buckets::{
@@ -28,6 +28,9 @@ use crate::schema::values::{EntryRow, Row, TenantRow};
 pub(crate) use self::denials::Denials;
 pub(crate) use self::prospect::{Prospect, native_prospect, s3_prospect};
 pub(crate) use self::scope::{Bucket, Route};
+
+/// First state-machine version in which denials bind the native API, whatever the stored settings are.
+pub(crate) const DENIALS_BIND_SINCE: u8 = 29;
 
 const UPGRADED: StoreSettings =
     StoreSettings { native_denials: NativeDenials::Undecided, retention_days_max: None };
@@ -83,11 +86,15 @@ pub(crate) fn is_encrypted_by_default(
 
 /// Returns the settings in force.
 pub(crate) fn settings_in_force(rows: &dyn Rows) -> Result<StoreSettings, RowsError> {
-    if is_agreement_active(rows)? {
-        Ok(read(rows, &store_settings())?.unwrap_or_default())
-    } else {
-        Ok(UPGRADED)
+    let version = active_version(rows, u8::MAX)?;
+    if version < AGREEMENT_SINCE {
+        return Ok(UPGRADED);
     }
+    let mut settings: StoreSettings = read(rows, &store_settings())?.unwrap_or_default();
+    if version >= DENIALS_BIND_SINCE {
+        settings.native_denials = NativeDenials::On;
+    }
+    Ok(settings)
 }
 
 /// Keeps the native API as it was in a store that may have policies, while `version` is being activated.

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use hay_metadata::undo::Address;
 
 use super::*;
-use crate::access::buckets::settings_at;
+use crate::access::buckets::{DENIALS_BIND_SINCE, settings_at};
 use crate::command::Condition;
 use crate::rows::{Order, Rows, RowsError, Visit};
 use crate::schema::keys::Family;
@@ -216,17 +216,14 @@ fn requests_read_only_the_settings_that_they_need() {
 }
 
 #[test]
-fn denials_bind_the_native_api_of_an_upgraded_store_once_the_operator_decides() {
+fn denials_bind_the_native_api_of_an_upgraded_store_whatever_the_operator_had_decided() {
     fn only<T>(item: T) -> Selection<T> {
         Selection { items: vec![item], is_negated: false }
     }
     let mut s3 = S3World { world: World::new() };
     s3.world.op(Op::ActivateVersion { version: crate::s3::AGREEMENT_SINCE - 1 });
     s3.create_bucket(TOKEN, BUCKET).unwrap();
-    s3.world.op(Op::ActivateVersion { version: STATE_VERSION });
-    let needs_decision =
-        |s3: &S3World| s3.read::<StoreSettingsReport>(S3Read::StoreSettings).unwrap().needs_decision;
-    assert!(!needs_decision(&s3), "no policy has a denial");
+    s3.world.op(Op::ActivateVersion { version: DENIALS_BIND_SINCE - 1 });
 
     let deny = Statement {
         effect: Effect::Deny,
@@ -238,10 +235,12 @@ fn denials_bind_the_native_api_of_an_upgraded_store_once_the_operator_decides() 
     let policy = Policy { bucket: BUCKET.into(), statements: vec![deny] };
     s3.set(Setting::Policy(Some(PolicyDocument { text: "{}".into(), policy }))).unwrap();
     let may_write = |s3: &mut S3World| s3.world.put(&format!("{BUCKET}/f"), NewContent::Empty).is_ok();
-    assert_eq!((needs_decision(&s3), may_write(&mut s3)), (true, true));
+    assert!(may_write(&mut s3));
     for binds in [true, false] {
         let change = ChangeStoreSettings { native_denials: Some(binds), retention_days_max: None };
         s3.write(S3Write::SetStore(change)).unwrap();
-        assert_eq!((needs_decision(&s3), may_write(&mut s3)), (false, !binds));
+        assert_eq!(may_write(&mut s3), !binds);
     }
+    s3.world.op(Op::ActivateVersion { version: DENIALS_BIND_SINCE });
+    assert!(!may_write(&mut s3));
 }
