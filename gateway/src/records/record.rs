@@ -137,12 +137,7 @@ impl Record {
         let texts = [
             ("http.request.method", Some(self.method.as_str())),
             ("http.route", route),
-            ("url.path", Some(&self.path)),
             ("hay.request_id", Some(&self.request_id)),
-            ("hay.tenant", self.tenant.as_deref()),
-            ("hay.caller", self.caller.as_deref()),
-            ("hay.key", self.key.as_deref()),
-            ("hay.link", self.link.as_deref()),
             ("url.scheme", Some(self.scheme)),
             ("hay.error", self.error),
             ("hay.slowest", Some(self.times.slowest)),
@@ -152,8 +147,20 @@ impl Record {
                 span.set(attribute, text.to_owned());
             }
         }
-        span.set("client.address", self.client.to_string());
-        span.set("network.peer.address", self.peer.to_string());
+        let private_texts = [
+            ("url.path", Some(self.path.as_str())),
+            ("hay.tenant", self.tenant.as_deref()),
+            ("hay.caller", self.caller.as_deref()),
+            ("hay.key", self.key.as_deref()),
+            ("hay.link", self.link.as_deref()),
+        ];
+        for (attribute, text) in private_texts {
+            if let Some(text) = text {
+                span.set_private(attribute, text.to_owned());
+            }
+        }
+        span.set_private("client.address", self.client.to_string());
+        span.set_private("network.peer.address", self.peer.to_string());
         span.set("http.response.status_code", i64::from(self.status));
         span.set("http.request.body.size", self.received_bytes.cast_signed());
         span.set("http.response.body.size", self.sent_bytes.cast_signed());

@@ -12,11 +12,24 @@ use opentelemetry::{Context, KeyValue, Value};
 /// The header of W3C Trace Context. Internal calls use it too.
 pub const TRACEPARENT: &str = "traceparent";
 
-static TRACER: OnceLock<BoxedTracer> = OnceLock::new();
+static TRACER: OnceLock<Tracer> = OnceLock::new();
+
+/// What spans reveal to the collector.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Disclosure {
+    /// No paths, and no names or addresses of callers.
+    Anonymous,
+    Full,
+}
+
+struct Tracer {
+    spans: BoxedTracer,
+    disclosure: Disclosure,
+}
 
 /// Turns tracing on for the process. Later calls have no effect.
-pub fn install(tracer: BoxedTracer) {
-    TRACER.get_or_init(|| tracer);
+pub fn install(spans: BoxedTracer, disclosure: Disclosure) {
+    TRACER.get_or_init(|| Tracer { spans, disclosure });
 }
 
 pub fn is_enabled() -> bool {
@@ -92,7 +105,10 @@ impl Span {
 
     fn start(builder: SpanBuilder, parent: Option<TraceParent>) -> Option<Self> {
         Some(Self(
-            builder.start_with_context(TRACER.get()?, &parent.map(TraceParent::context).unwrap_or_default()),
+            builder.start_with_context(
+                &TRACER.get()?.spans,
+                &parent.map(TraceParent::context).unwrap_or_default(),
+            ),
         ))
     }
 
@@ -111,6 +127,13 @@ impl Span {
 
     pub fn set(&mut self, attribute: &'static str, value: impl Into<Value>) {
         self.0.set_attribute(KeyValue::new(attribute, value));
+    }
+
+    /// Sets an attribute that identifies a file or a caller, if the collector may see those.
+    pub fn set_private(&mut self, attribute: &'static str, value: String) {
+        if TRACER.get().is_some_and(|tracer| tracer.disclosure == Disclosure::Full) {
+            self.set(attribute, value);
+        }
     }
 
     pub fn fail(&mut self, code: &'static str) {

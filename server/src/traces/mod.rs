@@ -33,7 +33,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct TraceFlags {
     /// Send traces to this OTLP/HTTP collector, such as `http://collector:4318`. Set it for every role [default:
-    /// OTEL_EXPORTER_OTLP_ENDPOINT]
+    /// OTEL_EXPORTER_OTLP_ENDPOINT, which gets no paths or names]
     #[arg(long, value_name = "URL", env = "HAY_OTLP_ENDPOINT", hide_env_values = true)]
     pub otlp_endpoint: Option<String>,
     /// Send the collector the headers in this file, one `NAME=VALUE` on each line. The file is read for every export
@@ -100,7 +100,10 @@ impl TraceFlags {
             .with_resource(resource.build())
             .with_batch_exporter(exporter)
             .build();
-        hay_proto::rpc::traces::install(BoxedTracer::new(Box::new(provider.tracer("haystore"))));
+        hay_proto::rpc::traces::install(
+            BoxedTracer::new(Box::new(provider.tracer("haystore"))),
+            collector.disclosure,
+        );
         Ok(Some(Exporter(provider)))
     }
 }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
+use hay_proto::rpc::traces::Disclosure;
 use opentelemetry::KeyValue;
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
@@ -25,6 +26,7 @@ const READ_BY_LIBRARIES: [&str; 4] = [
 #[derive(Debug)]
 pub(super) struct Collector {
     pub url: Url,
+    pub disclosure: Disclosure,
     pub timeout: Option<Duration>,
     pub ca_file: Option<PathBuf>,
     pub attributes: Vec<KeyValue>,
@@ -63,6 +65,8 @@ impl Variables {
         }
         // A collector's gRPC port would refuse every export.
         let is_grpc = self.exporter_option("PROTOCOL", |text| Some(text.eq_ignore_ascii_case("grpc")));
+        // An inherited variable does not show that the store's operator has chosen this collector.
+        let disclosure = if flag.is_some() { Disclosure::Full } else { Disclosure::Anonymous };
         let url = match flag {
             None if is_grpc != Some(true) => self.endpoint(),
             flag => flag,
@@ -75,6 +79,7 @@ impl Variables {
         self.0.retain(|name, _| !READ_BY_LIBRARIES.contains(&name.as_str()));
         Ok(Some(Collector {
             url,
+            disclosure,
             timeout: self.take_option("TIMEOUT", parse_timeout),
             ca_file: self.take_option("CERTIFICATE", |text| Some(text.into())),
             attributes: self.take("OTEL_RESOURCE_ATTRIBUTES", parse_pairs).unwrap_or_default(),
