@@ -184,7 +184,6 @@ pub(crate) async fn answer(
     let result = match found {
         // Health checks and the web pages' files need no permit, since they matter most under load.
         Some(found) if found.route.is_public(app.config.metrics_open) => {
-            request.head.extensions.insert(connection);
             dispatch_public(app, found.route, request).await
         }
         found => match admit(app, admission, found, &mut request).await {

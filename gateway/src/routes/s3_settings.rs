@@ -37,7 +37,7 @@ fn without_bucket<Op>(op: Op) -> BucketRequest<Op> {
 async fn show(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
     app.administrator(caller).await?;
     let stored = app.deps.filer.s3_query(token(caller).token, without_bucket(S3Read::StoreSettings)).await?;
-    let StoreSettings { retention_days_max, .. } = stored.try_into().map_err(Failure::from)?;
+    let StoreSettings { retention_days_max, .. } = StoreSettings::try_from(stored).map_err(Failure::from)?;
     let settings = api::S3Settings { retention_days_max };
     Ok(reply::json(StatusCode::OK, &settings))
 }

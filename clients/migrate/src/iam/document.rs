@@ -55,7 +55,7 @@ impl Document {
             ("buckets", self.buckets.iter().map(|(name, grants)| (name.clone(), bucket(grants))).collect()),
         ];
         let mut lines = vec![
-            "# Each key's policy narrows the grants of its user. Give every new key a policy too.".to_owned(),
+            "# Each key's policy narrows the grants of its user. A new key needs a policy too.".to_owned(),
             "tenants:".to_owned(),
             format!("  {}:", json!(tenant)),
         ];

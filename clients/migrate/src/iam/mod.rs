@@ -148,8 +148,8 @@ impl Translator<'_> {
         Ok(notes)
     }
 
-    /// Returns what the grants do not cover. A grant on the root would cover it, but would also open every
-    /// bucket to a later key without a policy, so only a wildcard in the bucket's name gets one.
+    /// Returns what the grants do not cover. A grant on the root would cover it, but would leave every
+    /// bucket to the policies of later keys, so only a wildcard in the bucket's name gets one.
     fn add_grants(&mut self, user: &str, policy: &Policy) -> BTreeSet<String> {
         let mut notes = BTreeSet::new();
         for statement in policy.with_effect(Effect::Allow) {

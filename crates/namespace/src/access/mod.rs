@@ -4,6 +4,7 @@ pub(crate) mod accounts;
 pub mod audit;
 pub mod authentication;
 pub(crate) mod buckets;
+pub(crate) mod confinement;
 pub mod grant_list;
 pub(crate) mod invitation;
 pub(crate) mod membership;

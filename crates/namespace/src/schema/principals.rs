@@ -12,10 +12,7 @@ use sha2::{Digest, Sha256};
 use super::credentials::Credential;
 use super::hot_rows::hot_row;
 use super::keys::{Family, Key, key, under};
-use super::values::{
-    Access, DecodeRowError, Row, decode_current, decode_extended, decode_fields, encode_extended,
-    encode_fields,
-};
+use super::values::{Access, DecodeRowError, Row, decode_current, decode_fields, encode_fields};
 
 pub use hay_metadata::principals::{PrincipalKind, Role};
 
@@ -61,6 +58,9 @@ pub struct PrincipalRow {
     /// Copied into each of the user's token rows.
     #[serde(skip)]
     pub is_disabled: bool,
+    /// Set once a user whom only the policies of its keys limit has lost such a key.
+    #[serde(skip)]
+    pub is_confined: bool,
 }
 
 impl PrincipalRow {
@@ -218,15 +218,31 @@ impl Row for TokenRow {
 
 impl Row for PrincipalRow {
     const NAME: &'static str = "principal";
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
 
     fn encode(&self) -> Vec<u8> {
-        encode_extended(self, self.is_disabled.then_some(true))
+        if self.is_confined {
+            encode_fields(3, &(self, self.is_disabled, self.is_confined), 0)
+        } else if self.is_disabled {
+            encode_fields(2, &(self, self.is_disabled), 0)
+        } else {
+            encode_fields(1, self, 0)
+        }
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
-        let (row, is_disabled) = decode_extended(bytes)?;
-        Ok(Self { is_disabled, ..row })
+        match bytes.split_first() {
+            Some((1, rest)) => decode_fields(Self::NAME, rest),
+            Some((2, rest)) => {
+                let (row, is_disabled) = decode_fields(Self::NAME, rest)?;
+                Ok(Self { is_disabled, ..row })
+            }
+            Some((3, rest)) => {
+                let (row, is_disabled, is_confined) = decode_fields(Self::NAME, rest)?;
+                Ok(Self { is_disabled, is_confined, ..row })
+            }
+            _ => decode_current(bytes),
+        }
     }
 }
 

@@ -323,6 +323,7 @@ fn add_many_groups(rows: &mut MemoryRows, group_count: u128, is_cyclic: bool) {
             created_ms: 0,
             kind: PrincipalKind::Group,
             is_disabled: false,
+            is_confined: false,
         };
         rows.insert(principal(tenant_id(1), *id), row.encode());
         // Each member is (principal, whether it is a group).

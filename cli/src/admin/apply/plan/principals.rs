@@ -52,6 +52,9 @@ impl Planner<'_> {
 
     pub(super) fn keys(&mut self) {
         let Some(keys) = &self.wanted.keys else { return };
+        // A user whose first keys all have policies cannot get one without.
+        let mut keys: Vec<_> = keys.iter().collect();
+        keys.sort_by_key(|(_, key)| matches!(key.policy, Some(Some(_))));
         for (name, key) in keys {
             self.key(name, key);
         }

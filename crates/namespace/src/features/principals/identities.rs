@@ -13,6 +13,7 @@ use super::PrincipalRef;
 use crate::access::accounts::{
     existing_tenant, find_principal, identities_of, identity_key, is_disabled, principal_by_id, remove_key,
 };
+use crate::access::confinement;
 use crate::command::{Context, TokenHash};
 use crate::limits::{IDENTITIES_PER_TENANT_MAX, IDENTITIES_PER_USER_MAX};
 use crate::rows::{OpResult, Order, Rows, RowsError, collect_keys, read, refuse};
@@ -45,6 +46,7 @@ pub(super) fn add(
     if let Some(existing) = context.read::<TokenRow>(&keys::token(&hash))? {
         return refuse(ErrorCode::AlreadyExists, conflict_message(context.batch, auth, &existing)?);
     }
+    confinement::check_unconfined(context, tenant, user)?;
     let role = if let PrincipalKind::User(role) = user_row.kind { role } else { Role::Member };
     insert(context, tenant, user, role, new_identity).map(|_| Answer::Done)
 }

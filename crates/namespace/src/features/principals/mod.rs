@@ -158,7 +158,13 @@ fn create(
         return refuse(ErrorCode::TooLarge, format!("a tenant can have at most {max} {noun}s"));
     }
     context.batch.put(name_key, &PrincipalNameRow { principal: id });
-    let row = PrincipalRow { name: name.to_owned(), created_ms: context.wall_ms, kind, is_disabled: false };
+    let row = PrincipalRow {
+        name: name.to_owned(),
+        created_ms: context.wall_ms,
+        kind,
+        is_disabled: false,
+        is_confined: false,
+    };
     context.batch.put(principal(tenant, id), &row);
     Ok(Answer::Key { id })
 }

@@ -16,6 +16,7 @@ use crate::access::accounts::{
     check_name, existing_tenant, find_principal, is_disabled, remove_key, remove_secret,
 };
 use crate::access::audit::{attribute_to, in_permissions_stream, new_event, record_bounded};
+use crate::access::confinement;
 use crate::command::{Context, TokenHash};
 use crate::limits::{AUDIT_PERMISSIONS_KEPT_MAX, KEY_PREVIOUS_SECRETS_MAX};
 use crate::rows::{OpResult, Order, Rows, Walk, collect_keys, refuse};
@@ -74,6 +75,9 @@ pub(super) fn create(
         );
     }
     check_token_unused(context, &token)?;
+    if row.policy.is_none() {
+        confinement::check_unconfined(context, row.tenant, row.principal)?;
+    }
     let tenant_key_range = keys::tenant_keys(row.tenant);
     if collect_keys(context.batch, &tenant_key_range, Order::Forward, KEYS_PER_TENANT_MAX)?.len()
         >= KEYS_PER_TENANT_MAX
@@ -106,6 +110,7 @@ fn remove_longest_expired(context: &mut Context<'_, '_>, tenant: TenantId) -> Op
     let (chain, event) =
         attribute_to(context, None, tenant, Event { detail, ..new_event(Action::RevokeKey, name) });
     record_bounded(context, in_permissions_stream(chain), event, AUDIT_PERMISSIONS_KEPT_MAX)?;
+    confinement::before_key_removal(context, tenant, &row)?;
     remove_key(context, key, &row);
     Ok(true)
 }
@@ -218,6 +223,7 @@ pub(super) fn revoke(
             "a key cannot revoke itself; use another administrator's key",
         );
     }
+    confinement::before_key_removal(context, tenant, &row)?;
     remove_key(context, key, &row);
     Ok(Answer::Done)
 }

@@ -54,9 +54,11 @@ fn golden_values() {
         created_ms: 300,
         kind: PrincipalKind::User(Role::Member),
         is_disabled: false,
+        is_confined: false,
     };
     check(row.clone(), "010161ac020000");
     check(PrincipalRow { is_disabled: true, ..row.clone() }, "020161ac02000001");
+    check(PrincipalRow { is_confined: true, ..row.clone() }, "030161ac0200000001");
     check(PrincipalRow { created_ms: 5, kind: PrincipalKind::Group, ..row }, "0101610501");
     check(PrincipalNameRow { principal: sample_id(PrincipalId::from_random) }, &format!("0110{M}"));
     let identity = Identity { issuer: "i".into(), subject: "s".into() };
