@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use hay_api::{
-    BoundPublicLink, ChangeActor, LinkBinding, LinkCreators, LinkPolicyChange, NewPublicLink, PresignMethod,
-    PublicLink,
+    BoundPublicLink, ChangeActor, LinkCreators, LinkPolicyChange, NewPublicLink, PresignMethod, PublicLink,
+    PublicLinkState,
 };
 use hay_command::{CommandError, Context, Exit};
 use hay_common::units::{format_duration, parse_duration};
@@ -36,8 +36,8 @@ An upload link for a folder takes many files and replaces none: PUT each to
 URL&entry=NAME. One for a file creates or replaces that file. A path that does
 not exist names a folder, unless it ends in an extension such as .pdf.
 
-The link works only while its path has the same folder, or for a file the same
-parent. With --follow-name, it serves whatever has the path.")]
+Deleting or moving the file or folder ends the link. Overwriting a file keeps it.
+With --follow-name, the link serves whatever has the path.")]
     Create(CreateArgs),
     /// List the links that have not expired, newest first
     #[command(after_help = "\
@@ -46,27 +46,25 @@ Examples:
   hay public-link list /tenant:acme/reports
 
 Ordinary users see only their own links. The state is no_access while the creator lacks access or
-the link policy forbids the link, and missing while nothing is at
-the path or the link's folder has left it.")]
+the link policy forbids the link, missing if its file or folder was moved or
+deleted, and suspended until `hay public-link resume`.")]
     List {
         /// List only the links at, below or above this path
         path: Option<String>,
     },
-    /// Bind the links from earlier releases to their present folders
+    /// Let a suspended link serve what its path has now, with the same URL
     #[command(after_help = "\
 Examples:
-  hay public-link bind --dry-run
-  hay public-link bind /tenant:acme
+  hay public-link resume 5f0c2b7e91d4a368
+  hay public-link resume 5f0c2b7e91d4a368 /shared/lab
 
-An unbound link serves any folder that takes its path. First revoke the links
-whose folder has been replaced already. A download link whose folder is missing
-ends for good. Links that were created with --follow-name stay as they are.")]
-    Bind {
-        /// Bind only the links at, below or above this path
+An upgrade suspends a link whose file or folder may be newer than the link.
+First check that the link's recipients may have what is at the path.")]
+    Resume {
+        /// The link's id, from `hay public-link list`
+        id: String,
+        /// The tree of another tenant's link: /tenant:NAME or /shared/NAME
         path: Option<String>,
-        /// Only show the links that would be bound
-        #[arg(long)]
-        dry_run: bool,
     },
     /// End a link at once
     #[command(after_help = "\
@@ -134,7 +132,7 @@ pub struct CreateArgs {
     /// Let a browser show a media file instead of saving it
     #[arg(long, conflicts_with = "upload")]
     inline: bool,
-    /// Also serve a folder that later takes this path, or that of the file's parent
+    /// Also serve any file or folder that later takes this path
     #[arg(long)]
     follow_name: bool,
 }
@@ -146,7 +144,7 @@ pub async fn run(command: PublicLinkCommand, context: Context) -> Result<Exit, C
         PublicLinkCommand::Create(args) => create(args, &context).await,
         PublicLinkCommand::Policy(args) => policy(args, &context).await,
         PublicLinkCommand::List { path } => list(parse(path)?.as_ref(), &context).await,
-        PublicLinkCommand::Bind { path, dry_run } => bind(parse(path)?.as_ref(), dry_run, &context).await,
+        PublicLinkCommand::Resume { id, path } => resume(&id, parse(path)?.as_ref(), &context).await,
         PublicLinkCommand::Revoke { id, path, dry_run } => {
             revoke(&id, parse(path)?.as_ref(), dry_run, &context).await
         }
@@ -215,10 +213,8 @@ async fn links(path: Option<&RemotePath>, context: &Context) -> Result<Vec<Bound
 
 async fn list(path: Option<&RemotePath>, context: &Context) -> Result<Exit, CommandError> {
     let links = links(path, context).await?;
-    if links.iter().any(|link| link.binding == LinkBinding::Unbound) {
-        context
-            .out
-            .note("hay: an unbound link serves any folder that takes its path; see `hay public-link bind`");
+    if links.iter().any(|found| found.listed.link.state == PublicLinkState::Suspended) {
+        context.out.note("hay: check what a suspended link's path has, then run `hay public-link resume ID`");
     }
     print(context.out, &json!({ "links": links }), |_| {
         table_of(
@@ -243,28 +239,27 @@ async fn list(path: Option<&RemotePath>, context: &Context) -> Result<Exit, Comm
     })
 }
 
-async fn bind(path: Option<&RemotePath>, dry_run: bool, context: &Context) -> Result<Exit, CommandError> {
-    let verb = if dry_run { "would bind" } else { "bound" };
-    let mut bound = Vec::new();
-    let mut exit = Exit::Ok;
-    for found in links(path, context).await?.into_iter().filter(|found| found.binding == LinkBinding::Unbound)
-    {
-        let link = found.listed.link;
-        if !dry_run && let Err(error) = context.client.bind_public_link(&link.id, path).await {
-            let error = CommandError::from(error);
-            context
-                .out
-                .note(text(format_args!("hay: cannot bind public link {}: {}", link.id, error.message)));
-            exit = error.exit;
-            continue;
-        }
-        context.out.note(text(format_args!("{verb} public link {} to /{}", link.id, link.path)));
-        bound.push(link);
-    }
-    print(context.out, &json!({ "dry_run": dry_run, "links": bound }), |_| {
-        format!("{verb} {} of the public links", bound.len())
-    })?;
-    Ok(exit)
+async fn find(
+    id: &str,
+    path: Option<&RemotePath>,
+    context: &Context,
+) -> Result<BoundPublicLink, CommandError> {
+    links(path, context).await?.into_iter().find(|found| found.listed.link.id == id).ok_or_else(|| {
+        // The argument is not repeated, because it may be the secret URL.
+        let message =
+            "no public link has this id; see `hay public-link list`, and add the path that you listed";
+        CommandError { exit: Exit::NotFound, code: "not_found".into(), message: message.into() }
+    })
+}
+
+async fn resume(id: &str, path: Option<&RemotePath>, context: &Context) -> Result<Exit, CommandError> {
+    find(id, path, context).await?;
+    context.client.resume_public_link(id, path).await?;
+    let found = find(id, path, context).await?;
+    print(context.out, &json!({ "link": found }), |_| {
+        let link = &found.listed.link;
+        text(format_args!("public link {id} to /{} has the state {}", link.path, variant_name(link.state)))
+    })
 }
 
 async fn revoke(
@@ -273,12 +268,7 @@ async fn revoke(
     dry_run: bool,
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let Some(found) = links(path, context).await?.into_iter().find(|found| found.listed.link.id == id) else {
-        // The argument is not repeated, because it may be the secret URL.
-        let message =
-            "no public link has this id; see `hay public-link list`, and add the path that you listed";
-        return Err(CommandError { exit: Exit::NotFound, code: "not_found".into(), message: message.into() });
-    };
+    let found = find(id, path, context).await?;
     if !dry_run {
         context.client.revoke_public_link(id, path).await?;
     }

@@ -81,8 +81,10 @@ pub enum PublicLinkState {
     Active,
     /// The creator's secret, identity or permission has ended, or the link policy forbids the link.
     NoAccess,
-    /// Nothing is at the path of a download.
+    /// The link's file or folder was moved or deleted.
     Missing,
+    /// The link is from a release before 0.5.0, and its path may have another file or folder by now. It can be resumed.
+    Suspended,
 }
 
 /// A public link, without its secret.

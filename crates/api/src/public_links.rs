@@ -98,7 +98,6 @@ impl PublicLinkListing {
 pub struct BoundPublicLink {
     #[serde(flatten)]
     pub listed: ListedPublicLink,
-    #[serde(default)]
     pub binding: LinkBinding,
 }
 
@@ -108,18 +107,17 @@ impl BoundPublicLink {
     }
 }
 
-/// What a public link serves after another directory has taken its path, or that of its file's parent.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// What a public link is bound to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum LinkBinding {
-    /// Nothing.
+    /// Its folder, or for the upload of one file that file's folder.
     Folder,
-    /// The new directory, as the link's creator has asked.
+    /// Whatever has its path, as the link's creator has asked.
     Name,
-    /// The new directory, because the link is from a release before 0.4.0.
-    #[default]
-    Unbound,
+    /// Its file, which may be overwritten.
+    File,
 }
 
 /// Up to 100 public links.

@@ -81,11 +81,11 @@ impl Client {
         self.json(Method::GET, &page_route(path, after)).await
     }
 
-    /// Binds a link that [`Client::public_links`] lists for `path` to the directory that it serves now.
-    pub async fn bind_public_link(&self, id: &str, path: Option<&RemotePath>) -> Result<(), ApiError> {
+    /// Resumes a suspended link that [`Client::public_links`] lists for `path`.
+    pub async fn resume_public_link(&self, id: &str, path: Option<&RemotePath>) -> Result<(), ApiError> {
         self.mutate(
             Method::POST,
-            &format!("{}/{}/bind?path={}", routes::PUBLIC_LINKS, encode_query(id), encoded(path)),
+            &format!("{}/{}/resume?path={}", routes::PUBLIC_LINKS, encode_query(id), encoded(path)),
         )
         .await
     }

@@ -66,20 +66,24 @@ pub enum PublicLinkState {
     Active,
     /// The creator's secret, identity or grant has ended, or the link policy forbids the link.
     NoAccess,
-    /// Nothing is at the path of a download, or the link's directory has left its path.
+    /// Nothing is at the path of a download, or the link's file or directory has left its path.
     Missing,
+    /// The link is from an earlier release, and its path may have another file or directory by now.
+    Suspended,
 }
 
-/// Whether a public link passes to another directory that takes its path.
+/// Whether a public link passes to another file or directory that takes its path.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LinkBinding {
-    /// It does, because it is older than bindings.
+    /// It is older than bindings, and therefore suspended.
     #[default]
     Unbound,
     /// It does, at its creator's request.
     Name,
     /// It works only with this directory. `None` if its path had no directory when it was bound.
     Directory(Option<EntryId>),
+    /// It works only with this directory, and only while its file stays at the path.
+    File(EntryId),
 }
 
 /// What a public link shows to its visitors, and requires of them.

@@ -137,8 +137,8 @@ pub enum OpenKind {
 /// Each change is harmless to repeat, and checks the caller's access itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReviewChange {
-    /// Binds a public link to the directory that its path has now.
-    BindPublicLink {
+    /// Binds a suspended public link to what its path has now.
+    ResumePublicLink {
         id: u64,
     },
     /// Lets a public link follow its name. A gateway sends this before it reveals the new link's URL.

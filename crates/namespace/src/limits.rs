@@ -380,6 +380,12 @@ pub const PUBLIC_LINKS_PER_TENANT_MAX: usize = 5_000;
 pub const PUBLIC_LINKS_PAGE_MAX: usize = 100;
 /// Characters in a public link's label.
 pub const PUBLIC_LINK_LABEL_CHARS_MAX: usize = 100;
+/// How long the name of a linked file may be vacant, as it is while an editor saves, before the link ends.
+pub const LINKED_FILE_GRACE: Duration = Duration::from_secs(5);
+/// The links of earlier releases that the upgrade examines. Any others are suspended.
+pub const UPGRADED_LINKS_MAX: usize = 20_000;
+/// The audit records that the upgrade searches for the creation of those links.
+pub const UPGRADED_LINK_RECORDS_MAX: usize = 500_000;
 /// Lifetime of a presigned URL whose creator may not create public links. The console downloads through such URLs.
 pub const RESTRICTED_PRESIGNED_TTL_MAX: Duration = Duration::from_secs(15 * 60);
 /// How far a new URL's expiry may exceed the link policy, because it comes from a gateway's clock.

@@ -12,7 +12,7 @@ use hay_client::filer::leases::WriteOptions;
 use hay_client::filer::{Caller, Connection, SignedIn, TokenHash};
 use hay_common::clock::Clock;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::TenantId;
+use hay_common::ids::{EntryId, TenantId};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 
@@ -42,6 +42,8 @@ pub(crate) struct Authenticated {
     no_follow_mounts: bool,
     /// The id of the public link that the caller holds.
     public_link: Option<u64>,
+    /// The directory to which the caller's presigned URL is bound.
+    bound_directory: Option<EntryId>,
     connection: Option<Connection>,
     options: Option<WriteOptions>,
 }
@@ -84,6 +86,7 @@ impl Authenticated {
             no_follow: false,
             no_follow_mounts: false,
             public_link: None,
+            bound_directory: None,
             connection: None,
             options: None,
         }
@@ -112,6 +115,7 @@ impl Authenticated {
             expires_ms: Some(grant.deadline_ms()),
             is_presigned: true,
             public_link: grant.is_public_link().then(|| grant.id()),
+            bound_directory: grant.directory(),
             ..Self::from_signature(token_hash)
         }
     }
@@ -165,6 +169,10 @@ impl Authenticated {
 
     pub(crate) fn public_link(&self) -> Option<u64> {
         self.public_link
+    }
+
+    pub(crate) fn bound_directory(&self) -> Option<EntryId> {
+        self.bound_directory
     }
 
     /// Whether a write may skip bytes that the tenant already has. Its speed would tell the holder of a

@@ -3,7 +3,7 @@
 //! ```text
 //! The query parameter `signature` is, in unpadded base64url:
 //! version (1) │ salt (16) │ purpose (1) │ tree (16) │ expiry in ms (8) │ masked (32) │ tag (32)
-//! Version 4 has a deadline in ms (8) before the salt.
+//! Before the salt, version 4 has a deadline in ms (8), and version 5 has that and a directory's id (16).
 //!
 //! masked = SHA-256 of the key's own token ⊕ HMAC-SHA-256(cluster masking secret, salt)
 //! tag    = HMAC-SHA-256(cluster signing secret, all preceding fields ‖ cluster id ‖ decoded path)
@@ -25,7 +25,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hay_client::filer::{Idempotency, PresignedEvent, PresignedMethod};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{ClusterId, TenantId};
+use hay_common::ids::{ClusterId, EntryId, TenantId};
 use hay_common::random::Random;
 use hay_proto::rpc::credential::ClusterKey;
 use parking_lot::Mutex;
@@ -47,10 +47,13 @@ pub(crate) enum UrlKind {
     PublicLink,
     /// A public link with a password.
     ProtectedLink,
-    /// A presigned URL of a directory, whose lifetime the link policy has shortened.
-    /// An archive that starts in time runs until the expiry that was requested.
-    ShortenedArchive {
+    /// A presigned URL of a directory.
+    Archive {
+        /// The expiry that was requested. If the link policy has shortened the URL's lifetime, an archive that starts
+        /// in time runs until then.
         deadline_ms: u64,
+        /// The only directory that the URL serves. `None` for the root, which no other can replace.
+        directory: Option<EntryId>,
     },
 }
 
@@ -60,7 +63,12 @@ impl UrlKind {
             Self::Presigned => vec![1],
             Self::PublicLink => vec![2],
             Self::ProtectedLink => vec![3],
-            Self::ShortenedArchive { deadline_ms } => [[4].as_slice(), &deadline_ms.to_be_bytes()].concat(),
+            Self::Archive { deadline_ms, directory: None } => {
+                [[4].as_slice(), &deadline_ms.to_be_bytes()].concat()
+            }
+            Self::Archive { deadline_ms, directory: Some(id) } => {
+                [[5].as_slice(), &deadline_ms.to_be_bytes(), id.as_bytes()].concat()
+            }
         }
     }
 
@@ -72,7 +80,13 @@ impl UrlKind {
             (3, rest) => Some((Self::ProtectedLink, rest)),
             (4, rest) => {
                 let (deadline, rest) = rest.split_first_chunk()?;
-                Some((Self::ShortenedArchive { deadline_ms: u64::from_be_bytes(*deadline) }, rest))
+                Some((Self::Archive { deadline_ms: u64::from_be_bytes(*deadline), directory: None }, rest))
+            }
+            (5, rest) => {
+                let (deadline, rest) = rest.split_first_chunk()?;
+                let (id, rest) = rest.split_first_chunk::<16>()?;
+                let directory = Some(EntryId::from_slice(id)?);
+                Some((Self::Archive { deadline_ms: u64::from_be_bytes(*deadline), directory }, rest))
             }
             _ => None,
         }
@@ -136,8 +150,16 @@ impl Grant {
     /// When a running archive is cut off, in Unix milliseconds.
     pub(crate) fn deadline_ms(&self) -> u64 {
         match self.kind {
-            UrlKind::ShortenedArchive { deadline_ms } => deadline_ms,
+            UrlKind::Archive { deadline_ms, .. } => deadline_ms,
             _ => self.expires_ms,
+        }
+    }
+
+    /// The directory to which a presigned URL is bound.
+    pub(crate) fn directory(&self) -> Option<EntryId> {
+        match self.kind {
+            UrlKind::Archive { directory, .. } => directory,
+            _ => None,
         }
     }
 
@@ -343,7 +365,7 @@ mod tests {
     #[test]
     fn shortened_archive_must_start_before_its_expiry_but_runs_on() {
         let signature = signer(1).sign(&Grant {
-            kind: UrlKind::ShortenedArchive { deadline_ms: 5_000 },
+            kind: UrlKind::Archive { deadline_ms: 5_000, directory: Some(EntryId::from_random(9)) },
             ..grant(Purpose::Download, None)
         });
         assert_eq!(signer(1).verify("a/b", &signature, 999).unwrap().deadline_ms(), 5_000);

@@ -16,7 +16,7 @@ use hay_common::model::{EntryInfo, EntryKind};
 use hay_common::name_clashes::{NAME_CLASH, NameClashes};
 use tokio::sync::mpsc;
 
-use super::read::{ChunkPage, FoundEntry, Lookup, look_up, read_range, refuse_ciphertext};
+use super::read::{ChunkPage, FoundEntry, Lookup, directory_id, look_up, read_range, refuse_ciphertext};
 use crate::admission::Admission;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -59,10 +59,18 @@ struct ArchiveSource {
 }
 
 impl ArchiveSource {
-    /// Checks what a filer request does not: the expiry of a token, and the state of a public link. It follows the
-    /// request, because another directory could otherwise take the link's path in between.
+    /// Checks what a filer request does not: the expiry of a token, a presigned URL's directory, and the state of a
+    /// public link. It follows the request, because another directory could otherwise take the path in between.
     async fn check_caller(&self) -> Result<(), Failure> {
         self.caller.check_not_expired(self.app.deps.clock.as_ref())?;
+        if let Some(id) = self.caller.bound_directory()
+            && Box::pin(directory_id(&self.app, self.caller, &self.directory)).await? != Some(id)
+        {
+            return Err(Failure::new(
+                ErrorCode::NotFound,
+                "the directory of the presigned URL was moved or deleted",
+            ));
+        }
         self.app.writes.check_public_link(&self.caller).await
     }
 

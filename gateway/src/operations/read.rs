@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hay_client::filer::{ChunkRange, HintUse, ResolveItem, Resolved};
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::EntryId;
 use hay_common::limits::{KIB, REFS_PER_ROW_MAX, RPC_BULK_PART_BYTES};
 use hay_common::model::{EntryInfo, EntryKind, LocatedChunk};
 
@@ -100,6 +101,16 @@ impl From<ChunkPage> for ChunkRange {
     fn from(page: ChunkPage) -> Self {
         Self { offset: page.offset, suffix: page.suffix, count: page.limit, hints: page.hints }
     }
+}
+
+/// Returns the id of the directory at `path`, or `None` for the root.
+pub(crate) async fn directory_id(
+    app: &App,
+    caller: Authenticated,
+    path: &str,
+) -> Result<Option<EntryId>, Failure> {
+    let found = look_up(app, Lookup::new(path.to_owned(), caller), ChunkPage::at(0).limit(0)).await?;
+    Ok(found.map(|found| found.entry.id))
 }
 
 /// Looks up a path, following a link. Returns `None` for the root, and for a directory named without its

@@ -28,6 +28,7 @@ use crate::features::{
 use crate::rows::log_state::{next_log_time, supported_log_row};
 use crate::rows::{Batch, OpResult, Refusal, RenameOverlay, RowsError, refuse};
 use crate::s3::{self, lifecycle};
+use crate::schema::public_links::FILES_SINCE;
 use crate::schema::values::{
     Access, Actor, Answer, LogTimeRow, ObjectOperation, SessionRow, TenantNameRow, TokenRow,
 };
@@ -463,6 +464,9 @@ fn activate_version(context: &mut Context<'_, '_>, version: u8) -> Result<Reply,
     if context.version < public_links::policy::DEFAULT_SINCE && version >= public_links::policy::DEFAULT_SINCE
     {
         public_links::policy_upgrade::apply_default(context)?;
+    }
+    if context.version < FILES_SINCE && version >= FILES_SINCE {
+        public_links::upgrade::bind_links(context)?;
     }
     buckets::on_activation(context, version);
     Ok(Reply::Progress { done: is_raised.into(), more: false })

@@ -400,7 +400,8 @@ mod tests {
         // 300 runs of 100 operations each, on 24 possible keys. The cache holds `HOT_ROWS_MAX` (16) rows.
         for _ in 0..300 {
             let key = || keys::feed(TenantId::from_random(u128::from(random_below(24))));
-            let row = || FeedRow { last: random_below(1 << 40), expired: random_below(3) };
+            let row =
+                || FeedRow { last: random_below(1 << 40), expired: random_below(3), ..FeedRow::default() };
             let base: MemoryRows = (0..12).map(|_| (key(), row().encode())).collect();
             let mut batch = Batch::over(&base);
             let (mut committed, mut expected) = (base.clone(), base.clone());

@@ -264,6 +264,8 @@ pub enum Family {
     PublicLinkExpiry = 0xc1,
     /// {tenant} → who may create links to its files, and for how long.
     LinkPolicy = 0xc2,
+    /// {tenant}{path}{NUL}{link} → whether the file of a download link is still at its path.
+    LinkedFile = 0xc3,
 
     // ---- open files: see [`super::leases`] ----
     /// {tenant}{kind}{file or handle}{principal}{holder} → a lease.

@@ -10,7 +10,10 @@ use serde::{Deserialize, Serialize};
 use super::hot_rows::hot_row;
 use super::keys::{Family, Key, key};
 use super::s3::objects::etag_of;
-use super::values::{Content, DecodeRowError, EntryRow, Row, decode_current, decode_fields, encode_fields};
+use super::values::{
+    Content, DecodeRowError, EntryRow, Row, decode_current, decode_extended, decode_fields, encode_extended,
+    encode_fields,
+};
 
 /// The range of change numbers in a tenant's feed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -19,6 +22,18 @@ pub struct FeedRow {
     pub last: u64,
     /// Changes up to this number have expired.
     pub expired: u64,
+    #[serde(skip)]
+    pub linked: LinkedUntil,
+}
+
+/// Until when the tree's changes can concern a [linked file](crate::tree::linked_files). Every change reads the
+/// [`FeedRow`] anyway, so other writes cost no lookup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LinkedUntil {
+    /// The last expiry of a link to a file.
+    pub expiry_ms: u64,
+    /// The last time at which a file that has left its path can return.
+    pub return_ms: u64,
 }
 
 /// A change record.
@@ -235,7 +250,17 @@ impl TreeChange {
 
 impl Row for FeedRow {
     const NAME: &'static str = "feed";
+    const VERSION: u8 = 2;
     hot_row!(Feed);
+
+    fn encode(&self) -> Vec<u8> {
+        encode_extended(self, (self.linked != LinkedUntil::default()).then_some(self.linked))
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        let (row, linked) = decode_extended::<Self, LinkedUntil>(bytes)?;
+        Ok(Self { linked, ..row })
+    }
 }
 
 impl Row for ChangeRow {

@@ -4,17 +4,20 @@ use std::ops::Range;
 
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_metadata::caller::TokenHash;
-use hay_metadata::presigned::{LinkBinding, LinkPolicy, PresignedEvent};
+use hay_metadata::presigned::{LinkBinding, LinkPolicy, PresignedEvent, PresignedMethod};
 use hay_metadata::shares::SecretHash;
+use hay_metadata::undo::Address;
 use serde::{Deserialize, Serialize};
 
-use super::keys::{Family, Key, key, under};
+use super::keys::{Family, ID_BYTES, Key, key, under};
 use super::values::{Attribute, DecodeRowError, EntryRow, Row, decode_current, decode_fields, encode_fields};
 
 /// First state-machine version with public links.
 pub const SINCE: u8 = 14;
 /// First state-machine version with passwords, link policies, and labels that visitors see.
 pub const TERMS_SINCE: u8 = 20;
+/// First state-machine version that binds a download link to its file, and suspends the links that lack a binding.
+pub const FILES_SINCE: u8 = 29;
 
 /// Stored under both `tree` and `home`, so that the file's owner and the link's creator each find it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +87,19 @@ impl EntryRow {
     }
 }
 
+/// Whether a link's file is at its path: see [`crate::tree::linked_files`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkedFileRow {
+    /// The modification time of the version for which the link was made.
+    pub written_ms: u64,
+    /// When the file left the path, unless it has returned in time.
+    pub left_ms: Option<u64>,
+}
+
+impl Row for LinkedFileRow {
+    const NAME: &'static str = "linked file";
+}
+
 impl Row for LinkPolicy {
     const NAME: &'static str = "link policy";
 }
@@ -92,6 +108,19 @@ impl PublicLinkRow {
     /// The two keys are equal for a link to the creator's own tree.
     pub fn keys(&self) -> [Key; 2] {
         [self.tree, self.home].map(|tenant| link(tenant, self.url.id))
+    }
+
+    /// Whether the link downloads one file of the present tree.
+    pub fn is_for_file(&self) -> bool {
+        let path = self.url.path.as_str();
+        let is_directory = path.is_empty() || path.ends_with('/');
+        self.url.method == PresignedMethod::Download && !is_directory && !Address::has_prefix(path)
+    }
+
+    /// The key of its [`LinkedFileRow`].
+    pub fn file_key(&self) -> Key {
+        let id = self.url.id.to_be_bytes();
+        key(Family::LinkedFile, &[self.tree.as_bytes(), self.url.path.as_bytes(), &[0], &id])
     }
 
     pub fn expiry_key(&self) -> Key {
@@ -115,4 +144,16 @@ pub fn links(tenant: TenantId) -> Range<Key> {
 /// Converts a [`PublicLinkRow::expiry_key`] to the key of its link.
 pub fn expiring_link(expiry_key: &[u8]) -> Key {
     key(Family::PublicLink, &[expiry_key.get(1 + size_of::<u64>()..).unwrap_or_default()])
+}
+
+/// The [`LinkedFileRow`]s of a file, or of all files below a directory.
+pub fn linked_files(tree: TenantId, path: &str) -> Range<Key> {
+    let terminator: &[u8] = if path.ends_with('/') { &[] } else { &[0] };
+    under(key(Family::LinkedFile, &[tree.as_bytes(), path.as_bytes(), terminator]))
+}
+
+/// The path in a [`PublicLinkRow::file_key`].
+pub fn linked_path(file_key: &[u8]) -> &[u8] {
+    let end = file_key.len().saturating_sub(1 + size_of::<u64>());
+    file_key.get(1 + ID_BYTES..end).unwrap_or_default()
 }

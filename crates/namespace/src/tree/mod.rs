@@ -10,6 +10,7 @@ pub mod feed;
 pub mod follow;
 pub mod hints;
 pub mod labels;
+pub(crate) mod linked_files;
 pub mod lost_files;
 pub(crate) mod mirror_fences;
 pub mod pending_renames;

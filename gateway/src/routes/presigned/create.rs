@@ -20,7 +20,7 @@ use crate::message::reply::entry::ESCAPED;
 use crate::message::reply::{HttpError, Reply};
 use crate::message::request::path::TreePath;
 use crate::message::{json, reply};
-use crate::operations::read::{ChunkPage, Lookup, look_up, refuse_ciphertext};
+use crate::operations::read::{ChunkPage, Lookup, directory_id, look_up, refuse_ciphertext};
 use crate::routes::table::HttpRequest;
 use crate::routes::tree;
 use crate::transfer::ingest::links::follow_link;
@@ -41,10 +41,11 @@ pub(super) async fn create(
     let (mut grant, caller) = prepare(app, caller, own_tenant, &params, expires_ms).await?;
     let allowed = app.deps.filer.link_allowance(token(&caller), &grant.path).await?;
     shorten(&mut grant, allowed.presigned_s_max, app.deps.clock.wall_ms());
-    if grant.expires_ms < expires_ms && (grant.path.is_empty() || grant.path.ends_with('/')) {
-        grant.kind = UrlKind::ShortenedArchive { deadline_ms: expires_ms };
+    let caller = commit(app, caller, &mut grant, Action::Presigned).await?;
+    if grant.path.is_empty() || grant.path.ends_with('/') {
+        let directory = directory_id(app, caller, &grant.path).await?;
+        grant.kind = UrlKind::Archive { deadline_ms: expires_ms, directory };
     }
-    commit(app, caller, &mut grant, Action::Presigned).await?;
     let created = api::PresignedUrl {
         url: url_of(app, &grant),
         id: format!("{:016x}", grant.id()),

@@ -36,10 +36,8 @@ const TREE: Parameter = Parameter::text(
     "The link's path or tree, if neither its file nor its creator belongs to the caller's tenant.",
 );
 
-const FOLLOW_NAME: Parameter = Parameter::flag(
-    "follow_name",
-    "Lets the link pass to a directory that later takes its path, or that of its file's parent.",
-);
+const FOLLOW_NAME: Parameter =
+    Parameter::flag("follow_name", "Lets the link pass to any file or directory that later takes its path.");
 
 pub(super) fn operations() -> [Operation; 4] {
     [
@@ -69,13 +67,13 @@ pub(super) fn operations() -> [Operation; 4] {
             .query([TREE])
             .idempotent()
             .errors([ErrorCode::NotFound, ErrorCode::InvalidPath, ErrorCode::Forbidden]),
-        Operation::post("/api/nfs/public-links/{id}/bind", "bindPublicLink", AccessLevel::Authenticated)
-            .handler(handler!(call => bind(call)))
+        Operation::post("/api/nfs/public-links/{id}/resume", "resumePublicLink", AccessLevel::Authenticated)
+            .handler(handler!(call => resume(call)))
             .empty_response(204)
-            .summary("Binds a public link that the caller can revoke to the directory that its path has now.")
+            .summary("Resumes a suspended public link that the caller can revoke, with what its path has now.")
             .query([TREE])
             .errors([ErrorCode::NotFound, ErrorCode::InvalidPath, ErrorCode::Forbidden])
-            .errors([ErrorCode::NotDirectory, ErrorCode::IsLink, ErrorCode::QuotaExceeded]),
+            .errors([ErrorCode::PreconditionFailed, ErrorCode::NotDirectory, ErrorCode::IsLink, ErrorCode::QuotaExceeded]),
     ]
 }
 
@@ -135,7 +133,7 @@ async fn create(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Ht
         let text = "this Idempotency-Key was used for a link with another password; use a new key";
         return Err(HttpError::new(ErrorCode::IdempotencyConflict, text));
     }
-    if follows_name && matches!(binding, LinkBinding::Directory(_)) {
+    if follows_name && binding != LinkBinding::Name {
         review::commit(app, &caller, ReviewChange::FollowName { id: grant.id() }).await?;
     }
     grant.expires_ms = link.url.expires_ms;
@@ -158,13 +156,18 @@ async fn list(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Http
     page.next = next.map(|next| next.to_string());
     for (link, (terms, binding)) in links {
         let binding = match binding {
-            LinkBinding::Directory(_) => api::LinkBinding::Folder,
             LinkBinding::Name => api::LinkBinding::Name,
-            LinkBinding::Unbound => api::LinkBinding::Unbound,
+            _ if is_file_download(&link) => api::LinkBinding::File,
+            _ => api::LinkBinding::Folder,
         };
         page.links.push(api::BoundPublicLink::new(link_json(link, &terms), binding));
     }
     Ok(reply::json(StatusCode::OK, &page))
+}
+
+fn is_file_download(link: &PublicLinkInfo) -> bool {
+    let url = &link.url;
+    url.method == PresignedMethod::Download && !url.path.is_empty() && !url.path.ends_with('/')
 }
 
 fn parse_id(id: &str) -> Result<u64, Failure> {
@@ -173,11 +176,11 @@ fn parse_id(id: &str) -> Result<u64, Failure> {
     })
 }
 
-async fn bind(Call { app, caller, params: (id, _), request }: Call<'_>) -> Result<Reply, HttpError> {
+async fn resume(Call { app, caller, params: (id, _), request }: Call<'_>) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
     let id = parse_id(id)?;
     let (_, caller) = select(app, caller, &Query::parse(request.head.uri.query())?).await?;
-    review::commit(app, &caller, ReviewChange::BindPublicLink { id }).await
+    review::commit(app, &caller, ReviewChange::ResumePublicLink { id }).await
 }
 
 async fn revoke(Call { app, caller, params: (id, _), request }: Call<'_>) -> Result<Reply, HttpError> {
@@ -228,6 +231,7 @@ fn link_json(link: PublicLinkInfo, terms: &LinkTerms) -> api::ListedPublicLink {
             PublicLinkState::Active => api::PublicLinkState::Active,
             PublicLinkState::NoAccess => api::PublicLinkState::NoAccess,
             PublicLinkState::Missing => api::PublicLinkState::Missing,
+            PublicLinkState::Suspended => api::PublicLinkState::Suspended,
         },
         creator: actor_json(link.creator),
         created_at: api::Timestamp::from_unix_ms(link.created_ms),

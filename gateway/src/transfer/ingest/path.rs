@@ -77,7 +77,7 @@ impl WritePath {
     }
 
     /// Fails with `unauthenticated` if the caller holds a public link that was revoked, and with `not_found` if the
-    /// link's directory has left its path.
+    /// link is suspended, or its file or directory has left its path.
     pub(crate) async fn check_public_link(&self, caller: &Authenticated) -> Result<(), Failure> {
         let Some((id, expires_ms)) = caller.public_link().zip(caller.expires_ms()) else { return Ok(()) };
         // Boxed, so that it does not enlarge the future of every write.

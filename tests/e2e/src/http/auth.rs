@@ -55,7 +55,7 @@ const PROTECTED_ROUTES: &[(&str, &str)] = &[
     ("GET", "/api/nfs/open-files?path=/"),
     ("POST", "/api/nfs/open-files/end"),
     ("POST", "/api/nfs/symlinks/accept"),
-    ("POST", "/api/nfs/public-links/any/bind"),
+    ("POST", "/api/nfs/public-links/any/resume"),
     ("GET", "/api/nfs/list/tenant:default/"),
     ("GET", "/api/nfs/no/such/route"),
     ("POST", "/api/nfs/files/auth/file"),

@@ -1,4 +1,4 @@
-//! Binds a public link to its directory, so that it does not pass to another one that takes the path.
+//! Binds a public link to its directory or file, so that it does not pass to another one that takes the path.
 
 use hay_common::audit::Action;
 use hay_common::error::ErrorCode;
@@ -11,38 +11,91 @@ use super::{find_changeable, store};
 use crate::access::permissions::{Requester, RequiredAccess, identify};
 use crate::command::{Caller, Context, MakeDirectory, TokenHash};
 use crate::features::presigned;
+use crate::rows::log_state::active_version;
 use crate::rows::origin::{directories_in, directory_entries};
 use crate::rows::{OpResult, RenameOverlay, Rows, RowsError, TreeView, entry_at, refuse, unless_refused};
 use crate::schema::keys;
-use crate::schema::public_links::PublicLinkRow;
+use crate::schema::public_links::{FILES_SINCE, PublicLinkRow};
 use crate::schema::values::{Attribute, TokenRow};
 use crate::tree::directory::make_directory;
+use crate::tree::linked_files;
 use crate::tree::saved::addressed_entry;
 
 /// The path of the entry to which a link is bound. A saved file is bound itself, because its parent may not be saved.
-fn bound_path(row: &PublicLinkRow) -> &str {
+pub(super) fn bound_path(row: &PublicLinkRow) -> &str {
     let path = row.url.path.as_str();
     if Address::has_prefix(path) { path } else { path.trim_end_matches(|c| c != '/') }
 }
 
-/// Whether the link's path still has the directory to which it is bound, if it is bound.
-pub(super) fn holds(rows: &dyn Rows, row: &PublicLinkRow) -> Result<bool, RowsError> {
-    let LinkBinding::Directory(id) = row.binding else { return Ok(true) };
-    let entry = addressed_entry(&TreeView::new(rows, row.tree)?, row.tree, bound_path(row))?;
-    Ok(entry.is_some_and(|entry| Some(entry.id) == id))
+/// How a link relates to what its path has now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    Holds,
+    /// The link is from an earlier release, and the upgrade could not bind it: see [`super::upgrade`].
+    Suspended,
+    /// Its file or directory has left the path.
+    Left,
 }
 
-/// Stores a link with the directory that its path has now. The batch must have the overlay of the link's tree.
-pub(super) fn bind(context: &mut Context<'_, '_>, mut row: PublicLinkRow) -> OpResult<()> {
-    let path = bound_path(&row).to_owned();
-    if row.url.method == PresignedMethod::Upload && entry_at(context.batch, row.tree, &path)?.is_none() {
+pub(super) fn standing(rows: &dyn Rows, row: &PublicLinkRow) -> Result<Standing, RowsError> {
+    standing_at(&TreeView::new(rows, row.tree)?, row, active_version(rows, u8::MAX)?)
+}
+
+/// Like [`standing`], under a state-machine version. `rows` must have the overlay of the link's tree.
+pub(super) fn standing_at(rows: &dyn Rows, row: &PublicLinkRow, version: u8) -> Result<Standing, RowsError> {
+    let has_directory = |id: Option<EntryId>| -> Result<bool, RowsError> {
+        Ok(addressed_entry(rows, row.tree, bound_path(row))?.is_some_and(|entry| Some(entry.id) == id))
+    };
+    let is_upgraded = version >= FILES_SINCE;
+    Ok(match row.binding {
+        LinkBinding::Unbound if is_upgraded => Standing::Suspended,
+        LinkBinding::Unbound | LinkBinding::Name => Standing::Holds,
+        LinkBinding::Directory(id) if !has_directory(id)? => Standing::Left,
+        LinkBinding::Directory(_) if is_upgraded && row.is_for_file() => Standing::Suspended,
+        LinkBinding::Directory(_) => Standing::Holds,
+        LinkBinding::File(id) if has_directory(Some(id))? && linked_files::is_in_place(rows, row)? => {
+            Standing::Holds
+        }
+        LinkBinding::File(_) => Standing::Left,
+    })
+}
+
+/// Stores a link with what its path has now. The batch must have the overlay of the link's tree.
+pub(super) fn bind(context: &mut Context<'_, '_>, row: PublicLinkRow) -> OpResult<()> {
+    let is_upload = row.url.method == PresignedMethod::Upload;
+    if is_upload && entry_at(context.batch, row.tree, bound_path(&row))?.is_none() {
         make_upload_directory(context, &row)?;
     }
+    let row = bind_to_directory(context, row)?;
+    if context.version >= FILES_SINCE {
+        bind_file(context, row)?;
+    }
+    Ok(())
+}
+
+/// Also binds a link to its file, if it is for one and is bound to the file's directory.
+pub(super) fn bind_file(context: &mut Context<'_, '_>, row: PublicLinkRow) -> Result<(), RowsError> {
+    if row.is_for_file()
+        && let LinkBinding::Directory(Some(directory)) = row.binding
+        && let Some(file) = entry_at(context.batch, row.tree, &row.url.path)?
+    {
+        linked_files::begin(context, &row, &file)?;
+        store(context, &PublicLinkRow { binding: LinkBinding::File(directory), ..row });
+    }
+    Ok(())
+}
+
+/// Stores a link with the directory that its path has now, and returns it.
+pub(super) fn bind_to_directory(
+    context: &mut Context<'_, '_>,
+    mut row: PublicLinkRow,
+) -> Result<PublicLinkRow, RowsError> {
+    let path = bound_path(&row).to_owned();
     let entry = addressed_entry(context.batch, row.tree, &path)?;
     row.binding = LinkBinding::Directory(entry.as_ref().map(|entry| entry.id));
     store(context, &row);
     if entry.is_none() || Address::has_prefix(&path) {
-        return Ok(());
+        return Ok(row);
     }
     // Implicit ancestors are marked too, so that S3 does not list them as prefixes once they have no objects.
     for (at, mut entry) in directories_in(&path).zip(directory_entries(context.batch, row.tree, &path)?) {
@@ -52,7 +105,7 @@ pub(super) fn bind(context: &mut Context<'_, '_>, mut row: PublicLinkRow) -> OpR
             context.batch.put(keys::entry(row.tree, at.as_bytes()), &entry);
         }
     }
-    Ok(())
+    Ok(row)
 }
 
 /// Creates the directory that the link's first upload would create, provided that its creator still may.
@@ -79,20 +132,44 @@ fn make_upload_directory(context: &mut Context<'_, '_>, row: &PublicLinkRow) -> 
     make_directory(context, &creator.auth, &request).map(drop)
 }
 
-/// Binds a link that follows its name. A link that is bound already never gets another directory.
-pub(crate) fn bind_existing(
+/// Binds a suspended link to what its path has now. Any other link never gets another file or directory.
+pub(crate) fn resume(
     context: &mut Context<'_, '_>,
     token: TokenHash,
     requester: &Requester,
     id: u64,
 ) -> OpResult<()> {
     let row = find_changeable(context, token, requester, id)?;
-    if matches!(row.binding, LinkBinding::Directory(_)) {
-        return Ok(());
-    }
     let overlay = RenameOverlay::load(context.batch, row.tree)?;
     context.batch.set_overlay(overlay);
-    audit(context, requester, &row, "bound to its directory")?;
+    if context.version < FILES_SINCE {
+        if matches!(row.binding, LinkBinding::Directory(_)) {
+            return Ok(());
+        }
+        audit(context, requester, &row, "bound to its directory")?;
+        return bind(context, row);
+    }
+    match standing_at(context.batch, &row, context.version)? {
+        Standing::Holds => return Ok(()),
+        Standing::Left => {
+            let text = format!(
+                "public link {id:016x} has ended, because its file or folder was moved or deleted; create a new link"
+            );
+            return refuse(ErrorCode::PreconditionFailed, text);
+        }
+        Standing::Suspended => {}
+    }
+    let is_upload = row.url.method == PresignedMethod::Upload;
+    if is_upload && entry_at(context.batch, row.tree, bound_path(&row))?.is_none() {
+        make_upload_directory(context, &row)?;
+    }
+    let path = if is_upload { bound_path(&row) } else { row.url.path.as_str() };
+    if addressed_entry(context.batch, row.tree, path)?.is_none() {
+        let text =
+            format!("nothing is at the path of public link {id:016x}; restore it, and then resume the link");
+        return refuse(ErrorCode::PreconditionFailed, text);
+    }
+    audit(context, requester, &row, "resumed")?;
     bind(context, row)
 }
 
@@ -107,6 +184,9 @@ pub(crate) fn follow_name(
         return refuse(ErrorCode::Forbidden, "only its creator can let a public link follow its name");
     }
     audit(context, requester, &row, "follows its name")?;
+    if matches!(row.binding, LinkBinding::File(_)) {
+        context.batch.remove(row.file_key());
+    }
     store(context, &PublicLinkRow { binding: LinkBinding::Name, ..row });
     Ok(())
 }

@@ -6,6 +6,7 @@ pub(crate) mod namespaces;
 pub mod policy;
 pub(crate) mod policy_upgrade;
 pub mod query;
+pub(crate) mod upgrade;
 
 use hay_common::audit::Action;
 use hay_common::error::ErrorCode;
@@ -127,7 +128,7 @@ impl Authority {
     }
 }
 
-/// Returns a link that the caller may revoke or bind.
+/// Returns a link that the caller may revoke or resume.
 fn find_changeable(
     context: &Context<'_, '_>,
     token: TokenHash,
@@ -171,6 +172,9 @@ fn remove(context: &mut Context<'_, '_>, key: &[u8]) -> Result<(), RowsError> {
     if let Some(row) = context.read::<PublicLinkRow>(key)? {
         for key in row.keys().into_iter().chain([row.expiry_key()]) {
             context.batch.remove(key);
+        }
+        if matches!(row.binding, LinkBinding::File(_)) {
+            context.batch.remove(row.file_key());
         }
     }
     Ok(())

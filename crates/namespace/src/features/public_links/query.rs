@@ -12,6 +12,7 @@ use hay_metadata::presigned::{
 };
 use hay_metadata::undo::Address;
 
+use super::binding::Standing;
 use super::{Authority, binding, namespaces, policy, unless_refused};
 use crate::access::permissions::{Requester, RequiredAccess, identify};
 use crate::command::Caller;
@@ -30,17 +31,21 @@ use crate::tree::saved::addressed_entry;
 ///
 /// # Errors
 /// `unauthenticated`, also if the creator's external identity now belongs to another user, or if a reused
-/// `Idempotency-Key` has given the id to a later link; `not_found` if its directory has left its path.
+/// `Idempotency-Key` has given the id to a later link; `not_found` if it is suspended, or its file or directory has left.
 pub fn check(rows: &dyn Rows, caller: Caller, id: u64, expires_ms: u64) -> OpResult<LinkTerms> {
     let creator = identify(rows, caller)?;
     let auth = creator.auth;
     match read::<PublicLinkRow>(rows, &link(auth.tenant, id))? {
         Some(row) if row.creator == auth.principal && row.url.expires_ms == expires_ms => {
             let terms = check_policy(rows, &creator, &row)?;
-            if !binding::holds(rows, &row)? {
-                return refuse(ErrorCode::NotFound, "the directory of the public link was moved or deleted");
+            match binding::standing(rows, &row)? {
+                Standing::Holds => Ok(terms),
+                Standing::Suspended => refuse(ErrorCode::NotFound, "the public link is suspended"),
+                Standing::Left => refuse(
+                    ErrorCode::NotFound,
+                    "the file or directory of the public link was moved or deleted",
+                ),
             }
-            Ok(terms)
         }
         _ => refuse(ErrorCode::Unauthenticated, "the public link was revoked"),
     }
@@ -222,8 +227,10 @@ fn state(rows: &dyn Rows, row: &PublicLinkRow, idle_ms_max: Option<u64>) -> OpRe
         rows,
         if is_upload { RequiredAccess::Write(path) } else { RequiredAccess::Read(path) },
     )?;
-    if !binding::holds(rows, row)? {
-        return Ok(PublicLinkState::Missing);
+    match binding::standing(rows, row)? {
+        Standing::Holds => {}
+        Standing::Suspended => return Ok(PublicLinkState::Suspended),
+        Standing::Left => return Ok(PublicLinkState::Missing),
     }
     Ok(match addressed_entry(&TreeView::new(rows, row.tree)?, row.tree, path)? {
         None if !path.is_empty() && !is_upload => PublicLinkState::Missing,

@@ -55,7 +55,7 @@ pub(crate) fn apply(
     change: &ReviewChange,
 ) -> OpResult<Answer> {
     match change {
-        ReviewChange::BindPublicLink { id } => binding::bind_existing(context, token, requester, *id)?,
+        ReviewChange::ResumePublicLink { id } => binding::resume(context, token, requester, *id)?,
         ReviewChange::FollowName { id } => binding::follow_name(context, token, requester, *id)?,
         ReviewChange::AcceptLink { path, target_tree, target_path } => {
             require_management(context, requester)?;

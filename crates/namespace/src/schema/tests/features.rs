@@ -226,7 +226,7 @@ fn golden_links() {
 fn golden_changes() {
     let (id, h) = (sample_id(EntryId::from_random), "ab".repeat(32));
     let file = FileSummary { hash: ContentHash([0xab; 32]), size: 300 };
-    check(FeedRow { last: 300, expired: 7 }, "01ac0207");
+    check(FeedRow { last: 300, expired: 7, ..FeedRow::default() }, "01ac0207");
     let row = |change| ChangeRow {
         ms: 5,
         change,

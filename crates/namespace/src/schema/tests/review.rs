@@ -16,7 +16,7 @@ fn golden_review_commands_and_attributes() {
     let accept =
         ReviewChange::AcceptLink { path: "a".into(), target_tree: tenant(), target_path: "b".into() };
     for (change, bytes) in [
-        (ReviewChange::BindPublicLink { id: 3 }, "00 03".to_owned()),
+        (ReviewChange::ResumePublicLink { id: 3 }, "00 03".to_owned()),
         (ReviewChange::FollowName { id: 3 }, "01 03".to_owned()),
         (accept, format!("02 0161 10{T} 0162")),
         (ReviewChange::EndLeases(vec![vec![7]]), "03 01 0107".to_owned()),

@@ -89,21 +89,32 @@ fn open_public_link(driver: &MultiTenant<'_>) -> Result<(), ErrorCode> {
 }
 
 #[test]
-fn public_link_of_version_21_follows_its_name_until_it_is_bound() {
-    for (version, row_version, expected) in [(21, 2, Ok(())), (22, 3, Err(ErrorCode::NotFound))] {
+fn upgrade_binds_a_public_link_or_suspends_it() {
+    let gone = Err(ErrorCode::NotFound);
+    // The version that creates the link, whether its directory is replaced before the upgrade, and the results.
+    for (version, is_replaced, upgraded, resumed) in [
+        (21, false, Ok(()), Ok(())),
+        (21, true, gone, Ok(())),
+        (22, false, Ok(()), Ok(())),
+        (22, true, gone, gone),
+    ] {
         let mut rows = MemoryRows::new();
         let mut driver = shared_at(&mut rows, version, Relation::VIEWER);
         let method = PresignedMethod::Download;
         let event =
             PresignedEvent { id: 1, path: "d/f".into(), method, expires_ms: LINK_END_MS, is_use: false };
         driver.act(1, Action::CreatePublicLink { event, label: String::new(), idempotency: None }).unwrap();
-        assert_eq!(row_versions(&driver, Family::PublicLink), [row_version]);
+        assert_eq!(row_versions(&driver, Family::PublicLink), [version - 19]);
+        if is_replaced {
+            assert_eq!(open_after_replacement(&mut driver, 2), resumed, "version {version}");
+        }
         driver.op(Op::ActivateVersion { version: STATE_VERSION });
-        assert_eq!(open_after_replacement(&mut driver, 2), expected, "version {version}");
+        assert_eq!(open_public_link(&driver), upgraded, "version {version}");
 
-        driver.act(1, Action::Review(ReviewChange::BindPublicLink { id: 1 })).unwrap();
-        assert_eq!(open_public_link(&driver), expected, "binding neither ends nor revives a link");
-        assert_eq!(open_after_replacement(&mut driver, 3), Err(ErrorCode::NotFound));
+        let answer = act_unchecked(&mut driver, 1, Action::Review(ReviewChange::ResumePublicLink { id: 1 }));
+        assert_eq!(answer.is_ok(), resumed.is_ok(), "version {version}");
+        assert_eq!(open_public_link(&driver), resumed, "version {version}");
+        assert_eq!(open_after_replacement(&mut driver, 3), gone);
     }
 }
 

@@ -8,6 +8,7 @@
 use hay_common::ids::{EntryId, TenantId};
 
 use super::audited::Auditor;
+use super::linked_files;
 use crate::command::{Context, Reply, retention};
 use crate::limits::LIST_PAGE_BYTES_MAX;
 use crate::rows::log_state::log_time;
@@ -66,6 +67,7 @@ pub(crate) fn append_events(
     let mut auditor = Auditor::new(tenant, actor);
     for (change, event) in changes {
         auditor.record(context, &change, event)?;
+        linked_files::on_change(context, tenant, &mut feed.linked, &change)?;
         feed.last += 1;
         if let Some(id) = actor.and(renamed_directory(&change)) {
             context.batch.put(last_rename(tenant, id), &LastRenameRow { number: feed.last });

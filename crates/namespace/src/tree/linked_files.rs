@@ -1,0 +1,121 @@
+//! Tracks whether the file of a public download link is still at its path (docs/design/sharing.md).
+//!
+//! An entry's id cannot tell, because editors save by giving the name to a new file. So each link has a row under its
+//! path, which notes when the name was vacated. A file that takes the name within [`LINKED_FILE_GRACE`] is the same one.
+
+use std::ops::Range;
+
+use hay_common::ids::TenantId;
+
+use crate::command::Context;
+use crate::limits::LINKED_FILE_GRACE;
+use crate::rows::{Order, Rows, RowsError, Walk, read};
+use crate::schema::keys::{self, Key};
+use crate::schema::public_links::{LinkedFileRow, PublicLinkRow, linked_files, linked_path};
+use crate::schema::values::{EntryRow, FeedRow, LinkedUntil, Row, TreeChange};
+
+const GRACE_MS: u64 = LINKED_FILE_GRACE.as_millis() as u64;
+
+/// Starts to track `file`, which is at the link's path.
+pub(crate) fn begin(
+    context: &mut Context<'_, '_>,
+    link: &PublicLinkRow,
+    file: &EntryRow,
+) -> Result<(), RowsError> {
+    context.batch.put(link.file_key(), &LinkedFileRow { written_ms: file.modified_ms, left_ms: None });
+    let key = keys::feed(link.tree);
+    let mut feed: FeedRow = context.read(&key)?.unwrap_or_default();
+    feed.linked.expiry_ms = feed.linked.expiry_ms.max(link.url.expires_ms);
+    context.batch.put(key, &feed);
+    Ok(())
+}
+
+pub(crate) fn is_in_place(rows: &dyn Rows, link: &PublicLinkRow) -> Result<bool, RowsError> {
+    Ok(read::<LinkedFileRow>(rows, &link.file_key())?.is_some_and(|row| row.left_ms.is_none()))
+}
+
+/// Applies a change of the tree. A directory's rename is recorded before its rows move.
+pub(super) fn on_change(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    until: &mut LinkedUntil,
+    change: &TreeChange,
+) -> Result<(), RowsError> {
+    if until.expiry_ms <= context.log_ms {
+        return Ok(());
+    }
+    if let TreeChange::Removed { path, .. } | TreeChange::Renamed { from: path, .. } = change {
+        vacate(context, tenant, until, path)?;
+    }
+    if until.return_ms < context.timestamp_ms() {
+        return Ok(());
+    }
+    let is_moved_directory = change.old_path().is_some_and(|from| from.ends_with('/'));
+    if is_moved_directory || change.file().is_some() {
+        take_back(context, tenant, change)?;
+    }
+    Ok(())
+}
+
+fn vacate(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    until: &mut LinkedUntil,
+    path: &str,
+) -> Result<(), RowsError> {
+    let now_ms = context.timestamp_ms();
+    for (key, row) in load(context.batch, &linked_files(tenant, path))? {
+        if row.left_ms.is_none() {
+            context.batch.put(key, &LinkedFileRow { left_ms: Some(now_ms), ..row });
+            until.return_ms = until.return_ms.max(now_ms.saturating_add(GRACE_MS));
+        }
+    }
+    Ok(())
+}
+
+/// Continues the links whose names `change` fills again in time.
+fn take_back(context: &mut Context<'_, '_>, tenant: TenantId, change: &TreeChange) -> Result<(), RowsError> {
+    let now_ms = context.timestamp_ms();
+    for (key, row) in load(context.batch, &linked_files(tenant, change.path()))? {
+        if row.left_ms.is_none_or(|left_ms| now_ms.saturating_sub(left_ms) > GRACE_MS) {
+            continue;
+        }
+        if let Some(directory) = change.old_path().filter(|from| from.ends_with('/')) {
+            let relative_path = linked_path(&key).get(change.path().len()..).unwrap_or_default();
+            if !context.exists(&keys::entry(tenant, &[directory.as_bytes(), relative_path].concat()))? {
+                continue;
+            }
+        }
+        context.batch.put(key, &LinkedFileRow { left_ms: None, ..row });
+    }
+    Ok(())
+}
+
+/// Ends the links that were made for a later file than `version`, which a delete has made the current one.
+pub(crate) fn on_uncovered(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    path: &str,
+    version: &EntryRow,
+) -> Result<(), RowsError> {
+    let feed: FeedRow = context.read(&keys::feed(tenant))?.unwrap_or_default();
+    if feed.linked.expiry_ms <= context.log_ms {
+        return Ok(());
+    }
+    for (key, row) in load(context.batch, &linked_files(tenant, path))? {
+        if version.modified_ms < row.written_ms {
+            context.batch.remove(key);
+        }
+    }
+    Ok(())
+}
+
+/// The limits on a tree's links bound the result.
+fn load(rows: &dyn Rows, range: &Range<Key>) -> Result<Vec<(Key, LinkedFileRow)>, RowsError> {
+    let mut found = Vec::new();
+    rows.walk(range, Order::Forward, &mut |key, value| {
+        found.push((key.to_vec(), LinkedFileRow::decode(value)?));
+        Ok(Walk::Continue)
+    })?;
+    Ok(found)
+}
