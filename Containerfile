@@ -51,7 +51,7 @@ WORKDIR /
 EXPOSE 8080
 ENTRYPOINT ["hay"]
 # --dir would override HAY_DIR, and ./data would follow a changed working directory out of the volume.
-CMD ["server", "--default-dir", "/data", "--http", "0.0.0.0:8080"]
+CMD ["server", "--default-dir", "/data", "--http", "0.0.0.0:8080", "--allow-plain-http"]
 
 # Like MinIO's image, this one runs as root, because engines create a missing host directory for root.
 FROM runtime AS runtime-minio

@@ -20,6 +20,7 @@ x-machine: &machine
     - --peers=hay1,hay2,hay3
     - --internal-tls=required
     - --http=0.0.0.0:8080
+    - --allow-plain-http
     - --s3=0.0.0.0:8333
     - --operations=127.0.0.1:7100
   # Passes once this machine has caught up. Wait for it before you restart the next one.

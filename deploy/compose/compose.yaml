@@ -6,8 +6,8 @@ services:
     # `make image` builds it.
     image: haystore
     pull_policy: never
-    command: [server, --dir=/data, "--http=0.0.0.0:8080", "--s3=0.0.0.0:8333"]
-    # Both ports are plain HTTP.
+    command: [server, --dir=/data, "--http=0.0.0.0:8080", "--s3=0.0.0.0:8333", --allow-plain-http]
+    # Both ports are plain HTTP, so they are published only on loopback.
     ports: ["127.0.0.1:8080:8080", "127.0.0.1:8333:8333"]
     volumes: ["data:/data"]
     read_only: true

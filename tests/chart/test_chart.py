@@ -288,6 +288,12 @@ class Rendering(unittest.TestCase):
             self.assertIn("--internal-tls=required", command)
             self.assertNotIn("--insecure-no-tls", command)
 
+    def test_plain_http_is_allowed_only_without_a_certificate(self) -> None:
+        command = pod(render()["Deployment/gateway"])["containers"][0]["command"]
+        self.assertIn("--allow-plain-http", command)
+        self.assertNotIn("--insecure-no-tls", command)
+        self.assertNotIn("--allow-plain-http", template("gateway.tls.secretName=https"))
+
     def test_strings_stay_intact(self) -> None:
         text = "a: \"b\" #'c'\n{{ d }} <&>"
         variable = {"name": "HAY_FREE_SPACE_RESERVE", "value": text}

@@ -35,8 +35,12 @@ class DropIn(Server):
         server = f"./minio server data --address {self._s3_address} --console-address {self._native_address}"
         self._replace(["sh", "-c", f"{self._prepare} && exec {server}"], variables)
         user = variables.get("MINIO_ROOT_USER", "minioadmin")
-        password = variables.get("MINIO_ROOT_PASSWORD", "minioadmin")
+        password = variables.get("MINIO_ROOT_PASSWORD") or self._default_password()
         self.root = Key(self, {"name": "minio-root", "access_key_id": user, "token": password})
+
+    def _default_password(self):
+        generated = self.directory / "data/.haystore/root-password"
+        return generated.read_text().strip() if generated.exists() else "minioadmin"
 
     def leave(self, **variables):
         """Starts the same store as an ordinary server."""

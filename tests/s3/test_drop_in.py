@@ -173,6 +173,24 @@ def test_default_buckets_are_created_once_and_publish_no_older_bucket(tmp_path):
             store.root.s3.head_bucket(Bucket="gone")
 
 
+def test_a_new_store_generates_its_password(tmp_path):
+    with DropIn(tmp_path / "server") as server:
+        password = server.root.token
+        assert sign_in(server, password="minioadmin").status_code == 401
+        assert (server.directory / "data/.haystore/root-password").stat().st_mode & 0o077 == 0
+        server.restart_with()
+        assert sign_in(server, password=password).ok and not has_warning(server)
+        assert "root-password" in server.logs() and password not in server.logs()
+
+
+@pytest.mark.parametrize(("password", "status"), [("minioadmin", 200), (STRONG, 401)])
+def test_without_variables_a_store_has_the_default_password_only_if_it_had_it(tmp_path, password, status):
+    with DropIn(tmp_path / "server", MINIO_ROOT_USER="minioadmin", MINIO_ROOT_PASSWORD=password) as server:
+        server.restart_with()
+        assert sign_in(server).ok
+        assert sign_in(server, password="minioadmin").status_code == status
+
+
 def test_root_credentials_end_with_the_mode(tmp_path):
     with DropIn(tmp_path / "server", prepare="mkdir -p data/logs") as server:
         server.root.s3.put_object(Bucket="logs", Key="a", Body=b"kept")

@@ -27,9 +27,10 @@ const COMMANDS_END: &str = "\
 `hay --help` lists all commands, the connection flags and the exit codes.
 `hay COMMAND --help` explains one command.";
 
-const SERVER_FLAGS: [(&str, &str); 9] = [
+const SERVER_FLAGS: [(&str, &str); 10] = [
     ("--dir <DIR>", "Data directory [default: ./data]"),
     ("--http <ADDR>", "HTTP API and console [default: 127.0.0.1:8080]"),
+    ("--https <ADDR>", "Also serve the HTTP API with TLS, for the network"),
     ("--s3 <ADDR>", "Also serve the S3 API on this address"),
     ("--tls-cert <FILE>", "Serve HTTPS with this PEM certificate"),
     ("--tls-key <FILE>", "Private key for --tls-cert"),

@@ -225,7 +225,7 @@ async fn ops_secrets_are_never_logged() {
 #[test]
 fn ops_non_loopback_address_logs_warning() {
     let mut server = Server::start_with(StartOptions {
-        args: vec!["--http".into(), "0.0.0.0:0".into()],
+        args: vec!["--http".into(), "0.0.0.0:0".into(), "--allow-plain-http".into()],
         wait_for_port_only: true,
         ..StartOptions::default()
     });

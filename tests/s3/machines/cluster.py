@@ -109,8 +109,8 @@ class Cluster:
         self.admin_token = ""
         # The binary that runs the operator's commands.
         self.client = hay_binary()
-        # Variables for all servers.
-        self.environment: dict[str, str] = {}
+        # Variables for all servers. Unlike a flag, this one does not stop an earlier release.
+        self.environment: dict[str, str] = {"HAY_ALLOW_PLAIN_HTTP": "true"}
         self.machines: list[Machine] = []
         self._placement = ""
         for _ in range(3):

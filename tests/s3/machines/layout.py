@@ -45,6 +45,7 @@ def roles(
         "master": f"--peers {masters} {placement}",
         "volume-server": f"--masters {masters} --host {directory.name}",
         "filer": f"--masters {masters} --peers {filers}",
+        # The gateway of release 0.4.0 needs --insecure-no-tls for plain HTTP.
         "gateway": f"--masters {masters} --filers {filers} {_listeners(address)} --insecure-no-tls {NO_CACHE}",
     }
     processes = {}

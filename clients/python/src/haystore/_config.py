@@ -44,6 +44,8 @@ class Target:
     ca_file: LocalPath | None
     renewal: Renewal | None = None
     origin: Origin | None = None
+    # PEM, from the credentials file itself.
+    ca_certificates: str | None = field(default=None, repr=False)
 
     def __post_init__(self) -> None:
         if not TOKEN.fullmatch(self.token):
@@ -79,13 +81,13 @@ def resolve(
         servers = servers or saved.servers
         ca_file = ca_file or saved.ca_file
         if token:
-            return Target(servers, token.strip(), ca_file)
+            return Target(servers, token.strip(), ca_file, ca_certificates=saved.ca_certificates)
         origin = Origin(
             path.absolute(),
             "named" if credentials else "default" if path == _local_credentials() else "profile",
             frozenset(servers if set(servers) <= set(saved.servers) else saved.servers),
         )
-        return Target(servers, saved.token, ca_file, saved.renewal, origin)
+        return Target(servers, saved.token, ca_file, saved.renewal, origin, saved.ca_certificates)
     raise ConfigError(
         f"{f'no token for {server}' if server else 'no server and token configured'}: run `hay login URL`, "
         'set HAY_SERVER and HAY_TOKEN, or pass credentials="DIR/credentials.toml"'
@@ -136,7 +138,11 @@ def read_credentials(path: Path) -> Target:
     ca_file = path.absolute().parent / str(fields.get("ca_file", ""))
     renewal = _parse_renewal(path, fields["sso"]) if "sso" in fields else None
     return Target(
-        _parse_servers(server), token.strip(), ca_file if os.path.isfile(ca_file) else None, renewal
+        _parse_servers(server),
+        token.strip(),
+        ca_file if os.path.isfile(ca_file) else None,
+        renewal,
+        ca_certificates=str(fields.get("ca_certificates", "")) or None,
     )
 
 

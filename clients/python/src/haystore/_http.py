@@ -257,6 +257,13 @@ class Transport:
                     context.load_verify_locations(ca_file)
                 except OSError as error:
                     raise errors.ConfigError(f"cannot read PEM certificates in {ca_file}: {error}") from None
+            if certificates := self.target.ca_certificates:
+                try:
+                    context.load_verify_locations(cadata=certificates)
+                except (OSError, TypeError) as error:
+                    raise errors.ConfigError(
+                        f"ca_certificates in the credentials file is corrupt ({error}); copy it again"
+                    ) from None
         return self._pools.setdefault((os.getpid(), server), new_pool(proxy, context))
 
 

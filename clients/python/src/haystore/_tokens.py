@@ -107,7 +107,8 @@ class SavedToken:
         # Signing in or out takes no lock, and must not be undone.
         fields = read_fields(self._origin.path)
         if previous and fields.get("token") == previous.token:
-            settings = {"server": fields.get("server"), "token": token, "ca_file": fields.get("ca_file")}
+            settings = {name: fields.get(name) for name in ("server", "ca_file", "ca_certificates")}
+            settings["token"] = token
             _publish(self._origin.path, f"{_toml(settings)}\n[sso]\n{_toml(asdict(renewal))}")
 
     def _record_failure(self, error: OSError) -> None:

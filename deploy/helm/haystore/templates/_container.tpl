@@ -47,7 +47,7 @@ CONTAINER is a dict with the role and the lists command, env, envFrom, mounts an
 {{- include "_haystore.add" (list $c "command" "--cluster-key=/cluster-key/cluster.key") }}
 {{- /* `auto` is the default. Without the flag, HAY_INTERNAL_TLS can switch a cluster that Helm does not manage. */}}
 {{- if ne $mode "auto" }}{{ include "_haystore.add" (list $c "command" (print "--internal-tls=" $mode)) }}{{ end }}
-{{- if or (ne $mode "required") (and (eq $c.role "gateway") (not $root.Values.gateway.tls.secretName)) }}
+{{- if ne $mode "required" }}
 {{- include "_haystore.add" (list $c "command" "--insecure-no-tls") }}
 {{- end }}
 {{- with include "_haystore.tlsSecretPrefix" $root }}
@@ -74,6 +74,8 @@ CONTAINER is a dict with the role and the lists command, env, envFrom, mounts an
 {{- with (first .).Values.gateway.tls.secretName }}
 {{- include "_haystore.mountSecret" (list (last $) "https" . "tls.crt" "tls.key") }}
 {{- include "_haystore.add" (list (last $) "command" "--tls-cert=/https/tls.crt" "--tls-key=/https/tls.key") }}
+{{- else }}
+{{- include "_haystore.add" (list (last $) "command" "--allow-plain-http") }}
 {{- end }}
 {{- end }}
 
