@@ -1,47 +1,12 @@
-//! Explains what a grant opens besides its path, and which access remains after a grant or a revocation.
+//! Explains which access remains after a grant or a revocation.
 
 use hay_api as api;
 use hay_command::Context;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Grantee};
 
-use crate::support::display::{comma_separated, text};
-
-/// The names that a note lists. `--json` has all of them.
-const NAMES_MAX: usize = 10;
 /// Strongest first.
 const PERMISSIONS: [&str; 3] = ["owner", "editor", "viewer"];
-
-fn some_of(names: &[String], prefix: &str) -> String {
-    let listed = comma_separated(names.iter().take(NAMES_MAX).map(|name| format!("{prefix}{name}")));
-    match names.len().saturating_sub(NAMES_MAX) {
-        0 => listed,
-        more => format!("{listed} and {more} more"),
-    }
-}
-
-pub fn note_scope(scope: &api::GrantScope, context: &Context) {
-    let mut parts = Vec::new();
-    if !scope.snapshots.is_empty() {
-        parts.push(format!("in the snapshots {}", some_of(&scope.snapshots, "")));
-    }
-    if !scope.trash.is_empty() {
-        parts.push(format!("in the trash: {}", some_of(&scope.trash, "/")));
-    }
-    parts.extend(scope.versions.then(|| "among the bucket's old versions".to_owned()));
-    parts.extend((!scope.complete).then(|| "possibly in further snapshots and trash items".to_owned()));
-    if parts.is_empty() {
-        return;
-    }
-    context
-        .out
-        .note("hay: the grant also opens earlier files of this path, even if they were moved or deleted:");
-    parts.iter().for_each(|part| context.out.note(format!("  {}", text(part))));
-    context.out.note(
-        "hay: to avoid that, grant access to a new copy instead (`hay cp -r`), or first remove them \
-         (`hay snapshot delete`, `hay trash empty`)",
-    );
-}
 
 /// Describes the grantee's access that is stronger than the permission that it was just granted.
 pub async fn stronger_access(

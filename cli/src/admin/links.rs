@@ -6,7 +6,6 @@ use hay_command::{CommandError, Context, Exit};
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
-use super::grant_effects;
 use super::permissions::Permission;
 use crate::support::display::{print, text};
 
@@ -72,11 +71,6 @@ pub async fn link(args: LinkArgs, context: Context) -> Result<Exit, CommandError
         ),
         None => format!("hay: your tenant's access to {path} outlives the link; its owner can revoke it"),
     });
-    if target.tenant().is_some()
-        && let Ok(scope) = context.client.grant_scope(&source).await
-    {
-        grant_effects::note_scope(&scope, &context);
-    }
     print(context.out, &link, |link| {
         format!("created link /{} to /{}", text(&link.target), text(&link.source))
     })

@@ -9,7 +9,7 @@ use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Grantee};
 use serde_json::json;
 
-use super::grant_effects::{note_scope, remaining_access, stronger_access};
+use super::grant_effects::{remaining_access, stronger_access};
 use super::review::{self, ReviewCommand};
 use super::shared_with_me::suggest_shared;
 use crate::support::display::{optional, print, table_of, text};
@@ -66,8 +66,8 @@ In the first example, acme sees the directory as /tenant:NAME/reports, where NAM
 on a directory covers everything below it, including future files. A grant follows its file or directory
 through renames, and does not pass to another one that takes the path.
 
-A grant also opens the path's earlier files in snapshots and in the trash, even
-if they were moved or deleted before. --dry-run names those beforehand.")]
+A grant opens the snapshots and trash items that are saved from then on. Granting
+again, also another permission, keeps that start.")]
     Grant {
         /// File or directory
         path: String,
@@ -81,9 +81,10 @@ if they were moved or deleted before. --dry-run names those beforehand.")]
         /// 2026-12-31T18:00:00Z
         #[arg(long, value_name = "WHEN")]
         expires: Option<String>,
-        /// Only show which snapshots and trash items the grant would open
+        /// Also open the earlier snapshots and trash items that you can open, with the files that have since
+        /// been moved or deleted
         #[arg(long)]
-        dry_run: bool,
+        include_earlier: bool,
     },
     /// Revoke a grant, effective immediately
     #[command(after_help = "\
@@ -144,31 +145,25 @@ pub async fn run(command: PermissionCommand, context: Context) -> Result<Exit, C
     let (client, out) = (&context.client, context.out);
     match command {
         PermissionCommand::Review(command) => review::run(command, &context).await,
-        PermissionCommand::Grant { path, to, permission, dry_run: true, .. } => {
+        PermissionCommand::Grant { path, to, permission, expires, include_earlier } => {
             let path = RemotePath::parse_argument(&path)?;
-            let scope = client.grant_scope(&path).await;
-            let scope = scope.map_err(|error| CommandError::from(error).about(&path.display()))?;
-            note_scope(&scope, &context);
-            print(out, &json!({ "dry_run": true, "opens": scope }), |_| {
-                format!("would grant {} on {} to {}", permission.name(), path.display(), to.to)
-            })
-        }
-        PermissionCommand::Grant { path, to, permission, expires, dry_run: false } => {
-            let path = RemotePath::parse_argument(&path)?;
-            let grant = client.grant(&path, grantee(&to), permission.name(), expires.as_deref()).await;
+            let request = api::GrantRequest {
+                path: path.absolute(),
+                permission: permission.name().to_owned(),
+                to: to.to.clone(),
+                principal: to.key.clone(),
+                expires_at: expires,
+                include_earlier,
+            };
+            let grant = client.create_grant(&request).await;
             let grant = grant.map_err(|error| CommandError::from(error).about(&path.display()))?;
             let until =
                 grant.expires_at.as_ref().map(|expiry| format!(" until {expiry}")).unwrap_or_default();
-            let opens = client.grant_scope(&path).await.ok();
-            match &opens {
-                Some(scope) => note_scope(scope, &context),
-                None => out.note("hay: the grant also opens this path in any snapshots and in the trash"),
-            }
             let remaining = note_remaining(
                 stronger_access(&path, grantee(&to), permission.name(), &context).await,
                 &context,
             );
-            print(out, &GrantReport { grant, opens, remaining }, |_| {
+            print(out, &GrantReport { grant, remaining }, |_| {
                 format!("granted {} on {} to {}{until}", permission.name(), path.display(), to.to)
             })
         }
@@ -203,8 +198,6 @@ pub async fn run(command: PermissionCommand, context: Context) -> Result<Exit, C
 struct GrantReport {
     #[serde(flatten)]
     grant: api::CreatedGrant,
-    /// `None` if the server cannot say.
-    opens: Option<api::GrantScope>,
     remaining: Vec<String>,
 }
 
@@ -276,12 +269,10 @@ mod tests {
     #[tokio::test]
     async fn commands_send_their_arguments() {
         let granted = json!({ "path": "a b", "permission": "editor", "to": "tenant:x&y" });
-        let scope = json!({ "snapshots": [], "trash": [], "versions": false, "complete": true });
         let no = || json!({ "allowed": false });
         let page = || json!({ "permissions": [], "next": null });
         let gateway =
-            MockGateway::start([granted, scope, no(), NO_CONTENT, page(), page(), no(), no(), no(), no()])
-                .await;
+            MockGateway::start([granted, no(), NO_CONTENT, page(), page(), no(), no(), no(), no()]).await;
         let run = async |arguments: &[&str]| {
             let Command::Permission(command) = parse_command(&[&["permission"], arguments].concat()) else {
                 panic!("wrong command")
@@ -301,7 +292,7 @@ mod tests {
             "DELETE /api/nfs/permissions?path=%2Fa%20b&to=tenant%3Ax%26y",
             "GET /api/nfs/permissions/check?path=%2Fa%20b&permission=editor",
         ];
-        assert_eq!([3, 9].map(|index| gateway.requests()[index].clone()), expected);
-        assert!(gateway.has_idempotency_key(3));
+        assert_eq!([2, 8].map(|index| gateway.requests()[index].clone()), expected);
+        assert!(gateway.has_idempotency_key(2));
     }
 }

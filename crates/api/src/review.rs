@@ -40,20 +40,6 @@ pub struct AccessPage {
     pub next: Option<String>,
 }
 
-/// The earlier files that a grant on a path opens besides the current ones.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct GrantScope {
-    /// The names of the snapshots. After a directory was renamed to the path, all older ones are included.
-    pub snapshots: Vec<String>,
-    /// The original path of each trash item, newest first.
-    pub trash: Vec<String>,
-    /// Whether the noncurrent versions of a bucket are included.
-    pub versions: bool,
-    /// False if there may be further snapshots or trash items.
-    pub complete: bool,
-}
-
 /// One client's locks on a file, or its handle.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]

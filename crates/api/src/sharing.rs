@@ -22,6 +22,9 @@ pub struct GrantRequest {
     /// Restricts the grant to the key, user or group with this ID, of the tenant in `to`.
     pub principal: Option<String>,
     pub expires_at: Option<String>,
+    /// Also opens the path's earlier snapshots and trash items, as far as the caller can open them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub include_earlier: bool,
 }
 
 /// A permission that has been granted on a path.

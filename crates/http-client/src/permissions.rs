@@ -40,8 +40,14 @@ impl Client {
             to: grantee.to.to_owned(),
             principal: grantee.principal.map(str::to_owned),
             expires_at: expires_at.map(str::to_owned),
+            include_earlier: false,
         };
-        self.mutate_with(Method::POST, routes::PERMISSIONS, &request).await
+        self.create_grant(&request).await
+    }
+
+    /// Like [`Client::grant`], with all options.
+    pub async fn create_grant(&self, request: &api::GrantRequest) -> Result<api::CreatedGrant, ApiError> {
+        self.mutate_with(Method::POST, routes::PERMISSIONS, request).await
     }
 
     /// Revokes one permission, or with `None` all that the grantee has on the path.

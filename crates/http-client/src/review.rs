@@ -29,11 +29,6 @@ impl Client {
         self.json(Method::GET, &format!("{}/reachable?{query}", routes::PERMISSIONS)).await
     }
 
-    /// Returns the earlier files that a grant on `path` opens.
-    pub async fn grant_scope(&self, path: &RemotePath) -> Result<api::GrantScope, ApiError> {
-        self.json(Method::GET, &routes::at(&format!("{}/scope", routes::PERMISSIONS), path)).await
-    }
-
     /// Returns a page of the locks and handles at and below `path`.
     pub async fn open_files(&self, path: &RemotePath, after: &str) -> Result<api::OpenFilePage, ApiError> {
         self.json(Method::GET, &format!("{}&after={}", routes::at(OPEN_FILES, path), encode_query(after)))

@@ -129,7 +129,7 @@ impl Action {
             // A failover must work even on a full disk.
             Self::MirrorFence(_) => false,
             Self::Upload(request) => !matches!(request, UploadOp::Abort { .. } | UploadOp::Forget { .. }),
-            Self::SetPermission(set) => matches!(set.change, PermissionChange::Grant { .. }),
+            Self::SetPermission(set) => !matches!(set.change, PermissionChange::Revoke { .. }),
             Self::Administer(request) => request.change.grows(),
             Self::S3(command) => command.op.grows(),
             // A full disk must not end the leases that exist.

@@ -85,6 +85,8 @@ pub enum PermissionChange {
         /// `None` revokes all relations.
         relation: Option<Relation>,
     },
+    /// A grant that also opens the earlier snapshots and trash items that the granter can open.
+    GrantWithEarlier { relation: Relation, expires_ms: Option<u64> },
 }
 
 /// A query about permissions, or about a path that leads into another tree.

@@ -20,8 +20,6 @@ pub enum ReviewQuery {
     },
     /// What a user or key can read. `principal` is `user:NAME` or `key:NAME`.
     Reachable { tenant: TenantId, principal: String, after: Option<Vec<u8>> },
-    /// The earlier files that a grant on this path opens.
-    GrantScope(String),
     /// The locks and handles at and below a path.
     OpenFiles { path: String, after: Option<Vec<u8>> },
 }
@@ -34,7 +32,6 @@ pub enum ReviewReply {
         items: Vec<AccessItem>,
         next: Option<Vec<u8>>,
     },
-    GrantScope(GrantScope),
     OpenFiles {
         items: Vec<OpenFile>,
         next: Option<Vec<u8>>,
@@ -100,18 +97,6 @@ pub enum Reason {
     Policy,
     /// A public link that accepts uploads. It allows no reads, whatever the item's relation.
     UploadLink,
-}
-
-/// The saved files that a grant opens besides the current ones.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GrantScope {
-    pub snapshots: Vec<String>,
-    /// The original path of each trash item, newest first.
-    pub trash: Vec<String>,
-    /// Whether a bucket's noncurrent versions are included.
-    pub has_versions: bool,
-    /// False if further snapshots or trash items may be included.
-    pub is_complete: bool,
 }
 
 /// One holder's locks on a file, or its handle.

@@ -425,10 +425,6 @@ pub const VIEWER_QUOTA_PARTS: u64 = 4;
 pub const REVOKED_HANDLES_SCANNED_MAX: usize = 2_000;
 /// The principals or leases that one page of an access review examines.
 pub const REVIEW_PAGE_MAX: usize = 200;
-/// The trash items, and separately the directory renames, that are scanned for the scope of a grant.
-pub const GRANT_SCOPE_SCANNED_MAX: usize = 4_000;
-/// The saved sets of each kind whose present location is looked up for the scope of a grant.
-pub const GRANT_SCOPE_CHECKED_MAX: usize = 1_000;
 /// The work of one page of all grants while it searches for renamed entries, in small rows.
 pub const GRANTS_PAGE_COST_MAX: usize = 100_000;
 

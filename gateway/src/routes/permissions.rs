@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hay_api as api;
 use hay_client::filer::{
-    GrantInfo, GrantSelector, Grantee, Idempotency, PermissionChange, SetPermission, parse_relation,
+    GrantInfo, GrantSelector, Grantee, Idempotency, Intent, PermissionChange, SetPermission, parse_relation,
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::PrincipalId;
@@ -95,7 +95,8 @@ pub(super) async fn grant(
 ) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
     let idempotency_key = idempotency::key(&request.head.headers)?;
-    let api::GrantRequest { path, permission, to, principal, expires_at } = json::read(request.body).await?;
+    let api::GrantRequest { path, permission, to, principal, expires_at, include_earlier } =
+        json::read(request.body).await?;
     if principal.as_deref() == Some("") {
         return Err(
             invalid_argument("`principal` is empty; omit it to grant access to the whole tenant").into()
@@ -103,9 +104,17 @@ pub(super) async fn grant(
     }
     let grantee = grantee(&to, principal.as_deref())?;
     let expires_ms = expires_at.as_deref().map(parse_expiry).transpose()?;
-    let (path, caller) = tree::open_for_grant(app, caller, TreePath::parse_unencoded(&path)?).await?;
+    let path = TreePath::parse_unencoded(&path)?;
+    let (path, caller) = match grantee {
+        // At a mount point, this extends the tenant's membership, which is a grant on the namespace's root.
+        Grantee::Tenant { .. } if include_earlier => {
+            tree::open_for(app, caller, path, Intent::Administer).await?
+        }
+        _ => tree::open_for_grant(app, caller, path).await?,
+    };
+    let action = if include_earlier { "grant with earlier" } else { "grant" };
     let fingerprint =
-        fingerprint("grant", &caller, &path, &[&permission, &to, principal.as_deref().unwrap_or("")]);
+        fingerprint(action, &caller, &path, &[&permission, &to, principal.as_deref().unwrap_or("")]);
     let fingerprint = fingerprint.with(&expires_ms.unwrap_or_default().to_be_bytes()).finish();
     let created = api::CreatedGrant {
         path: format!("{}{}", path.tree_prefix(), path.as_str()),
@@ -114,10 +123,14 @@ pub(super) async fn grant(
         principal,
         expires_at: expires_ms.map(api::Timestamp::from_unix_ms),
     };
+    let relation = parse_relation(&permission)?;
     let change = SetPermission {
         path: path.as_str().to_owned(),
         to: grantee,
-        change: PermissionChange::Grant { relation: parse_relation(&permission)?, expires_ms },
+        change: match include_earlier {
+            true => PermissionChange::GrantWithEarlier { relation, expires_ms },
+            false => PermissionChange::Grant { relation, expires_ms },
+        },
         idempotency: idempotency_key.map(|key| Idempotency { key, fingerprint }),
     };
     app.deps.filer.set_permission(token(&caller), change).await?;

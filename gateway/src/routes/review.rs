@@ -1,4 +1,4 @@
-//! The routes of the access review: who can open what, what a grant opens, open files, and the acceptance of links.
+//! The routes of the access review: who can open what, open files, and the acceptance of links.
 
 use hay_api as api;
 use hay_client::filer::review::{
@@ -47,11 +47,6 @@ pub(super) fn operations() -> Vec<Operation> {
             .summary("Lists what a user or key can open, with the reason for each.")
             .query([PRINCIPAL, TENANT, AFTER])
             .errors([ErrorCode::NotFound]),
-        Operation::get("/api/nfs/permissions/scope", "getGrantScope", AccessLevel::Owner)
-            .handler(handler!(call => grant_scope(call)))
-            .json_response::<api::GrantScope>(200)
-            .summary("Names the snapshots, trash items and versions that a grant on a path opens.")
-            .query([PATH]),
         Operation::get("/api/nfs/open-files", "listOpenFiles", AccessLevel::Tenant)
             .handler(handler!(call => open_files(call)))
             .json_response::<api::OpenFilePage>(200)
@@ -149,24 +144,6 @@ fn access_json(item: AccessItem) -> api::AccessItem {
     json.expires_at = item.expires_ms.map(api::Timestamp::from_unix_ms);
     json.condition = item.condition;
     json
-}
-
-async fn grant_scope(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
-    app.whoami(&caller).await?;
-    let query = Query::parse(request.head.uri.query())?;
-    let (path, caller) = tree::open_for_grant(app, caller, required_path(&query)?).await?;
-    let prefix = path.tree_prefix();
-    let ReviewReply::GrantScope(scope) =
-        ask(app, &caller, ReviewQuery::GrantScope(path.into_string())).await?
-    else {
-        return Err(unexpected_reply().into());
-    };
-    let mut json = api::GrantScope::default();
-    json.snapshots = scope.snapshots;
-    json.trash = scope.trash.iter().map(|path| format!("{prefix}{path}")).collect();
-    json.versions = scope.has_versions;
-    json.complete = scope.is_complete;
-    Ok(reply::json(StatusCode::OK, &json))
 }
 
 async fn open_files(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {

@@ -63,7 +63,6 @@ impl TryFrom<SetPermission> for v1::SetPermission {
             PermissionChange::Revoke { relation } => {
                 WireChange::Revoke(v1::RevokePermission { relation: encode_optional_relation(relation) })
             }
-            #[allow(unreachable_patterns, reason = "for new variants")]
             _ => return Err(NoMessage),
         };
         let (idempotency_key, idempotency_fingerprint) = encode_idempotency(set.idempotency);

@@ -294,6 +294,7 @@ impl Dataset {
         let id = tenant_id(tenant);
         let row = |(tuple, path): (Tuple, String)| {
             let row = GrantRow {
+                start: Default::default(),
                 expires_ms: None,
                 created_ms: self.created_ms,
                 granted_by: self.granted_by,

@@ -403,7 +403,7 @@ fn apply_action(
             Ok(answer)
         }
         Action::SetPermission(request) => {
-            let answer = permissions::apply_set_permission(context, auth, request)?;
+            let answer = permissions::apply_set_permission(context, requester, request)?;
             if matches!(request.change, permissions::PermissionChange::Revoke { .. }) {
                 leases::holders::end_revoked(context, auth.tenant)?;
             }

@@ -196,7 +196,7 @@ fn resolve_target(
             idempotency: None,
         };
         match requester.authorize_action(context.batch, &Action::SetPermission(permission.clone()), now_ms) {
-            Ok(()) => drop(apply_set_permission(context, &requester.auth, &permission)?),
+            Ok(()) => drop(apply_set_permission(context, &requester, &permission)?),
             Err(Refusal::Failure(_)) => {
                 let required_access = match relation {
                     Relation::VIEWER => RequiredAccess::Read(target_path),

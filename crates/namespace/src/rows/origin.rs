@@ -78,6 +78,15 @@ impl<'r> Origin<'r> {
         Ok(Some(Self { rows, tenant, set, moves }))
     }
 
+    pub fn set(&self) -> &SetRow {
+        &self.set
+    }
+
+    /// The ids of the entries that `path` consisted of when the set was saved, as far as they are known.
+    pub fn recorded_ids(&self, path: &str) -> Result<Vec<EntryId>, RowsError> {
+        Ok(self.recorded(self.narrow_prefix(path))?.into_iter().filter_map(|segment| segment.id).collect())
+    }
+
     /// Whether any directory of the tree has been renamed since the set was saved.
     pub fn has_moves(&self) -> bool {
         self.set.id <= self.moves.last_set

@@ -21,10 +21,54 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::keys::{Family, ID_BYTES, Key, under};
-use super::values::Row;
+use super::values::{DecodeRowError, Row, decode_extended, encode_extended};
 
 /// The placeholder tenant of the subject `Everybody`.
 pub const NO_TENANT: TenantId = TenantId(Uuid::nil());
+
+/// First state-machine version in which a tuple has a [`Start`].
+pub const START_SINCE: u8 = 29;
+
+/// A point in the history of a tree. The default precedes all saved sets.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Moment {
+    /// In ms since the Unix epoch.
+    pub ms: u64,
+    /// The tree's newest saved set, which orders the moment exactly whatever the clocks show.
+    pub last_set: u64,
+}
+
+impl Moment {
+    /// Takes each field separately, because a clock can go back.
+    pub fn latest(self, other: Self) -> Self {
+        Self { ms: self.ms.max(other.ms), last_set: self.last_set.max(other.last_set) }
+    }
+
+    /// The same moment in another tree, whose sets have other ids.
+    pub fn in_other_tree(self) -> Self {
+        Self { last_set: 0, ..self }
+    }
+}
+
+/// Which snapshots and trash items a tuple opens. Tuples from before [`START_SINCE`] have the default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Start {
+    /// It opens the sets that were saved after this.
+    pub from: Moment,
+    /// When an owner included earlier sets, or 0. A group's members of that time count from `from`.
+    pub included_ms: u64,
+    /// Directories that were moved under the grant until this time bring their earlier sets with them.
+    pub moves_until_ms: u64,
+}
+
+impl Start {
+    /// Whether this opens all that `other` opens.
+    pub fn covers(self, other: Self) -> bool {
+        self.from.latest(other.from) == other.from
+            && self.included_ms >= other.included_ms
+            && self.moves_until_ms >= other.moves_until_ms
+    }
+}
 
 /// A tuple, keyed by its object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,10 +83,29 @@ pub struct GrantRow {
     pub holder: TenantId,
     /// The object's path at the time of the grant.
     pub path: String,
+    #[serde(skip)]
+    pub start: Start,
+}
+
+impl GrantRow {
+    /// Whether the tuple has not expired at `now_ms`.
+    pub fn holds(&self, now_ms: u64) -> bool {
+        self.expires_ms.is_none_or(|end| now_ms < end)
+    }
 }
 
 impl Row for GrantRow {
     const NAME: &'static str = "grant";
+    const VERSION: u8 = 2;
+
+    fn encode(&self) -> Vec<u8> {
+        encode_extended(self, Some(self.start).filter(|start| *start != Start::default()))
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        let (row, start): (Self, Start) = decode_extended(bytes)?;
+        Ok(Self { start, ..row })
+    }
 }
 
 /// The same tuple, keyed by its subject.
@@ -264,9 +327,19 @@ mod tests {
     fn golden_grants() {
         let (tenant, entry) = ids();
         let granted_by = PrincipalId(entry.0);
-        let row =
-            GrantRow { expires_ms: Some(300), created_ms: 5, granted_by, holder: tenant, path: "a".into() };
+        let row = GrantRow {
+            expires_ms: Some(300),
+            created_ms: 5,
+            granted_by,
+            holder: tenant,
+            path: "a".into(),
+            start: Start::default(),
+        };
         assert_eq!(hex(&row.encode()), format!("0101ac020510{M}10{T}0161"));
+        assert_eq!(GrantRow::decode(&row.encode()), Ok(row.clone()));
+        let start = Start { from: Moment { ms: 1, last_set: 2 }, included_ms: 3, moves_until_ms: 4 };
+        let row = GrantRow { start, ..row };
+        assert_eq!(hex(&row.encode()), format!("0201ac020510{M}10{T}016101020304"));
         assert_eq!(GrantRow::decode(&row.encode()), Ok(row));
         assert_eq!(hex(&GrantIndexRow { expires_ms: None }.encode()), "0100");
         let change = PermissionChange::Grant { relation: Relation::VIEWER, expires_ms: None };

@@ -59,11 +59,6 @@ pub fn of_directory(tenant: TenantId, id: EntryId) -> Key {
     key(Family::DirectoryMove, &[tenant.as_bytes(), &[1], id.as_bytes()])
 }
 
-/// All [`MoveRow`]s of a tree.
-pub fn of_directories(tenant: TenantId) -> Range<Key> {
-    under(key(Family::DirectoryMove, &[tenant.as_bytes(), &[1]]))
-}
-
 /// The key of a [`MoveNumberRow`].
 pub fn numbered(tenant: TenantId, number: u64) -> Key {
     key(Family::DirectoryMove, &[tenant.as_bytes(), &[2], &number.to_be_bytes()])

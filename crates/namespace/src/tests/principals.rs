@@ -428,9 +428,15 @@ fn viewer_gets_forbidden_despite_expired_grants() {
     let command = ClientCommand { token: user_token(1), ..driver.command(Action::PutFile(file)) };
     add_many_groups(&mut rows, GROUPS, false);
     let (grantor, path) = (principal_id(2), String::new());
-    let expired_grant =
-        GrantRow { expires_ms: Some(1), created_ms: 0, granted_by: grantor, holder: tenant_id(1), path }
-            .encode();
+    let expired_grant = GrantRow {
+        expires_ms: Some(1),
+        created_ms: 0,
+        granted_by: grantor,
+        holder: tenant_id(1),
+        path,
+        start: Default::default(),
+    }
+    .encode();
     for directory in &directories {
         let entry = EntryRow::decode(&rows[&keys::entry(tenant_id(1), directory.as_bytes())]).unwrap();
         let object = Object { kind: Kind::Entry, id: Id(*entry.id.as_bytes()) };

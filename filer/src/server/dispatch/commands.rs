@@ -12,11 +12,13 @@ use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{Action, Change, ClientCommand, Details, NewContent, Op, PutFile, Reply};
 use hay_namespace::compose::SINCE as COMPOSE_SINCE;
 use hay_namespace::delete::SINCE as DELETE_REST_SINCE;
+use hay_namespace::permissions::PermissionChange;
 use hay_namespace::presigned::SINCE as PRESIGNED_SINCE;
 use hay_namespace::query::{ContentHint, PutCheck};
 use hay_namespace::refused::SINCE as REFUSED_SINCE;
 use hay_namespace::rows::Rows;
 use hay_namespace::s3::AGREEMENT_SINCE;
+use hay_namespace::schema::grants::START_SINCE;
 use hay_namespace::schema::shares::SharingAnswer;
 use hay_namespace::schema::values::{Answer, PERMISSIONS_SINCE};
 use hay_namespace::undo::SINCE as UNDO_SINCE;
@@ -55,6 +57,9 @@ fn required_version(action: &Action) -> Option<u8> {
             Some(leases::SINCE)
         }
         Action::Presigned(event) if Address::has_prefix(&event.path) => Some(UNDO_SINCE),
+        Action::SetPermission(set) if matches!(set.change, PermissionChange::GrantWithEarlier { .. }) => {
+            Some(START_SINCE)
+        }
         Action::SetPermission(_) => Some(PERMISSIONS_SINCE),
         Action::Sharing(request) => Some(hay_namespace::shares::required_version(&request.change)),
         Action::Administer(request) => Some(hay_namespace::tenants::required_version(&request.change)),

@@ -9,7 +9,6 @@ import { parentOf } from '../../lib/paths.js';
 import { html, useId, useState } from '../../lib/preact.js';
 import { useQuery, useSettled } from '../../lib/query.js';
 import { me } from '../../lib/session.js';
-import { useGrantScope } from '../share/grant-scope.js';
 import { createGrant, grantKey, tenantGrants } from '../share/grants.js';
 import { AccessRow, InlineForm, LevelField, hasPassed, locate, withoutKind } from '../share/parts.js';
 import { RevokeGrant } from '../share/permission.js';
@@ -60,7 +59,6 @@ const GrantForm = ({ who }) => {
   const listing = useQuery((signal) => call('GET list/{path}', { params: { path: root + parent }, signal }), [parent]);
   const folders = listing.data?.entries.filter(({ type }) => type === 'directory' || type === 'mount');
   const isMissing = missing === path;
-  const scope = useGrantScope(text.trim() && path);
 
   /** @type {(fields: Record<string, string>) => Promise<void>} */
   const grant = async ({ permission }) => {
@@ -69,8 +67,6 @@ const GrantForm = ({ who }) => {
       await send('PUT files/{path}', { params: { path: path.replace(/\/?$/, '/') } });
       setMissing('');
     }
-    // Only an existing folder has a scope.
-    await scope.requireShown();
     try {
       await createGrant({ path, to: referenceTo(who), permission });
     } catch (error) {
@@ -99,7 +95,6 @@ const GrantForm = ({ who }) => {
         <${LevelField} />
       </div>
       <datalist id=${listId}>${folders?.map(({ name }) => html`<option value="${parent}${name}/" />`)}</datalist>
-      ${scope.notice}
       ${isMissing &&
       html`<div role="alert">
         <${Notice} tone="warn"><${Name} text=${folder} wrap /> does not exist yet.<//>

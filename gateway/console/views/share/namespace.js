@@ -10,7 +10,6 @@ import { html, useState } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
 import { linkTo } from '../../lib/router.js';
 import { me } from '../../lib/session.js';
-import { useGrantScope } from './grant-scope.js';
 import { AccessRow, ActionButton, InlineForm, LevelField, canWrite, splitNames, withoutKind } from './parts.js';
 
 /** @typedef {import('./parts.js').Fields} Fields */
@@ -59,10 +58,8 @@ export const MemberList = ({ namespace }) => {
 const Members = ({ name }) => {
   const params = { name };
   const query = useQuery((signal) => call('GET namespaces/{name}', { params, signal }), [name]);
-  const scope = useGrantScope(query.data && canManage(query.data) ? `${query.data.path}/` : '');
   /** @type {(fields: Fields, form: HTMLFormElement) => Promise<void>} */
   const invite = async ({ tenant, permission }, form) => {
-    await scope.requireShown();
     await call('POST namespaces/{name}/members', { params, body: { tenant: tenant.trim(), permission } });
     form.reset();
     toast('Members updated.');
@@ -77,7 +74,6 @@ const Members = ({ name }) => {
         <${Field} label="Tenant name"><input name="tenant" required autofocus autocapitalize="off" /><//>
         <${LevelField} hint=${OWNER_RIGHTS} />
       </div>
-      ${scope.notice}
     <//>
   `;
   return loaded(

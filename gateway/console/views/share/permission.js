@@ -8,7 +8,6 @@ import { capitalize, formatTime, visible } from '../../lib/format.js';
 import { html, useId, useState } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
 import { managesTenant, me } from '../../lib/session.js';
-import { useGrantScope } from './grant-scope.js';
 import { createGrant, grantKey, revokeGrant } from './grants.js';
 import {
   AccessRow,
@@ -93,13 +92,11 @@ const GrantForm = ({ path, kinds }) => {
   const [name, setName] = useState('');
   const kind = kinds.includes(chosen) ? chosen : kinds[0];
   const isEverybody = kind === 'everybody';
-  const scope = useGrantScope(path);
   const listId = useId();
   const { data: names = [] } = useQuery((signal) => suggestions(kind, path, signal), [kind, path]);
   /** @type {(fields: import('./parts.js').Fields) => Promise<void>} */
   const grant = async (fields) => {
     const to = isEverybody ? kind : `${kind}:${name.trim()}`;
-    await scope.requireShown();
     await createGrant({ path, to, permission: fields.permission, expires_at: expiryOf(fields) });
     setName('');
   };

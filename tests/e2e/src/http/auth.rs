@@ -51,7 +51,6 @@ const PROTECTED_ROUTES: &[(&str, &str)] = &[
     ("GET", "/api/nfs/permissions/check?path=/&permission=viewer"),
     ("GET", "/api/nfs/permissions/readers?path=/"),
     ("GET", "/api/nfs/permissions/reachable?principal=user:any"),
-    ("GET", "/api/nfs/permissions/scope?path=/"),
     ("GET", "/api/nfs/open-files?path=/"),
     ("POST", "/api/nfs/open-files/end"),
     ("POST", "/api/nfs/symlinks/accept"),

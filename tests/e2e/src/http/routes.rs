@@ -26,7 +26,6 @@ const ROUTES: &[(&str, &[&str])] = &[
     ("/api/nfs/permissions/check", &["GET", "HEAD"]),
     ("/api/nfs/permissions/readers", &["GET", "HEAD"]),
     ("/api/nfs/permissions/reachable", &["GET", "HEAD"]),
-    ("/api/nfs/permissions/scope", &["GET", "HEAD"]),
     ("/api/nfs/open-files", &["GET", "HEAD"]),
     ("/api/nfs/shares", &["GET", "HEAD", "POST"]),
     ("/ui/", &["GET", "HEAD"]),

@@ -85,9 +85,14 @@ pub fn permission_event(
     request: &SetPermission,
 ) -> Result<(Chain, Event), RowsError> {
     let (action, detail) = match request.change {
-        PermissionChange::Grant { relation, expires_ms } => {
+        PermissionChange::Grant { relation, expires_ms }
+        | PermissionChange::GrantWithEarlier { relation, expires_ms } => {
             let end = expires_ms.map(|ms| format!(" until {}", rfc3339(ms))).unwrap_or_default();
-            (Action::GrantPermission, format!("{relation} to {}{end}", request.to))
+            let earlier = match request.change {
+                PermissionChange::GrantWithEarlier { .. } => ", with earlier snapshots and trash",
+                _ => "",
+            };
+            (Action::GrantPermission, format!("{relation} to {}{end}{earlier}", request.to))
         }
         PermissionChange::Revoke { relation: Some(relation) } => {
             (Action::RevokePermission, format!("{relation} of {}", request.to))

@@ -8,6 +8,7 @@ use crate::rows::log_state::active_version;
 use crate::rows::origin::Origin;
 use crate::rows::saved::has_lost_policy;
 use crate::rows::{Rows, RowsError, entry_at};
+use crate::schema::grants::START_SINCE;
 use crate::schema::moves;
 use crate::schema::path::escape::unescape;
 use crate::schema::s3::objects::ObjectAttributes;
@@ -50,7 +51,9 @@ impl Bucket {
         let path = if is_listing { origin.narrow_prefix(&path) } else { &path };
         let present = origin.locate(path)?;
         if present.path == path {
-            return Ok(if present.surviving.is_none_or(|path| path.is_empty()) {
+            // A policy or ACL has no start, so it would open what was removed before it was set.
+            let needs_grant = active_version(rows, u8::MAX)? >= START_SINCE;
+            return Ok(if needs_grant || present.surviving.is_none_or(|path| path.is_empty()) {
                 Placement::Elsewhere
             } else {
                 Placement::Here

@@ -17,6 +17,7 @@ use hay_metadata::uploads::{AddChunks, UploadOp};
 use hay_permissions::{Relation, Subject};
 
 use super::path_tuples::PathTuples;
+use super::saved::SavedEntry;
 use super::subjects::{SubjectSet, members_of};
 use super::{Grantee, PermissionChange, SetPermission};
 use crate::access::accounts::is_active;
@@ -42,7 +43,7 @@ pub struct Requester {
     pub connection: Option<Connection>,
 }
 
-/// The access that an operation requires. An address has the current grants of the directories that it came from.
+/// The access that an operation requires. For an address, see [`super::saved`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequiredAccess<'p> {
     /// Read the entry at a path, or anything below it.
@@ -270,7 +271,11 @@ impl Requester {
         }
         let Action::SetPermission(SetPermission { path, to, change, .. }) = action else { return Ok(()) };
         self.check_grantee_form(to)?;
-        let PermissionChange::Grant { expires_ms, .. } = change else { return Ok(()) };
+        let (PermissionChange::Grant { expires_ms, .. }
+        | PermissionChange::GrantWithEarlier { expires_ms, .. }) = change
+        else {
+            return Ok(());
+        };
         // A grant must not outlast the granter's ownership, or a temporary owner could give itself permanent
         // access.
         let last_ms = expires_ms.map_or(u64::MAX, |end| end.saturating_sub(1));
@@ -372,14 +377,25 @@ impl Requester {
         };
         let relation = need.relation();
         let paths = governing_paths(rows, tenant, path)?;
+        let saved = SavedEntry::find(rows, tenant, path)?;
         for path in &paths {
-            let tuples_on_path = tuples.at(EntryPath::stored(path)?, include_self)?;
-            if tuples_on_path.has_with_known_grant(&known_grant, relation, now_ms)? {
+            let is_allowed = match &saved {
+                Some(saved) => saved.is_open_to(rows, self, path, relation, now_ms)?,
+                None => {
+                    let tuples_on_path = tuples.at(EntryPath::stored(path)?, include_self)?;
+                    tuples_on_path.has_with_known_grant(&known_grant, relation, now_ms)?
+                }
+            };
+            if is_allowed {
                 return Ok(());
             }
         }
         for path in paths.iter().filter(|_| relation != Relation::VIEWER) {
-            if tuples.at(EntryPath::stored(path)?, true)?.is_visible(&known_grant, now_ms)? {
+            let is_visible = match &saved {
+                Some(saved) => saved.is_open_to(rows, self, path, Relation::VIEWER, now_ms)?,
+                None => tuples.at(EntryPath::stored(path)?, true)?.is_visible(&known_grant, now_ms)?,
+            };
+            if is_visible {
                 return refuse(
                     ErrorCode::Forbidden,
                     format!("this operation on {path:?} requires more than `viewer` access"),
@@ -420,12 +436,7 @@ impl Requester {
         relation: Relation,
         now_ms: u64,
     ) -> OpResult<SubjectSet> {
-        let tree = if self.auth.is_ordinary_user() && !self.is_in_own_tree() {
-            read::<TenantRow>(rows, &keys::tenant(self.auth.tenant))?.filter(TenantRow::is_shared_namespace)
-        } else {
-            None
-        };
-        let Some(TenantRow { name: mount, .. }) = tree else {
+        let Some(mount) = self.limiting_mount(rows)? else {
             return Ok(SubjectSet::for_token(rows, home, &self.auth)?);
         };
         let at_home =
@@ -437,6 +448,15 @@ impl Requester {
         };
         at_home.authorize(&TreeView::new(rows, home)?, need, now_ms)?;
         Ok(SubjectSet::for_subject(rows, home, Subject::Set(members_of(home)))?)
+    }
+
+    /// For an ordinary user in a shared namespace, the path of the mount in the user's own tree.
+    pub(super) fn limiting_mount(&self, rows: &dyn Rows) -> OpResult<Option<String>> {
+        if !self.auth.is_ordinary_user() || self.is_in_own_tree() {
+            return Ok(None);
+        }
+        let tree: Option<TenantRow> = read(rows, &keys::tenant(self.auth.tenant))?;
+        Ok(tree.filter(TenantRow::is_shared_namespace).map(|tree| tree.name))
     }
 }
 

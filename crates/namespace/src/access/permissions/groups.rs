@@ -12,7 +12,7 @@ use crate::command::Context;
 use crate::limits::{DELETE_BATCH_MAX, GROUPS_PER_TENANT_MAX};
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
 use crate::schema::credentials::CredentialRow;
-use crate::schema::grants;
+use crate::schema::grants::{self, Moment, Start};
 use crate::schema::keys::{Family, Key};
 use crate::schema::principals::principal;
 use crate::schema::values::{EmptyValue, GrantIndexRow, GrantRow, TokenRow};
@@ -60,19 +60,21 @@ fn membership(id: PrincipalId, subject: Subject) -> Tuple {
     Tuple { userset: members_of_group(id_of(id)), subject }
 }
 
-/// Adds a subject to a group.
+/// Adds a subject to a group. An existing membership keeps its start.
 pub(crate) fn join(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     granter: &TokenRow,
     group_id: PrincipalId,
     member: Subject,
+    start: Start,
 ) -> Result<(), RowsError> {
     let tuple = membership(group_id, member);
     let key = grants::grant(tenant, &tuple);
     let old: Option<GrantRow> = if context.version >= RENEWAL_SINCE { context.read(&key)? } else { None };
     let row = GrantRow {
         expires_ms: None,
+        start: old.as_ref().map_or(start, |old| old.start),
         created_ms: old.map_or(context.timestamp_ms(), |old| old.created_ms),
         granted_by: granter.principal,
         holder: tenant,
@@ -203,26 +205,27 @@ fn add_outer_groups(
     Ok(found)
 }
 
-/// Returns since when a user has been in each of its sorted `groups`, in ms. A chain of memberships is as old as its
-/// newest one, and the oldest chain counts. Groups beyond a [`ReadBudget`] are left out.
+/// Returns since when a user has been in each of its sorted `groups`. A chain of memberships is as old as its
+/// newest one, and the oldest chain counts. Groups beyond a [`ReadBudget`] are left out. `token_groups` have no
+/// rows, and count from `token_since`.
 pub(super) fn join_times(
     rows: &dyn Rows,
     home: TenantId,
     user: Id,
     groups: &[Id],
-    credential: Option<&CredentialRow>,
-) -> Result<BTreeMap<Subject, u64>, RowsError> {
+    token_groups: &[PrincipalId],
+    token_since: Moment,
+    since: fn(&GrantRow) -> Moment,
+) -> Result<BTreeMap<Subject, Moment>, RowsError> {
     let (mut times, budget) = (BTreeMap::new(), ReadBudget::default());
-    let mut pending = BTreeSet::from([(0_u64, Subject::Principal(user))]);
-    if let Some(credential) = credential {
-        let existing = credential.groups.iter().filter(|group| groups.binary_search(&id_of(**group)).is_ok());
-        pending.extend(existing.map(|group| (credential.since_ms, subject_of(*group, true))));
-    }
-    while let Some((ms, subject)) = pending.pop_first() {
+    let mut pending = BTreeSet::from([(Moment::default(), Subject::Principal(user))]);
+    let existing = token_groups.iter().filter(|group| groups.binary_search(&id_of(**group)).is_ok());
+    pending.extend(existing.map(|group| (token_since, subject_of(*group, true))));
+    while let Some((joined, subject)) = pending.pop_first() {
         if times.contains_key(&subject) {
             continue;
         }
-        times.insert(subject, ms);
+        times.insert(subject, joined);
         let range = grants::memberships(home, &subject);
         for key in collect_keys(rows, &range, Order::Forward, GROUPS_PER_TENANT_MAX)? {
             if !budget.take(rows)? {
@@ -233,7 +236,7 @@ pub(super) fn join_times(
             if groups.binary_search(&tuple.userset.object.id).is_ok()
                 && let Some(row) = read::<GrantRow>(rows, &grants::grant(home, &tuple))?
             {
-                pending.insert((ms.max(row.created_ms), Subject::Set(tuple.userset)));
+                pending.insert((joined.latest(since(&row)), Subject::Set(tuple.userset)));
             }
         }
     }

@@ -16,18 +16,17 @@ use crate::access::audit;
 use crate::command::Context;
 use crate::limits::{AUDIT_PERMISSIONS_KEPT_MAX, DELETE_BATCH_MAX, GRANTS_PER_ENTRY_MAX};
 use crate::rows::{OpResult, Order, Rows, RowsError, collect_keys, read, refuse};
-use crate::schema::grants::{self, NO_TENANT};
+use crate::schema::grants::{self, NO_TENANT, START_SINCE, Start};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::path::EntryPath;
 use crate::schema::principals;
-use crate::schema::values::{
-    Answer, Attribute, EmptyValue, EntryRow, GrantIndexRow, GrantRow, PrincipalRow, TokenRow,
-};
+use crate::schema::values::{Answer, Attribute, EmptyValue, EntryRow, GrantIndexRow, GrantRow, PrincipalRow};
 
 mod access;
 mod decision_cache;
 mod groups;
 pub(crate) mod path_tuples;
+mod saved;
 mod shared_namespaces;
 mod subjects;
 
@@ -36,6 +35,7 @@ pub(crate) use groups::{
     direct_groups, join, leave, members, principal_in, remove_principal_grants, subject_of,
 };
 pub(crate) use path_tuples::tenant_has_access;
+pub(crate) use saved::start_now;
 pub(crate) use subjects::SubjectSet;
 
 pub use hay_metadata::permissions::{Grantee, PermissionChange, SetPermission};
@@ -123,9 +123,10 @@ pub(crate) fn object_of(row: &EntryRow) -> Object {
 /// [`crate::access::permissions::access::Requester::authorize_action`].
 pub(crate) fn apply_set_permission(
     context: &mut Context<'_, '_>,
-    auth: &TokenRow,
+    requester: &Requester,
     request: &SetPermission,
 ) -> OpResult<Answer> {
+    let auth = &requester.auth;
     let tenant = auth.tenant;
     let (path, row) = lookup_entry(context.batch, tenant, &request.path)?;
     if row.is_link() && !row.is_mount() {
@@ -135,9 +136,14 @@ pub(crate) fn apply_set_permission(
     let (id, object) = (row.id, object_of(&row));
     let tuple = |relation, subject| Tuple { userset: Userset { object, relation }, subject };
     match request.change {
-        PermissionChange::Grant { relation, expires_ms } => {
+        PermissionChange::GrantWithEarlier { .. } if context.version < START_SINCE => {
+            let text = "earlier snapshots cannot be included until all filers have been upgraded";
+            return refuse(ErrorCode::Overloaded, text);
+        }
+        PermissionChange::Grant { relation, expires_ms }
+        | PermissionChange::GrantWithEarlier { relation, expires_ms } => {
             let (holder, subject) = resolve_grantee(&request.to, context.batch, tenant)?;
-            check_grant_allowed(context.batch, tenant, &path, &request.to, Some(holder))?;
+            check_grant_allowed(context.batch, tenant, &path, request, Some(holder))?;
             if row.is_mount() && holder != tenant {
                 let text = "grants on a mount apply only to the tenant's own users and groups; \
                      add other tenants with `hay namespace add-member`";
@@ -149,7 +155,14 @@ pub(crate) fn apply_set_permission(
                     "a tenant's own keys and managers already have full access to its tree and need no grant";
                 return refuse(ErrorCode::InvalidArgument, text);
             }
+            let wanted = match request.change {
+                PermissionChange::GrantWithEarlier { .. } => {
+                    saved::start_with_earlier(context, requester, &path)?
+                }
+                _ => start_now(context, tenant)?,
+            };
             let grant = GrantRow {
+                start: keep_start(context, tenant, object, subject, wanted)?,
                 expires_ms,
                 created_ms: context.timestamp_ms(),
                 granted_by: auth.principal,
@@ -164,7 +177,7 @@ pub(crate) fn apply_set_permission(
             }
         }
         PermissionChange::Revoke { relation } => {
-            check_grant_allowed(context.batch, tenant, &path, &request.to, None)?;
+            check_grant_allowed(context.batch, tenant, &path, request, None)?;
             // A revoked key's grants remain until they are revoked too, so the grantee need not exist.
             let (_, subjects) = grantee_subjects(&request.to, context.batch, tenant)?;
             let mut revoked = false;
@@ -189,6 +202,24 @@ pub(crate) fn apply_set_permission(
     let (chain, event) = audit::permission_event(context, tenant, id, request)?;
     audit::record_bounded(context, chain, event, AUDIT_PERMISSIONS_KEPT_MAX)?;
     Ok(Answer::Done)
+}
+
+/// Returns the widest start among `wanted` and the subject's unexpired grants on the object. Two starts are never
+/// combined, because the result could open more than either.
+fn keep_start(
+    context: &Context<'_, '_>,
+    tenant: TenantId,
+    object: Object,
+    subject: Subject,
+    wanted: Start,
+) -> Result<Start, RowsError> {
+    let mut start = wanted;
+    for relation in GRANTABLE {
+        let key = grants::grant(tenant, &Tuple { userset: Userset { object, relation }, subject });
+        let old = context.read::<GrantRow>(&key)?.filter(|old| old.holds(context.timestamp_ms()));
+        start = old.map(|old| old.start).filter(|old| !start.covers(*old)).unwrap_or(start);
+    }
+    Ok(start)
 }
 
 fn insert_grant(
@@ -252,11 +283,18 @@ pub(crate) fn set_member_relation(
     let (path, mut root) = lookup_entry(context.batch, namespace, "")?;
     let (object, subject) = (object_of(&root), Subject::Set(subjects::members_of(member)));
     let tuple = |relation| Tuple { userset: Userset { object, relation }, subject };
+    let start = keep_start(context, namespace, object, subject, start_now(context, namespace)?)?;
     for other in GRANTABLE {
         remove(context, grants::grant(namespace, &tuple(other)))?;
     }
-    let row =
-        GrantRow { expires_ms: None, created_ms: context.timestamp_ms(), granted_by, holder: member, path };
+    let row = GrantRow {
+        expires_ms: None,
+        created_ms: context.timestamp_ms(),
+        granted_by,
+        holder: member,
+        path,
+        start,
+    };
     insert_grant(context, namespace, &tuple(relation), row)?;
     if !root.has_grants() {
         root.attributes.push(Attribute::HasGrants);

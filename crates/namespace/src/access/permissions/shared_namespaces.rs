@@ -3,7 +3,7 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 
-use super::{Grantee, grants_to_tenant};
+use super::{Grantee, PermissionChange, SetPermission, grants_to_tenant};
 use crate::access::membership::{is_shared_namespace, member_of};
 use crate::limits::DELETE_BATCH_MAX;
 use crate::rows::{OpResult, Order, Rows, collect_keys, refuse};
@@ -18,21 +18,30 @@ pub(crate) fn check_grant_allowed(
     rows: &dyn Rows,
     tree: TenantId,
     path: &str,
-    grantee: &Grantee,
+    request: &SetPermission,
     grantee_tenant: Option<TenantId>,
 ) -> OpResult<()> {
     if !is_shared_namespace(rows, tree)? {
         return Ok(());
     }
-    if path.is_empty() {
+    let member = grantee_tenant.map_or(Ok(None), |holder| member_of(rows, tree, holder))?;
+    let member = member.filter(|row| row.has_joined);
+    let only_includes_earlier = member.is_some_and(|row| {
+        request.change == PermissionChange::GrantWithEarlier { relation: row.relation, expires_ms: None }
+    });
+    if path.is_empty() && !only_includes_earlier {
+        if matches!(request.change, PermissionChange::GrantWithEarlier { .. }) {
+            let text = "to include the earlier snapshots of a shared namespace, name a tenant that has joined it, \
+                 with the permission that `hay namespace show` lists and no expiry";
+            return refuse(ErrorCode::InvalidArgument, text);
+        }
         let text = "access to the root of a shared namespace comes from membership; use `hay namespace \
              add-member` or `remove-member`";
         return refuse(ErrorCode::InvalidArgument, text);
     }
     // `grantee_tenant` is `None` for a revocation, which needs no further check.
     let Some(holder) = grantee_tenant else { return Ok(()) };
-    let is_member = member_of(rows, tree, holder)?.is_some_and(|row| row.has_joined);
-    if !matches!(grantee, Grantee::Tenant { .. }) || !is_member {
+    if !matches!(request.to, Grantee::Tenant { .. }) || member.is_none() {
         let text = "in a shared namespace, access can be granted only to member tenants; grant access to \
              a member's users on the mount path in that tenant's own tree";
         return refuse(ErrorCode::InvalidArgument, text);

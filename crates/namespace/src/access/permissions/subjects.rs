@@ -11,7 +11,7 @@ use crate::limits::PERMISSION_READS_MAX;
 use crate::rows::log_state::active_version;
 use crate::rows::{Rows, RowsError, read};
 use crate::schema::credentials::{CredentialRow, credential};
-use crate::schema::grants::NO_TENANT;
+use crate::schema::grants::{GrantRow, Moment, NO_TENANT};
 use crate::schema::principals::principal;
 use crate::schema::values::{PrincipalKind, PrincipalRow, Role, TokenRow};
 
@@ -126,7 +126,32 @@ impl SubjectSet {
 
     /// Since when the principal has been in each of its groups, in ms.
     pub fn join_times(&self, rows: &dyn Rows) -> Result<BTreeMap<Subject, u64>, RowsError> {
-        join_times(rows, self.home, self.principal, &self.groups, self.credential.as_ref())
+        let since_ms = self.credential.as_ref().map_or(0, |credential| credential.since_ms);
+        let times = self.joined(rows, Moment { ms: since_ms, last_set: 0 }, |row| Moment {
+            ms: row.created_ms,
+            last_set: 0,
+        })?;
+        Ok(times.into_iter().map(|(group, joined)| (group, joined.ms)).collect())
+    }
+
+    /// From when on each of the principal's groups opens saved sets to it. A token does not say since when its
+    /// groups have applied, so they set no limit.
+    pub fn membership_starts(&self, rows: &dyn Rows) -> Result<BTreeMap<Subject, Moment>, RowsError> {
+        if self.groups.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        self.joined(rows, Moment::default(), |row| row.start.from)
+    }
+
+    fn joined(
+        &self,
+        rows: &dyn Rows,
+        token_since: Moment,
+        since: fn(&GrantRow) -> Moment,
+    ) -> Result<BTreeMap<Subject, Moment>, RowsError> {
+        let token_groups =
+            self.credential.as_ref().map_or(&[][..], |credential| credential.groups.as_slice());
+        join_times(rows, self.home, self.principal, &self.groups, token_groups, token_since, since)
     }
 
     /// If `userset` is a tenant or group set, returns whether `subject` is this principal and belongs to the

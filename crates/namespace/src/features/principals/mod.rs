@@ -100,7 +100,8 @@ pub(crate) fn change(
             if group == member {
                 return refuse(ErrorCode::InvalidArgument, "a group cannot be a member of itself");
             }
-            permissions::join(context, tenant, auth, group, subject_of(member, is_group))?;
+            let start = permissions::start_now(context, tenant)?;
+            permissions::join(context, tenant, auth, group, subject_of(member, is_group), start)?;
             Ok(Answer::Done)
         }
         PrincipalChange::RemoveMember { group, member } => {

@@ -23,6 +23,7 @@ use crate::command::{Context, TokenHash};
 use crate::limits::AUDIT_PERMISSIONS_KEPT_MAX;
 use crate::rows::{OpResult, Rows, RowsError, read, refuse};
 use crate::schema::credentials::{LastSignInRow, last_sign_in};
+use crate::schema::grants::Start;
 use crate::schema::keys;
 use crate::schema::principals::{IdentityRow, identity, principal, principal_name};
 use crate::schema::values::{
@@ -130,7 +131,8 @@ pub(crate) fn apply(
     }
     let member = format!("user {}", display_name(context.batch, auth.tenant, row.user)?);
     for group in changes.join {
-        permissions::join(context, auth.tenant, &auth, group, subject_of(row.user, false))?;
+        // The user may have been in the provider's group long before this sign-in.
+        permissions::join(context, auth.tenant, &auth, group, subject_of(row.user, false), Start::default())?;
         record(context, &auth, Action::AddMember, group, member.clone())?;
     }
     for group in changes.leave {

@@ -1,6 +1,5 @@
 //! The queries and changes of the access review (docs/design/access-review.md).
 
-mod grant_scope;
 mod outsiders;
 mod reachable;
 mod readers;
@@ -41,7 +40,6 @@ pub fn query(rows: &dyn Rows, caller: Caller, query: &ReviewQuery) -> OpResult<R
         ReviewQuery::Reachable { tenant, principal, after } => {
             reachable::page(rows, &caller.token, *tenant, principal, after.clone())
         }
-        ReviewQuery::GrantScope(path) => grant_scope::find(rows, caller, path).map(ReviewReply::GrantScope),
         ReviewQuery::OpenFiles { path, after } => {
             holders::list(rows, caller, path, after.as_deref().unwrap_or_default())
         }

@@ -46,8 +46,7 @@ impl<'r> Target<'r> {
         let requester = identify(rows, caller)?;
         requester.authorize_now(rows, RequiredAccess::Manage)?;
         if Address::has_prefix(path) {
-            let text =
-                "saved files have the readers of the directory that they came from; name that directory";
+            let text = "the readers of saved files are among those of the directory that they came from; name that directory";
             return refuse(ErrorCode::InvalidPath, text);
         }
         let (requester, path) = match follow(rows, caller, &requester, EntryPath::stored(path)?)? {

@@ -5,7 +5,7 @@ use hay_metadata::keys::KeyState;
 use hay_metadata::presigned::{LinkBinding, LinkTerms, PublicLinkPage, PublicLinkQuery, PublicLinkSelector};
 use hay_metadata::query::{MetadataQuery, MetadataReply};
 use hay_metadata::review::{
-    AccessItem, GrantScope, OpenFile, OpenKind, Reader, Reason, ReviewChange, ReviewQuery, ReviewReply,
+    AccessItem, OpenFile, OpenKind, Reader, Reason, ReviewChange, ReviewQuery, ReviewReply,
 };
 
 use super::events::check_bytes;
@@ -40,8 +40,7 @@ fn golden_review_queries() {
     for (query, bytes) in [
         (readers, "00 0161 010107 0105 01".to_owned()),
         (reachable, format!("01 10{T} 0161 00")),
-        (ReviewQuery::GrantScope("a".into()), "02 0161".to_owned()),
-        (ReviewQuery::OpenFiles { path: "a".into(), after: None }, "03 0161 00".to_owned()),
+        (ReviewQuery::OpenFiles { path: "a".into(), after: None }, "02 0161 00".to_owned()),
     ] {
         check_bytes(&MetadataQuery::Review(query), &format!("29 {bytes}"));
     }
@@ -54,12 +53,6 @@ fn golden_review_replies() {
         expires_ms: Some(300),
         ..AccessItem::new(Reader::class("a"), Reason::Group, "c".into())
     };
-    let scope = GrantScope {
-        snapshots: vec!["a".into()],
-        trash: vec!["b".into()],
-        has_versions: false,
-        is_complete: true,
-    };
     let holder = NamedActor { kind: ActorKind::Principal, tenant: None, principal: None, name: None };
     let file = OpenFile { id: vec![7], kind: OpenKind::SharedLock, path: "a".into(), holder, quota_bytes: 9 };
     for (reply, bytes) in [
@@ -67,8 +60,7 @@ fn golden_review_replies() {
             ReviewReply::Access { items: vec![item], next: None },
             "00 01 01610000 02 010162 0163 05 01ac02 00 00",
         ),
-        (ReviewReply::GrantScope(scope), "01 010161 010162 00 01"),
-        (ReviewReply::OpenFiles { items: vec![file], next: None }, "02 01 0107 01 0161 00000000 09 00"),
+        (ReviewReply::OpenFiles { items: vec![file], next: None }, "01 01 0107 01 0161 00000000 09 00"),
     ] {
         check_bytes(&MetadataReply::Review(reply), &format!("26 {bytes}"));
     }
