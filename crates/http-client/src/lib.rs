@@ -52,6 +52,7 @@ mod cluster;
 mod compression;
 pub mod config;
 mod copies;
+mod declarations;
 mod delta;
 mod error;
 mod fetch;

@@ -11,6 +11,7 @@ pub mod backups;
 pub mod buckets;
 pub mod caller;
 pub mod conversion;
+pub mod declarations;
 pub mod events;
 pub mod feed;
 pub mod files;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::activity::{ActivityRow, ClusterActivity, Sender};
 use crate::buckets::{BucketSummaries, BucketsQuery, DirectoryQuota};
 use crate::conversion::{ConversionPage, ConversionQuery};
+use crate::declarations::{DeclarationPage, InitialKey};
 use crate::events::{TargetInfo, TreeRules};
 use crate::feed::{HistoryPage, HistoryQuery, NamedActor};
 use crate::keys::{KeyState, KeyUse};
@@ -162,6 +163,13 @@ pub enum MetadataQuery {
     LastPoint(LastPointStep),
     /// The fence of the directory with this path, which is empty or ends in a slash. Needs read access to it.
     MirrorFence(String),
+    /// A page of a tenant's declarations, after the text of an item. Needs a manager.
+    Declarations {
+        tenant: TenantId,
+        after: String,
+    },
+    /// The initial keys of the tenant with this name. From a server that is starting. The caller is ignored.
+    InitialKeys(String),
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -217,6 +225,8 @@ pub enum MetadataReply {
     Labels(Vec<Option<FileLabels>>),
     LastPoint(LastPoint),
     MirrorFence(Option<MirrorFence>),
+    Declarations(DeclarationPage),
+    InitialKeys(Vec<InitialKey>),
 }
 
 /// How a gateway chooses the filer for a request.

@@ -5,6 +5,7 @@ use hay_common::ids::{EntryId, KeyId, PrincipalId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::caller::{Idempotency, TokenHash};
+use crate::declarations::{Declare, DeclareOp};
 use crate::events::EventChange;
 use crate::keys::{Access, KeyPolicy, NewKey, NewSecret};
 use crate::namespaces::ChangeNamespace;
@@ -104,6 +105,8 @@ pub enum Change {
     MakeKeyWithPolicy { key: NewKey, access_key_id: Option<String>, policy: Box<KeyPolicy> },
     /// Sets or removes the quota of a directory, whose path ends in a slash.
     SetDirectoryQuota { tenant: TenantId, path: String, limit_bytes: Option<u64> },
+    /// Records what a document lists, and disables or enables it.
+    Declare(Box<Declare>),
 }
 
 impl Change {
@@ -117,6 +120,7 @@ impl Change {
             | Self::ImportKey { .. }
             | Self::CreateInitialBucket { .. } => true,
             Self::Principals { change, .. } => change.grows(),
+            Self::Declare(request) => request.op == DeclareOp::List,
             Self::Namespace(request) => request.op.grows(),
             // A leaked secret must be replaceable even on a full disk.
             Self::RotateKey { .. }

@@ -436,6 +436,14 @@ pub const ORIGINAL_TIME_LEAD_MAX: Duration = Duration::from_secs(15 * 60);
 pub const QUOTA_DEPTH_MAX: u16 = 8;
 /// The rows that one command reads for a quota's first count.
 pub const QUOTA_SCAN_ROWS_MAX: u32 = 2_000;
+/// The names of one tenant's deleted users and revoked keys. Beyond it, the oldest is dropped.
+pub const FORMER_NAMES_MAX: u64 = AUDIT_PERMISSIONS_KEPT_MAX as u64;
+/// The items that documents list in one tenant.
+pub const DECLARATIONS_PER_TENANT_MAX: usize = 30_000;
+/// The items in one command or one page of declarations.
+pub const DECLARATIONS_BATCH_MAX: usize = 256;
+/// The documents that are recorded for one item. Beyond it, the oldest is dropped.
+pub const DOCUMENTS_PER_ITEM_MAX: usize = 16;
 /// The fenced directories of one tree. Each of its writes reads all of them.
 pub const MIRROR_FENCES_MAX: usize = 256;
 /// The id, user, source and patterns of one fence together.

@@ -43,7 +43,7 @@ const KINDS: [(Family, &str); 27] = [
     (Family::PublicLink, "public links"),
     (Family::Lease, "locks and handles"),
     (Family::LastSignIn, "sign-ins"),
-    (Family::KeyPolicy, "policies of keys"),
+    (Family::KeyPolicy, "policies of keys, and declarations"),
     (Family::DirectoryQuota, "quotas of directories"),
     (Family::MirrorFences, "fences of mirrors"),
 ];

@@ -19,6 +19,7 @@ mod chunks;
 mod compose;
 mod consistency;
 pub(crate) mod console;
+mod declarations;
 mod delta;
 mod directory_quota;
 mod encryption;
@@ -135,6 +136,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Tenants and keys", imported_keys::operations()),
         ("Users and groups", users::operations()),
         ("Users and groups", identities::operations()),
+        ("Applied documents", declarations::operations()),
         ("Sharing", permissions::operations()),
         ("Sharing", shares::operations()),
         ("Sharing", links::operations()),

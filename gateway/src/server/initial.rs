@@ -3,9 +3,13 @@
 //! Each takes one command, which the filer accepts once in the life of the store. A start after a crash creates
 //! what is missing, and gateways that start together need no coordination. A bucket's policy takes a second command;
 //! a crash before it leaves the bucket private.
+//!
+//! While the configuration has keys, a start also disables the initial keys that it lacks, and enables those that
+//! have returned. If gateways differ, the one that started last decides.
 
 use std::time::Duration;
 
+use hay_client::filer::declarations::{Declare, DeclareOp, INITIAL_KEY_PREFIX, InitialKey, Item};
 use hay_client::filer::s3::{BucketRequest, RequestContext, S3Code, S3Read, S3Write, Setting};
 use hay_client::filer::{
     Access, Caller, Change, InitialItem, MetadataQuery, MetadataReply, NewKey, TokenHash,
@@ -22,9 +26,12 @@ use crate::identity::access_keys::{encrypt_imported, fetch, key_id};
 use crate::limits::INITIAL_SETUP_TIMEOUT;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// The name under which the store records what the configuration lists.
+const DOCUMENT: &str = "--initial-keys";
 
 /// Keys and buckets for the administrator's tenant.
 pub struct InitialSetup {
+    pub tenant_name: &'static str,
     pub keys: Vec<AccessKey>,
     pub buckets: Vec<InitialBucket>,
 }
@@ -45,7 +52,52 @@ impl InitialSetup {
             creator.ensure(&format!("key {}", key.id), InitialItem::Key(key_id(&key.id)), &change).await?;
             compare_secret(deps, key).await?;
         }
+        // Operators remove the setting after the first start, and expect its keys to stay.
+        if !self.keys.is_empty() {
+            creator.retry("keys", || self.prune_keys(&creator)).await?;
+        }
         Ok(())
+    }
+
+    async fn prune_keys(&self, creator: &Creator<'_>) -> Result<(), Failure> {
+        let filer = &creator.deps.filer;
+        for stored in filer.initial_keys(creator.caller, self.tenant_name).await? {
+            let Some(op) = key_change(&stored, &self.keys) else { continue };
+            let name = key_name(&stored.access_key_id);
+            let items = vec![Item::Key(name.clone())];
+            let request = Declare { tenant: stored.tenant, document: DOCUMENT.to_owned(), op, items };
+            match filer.administer(creator.caller, Change::Declare(Box::new(request)), None).await {
+                Ok(_) if op == DeclareOp::Disable => {
+                    tracing::warn!(key = name, "initial key disabled, because the configuration lacks it");
+                }
+                Ok(_) => tracing::info!(key = name, "initial key is in the configuration again"),
+                Err(failure) if failure.code == ErrorCode::Unauthenticated => {
+                    let text = format!(
+                        "key {name} was removed or put back, but the first administrator's token is no longer \
+                         valid; remove this setting, and use `hay key disable` or `hay key enable`"
+                    );
+                    return Err(Failure::new(ErrorCode::PreconditionFailed, text));
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn key_name(access_key_id: &str) -> String {
+    format!("{INITIAL_KEY_PREFIX}{access_key_id}")
+}
+
+/// What a start must do with a stored key. One without a declaration counts as listed, so a start with unchanged
+/// settings writes nothing.
+fn key_change(stored: &InitialKey, configured: &[AccessKey]) -> Option<DeclareOp> {
+    let is_listed = configured.iter().any(|key| key.id == stored.access_key_id);
+    let was_listed = stored.declaration.as_ref().is_none_or(|found| found.is_listed_by(DOCUMENT));
+    if is_listed {
+        (!was_listed).then_some(DeclareOp::Enable)
+    } else {
+        (was_listed && !stored.is_disabled).then_some(DeclareOp::Disable)
     }
 }
 
@@ -62,7 +114,7 @@ fn import(deps: &GatewayDeps, key: &AccessKey, tenant: TenantId) -> Result<Chang
     }
     let new_key = NewKey {
         tenant,
-        name: format!("initial-{}", key.id),
+        name: key_name(&key.id),
         user: None,
         principal: PrincipalId::from_random(deps.random.u128()),
         access: Access::Write,
@@ -91,7 +143,7 @@ async fn compare_secret(deps: &GatewayDeps, key: &AccessKey) -> Result<(), Failu
                 "initial key {id} exists with another secret; configure that secret, or start without this \
                  key and run `hay key import default {name} --replace`",
                 id = key.id,
-                name = shell::word(format_args!("initial-{}", key.id))
+                name = shell::word(key_name(&key.id))
             );
             return Err(Failure::new(ErrorCode::AlreadyExists, text));
         }

@@ -8,13 +8,14 @@ use anyhow::{Context, ensure};
 use hay_client::filer::s3::is_bucket_name;
 use hay_gateway::{AccessKey, Ambiguous, InitialBucket, InitialSetup};
 
+use crate::directory::FIRST_TENANT;
 use crate::secret_file::check_private;
 
 /// Keys and buckets for the first tenant.
 #[derive(Clone, clap::Args)]
 pub struct InitialFlags {
-    /// S3 keys to create once, with access to all files of the tenant `default`. Prefer the variable or
-    /// --initial-keys-file, because other users can see command lines
+    /// S3 keys to create once, with access to all files of the tenant `default`. While there are any, a start
+    /// disables those that were removed. Prefer the variable or --initial-keys-file, because other users can see command lines
     // Parsed later, because the errors of a value parser quote the value.
     #[arg(id = "initial_keys", long = "initial-keys", value_name = "ID:SECRET,…", value_delimiter = ',')]
     #[arg(env = "HAY_INITIAL_KEYS", hide_env_values = true, hide_default_value = true)]
@@ -63,7 +64,7 @@ impl InitialFlags {
         // Of two buckets with one name the first is created, and only those of the drop-in mode can have a policy.
         let mut buckets = self.drop_in_buckets.clone();
         buckets.extend(items(&self.buckets).map(InitialBucket::private));
-        Ok(InitialSetup { keys, buckets })
+        Ok(InitialSetup { tenant_name: FIRST_TENANT, keys, buckets })
     }
 }
 

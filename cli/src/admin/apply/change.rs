@@ -8,6 +8,7 @@ use hay_common::encryption::Encryption;
 use hay_common::text::escape_controls;
 use hay_common::units::format_duration;
 use hay_http_client::remote::{RemotePath, RemotePathError};
+use hay_metadata::declarations::Item;
 use serde::Serialize;
 
 use super::document::{BucketSetting, Links};
@@ -25,7 +26,7 @@ pub enum Phase {
     Allow,
     /// Late, so that a key which works also finds its bucket.
     Keys,
-    /// Revoking and disabling, where they can safely wait for the new keys.
+    /// Disabling, where it can safely wait for the new keys.
     OldKeys,
 }
 
@@ -38,31 +39,77 @@ pub struct Step {
     pub change: Change,
 }
 
+/// Tells the store whether the document lists an item. It changes no access, so the plan does not show it.
+pub struct Record {
+    pub tenant: String,
+    pub item: Item,
+}
+
 pub enum Change {
     CreateTenant,
-    SetTarget { name: String, request: api::SetWebhookTargetRequest },
+    SetTarget {
+        name: String,
+        request: api::SetWebhookTargetRequest,
+    },
     SetQuota(api::SetQuotaRequest),
     SetQuotaCount(api::QuotaCount),
-    SetTrash { period_s: u64 },
+    SetTrash {
+        period_s: u64,
+    },
     SetLinks(Links),
     SetEncryption(Option<Encryption>),
     SetChunking(Option<Chunking>),
-    CreateUser { name: String, role: api::Role },
-    SetRole { user: String, role: api::Role },
-    DisableUser { name: String },
-    EnableUser { name: String },
-    CreateGroup { name: String },
-    AddMember { group: String, member: String },
-    RemoveMember { group: String, member: String },
-    ImportKey { key: api::ImportKeyRequest, policy: Option<String> },
-    RevokeKey { name: String, user: String },
-    DisableKey { name: String, user: String },
-    EnableKey { name: String },
+    CreateUser {
+        name: String,
+        role: api::Role,
+    },
+    SetRole {
+        user: String,
+        role: api::Role,
+    },
+    DisableUser {
+        name: String,
+    },
+    EnableUser {
+        name: String,
+    },
+    CreateGroup {
+        name: String,
+    },
+    AddMember {
+        group: String,
+        member: String,
+    },
+    RemoveMember {
+        group: String,
+        member: String,
+    },
+    ImportKey {
+        key: api::ImportKeyRequest,
+        policy: Option<String>,
+    },
+    DisableKey {
+        name: String,
+        user: String,
+    },
+    EnableKey {
+        name: String,
+    },
     CreateBucket,
-    SetBucketQuota { limit_bytes: Option<u64> },
+    SetBucketQuota {
+        limit_bytes: Option<u64>,
+    },
     SetBucket(BucketSetting),
+    /// The texts of the bucket's policy. `new` is `None` if no statement remains.
+    RemovePublicAccess {
+        old: String,
+        new: Option<String>,
+    },
     SetRule(api::SetWebhookRuleRequest),
-    Grant { to: String, permission: String },
+    Grant {
+        to: String,
+        permission: String,
+    },
     Revoke(api::Grant),
 }
 
@@ -119,7 +166,6 @@ impl Step {
             Change::AddMember { group, member } => (Create, format!("member {member} of group {group}")),
             Change::RemoveMember { group, member } => (Remove, format!("member {member} of group {group}")),
             Change::ImportKey { key, .. } => (Create, format!("key {}", key.name)),
-            Change::RevokeKey { name, .. } => (Remove, format!("key {name}")),
             Change::DisableKey { name, .. } => (Set, format!("key {name} to disabled")),
             Change::EnableKey { name } => (Set, format!("key {name} to enabled")),
             Change::CreateBucket => (Create, place),
@@ -129,6 +175,9 @@ impl Step {
             }
             Change::SetBucket(BucketSetting { name, document, .. }) => {
                 (if document.is_some() { Set } else { Remove }, format!("{name} of {place}"))
+            }
+            Change::RemovePublicAccess { .. } => {
+                (Remove, format!("public access from the policy of {place}"))
             }
             Change::SetRule(rule) => (Set, format!("webhook {} of {place}", rule.name)),
             Change::Grant { to, permission } => (Create, format!("grant of {permission} to {to} on {place}")),

@@ -51,17 +51,17 @@ pub async fn read(client: &Client, document: &Document, state: &State) -> Result
         reader.webhooks().await?;
     }
     if state.is_administrator {
-        inventory.cluster(client, document).await;
+        inventory.cluster(client, document, state).await;
     }
     Ok(inventory)
 }
 
 impl Inventory {
-    async fn cluster(&mut self, client: &Client, document: &Document) {
+    async fn cluster(&mut self, client: &Client, document: &Document, state: &State) {
         let tenants =
             all_pages(async |after| client.tenants(after).await.map(|page| (page.tenants, page.next))).await;
         for tenant in self.or_warn(tenants, "the tenants") {
-            if !document.tenants.contains_key(&tenant.usage.name) {
+            if !state.tenants.contains_key(&tenant.usage.name) {
                 let object = format!("tenant {}", tenant.usage.name);
                 self.kept.push(Kept { tenant: None, object, reason: "its users and keys are not examined" });
             }

@@ -10,9 +10,11 @@ mod plan;
 mod state;
 mod values;
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use hay_api::DeclareAction;
 use hay_command::{CommandError, Exit, Output};
 use hay_common::error::ErrorCode;
 use hay_common::text::escape_controls;
@@ -23,7 +25,7 @@ use hay_s3::access_key::AccessKey;
 use hay_settings::tree;
 use serde_json::json;
 
-use self::change::Step;
+use self::change::{Phase, Step};
 use self::document::{Document, Inputs};
 use self::plan::{Options, Plan};
 use self::state::State;
@@ -57,53 +59,63 @@ pub struct ApplyArgs {
     /// Only list the changes, and exit with 7 if there are any
     #[arg(long)]
     dry_run: bool,
-    /// Remove what the file's `grants`, `members` and `keys` do not list, and name what else is unlisted; an
-    /// omitted field removes nothing
+    /// Disable the users and keys that the file has dropped, end the public access of its dropped policies, remove
+    /// what its `grants` and `members` do not list, and name what else is unlisted
     #[arg(long)]
     prune: bool,
-    /// Disable the users and keys that the file's `users` and `keys` do not list, and enable those that they
-    /// list, even if they were disabled by hand
-    #[arg(long)]
-    disable_unlisted: bool,
 }
 
 /// Makes the store match a document.
 pub async fn run(args: ApplyArgs, global: &Global) -> Result<Exit, CommandError> {
     let document = load(&args.file)?;
     let context = global.context()?;
-    let options = Options { prune: args.prune, disable_unlisted: args.disable_unlisted };
+    let options = Options { prune: args.prune };
+    let file_name = args.file.file_name().unwrap_or_default().to_string_lossy();
+    let name = document.name.as_deref().unwrap_or(&file_name);
     let mut state = state::read(&context.client, &document).await?;
-    if options.disable_unlisted {
-        state::read_rule_users(&context.client, &document, &mut state).await?;
-    }
+    Box::pin(state::read_declarations(&context.client, &document, name, &mut state)).await?;
     let mut plan = plan::plan(&document, &state, options);
     check_refusals(&plan)?;
-    if options.reports_kept() {
+    if options.prune {
         let inventory = Box::pin(kept::read(&context.client, &document, &state)).await?;
         plan.kept.extend(inventory.kept);
         plan.warnings.extend(inventory.warnings);
     }
-    for (done, step) in plan.steps.iter().enumerate() {
-        if !args.dry_run {
-            execute_step(&context.client, step, done, plan.steps.len()).await?;
+    let total = plan.steps.len();
+    let take_steps = async |range: Range<usize>| -> Result<(), CommandError> {
+        for (done, step) in plan.steps.iter().enumerate().take(range.end).skip(range.start) {
+            if !args.dry_run {
+                execute_step(&context.client, name, step, done, total).await?;
+            }
+            if !context.out.json() {
+                context.out.line(values::to_text(step, &state))?;
+            }
         }
-        if !context.out.json() {
-            context.out.line(values::to_text(step, &state))?;
-        }
+        Ok(())
+    };
+    // An item is recorded before it exists and until it is pruned, so an interrupted run loses track of none.
+    let new_tenants = plan.steps.partition_point(|step| step.phase == Phase::Tenants);
+    take_steps(0..new_tenants).await?;
+    if !args.dry_run {
+        execute::record(&context.client, name, DeclareAction::List, &plan.listed).await?;
+    }
+    take_steps(new_tenants..total).await?;
+    if !args.dry_run {
+        execute::record(&context.client, name, DeclareAction::Unlist, &plan.dropped).await?;
     }
     report(&plan, &state, args.dry_run, context.out)
 }
 
-/// Applies the document of a migration without printing, and returns the warnings.
+/// Applies the document of a migration without printing, and returns the warnings. It records nothing for `--prune`.
 pub async fn apply_file(path: &Path, client: &Client, dry_run: bool) -> Result<Vec<String>, CommandError> {
     let document = load(path)?;
     let state = state::read(client, &document).await?;
-    let mut plan = plan::plan(&document, &state, Options { prune: false, disable_unlisted: false });
+    let mut plan = plan::plan(&document, &state, Options { prune: false });
     plan.refusals.extend(existing::refusals(client, &document, &plan, &state).await?);
     check_refusals(&plan)?;
     if !dry_run {
         for (done, step) in plan.steps.iter().enumerate() {
-            execute_step(client, step, done, plan.steps.len()).await?;
+            execute_step(client, &state.document_name, step, done, plan.steps.len()).await?;
         }
     }
     Ok(plan.warnings)
@@ -130,8 +142,14 @@ fn check_refusals(plan: &Plan) -> Result<(), CommandError> {
     Ok(())
 }
 
-async fn execute_step(client: &Client, step: &Step, done: usize, total: usize) -> Result<(), CommandError> {
-    let result = execute::execute(client, step).await;
+async fn execute_step(
+    client: &Client,
+    document: &str,
+    step: &Step,
+    done: usize,
+    total: usize,
+) -> Result<(), CommandError> {
+    let result = execute::execute(client, document, step).await;
     result.map_err(|error| error.about(&format!("after {done} of {total} changes, cannot {step}")))
 }
 

@@ -1,6 +1,6 @@
 //! Reads the current state of what a document names, and no more, so that the caller needs no other rights.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hay_api as api;
 use hay_command::CommandError;
@@ -9,6 +9,7 @@ use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Client};
+use hay_metadata::declarations::{Declaration, Item};
 use hay_metadata::s3::SettingKind;
 
 use super::change::directory;
@@ -17,6 +18,10 @@ use crate::support::paging::all_pages;
 
 #[derive(Default)]
 pub struct State {
+    /// The name under which the store records what the document lists.
+    pub document_name: String,
+    /// The tenants that the document has dropped. They are in `tenants` too.
+    pub dropped_tenants: BTreeSet<String>,
     pub is_administrator: bool,
     pub webhook_targets: Vec<api::WebhookTarget>,
     /// Only those that exist.
@@ -41,8 +46,9 @@ pub struct TenantState {
     pub hides_principals: bool,
     pub users: ByName<api::Role>,
     pub disabled_users: BTreeSet<String>,
-    /// See [`read_rule_users`].
-    pub rule_users: BTreeSet<String>,
+    pub declarations: BTreeMap<Item, Declaration>,
+    /// By bucket, the stored policies that the document has dropped.
+    pub dropped_policies: ByName<String>,
     /// All groups, with the members of those in the document.
     pub groups: ByName<BTreeSet<String>>,
     pub keys: Vec<api::Key>,
@@ -56,6 +62,12 @@ pub struct TenantState {
 }
 
 impl TenantState {
+    /// The items that the store has recorded for the document with this name.
+    pub fn listed_by(&self, document_name: &str) -> Vec<&Item> {
+        let listed = self.declarations.iter().filter(|(_, found)| found.is_listed_by(document_name));
+        listed.map(|(item, _)| item).collect()
+    }
+
     pub fn quota_count(&self) -> api::QuotaCount {
         if self.counts_distinct { api::QuotaCount::Distinct } else { api::QuotaCount::Logical }
     }
@@ -105,22 +117,36 @@ pub async fn read(client: &Client, document: &Document) -> Result<State, Command
     Ok(state)
 }
 
-/// Finds the unlisted users that an OIDC rule created. Each has an identity and the name `ROLE:SUBJECT`.
-pub async fn read_rule_users(
+/// Reads what earlier runs of the document with this name have listed, and the tenants and policies that it has
+/// dropped since.
+pub async fn read_declarations(
     client: &Client,
     document: &Document,
+    name: &str,
     state: &mut State,
 ) -> Result<(), CommandError> {
-    for (tenant, wanted) in &document.tenants {
-        let Some(current) = state.tenants.get_mut(tenant) else { continue };
-        for name in current.users.keys() {
-            if !name.contains(':') || wanted.lists_user(name) {
+    name.clone_into(&mut state.document_name);
+    let empty = Tenant::default();
+    let mut pending: Vec<String> = state.tenants.keys().cloned().collect();
+    while let Some(tenant) = pending.pop() {
+        let Some(current) = state.tenants.get_mut(&tenant).filter(|found| !found.hides_principals) else {
+            continue;
+        };
+        let wanted = document.tenants.get(&tenant).unwrap_or(&empty);
+        let result = Reader { client, tenant: &tenant }.declarations(name, wanted, current).await;
+        result.map_err(|error| error.about(&format!("tenant {tenant}")))?;
+        let items: Vec<Item> = current.listed_by(name).into_iter().cloned().collect();
+        for item in items {
+            let Item::Tenant(other) = item else { continue };
+            if !state.is_administrator || state.tenants.contains_key(&other) {
                 continue;
             }
-            let found = client.identities(tenant, name).await;
-            let found = found.map_err(|error| about(error, &format!("tenant {tenant}: user {name}")))?;
-            if !found.identities.is_empty() {
-                current.rule_users.insert(name.clone());
+            let caller = client.whoami().await?;
+            let found = Reader { client, tenant: &other }.tenant(&empty, &caller).await;
+            if let Some(found) = found.map_err(|error| error.about(&format!("tenant {other}")))? {
+                state.tenants.insert(other.clone(), found);
+                pending.push(other.clone());
+                state.dropped_tenants.insert(other);
             }
         }
     }
@@ -257,6 +283,32 @@ impl Reader<'_> {
                 members.extend(group_members(client, tenant, &name).await?);
             }
             state.groups.insert(name, members);
+        }
+        Ok(())
+    }
+
+    async fn declarations(
+        &self,
+        document_name: &str,
+        wanted: &Tenant,
+        state: &mut TenantState,
+    ) -> Result<(), CommandError> {
+        let Self { client, tenant } = *self;
+        let declarations = all_pages(async |after| {
+            client.declarations(tenant, after).await.map(|page| (page.declarations, page.next))
+        });
+        for api::Declaration { item, documents, pruned } in declarations.await? {
+            let item = item.parse::<Item>().map_err(|failure| CommandError::local(failure.message))?;
+            if let Item::Policy(bucket) = &item
+                && documents == [document_name]
+                && wanted.buckets.get(bucket).and_then(Bucket::policy).is_none()
+            {
+                let found = if_found(client.bucket_setting(tenant, bucket, "policy").await);
+                let found = found.map_err(|error| about(error, &format!("policy of bucket {bucket}")))?;
+                let text = found.and_then(|setting| setting.document);
+                state.dropped_policies.extend(text.map(|text| (bucket.clone(), text)));
+            }
+            state.declarations.insert(item, Declaration { documents, is_pruned: pruned });
         }
         Ok(())
     }

@@ -68,9 +68,8 @@ fn old_and_new(step: &Step, state: &State) -> (Value, Value) {
         Change::AddMember { member, .. } => (Value::Null, json!(member)),
         Change::RemoveMember { member, .. } => (json!(member), Value::Null),
         Change::ImportKey { key, policy } => (Value::Null, new_key(key, policy.as_deref())),
-        Change::RevokeKey { name, user } => {
-            let access = tenant.keys.iter().find(|key| key.name == *name).map(|key| key.access);
-            (json!({ "user": user, "access": access }), Value::Null)
+        Change::RemovePublicAccess { old, new } => {
+            (policy_json(old), new.as_deref().map(policy_json).unwrap_or_default())
         }
         Change::CreateBucket => (Value::Null, json!(step.bucket)),
         Change::SetBucketQuota { limit_bytes } => (json!(bucket.quota_bytes), json!(limit_bytes)),

@@ -115,6 +115,12 @@ pub enum Family {
     AuditExpiry = 0x42,
     /// {tenant} → the directories in which its own reads and deletes are recorded.
     AuditedDirectories = 0x43,
+    /// {tenant}{principal} → the name of a deleted user or revoked key: see [`super::former_names`].
+    FormerName = 0x44,
+    /// {tenant}{number} → such a principal, in the order of their removal.
+    FormerNameOrder = 0x45,
+    /// {ms}{tenant}{number} → empty: former names, ordered by the time of their removal.
+    FormerNameExpiry = 0x46,
 
     // ---- permissions: see [`super::grants`] ----
     /// {tenant}{object}{relation}{subject} → a relationship tuple.
@@ -284,6 +290,10 @@ pub enum Family {
     // ---- policies of keys: see [`super::key_policies`] ----
     /// {the key's first access key id}{kind} → its policy, or the policy's text.
     KeyPolicy = 0xca,
+
+    // ---- what the documents of `hay apply` list: see [`super::declarations`] ----
+    /// {tenant}{item} → the documents that list it, and whether one has disabled it.
+    Declaration = 0xcb,
 
     // ---- quotas of directories: see [`super::directory_quotas`] ----
     /// {tenant}{top-level directory id}{path below it} → the limit and the counter.

@@ -26,7 +26,7 @@ use hay_namespace::schema::values::CREDIT_SINCE;
 use hay_namespace::shared_with_me;
 use hay_namespace::tenants::rate_limits::{bucket_owner, caller_tenant, tenant_states};
 use hay_namespace::tenants::senders::{anonymous_caller, keyed_caller, named_caller, visible_tenant};
-use hay_namespace::tenants::{key_policy, key_state, was_created};
+use hay_namespace::tenants::{declarations, key_policy, key_state, was_created};
 use hay_namespace::undo::query::{attributed_saved, deleted, former_grants, saved, versions};
 
 use crate::server::backend::Backend;
@@ -199,6 +199,14 @@ impl Core {
             MetadataQuery::KeyStates(tenant) => {
                 let list = move |rows: &dyn Rows| key_state::list(rows, &caller.token, tenant);
                 self.admin_read(caller.token, Effort::Large, list).await.map(MetadataReply::KeyStates)
+            }
+            MetadataQuery::Declarations { tenant, after } => {
+                let list = move |rows: &dyn Rows| declarations::list(rows, &caller.token, tenant, &after);
+                self.admin_read(caller.token, Effort::Large, list).await.map(MetadataReply::Declarations)
+            }
+            MetadataQuery::InitialKeys(tenant) => {
+                let list = move |rows: &dyn Rows| declarations::initial_keys(rows, &tenant);
+                self.admin_read(caller.token, Effort::Large, list).await.map(MetadataReply::InitialKeys)
             }
             MetadataQuery::KeysWithPolicies(tenant) => {
                 let list = move |rows: &dyn Rows| key_policy::names(rows, &caller.token, tenant);

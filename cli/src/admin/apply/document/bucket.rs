@@ -36,6 +36,13 @@ pub struct Bucket {
     pub webhooks: ByName<Rule>,
 }
 
+impl Bucket {
+    /// The field `policy`, unless it is omitted.
+    pub fn policy(&self) -> Option<&BucketSetting> {
+        self.settings.iter().find(|setting| setting.kind == SettingKind::Policy)
+    }
+}
+
 #[derive(Clone)]
 pub struct BucketSetting {
     /// The name in the HTTP API.

@@ -28,6 +28,8 @@ pub trait Inputs {
 pub type ByName<T> = BTreeMap<String, T>;
 
 pub struct Document {
+    /// `None` stands for the name of the file.
+    pub name: Option<String>,
     pub webhook_targets: ByName<Target>,
     pub tenants: ByName<Tenant>,
 }
@@ -40,14 +42,13 @@ pub struct Target {
     pub allow_http: bool,
 }
 
+#[derive(Default)]
 pub struct Tenant {
     pub quota: Option<Quota>,
     pub trash_s: Option<u64>,
     pub links: Option<Links>,
     pub policies: Policies,
     pub users: ByName<Option<api::Role>>,
-    /// Distinguishes an empty `users` from an omitted one.
-    pub has_users_field: bool,
     /// The members of each group, as `user:NAME` or `group:NAME`.
     pub groups: ByName<Option<BTreeSet<String>>>,
     pub keys: Option<ByName<Key>>,
@@ -91,6 +92,7 @@ impl Links {
 }
 
 /// The policies of a directory. `Some(None)` inherits the parent's.
+#[derive(Default)]
 pub struct Policies {
     pub encryption: Option<Option<Encryption>>,
     pub chunking: Option<Option<Chunking>>,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use hay_api::Timestamp;
+use hay_common::limits::SEGMENT_BYTES_MAX;
 use hay_common::units::{has_unit, parse_seconds, parse_size};
 use hay_s3::documents::policy::session::parse_for_key;
 use hay_s3::time::parse_iso8601;
@@ -14,12 +15,24 @@ use super::{ByName, Document, Inputs, Key, Links, Quota, Target, Tenant, bucket}
 /// Parses text that [`hay_common::text_file`] has decoded.
 pub fn parse(yaml: &str, inputs: &dyn Inputs) -> Parsed<Document> {
     let root = Entry { key: String::new(), line: 1, value: Value::Section(from_yaml(yaml)?) };
-    let fields = Fields::of(&root, "tenants webhook_targets")?;
+    let fields = Fields::of(&root, "name tenants webhook_targets")?;
     let mut id_lines = ByName::new();
     Ok(Document {
+        name: fields.optional("name", name)?,
         webhook_targets: fields.by_name("webhook_targets", target)?,
         tenants: fields.by_name("tenants", |entry| tenant(entry, inputs, &mut id_lines))?,
     })
+}
+
+fn name(entry: &Entry) -> Parsed<String> {
+    let name = text(entry)?;
+    if name.is_empty() || name.len() > SEGMENT_BYTES_MAX || name.contains(char::is_control) {
+        return Err(problem(
+            entry,
+            format!("a name has 1 to {SEGMENT_BYTES_MAX} bytes, and no control characters"),
+        ));
+    }
+    Ok(name)
 }
 
 fn target(entry: &Entry) -> Parsed<Target> {
@@ -44,7 +57,6 @@ fn tenant(entry: &Entry, inputs: &dyn Inputs, id_lines: &mut ByName<usize>) -> P
         links: fields.optional("links", links)?,
         policies: fields.policies()?,
         users: fields.by_name("users", |entry| Fields::of(entry, "role")?.optional("role", variant))?,
-        has_users_field: fields.get("users").is_some(),
         groups: fields.by_name("groups", group)?,
         keys: fields.optional_by_name("keys", |entry| key(entry, inputs, id_lines))?,
         grants: fields.optional_by_name("grants", bucket::grant)?,

@@ -1,6 +1,7 @@
 //! Compares a document with the current state. Does no I/O.
 
 mod buckets;
+mod declarations;
 mod principals;
 mod revocations;
 mod unlisted;
@@ -11,7 +12,7 @@ use std::fmt::Display;
 use hay_api as api;
 use reqwest::Url;
 
-use super::change::{Change, Phase, Step};
+use super::change::{Change, Phase, Record, Step};
 use super::document::{Document, Links, Quota, Target, Tenant};
 use super::kept::Kept;
 use super::state::{State, TenantState};
@@ -20,21 +21,18 @@ use super::state::{State, TenantState};
 #[derive(Clone, Copy)]
 pub struct Options {
     pub prune: bool,
-    pub disable_unlisted: bool,
-}
-
-impl Options {
-    pub fn reports_kept(self) -> bool {
-        self.prune || self.disable_unlisted
-    }
 }
 
 #[derive(Default)]
 pub struct Plan {
     pub steps: Vec<Step>,
+    /// The items that are new to the document.
+    pub listed: Vec<Record>,
+    /// The items that it has dropped, unless a step records that.
+    pub dropped: Vec<Record>,
     /// The steps that `--prune` would add.
     pub unlisted: Vec<Step>,
-    /// Empty unless [`Options::reports_kept`].
+    /// Empty unless [`Options::prune`].
     pub kept: Vec<Kept>,
     /// Why no step may be taken.
     pub refusals: Vec<String>,
@@ -49,7 +47,9 @@ pub fn plan(document: &Document, state: &State, options: Options) -> Plan {
         plan_target(&mut plan, name, wanted, state);
     }
     let new = TenantState::default();
-    for (tenant, wanted) in &document.tenants {
+    let empty = Tenant::default();
+    let dropped = state.dropped_tenants.iter().map(|tenant| (tenant, &empty));
+    for (tenant, wanted) in document.tenants.iter().chain(dropped) {
         let current = state.tenants.get(tenant).unwrap_or(&new);
         Planner { plan: &mut plan, document, state, options, tenant, wanted, current, bucket: None }.tenant();
     }
@@ -140,6 +140,7 @@ impl Planner<'_> {
         self.keys();
         self.unlisted_users();
         self.unlisted_keys();
+        self.declarations();
         for (name, bucket) in &wanted.buckets {
             self.bucket = Some(name);
             self.bucket(name, bucket);
@@ -195,7 +196,7 @@ impl Planner<'_> {
     }
 
     fn keep(&mut self, object: String, reason: &'static str) {
-        if self.options.reports_kept() {
+        if self.options.prune {
             self.plan.kept.push(Kept { tenant: Some(self.tenant.to_owned()), object, reason });
         }
     }

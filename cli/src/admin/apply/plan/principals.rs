@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use hay_api::{self as api, ImportState, Role};
+use hay_metadata::declarations::Item;
 
 use super::{Planner, changed};
 use crate::admin::apply::change::{Change, Phase};
@@ -27,7 +28,7 @@ impl Planner<'_> {
             self.add(phase, Change::SetRole { user: name.clone(), role });
         }
         for name in current.disabled_users.iter().filter(|name| wanted.lists_user(name)) {
-            self.enable("user", name, Change::EnableUser { name: name.clone() });
+            self.enable("user", &Item::User(name.clone()), Change::EnableUser { name: name.clone() });
         }
     }
 
@@ -60,13 +61,12 @@ impl Planner<'_> {
         }
     }
 
-    /// The store does not record why a user or key is disabled. A run without `--disable-unlisted` therefore
-    /// enables nothing, so that it cannot undo an operator's response to an incident.
-    fn enable(&mut self, kind: &str, name: &str, change: Change) {
-        if self.options.disable_unlisted {
+    /// Enables only what a document has disabled, so that a run cannot undo an operator's response to an incident.
+    fn enable(&mut self, kind: &str, item: &Item, change: Change) {
+        if self.is_pruned(item) {
             self.add(Phase::Keys, change);
         } else {
-            self.warn(format!("{kind} {name} stays disabled; use `hay {kind} enable` or --disable-unlisted"));
+            self.warn(format!("{kind} {} stays disabled; use `hay {kind} enable`", item.name()));
         }
     }
 
@@ -86,7 +86,7 @@ impl Planner<'_> {
                 if let Some(field) = existing.and_then(|key| self.changed_field(wanted, key)) {
                     self.refuse(format!("the {field} of key {name} cannot change; {ROTATE}"));
                 } else if current.disabled_keys.contains(name) {
-                    self.enable("key", name, Change::EnableKey { name: name.to_owned() });
+                    self.enable("key", &Item::Key(name.to_owned()), Change::EnableKey { name: name.to_owned() });
                 }
             }
             ImportState::DifferentSecret => self.refuse(format!(

@@ -1,4 +1,4 @@
-//! Decides when keys are revoked, and when keys and users are disabled. A run that fails before its imports
+//! Decides when keys and users are disabled. A run that fails before its imports
 //! should leave the old keys working.
 
 use hay_metadata::s3::SettingKind;
@@ -20,7 +20,7 @@ pub(super) fn postpone(steps: &mut [Step]) {
 fn can_wait(step: &Step, steps: &[Step]) -> bool {
     let Some(tenant) = &step.tenant else { return false };
     let user = match &step.change {
-        Change::RevokeKey { user, .. } | Change::DisableKey { user, .. } => user,
+        Change::DisableKey { user, .. } => user,
         Change::DisableUser { name } => name,
         _ => return false,
     };

@@ -1,32 +1,34 @@
-//! Decides whether each unlisted user and key is revoked, disabled or kept.
+//! Decides whether each unlisted user and key is disabled or kept.
 
 use hay_api::{ImportState, Key};
+use hay_metadata::declarations::Item;
 
 use super::Planner;
-use crate::admin::apply::change::{Change, Phase};
+use crate::admin::apply::change::Change;
 
 const DISABLED: &str = "it is disabled";
-const NOT_DISABLED: &str = "it is still enabled; see --disable-unlisted";
+const FOREIGN: &str = "it does not belong to this file";
+const SHARED: &str = "another file lists it";
 
 impl Planner<'_> {
     pub(super) fn unlisted_users(&mut self) {
-        let Self { wanted, current, options, .. } = *self;
+        let Self { wanted, current, .. } = *self;
         for name in current.users.keys().filter(|name| !wanted.lists_user(name)) {
+            let item = Item::User(name.clone());
             let reason = if current.disabled_users.contains(name) {
+                self.drop_item(&item);
                 DISABLED
+            } else if self.leave_to_other_documents(&item) {
+                SHARED
+            } else if !self.was_listed(&item) {
+                FOREIGN
             } else if current.caller.as_ref() == Some(name) {
                 "it runs this command"
             } else if current.keys.iter().any(|key| key.administrator && key.user.as_ref() == Some(name)) {
                 "it has an administrator's key"
-            } else if current.rule_users.contains(name) {
-                "an OIDC rule created it"
-            } else if !wanted.has_users_field {
-                "the file omits the tenant's `users`"
-            } else if options.disable_unlisted {
-                self.add(Phase::Restrict, Change::DisableUser { name: name.clone() });
-                continue;
             } else {
-                NOT_DISABLED
+                self.unlisted(Change::DisableUser { name: name.clone() });
+                continue;
             };
             self.keep(format!("user {name}"), reason);
         }
@@ -35,66 +37,51 @@ impl Planner<'_> {
     pub(super) fn unlisted_keys(&mut self) {
         let Self { wanted, current, .. } = *self;
         for key in &current.keys {
-            if wanted.keys.as_ref().is_some_and(|listed| listed.contains_key(&key.name)) {
-                continue;
+            let is_listed = wanted.keys.as_ref().is_some_and(|listed| listed.contains_key(&key.name));
+            if !is_listed && let Some(reason) = self.unlisted_key(key) {
+                self.keep(format!("key {}", key.name), reason);
             }
-            let Some(reason) = self.unlisted_key(key) else { continue };
-            let reason = if current.disabled_keys.contains(&key.name) {
-                DISABLED
-            } else if key.user.as_ref().is_some_and(|user| self.stays_disabled(user)) {
-                "its user is disabled"
-            } else {
-                reason
-            };
-            self.keep(format!("key {}", key.name), reason);
         }
     }
 
-    fn stays_disabled(&self, user: &str) -> bool {
-        let will_be_enabled = self.options.disable_unlisted && self.wanted.lists_user(user);
-        self.current.disabled_users.contains(user) && !will_be_enabled
-    }
-
-    /// Revokes or disables the key, or returns the reason to keep it.
+    /// Disables the key, or returns the reason to keep it.
     fn unlisted_key(&mut self, key: &Key) -> Option<&'static str> {
         let Self { state, wanted, current, options, .. } = *self;
+        let item = Item::Key(key.name.clone());
+        if current.disabled_keys.contains(&key.name) {
+            self.drop_item(&item);
+            return Some(DISABLED);
+        }
         let Some(user) = &key.user else { return Some("it has no user, so a file cannot list it") };
         if !state.is_administrator {
             return Some("only an administrator's file can list keys");
         }
-        if wanted.keys.is_none() {
-            return Some("the file omits the tenant's `keys`");
+        if self.leave_to_other_documents(&item) {
+            return Some(SHARED);
         }
-        let is_prunable = wanted.users.contains_key(user);
-        if let Some(reason) = self.reason_to_keep_keys_of(user) {
-            if is_prunable && options.prune {
+        // A file with `keys` describes all keys of its users, apart from those that another file has or had.
+        let is_surplus = !current.declarations.contains_key(&item)
+            && wanted.keys.is_some()
+            && wanted.users.contains_key(user);
+        if !self.was_listed(&item) && !is_surplus {
+            return Some(FOREIGN);
+        }
+        if let Some(reason) = self.reason_to_keep(key, user) {
+            if options.prune {
                 self.warn(format!("key {} is kept, because {reason}", key.name));
             }
             return Some(reason);
         }
-        if is_prunable {
-            self.unlisted(Change::RevokeKey { name: key.name.clone(), user: user.clone() });
-        }
-        if is_prunable && options.prune {
-            None
-        } else if current.disabled_keys.contains(&key.name) {
-            Some(DISABLED)
-        } else if key.administrator {
-            Some("it is an administrator's key")
-        } else if current.rule_users.contains(user) {
-            Some("an OIDC rule created its user")
-        } else if options.disable_unlisted {
-            self.add(Phase::Restrict, Change::DisableKey { name: key.name.clone(), user: user.clone() });
-            None
-        } else {
-            Some(NOT_DISABLED)
-        }
+        self.unlisted(Change::DisableKey { name: key.name.clone(), user: user.clone() });
+        None
     }
 
-    fn reason_to_keep_keys_of(&self, user: &str) -> Option<&'static str> {
+    fn reason_to_keep(&self, key: &Key, user: &str) -> Option<&'static str> {
         let mut listed =
             self.wanted.keys.iter().flat_map(|keys| keys.values()).filter(|key| key.user == user);
-        if self.current.caller.as_deref() == Some(user) {
+        if key.administrator {
+            Some("it is an administrator's key")
+        } else if self.current.caller.as_deref() == Some(user) {
             // A token identifies its user, but not which of the user's keys it belongs to.
             Some("its user runs this command")
         } else if listed.any(|key| self.state.imports.get(&key.id) == Some(&ImportState::Revoked)) {

@@ -16,6 +16,7 @@ use crate::schema::keys::{self, Family};
 use crate::schema::values::{AuditChainRow, AuditRow, EmptyValue, Row, SAFEGUARDS_SINCE, TenantRow};
 
 mod events;
+pub(crate) mod former_names;
 mod merge;
 pub(crate) mod names;
 pub mod query;
@@ -102,16 +103,23 @@ pub(crate) fn remove_empty_chains(context: &mut Context<'_, '_>, tenant: TenantI
     Ok(())
 }
 
-/// Whether any records have passed the retention period `kept_ms`.
+/// Whether any records or former names have passed the retention period `kept_ms`.
 pub fn is_due(rows: &dyn Rows, kept_ms: u64) -> Result<bool, RowsError> {
-    retention::is_due(rows, Family::AuditExpiry, kept_ms)
+    Ok(retention::is_due(rows, Family::AuditExpiry, kept_ms)?
+        || retention::is_due(rows, Family::FormerNameExpiry, kept_ms)?)
 }
 
-/// Removes up to `max` records that are older than `kept_ms`.
+/// Removes up to `max` records that are older than `kept_ms`. Former names follow once no such record is left.
 pub(crate) fn expire(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> Result<Reply, RowsError> {
-    retention::expire(context, Family::AuditExpiry, kept_ms, max, |context, key, until_ms, max| {
-        let chain = keys::chain_in(key).ok_or_else(|| RowsError::truncated_key(Family::AuditExpiry))?;
-        drop_oldest(context, chain, until_ms, max)
+    let records =
+        retention::expire(context, Family::AuditExpiry, kept_ms, max, |context, key, until_ms, max| {
+            let chain = keys::chain_in(key).ok_or_else(|| RowsError::truncated_key(Family::AuditExpiry))?;
+            drop_oldest(context, chain, until_ms, max)
+        })?;
+    let Reply::Progress { done: records_done, more: false } = records else { return Ok(records) };
+    Ok(match former_names::expire(context, kept_ms, max)? {
+        Reply::Progress { done, more } => Reply::Progress { done: records_done + done, more },
+        reply => reply,
     })
 }
 

@@ -9,13 +9,14 @@ use hay_common::ids::{PrincipalId, TenantId};
 use hay_metadata::audit::AuditNames;
 use hay_metadata::audit::chain_owner;
 
+use super::former_names;
 use crate::limits::{AUDIT_NAMED_KEYS_SCANNED_MAX, AUDIT_NAMES_MAX};
 use crate::rows::{Order, Rows, RowsError, Walk, first, read};
 use crate::schema::shares::{self, ShareRow};
 use crate::schema::values::{KeyRow, PrincipalRow, Row, TenantRow, TokenRow};
 use crate::schema::{grants, keys, principals};
 
-/// Returns the current names of the ids in `parts`. Deleted tenants, users and keys have none.
+/// Returns the names of the ids in `parts`. Deleted users and keys have their last name, and deleted tenants none.
 pub(super) fn names(
     rows: &dyn Rows,
     reader: &TokenRow,
@@ -59,7 +60,11 @@ pub(super) fn names(
     let mut key_names = KeyNames::default();
     for (id, homes) in actors.into_iter().take(AUDIT_NAMES_MAX) {
         for tenant in [reader.tenant].into_iter().chain(homes.into_iter().flatten()) {
-            if let Some(name) = key_names.principal(rows, tenant, id)? {
+            let name = match key_names.principal(rows, tenant, id)? {
+                Some(name) => Some(name),
+                None => former_names::find(rows, tenant, id)?,
+            };
+            if let Some(name) = name {
                 names.principals.insert(id, name);
                 break;
             }

@@ -7,13 +7,16 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_common::limits::USERS_PER_TENANT_MAX;
+use hay_metadata::declarations::Item;
 
 use crate::access::accounts::{
-    change_tokens, check_name, existing_tenant, find_principal, is_user_key, keys_of_principal, remove_key,
+    change_tokens, check_name, existing_tenant, find_principal, is_user_key, keys_of_principal,
 };
+use crate::access::audit::former_names;
 use crate::access::authentication::require_write;
 use crate::access::permissions::{self, subject_of};
 use crate::command::{Change, Context};
+use crate::features::tenants::{declarations, retire_key};
 use crate::limits::GROUPS_PER_TENANT_MAX;
 use crate::rows::{OpResult, Order, Rows, RowsError, collect_keys, read, refuse};
 use crate::schema::credentials::last_sign_ins;
@@ -43,6 +46,11 @@ pub(crate) fn authorize_change(rows: &dyn Rows, auth: &TokenRow, change: &Change
     }
     match change {
         Change::Principals { tenant, .. } if auth.manages(*tenant) => return Ok(()),
+        Change::Declare(request)
+            if auth.manages(request.tenant) && request.items.iter().all(Item::is_for_managers) =>
+        {
+            return Ok(());
+        }
         // The caller is already known to act for its tenant. The change itself checks what that
         // tenant may do.
         Change::Namespace(_) | Change::Events(_) | Change::SetLinkPolicy { .. } => {
@@ -173,10 +181,15 @@ fn create(
 fn delete(context: &mut Context<'_, '_>, tenant: TenantId, target: &PrincipalRef) -> OpResult<Answer> {
     let (id, row) = find_principal(target, context.batch, tenant)?;
     let is_group = row.is_group();
+    // The keys go first, because only the user's row shows that they are not the tenant's own.
+    for (key, row) in keys_of_principal(context.batch, tenant, id)? {
+        retire_key(context, tenant, key, &row)?;
+    }
     context.batch.remove(principal_name(tenant, is_group, &row.name));
     context.batch.remove(principal(tenant, id));
-    for (key, row) in keys_of_principal(context.batch, tenant, id)? {
-        remove_key(context, key, &row);
+    if !is_group {
+        former_names::keep_user(context, tenant, id, &row.name)?;
+        declarations::on_removed(context, tenant, &Item::User(row.name));
     }
     credentials::on_user_deleted(context, tenant, id)?;
     permissions::remove_principal_grants(context, tenant, id, is_group)?;
@@ -207,6 +220,7 @@ fn set_disabled(
             "you cannot disable your own user; ask another manager or an administrator",
         );
     }
+    declarations::on_state_set(context, tenant, &Item::User(row.name.clone()))?;
     context.batch.put(principal(tenant, id), &PrincipalRow { is_disabled, ..row });
     for (_, key) in keys_of_principal(context.batch, tenant, id)? {
         change_tokens(context, &key, |row| TokenRow { is_disabled, ..row })?;
@@ -221,10 +235,20 @@ pub(crate) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize)
     }
     let mut removed = Vec::new();
     let (user_names, group_names) = (principal_names(tenant, false), principal_names(tenant, true));
-    for range in [user_names, group_names, principals(tenant), last_sign_ins(tenant)] {
+    let declared = crate::schema::declarations::declarations(tenant);
+    for range in [user_names, group_names, principals(tenant), last_sign_ins(tenant), declared] {
         removed.extend(collect_keys(context.batch, &range, Order::Forward, max - removed.len())?);
     }
     let done = removed.len();
-    removed.into_iter().for_each(|key| context.batch.remove(key));
+    let prefix = principals(tenant).start;
+    for key in removed {
+        if let Some(id) = key.strip_prefix(prefix.as_slice()).and_then(PrincipalId::from_slice)
+            && let Some(row) = context.read::<PrincipalRow>(&key)?
+            && !row.is_group()
+        {
+            former_names::keep_user(context, tenant, id, &row.name)?;
+        }
+        context.batch.remove(key);
+    }
     Ok(done)
 }

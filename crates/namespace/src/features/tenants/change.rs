@@ -10,7 +10,7 @@ use hay_metadata::presigned::LinkCreators;
 use hay_metadata::principals::{PrincipalChange, PrincipalKind, PrincipalRef, Role};
 use hay_metadata::tenants::Quota;
 
-use super::{create, delete_tenant, imported, key_state, lifecycle, rate_limits, secrets};
+use super::{create, declarations, delete_tenant, imported, key_state, lifecycle, rate_limits, secrets};
 use crate::access::accounts::{existing_tenant, is_user_key, tenant_not_found};
 use crate::access::audit::{self, INACTIVE_MOUNTS_SINCE, attribute_to, in_permissions_stream, new_event};
 use crate::command::{Context, TokenHash};
@@ -63,6 +63,7 @@ pub fn required_version(change: &Change) -> u8 {
         Change::ImportKey { .. } | Change::CreateInitialBucket { .. } => imported::SINCE,
         Change::ReplaceSecret { .. } => imported::REPLACEMENT_SINCE,
         Change::SetKeyDisabled { .. } => key_state::SINCE,
+        Change::Declare(_) => declarations::SINCE,
         Change::MakeKeyWithPolicy { .. } => key_policies::SINCE,
         Change::SetDirectoryQuota { .. } => directory_quotas::SINCE,
     }
@@ -165,6 +166,7 @@ fn apply(
         Change::Encryption(request) => encryption::set(context, auth, request),
         Change::Chunking(request) => chunking::set(context, auth, request),
         Change::Events(change) => events::change(context, token, auth, change),
+        Change::Declare(request) => declarations::declare(context, token, auth, request),
         Change::RevokeKey { tenant, name } => secrets::revoke(context, token, *tenant, name),
         Change::SetKeyDisabled { tenant, name, is_disabled } => {
             key_state::set_disabled(context, token, *tenant, name, *is_disabled)
@@ -200,6 +202,7 @@ pub fn is_valid_answer(change: &Change, answer: &Answer) -> bool {
         | Change::SetQuotaCount { .. }
         | Change::SetDirectoryQuota { .. }
         | Change::SetKeyDisabled { .. }
+        | Change::Declare(_)
         | Change::SetRateLimits { .. }
         | Change::AuditDirectory { .. }
         | Change::SetLinkPolicy { .. }
@@ -342,6 +345,10 @@ fn change_event(
             is_manager_action = true;
             let detail = describe_quota(&Quota { hard_bytes: *limit_bytes, ..Quota::default() });
             (tenant, Event { detail, ..new_event(Action::SetQuota, path.clone()) })
+        }
+        Change::Declare(request) => {
+            is_manager_action = true;
+            (&request.tenant, declarations::event(request))
         }
         Change::SetCharging { mode } => (&CLUSTER, new_event(Action::SetCharging, mode.to_string())),
         Change::SetQuotaCount { tenant, is_distinct } => {

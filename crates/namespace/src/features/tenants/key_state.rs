@@ -2,8 +2,10 @@
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
+use hay_metadata::declarations::Item;
 use hay_metadata::keys::{KeyState, KeyUse, is_key_use_due};
 
+use super::declarations;
 use crate::access::accounts::{change_tokens, existing_tenant};
 use crate::access::authentication::{authenticate, require_manager};
 use crate::command::{Context, Reply, TokenHash};
@@ -44,6 +46,7 @@ pub(super) fn set_disabled(
     }
     change_tokens(context, &row, |token| TokenRow { is_key_disabled: is_disabled, ..token })?;
     context.batch.put(key, &KeyRow { is_disabled, ..row });
+    declarations::on_state_set(context, tenant, &Item::Key(name.to_owned()))?;
     Ok(Answer::Done)
 }
 

@@ -5,8 +5,10 @@
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
+use hay_metadata::declarations::Item;
 
 use crate::access::accounts::{check_name, existing_tenant, identity_keys, insert_tree, remove_key};
+use crate::access::audit::former_names;
 use crate::access::authentication::authenticate;
 use crate::command::{Context, TokenHash};
 use crate::contents::{chunking, encryption};
@@ -17,6 +19,7 @@ use crate::tree::audited;
 use crate::tree::buckets::check_tenant_deletable;
 
 mod change;
+pub mod declarations;
 mod imported;
 pub mod key_policy;
 pub mod key_state;
@@ -105,6 +108,22 @@ fn non_admin_tenant(
     Ok((tenant_row, key_rows))
 }
 
+/// Removes a key, or an identity that stands for one, and keeps its name for the audit log.
+pub(crate) fn retire_key(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    key: Key,
+    row: &KeyRow,
+) -> Result<(), RowsError> {
+    if keys::tenant_keys(tenant).contains(&key) {
+        former_names::keep_key(context, tenant, &key, row)?;
+        let name = String::from_utf8_lossy(keys::tenant_key_name(&key)).into_owned();
+        declarations::on_removed(context, tenant, &Item::Key(name));
+    }
+    remove_key(context, key, row);
+    Ok(())
+}
+
 fn delete_tenant(
     context: &mut Context<'_, '_>,
     caller_token: &TokenHash,
@@ -116,7 +135,9 @@ fn delete_tenant(
     chunking::on_tenant_deleted(context, tenant);
     audited::on_tenant_deleted(context, tenant, &existing);
     let TenantRow { name, created_ms, .. } = existing;
-    key_rows.into_iter().for_each(|(key, row)| remove_key(context, key, &row));
+    for (key, row) in key_rows {
+        retire_key(context, tenant, key, &row)?;
+    }
     context.batch.remove(keys::tenant_name(&name));
     context.batch.remove(keys::tenant(tenant));
     // Unfinished renames are abandoned. `clear` removes each entry wherever it is, at its old or new path.

@@ -11,10 +11,8 @@ use hay_common::limits::KEYS_PER_TENANT_MAX;
 use hay_metadata::keys::KeyPolicy;
 use hay_metadata::principals::PrincipalRef;
 
-use super::key_policy;
-use crate::access::accounts::{
-    check_name, existing_tenant, find_principal, is_disabled, remove_key, remove_secret,
-};
+use super::{key_policy, retire_key};
+use crate::access::accounts::{check_name, existing_tenant, find_principal, is_disabled, remove_secret};
 use crate::access::audit::{attribute_to, in_permissions_stream, new_event, record_bounded};
 use crate::access::confinement;
 use crate::command::{Context, TokenHash};
@@ -111,7 +109,7 @@ fn remove_longest_expired(context: &mut Context<'_, '_>, tenant: TenantId) -> Op
         attribute_to(context, None, tenant, Event { detail, ..new_event(Action::RevokeKey, name) });
     record_bounded(context, in_permissions_stream(chain), event, AUDIT_PERMISSIONS_KEPT_MAX)?;
     confinement::before_key_removal(context, tenant, &row)?;
-    remove_key(context, key, &row);
+    retire_key(context, tenant, key, &row)?;
     Ok(true)
 }
 
@@ -224,6 +222,6 @@ pub(super) fn revoke(
         );
     }
     confinement::before_key_removal(context, tenant, &row)?;
-    remove_key(context, key, &row);
+    retire_key(context, tenant, key, &row)?;
     Ok(Answer::Done)
 }

@@ -43,6 +43,27 @@ pub fn parse(body: &[u8], bucket: &str) -> Result<PolicyDocument, Failure> {
     Ok(PolicyDocument { text: text.to_owned(), policy: Policy { bucket: bucket.to_owned(), statements } })
 }
 
+/// Returns the policy of `bucket` without the statements that allow something to everyone, or `None` if no other
+/// remains. A policy that has none keeps its text.
+pub fn without_public_allows(text: &str, bucket: &str) -> Result<Option<String>, Failure> {
+    let all = each_statement(text, |json, has_variables| {
+        let parsed = statement(json, bucket, has_variables)?;
+        let is_public =
+            parsed.effect == Effect::Allow && parsed.principals.items.contains(&Principal::Everyone);
+        Ok((!is_public).then(|| json.clone()))
+    })?;
+    if all.iter().all(Option::is_some) {
+        return Ok(Some(text.to_owned()));
+    }
+    let remaining: Vec<Value> = all.into_iter().flatten().collect();
+    if remaining.is_empty() {
+        return Ok(None);
+    }
+    let mut root: Object = serde_json::from_str(text).map_err(|error| malformed(error.to_string()))?;
+    root.insert("Statement".to_owned(), Value::Array(remaining));
+    Ok(Some(Value::Object(root).to_string()))
+}
+
 /// Calls `parse` with each statement, and whether the policy's version has variables.
 fn each_statement<T>(
     text: &str,
