@@ -223,7 +223,7 @@ impl Creator<'_> {
                     }
                     _ => &error.message,
                 };
-                return Err(Failure::new(error.code, format!("cannot create initial {label}: {cause}")));
+                return Err(Failure::new(error.code, format!("cannot set up initial {label}: {cause}")));
             }
             if logged.replace(error.code) != Some(error.code) {
                 tracing::info!(item = label, %error, "initial setup waits for the filers");
