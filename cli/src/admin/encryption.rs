@@ -30,8 +30,9 @@ Examples:
   content   encrypted; tenants with identical data still share one copy
   tenant    encrypted with a per-tenant key that is destroyed with the tenant
 
-The nearest directory with a policy applies, and a policy follows its directory when it is renamed.
-Existing files, including files moved into the directory, are unchanged until `hay encryption apply`.
+The nearest directory with a policy applies. A policy follows its directory when it is renamed, and one
+that encrypts also stays at its path until you remove it. Existing files are unchanged until
+`hay encryption apply`. Files that are moved in are encrypted in the background.
 Requires a gateway with a master key (`hay gateway --master-key-file`). Administrators only. See
 docs/encryption.md for what each mode protects against.")]
     Set {
@@ -51,8 +52,8 @@ Examples:
 
 The gateway encrypts the data of the files, their old versions, and their copies in the trash and in
 snapshots. No metadata changes, and no quota is needed. The command can be interrupted and run again.
-It reports what it leaves unencrypted, and fails if a file is still below its policy. The old data stays
-on disk until garbage collection and compaction. Administrators only.")]
+It reports what it leaves unencrypted, and fails if a file is still below its policy. The old data is erased
+in the background; `hay encryption status` shows what is left. Administrators only.")]
     Apply {
         /// Directory, or / for the entire tree
         path: String,
@@ -137,7 +138,12 @@ pub async fn run(command: EncryptionCommand, global: &Global) -> Result<Exit, Co
             let path = RemotePath::parse_argument(&path)?;
             let path = with_directory_slash(&context, &path).await;
             let policy = context.client.encryption(&path).await;
-            let policy = policy.map_err(|error| CommandError::from(error).about(&path.display()))?;
+            let mut policy = policy.map_err(|error| CommandError::from(error).about(&path.display()))?;
+            let directory = format!("{}/", policy.path);
+            // The path has a policy that has outlasted its directory.
+            if policy.directories.iter().any(|other| other.path == directory) {
+                policy = context.client.encryption(&path.as_directory()).await?;
+            }
             print(context.out, &policy, |policy| {
                 with_policy_table(line(policy), "ENCRYPTION", &policy.directories, row)
             })
@@ -202,5 +208,22 @@ fn status_text(status: &api::EncryptionStatus) -> String {
             text(&key.name)
         )
     }));
+    sections.extend(remaining_text(&status.remaining));
     sections.join("\n\n")
+}
+
+fn remaining_text(remaining: &api::RemainingPlaintext) -> Option<String> {
+    let counts = [
+        (remaining.pending, "files and directories that wait to be encrypted"),
+        (remaining.awaiting_deletion, "old chunks that wait for the end of --gc-grace, or of older backups"),
+        (remaining.held_by_others, "old chunks that another tenant also stores"),
+        (remaining.volumes, "volumes that wait for compaction"),
+    ];
+    let counts = counts.into_iter().filter(|(count, _)| *count > 0);
+    let mut lines: Vec<_> = counts.map(|(count, what)| format!("  {what}: {count}")).collect();
+    if remaining.in_metadata {
+        lines.push("  small files in the filers' metadata, which waits for compaction".to_owned());
+    }
+    let bound = if remaining.more { ", at least" } else { "" };
+    (!lines.is_empty()).then(|| format!("Plaintext still on disk{bound}:\n{}", lines.join("\n")))
 }

@@ -1,9 +1,7 @@
 //! `hay mv`.
 
 use hay_command::{CommandError, Context, Exit};
-use hay_common::error::ErrorCode;
 use hay_common::model::EntryKind;
-use hay_http_client::WriteOptions;
 use hay_http_client::remote::RemotePath;
 
 use super::stat::GONE_CODE;
@@ -23,25 +21,11 @@ pub async fn rename(args: MvArgs, context: Context) -> Result<Exit, CommandError
     }
     let from = if is_directory { from.as_directory() } else { from };
     let to = resolve_destination(&from, &to, &context).await?;
-    let mut options = WriteOptions::default();
-    options.encrypted = true;
-    let mut replaced = context.client.with_write_options(options).rename(&from, &to, args.replace).await;
-    // If the same rename succeeds without the option, the encryption was the cause.
-    let lacks_encryption =
-        replaced.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::InvalidArgument));
-    if lacks_encryption {
-        replaced = context.client.rename(&from, &to, args.replace).await;
-    }
+    let replaced = context.client.rename(&from, &to, args.replace).await;
     let replaced = replaced.map_err(|error| CommandError::from(error).about(&from.display()))?;
-    if lacks_encryption {
-        context.out.note(format!(
-            "{} requires encryption, but a move does not encrypt the data; store it again with `hay put`",
-            to.display()
-        ));
-    }
     if context.out.json() {
         let [from, to] = [from, to].map(|path| format!("/{}", path.as_str()));
-        context.out.value(&serde_json::json!({ "from": from, "to": to, "replaced": replaced, "lacks_encryption": lacks_encryption }))?;
+        context.out.value(&serde_json::json!({ "from": from, "to": to, "replaced": replaced }))?;
     } else {
         context.out.line(format_args!("moved {} to {}", from.display(), to.display()))?;
     }

@@ -1,5 +1,6 @@
 //! Locks, handles and the other requests of a client that keeps files open.
 
+use hay_common::encryption::Encryption;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -101,6 +102,8 @@ pub struct WriteCheckResult {
     pub spare_bytes: u64,
     /// Whether each write of the file adds a version.
     pub keeps_versions: bool,
+    /// The mode in which the file would be stored. Null if no policy applies, in which case it is not encrypted.
+    pub encryption: Option<Encryption>,
 }
 
 /// A write whose response was lost.

@@ -114,6 +114,25 @@ pub struct EncryptionStatus {
     /// Number of deleted tenants' encryption secrets that are kept because other tenants imported files from
     /// those tenants. A background job removes these dependencies and then the secrets.
     pub retired_secrets: u64,
+    pub remaining: RemainingPlaintext,
+}
+
+/// What background jobs have yet to encrypt or erase. Files that are older than their policy are not counted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct RemainingPlaintext {
+    /// Files and directories that were moved, restored or imported, and wait to be encrypted.
+    pub pending: u64,
+    /// Replaced chunks that wait for the end of the grace period, or of a backup that has them.
+    pub awaiting_deletion: u64,
+    /// Replaced chunks that stay because another tenant stores the same data.
+    pub held_by_others: u64,
+    /// Volumes that wait for compaction.
+    pub volumes: u64,
+    /// Whether the filers' log and database wait for compaction, because they may have small files.
+    pub in_metadata: bool,
+    /// Whether a count has stopped at its limit.
+    pub more: bool,
 }
 
 /// The result of rewrapping all encryption secrets with the newest master key.

@@ -164,4 +164,6 @@ pub struct WriteProspect {
     /// At least this much more would fit. It is a fixed amount or 0, because the caller may not see the usage.
     pub spare_bytes: u64,
     pub keeps_versions: bool,
+    /// `None` if no policy applies.
+    pub encryption: Option<Encryption>,
 }

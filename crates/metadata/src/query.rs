@@ -11,6 +11,7 @@ use crate::activity::{ActivityRow, ClusterActivity, Sender};
 use crate::buckets::{BucketSummaries, BucketsQuery, DirectoryQuota};
 use crate::conversion::{ConversionPage, ConversionQuery};
 use crate::declarations::{DeclarationPage, InitialKey};
+use crate::conversion::{BackgroundReply, BackgroundRequest, ConversionPage, ConversionQuery};
 use crate::events::{TargetInfo, TreeRules};
 use crate::feed::{HistoryPage, HistoryQuery, NamedActor};
 use crate::keys::{KeyState, KeyUse};
@@ -170,6 +171,8 @@ pub enum MetadataQuery {
     },
     /// The initial keys of the tenant with this name. From a server that is starting. The caller is ignored.
     InitialKeys(String),
+    /// The gateway acts on its own authority, and the caller is ignored.
+    BackgroundConversion(BackgroundRequest),
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -227,6 +230,7 @@ pub enum MetadataReply {
     MirrorFence(Option<MirrorFence>),
     Declarations(DeclarationPage),
     InitialKeys(Vec<InitialKey>),
+    BackgroundConversion(BackgroundReply),
 }
 
 /// How a gateway chooses the filer for a request.

@@ -355,6 +355,10 @@ pub const CONVERSION_CHUNKS_MAX: usize = 64;
 pub const CONVERSION_BYTES_MAX: u64 = 16 << 20;
 /// Copies of one content that the scan examines.
 pub const CONVERSION_COPIES_MAX: usize = 256;
+/// Pending files and directories, or residues, in one reply to a gateway.
+pub const CONVERSION_TASKS_MAX: usize = 64;
+/// Rows of each kind that the encryption status counts.
+pub const CONVERSION_BACKLOG_ROWS_MAX: usize = 1_000;
 
 /// Entries and chunks that one page of a listing of lost files examines.
 pub const LOST_FILES_LOOKUPS_MAX: usize = 1_024;

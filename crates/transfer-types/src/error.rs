@@ -16,7 +16,7 @@ pub enum ErrorKind {
     Credentials,
     /// A local file or system call failed.
     Local,
-    /// The local target cannot be written safely.
+    /// The target cannot be written safely.
     UnsafeTarget,
     /// The reader of the output has stopped early, as in `hay cat | head`. This is no failure.
     Closed,

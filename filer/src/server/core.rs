@@ -28,6 +28,7 @@ use super::state::audit::AuditState;
 use super::state::backup_export::BackupExport;
 use super::state::bucket_sizes::BucketSizes;
 use super::state::command_gate::CommandGate;
+use super::state::conversion::ConversionLeases;
 use super::state::feed_waiters::FeedWaiters;
 use super::state::free_space::FreeSpaceReserve;
 use super::state::gc_status::GcStatus;
@@ -82,6 +83,7 @@ pub(crate) struct Core {
     pub staging: Staging,
     pub offsite: OffsiteState,
     pub hint_queue: HintQueue,
+    pub conversion_leases: ConversionLeases,
     pub bucket_sizes: BucketSizes,
     pub loss_audit: LossAudit,
 }

@@ -242,6 +242,7 @@ impl Filer {
             ticked: AtomicBool::new(false),
             drain_wakeup: Notify::new(),
             gc_status: Mutex::default(),
+            conversion_leases: Default::default(),
             merge_status: Mutex::default(),
             check_totals: Mutex::default(),
             rename_wakeup: Notify::new(),

@@ -2,10 +2,10 @@
 //! (docs/design/encryption.md).
 
 use futures::future::join_all;
-use hay_client::filer::conversion::WeakChunk;
+use hay_client::filer::conversion::{ConversionStep, WeakChunk};
 use hay_client::filer::{Action, ChunkRange};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{ContentHash, CopyId, ManifestId};
+use hay_common::ids::{ContentHash, CopyId, ManifestId, TenantId};
 use hay_common::model::LocatedChunk;
 
 use crate::app::App;
@@ -19,6 +19,14 @@ use crate::transfer::download::plan::ChunkSlice;
 use crate::transfer::download::reader::{FileRef, Reader};
 use crate::transfer::ingest::store::{append, commit_reference, hash_of};
 
+/// On whose behalf chunks are encrypted.
+#[derive(Clone, Copy)]
+pub(crate) enum Authority {
+    Administrator(Authenticated),
+    /// The gateway's own, for what the filer has queued in this tree.
+    Background(TenantId),
+}
+
 /// A chunk that stays as it was, because its copy cannot be read.
 pub(crate) struct Unreadable {
     pub(crate) chunk: WeakChunk,
@@ -31,7 +39,7 @@ pub(crate) struct Unreadable {
 /// Returns `key_unavailable`, or an error of the filer or the volume servers for a write.
 pub(crate) async fn encrypt_chunks(
     app: &App,
-    caller: &Authenticated,
+    authority: Authority,
     chunks: Vec<WeakChunk>,
 ) -> Result<Vec<Unreadable>, Failure> {
     // Without the key, nothing is worth reading.
@@ -39,19 +47,19 @@ pub(crate) async fn encrypt_chunks(
         app.writes.secrets.unwrap_cached(&chunk.required.key).await?;
     }
     // Wait for all, so that no failure leaves another chunk appended but unrecorded.
-    let results = join_all(chunks.into_iter().map(|chunk| encrypt_chunk(app, caller, chunk))).await;
+    let results = join_all(chunks.into_iter().map(|chunk| encrypt_chunk(app, authority, chunk))).await;
     results.into_iter().filter_map(Result::transpose).collect()
 }
 
 async fn encrypt_chunk(
     app: &App,
-    caller: &Authenticated,
+    authority: Authority,
     weak: WeakChunk,
 ) -> Result<Option<Unreadable>, Failure> {
     let (chunk, filer) = (weak.located.chunk, &app.deps.filer);
     let mut buffer = ChunkBuffer::new(&app.writes.uploads);
     buffer.reserve(chunk.size as usize).await.map_err(buffer_failure)?;
-    let mut buffered = match read_verified(app, caller, weak.located.clone(), buffer).await {
+    let mut buffered = match read_verified(app, authority, weak.located.clone(), buffer).await {
         Ok(buffered) => buffered,
         Err(cause) => return Ok(Some(Unreadable { chunk: weak, cause })),
     };
@@ -60,7 +68,20 @@ async fn encrypt_chunk(
     let session = &filer.session().await?;
     let reference = append(&app.writes, chunk, &mut buffered).await?;
     commit_reference(&app.writes, reference, &mut buffered, |reference| async move {
-        filer.commit_with(token(caller), &session.ticket(), Action::ReplaceCopy(reference)).await
+        match authority {
+            Authority::Administrator(caller) => filer
+                .commit_with(token(&caller), &session.ticket(), Action::ReplaceCopy(reference))
+                .await
+                .map(drop),
+            Authority::Background(tenant) => {
+                let step = ConversionStep::Replace { tenant, chunk: reference };
+                let refused = || {
+                    let message = format!("the filer refused the encrypted copy of content {}", chunk.hash);
+                    Failure::new(ErrorCode::CopyGone, message)
+                };
+                filer.commit_conversion(step).await?.then_some(()).ok_or_else(refused)
+            }
+        }
     })
     .await?;
     Ok(None)
@@ -69,11 +90,11 @@ async fn encrypt_chunk(
 /// Reads a chunk and checks its hash, because the new copy replaces the only one for all the tenant's files.
 async fn read_verified(
     app: &App,
-    caller: &Authenticated,
+    authority: Authority,
     located: LocatedChunk,
     mut buffer: ChunkBuffer,
 ) -> Result<BufferedChunk, Failure> {
-    let (chunk, downloader) = (located.chunk, ScannedCopy(*caller));
+    let (chunk, downloader) = (located.chunk, ScannedCopy(authority));
     let file = FileRef { path: String::new(), content_hash: None, manifest: None, is_hinted: false };
     let mut reader =
         Reader::new(&app.reads, &downloader, &file, ChunkSlice { located, start: 0, end: chunk.size });
@@ -91,7 +112,7 @@ async fn read_verified(
 
 /// Reads only the copy that the scan named. Many files cannot be looked up by path, and the grace period keeps a copy that
 /// has just been moved or released.
-struct ScannedCopy(Authenticated);
+struct ScannedCopy(Authority);
 
 impl Downloader for ScannedCopy {
     async fn read_weight(&self, _: &ReadPath) -> u32 {
@@ -118,6 +139,10 @@ impl Downloader for ScannedCopy {
     }
 
     async fn report_damaged(&self, reads: &ReadPath, hash: ContentHash, copy: CopyId) -> Result<(), Failure> {
-        self.0.report_damaged(reads, hash, copy).await
+        match &self.0 {
+            Authority::Administrator(caller) => caller.report_damaged(reads, hash, copy).await,
+            // A report needs a token. The job shows the failure.
+            Authority::Background(_) => Ok(()),
+        }
     }
 }

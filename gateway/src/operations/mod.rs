@@ -8,6 +8,7 @@ pub(crate) mod abandon;
 pub(crate) mod archive;
 pub(crate) mod archive_format;
 pub(crate) mod backup;
+pub(crate) mod compaction;
 pub(crate) mod complete;
 pub(crate) mod compose;
 pub(crate) mod conversion;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hay_api as api;
-use hay_client::filer::conversion::{ConversionCursor, ConversionPage, ConversionQuery};
+use hay_client::filer::conversion::{Backlog, ConversionCursor, ConversionPage, ConversionQuery};
 use hay_client::filer::{Change, DirectoryPolicy, SetEncryption, TreeEncryption};
 use hay_common::encryption::Encryption;
 use hay_common::error::{ErrorCode, Failure};
@@ -22,7 +22,7 @@ use crate::message::reply::{HttpError, Reply};
 use crate::message::request::path::TreePath;
 use crate::message::request::query::Query;
 use crate::message::{json, reply};
-use crate::operations::conversion::{Unreadable, encrypt_chunks};
+use crate::operations::conversion::{Authority, Unreadable, encrypt_chunks};
 use crate::tasks::run_detached;
 
 pub(super) fn operations() -> Vec<Operation> {
@@ -47,7 +47,7 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::get("/api/nfs/encryption/status", "getEncryptionStatus", AccessLevel::Administrator)
             .handler(handler!(call => status(call.app, &call.caller)))
             .json_response::<api::EncryptionStatus>(200)
-            .summary("Returns the encryption policies of all tenants and shared namespaces, and the master keys in use."),
+            .summary("Returns the encryption policies of all tenants and shared namespaces, the master keys in use, and the plaintext that is left."),
         Operation::post("/api/nfs/encryption/rotate", "rotateMasterKey", AccessLevel::Administrator)
             .handler(handler!(call => rewrap(call.app, &call.caller)))
             .json_response::<api::MasterKeyRotation>(200)
@@ -129,7 +129,8 @@ async fn apply(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> R
         Vec::new()
     } else {
         let task_app = Arc::clone(app);
-        run_detached(&app.tasks, async move { encrypt_chunks(&task_app, &caller, page.chunks).await })
+        let authority = Authority::Administrator(caller);
+        run_detached(&app.tasks, async move { encrypt_chunks(&task_app, authority, page.chunks).await })
             .await??
     };
     let to_json = |unreadable: Unreadable| {
@@ -198,8 +199,20 @@ async fn status(app: &App, caller: &Authenticated) -> Result<Reply, HttpError> {
             .collect(),
         has_master_key: app.secrets.has_master_key(),
         retired_secrets: found.retired_secrets,
+        remaining: backlog_json(app.deps.filer.conversion_backlog().await?),
     };
     Ok(reply::json(StatusCode::OK, &body))
+}
+
+fn backlog_json(backlog: Backlog) -> api::RemainingPlaintext {
+    let mut json = api::RemainingPlaintext::default();
+    json.pending = backlog.pending;
+    json.awaiting_deletion = backlog.awaiting_deletion;
+    json.held_by_others = backlog.held_by_others;
+    json.volumes = backlog.volumes;
+    json.in_metadata = backlog.has_metadata_residue;
+    json.more = backlog.more;
+    json
 }
 
 async fn rewrap(app: &App, caller: &Authenticated) -> Result<Reply, HttpError> {

@@ -140,6 +140,7 @@ async fn check_write(Call { app, caller, request, .. }: Call<'_>) -> Result<Repl
     let mut result = api::WriteCheckResult::default();
     result.spare_bytes = prospect.spare_bytes;
     result.keeps_versions = prospect.keeps_versions;
+    result.encryption = prospect.encryption;
     Ok(reply::json(StatusCode::OK, &result))
 }
 

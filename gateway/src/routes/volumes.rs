@@ -12,7 +12,6 @@ use hay_common::ids::VolumeId;
 use hay_common::limits::VOLUMES_PER_CREATE_MAX;
 use hay_common::maintenance::AdoptionMode;
 use hay_common::model::{SizeClass, VolumeState};
-use hay_common::tiers::COMPACTION_TARGET;
 use http::StatusCode;
 
 use super::admin::{find_volume, volume_id};
@@ -23,6 +22,7 @@ use crate::message::reply;
 use crate::message::reply::cluster::volume_json;
 use crate::message::reply::{HttpError, Reply};
 use crate::message::request::query::Query;
+use crate::operations::compaction::compact_by_move;
 
 pub(super) fn operations() -> Vec<Operation> {
     let class = "The size class: `small` (contents up to 256 KiB) or `large`.";
@@ -197,18 +197,6 @@ pub(super) async fn maintenance(
     let replicas = volume.members.iter().filter(|member| !member.filling);
     let servers = join_all(replicas.map(|member| query_replica(app, member, id, job, status_only))).await;
     Ok(reply::json(StatusCode::OK, &api::VolumeMaintenance { volume: id, servers }))
-}
-
-/// Has the masters move a volume with garbage out of the bucket or its shards. Returns false for other volumes.
-async fn compact_by_move(app: &Arc<App>, volume: &VolumeInfo) -> Result<bool, Failure> {
-    if !volume.is_cold_or_coded() || volume.garbage_bytes == 0 {
-        return Ok(false);
-    }
-    match app.deps.master.move_volume(volume.id, COMPACTION_TARGET, false).await {
-        // The volume is on ordinary disks of the cold tier.
-        Err(failure) if failure.code == ErrorCode::InvalidArgument => Ok(false),
-        started => started.map(|_| true),
-    }
 }
 
 fn check_can_start(volume: &VolumeInfo, job: VolumeJob) -> Result<(), Failure> {

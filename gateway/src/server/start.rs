@@ -13,6 +13,8 @@ use super::accept::Listeners;
 use super::tls::Acceptor;
 use crate::config::{GatewayConfig, GatewayDeps, S3Config};
 use crate::jobs::backup_schedule::ScheduledBackups;
+use crate::jobs::encryption::BackgroundEncryption;
+use crate::jobs::plaintext_removal::PlaintextRemoval;
 use crate::memory::spill::SpillDir;
 use crate::{app, jobs, routes, server};
 
@@ -182,8 +184,17 @@ pub(crate) async fn run_background_jobs(app: Arc<app::App>, shutdown: Cancellati
             None => std::future::pending().await,
         }
     };
-    // The job stops when this function drops it.
+    // The jobs stop when this function drops it.
     let (_running, stop) = tokio::sync::watch::channel(false);
+    let stop_conversion = stop.clone();
+    let conversion = async {
+        if !app.secrets.has_master_key() {
+            return std::future::pending().await;
+        }
+        let encryption = app.jobs.run(BackgroundEncryption::new(Arc::clone(&app)), stop_conversion.clone());
+        let removal = app.jobs.run(PlaintextRemoval::new(Arc::clone(&app)), stop_conversion);
+        tokio::join!(encryption, removal);
+    };
     let backups = async {
         match app.config.backups {
             Some(schedule) => app.jobs.run(ScheduledBackups::new(Arc::clone(&app), schedule), stop).await,
@@ -193,6 +204,7 @@ pub(crate) async fn run_background_jobs(app: Arc<app::App>, shutdown: Cancellati
     tokio::select! {
         () = shutdown.cancelled() => {}
         () = backups => {}
+        () = conversion => {}
         () = certificate_reload => {}
         () = upkeep => {}
         () = app.traffic.monitor(&app.deps.filer) => {}

@@ -112,10 +112,7 @@ fn describe(report: &Report) -> String {
     let leftovers = [
         (state.exempt, "files skipped, because their policy is `none`"),
         (state.held_by_others, "files with data that another tenant also stores; encrypt its files too"),
-        (
-            state.awaiting_deletion,
-            "files whose old data stays on disk until garbage collection and compaction",
-        ),
+        (state.awaiting_deletion, "files whose old data is yet to be erased; see `hay encryption status`"),
         (state.open_uploads, "open uploads not examined; abort those that are older than the policy"),
         (state.links, "links and shared namespaces not followed; encrypt their targets separately"),
     ];

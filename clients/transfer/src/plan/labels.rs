@@ -46,7 +46,11 @@ impl Reported {
 
     /// Whether the gaps of a copy depend on what the target reports.
     pub fn needs_check(&self) -> bool {
-        self.has_labels() || self.file().is_some_and(|file| file.encryption != Encryption::None)
+        self.has_labels() || self.is_encrypted()
+    }
+
+    pub fn is_encrypted(&self) -> bool {
+        self.file().is_some_and(|file| file.encryption != Encryption::None)
     }
 }
 

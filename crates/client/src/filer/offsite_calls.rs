@@ -13,7 +13,7 @@ use hay_metadata::query::{MetadataQuery, MetadataReply};
 use super::FilerClient;
 
 /// The gateway makes these calls on its own authority.
-const NO_CALLER: Caller = Caller::new(TokenHash([0; 32]), None);
+pub(super) const NO_CALLER: Caller = Caller::new(TokenHash([0; 32]), None);
 
 fn invalid_reply() -> Failure {
     Failure::new(ErrorCode::Unavailable, "the filer's reply about the off-site copy is invalid; try again")

@@ -170,6 +170,13 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
         Op::Meter(request) => charging::apply(context, request),
         Op::KeyMaintenance(result) => encryption::apply_key_maintenance(context, result),
         Op::ReencryptSecrets(secrets) => tenants::store_reencrypted(context, secrets),
+        Op::Conversion(step) => {
+            let is_applied = run_or_rollback(context, |c| conversion::background::apply(c, step))?.is_ok();
+            if !is_applied {
+                conversion::background::collect_refused(context, step)?;
+            }
+            Ok(Reply::Progress { done: is_applied.into(), more: false })
+        }
         Op::RecordKeyUses(uses) => tenants::key_state::record_uses(context, uses),
         Op::CountQuota { tenant, rows } => directory_quotas::count(context, *tenant, *rows),
         Op::DedupLeaf { tenant, manifest } => leaves::dedup_leaf(context, *tenant, *manifest),

@@ -14,7 +14,7 @@ use crate::schema::keys::{self, Family, Key};
 use crate::schema::leaves::Part;
 use crate::schema::refused::refused_uploads_key;
 use crate::schema::values::{ManifestRow, ManifestState, Row};
-use crate::tree::{delete, event_rules, feed, mirror_fences, saved};
+use crate::tree::{delete, event_rules, feed, mirror_fences, pending_encryption, saved};
 
 /// Releases a batch of the chunk references of manifests that no file uses any more.
 pub(crate) fn drain(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
@@ -189,6 +189,9 @@ pub(crate) fn clear_tenants(context: &mut Context<'_, '_>) -> Result<Reply, Rows
     }
     if done == 0 {
         done = directory_quota::clear(context, tenant, DELETE_BATCH_MAX)?;
+    }
+    if done == 0 {
+        done = pending_encryption::clear(context, tenant, DELETE_BATCH_MAX)?;
     }
     if done == 0 {
         done = uploads::clear(context, tenant, DELETE_BATCH_MAX)?;

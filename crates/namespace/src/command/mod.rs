@@ -18,6 +18,7 @@ use hay_common::ids::{
     BackupId, ContentHash, CopyId, EntryId, KeyId, ManifestId, PrincipalId, SessionId, TenantId,
 };
 use hay_common::model::{Copy, Md5};
+use hay_metadata::conversion::ConversionStep;
 use hay_metadata::keys::KeyUse;
 use hay_metadata::labels::NewLabels;
 use hay_metadata::leases::WriteOptions;
@@ -246,6 +247,8 @@ pub enum Op {
     Reinstate { tenant: TenantId, hash: ContentHash, spare: CopyId, current: CopyId },
     /// A native command of this run of a mirror. See [`crate::schema::mirror_fences::SINCE`].
     FromMirror(u64, Box<Op>),
+    /// Stores a result of the background encryption. See [`crate::schema::conversion::SINCE`].
+    Conversion(ConversionStep),
 }
 
 /// What the gateway knows about a native command besides its action.

@@ -12,6 +12,7 @@ use hay_common::ids::{ContentHash, CopyId, NeedleKey, VolumeId};
 use hay_common::model::{CopyState, Location};
 
 use crate::command::{Context, MarkedCopy, Reply};
+use crate::contents::encryption::residue;
 use crate::contents::staged::{remove_copy, remove_if_staged};
 use crate::contents::{backup, references, shipping};
 use crate::rows::log_state::log_time;
@@ -114,6 +115,7 @@ pub(crate) fn remove_copies(
     copies: &[MarkedCopy],
 ) -> Result<Reply, RowsError> {
     let mut done = 0;
+    let may_leave_residue = residue::is_following(context)?;
     for MarkedCopy { hash, copy, volume, cookie } in copies {
         let key = keys::copy(hash, *copy);
         let Some(row) = context.read::<CopyRow>(&key)? else { continue };
@@ -125,6 +127,9 @@ pub(crate) fn remove_copies(
         context.batch.remove(merge_queue(hash, *copy));
         remove_copy(context, hash, &row.copy)?;
         count_collected(context, &row)?;
+        if may_leave_residue {
+            residue::on_collected(context, hash, &row.copy, *volume)?;
+        }
         done += 1;
     }
     Ok(Reply::Progress { done, more: false })

@@ -156,6 +156,7 @@ fn release_replaced(
     new: &Copy,
 ) -> Result<(), RowsError> {
     context.batch.remove(keys::copy_tenant(old.id, tenant));
+    encryption::residue::on_replaced(context, hash, old, new.codec.encryption())?;
     if old.codec.encryption() == Encryption::Tenant {
         encryption::update_dependency(context, tenant, hash, new)?;
     }

@@ -157,6 +157,12 @@ pub enum Family {
     ImportedKey = 0x73,
     /// {secret}{tenant}{hash} → empty: the tenant depends on another's secret for this content.
     SecretDependency = 0x76,
+    /// {tenant}{kind}{directory path, hash or manifest} → what waits to be encrypted: see [`super::conversion`].
+    PendingEncryption = 0x77,
+    /// {hash}{copy} → empty: a copy that an encrypted one has replaced.
+    WeakCopy = 0x78,
+    /// {site} → deleted weak copies that wait for a compaction.
+    Residue = 0x79,
 
     // ---- resumable uploads: see [`super::uploads`] ----
     /// {tenant}{principal}{upload} → an upload in progress. Its chunks are stored under `Refs`.

@@ -5,6 +5,7 @@ mod audit;
 mod backups;
 pub mod charging;
 pub mod chunking;
+pub mod conversion;
 pub mod copies;
 pub mod credentials;
 pub mod declarations;

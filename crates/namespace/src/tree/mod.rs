@@ -13,6 +13,7 @@ pub mod labels;
 pub(crate) mod linked_files;
 pub mod lost_files;
 pub(crate) mod mirror_fences;
+pub(crate) mod pending_encryption;
 pub mod pending_renames;
 pub(crate) mod put;
 pub(crate) mod rename;

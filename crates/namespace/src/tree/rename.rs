@@ -25,6 +25,7 @@ use crate::tree::directory::{
 };
 use crate::tree::feed::append_events;
 use crate::tree::follow::check_no_link;
+use crate::tree::pending_encryption;
 use crate::tree::pending_renames::{check_name_available, check_subtree_available, pending};
 use crate::tree::save_by_rename::save_by_rename;
 use crate::tree::saved::{moves, trash};
@@ -75,6 +76,7 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
     let replaced = old_file.is_some() || remove_target(context, tenant, to, request.replace)?;
     let missing_directories = missing_parents(context.batch, tenant, to)?;
     make_parents(context, tenant, &missing_directories, request.directory_seed)?;
+    pending_encryption::add_file(context, tenant, to.as_str(), existing.content)?;
     if writes_file {
         return Ok(Answer::Renamed {
             id: save_by_rename(context, tenant, request, existing, old_file)?,
@@ -101,6 +103,9 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
     encryption::on_rename(context, tenant, from.as_str(), to.as_str())?;
     chunking::on_rename(context, tenant, from.as_str(), to.as_str())?;
     buckets::on_rename(context, tenant, from, to, existing.id)?;
+    if from.is_directory() {
+        pending_encryption::add_directory(context, tenant, from.as_str(), to.as_str())?;
+    }
     moves::on_rename(context, tenant, existing.id, to.as_str())?;
     let batch_size = (request.batch_size as usize).clamp(1, RENAME_BATCH_ENTRIES_MAX);
     let range = match from.is_directory() {
@@ -134,7 +139,7 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
     Ok(Answer::Renamed { id: existing.id, replaced })
 }
 
-/// A rename moves no data, so it cannot encrypt any.
+/// A rename moves no data, so its files are encrypted only later.
 fn check_encryption(context: &Context<'_, '_>, tenant: TenantId, request: &Rename) -> OpResult<()> {
     let mode = |path: &str| encryption::required_mode(context.batch, tenant, Some(path));
     if context.options.requires_encryption && mode(&request.to)? > mode(&request.from)? {

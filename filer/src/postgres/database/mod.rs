@@ -20,6 +20,7 @@ use hay_common::limits::PROPOSAL_TIMEOUT;
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
 use hay_fair::FairPool;
+use hay_metadata::conversion::ConversionStep;
 use hay_namespace::command::{
     Action, ClientCommand, CrossTenantRead, LossChange, Op, Proposal, Reply, TokenHash, client_command,
 };
@@ -206,6 +207,7 @@ impl Postgres {
                 | Op::RecordLinkReads { .. }
                 | Op::RecordReads { .. }
                 | Op::KeyMaintenance(_)
+                | Op::Conversion(_)
                 | Op::RefreshHints { .. }
         );
         // Any filer serves `hay fsck --cluster`.
@@ -234,6 +236,8 @@ impl Postgres {
             | Op::ExpireFeed { tenant, .. }
             | Op::RefreshHints { tenant, .. } => Some(*tenant),
             Op::Lifecycle(expiry) => Some(expiry.tenant),
+            Op::Conversion(ConversionStep::Replace { tenant, .. }) => Some(*tenant),
+            Op::Conversion(ConversionStep::Encrypted(pending)) => Some(pending.tenant),
             _ => None,
         };
         let lock_mode = self.lock_mode(&proposal, tenant);

@@ -76,6 +76,7 @@ impl Postgres {
             | Op::Unpin { .. }
             | Op::Merge(_)
             | Op::Reinstate { .. }
+            | Op::Conversion(_)
             | Op::UpdateMergeQueue { .. }
             | Op::SaveCursor { .. }
             | Op::Meter(_)

@@ -243,6 +243,9 @@ impl Core {
                     .await
                     .map(MetadataReply::Conversion)
             }
+            MetadataQuery::BackgroundConversion(request) => {
+                Box::pin(self.background_conversion(request)).await.map(MetadataReply::BackgroundConversion)
+            }
             MetadataQuery::ReportKeyUses(uses) => self.record_key_uses(uses).await,
             MetadataQuery::ReportForwarding => self.note_forwarding().await,
             MetadataQuery::BucketBehindProxy => self.bucket_behind_proxy(caller).await,

@@ -4,6 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod audit;
 pub(crate) mod buckets;
 pub(crate) mod charging;
+pub(crate) mod conversion;
 pub(crate) mod cross_tenant;
 pub(crate) mod encryption;
 pub(crate) mod feed;

@@ -5,6 +5,7 @@ pub(crate) mod audit;
 pub(crate) mod backup_export;
 pub(crate) mod bucket_sizes;
 pub(crate) mod command_gate;
+pub(crate) mod conversion;
 pub(crate) mod feed_waiters;
 pub(crate) mod free_space;
 pub(crate) mod gc_status;

@@ -1,9 +1,11 @@
 //! Gives a copy the labels of its source, and finds out what it lacks.
 
-use hay_api::Labels;
+use hay_api::{Labels, WriteCheckRequest};
 use hay_common::error::ErrorCode;
 use hay_common::ids::ContentHash;
+use hay_common::shell;
 use hay_http_client::ApiError;
+use hay_transfer_types::{Error, ErrorKind};
 
 use super::stores::{Attempt, CopyError};
 use crate::plan::labels::{Gaps, Reported};
@@ -21,6 +23,25 @@ pub(super) async fn read(attempt: Attempt<'_>) -> Result<Reported, CopyError> {
     stores.source.labels(&file.from, file.size).await.map_err(CopyError::of_source)
 }
 
+/// Fails unless a policy of the target encrypts the copy, or allows plaintext there.
+async fn refuse_plaintext(attempt: Attempt<'_>) -> Result<(), CopyError> {
+    let Attempt { stores, file, .. } = attempt;
+    let target = &stores.target.client;
+    let request = WriteCheckRequest { path: file.to.absolute(), ..Default::default() };
+    let prospect =
+        target.with_retries(|| target.check_write(&request)).await.map_err(CopyError::of_target)?;
+    if prospect.encryption.is_some() {
+        return Ok(());
+    }
+    let directory = request.path.rsplit_once('/').map_or("", |(directory, _)| directory);
+    let message = format!(
+        "the file is encrypted, and its copy would not be; in this store, run `hay encryption set {} tenant`, or set \
+         `none` to allow plaintext",
+        shell::word(&format!("{directory}/"))
+    );
+    Err(CopyError::Target(Error::new(ErrorKind::UnsafeTarget, message)))
+}
+
 impl SourceLabels {
     /// `etag` is that of the version that is copied. If `reported` describes another one, the labels must be the same
     /// in a second read, so that appends do not interrupt a copy.
@@ -32,10 +53,15 @@ impl SourceLabels {
         let Attempt { stores, file, .. } = attempt;
         if reported != Reported::Unsupported && reported.etag() != Some(etag) {
             let later = read(attempt).await?;
-            if later.etag() != Some(etag) && later.labels() != reported.labels() {
+            // A file that has gone does not show whether it was encrypted.
+            if later == Reported::Absent || later.etag() != Some(etag) && later.labels() != reported.labels()
+            {
                 return Err(CopyError::of_source(ApiError::Changed { path: file.from.display() }));
             }
             reported = later;
+        }
+        if reported.is_encrypted() {
+            refuse_plaintext(attempt).await?;
         }
         // A file that is written again with the same data can keep its old labels, unless the write states none.
         let may_keep_old = !file.unless_equal && file.base.as_ref() == Some(&file.to);

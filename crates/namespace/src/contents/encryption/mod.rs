@@ -22,6 +22,7 @@ use crate::contents::{policy, reuse};
 use crate::limits::ENCRYPTION_POLICIES_MAX;
 use crate::rows::log_state::active_version;
 use crate::rows::{OpResult, Order, Rows, RowsError, entry_at, first, read, refuse};
+use crate::schema::conversion;
 use crate::schema::encryption::{
     DomainKeyRow, EncryptionRow, ImportedKeyRow, domain_key, encryption, imported_key,
 };
@@ -30,7 +31,9 @@ use crate::schema::policy::nearest;
 use crate::schema::values::{Answer, TenantRow, TokenRow};
 
 pub mod check;
+mod moves;
 pub mod query;
+pub(crate) mod residue;
 mod secrets;
 
 pub use secrets::{KeyMaintenance, RewrappedContentKey, RewrappedSecret};
@@ -88,6 +91,17 @@ pub(crate) fn required_mode(
         Some(path) if row.key.is_some() && keeps_sse(rows, tenant, path)? => Ok(Encryption::Tenant),
         _ => policy_mode(rows, tenant, path),
     }
+}
+
+/// Like [`required_mode`], but tells a policy of `none`, by which an administrator allows plaintext, from no policy.
+pub(crate) fn stated_mode(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    path: &str,
+) -> Result<Option<Encryption>, RowsError> {
+    let Some(row) = tree_row(rows, tenant)? else { return Ok(None) };
+    let mode = required_mode(rows, tenant, Some(path))?;
+    Ok((mode > Encryption::None || nearest(&row.directories, path).is_some()).then_some(mode))
 }
 
 /// Whether a native write to `path` inherits SSE-S3 from the file there. Unlike an S3 client, it cannot ask.
@@ -240,7 +254,12 @@ pub(crate) fn set(
     let Some(mut row) = context.read::<TenantRow>(&keys::tenant(tenant))? else {
         return refuse(ErrorCode::NotFound, format!("tenant {tenant} not found"));
     };
-    let path = policy::check_directory(context, auth, tenant, &request.path)?;
+    let existing = tree_row(context.batch, tenant)?.unwrap_or_default().directories;
+    let path = request.path.as_str();
+    // A policy that has outlasted its directory can still be changed or removed.
+    if context.version < conversion::SINCE || existing.iter().all(|policy| policy.path != path) {
+        policy::check_directory(context, auth, tenant, path)?;
+    }
     if let Some(owner) = secret_owner(tenant, request.encryption.unwrap_or_default()) {
         secrets::ensure_secret(context, owner, request.key.as_ref())?;
     }
@@ -256,30 +275,41 @@ pub(crate) fn set(
     Ok(Answer::Done)
 }
 
-/// Moves the policies of a renamed directory to its new path.
+/// Gives the new path of a renamed directory its policies.
 pub(crate) fn on_rename(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     from: &str,
     to: &str,
-) -> Result<(), RowsError> {
+) -> OpResult<()> {
     let Some(mut row) = tree_row(context.batch, tenant)?.filter(|_| from.ends_with('/')) else {
         return Ok(());
     };
-    if policy::on_rename(&mut row.directories, from, to) {
-        context.batch.put(encryption(Some(tenant)), &row);
+    if !row.directories.iter().any(|policy| policy.path.starts_with(from)) {
+        return Ok(());
     }
+    if context.version < conversion::SINCE {
+        policy::on_rename(&mut row.directories, from, to);
+    } else {
+        row.directories = moves::after_rename(&row.directories, from, to)?;
+    }
+    context.batch.put(encryption(Some(tenant)), &row);
     Ok(())
 }
 
-/// Removes the policies of deleted directories.
+/// Removes the exemptions of deleted directories. Policies that encrypt stay, for a later directory at their path.
 pub(crate) fn on_delete(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     deleted: &[Vec<u8>],
 ) -> Result<(), RowsError> {
     let Some(mut row) = tree_row(context.batch, tenant)? else { return Ok(()) };
-    if policy::on_delete(&mut row.directories, deleted) {
+    let count_before = row.directories.len();
+    row.directories.retain(|policy| {
+        let outlasts = context.version >= conversion::SINCE && policy.value > Encryption::None;
+        outlasts || deleted.iter().all(|deleted| deleted != policy.path.as_bytes())
+    });
+    if row.directories.len() < count_before {
         context.batch.put(encryption(Some(tenant)), &row);
     }
     Ok(())

@@ -49,7 +49,8 @@ pub fn check_write(rows: &dyn Rows, caller: Caller, check: &WriteCheck) -> OpRes
     let has_spare = quota::fits(rows, tenant, with_spare, SPARE_OBJECTS)?
         && unless_refused(directory_quota::admit(&tree, tenant, &check.path, None, Some(with_spare)))?
             .is_some();
-    Ok(WriteProspect { spare_bytes: if has_spare { SPARE_BYTES } else { 0 }, keeps_versions })
+    let encryption = encryption::stated_mode(&tree, tenant, &check.path)?;
+    Ok(WriteProspect { spare_bytes: if has_spare { SPARE_BYTES } else { 0 }, keeps_versions, encryption })
 }
 
 /// Checks that a delta fits the quotas on bytes.

@@ -18,7 +18,7 @@ use crate::schema::offsite::{
 use crate::schema::values::{CopyRow, Counters, GcCountersRow, LogTimeRow, RestoredRow, Row, STATE_VERSION};
 
 /// These rows describe the lost store's log, gateways, volumes or key file.
-const OMITTED: [Family; 13] = [
+const OMITTED: [Family; 15] = [
     Family::Applied,
     Family::Session,
     Family::SessionExpiry,
@@ -29,6 +29,8 @@ const OMITTED: [Family; 13] = [
     Family::VolumeLoss,
     Family::VolumeFence,
     Family::MergeQueue,
+    Family::WeakCopy,
+    Family::Residue,
     Family::ShipQueue,
     Family::FetchQueue,
     Family::SavedKey,

@@ -35,6 +35,7 @@ use crate::schema::values::{
     Answer, Attribute, Content, EntryRow, ManifestRow, ManifestState, Row, TokenRow,
 };
 use crate::tree::directory::{check_unused_name, make_directory};
+use crate::tree::pending_encryption;
 use crate::tree::put;
 use crate::tree::saved::addressed_entry;
 use crate::tree::versioning::native::import_attributes;
@@ -482,6 +483,7 @@ fn import_file(
     attributes.extend(object);
     attributes.extend(source_share.map(Attribute::Imported));
     put::write_entry(context, auth.tenant, &request, target, content, attributes, &usage_before)?;
+    pending_encryption::add_file(context, auth.tenant, &request.path, content)?;
     step.import.totals.files += 1;
     step.import.totals.bytes += content.size();
     Ok(true)

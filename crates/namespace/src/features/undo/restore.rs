@@ -29,6 +29,7 @@ use crate::schema::saved::{self, SetRow};
 use crate::schema::values::{Attribute, Content, EntryRow, UsageRow};
 use crate::tree::directory::{make_parents, missing_parents, track_path_size};
 use crate::tree::lost_files::{affecting_files, may_be_lost};
+use crate::tree::pending_encryption;
 use crate::tree::pending_renames::check_name_available;
 use crate::tree::put::{EntryWrite, store_entry};
 use crate::tree::saved::{
@@ -318,6 +319,7 @@ impl Run<'_> {
             }
             _ => self.write_file(context, to, entry, existing)?,
         }
+        pending_encryption::add_file(context, tenant, to, content)?;
         self.progress.totals = self.progress.totals.plus(totals);
         Ok(())
     }

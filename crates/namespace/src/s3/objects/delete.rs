@@ -17,6 +17,7 @@ use crate::tree::arrival;
 use crate::tree::directory::track_path_size;
 use crate::tree::feed::{append_changes, append_events, append_object_event};
 use crate::tree::linked_files;
+use crate::tree::pending_encryption;
 use crate::tree::saved::trash;
 use crate::tree::versioning::history::{self, Version, find_version};
 use crate::tree::versioning::lock;
@@ -204,6 +205,7 @@ fn uncover(
         track_path_size(context, tenant, path)?;
     }
     arrival::stamp(context, tenant, &mut entry)?;
+    pending_encryption::add_file(context, tenant, path, entry.content)?;
     context.batch.put(keys::entry(tenant, path.as_bytes()), &entry);
     linked_files::on_uncovered(context, tenant, path, &entry)?;
     let change = FileSummary::of(&entry.content).map(|file| TreeChange::Put {

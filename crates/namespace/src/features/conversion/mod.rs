@@ -4,6 +4,8 @@
 //! again, and a command points the tenant's reference at the new copy. No entry is written, so the files keep all their
 //! metadata, and a concurrent write cannot be lost.
 
+pub mod background;
+
 use std::ops::Range;
 
 use hay_common::encryption::Encryption;
@@ -44,17 +46,21 @@ pub(crate) fn replace_copy(
     chunk_ref: &ChunkRef,
 ) -> OpResult<Answer> {
     require_administrator(auth)?;
+    replace_in_tree(context, auth.tenant, chunk_ref).map(|()| Answer::Done)
+}
+
+fn replace_in_tree(context: &mut Context<'_, '_>, tenant: TenantId, chunk_ref: &ChunkRef) -> OpResult<()> {
     let Some(new_copy) = chunk_ref.new_copy.filter(|copy| copy.codec.encryption() != Encryption::None) else {
         return refuse(ErrorCode::InvalidArgument, "a copy can only be replaced with an encrypted one");
     };
-    let (tenant, hash) = (auth.tenant, &chunk_ref.chunk.hash);
+    let hash = &chunk_ref.chunk.hash;
     if context.exists(&keys::content_ref(tenant, hash))? {
         references::add_reference_with_mode(context, tenant, chunk_ref, new_copy.codec.encryption())?;
         references::release(context, tenant, hash)?;
     } else {
         references::queue_unused(context, chunk_ref, context.log_ms)?;
     }
-    Ok(Answer::Done)
+    Ok(encryption::residue::follow_unused(context, hash, new_copy.codec.encryption())?)
 }
 
 /// Returns a page of the scan of a directory.
@@ -69,23 +75,7 @@ pub fn scan(rows: &dyn Rows, caller: Caller, query: &ConversionQuery) -> OpResul
     if entry_at(&tree, tenant, directory)?.is_none() {
         return refuse(ErrorCode::NotFound, format!("directory {directory:?} not found"));
     }
-    let mut scan = Scan {
-        rows: &tree,
-        tenant,
-        directory,
-        from: query.from.as_ref(),
-        budget: CONVERSION_LOOKUPS_MAX,
-        last_policy: None,
-        page: ConversionPage::default(),
-    };
-    // The families are in key order, so one key suffices as the cursor. A file that becomes a version or is saved during
-    // the scan moves to a later family, and is still found.
-    scan.files()?;
-    scan.resumable_uploads()?;
-    scan.versions()?;
-    scan.multipart_uploads()?;
-    scan.saved_sets()?;
-    Ok(scan.page)
+    Scan::new(&tree, tenant, directory, query.from.as_ref()).of_directory()
 }
 
 /// A file, a version or a saved entry below the directory.
@@ -115,7 +105,34 @@ fn parent_of(path: &str) -> &str {
     directories_in(path).last().unwrap_or_default()
 }
 
-impl Scan<'_> {
+impl<'s> Scan<'s> {
+    fn new(
+        rows: &'s dyn Rows,
+        tenant: TenantId,
+        directory: &'s str,
+        from: Option<&'s ConversionCursor>,
+    ) -> Self {
+        let (budget, page) = (CONVERSION_LOOKUPS_MAX, ConversionPage::default());
+        Self { rows, tenant, directory, from, budget, last_policy: None, page }
+    }
+
+    fn of_directory(mut self) -> OpResult<ConversionPage> {
+        // The families are in key order, so one key suffices as the cursor. A file that becomes a version or is saved
+        // during the scan moves to a later family, and is still found.
+        self.files()?;
+        self.resumable_uploads()?;
+        self.versions()?;
+        self.multipart_uploads()?;
+        self.saved_sets()?;
+        Ok(self.page)
+    }
+
+    /// Examines one content, wherever its files are.
+    fn of_content(mut self, content: Content, mode: Encryption) -> OpResult<ConversionPage> {
+        self.examine_for(&Item { source: None, path: "", key: &[], content, parent: "" }, mode)?;
+        Ok(self.page)
+    }
+
     fn files(&mut self) -> OpResult<()> {
         self.each_row(keys::under(keys::entry(self.tenant, self.directory.as_bytes())), |scan, key, value| {
             let content = EntryRow::decode(value).map_err(RowsError::from)?.content;
@@ -274,6 +291,10 @@ impl Scan<'_> {
             return Ok(());
         }
         let required = self.policy_of(item.parent)?;
+        self.examine_for(item, required)
+    }
+
+    fn examine_for(&mut self, item: &Item<'_>, required: Encryption) -> OpResult<()> {
         let resumed = self.from.filter(|from| from.key == item.key);
         let mut findings = resumed.map(|from| from.findings).unwrap_or_default();
         let chunks = match item.content {
