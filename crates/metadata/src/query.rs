@@ -9,9 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::activity::{ActivityRow, ClusterActivity, Sender};
 use crate::buckets::{BucketSummaries, BucketsQuery, DirectoryQuota};
-use crate::conversion::{ConversionPage, ConversionQuery};
-use crate::declarations::{DeclarationPage, InitialKey};
 use crate::conversion::{BackgroundReply, BackgroundRequest, ConversionPage, ConversionQuery};
+use crate::declarations::{DeclarationPage, InitialKey};
 use crate::events::{TargetInfo, TreeRules};
 use crate::feed::{HistoryPage, HistoryQuery, NamedActor};
 use crate::keys::{KeyState, KeyUse};
