@@ -14,6 +14,7 @@ use hay_s3::headers::CopySourceName;
 use hay_s3::limits::CONDITION_BYTES_MAX;
 use hay_s3::operation::{ObjectSetting, Operation};
 use hay_s3::params::Params;
+use hay_s3::signature::url_lifetime_s;
 use http::{HeaderMap, Method};
 use percent_encoding::utf8_percent_encode;
 
@@ -99,7 +100,8 @@ impl S3Request {
             values.push((RequestContext::part_number(), number.to_string()));
         }
         if self.caller.is_presigned() {
-            values.push((RequestContext::presigned(), String::new()));
+            let lifetime_s = url_lifetime_s(&self.params, self.app.deps.clock.wall_ms());
+            values.push((RequestContext::presigned(), lifetime_s.map(|s| s.to_string()).unwrap_or_default()));
         }
         self.context = RequestContext { values, expected_owner };
         self.check_context_size()

@@ -58,7 +58,8 @@ impl RequestContext {
     /// sees it, because an object's tags come from the object.
     pub const FORM_UPLOAD: ConditionKey = ConditionKey::ExistingObjectTag(String::new());
 
-    /// Likewise, the key that marks a request with a presigned URL, for the audit log.
+    /// Likewise, the key that marks a request with a presigned URL, for the audit log. Its value is the least
+    /// lifetime of the URL in seconds, for the link policy, or empty for a form.
     pub fn presigned() -> ConditionKey {
         ConditionKey::ExistingObjectTag("presigned".to_owned())
     }

@@ -7,6 +7,7 @@ pub(crate) mod buckets;
 pub(crate) mod confinement;
 pub mod grant_list;
 pub(crate) mod invitation;
+pub(crate) mod link_policy;
 pub(crate) mod membership;
 pub mod permission_query;
 pub mod permissions;

@@ -9,6 +9,7 @@ use hay_common::ids::{PrincipalId, TenantId};
 use crate::access::authentication::{authenticate_signer, require_write};
 use crate::access::buckets::{self, Denials};
 use crate::access::invitation::{check_not_reserved, destination};
+use crate::access::link_policy;
 use crate::access::{audit, permissions};
 use crate::command::{
     Action, Audited, Bootstrap, Bootstrapped, ClientCommand, Context, Details, Op, Proposal, Reply,
@@ -468,8 +469,7 @@ fn activate_version(context: &mut Context<'_, '_>, version: u8) -> Result<Reply,
     if context.version < mirror_fences::SINCE && version >= mirror_fences::SINCE {
         mirror_fences::upgrade::convert_statements(context)?;
     }
-    if context.version < public_links::policy::DEFAULT_SINCE && version >= public_links::policy::DEFAULT_SINCE
-    {
+    if context.version < link_policy::DEFAULT_SINCE && version >= link_policy::DEFAULT_SINCE {
         public_links::policy_upgrade::apply_default(context)?;
     }
     if context.version < FILES_SINCE && version >= FILES_SINCE {

@@ -52,6 +52,18 @@ pub struct Claim {
     signature: Vec<u8>,
 }
 
+/// The least lifetime of a valid presigned URL, in seconds: its age, or for version 2, which has no signing time, the
+/// time that remains.
+pub fn url_lifetime_s(params: &Params, now_ms: u64) -> Option<u64> {
+    let now_s = now_ms / 1_000;
+    if params.has("X-Amz-Signature") {
+        let signed_ms = v4::parse_timestamp(params.get("X-Amz-Date")?)?;
+        return Some(now_s.saturating_sub(signed_ms / 1_000));
+    }
+    let expires_s: u64 = params.get("Expires")?.parse().ok()?;
+    Some(expires_s.saturating_sub(now_s))
+}
+
 impl Claim {
     /// Reads a request's signature, or returns `None` if it has none. The parameters of a presigned URL or a
     /// write that stand for headers are copied into the headers. `host_bucket` is the bucket of a virtual-host request.

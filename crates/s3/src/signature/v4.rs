@@ -267,7 +267,7 @@ fn split_credential<'a>(
 }
 
 /// Parses `20060102T150405Z` into Unix milliseconds.
-fn parse_timestamp(text: &str) -> Option<u64> {
+pub(super) fn parse_timestamp(text: &str) -> Option<u64> {
     let time = text.strip_suffix('Z').filter(|time| time.len() == 15 && time.get(8..9) == Some("T"))?;
     let time = jiff::tz::Offset::UTC.to_timestamp(time.parse().ok()?).ok()?;
     time.as_millisecond().try_into().ok()

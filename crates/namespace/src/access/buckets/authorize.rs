@@ -14,6 +14,7 @@ use super::scope::{Bucket, Route, is_granted};
 use super::snapshot::Placement;
 use crate::access::accounts::{find_tenant, is_user_key};
 use crate::access::invitation::check_not_reserved;
+use crate::access::link_policy;
 use crate::access::permissions::RequiredAccess;
 use crate::rows::log_state::active_version;
 use crate::rows::{OpResult, Refusal, Rows, RowsError, entry_at, read};
@@ -208,7 +209,7 @@ impl Bucket {
             return Ok(false);
         }
         let placement = self.placement(rows, action, key, object)?;
-        if placement == Placement::Denied {
+        if placement == Placement::Denied || self.exceeds_link_policy(rows, key)? {
             return Ok(false);
         }
         if !self.is_restricted() && self.policy.is_none() {
@@ -229,6 +230,14 @@ impl Bucket {
                 subject == Subject::New && decide(&Controls { policy: None, ..*controls }, &put, false);
             decide(controls, request, has_native_right || is_acl_writer)
         })?)
+    }
+
+    /// Whether the request has a presigned URL of another tenant that lasts longer than the link policy allows.
+    fn exceeds_link_policy(&self, rows: &dyn Rows, key: Option<&str>) -> Result<bool, RowsError> {
+        let Some(lifetime_s) = self.foreign_url_lifetime_s() else { return Ok(false) };
+        let path = self.unchecked_path(key.unwrap_or_default());
+        let max = link_policy::s3_lifetime_s_max(rows, &self.requester(), &path, self.now_ms(rows)?)?;
+        Ok(max.is_some_and(|max| lifetime_s > max))
     }
 
     /// Whether the policy denies an action explicitly, and the steps of pattern matching that this took.

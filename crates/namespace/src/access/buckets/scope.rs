@@ -10,8 +10,8 @@ use hay_common::error::Failure;
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
 use hay_common::limits::{S3_KEY_BYTES_MAX, STORED_PATH_BYTES_MAX};
 use hay_metadata::s3::{
-    ANONYMOUS, BucketRequest, ConditionKey, LifecycleRule, Policy, S3Code, SessionPolicy, VersionId,
-    Versioning, is_bucket_name,
+    ANONYMOUS, BucketRequest, ConditionKey, LifecycleRule, Policy, RequestContext, S3Code, SessionPolicy,
+    VersionId, Versioning, is_bucket_name,
 };
 use hay_metadata::undo::{Address, Source, split_bucket};
 
@@ -416,6 +416,16 @@ impl Bucket {
         self.route != Route::Own
     }
 
+    /// The least lifetime of the request's presigned URL, if it has one and the bucket is in another tree.
+    pub(super) fn foreign_url_lifetime_s(&self) -> Option<u64> {
+        if !self.is_foreign() {
+            return None;
+        }
+        let marker = RequestContext::presigned();
+        let (_, seconds) = self.values.iter().find(|(key, _)| *key == marker)?;
+        seconds.parse().ok()
+    }
+
     pub fn is_anonymous(&self) -> bool {
         self.route == Route::Anonymous
     }
@@ -453,6 +463,9 @@ impl Bucket {
         let advice = match self.route {
             Route::Link { is_writable: false } => {
                 "; it is a link, and read-only until a manager runs `hay link --accept`"
+            }
+            _ if self.foreign_url_lifetime_s().is_some() => {
+                "; the owner's link policy can limit a presigned URL to 15 minutes, so try a new, shorter one"
             }
             _ if self.caller.1.policy.is_some() => {
                 "; the key's policy must allow it too, see `hay key list --json`"

@@ -1,4 +1,4 @@
-//! The link policy of a tree, which limits the public links and presigned URLs to its files.
+//! Changes the link policy of a tree, and applies it to new public links and presigned URLs.
 //!
 //! A command checks the policy last. A path with a link must fail with `is_link` first, so that the gateway repeats
 //! the command under the policy of the target's tree.
@@ -8,30 +8,16 @@ use hay_common::ids::TenantId;
 use hay_common::units::format_duration;
 use hay_metadata::presigned::{LinkAllowance, LinkCreators, LinkPolicy, PresignedEvent};
 
-use super::unless_refused;
 use crate::access::accounts::tenant_not_found;
-use crate::access::authentication::require_write;
+use crate::access::link_policy::{allowance, load};
 use crate::access::membership::is_owner;
-use crate::access::permissions::{Requester, RequiredAccess};
+use crate::access::permissions::Requester;
 use crate::command::Context;
-use crate::limits::{LINK_CLOCK_SKEW_MAX, RESTRICTED_PRESIGNED_TTL_MAX};
-use crate::rows::log_state::active_version;
-use crate::rows::{OpResult, Rows, RowsError, read, refuse};
+use crate::limits::LINK_CLOCK_SKEW_MAX;
+use crate::rows::{OpResult, Rows, refuse};
 use crate::schema::keys;
 use crate::schema::public_links::link_policy;
 use crate::schema::values::{Answer, TokenRow};
-
-/// First state-machine version with [`LinkCreators::Default`].
-pub(crate) const DEFAULT_SINCE: u8 = 29;
-
-pub(super) fn load(rows: &dyn Rows, tree: TenantId) -> Result<LinkPolicy, RowsError> {
-    if let Some(policy) = read(rows, &link_policy(tree))? {
-        return Ok(policy);
-    }
-    let has_default = active_version(rows, u8::MAX)? >= DEFAULT_SINCE;
-    let creators = if has_default { LinkCreators::Default } else { LinkCreators::Viewers };
-    Ok(LinkPolicy { creators, lifetime_s_max: None })
-}
 
 /// Changes the given settings. The caller is known to act for its own tenant.
 pub(crate) fn set(
@@ -75,41 +61,6 @@ fn name_of(creators: LinkCreators) -> &'static str {
     }
 }
 
-/// Applies the policy of the addressed tree to a caller who can read `path`.
-pub(super) fn allowance(
-    rows: &dyn Rows,
-    requester: &Requester,
-    path: &str,
-    authorize: impl Fn(RequiredAccess<'_>) -> OpResult<()>,
-) -> OpResult<LinkAllowance> {
-    let auth = &requester.auth;
-    let policy = load(rows, auth.tenant)?;
-    let is_default_at_home =
-        policy.creators == LinkCreators::Default && is_of_owning_tenant(rows, requester)?;
-    // A read-only key is a viewer, whatever its holder may do.
-    let check = |need| unless_refused(require_write(auth).and_then(|()| authorize(need)));
-    let may_create = match policy.creators {
-        LinkCreators::Viewers => true,
-        LinkCreators::Editors => check(RequiredAccess::Write(path))?.is_some(),
-        LinkCreators::Default if is_default_at_home => check(RequiredAccess::Write(path))?.is_some(),
-        LinkCreators::Default | LinkCreators::Owners => check(RequiredAccess::Share(path))?.is_some(),
-        LinkCreators::Managers => check(RequiredAccess::Manage)?.is_some(),
-        LinkCreators::Nobody => false,
-    };
-    let is_restricted = !may_create && !is_default_at_home;
-    let restricted_s_max = is_restricted.then_some(RESTRICTED_PRESIGNED_TTL_MAX.as_secs());
-    let presigned_s_max = restricted_s_max.into_iter().chain(policy.lifetime_s_max).min();
-    Ok(LinkAllowance { policy, may_create, presigned_s_max })
-}
-
-/// Whether the caller's tenant has the tree, or owns the shared namespace. An administrator counts in every tree.
-fn is_of_owning_tenant(rows: &dyn Rows, requester: &Requester) -> Result<bool, RowsError> {
-    match requester.restricted_home {
-        Some(home) if requester.is_foreign() => is_owner(rows, requester.auth.tenant, home),
-        _ => Ok(true),
-    }
-}
-
 /// Refuses a new public link that the policy forbids.
 pub(super) fn check_link(
     context: &Context<'_, '_>,
@@ -149,7 +100,7 @@ fn allowance_for_new(
     url: &PresignedEvent,
 ) -> OpResult<LinkAllowance> {
     let rows: &dyn Rows = context.batch;
-    allowance(rows, creator, &url.path, |need| creator.authorize(rows, need, now_ms(context)))
+    Ok(allowance(rows, creator, &url.path, |need| creator.authorize(rows, need, now_ms(context)))?)
 }
 
 fn check_lifetime(

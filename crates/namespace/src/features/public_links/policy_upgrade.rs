@@ -1,7 +1,7 @@
 //! Gives the default creators to the link policies that only ever had their lifetime set.
 //!
-//! Before [`super::policy::DEFAULT_SINCE`], such a policy was stored with `viewers`, exactly like one whose owner chose
-//! them. Only the audit log tells the two apart. A policy whose record is not found gets the default, which is narrower.
+//! Earlier versions stored such a policy with `viewers`, exactly like one whose owner chose them. Only the audit log
+//! tells the two apart. A policy whose record is not found gets the default, which is narrower.
 
 use hay_common::audit::{Chain, Record, Stream};
 use hay_common::ids::TenantId;

@@ -13,7 +13,8 @@ use hay_metadata::presigned::{
 use hay_metadata::undo::Address;
 
 use super::binding::Standing;
-use super::{Authority, binding, namespaces, policy, unless_refused};
+use super::{Authority, binding, namespaces, unless_refused};
+use crate::access::link_policy;
 use crate::access::permissions::{Requester, RequiredAccess, identify};
 use crate::command::Caller;
 use crate::features::principals::credentials::check_sign_in;
@@ -75,7 +76,7 @@ fn terms_of(row: &PublicLinkRow, policy: LinkPolicy) -> LinkTerms {
 }
 
 fn current_allowance(rows: &dyn Rows, requester: &Requester, path: &str) -> OpResult<LinkAllowance> {
-    policy::allowance(rows, requester, path, |need| requester.authorize_now(rows, need))
+    Ok(link_policy::allowance(rows, requester, path, |need| requester.authorize_now(rows, need))?)
 }
 
 /// Applies the link policy of the tree that has `path` to the caller.
@@ -159,7 +160,7 @@ pub fn list(
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(ActorNames::for_reader(rows, row.tree, &authority.caller)?),
         };
-        terms.push((terms_of(&row, policy::load(rows, row.tree)?), row.binding));
+        terms.push((terms_of(&row, link_policy::load(rows, row.tree)?), row.binding));
         page.links.push(PublicLinkInfo {
             tree_prefix: tree_prefix(rows, row.tree, authority.caller.tenant)?,
             creator: names_in_tree.name(Actor::Foreign(row.home, row.creator))?,
@@ -211,7 +212,7 @@ pub(crate) fn active_terms(
 ) -> OpResult<Option<LinkTerms>> {
     let is_active = row.url.expires_ms > rows.clock_ms()
         && unless_refused(state(rows, row, idle_ms_max))? == Some(PublicLinkState::Active);
-    Ok(is_active.then_some(terms_of(row, policy::load(rows, row.tree)?)))
+    Ok(is_active.then_some(terms_of(row, link_policy::load(rows, row.tree)?)))
 }
 
 /// Fails if the creator has lost access, or the policy forbids the link.

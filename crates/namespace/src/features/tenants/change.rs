@@ -13,6 +13,7 @@ use hay_metadata::tenants::Quota;
 use super::{create, declarations, delete_tenant, imported, key_state, lifecycle, rate_limits, secrets};
 use crate::access::accounts::{existing_tenant, is_user_key, tenant_not_found};
 use crate::access::audit::{self, INACTIVE_MOUNTS_SINCE, attribute_to, in_permissions_stream, new_event};
+use crate::access::link_policy;
 use crate::command::{Context, TokenHash};
 use crate::contents::{chunking, distinct, encryption};
 use crate::features::leases::holders::end_revoked;
@@ -56,9 +57,7 @@ pub fn required_version(change: &Change) -> u8 {
         Change::SetRateLimits { .. } => rate_limits::SINCE,
         Change::SetQuotaCount { .. } => DISTINCT_QUOTA_SINCE,
         Change::AuditDirectory { .. } => audited::SINCE,
-        Change::SetLinkPolicy { creators: Some(LinkCreators::Default), .. } => {
-            public_links::policy::DEFAULT_SINCE
-        }
+        Change::SetLinkPolicy { creators: Some(LinkCreators::Default), .. } => link_policy::DEFAULT_SINCE,
         Change::SetLinkPolicy { .. } => TERMS_SINCE,
         Change::ImportKey { .. } | Change::CreateInitialBucket { .. } => imported::SINCE,
         Change::ReplaceSecret { .. } => imported::REPLACEMENT_SINCE,
