@@ -52,6 +52,7 @@ def server(new_server, tmp_path_factory):
 def tenant(server):
     """Each team has a bucket with the file `f`, which its group can read."""
     tenant = Tenant(server)
+    tenant.native("PUT", "public-link-policy", json={"creators": "viewers"})
     for team in TEAMS:
         tenant.file("PUT", f"{team}/f", data=team)
         tenant.admin("POST", "groups", json={"tenant": tenant.name, "name": f"idp-{team}"})

@@ -188,7 +188,7 @@ def test_s3_does_not_see_folders_that_stay_for_a_public_link(tenant, s3, bucket)
 
 
 def test_upload_link_is_bound_to_the_folder_that_it_creates(server, tenant):
-    public = create(tenant, "new/deep/f", method="upload")
+    public = create(tenant, "new/deep/f.txt", method="upload")
     assert use(server, public, "PUT").ok
     move(tenant, "new/", "old/")
     assert use(server, public, "PUT").status_code == 403

@@ -70,6 +70,7 @@ def test_policy_selects_the_creators_of_new_and_existing_links(server, tenant):
     for user, permission in zip(users, ("viewer", "editor", "owner"), strict=True):
         grant(tenant, f"user:{user.user}", permission)
     manager, reader = tenant.new_user("manager"), tenant.new_key(access="read")
+    set_policy(manager, creators="viewers")
     links = [(rank, key, create(key)) for rank, key in [(0, reader), *enumerate([*users, manager])]]
     for required, creators in reversed(
         list(enumerate(["viewers", "editors", "owners", "managers", "nobody"]))
@@ -113,7 +114,7 @@ def test_policy_of_the_tree_with_the_file_applies(server, tenant):
     tenant.native("POST", "namespaces", json={"path": shared, "members": [f"tenant:{partner.name}"]})
     partner.native("POST", f"namespaces/{name}/join")
     set_policy(partner, creators="nobody")
-    for root, path, method in ((tree, "alias/new", "upload"), (shared, shared, "download")):
+    for root, path, method in ((tree, "alias/new.txt", "upload"), (shared, shared, "download")):
         set_policy(tenant, root, max_lifetime=DAY)
         link = create(partner, path, method=method)
         assert seconds_left(link) <= DAY and may_create(partner, path)

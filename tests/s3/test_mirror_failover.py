@@ -302,7 +302,7 @@ def test_writes_that_began_before_the_fence_are_refused(pair):
     source.native("PUT", f"upload/{upload}/chunk/0", data=b"x")
     urls = [source.s3.generate_presigned_url("put_object", place)]
     for route in "presign", "public-links":
-        created = source.native("POST", route, json={"path": "/data/late", "method": "upload"})
+        created = source.native("POST", route, json={"path": "/data/late.bin", "method": "upload"})
         urls.append(urljoin(source.server.native_url, created.json()["url"]))
     partner = Tenant(source.server)
     pair.hay("permission", "grant", "/data", "--to", f"tenant:{partner.name}", "--permission", "editor")

@@ -47,6 +47,10 @@ def grant(tenant, to, permission="viewer"):
     tenant.native("POST", "permissions", json={"path": "/docs", "to": to, "permission": permission})
 
 
+def let_viewers_publish(tenant, path="/"):
+    tenant.native("PUT", "public-link-policy", params={"path": path}, json={"creators": "viewers"})
+
+
 def seconds_left(link):
     return datetime.fromisoformat(link["expires_at"]).timestamp() - time.time()
 
@@ -90,6 +94,7 @@ def test_creator_and_both_tenants_control_a_link_but_no_one_else(server, tenant)
     partner, outsider, user = Tenant(server), Tenant(server), tenant.new_user()
     path, reader = f"tenant:{tenant.name}/{FILE}", tenant.new_key(access="read")
     create(partner, path, 404)
+    let_viewers_publish(tenant)
     for to in (f"tenant:{partner.name}", f"tenant:{outsider.name}", f"user:{user.user}"):
         grant(tenant, to)
     partner.native("POST", "symlinks", json={"source": f"/{path}", "target": "/alias"})
@@ -114,6 +119,7 @@ def test_owner_of_a_namespace_revokes_the_link_of_a_member(server, tenant):
     root = f"shared/{name}/"
     tenant.native("POST", "namespaces", json={"path": root, "members": [f"tenant:{member.name}"]})
     member.native("POST", f"namespaces/{name}/join")
+    let_viewers_publish(tenant, root)
     link, own = create(member, root), create(tenant, root)
     assert (link["path"], link["state"], use(server, link).status_code) == (root, "active", 200)
     revoke(member, own, 404, path=root)
@@ -124,6 +130,7 @@ def test_owner_of_a_namespace_revokes_the_link_of_a_member(server, tenant):
 def test_link_needs_its_file_and_the_access_of_its_creator(server, tenant):
     user, key = tenant.new_user(), tenant.new_key()
     grant(tenant, f"user:{user.user}")
+    let_viewers_publish(tenant)
     link = create(user)
     assert use(server, link).ok
     tenant.native("DELETE", "permissions", params={"path": "/docs", "to": f"user:{user.user}"})
@@ -143,6 +150,7 @@ def test_link_outlives_a_sign_in_but_not_its_user(new_server, tmp_path):
         sso = f"--sso-issuer={issuer.url}", "--sso-client-id=console"
         with new_server(*issuer.flags, *sso, f"--oidc-rules-file={tmp_path}/rules") as server:
             tenant = Tenant(server)
+            let_viewers_publish(tenant)
             bucket, identity = bucket_of_group(tenant, "pods"), {"issuer": issuer.url, "subject": "ann"}
             ann, manager = tenant.new_user().user, tenant.new_user("manager").user
             body = {"path": bucket, "to": f"user:{ann}", "permission": "viewer"}
@@ -220,7 +228,7 @@ def test_path_selects_whole_names_and_snapshots(server, tenant):
     saved = f"tenant:/@old/{FILE}"
     assert use(server, create(tenant, saved)).content == b"plan"
     create(tenant, "docs")
-    create(tenant, "docs2", method="upload")
+    create(tenant, "docs2.txt", method="upload")
     for path in ("docs", FILE):
         assert sorted(listed(tenant, "path", path=path)) == ["docs/", saved]
     assert listed(tenant, "state", path="/") == ["active"] * 3
@@ -230,7 +238,7 @@ def test_bad_requests_store_nothing(tenant):
     for fields in ({"expires_in": 0}, {"expires_in": 366 * DAY}, {"label": "x" * 101}, {"label": "a\nb"}):
         create(tenant, expect=400, **fields)
     create(tenant, "absent", 404)
-    create(tenant, "docs", 409, method="upload")
+    create(tenant, f"{FILE}/", 409, method="upload")
     tenant.native("GET", "public-links?after=x", expect=400)
     revoke(tenant, {"id": "x"}, 404)
     assert listed(tenant) == []

@@ -173,7 +173,7 @@ def test_denial_before_the_first_visit_hides_only_its_file(server, tenant):
 
 def test_denials_and_audit_apply_to_entries(server, tenant):
     user = tenant.new_user()
-    grant(tenant, f"user:{user.user}")
+    grant(tenant, f"user:{user.user}", "editor")
     setting(tenant, "PUT", "docs")
     link = create(user, "docs")
     assert use(server, link, params="entry=sub/a").content == b"data"

@@ -130,6 +130,7 @@ def flags_with_groups(issuer, directory):
 def claims_in_new_tenant(store):
     """Returns ann's claims in a tenant where each of her groups may read `GROUP/file`."""
     tenant = Tenant(store)
+    tenant.native("PUT", "public-link-policy", json={"creators": "viewers"})
     for group in GROUPS:
         tenant.admin("POST", "groups", json={"tenant": tenant.name, "name": group})
         tenant.file("PUT", f"{group}/file", data=b"text")

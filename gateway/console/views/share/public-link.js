@@ -111,6 +111,9 @@ function lifetimeOption(seconds) {
 /** @type {(creators: string) => string} */
 function refusalOf(creators) {
   if (creators === 'nobody') return 'The organisation has turned off public links. A manager can turn them on.';
+  if (creators === 'default') {
+    return 'Public links need editor access in your own organisation, and owner access in another. Ask an owner for a link.';
+  }
   return `Only ${creators} can create public links here. Ask one of them for a link.`;
 }
 
@@ -162,7 +165,7 @@ const LinkForm = ({ path, onCreated }) => {
       isFolder &&
       html` <${Field}
         label="File name"
-        hint="Without a name, visitors add any number of files and replace none. With one, each upload replaces that file."
+        hint="Without a name, visitors add any number of files and replace none. With one, such as scan.pdf, each upload replaces that file."
       >
         <input name="file" placeholder="Optional" autocapitalize="off" />
       <//>`}

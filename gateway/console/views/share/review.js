@@ -39,8 +39,10 @@ function readerOf({ who, tenant, principal, reason }) {
       return { icon: 'user', name: withoutKind(who), details: [`User of ${tenant}`] };
     case 'key':
       return { icon: 'key-round', name: withoutKind(who), details: [`Key of ${tenant}`] };
-    case 'tenant':
-      return { icon: 'building', name: tenant ?? who, details: ['Its managers and its own keys'] };
+    case 'tenant': {
+      const admits = reason === 'namespace' && 'Can admit its own users';
+      return { icon: 'building', name: tenant ?? who, details: ['Its managers and its own keys', admits] };
+    }
     case 'principal':
       return { icon: 'user', name: tenant ?? who, details: [`Key, user or group ${principal?.slice(0, 8)}`] };
     case 'everybody':
