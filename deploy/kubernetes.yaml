@@ -120,7 +120,7 @@ spec:
           image: "haystore:latest"
           imagePullPolicy: IfNotPresent
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-          command: ["hay","gateway","--operations=0.0.0.0:7100","--http=0.0.0.0:8080","--cluster-key=/cluster-key/cluster.key","--insecure-no-tls","--masters=master-0.master:7001,master-1.master:7001,master-2.master:7001","--filers=filer-0.filer:7003,filer-1.filer:7003,filer-2.filer:7003","--spill-dir=/spill"]
+          command: ["hay","gateway","--operations=0.0.0.0:7100","--http=0.0.0.0:8080","--cluster-key=/cluster-key/cluster.key","--insecure-no-tls","--masters=master-0.master:7001,master-1.master:7001,master-2.master:7001","--filers=filer-0.filer:7003,filer-1.filer:7003,filer-2.filer:7003","--spill-dir=/spill","--allow-plain-http"]
           resources: {"limits":{"memory":"2Gi"},"requests":{"cpu":"100m","memory":"256Mi"}}
           ports:
             - {"containerPort":8080,"name":"http"}
