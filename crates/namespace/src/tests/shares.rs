@@ -212,8 +212,7 @@ fn large_import_resumes_in_batches() {
     assert_eq!(driver.resume(3, import, 1), Ok((full_totals, false)));
     assert_eq!(driver.resume(2, import, 1), Err(ErrorCode::NotFound));
 
-    // The owner keeps making changes. Each file is imported in the state that it has when the import reaches
-    // it.
+    // The owner keeps making changes. A file that is overwritten while its chunks are imported is left out.
     let (import, _, _) = driver.import_by(3, 1, "later", None, 2).unwrap();
     driver.resume(3, import, 1).unwrap();
     driver.put_large(1, "d/large", &(10..=100).collect::<Vec<_>>());
@@ -225,10 +224,10 @@ fn large_import_resumes_in_batches() {
     }
     assert_eq!(
         (progress.0.files, progress.0.skipped),
-        (2, 1),
+        (1, 2),
         "a file stored at the target during the import is kept"
     );
-    assert_eq!(driver.chunk_copy_ids(3, "later/large"), driver.chunk_copy_ids(1, "d/large"));
+    assert_eq!(driver.chunk_copy_ids(3, "later/large"), Err(ErrorCode::NotFound));
     assert_eq!(
         driver.chunk_copy_ids(3, "later/sub/two").unwrap(),
         driver.chunk_copy_ids(3, "all/sub/one").unwrap()
@@ -240,6 +239,40 @@ fn large_import_resumes_in_batches() {
     assert_eq!(driver.resume(3, import, 1), Err(ErrorCode::ShareWithdrawn));
     assert_eq!(driver.chunk_copy_ids(3, "never/empty"), Err(ErrorCode::ShareWithdrawn));
     driver.sweep();
+}
+
+#[test]
+fn share_is_ordered_against_writes_whatever_the_clock_shows() {
+    let mut rows = MemoryRows::new();
+    let mut driver = MultiTenant::open(&mut rows, 2);
+    let now_ms = driver.wall_ms;
+    driver.put(1, "d/before", with_copy(1, 100));
+    driver.wall_ms = now_ms;
+    driver.share(1, share_of("d/", 1)).unwrap();
+    for (path, wall_ms) in [("d/same time", now_ms), ("d/slow clock/f", now_ms - 1_000)] {
+        driver.wall_ms = wall_ms;
+        driver.put(1, path, NewContent::Empty);
+    }
+    let totals = ImportTotals { files: 1, directories: 1, bytes: 101, skipped: 2 };
+    assert_eq!(driver.import(2, 1, "in"), Ok((totals, false)));
+}
+
+#[test]
+fn share_from_before_stamps_counts_from_its_creation_time() {
+    let mut rows = MemoryRows::new();
+    let mut driver = MultiTenant::open_at(&mut rows, 2, crate::schema::arrival::SINCE - 1);
+    driver.put(1, "d/before", with_copy(1, 100));
+    driver.wall_ms += 1;
+    driver.share(1, share_of("d/", 1)).unwrap();
+    driver.put(1, "d/same time", NewContent::Empty);
+    let (replayed, _) = driver.import(2, 1, "old").unwrap();
+    assert_eq!((replayed.files, replayed.skipped), (2, 0), "an old log replays as it was applied");
+
+    driver.op(Op::ActivateVersion { version: STATE_VERSION });
+    driver.wall_ms -= 1_000;
+    driver.put(1, "d/backdated", NewContent::Empty);
+    let totals = ImportTotals { files: 1, directories: 1, bytes: 101, skipped: 2 };
+    assert_eq!(driver.import(2, 1, "new"), Ok((totals, false)));
 }
 
 #[test]

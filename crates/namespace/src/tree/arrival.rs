@@ -86,7 +86,10 @@ impl Arrivals {
             rows.prefetch(unread.iter().map(|at| keys::entry(self.tenant, at.as_bytes())).collect())?;
         }
         for directory in unread {
-            let stamp = entry_at(rows, self.tenant, directory)?.and_then(|row| row.stamp());
+            let stamp = match directory == path {
+                true => entry.stamp(),
+                false => entry_at(rows, self.tenant, directory)?.and_then(|row| row.stamp()),
+            };
             latest = latest.latest(stamp.unwrap_or_default());
             self.directories.push((directory.to_owned(), latest));
         }

@@ -80,10 +80,15 @@ pub type ImportResult = Result<(ImportTotals, bool), ErrorCode>;
 impl<'e> MultiTenant<'e> {
     /// Bootstraps the engine and creates the tenants.
     pub fn open(engine: &'e mut dyn Engine, tenant_count: u8) -> Self {
+        Self::open_at(engine, tenant_count, STATE_VERSION)
+    }
+
+    /// Like [`MultiTenant::open`], with an active state-machine `version`.
+    pub fn open_at(engine: &'e mut dyn Engine, tenant_count: u8, version: u8) -> Self {
         engine.apply(&[bootstrap()]);
         let mut driver = Self { engine, sequence: 0, wall_ms: START_MS };
         driver.op(Op::OpenSessions { sessions: vec![SessionId::from_random(9)] });
-        driver.op(Op::ActivateVersion { version: STATE_VERSION });
+        driver.op(Op::ActivateVersion { version });
         (1..=tenant_count).for_each(|tenant| driver.add_tenant(tenant));
         driver
     }

@@ -29,7 +29,7 @@ struct File {
     contents: Vec<u64>,
     /// The revocable share that the file came from.
     source_share: Option<u8>,
-    /// Distinguishes files that have had the same name.
+    /// Distinguishes the writes to one name.
     generation: u128,
 }
 
@@ -131,8 +131,7 @@ impl SharingHistory<'_> {
             }
             several => self.driver.put_chunks(tenant_path.0, &tenant_path.1, several),
         }
-        let generation =
-            self.files.get(&tenant_path).map(|file| file.generation).unwrap_or_else(|| self.next_id());
+        let generation = self.next_id();
         self.files.insert(tenant_path, File { contents, source_share: None, generation });
     }
 
