@@ -1,10 +1,12 @@
 """Random changes of identities, grants and the tree. Every credential must have exactly the model's access.
 
-The model is a graph of objects: a saved file points to its directories, and no path decides a grant.
+The model is a graph of objects: a saved file points to its directories, and no path decides a grant. A grant
+opens a saved file only if it, and any membership that it needs, already did when the file was saved.
 """
 
 import itertools
 import json
+import math
 import os
 import random
 import re
@@ -39,6 +41,7 @@ class Directory:
     name: str
     content: str
     grants: dict = field(default_factory=dict)
+    granted_at: dict = field(default_factory=dict)
     was_shared: bool = False
     renamed_at: int = -1
 
@@ -60,6 +63,8 @@ class Saved:
     path: str
     # For each original path, its directory and that directory's parents up to `root`.
     origins: dict
+    # For each of those directories, its lineage when it was saved.
+    holders: dict
     saved_at: int
     prefix: str
     snapshot: str | None
@@ -69,7 +74,8 @@ class Saved:
 class User:
     account: str
     name: str
-    added: set = field(default_factory=set)
+    # When the user was added to each group.
+    added: dict = field(default_factory=dict)
     # The groups and the number of the newest token that the server has seen.
     claimed: set = field(default_factory=set)
     newest: int = -1
@@ -89,7 +95,7 @@ class Credential:
     # Statements, as (effect, method, path prefix).
     policy: list | None = None
 
-    def may(self, method, directories, resource=None):
+    def may(self, method, directories, resource=None, saved=None):
         if self.policy is not None:
             # A denial for a bucket also covers its snapshots.
             names = {"Allow": resource, "Deny": re.sub(r"_v\d+", "", resource)}
@@ -100,11 +106,15 @@ class Credential:
             }
             if effects != {"Allow"}:
                 return False
-        subjects = [
-            f"user:{self.user.name}",
-            *(f"group:idp-{name}" for name in self.groups | self.user.added),
-        ]
-        held = {at.grants.get(to) for start in directories for at in start.lineage() for to in subjects}
+        time = saved.saved_at if saved else math.inf
+        groups = self.groups | {name for name, added_at in self.user.added.items() if added_at < time}
+        subjects = [f"user:{self.user.name}", *(f"group:idp-{name}" for name in groups)]
+        above = {at for start in directories for at in start.lineage()}
+        if saved:
+            above &= set(saved.holders[directories[0]])
+        held = {
+            at.grants[to] for at in above for to in subjects if to in at.grants and at.granted_at[to] < time
+        }
         return not self.user.is_disabled and ("editor" in held or (method == "GET" and "viewer" in held))
 
     def note_use(self):
@@ -188,7 +198,8 @@ class Workload:
     def save(self, root, prefix, snapshot=None):
         inside = self.below(root)
         origins = {start.path: [at for at in start.lineage() if at in inside] for start in inside}
-        self.saved.append(Saved(root, root.path, origins, next(self.numbers), prefix, snapshot))
+        holders = {start: start.lineage() for start in inside}
+        self.saved.append(Saved(root, root.path, origins, holders, next(self.numbers), prefix, snapshot))
         return prefix + root.path
 
     def snapshot(self):
@@ -226,7 +237,8 @@ class Workload:
         caller = self.pick([credential for credential in self.credentials if credential.token])
         caller.note_use()
         response = self.native(caller.token, "POST", "restore", json=body)
-        if not (caller.may("GET" if saved.snapshot else "PUT", [saved.root]) and caller.may("PUT", above)):
+        may_take = caller.may("GET" if saved.snapshot else "PUT", [saved.root], saved=saved)
+        if not (may_take and caller.may("PUT", above)):
             assert response.status_code in (403, 404), (caller, body, response.text)
             response = self.native(self.tenant.token, "POST", "restore", json=body)
         assert response.status_code in statuses, (caller, body, response.text)
@@ -243,7 +255,7 @@ class Workload:
         subjects = [f"group:idp-{name}" for name in GROUPS * 2] + [f"user:{user.name}" for user in self.users]
         if not (to := self.pick([to for to in subjects if to not in directory.grants])):
             return None
-        directory.was_shared = True
+        directory.was_shared, directory.granted_at[to] = True, next(self.numbers)
         directory.grants[to] = self.pick(["viewer", "editor"])
         body = {"path": directory.path, "to": to, "permission": directory.grants[to]}
         self.tenant.native("POST", "permissions", json=body)
@@ -291,16 +303,17 @@ class Workload:
     def join(self):
         user, group = self.pick(self.users), self.pick(GROUPS)
         manage(self.tenant, "POST", f"groups/idp-{group}/members", json={"member": f"user:{user.name}"})
-        user.added.add(group)
+        user.added.setdefault(group, next(self.numbers))
         return user.account, group
 
     def leave(self):
         user = self.pick(self.users)
-        if not (group := self.pick(sorted(user.added | user.claimed))):
+        if not (group := self.pick(sorted({*user.added, *user.claimed}))):
             return None
         params = {"tenant": self.tenant.name, "member": f"user:{user.name}"}
         self.tenant.admin("DELETE", f"groups/idp-{group}/members", params=params)
-        for groups in [user.added, *(known.groups for known in self.credentials if known.user is user)]:
+        user.added.pop(group, None)
+        for groups in [known.groups for known in self.credentials if known.user is user]:
             groups.discard(group)
         return user.account, group
 
@@ -326,7 +339,7 @@ class Workload:
             response = self.s3(credential.signer, method, resource, data)
         else:
             response = self.native(credential.token, method, f"files/{resource}", data=data)
-        is_allowed = credential.may(method, origins, resource)
+        is_allowed = credential.may(method, origins, resource, saved)
         context = f"{method} {resource} by {credential}: {response.status_code} {response.text}"
         if is_allowed:
             assert response.ok, f"too little access: {context}"

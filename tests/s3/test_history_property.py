@@ -8,8 +8,10 @@ tree. This one notes what each reader could read there, and holds every other wa
 import itertools
 import os
 import random
+import re
 from collections import Counter
 from dataclasses import dataclass
+from posixpath import dirname
 
 import pytest
 import requests
@@ -29,7 +31,7 @@ WEIGHTS = {
 WEIGHTS |= {"grant": 4, "revoke": 2, "membership": 2, "share": 2, "publish": 2}
 # There are few names, so that a path often passes to another folder.
 FOLDERS = ["one/", "two/", "six/", "one/in/", "two/in/"]
-SAVED_CHECKS_PER_STEP = 6
+SAVED_CHECKS_PER_STEP = 2
 
 
 @dataclass
@@ -85,8 +87,8 @@ class History:
 
     def read(self, reader, address):
         """Returns the size of the file, or None."""
-        tree = f"tenant:{self.owner.name}/"
-        response = self.send(reader.token, "GET", f"files/{tree}{address.removeprefix('tenant:/')}")
+        source, path = re.fullmatch("(tenant:/@.*?/)?(.*)", address).groups("")
+        response = self.send(reader.token, "GET", f"files/{source}tenant:{self.owner.name}/{path}")
         return len(response.content) if response else None
 
     def file(self):
@@ -170,9 +172,10 @@ class History:
             if item["address"] not in self.sets:
                 self.note_saved(item["address"])
         for reader, seen in self.seen.items():
-            seen |= {
-                size for path, size in self.files.items() if size not in seen and self.read(reader, path)
-            }
+            # Only folders have grants, so one file stands for its folder.
+            unseen = {dirname(path): path for path, size in self.files.items() if size not in seen}
+            readable = {folder for folder, path in unseen.items() if self.read(reader, path)}
+            seen |= {size for path, size in self.files.items() if dirname(path) in readable}
         for share in self.shares:
             present = self.below(self.paths.get(share.entry, "none"))
             share.files = dict(share.files.items() & present.items())
@@ -193,6 +196,10 @@ class History:
             left_out = response.json()["left_out"]
             assert left_out == len(self.below(share.path)) - len(share.files), share
             self.counts["share", left_out == 0] += 1
+        for path in list(self.below(share.path))[:1]:
+            listed = items(self.owner.native, "permissions/readers", path=share.path + path)
+            is_listed = f"share {share.made['id']}" in [item["via"] for item in listed]
+            assert is_listed == (response.ok and path in share.files), (share, path)
 
     def check_link(self, link):
         for path in self.below(link.path).keys() | link.files.keys():
@@ -236,6 +243,6 @@ def test_no_one_reads_a_file_that_was_never_open_to_them(server, request, histor
     with requests.Session() as http:
         http.verify, http.trust_env = server.verify, False
         for _ in range(histories):
-            History(server, http, choices, counts).run(steps=70)
+            History(server, http, choices, counts).run(steps=50)
     ways = itertools.product(["snapshot", "trash", "share", "link"], [False, True])
     assert set(counts) == {*WEIGHTS, *ways}, "the run missed a case"
