@@ -86,7 +86,6 @@ def test_editors_cannot_review_or_end_access(server, tenant):
     link(tenant, "/d/", partner, "editor")
     path = f"/tenant:{tenant.name}/d"
     for key, status in (user, 403), (partner, 404):
-        key.native("GET", "permissions/scope", params={"path": path}, expect=403)
         for route in "permissions/readers", "open-files":
             key.native("GET", route, params={"path": path}, expect=status)
         key.native("GET", f"permissions/reachable?principal=key:main&tenant={tenant.name}", expect=403)

@@ -27,7 +27,7 @@ def outsider(tenant):
 
 def user_with(tenant, path, permission="viewer"):
     user = tenant.new_user()
-    grant(tenant, path, user, permission)
+    grant(tenant, path, user, permission, include_earlier=True)
     return user
 
 
@@ -143,14 +143,14 @@ def test_denials_of_the_original_and_the_present_path_apply(tenant, s3, insider,
         insider.keys("staff_v1")
 
 
-def test_deleted_directory_leaves_its_saved_files_to_its_last_parent(tenant, insider, outsider):
+def test_moved_and_deleted_directory_leaves_its_saved_files_to_the_tenant(tenant, insider, outsider):
     saved, viewer = save(tenant, "staff/pay/"), user_with(tenant, "staff/pay/")
     move(tenant, "staff/pay/", "public/moved/")
     expect(saved, 200, viewer)
     delete(tenant, "public/moved/")
     move(tenant, "public/", "archive/")
-    expect(saved, 404, insider, viewer)
-    expect(saved, 200, outsider)
+    expect(saved, 404, insider, viewer, outsider)
+    expect(saved, 200, tenant)
 
 
 def test_saved_files_follow_a_parent_that_moves_into_its_child(tenant, insider, outsider):
@@ -160,17 +160,18 @@ def test_saved_files_follow_a_parent_that_moves_into_its_child(tenant, insider, 
     expect(saved, 404, insider, outsider)
     move(tenant, "outer/", "public/pay/inner/")
     move(tenant, "public/", "archive/")
-    expect(saved, 404, insider)
-    expect(saved, 200, outsider)
+    expect(saved, 404, insider, outsider)
+    expect(saved, 200, user_with(tenant, "archive/"))
 
 
 def test_access_to_a_snapshots_root_covers_a_directory_that_has_left(tenant, insider, outsider):
     put(tenant, "staff/other")
     in_snapshot, in_trash = save(tenant)
     move(tenant, "staff/pay/", "public/moved/")
-    expect([in_snapshot], 200, insider, outsider)
+    newcomer = user_with(tenant, "public/")
+    expect([in_snapshot], 200, insider, newcomer)
     expect([in_trash], 404, insider)
-    expect(["tenant:/@v1/staff/other"], 404, outsider)
+    expect(["tenant:/@v1/staff/other"], 404, newcomer)
 
 
 def test_recreated_directory_gets_no_saved_files(tenant, insider):

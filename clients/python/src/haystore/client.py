@@ -274,13 +274,22 @@ class Client:
     # Sharing
 
     def grant(
-        self, path: str, to: str, permission: Permission = "viewer", *, expires_at: str | date | None = None
+        self,
+        path: str,
+        to: str,
+        permission: Permission = "viewer",
+        *,
+        expires_at: str | date | None = None,
+        include_earlier: bool = False,
     ) -> None:
-        """Gives access to `tenant:NAME`, `user:NAME`, `group:NAME` or `everybody`."""
+        """Gives access to `tenant:NAME`, `user:NAME`, `group:NAME` or `everybody`.
+
+        With `include_earlier`, the grant also opens the path's earlier snapshots and trash items.
+        """
         if not path:
             raise errors.InvalidPath('the path to grant is empty; pass "/" to grant the whole tree')
         body = {"path": path, "to": to, "permission": permission, "expires_at": _time(expires_at)}
-        self.request("POST", "permissions", body)
+        self.request("POST", "permissions", {**body, "include_earlier": include_earlier})
 
     def revoke(self, path: str, to: str, permission: Permission | None = None) -> None:
         self.request("DELETE", "permissions", path=path, to=to, permission=permission)

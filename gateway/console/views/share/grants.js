@@ -42,7 +42,10 @@ async function firstAllowed(query, permissions) {
   return null;
 }
 
-/** @type {(body: { path: string, to: string, permission: string, expires_at?: string | null }) => Promise<void>} */
+/**
+ * @type {(body: { path: string, to: string, permission: string, expires_at?: string | null,
+ *   include_earlier?: boolean }) => Promise<void>}
+ */
 export async function createGrant(body) {
   await call('POST permissions', { body });
   const { path, to, permission } = body;

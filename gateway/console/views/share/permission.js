@@ -94,10 +94,13 @@ const GrantForm = ({ path, kinds }) => {
   const isEverybody = kind === 'everybody';
   const listId = useId();
   const { data: names = [] } = useQuery((signal) => suggestions(kind, path, signal), [kind, path]);
-  /** @type {(fields: import('./parts.js').Fields) => Promise<void>} */
-  const grant = async (fields) => {
+  /** @type {(fields: import('./parts.js').Fields, form: HTMLFormElement) => Promise<void>} */
+  const grant = async (fields, form) => {
     const to = isEverybody ? kind : `${kind}:${name.trim()}`;
-    await createGrant({ path, to, permission: fields.permission, expires_at: expiryOf(fields) });
+    const { permission, earlier } = fields;
+    await createGrant({ path, to, permission, expires_at: expiryOf(fields), include_earlier: Boolean(earlier) });
+    // The next grantee must not get them by accident.
+    form.earlier.checked = false;
     setName('');
   };
   return html`
@@ -128,7 +131,10 @@ const GrantForm = ({ path, kinds }) => {
         <${ExpiryField} />
       </div>
       <datalist id=${listId}>${names.map((item) => html`<option value=${item.name} />`)}</datalist>
-      ${scope.notice}
+      <div>
+        <label class="line"><input type="checkbox" name="earlier" value="true" />Include earlier snapshots and trash</label>
+        <small>They can have files that were moved or deleted since.</small>
+      </div>
     <//>
   `;
 };

@@ -67,7 +67,7 @@ async fn console_says_what_a_grant_opens_and_which_access_remains() {
     let _permit = cluster_permit().await;
     let (server, owner) = (shared_server(), tenant("console-review"));
     let (url, browser) = (server.url(), Browser::start().await);
-    tenant("console-partner");
+    let partner = tenant("console-partner");
     owner.put("team/plan.txt", "Measure twice").await.ok();
     let json = [("content-type", "application/json")];
     let snapshot = r#"{"path":"/team/","name":"monday"}"#;
@@ -78,11 +78,14 @@ async fn console_says_what_a_grant_opens_and_which_access_remains() {
     browser.open(&url).await;
     sign_in(&browser, &owner).await;
     choose_action(&browser, "team", "Share").await;
-    browser.shows_in(".grant-scope", &["Snapshots: monday", "share a new copy"]).await;
+    let in_snapshot = "tenant:/@monday/tenant:console-review/team/plan.txt";
+    partner.get(in_snapshot).await.refused(404, "not_found");
+    browser.click("dialog input[name=earlier]").await;
     browser.click("dialog option[value=tenant]").await;
     browser.fill("Organisation name", "console-partner").await;
     browser.press("Grant access").await;
     browser.shows("Editor access remains").await;
+    partner.get(in_snapshot).await.ok();
     browser.press("Revoke editor access of console-partner to /team/").await;
     browser.shows("Access remains: viewer on /team/").await;
     browser.press("Who can open this?").await;

@@ -173,8 +173,6 @@ async fn add_user(browser: &Browser, subject: &str) {
     browser.press("Create user").await;
     browser.fill("Folder", "/reports").await;
     browser.click("dialog select[name=permission] [value=editor]").await;
-    // The form refuses the first submission unless it has already shown what the grant opens.
-    browser.shows("This also opens earlier files").await;
     browser.press("Grant access").await;
     browser.shows("Permission granted.").await;
     submit(browser, "Close").await;

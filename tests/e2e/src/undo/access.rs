@@ -21,8 +21,10 @@ async fn undo_obeys_the_current_grants_of_the_original_path() {
     for (caller, name, tree) in
         [(ann, "user:ann", ""), (partner, "tenant:undo-partner", "tenant:undo-grants/")]
     {
-        let grant =
-            |level| owner.post("permissions", json!({ "path": "/team", "permission": level, "to": name }));
+        let grant = |level| {
+            let body = json!({ "path": "/team", "permission": level, "to": name, "include_earlier": true });
+            owner.post("permissions", body)
+        };
         let (restore, pinned) =
             (format!("trash restore /{tree}team/a"), format!("tenant:/@all/{tree}team/a"));
         owner.run("rm /team/a").ok();
