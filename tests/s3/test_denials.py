@@ -124,11 +124,11 @@ def test_denial_of_one_key_by_its_arn(tenant, s3, bucket):
     assert tenant.get(bucket, "f") == b"data"
 
 
-def test_operator_decides_on_denials_and_caps_retention(new_server):
+def test_operator_caps_retention_but_cannot_lift_denials(new_server):
     with new_server() as server:
         tenant = Tenant(server)
         s3, bucket = tenant.s3, tenant.new_bucket(ObjectLockEnabledForBucket=True)
-        tenant.native("PUT", "s3/settings", json={"native_denials": False}, expect=403)
+        tenant.native("PUT", "s3/settings", json={"retention_days_max": 30}, expect=403)
         forever = {
             "ObjectLockMode": "COMPLIANCE",
             "ObjectLockRetainUntilDate": datetime(9000, 1, 1, tzinfo=UTC),
@@ -136,7 +136,7 @@ def test_operator_decides_on_denials_and_caps_retention(new_server):
         upload = {"Bucket": bucket, "Key": "early"}
         upload["UploadId"] = s3.create_multipart_upload(**upload, **forever)["UploadId"]
         parts = [{"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"x")["ETag"]}]
-        change = {"native_denials": False, "retention_days_max": 30}
+        change = {"retention_days_max": 30}
         assert tenant.admin("PUT", "s3/settings", json=change).json() == change
 
         def lock(days):
@@ -151,8 +151,7 @@ def test_operator_decides_on_denials_and_caps_retention(new_server):
         with fails("InvalidArgument", 400):
             s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
         put_policy(s3, bucket, statement("Deny", "*", "s3:GetObject", f"{bucket}/*"))
-        tenant.file("GET", f"{bucket}/f")
-        tenant.admin("PUT", "s3/settings", json={"native_denials": True})
+        tenant.admin("PUT", "s3/settings", json={"native_denials": False}, expect=400)
         tenant.file("GET", f"{bucket}/f", expect=403)
 
 

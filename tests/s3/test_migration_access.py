@@ -273,6 +273,9 @@ class Move:
         causes = {note["subject"]: note["text"] for note in finished["left_out"]}
         made = self.admin("POST", "keys", json={"tenant": "acme", "name": "owner", "access": "write"}).json()
         new = Store(self.server.s3_url, (made["access_key_id"], made["token"]))
+        for user in self.admin("GET", "users", params={"tenant": "acme"}).json()["users"]:
+            second = {"tenant": "acme", "name": "second", "access": "read", "user": user["name"]}
+            self.admin("POST", "keys", json=second, expect=412)
         left_out, unreported, outcomes = {}, [], set()
         for key in [*self.secrets.items(), None]:
             name = key and key[0]

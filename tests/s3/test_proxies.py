@@ -15,6 +15,8 @@ from bench.processes import Group, free_address
 from harness import Tenant
 from observed import Cluster, assert_fields, eventually
 from test_access import put_policy, statement
+from test_key_policies import limited
+from test_sessions import allow, deny, session
 from test_webhooks import Target
 
 # As on Kubernetes, the proxy is in the internal network.
@@ -27,6 +29,32 @@ FORGED = [
     [("X-Forwarded-For", INSIDE), ("X-Forwarded-For", INSIDE)],
     [("X-Forwarded-For", "\xff,,")],
     [("X-Real-IP", INSIDE), ("Forwarded", f"for={INSIDE};proto=https")],
+]
+FORWARDING = {
+    "X-Forwarded-For": INSIDE,
+    "X-Forwarded-Proto": "https",
+    "X-Forwarded-Host": "store.test",
+    "X-Real-IP": INSIDE,
+    "Forwarded": f"for={INSIDE}",
+    "Via": "1.1 proxy",
+}
+BLOCKED = {"aws:SourceIp": f"{OUTSIDE}/32"}
+TRUE_INSIDE = [
+    {"IpAddress": INTERNAL},
+    {"IpAddress": {"aws:SourceIp": "0.0.0.0/0"}},
+    {"IpAddressIfExists": INTERNAL},
+    {"NotIpAddress": BLOCKED},
+    {"NotIpAddressIfExists": BLOCKED},
+    {"StringNotEquals": {"aws:SourceIp": OUTSIDE}},
+    {"Null": {"aws:SourceIp": "false"}},
+]
+FALSE_INSIDE = [
+    {"IpAddress": BLOCKED},
+    {"IpAddressIfExists": BLOCKED},
+    {"NotIpAddress": INTERNAL},
+    {"NotIpAddressIfExists": INTERNAL},
+    {"StringEquals": {"aws:SourceIp": OUTSIDE}},
+    {"Null": {"aws:SourceIp": "true"}},
 ]
 CONFIGURATION = """
 daemon off; master_process off; pid nginx.pid; events {{}}
@@ -128,8 +156,48 @@ def test_only_insiders_read_an_internal_bucket(server, front, tenant, bucket):
     for url in (front.https, server.s3_url):
         for forged in FORGED:
             statuses = [send(url, source, f"/{bucket}/f", forged).status for source in (INSIDE, OUTSIDE)]
-            assert statuses == [200, 403], (url, forged)
+            is_known = url == front.https or not forged
+            assert statuses == [200 if is_known else 403, 403], (url, forged)
     assert not proxy_warnings(tenant)
+
+
+def statuses_with_unknown_address(server, api, target, headers):
+    """From a sender that is not trusted, with each kind of header, and from a proxy that names no client."""
+    requests = [(INSIDE, [(name, value)]) for name, value in FORWARDING.items()] + [(PROXY, [])]
+    url = getattr(server, f"{api}_url")
+    return {send(url, source, target, [*headers, *more]).status for source, more in requests}
+
+
+@pytest.mark.parametrize("api", ["native", "s3"])
+def test_every_denial_matches_an_unknown_address(server, tenant, bucket, api):
+    target, headers = signed(tenant, api, "GET", f"{bucket}/f")
+    for condition in FALSE_INSIDE:
+        restrict(tenant, bucket, "Deny", **condition)
+        assert send(getattr(server, f"{api}_url"), INSIDE, target, headers).status == 200, condition
+        assert statuses_with_unknown_address(server, api, target, headers) == {403}, condition
+    # The statement's other conditions still count.
+    restrict(tenant, bucket, "Deny", NotIpAddress=INTERNAL, Bool={"aws:SecureTransport": "true"})
+    assert statuses_with_unknown_address(server, api, target, headers) == {200}
+
+
+def test_no_allow_matches_an_unknown_address(server, tenant, bucket):
+    for condition in TRUE_INSIDE:
+        restrict(tenant, bucket, "Allow", **condition)
+        assert send(server.s3_url, INSIDE, f"/{bucket}/f").status == 200, condition
+        assert statuses_with_unknown_address(server, "s3", f"/{bucket}/f", []) == {403}, condition
+
+
+@pytest.mark.parametrize("holder", ["key", "session"])
+def test_policies_of_keys_and_sessions_refuse_an_unknown_address(server, tenant, bucket, holder):
+    tenant.file("PUT", f"{bucket}/f", data=b"x")
+    policies = [[allow("s3:*", "*", Condition=condition)] for condition in TRUE_INSIDE]
+    policies += [[allow("s3:*", "*"), deny("s3:*", "*", Condition=condition)] for condition in FALSE_INSIDE]
+    for statements in policies:
+        s3 = limited(tenant, *statements).s3 if holder == "key" else session(tenant, *statements)
+        url = urlsplit(s3.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "f"}))
+        target = f"{url.path}?{url.query}"
+        assert send(server.s3_url, INSIDE, target).status == 200, statements
+        assert statuses_with_unknown_address(server, "s3", target, []) == {403}, statements
 
 
 @pytest.mark.parametrize("api", ["native", "s3"])
@@ -179,7 +247,7 @@ def test_the_status_warns_of_an_untrusted_proxy_at_another_gateway(tmp_path):
         bucket = tenant.new_bucket()
         restrict(tenant, bucket, "Allow", IpAddress=INTERNAL)
         assert not proxy_warnings(tenant)
-        assert send(front.https, OUTSIDE, f"/{bucket}/f").status == 200
+        assert send(front.https, OUTSIDE, f"/{bucket}/f").status == 403
         (warning,) = eventually(lambda: proxy_warnings(tenant))
         assert f"{tenant.name}:{bucket}" in warning
         tenant.s3.delete_bucket_policy(Bucket=bucket)

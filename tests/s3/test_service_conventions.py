@@ -8,12 +8,15 @@ import signal
 import socket
 import subprocess
 import threading
+import tomllib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from types import SimpleNamespace
 
 import pytest
 import requests
 from bench.processes import Group, free_address
 
+from harness import Tenant
 from observed import eventually, json_lines
 from servers import Server, hay_binary
 
@@ -115,6 +118,32 @@ def test_server_shuts_down_when_its_terminal_closes(tmp_path, manager):
             assert server.wait(90) == 0
         finally:
             server.kill()
+
+
+@pytest.mark.parametrize(
+    "variable", ["HAY_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"]
+)
+def test_only_the_stores_own_setting_sends_paths_and_names(group, collector, variable):
+    url, exports = collector
+    address, s3_address = free_address(), free_address()
+    command = [hay_binary(), "server", "--dir", "data", "--http", address, "--s3", s3_address]
+    environment = {variable: url, "OTEL_BSP_SCHEDULE_DELAY": "20", "HAY_TRACE_SAMPLE": "1"}
+    group.start("server", command, environment=environment)
+    group.wait_for(lambda: requests.get(f"http://{address}/readyz", timeout=60).raise_for_status())
+    credentials = group.wait_for((group.directory / "data/credentials.toml").read_text)
+    token = tomllib.loads(credentials)["token"]
+    urls = {"native_url": f"http://{address}", "s3_url": f"http://{s3_address}"}
+    tenant = Tenant(SimpleNamespace(admin_token=token, verify=True, **urls))
+    ids = [
+        tenant.file("PUT", "payroll/salaries.csv", data=b"x").headers["x-request-id"],
+        tenant.request("GET", "/payroll/bonuses.csv").headers["x-amz-request-id"],
+    ]
+    sent = b""
+    while not all(request_id.encode() in sent for request_id in ids):
+        sent += exports.get(timeout=60)[2]
+    private = ["payroll", "salaries", "bonuses", tenant.name]
+    revealed = [text for text in private if text.encode() in sent]
+    assert revealed == (private if variable == "HAY_OTLP_ENDPOINT" else [])
 
 
 def test_standard_variables_configure_traces_and_the_headers_follow_their_file(group, collector):

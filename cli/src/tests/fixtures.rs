@@ -20,6 +20,7 @@ mod store;
 // Each of these covers the data of one feature.
 mod applications;
 mod arrivals;
+mod confined_users;
 mod conversion;
 mod copies;
 mod entries;
