@@ -139,6 +139,8 @@ def test_protection_is_reported_and_not_copied(sites):
     }.items():
         source.s3.put_object(Bucket=bucket, Key=name, Body=name.encode(), **settings)
     sides = (f"source:/{bucket}", SIDES[1])
+    target.file("PUT", "copy/")
+    target.admin("PUT", "encryption", json={"path": f"/tenant:{target.name}/copy/", "encryption": "none"})
     # The second run copies nothing, and must report the same.
     for command in [("sync", *sides), ("sync", *sides), ("cp", "-r", f"/{bucket}", "/copy")]:
         stdout, stderr = sites.hay("--json", *command)

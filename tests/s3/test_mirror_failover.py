@@ -284,6 +284,10 @@ def test_a_return_names_what_it_cannot_copy_and_leaves_the_target_writable(pair)
     assert step(failover(pair, *RETURN, "--yes", code=1), "not_copied")["path"] == "secret"
     assert writable(pair) == {"target"}
     pair.target.s3.put_object(Bucket="copy", Key="encrypted", Body=b"x", ServerSideEncryption="AES256")
+    refused = failover(pair, *RETURN, "--yes", "--exclude", "secret", code=1)
+    assert step(refused, "not_copied")["path"] == "encrypted"
+    allowed = {"path": f"/tenant:{pair.source.name}/data/", "encryption": "none"}
+    pair.source.admin("PUT", "encryption", json=allowed)
     steps = failover(pair, *RETURN, "--yes", "--exclude", "secret")
     assert step(steps, "left_behind")["paths"] == ["secret"]
     assert step(steps, "gaps")["gaps"] == {"encryption": {"files": 1, "first_path": "encrypted"}}

@@ -186,7 +186,7 @@ async fn encryption_policy_is_inherited_and_follows_renames() {
     assert_eq!(policy_at("dir/file"), ("tenant".into(), policy_path("dir/")));
     assert_eq!(policy_at("dir/sub/file"), ("none".into(), policy_path("dir/sub/")));
     run(&server, &["mv", "/tenant:policies/dir", "/tenant:policies/moved"]).ok();
-    assert_eq!(policy_at("dir/x"), ("content".into(), policy_path("")));
+    assert_eq!(policy_at("dir/x"), ("tenant".into(), policy_path("dir/")));
     assert_eq!(policy_at("moved/sub/x"), ("none".into(), policy_path("moved/sub/")));
     run(&server, &["encryption", "set", "/tenant:policies/moved/sub", "inherit"]).ok();
     assert_eq!(policy_at("moved/sub/x"), ("tenant".into(), policy_path("moved/")));

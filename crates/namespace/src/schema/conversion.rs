@@ -82,3 +82,23 @@ impl Row for PendingRow {
 impl Row for Residue {
     const NAME: &'static str = "residue";
 }
+
+#[cfg(test)]
+mod tests {
+    use hay_common::ids::VolumeId;
+
+    use super::*;
+
+    #[test]
+    fn golden_keys_and_rows() {
+        let tenant = TenantId::from_random(7);
+        assert_eq!(pending_directory(tenant, "a/"), [[0x77].as_slice(), tenant.as_bytes(), b"\0a/"].concat());
+        assert_eq!(residue(ResidueSite::Volume(VolumeId(258))), [0x79, 0, 0, 0, 1, 2]);
+        assert_eq!(residue(ResidueSite::Metadata), [0x79, 1]);
+        let row = |subject| PendingRow { change: 5, subject }.encode();
+        assert_eq!(row(Subject::Directory("a/".to_owned())), [1, 5, 0, 2, b'a', b'/']);
+        assert_eq!(row(Subject::File { content: Content::Empty, mode: Encryption::Tenant }), [1, 5, 1, 1, 2]);
+        let found = Residue { site: ResidueSite::Volume(VolumeId(3)), since_ms: 5, copies: 7 };
+        assert_eq!(found.encode(), [1, 0, 3, 5, 7]);
+    }
+}
