@@ -5,7 +5,7 @@ import pytest
 from harness import Tenant
 from test_access import link
 from test_entries import grant
-from test_open_files import enable_trash, hold, lock, read, set_quota, span, user_with
+from test_open_files import hold, lock, read, set_quota, span, user_with
 from test_sts import manage
 from test_undo import hay
 from test_webhooks import move, put
@@ -20,16 +20,6 @@ def items(call, route, field="items", **params):
 @pytest.fixture(autouse=True)
 def file(tenant):
     return {"path": "/d/f", "id": tenant.file("PUT", "d/f", data=bytes(1000)).json()["id"]}
-
-
-def test_grant_names_the_snapshots_and_trash_that_it_opens(tenant):
-    enable_trash(tenant)
-    hay(tenant, "snapshot", "create", "monday", "/d")
-    tenant.file("DELETE", "d/f")
-    for flags in ["--dry-run"], []:
-        assert items(tenant.native, "permissions", "permissions") == []
-        note = hay(tenant, "permission", "grant", "/d", "--to", "everybody", *flags).stderr
-        assert b"monday" in note and b"/d/f" in note and b"hay cp -r" in note
 
 
 def test_cli_names_the_access_that_remains(tenant):

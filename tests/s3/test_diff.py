@@ -145,5 +145,5 @@ def test_snapshot_has_the_grants_of_its_directory(tenant, wire):
     grant = {"to": f"user:{user.user}", "permission": "viewer"}
     refused = tenant.native("POST", "permissions", json=grant | {"path": "tenant:/@s/data/sub/"}, expect=400)
     assert "original directory" in refused.text and "hay share create" in refused.text
-    tenant.native("POST", "permissions", json=grant | {"path": "data/sub/"})
+    tenant.native("POST", "permissions", json=grant | {"path": "data/sub/", "include_earlier": True})
     assert "data/sub/f" in wire.run(*listing, key=user)

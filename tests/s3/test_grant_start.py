@@ -8,6 +8,7 @@ import requests
 
 from harness import Tenant, unique
 from test_access import arn, denied, grant, put_policy, statement
+from test_undo import hay
 from test_webhooks import move, put
 
 
@@ -29,8 +30,18 @@ def save(tenant, name, root="project/"):
     return [f"tenant:/@{name}/{path}", item["address"]]
 
 
+def fetch(key, route, **headers):
+    server = key.server
+    return requests.get(
+        server.native_url + route, headers=headers, verify=server.verify, timeout=60
+    ).status_code
+
+
 def reads(key, addresses):
-    [status] = {key.file("GET", address, expect=(200, 404)).status_code for address in addresses}
+    [status] = {
+        fetch(key, f"/api/nfs/files/{address}", Authorization=f"Bearer {key.token}") for address in addresses
+    }
+    assert status in (200, 404)
     return status == 200
 
 
@@ -151,11 +162,11 @@ def test_a_changed_grant_keeps_its_start_and_a_revoked_one_does_not(tenant):
     revoke = {"path": "renamed/", "to": named(user)}
     tenant.native("DELETE", "permissions", params={**revoke, "permission": "viewer"})
     assert reads(user, later) and not reads(user, earlier)
-    assert requests.get(tenant.server.url + url).status_code == 200
+    assert fetch(user, url) == 200
     tenant.native("DELETE", "permissions", params=revoke)
     give(tenant, named(user), "renamed/")
     assert not reads(user, later)
-    assert not requests.get(tenant.server.url + url).ok
+    assert fetch(user, url) != 200
 
 
 def test_an_expired_grant_starts_again(tenant):

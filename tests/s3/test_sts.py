@@ -306,6 +306,14 @@ def test_groups_follow_the_claims_and_keep_what_a_manager_added(
     assert "pods" in native(server, token, "GET", "whoami", expect=403).text
 
 
+def test_groups_of_a_token_open_snapshots_from_the_groups_grant(server, issuer, tenant, assume):
+    name = fill(tenant, bucket_of_group(tenant, "idp-ml"))
+    tenant.native("POST", "snapshots", json={"name": "new", "path": "/"})
+    token = issuer.token(tenant.name, groups=["ml"])
+    assert readable(connect(server, assume(token)), f"{name}_new/in/a") == [f"{name}_new/in/a"]
+    native(server, token, "GET", f"files/tenant:/@new/{name}/in/a")
+
+
 def test_removing_a_group_of_only_an_older_token_ends_cached_access(server, issuer, tenant, bucket, assume):
     path, now = f"{fill(tenant, bucket_of_group(tenant, 'idp-ml'))}/in/a", int(time.time())
     manager = tenant.new_user("manager")

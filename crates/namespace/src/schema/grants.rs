@@ -351,5 +351,7 @@ mod tests {
         let expected = format!("010500{}10{M}07 09 0161 010162 000500 00", "ab".repeat(32)).replace(' ', "");
         assert_eq!(hex(&command.encode()), expected);
         assert_eq!(Proposal::decode(&command.encode()), Ok(command));
+        let change = PermissionChange::GrantWithEarlier { relation: Relation::VIEWER, expires_ms: Some(1) };
+        assert_eq!(hex(&postcard::to_extend(&change, Vec::new()).unwrap()), "02050101");
     }
 }

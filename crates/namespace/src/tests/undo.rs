@@ -39,6 +39,12 @@ fn trash_paths(driver: &MultiTenant<'_>, tenant: u8) -> Vec<String> {
     driver.saved(tenant, SavedList::Trash).into_iter().map(|item| item.path).collect()
 }
 
+/// A grant to tenant 2.
+fn grant_with_earlier(path: &str, relation: Relation) -> Action {
+    let change = crate::permissions::PermissionChange::GrantWithEarlier { relation, expires_ms: None };
+    crate::model::link_suite::permit(path, 2, change)
+}
+
 #[test]
 fn snapshots_are_consistent_in_random_histories() {
     let seeds = if std::env::var_os("HAY_SOAK").is_some() { 2_000 } else { 6 };
@@ -178,8 +184,10 @@ fn current_grants_apply_and_changes_are_audited() {
     driver
         .act(1, Action::PutFile(PutFile { directory_seed: 77, ..put("open/x", NewContent::Empty) }))
         .unwrap();
-    driver.act(1, grant("open/", 2, Relation::EDITOR)).unwrap();
     driver.act(1, grant("d/", 2, Relation::VIEWER)).unwrap();
+    assert!(trash_paths(&driver, 2).is_empty(), "the order counts even within one millisecond");
+    driver.act(1, grant_with_earlier("open/", Relation::EDITOR)).unwrap();
+    driver.act(1, grant_with_earlier("d/", Relation::VIEWER)).unwrap();
     assert_eq!(trash_paths(&driver, 2), ["d/f"]);
     assert_eq!(driver.resolved_size(2, 1, &v1().address("open")), Err(ErrorCode::NotFound));
     assert_eq!(driver.resolved_size(2, 1, &v1().address("d/f")), Ok(101));
@@ -288,7 +296,7 @@ fn deleting_a_bucket_does_not_lift_its_policy() {
         )
         .unwrap();
     driver.undo(1, snapshot("v1", "")).unwrap();
-    driver.act(1, grant("", 2, Relation::EDITOR)).unwrap();
+    driver.act(1, grant_with_earlier("", Relation::EDITOR)).unwrap();
     driver.act_in(2, 1, delete("bucket/", true)).unwrap();
     for source in [v1(), Source::Trash(2)] {
         let sizes = [1, 2].map(|tenant| driver.resolved_size(tenant, 1, &source.address("bucket/f")));

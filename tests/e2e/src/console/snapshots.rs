@@ -35,7 +35,7 @@ async fn console_creates_browses_and_restores_a_snapshot() {
 
     owner.put(FILE, "third draft").await.ok();
     run(&url, &admin, &["user", "create", TENANT, "ann"]);
-    run(&url, &owner, &["permission", "grant", "/data", "--to", "user:ann"]);
+    run(&url, &owner, &["permission", "grant", "/data", "--to", "user:ann", "--include-earlier"]);
     let viewer =
         admin.with_token(Some(&run(&url, &admin, &["key", "create", TENANT, "ann", "--user", "ann"])));
     switch_to(&browser, &viewer).await;

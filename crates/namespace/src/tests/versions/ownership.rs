@@ -136,6 +136,18 @@ fn renames_do_not_expose_sets_of_version_17() {
 }
 
 #[test]
+fn grants_from_before_version_29_keep_earlier_sets_but_gain_none_by_a_move() {
+    let mut rows = MemoryRows::new();
+    let mut driver = saved_at(&mut rows, 28);
+    driver.act(1, grant("top/", 3, Relation::VIEWER)).unwrap();
+    driver.op(Op::ActivateVersion { version: STATE_VERSION });
+    driver.act(1, grant("top/", 3, Relation::EDITOR)).unwrap();
+    assert_eq!(saved_sizes(&driver, 3), READABLE);
+    rename(&mut driver, "top/hr/", "open/hr/");
+    assert_eq!([2, 3].map(|tenant| saved_sizes(&driver, tenant)), [READABLE, HIDDEN]);
+}
+
+#[test]
 fn forgotten_moves_grant_nothing() {
     let mut rows = MemoryRows::new();
     let mut driver = saved_at(&mut rows, STATE_VERSION);
