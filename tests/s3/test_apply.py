@@ -15,12 +15,11 @@ import pytest
 
 from harness import Key, fails, native, unique
 from test_access import statement
-from test_access_lifetime import server_with_issuer
 from test_sessions import allow, policy
 from wire import Wire
 
 WRITE = "(?!GET|HEAD|POST imported-keys/check)"
-DISABLE = "--disable-unlisted"
+RECORD = "PUT declarations"
 LIFECYCLE = (
     "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix/></Filter>"
     "<Expiration><Days>7</Days></Expiration></Rule></LifecycleConfiguration>"
@@ -103,6 +102,12 @@ class Setup:
         fields = {"tenant": self.name, "name": name, "user": user, "access": "write"}
         return Key(self.wire.key.server, self.wire.key.native("POST", "keys", json=fields).json())
 
+    def works(self, key_id=None):
+        key = Key(
+            self.wire.key.server, {"name": "app", "access_key_id": key_id or self.name, "token": self.secret}
+        )
+        return key.request("GET", "/").status_code == 200
+
     def rotate(self):
         self.tenant["keys"] = {"app-2": self.key | {"id": unique("id")}}
 
@@ -146,7 +151,7 @@ def test_another_spelling_or_an_omission_changes_nothing(applied):
     (applied.directory / "rules.xml").write_text(LIFECYCLE.replace("<Prefix/>", "\n"))
     applied.logs["policy"] = json.dumps(POLICY, indent=2, sort_keys=True)
     applied.tenant |= {"quota": "1000MB", "trash": "720h", "links": {"creators": "owners"}}
-    del applied.logs["cors"], applied.logs["grants"], applied.tenant["keys"]
+    del applied.logs["cors"], applied.logs["grants"]
     applied.tenant["groups"]["staff"] = {}
     assert applied.apply("--prune") == applied.wire.statuses(WRITE) == []
     assert applied.audit() == records
@@ -157,7 +162,7 @@ def test_a_run_that_is_killed_at_any_request_is_finished_by_the_next(admin, stri
     changes = Setup(admin).apply()
     order = ["set encryption", "set object-lock", "set lifecycle", "set policy", "create grant", "create key"]
     assert sorted(order, key=" ".join(changes).index) == order
-    writes = [bool(re.match(WRITE, exchange.request)) for exchange in admin.exchanges]
+    writes = [bool(re.match(f"(?!{RECORD}){WRITE}", exchange.request)) for exchange in admin.exchanges]
     for last in range(len(writes), 0, -stride):
         setup, count = Setup(admin), itertools.count(1)
         admin.after = {
@@ -188,7 +193,7 @@ def test_two_runs_with_the_same_plan_both_succeed(server, admin):
             first, second = pool.map(run, [setup.save()] * 2)
         assert first == second != []
         assert setup.apply("--prune") == []
-    assert [change["action"] for change in first] == ["remove"] * 4
+    assert [change["action"] for change in first] == ["remove", "set", "remove", "remove"]
 
 
 def test_drift_is_corrected_and_access_is_taken_away_first(applied):
@@ -216,23 +221,25 @@ def test_encryption_moves_between_root_and_bucket_without_a_gap(applied):
 
 def test_prune_removes_only_what_named_objects_have_beyond_the_file(applied):
     applied.grant("everybody", "viewer")
-    extra, unmanaged = applied.new_key("extra", "app"), applied.new_key("laptop", "ann")
-    applied.wire.run("permission", "grant", f"/tenant:{applied.name}/", "--to", "user:ann")
-    applied.tenant |= {"users": {"app": {}}, "groups": {"staff": {"members": []}}}
+    extra = applied.new_key("extra", "app")
+    applied.wire.run("user", "create", applied.name, "bob")
+    applied.wire.run("permission", "grant", f"/tenant:{applied.name}/", "--to", "user:bob")
+    unmanaged = applied.new_key("laptop", "bob")
+    applied.tenant["groups"] = {"staff": {"members": []}}
     assert applied.apply() == [] and len(applied.summary["unlisted"]) == 3
     assert applied.apply("--prune") == [
         "remove member user:ann of group staff",
-        "remove key extra",
+        "set key extra to disabled",
         "remove grant of viewer to everybody on bucket logs",
     ]
-    assert applied.wire.stderr.count("user:ann also has viewer on the root") == 1
-    extra.native("GET", "whoami", expect=401)
+    assert applied.wire.stderr.count("user:bob also has viewer on the root") == 1
+    extra.native("GET", "whoami", expect=403)
     assert unmanaged.keys("logs") == []
 
 
 def test_prune_names_what_it_leaves_in_place(applied):
     applied.wire.run("permission", "grant", f"/tenant:{applied.name}/", "--to", "user:ann")
-    applied.document["tenants"][applied.name] = {"users": {"ann": {}}, "keys": {}}
+    applied.document = {"name": "other", "tenants": {applied.name: {"users": {"ann": {}}, "keys": {}}}}
     assert applied.apply("--prune") == applied.summary["warnings"] == []
     assert applied.kept() == {
         "user app",
@@ -249,42 +256,134 @@ def test_prune_names_what_it_leaves_in_place(applied):
     assert text.endswith("unlisted items left in place\n")
 
 
-def test_a_rollback_enables_what_was_disabled_but_a_plain_run_does_not(applied):
-    key = Key(
-        applied.wire.key.server, {"name": "app", "access_key_id": applied.name, "token": applied.secret}
-    )
-    applied.document["tenants"][applied.name] = {"users": {"ann": {}}, "keys": {}}
-    planned = applied.apply(DISABLE, "--dry-run", code=7)
-    assert planned == ["set user app to disabled", "set key app-1 to disabled"]
-    assert (applied.apply(DISABLE, "--prune"), applied.apply(DISABLE)) == (planned, [])
+def test_prune_disables_what_the_file_has_dropped_until_it_returns(applied):
+    applied.document["tenants"][applied.name] = {"users": {"ann": {}}}
+    assert applied.apply() == [] and len(applied.summary["unlisted"]) == 2
+    planned = applied.apply("--prune", "--dry-run", code=7)
+    assert planned == ["set user app to disabled", "set key app-1 to disabled"] and applied.works()
+    assert (applied.apply("--prune"), applied.apply("--prune")) == (planned, [])
+    assert not applied.works() and applied.wire.statuses(WRITE) == []
     applied.document["tenants"][applied.name] = applied.tenant
-    assert applied.apply() == [] and applied.wire.stderr.count("stays disabled") == 2
-    with pytest.raises(key.s3.exceptions.ClientError):
-        key.keys("logs")
-    assert applied.apply(DISABLE) == ["set user app to enabled", "set key app-1 to enabled"]
-    assert key.keys("logs") == []
+    assert applied.apply() == ["set user app to enabled", "set key app-1 to enabled"]
+    assert applied.works()
     applied.rotate()
-    assert applied.apply(DISABLE, "--prune", "--dry-run", code=7) == ["create key app-2", "remove key app-1"]
-    assert applied.apply(DISABLE) == ["create key app-2", "set key app-1 to disabled"]
+    assert applied.apply("--prune") == ["create key app-2", "set key app-1 to disabled"]
     applied.tenant["keys"] = {"app-1": applied.key}
-    assert applied.apply(DISABLE) == ["set key app-1 to enabled", "set key app-2 to disabled"]
+    assert applied.apply("--prune") == ["set key app-1 to enabled", "set key app-2 to disabled"]
 
 
-def test_disabling_spares_the_caller_rule_users_and_the_tenants_own_keys(new_server, tmp_path):
-    with server_with_issuer(new_server, tmp_path) as server, admin_wire(server, tmp_path) as wire:
-        setup = Setup(wire)
-        setup.tenant["users"] |= {"ann": {"role": "manager"}, "pods:a": {}, "plain:a": {}}
-        setup.apply()
-        identity = {"issuer": server.issuer.url, "subject": "a"}
-        wire.key.native("POST", f"users/pods:a/identities?tenant={setup.name}", json=identity)
-        manager = setup.new_key("laptop", "ann")
-        setup.new_key("own", None)
-        tenant = setup.document["tenants"][setup.name] = {}
-        assert setup.apply(DISABLE) == []
-        tenant |= {"users": {"app": {}}, "keys": {}}
-        assert setup.apply(DISABLE, key=manager) == ["set user plain:a to disabled"]
-        setup.apply(DISABLE)
-        assert {"user pods:a", "key own"} <= setup.kept()
+@pytest.mark.parametrize("is_pruned_first", [False, True])
+def test_what_was_disabled_by_hand_stays_disabled(applied, is_pruned_first):
+    applied.document["tenants"][applied.name] = {}
+    if is_pruned_first:
+        applied.apply("--prune")
+    applied.wire.run("key", "disable", applied.name, "app-1")
+    applied.wire.run("user", "disable", applied.name, "app")
+    applied.apply("--prune")
+    applied.document["tenants"][applied.name] = applied.tenant
+    assert applied.apply("--prune") == ["set user ann to enabled"]
+    assert applied.wire.stderr.count("stays disabled") == 2 and not applied.works()
+
+
+def test_documents_share_a_tenant_and_a_user(applied):
+    first, other_id = applied.document, unique("id")
+    tenant = {"users": {"app": {}}, "keys": {"app-2": applied.key | {"id": other_id}}}
+    second = applied.document = {"name": "second", "tenants": {applied.name: tenant}}
+    assert applied.apply("--prune") == ["create key app-2"]
+    applied.document = first
+    assert applied.apply("--prune") == []
+    first["tenants"][applied.name] = {}
+    assert applied.apply("--prune") == ["set user ann to disabled", "set key app-1 to disabled"]
+    assert "user:app stays enabled, because it is also listed by second" in applied.wire.stderr
+    assert applied.works(other_id)
+    applied.document = second | {"tenants": {applied.name: {}}}
+    assert applied.apply("--prune") == ["set user app to disabled", "set key app-2 to disabled"]
+
+
+@pytest.mark.parametrize("choose", [min, max])
+def test_a_dropped_tenant_is_pruned_but_not_that_of_another_file(applied, choose):
+    setups = {setup.name: setup for setup in (Setup(applied.wire), Setup(applied.wire), Setup(applied.wire))}
+    writer = setups[choose(setups)]
+    writer.document["tenants"] = {name: setup.tenant for name, setup in setups.items()}
+    writer.apply()
+    del writer.document["tenants"][writer.name]
+    assert len(writer.apply("--prune")) == 3
+    assert {change["tenant"] for change in writer.summary["changes"]} == {writer.name}
+    assert not writer.works() and applied.works()
+    assert writer.apply("--prune") == applied.wire.statuses(WRITE) == []
+
+
+def test_prune_spares_the_caller_and_what_was_created_by_hand(applied):
+    applied.wire.run("user", "create", applied.name, "bob")
+    applied.tenant["users"] |= {"ann": {"role": "manager"}, "bob": {}, "eve": {}}
+    applied.apply()
+    applied.wire.run("user", "delete", applied.name, "eve", "--yes")
+    applied.wire.run("user", "create", applied.name, "eve")
+    manager = applied.new_key("laptop", "ann")
+    applied.new_key("own", None)
+    applied.document["tenants"][applied.name] = {}
+    assert applied.apply("--prune", key=manager) == ["set user app to disabled"]
+    assert applied.apply("--prune") == ["set user ann to disabled", "set key app-1 to disabled"]
+    assert {"user bob", "user eve", "key own"} <= applied.kept()
+
+
+def test_a_file_adopts_its_keys_and_their_users_from_before_there_were_records(admin):
+    setup = Setup(admin)
+    admin.run("tenant", "create", setup.name)
+    admin.run("user", "create", setup.name, "app")
+    key = {"name": "app-1", "user": "app", "access_key_id": setup.name, "secret_access_key": setup.secret}
+    admin.key.native("POST", "imported-keys", json=key | {"tenant": setup.name, "access": "write"})
+    setup.apply()
+    setup.document["tenants"][setup.name] = {"users": {"ann": {}}}
+    assert setup.apply("--prune") == ["set user app to disabled", "set key app-1 to disabled"]
+
+
+def test_only_an_administrator_declares_keys_and_tenants(applied):
+    applied.wire.run("user", "role", applied.name, "ann", "manager")
+    manager = applied.new_key("laptop", "ann")
+    for item, status in (("key:app-1", 403), ("tenant:default", 403), ("app", 400), ("user:a/b", 400)):
+        request = {"document": "store.yaml", "action": "disable", "items": [item]}
+        manager.native("PUT", "declarations", json=request, expect=status)
+    assert applied.works()
+
+
+def test_a_long_file_is_recorded_and_read_in_pages(admin):
+    setup = Setup(admin)
+    setup.apply()
+    for start in (0, 200):
+        items = [f"user:{number}" for number in range(start, start + 200)]
+        request = {"document": "store.yaml", "action": "list", "items": items}
+        admin.key.native("PUT", f"declarations?tenant={setup.name}", json=request)
+    assert setup.apply("--prune") == []
+    left = admin.key.native("GET", f"declarations?tenant={setup.name}").json()["declarations"]
+    assert [found["item"] for found in left] == ["key:app-1", "policy:logs", "user:ann", "user:app"]
+
+
+def test_a_dropped_policy_loses_only_its_public_allows(applied):
+    ann = {"AWS": f"arn:aws:iam::{applied.name}:user/ann"}
+    private = [*POLICY["Statement"], statement("Allow", ann, "s3:GetObject", "logs/*")]
+    names = {kind: unique(kind) for kind in ("omitted", "manual")}
+
+    def public(bucket):
+        return [statement("Allow", "*", "s3:GetObject", f"{bucket}/*")]
+
+    applied.logs["policy"] = json.dumps({"Statement": public("logs") + private})
+    buckets = applied.tenant["buckets"]
+    buckets[names["omitted"]] = {"policy": json.dumps({"Statement": public(names["omitted"])})}
+    buckets[names["manual"]] = {}
+    applied.apply()
+    s3 = applied.new_key("own", None).s3
+    s3.put_bucket_policy(Bucket=names["manual"], Policy=json.dumps({"Statement": public(names["manual"])}))
+    del applied.logs["policy"], buckets[names["omitted"]]
+    assert applied.apply() == [] and len(applied.summary["unlisted"]) == 2
+    assert applied.apply("--prune") == [
+        f"remove public access from the policy of bucket {name}" for name in ("logs", names["omitted"])
+    ]
+    assert json.loads(s3.get_bucket_policy(Bucket="logs")["Policy"]) == {"Statement": private}
+    with fails("NoSuchBucketPolicy"):
+        s3.get_bucket_policy(Bucket=names["omitted"])
+    assert "Allow" in s3.get_bucket_policy(Bucket=names["manual"])["Policy"]
+    assert applied.apply("--prune") == []
 
 
 def test_the_plan_shows_old_and_new_values_but_no_secret(applied):
@@ -338,7 +437,7 @@ def test_lifecycle_and_cors_take_the_json_of_mc_and_the_aws_cli(applied):
         applied.refuses(cause, code=2)
 
 
-def test_an_old_key_is_revoked_last_unless_it_could_gain_access(applied):
+def test_an_old_key_is_disabled_last_unless_it_could_gain_access(applied):
     applied.rotate()
     grants = applied.logs["grants"]
     for section, field, value, position in (
@@ -352,12 +451,13 @@ def test_an_old_key_is_revoked_last_unless_it_could_gain_access(applied):
     ):
         with pytest.MonkeyPatch.context() as patch:
             patch.setitem(section, field, value)
-            assert applied.apply("--prune", "--dry-run", code=7)[position] == "remove key app-1"
+            assert applied.apply("--prune", "--dry-run", code=7)[position] == "set key app-1 to disabled"
 
 
 def test_a_rollback_after_a_rotation_keeps_the_working_key(applied):
     applied.rotate()
-    assert applied.apply("--prune") == ["create key app-2", "remove key app-1"]
+    assert applied.apply("--prune") == ["create key app-2", "set key app-1 to disabled"]
+    applied.wire.key.native("DELETE", f"keys/app-1?tenant={applied.name}")
     applied.tenant["keys"] = {"app-1": applied.key}
     assert applied.apply("--prune", code=6) == []
     assert "key app-2 is kept" in applied.wire.stderr
@@ -519,7 +619,8 @@ def test_bucket_quota_and_root_grants(applied):
     assert applied.apply() == ["remove quota of bucket small"]
     put(Key="more", Body=b"x")
     applied.tenant["grants"] = {}
-    del applied.tenant["keys"]
+    del applied.tenant["keys"], applied.tenant["users"]
+    applied.document["name"] = "grants"
     assert applied.apply("--prune") == ["remove grant of editor to user:ann on the root"]
     with fails("AccessDenied"):
         put(Key="last")

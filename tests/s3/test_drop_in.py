@@ -70,7 +70,6 @@ def test_guide_replaces_mc_admin_with_hay_apply(store):
         "apply",
         "/dev/stdin",
         "--prune",
-        "--disable-unlisted",
     ]
     (store.directory / "hay").symlink_to(hay_binary())
 

@@ -4,6 +4,7 @@ import json
 import secrets
 import subprocess
 import uuid
+from functools import partial
 
 import pytest
 import requests
@@ -362,3 +363,34 @@ def test_a_bad_initial_setting_stops_the_start_before_any_data_is_written(tmp_pa
         assert status != 0
         assert reason in output
     assert not (tmp_path / "data").exists()
+
+
+def test_a_start_disables_the_initial_keys_that_were_removed(new_server, tmp_path):
+    keys = tmp_path / "keys"
+    keys.touch(0o600)
+    keys.write_text(f"old:{SECRET}\nleaked:{SECRET}\n")
+    with new_server("--initial-keys-file", keys) as server:
+        admin = partial(native, server, server.admin_token)
+        manual = {"name": "initial-import", "access_key_id": "manual", "secret_access_key": SECRET}
+        admin("POST", "imported-keys", json=manual | {"access": "write"})
+
+        def working_after_start(*listed):
+            server.kill()
+            keys.write_text("".join(f"{key_id}:{SECRET}\n" for key_id in listed))
+            server.restart()
+            ids = ("old", "leaked", "new", "manual")
+            return {key_id for key_id in ids if signer(server, key_id).request("GET", "/").status_code == 200}
+
+        assert working_after_start("new") == {"new", "manual"}
+        admin("POST", "keys/initial-leaked/disable")
+        assert working_after_start("old", "leaked") == {"old", "manual"}
+
+
+def test_initial_keys_stay_when_the_setting_is_removed(new_server, tmp_path):
+    settings = tmp_path / "hay.yaml"
+    settings.write_text(f"initial_keys: ['app:{SECRET}']\n")
+    with new_server("--config", settings) as server:
+        server.kill()
+        settings.write_text("initial_buckets: [later]\n")
+        server.restart()
+        assert buckets(signer(server, "app")) == ["later"]

@@ -23,6 +23,7 @@ mod arrivals;
 mod confined_users;
 mod conversion;
 mod copies;
+mod declarations;
 mod entries;
 mod fences;
 mod limits;

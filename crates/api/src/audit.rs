@@ -35,7 +35,7 @@ pub struct AuditEvent {
     pub time: Timestamp,
     /// The key or user that acted, if known.
     pub principal: Option<PrincipalId>,
-    /// The actor as `user:NAME` or `key:NAME`. Null if it was deleted or the caller may not know its name.
+    /// The actor as `user:NAME` or `key:NAME`. Null if the caller may not know its name.
     /// For the use of a presigned URL or a public link, it is `link of` and the creator.
     pub principal_name: Option<String>,
     // Action and outcome are strings, so that a client can read values that a newer server adds.

@@ -184,10 +184,8 @@ apply:
   secrets: []
   # The text of each other file that the document names, such as a `lifecycle_file`.
   files: {}
-  # Removes what the document's `grants`, `members` and `keys` fields do not list. So does a rollback.
+  # Disables the users and keys that the document drops, and removes unlisted grants and members. So does a rollback.
   prune: false
-  # Disables the keys and users that the document does not list; a later apply that lists them enables them again.
-  disableUnlisted: false
   # Defaults to backup.tokenSecret.
   tokenSecret: ""
   resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 512Mi}}

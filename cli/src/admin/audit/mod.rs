@@ -26,7 +26,7 @@ Administrators see all records; other callers see their own tenant's. Denials ap
 with a count. With --json, each record is one line, with both ids and names.
 
 TENANT is the tenant whose log has the record. OTHER TENANT is the actor's tenant if it differs, or the
-other party to an import. An id replaces the name of a deleted tenant, user or key, and any name that you
+other party to an import. An id replaces the name of a deleted tenant, and any name that you
 may not know.")]
     List(AuditListArgs),
     /// Record the tenant's own reads, overwrites, deletes and renames below a directory

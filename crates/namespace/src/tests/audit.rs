@@ -149,3 +149,26 @@ fn deleted_tenant_leaves_no_chains() {
     admin.op(expire);
     assert_eq!(rows.range(keys::audit_chains(tenant)).count(), 0);
 }
+
+#[test]
+fn former_names_expire_with_the_records() {
+    let mut rows = MemoryRows::new();
+    let mut admin = AdminDriver::open(&mut rows);
+    admin.op(Op::ActivateVersion { version: crate::schema::former_names::SINCE });
+    let (tenant, token) = (other_tenant(7), TokenHash([70; 32]));
+    let principal = PrincipalId::from_random(70);
+    let key = Change::CreateKey { tenant, name: "k".into(), principal, token, access: Access::Read };
+    admin.change(key).unwrap();
+    admin.change(Change::RevokeKey { tenant, name: "k".into() }).unwrap();
+    let counts = |admin: &AdminDriver<'_>| {
+        let stored = crate::model::dump(admin.engine);
+        [Family::FormerName, Family::FormerNameOrder, Family::FormerNameExpiry]
+            .map(|family| stored.range(keys::all(family)).count())
+    };
+    admin.op(Op::ExpireAudit { kept_ms: 1_000, max: 100 });
+    assert_eq!(counts(&admin), [1; 3]);
+    admin.op(Op::ExpireAudit { kept_ms: 0, max: 1 });
+    assert_eq!(counts(&admin), [1; 3], "records remain");
+    admin.op(Op::ExpireAudit { kept_ms: 0, max: 100 });
+    assert_eq!(counts(&admin), [0; 3]);
+}

@@ -12,7 +12,6 @@
 {{- include "_haystore.asAdministrator" (list . ($settings.tokenSecret | default .Values.backup.tokenSecret) $c) }}
 {{- include "_haystore.add" (list $c "command" "sh" "-c" `hay wait --timeout=10m && exec "$@"` "sh" "hay" "apply" "/apply/store.json") }}
 {{- if $settings.prune }}{{ include "_haystore.add" (list $c "command" "--prune") }}{{ end }}
-{{- if $settings.disableUnlisted }}{{ include "_haystore.add" (list $c "command" "--disable-unlisted") }}{{ end }}
 {{- include "_haystore.add" (list $c "mounts" (dict "name" "apply" "mountPath" "/apply" "readOnly" true)) }}
 {{- include "_haystore.add" (list $c "volumes" (dict "name" "apply" "configMap" (dict "name" $configMap))) }}
 {{- range $variable, $entry := $settings.secretEnv }}

@@ -101,7 +101,7 @@ export function actorOf(record, wrap) {
   if (!name && isAccountChange && record.other_tenant) return 'Administrator';
   // In the remaining categories, the other tenant need not be the actor's.
   const home = ['guests', 'guest_changes', 'denials'].includes(stream) ? other : null;
-  // The server omits the name of a deleted actor, and of one that the caller may not know.
+  // The server omits the name of an actor that the caller may not know.
   if (!name && home) return html`<${Name} text=${`Tenant ${home}`} wrap=${wrap} />`;
   if (!principal && record.detail === 'removed by a lifecycle rule') return muted('Lifecycle rule');
   if (!name) return muted(principal ? 'Name unavailable' : 'Unknown');

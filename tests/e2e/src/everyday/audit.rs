@@ -96,7 +96,7 @@ async fn everyday_audit_lists_names_in_time_order() {
             .refused(400, "invalid_argument");
     }
 
-    // The table shows names, and ids for what was deleted.
+    // The table shows names, and the id of a deleted tenant.
     let words = |line: Option<&str>| line.unwrap().split_whitespace().map(str::to_owned).collect::<Vec<_>>();
     let table = || output(&server, admin, "audit list --tenant acme --path docs/a");
     assert_eq!(
@@ -109,8 +109,7 @@ async fn everyday_audit_lists_names_in_time_order() {
     );
     output(&server, admin, "tenant delete globex --yes");
     let read = own.iter().find(|record| record["action"] == "read").unwrap();
-    let ids = ["principal", "other_tenant"].map(|field| read[field].as_str().unwrap());
-    assert_eq!(words(table().lines().last())[2..4], ids);
+    assert_eq!(words(table().lines().last())[2..4], ["key:office", read["other_tenant"].as_str().unwrap()]);
     output(&server, admin, "audit verify");
 }
 
