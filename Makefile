@@ -101,10 +101,10 @@ test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root
 		$(if $(filter-out %/release/hay,$(HAY_BINARY)),--size-max 1000) --tag haystore:test --archive target/kubernetes/image.tar
 	python3 -B tests/kubernetes/run.py target/kubernetes/cluster --image target/kubernetes/image.tar --scenarios $(T)
 
-test-upgrade: setup-tests setup-interop $(if $(HAY_BINARY),,build-static) ## Upgrade a cluster of the previous release [UPGRADE_FROM=COMMIT T=rocksdb|postgres|distributed|peers]
+test-upgrade: setup-tests setup-interop $(if $(HAY_BINARY),,build-static) ## Upgrade a cluster of the previous release [UPGRADE_FROM=COMMIT T=rocksdb|postgres|distributed|peers|access]
 	@$(if $(HAY_OLD_BINARY),,sh scripts/build-commit.sh '$(UPGRADE_FROM)')
 	HAY_BINARY='$(or $(HAY_BINARY),$(TARGET_DIR)/quick/static/hay)' \
-		.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/s3/upgrade.py -k '$(T)'
+		.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/s3/upgrade.py tests/s3/upgrade_access.py -k '$(T)'
 
 release-check: $(if $(filter 0,$(MINUTES)),,setup-tests setup-interop) ## Build the packages and continue their checks [MINUTES=60 T='UNIT…']
 	@$(INTEROP) exec python3 -B -m scripts.release_check $(if $(MINUTES),--minutes '$(MINUTES)') --only '$(T)' \

@@ -151,6 +151,7 @@ def required(
     yield Unit("upgrade-postgres", "make test-upgrade T=postgres", 1.5, (BUILD,))
     yield Unit("upgrade-distributed", "make test-upgrade T=distributed", 1.5, (BUILD,))
     yield Unit("upgrade-peers", "make test-upgrade T=peers", 2, (BUILD,))
+    yield Unit("upgrade-access", "make test-upgrade T=access", 0.5, (BUILD,))
     for simulation in SIMULATIONS:
         yield from itertools.islice(simulation.batches(1), REQUIRED_SEEDS // simulation.batch_seeds)
     yield from rust_soak()

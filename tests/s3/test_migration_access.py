@@ -350,9 +350,8 @@ def test_no_key_gains_access_or_loses_any_unreported(move, names):
     assert {key["name"]: key["expires_at"] for key in keys if key["expires_at"]} == {
         "expiring": EXPIRY.replace("Z", ".000Z")
     }
-    later = move.admin(
-        "POST", "keys", json={"tenant": "acme", "name": "later", "user": "shop", "access": "write"}
-    )
+    key = {"tenant": "acme", "name": "later", "user": "shop", "access": "write"}
+    later = move.admin("POST", "policy-keys", json={"key": key, "policy": policy(allow("s3:*", "*"))})
     buckets = client(move.server, SimpleNamespace(**later.json())).list_buckets()["Buckets"]
     assert [bucket["Name"] for bucket in buckets] == ["photos"]
 
