@@ -10,7 +10,7 @@ from test_access import link
 from test_distinct_quota import set_quota
 from test_entries import grant
 from test_open_files import options, read, trash
-from test_public_links import FILE, create, listed, use
+from test_public_links import FILE, create, use
 from test_undo import hay
 from test_webhooks import move, put
 
@@ -54,20 +54,6 @@ def test_public_link_does_not_pass_to_a_snapshot_of_another_folder(server, tenan
     put(tenant, FILE)
     hay(tenant, "snapshot", "create", "v1", "/docs")
     assert use(server, public).status_code == 404
-
-
-def test_public_link_follows_its_name_until_it_is_bound(tenant, partner):
-    put(tenant, FILE)
-    hay(tenant, "public-link", "create", "/docs", "--follow-name")
-    hay(tenant, "public-link", "bind")
-    route = f"public-links/{listed(tenant)[0]}/bind"
-    for key in partner, tenant.new_user():
-        key.native("POST", route, expect=404)
-    for state in "active", "missing":
-        move(tenant, "docs/", f"{state}/")
-        put(tenant, FILE)
-        assert listed(tenant, "state") == [state]
-        tenant.native("POST", route)
 
 
 @pytest.mark.parametrize("change", ["rename", "replace"])

@@ -11,13 +11,13 @@ import { managesTenant, me } from '../lib/session.js';
 import { useTenant } from './account/tenant-picker.js';
 import { IconLabel } from './share/parts.js';
 import {
-  BindLink,
+  ResumeLink,
   RevokeLink,
   bindingBadge,
   creatorOf,
   linkState,
   passwordBadge,
-  unboundNotice,
+  suspendedNotice,
   useLinks,
 } from './share/public-link.js';
 
@@ -38,7 +38,7 @@ export const PublicLinks = () => {
     `;
   };
   const pages = useLinks(root);
-  const notice = unboundNotice(pages.data);
+  const notice = suspendedNotice(pages.data);
   const list = pagedTable(pages, {
     label: 'Public links',
     key: (link) => link.id,
@@ -61,10 +61,10 @@ export const PublicLinks = () => {
       { title: 'Expires', width: '11rem', cell: (link) => formatTime(link.expires_at) },
       {
         title: 'Actions',
-        width: notice ? '10rem' : '6.5rem',
+        width: notice ? '12rem' : '6.5rem',
         kind: 'actions',
         cell: (link) =>
-          html`<${BindLink} link=${link} listedAt=${root} /> <${RevokeLink} link=${link} listedAt=${root} />`,
+          html`<${ResumeLink} link=${link} listedAt=${root} /> <${RevokeLink} link=${link} listedAt=${root} />`,
       },
     ],
     empty: html`<${Empty} icon="link" title="No public links">Choose Share on a file or folder, then Public link.<//>`,

@@ -24,7 +24,12 @@ const UNITS_S = [
   ['hour', HOUR_S],
   ['minute', 60],
 ];
-const STATES = { active: 'Active', no_access: 'No longer allowed', missing: 'Moved or deleted' };
+const STATES = {
+  active: 'Active',
+  no_access: 'No longer allowed',
+  missing: 'Moved or deleted',
+  suspended: 'Suspended',
+};
 
 /**
  * Loads the links at, below and above a path, or else all that concern the caller.
@@ -54,17 +59,13 @@ export const linkState = ({ state }) =>
 export const passwordBadge = ({ password }) => password && html`<${Badge} tone="info">Password<//>`;
 
 /** @type {(link: Api.PublicLink) => View} */
-export function bindingBadge({ binding }) {
-  if (binding === 'unbound') return html`<${Badge} tone="warn">Unbound<//>`;
-  return binding === 'name' && html`<${Badge}>Follows name<//>`;
-}
+export const bindingBadge = ({ binding }) => binding === 'name' && html`<${Badge}>Follows name<//>`;
 
 /** @type {(links?: Api.PublicLink[]) => View} */
-export const unboundNotice = (links) =>
-  links?.some(({ binding }) => binding === 'unbound') &&
+export const suspendedNotice = (links) =>
+  links?.some(({ state }) => state === 'suspended') &&
   html`<${Notice} tone="warn"
-    >An unbound link also opens a new folder that takes the same name. Bind it to its present folder, or revoke it if
-    that was replaced already.<//
+    >A suspended link may be older than the file or folder at its path. Resume it if its recipients may have that.<//
   >`;
 
 /** @type {(link: Api.PublicLink) => boolean} */
@@ -77,13 +78,13 @@ const describeLink = ({ path, label }) => visible(`the link to /${path}${label &
  * `listedAt` is the path that was given to `useLinks`.
  * @type {(props: { link: Api.PublicLink, listedAt?: string }) => View}
  */
-export const BindLink = ({ link, listedAt }) => {
-  if (link.binding !== 'unbound' || !canChange(link)) return null;
+export const ResumeLink = ({ link, listedAt }) => {
+  if (link.state !== 'suspended' || !canChange(link)) return null;
   return html`<${ActionButton}
-    label="Bind ${describeLink(link)}"
-    run=${() => call('POST public-links/{id}/bind', { params: { id: link.id }, query: { path: listedAt } })}
-    success="Link bound to its present folder."
-    >Bind<//
+    label="Resume ${describeLink(link)}"
+    run=${() => call('POST public-links/{id}/resume', { params: { id: link.id }, query: { path: listedAt } })}
+    success="Link resumed."
+    >Resume<//
   >`;
 };
 
@@ -180,8 +181,8 @@ const LinkForm = ({ path, onCreated }) => {
       <div>
         <label class="line"><input type="checkbox" name="follow" value="true" />Follow the name</label>
         <small
-          >If another folder replaces ${isFolder ? 'this one' : 'the file’s folder'}, the link passes to it. Without
-          this option, it stops working.</small
+          >The link passes to any ${isFolder ? 'folder' : 'file'} that later takes this name. Without this option,
+          deleting or moving ends it.</small
         >
       </div>
     <//>
@@ -205,7 +206,7 @@ export const LinkTab = ({ path }) => {
     return html`
       <${AccessRow} key=${link.id} icon=${link.method} name=${name} details=${details}>
         ${passwordBadge(link)} ${bindingBadge(link)} ${link.state !== 'active' && linkState(link)}
-        <${BindLink} link=${link} listedAt=${path} />
+        <${ResumeLink} link=${link} listedAt=${path} />
         <${RevokeLink} link=${link} listedAt=${path} onRevoked=${() => link.id === created?.id && setCreated(null)} />
       <//>
     `;
@@ -224,7 +225,7 @@ export const LinkTab = ({ path }) => {
     ${result ?? html`<${LinkForm} path=${path} onCreated=${setCreated} />`}
     <section class="share-section">
       <h3>${managesTenant() ? 'Existing links' : 'Your links'}</h3>
-      ${unboundNotice(pages.data)}
+      ${suspendedNotice(pages.data)}
       ${loaded(pages, (links) =>
         links.length > 0
           ? html`<ul class="access-list">

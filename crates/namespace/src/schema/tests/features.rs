@@ -227,6 +227,8 @@ fn golden_changes() {
     let (id, h) = (sample_id(EntryId::from_random), "ab".repeat(32));
     let file = FileSummary { hash: ContentHash([0xab; 32]), size: 300 };
     check(FeedRow { last: 300, expired: 7, ..FeedRow::default() }, "01ac0207");
+    let linked = crate::schema::values::LinkedUntil { expiry_ms: 5, return_ms: 6 };
+    check(FeedRow { last: 300, expired: 7, linked }, "02ac02070506");
     let row = |change| ChangeRow {
         ms: 5,
         change,
