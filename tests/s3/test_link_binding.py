@@ -8,7 +8,7 @@ import zipfile
 import pytest
 
 from harness import Tenant
-from test_open_files import options, trash
+from test_open_files import options
 from test_public_links import FILE, create, listed, revoke, use
 from test_undo import hay
 from test_webhooks import move, put
@@ -45,7 +45,6 @@ def test_link_ends_with_its_file(server, tenant, s3, bucket):
     by_name = tenant.native("POST", "public-links?follow_name=true", json={"path": "deleted/scan.pdf"}).json()
 
     tenant.file("DELETE", "restored/scan.pdf")
-    item = trash(tenant)[0]
     tenant.file("DELETE", "deleted/scan.pdf")
     move(tenant, "moved/scan.pdf", "moved/alice.pdf")
     move(tenant, "returned/scan.pdf", "returned/alice.pdf")
@@ -53,7 +52,7 @@ def test_link_ends_with_its_file(server, tenant, s3, bucket):
     s3.delete_object(Bucket=bucket, Key="scan.pdf")
     s3.delete_object(Bucket=versioned, Key="scan.pdf")
     time.sleep(GRACE_S + 0.5)
-    hay(tenant, "trash", "restore", str(item["id"]))
+    hay(tenant, "trash", "restore", "/restored/scan.pdf")
     move(tenant, "returned/alice.pdf", "returned/scan.pdf")
     move(tenant, "away/", "parent/")
     for name in "deleted", "moved", "parent/sub", bucket, versioned:
