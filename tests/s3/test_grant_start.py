@@ -116,16 +116,13 @@ def test_every_route_hides_earlier_sets_from_a_new_owner(tenant):
         "trash restore /project/{name}",
     ],
 )
-def test_commands_read_only_later_sets(server, tenant, tmp_path, command):
+def test_commands_read_only_later_sets(tenant, tmp_path, command):
     save(tenant, "old")
     user = tenant.new_user()
     grant(tenant, "/", user, "editor")
     save(tenant, "new")
-    for name, succeeds in ("old", False), ("new", True):
-        result = server.hay(
-            *command.format(name=name, out=tmp_path / name).split(), token=user.token, check=False
-        )
-        assert (result.returncode == 0) == succeeds, result
+    for name, code in ("old", 3), ("new", 0):
+        hay(user, *command.format(name=name, out=tmp_path / name).split(), expect=code)
 
 
 def test_a_policy_or_acl_opens_no_snapshot(tenant, s3):
@@ -205,14 +202,12 @@ def test_a_group_of_another_tenant_counts_from_the_join(server, tenant):
     assert reads(veteran, earlier) and reads(newcomer, later) and not reads(newcomer, earlier)
 
 
-def test_including_earlier_sets_covers_a_groups_present_members(server, tenant):
+def test_including_earlier_sets_covers_a_groups_present_members(tenant):
     saved, member, newcomer = save(tenant, "old"), tenant.new_user(), tenant.new_user()
     group(tenant, "staff", named(member))
     give(tenant, "group:staff")
     assert not reads(member, saved)
-    server.hay(
-        "permission", "grant", "/project", "--to", "group:staff", "--include-earlier", token=tenant.token
-    )
+    hay(tenant, "permission", "grant", "/project", "--to", "group:staff", "--include-earlier")
     give(tenant, "group:staff")
     join(tenant, "staff", named(newcomer))
     assert reads(member, saved) and not reads(newcomer, saved)
@@ -254,7 +249,8 @@ def test_a_shared_namespace_counts_from_the_tenants_and_the_users_admission(serv
     name, partner = unique("lab"), Tenant(server)
     root, user = f"shared/{name}/", partner.new_user()
     tenant.native("POST", "namespaces", json={"name": name})
-    grant(partner, "/", early_user := partner.new_user(), "viewer")
+    early_user = partner.new_user()
+    grant(partner, "/", early_user, "viewer")
     earlier = save(tenant, "old", root)
     member = {"tenant": partner.name, "permission": "viewer"}
     tenant.native("POST", f"namespaces/{name}/members", json=member)

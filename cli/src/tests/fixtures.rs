@@ -26,6 +26,7 @@ mod copies;
 mod declarations;
 mod entries;
 mod fences;
+mod grant_starts;
 mod limits;
 mod link_terms;
 mod migrated;
