@@ -28,10 +28,12 @@ S3_FLAGS = f"--s3 0.0.0.0:8333 --initial-keys {':'.join(KEY.values())} --initial
 
 @pytest.fixture
 def group(tmp_path):
-    with in_new_namespace(), Group(tmp_path / "servers") as group:
+    with in_new_namespace():
         commands = f"link set dev lo up\naddr add {HOST}/32 dev lo\n"
         subprocess.run(["ip", "-batch", "-"], input=commands, text=True, check=True)
+        group = Group(tmp_path / "servers")
         yield group
+        group.remove()
 
 
 def hay(group, command, **variables):
@@ -98,6 +100,21 @@ def test_a_copied_credentials_file_passes_its_trust_on(group):
     assert requests.get(f"http://{HOST}:8443/healthz", timeout=60).status_code == 400
     with pytest.raises(requests.ConnectionError):
         requests.get(f"http://{HOST}:8080/healthz", timeout=60)
+
+
+@pytest.mark.skipif(not os.path.exists("/dev/fuse"), reason="mounts need FUSE")
+def test_a_mount_trusts_the_credentials_file(group):
+    serve(group, "--https 0.0.0.0:8443")
+    succeed(group, "--credentials store/credentials.toml put store/format /docs/file")
+    mounted = group.directory / "mounted"
+    mounted.mkdir()
+    succeed(
+        group, "--credentials store/credentials.toml mount /docs mounted --daemon", PATH=os.environ["PATH"]
+    )
+    try:
+        assert (mounted / "file").read_text() == (group.directory / "store/format").read_text()
+    finally:
+        subprocess.run(["umount", mounted], check=True)
 
 
 def test_trust_outlasts_rotations_but_a_new_file_distrusts_the_retired_key(group):
@@ -172,7 +189,7 @@ def test_plain_s3_carries_signatures_but_no_secrets(group, is_allowed):
     migration = hay(group, command, **source)
     assert ("token must be sent over HTTPS" in migration.stderr) != is_allowed, migration.stderr
     # The refusal precedes every write, and so the real token.
-    assert ("photos" in migration.stdout) == is_allowed, migration
+    assert ("copied 1 version" in migration.stdout) == is_allowed, migration
     if is_allowed:
         whoami = requests.get(
             f"http://{HOST}:8080/api/nfs/whoami", headers={"Authorization": f"Bearer {token}"}, timeout=60
