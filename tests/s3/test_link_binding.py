@@ -142,7 +142,7 @@ def test_presigned_url_does_not_serve_a_later_folder(server, tenant, change):
     put(tenant, "jobs/out/more")
     assert zipfile.ZipFile(io.BytesIO(served(server, url))).namelist() == ["alice", "more"]
     if change == "delete":
-        hay(tenant, "rm", "-r", "/jobs/out")
+        hay(tenant, "rm", "-r", "--yes", "/jobs/out")
     else:
         move(tenant, "jobs/out/" if change == "move" else "jobs/", "done/")
     put(tenant, "jobs/out/bob")
