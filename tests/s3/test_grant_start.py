@@ -248,7 +248,7 @@ def test_moving_a_folder_under_a_grant_opens_none_of_its_past(tenant):
 def test_a_shared_namespace_counts_from_the_tenants_and_the_users_admission(server, tenant):
     name, partner = unique("lab"), Tenant(server)
     root, user = f"shared/{name}/", partner.new_user()
-    tenant.native("POST", "namespaces", json={"name": name})
+    tenant.native("POST", "namespaces", json={"path": f"/shared/{name}"})
     early_user = partner.new_user()
     grant(partner, "/", early_user, "viewer")
     earlier = save(tenant, "old", root)
@@ -262,6 +262,8 @@ def test_a_shared_namespace_counts_from_the_tenants_and_the_users_admission(serv
     give(partner, f"tenant:{partner.name}", root, "owner", include_earlier=True)
     give(partner, named(user), root, include_earlier=True)
     assert reads(user, later) and not any(reads(key, earlier) for key in (partner, early_user, user))
+    hay(partner, "trash", "empty", f"/{root}", "--yes")
+    assert reads(tenant, earlier) and not reads(tenant, later[1:])
     give(tenant, f"tenant:{partner.name}", root, "editor", expect=400, include_earlier=True)
     give(tenant, f"tenant:{partner.name}", root.rstrip("/"), "owner", include_earlier=True)
     assert reads(partner, earlier) and reads(user, earlier)

@@ -21,7 +21,8 @@ use crate::limits::{
     AUDIT_CROSS_TENANT_KEPT_MAX, AUDIT_PERMISSIONS_KEPT_MAX, DELETE_BATCH_MAX, SAVED_BATCH_MAX, TRASH_KEEP_MS,
 };
 use crate::rows::saved::require_set;
-use crate::rows::{OpResult, entry_at, refuse};
+use crate::rows::{OpResult, entry_at, refuse, unless_refused};
+use crate::schema::grants::START_SINCE;
 use crate::schema::path::EntryPath;
 use crate::schema::saved::{self, SetRow};
 use crate::schema::values::TenantRow;
@@ -71,6 +72,14 @@ fn require_owner(context: &Context<'_, '_>, requester: &Requester, set: &SetRow)
     let address = set.source().address(&set.path);
     let path = if context.version < moves::SINCE { &set.path } else { &address };
     authorize(context, requester, RequiredAccess::Share(path))
+}
+
+/// An owner of a shared namespace must not destroy the items from before it joined, which it cannot list.
+fn require_visible(context: &Context<'_, '_>, requester: &Requester, set: &SetRow) -> OpResult<()> {
+    if context.version < START_SINCE {
+        return Ok(());
+    }
+    authorize(context, requester, RequiredAccess::Read(&set.source().address(&set.path)))
 }
 
 fn record(
@@ -123,6 +132,7 @@ fn empty_trash(
 ) -> OpResult<UndoProgress> {
     let (tenant, mut progress) = (requester.auth.tenant, UndoProgress::default());
     let item = item.map(|id| require_set(context.batch, tenant, &Source::Trash(id))).transpose()?;
+    item.iter().try_for_each(|set| require_visible(context, requester, set))?;
     // Open files go first, because they would keep the data readable.
     if context.version >= leases::SINCE && after.is_none_or(|cursor| cursor & AMONG_HANDLES != 0) {
         let selects = |path: &str| match &item {
@@ -141,6 +151,9 @@ fn empty_trash(
         scan::<SetRow>(context.batch, b"", &saved::sets(tenant, SavedList::Trash, after), DELETE_BATCH_MAX)?;
     progress.resume = found.next.and(found.rows.last()).map(|(_, set)| set.id);
     for (_, set) in found.rows.iter().filter(|(_, set)| set.path.starts_with(prefix)) {
+        if unless_refused(require_visible(context, requester, set))?.is_none() {
+            continue;
+        }
         discard(context, tenant, set)?;
         progress.totals = progress.totals.plus(set.totals);
     }
