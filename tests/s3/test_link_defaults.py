@@ -29,7 +29,7 @@ def partner(server):
 
 
 def admit(tenant, partner, name, permission):
-    hay(tenant, "namespace", "add-member", name, f"{partner.name}={permission}")
+    hay(tenant, "namespace", "add-member", name, partner.name, "--permission", permission)
     partner.native("POST", f"namespaces/{name}/join")
 
 
@@ -129,14 +129,14 @@ def test_partners_link_ends_with_its_membership(server, tenant, partner, namespa
     admit(tenant, partner, namespace, "owner")
     link, own = create(partner, root), create(tenant, root)
     for permission in "viewer", "owner":
-        hay(tenant, "namespace", "add-member", namespace, f"{partner.name}={permission}")
+        hay(tenant, "namespace", "add-member", namespace, partner.name, "--permission", permission)
         assert use(server, link).ok == (permission == "owner")
     if departure == "removal":
         hay(tenant, "namespace", "remove-member", namespace, partner.name)
     else:
         hay(partner, "namespace", "leave", namespace)
     admit(tenant, partner, namespace, "owner")
-    assert (use(server, link).status_code, listed(tenant), listed(partner)) == (401, [own["id"]], [])
+    assert use(server, link).status_code == 401 and listed(tenant) == listed(partner) == [own["id"]]
     assert use(server, own).ok and use(server, create(partner, root)).ok
 
 

@@ -115,7 +115,7 @@ def test_policy_of_the_tree_with_the_file_applies(server, tenant):
     partner.native("POST", f"namespaces/{name}/join")
     set_policy(partner, creators="nobody")
     for root, path, method in ((tree, "alias/new.txt", "upload"), (shared, shared, "download")):
-        set_policy(tenant, root, max_lifetime=DAY)
+        set_policy(tenant, root, creators="viewers", max_lifetime=DAY)
         link = create(partner, path, method=method)
         assert seconds_left(link) <= DAY and may_create(partner, path)
         assert set_policy(tenant, root, creators="managers")["may_create"]

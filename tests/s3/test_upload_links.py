@@ -107,7 +107,7 @@ def test_creator_needs_write_access_and_a_folder(server, tenant):
 def test_folder_can_be_in_another_tree(server, tenant):
     other, mount = Tenant(server), f"shared/{unique('team')}/"
     put(other, "theirs/a")
-    linked = symlink(other, "/theirs", tenant, "editor")
+    linked = symlink(other, "/theirs", tenant, "owner")
     tenant.native("POST", "namespaces", json={"path": mount.rstrip("/")})
     put(tenant, f"{mount}a")
     for path, owner, folder in (f"{linked}/", other, "theirs/"), (mount, tenant, mount):

@@ -7,6 +7,7 @@ use hay_metadata::tenants::{Administer, Change};
 
 use super::tenants::{delete_tenant, tenant_id, token};
 use super::*;
+use crate::access::link_policy::{DEFAULT_SINCE, load};
 use crate::features::public_links::query::{check, list};
 use crate::schema::keys::Family;
 use crate::schema::public_links::{PublicLinkRow, SINCE, TERMS_SINCE, link, link_policy};
@@ -119,4 +120,26 @@ fn policy_binds_the_commands_of_older_gateways_and_ends_with_its_tenant() {
     world.act(delete_tenant(tenant)).unwrap();
     world.sweep();
     assert!(!dump(&world.rows).contains_key(&link_policy(tenant)));
+}
+
+#[test]
+fn upgrade_keeps_viewers_only_where_they_were_chosen() {
+    let viewers = Some(LinkCreators::Viewers);
+    for (changes, expected) in [
+        (vec![], LinkCreators::Default),
+        (vec![(None, Some(60))], LinkCreators::Default),
+        (vec![(viewers, None)], LinkCreators::Viewers),
+        (vec![(viewers, None), (None, Some(60))], LinkCreators::Viewers),
+    ] {
+        let mut world = world();
+        world.op(Op::ActivateVersion { version: TERMS_SINCE });
+        let tenant = tenant_id(1);
+        for (creators, lifetime_s_max) in changes {
+            let change = Change::SetLinkPolicy { tenant, creators, lifetime_s_max };
+            world.act(Action::Administer(Administer { change, idempotency: None })).unwrap();
+        }
+        assert_eq!(load(&world.rows, tenant).unwrap().creators, LinkCreators::Viewers);
+        world.op(Op::ActivateVersion { version: DEFAULT_SINCE });
+        assert_eq!(load(&world.rows, tenant).unwrap().creators, expected);
+    }
 }
