@@ -102,7 +102,7 @@ class History:
         return self.change("PUT", f"files/{self.file()}", data=bytes(next(self.sizes)))
 
     def move_file(self):
-        body = {"from": self.file(), "to": self.pick(FOLDERS) + unique("moved")}
+        body = {"from": self.file(), "to": f"{self.pick(FOLDERS)}m{next(self.sizes)}"}
         return self.change("POST", "rename", json=body)
 
     def move_folder(self):
