@@ -7,15 +7,28 @@ from types import SimpleNamespace
 import pytest
 
 from harness import Key, unique
+from issuer import Issuer
 from test_key_policies import limited, reads, rotate
 from test_sessions import allow, fill, policy, session
 from test_undo import hay
 
-IDENTITY = {"issuer": "https://issuer.test", "subject": "ann"}
+
+@pytest.fixture(scope="module")
+def issuer(tmp_path_factory):
+    with Issuer(tmp_path_factory.mktemp("issuer")) as issuer:
+        yield issuer
+        issuer.shutdown()
+
+
+@pytest.fixture(scope="module")
+def server(new_server, issuer):
+    with new_server(*issuer.flags) as server:
+        yield server
 
 
 class Accounts:
-    def __init__(self, tenant, bucket, directory):
+    def __init__(self, tenant, bucket, directory, issuer):
+        self.issuer = issuer
         self.tenant, self.bucket, self.directory = tenant, bucket, directory
         self.admin = SimpleNamespace(server=tenant.server, token=tenant.server.admin_token)
         self.home, self.keys = allow("s3:*", f"{bucket}/in/*"), {}
@@ -39,7 +52,7 @@ class Accounts:
         return self.tenant.admin("POST", "keys", json=key, expect=expect)
 
     def add_identity(self, expect):
-        identity = IDENTITY | {"subject": unique("subject")}
+        identity = {"issuer": self.issuer.url, "subject": unique("subject")}
         tenant = {"tenant": self.tenant.name}
         return self.tenant.admin("POST", "users/ann/identities", params=tenant, json=identity, expect=expect)
 
@@ -49,8 +62,8 @@ class Accounts:
 
 
 @pytest.fixture
-def accounts(tenant, tmp_path):
-    return Accounts(tenant, fill(tenant, tenant.new_bucket()), tmp_path)
+def accounts(tenant, tmp_path, issuer):
+    return Accounts(tenant, fill(tenant, tenant.new_bucket()), tmp_path, issuer)
 
 
 @pytest.fixture
@@ -66,8 +79,9 @@ def test_no_further_credential_reads_more(tenant, accounts, key):
     assert b"--policy" in accounts.apply(expect=1).stderr
     for s3 in key.s3, session(key), session(key, allow("s3:*", "*")):
         assert reads(s3, accounts.bucket) == ["in/a"]
-    key.native("POST", "tokens", json={}, expect=403)
-    assert reads(rotate(tenant, key).s3, accounts.bucket) == ["in/a"]
+    rotated = rotate(tenant, key)
+    rotated.native("POST", "tokens", json={}, expect=403)
+    assert reads(rotated.s3, accounts.bucket) == ["in/a"]
     assert reads(limited(tenant, accounts.home, user="ann").s3, accounts.bucket) == ["in/a"]
     accounts.require_confined()
 
@@ -76,7 +90,7 @@ def test_the_limit_outlasts_the_key(tenant, accounts, key):
     tenant.admin("DELETE", f"keys/{key.name}", params={"tenant": tenant.name})
     accounts.require_confined()
     for action in "disable", "enable":
-        hay(accounts.admin, "user", action, "ann", "--tenant", tenant.name)
+        hay(accounts.admin, "user", action, tenant.name, "ann")
         accounts.require_confined()
 
 

@@ -30,8 +30,9 @@ LOSSES = {
         "link of another tenant's editor": {"plan"},
     },
     "earlier membership": {"link of a partner who rejoined": {"lab notes"}},
-    "suspend": {"link to a replaced file": {"later scan"}},
-    "ACL": {"user whom a policy admits": {"catalog", "withdrawn catalog"}},
+    "suspends a link": {"link to a replaced file": {"later scan"}},
+    "moved and then deleted": {"viewer of a folder that was moved in": {"minutes"}},
+    "does not open the snapshot bucket": {"user whom a policy admits": {"catalog", "withdrawn catalog"}},
     "bind the native API": {
         "owner's key": {"denied"},
         "manager": {"denied"},
@@ -180,6 +181,14 @@ def add_grants(store):
     former = store.add_user("former viewer", "team/")
     owner.native("DELETE", "permissions", params={"path": "team/", "to": f"user:{former.user}"})
 
+    store.write("board/2026/minutes", "minutes")
+    store.write("archive/index", "index")
+    store.snapshot("board", "board/2026/")
+    store.write("board/2026/minutes", "corrected minutes")
+    store.move("board/2026/", "archive/2026/")
+    store.add_user("viewer of a folder that was moved in", "archive/")
+    store.owner.file("DELETE", "archive/2026/", params={"recursive": "true"})
+
 
 def add_shares(store):
     store.write("outbox/first", "offered")
@@ -218,14 +227,14 @@ def add_links(store):
 
     store.write("latest/build", "old build")
     store.add_link("link to a replaced folder", owner, "latest/")
-    store.add_link("link that follows its name", owner, "latest/", follow_name=True)
+    store.add_link("link that follows its name", owner, "latest/", route="public-links?follow_name=true")
     store.move("latest/", "previous/")
     store.write("latest/build", "new build")
 
 
 def add_namespace(store):
     owner, partner = store.owner, store.partner
-    member = {"member": f"tenant:{partner.name}", "permission": "owner"}
+    member = {"tenant": f"tenant:{partner.name}", "permission": "owner"}
     namespace = {"path": "/shared/lab", "members": [], "default_permission": "viewer"}
     owner.native("POST", "namespaces", json=namespace)
     owner.file("PUT", "shared/lab/notes", data=b"lab notes")
@@ -237,7 +246,7 @@ def add_namespace(store):
 
     join()
     store.add_link("link of a partner who rejoined", partner, "shared/lab/notes")
-    owner.native("DELETE", "namespaces/lab/members", params={"member": member["member"]})
+    owner.native("DELETE", "namespaces/lab/members", params={"member": member["tenant"]})
     join()
     store.add_link("link of a present partner", partner, "shared/lab/notes")
 
