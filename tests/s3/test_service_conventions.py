@@ -127,7 +127,8 @@ def test_only_the_stores_own_setting_sends_paths_and_names(group, collector, var
     url, exports = collector
     address, s3_address = free_address(), free_address()
     command = [hay_binary(), "server", "--dir", "data", "--http", address, "--s3", s3_address]
-    environment = {variable: url, "OTEL_BSP_SCHEDULE_DELAY": "20", "HAY_TRACE_SAMPLE": "1"}
+    environment = {"OTEL_BSP_SCHEDULE_DELAY": "20", "HAY_TRACE_SAMPLE": "1"}
+    environment |= {"OTEL_EXPORTER_OTLP_ENDPOINT": f"{url}/overridden", variable: f"{url}/chosen"}
     group.start("server", command, environment=environment)
     group.wait_for(lambda: requests.get(f"http://{address}/readyz", timeout=60).raise_for_status())
     credentials = group.wait_for((group.directory / "data/credentials.toml").read_text)
@@ -140,7 +141,9 @@ def test_only_the_stores_own_setting_sends_paths_and_names(group, collector, var
     ]
     sent = b""
     while not all(request_id.encode() in sent for request_id in ids):
-        sent += exports.get(timeout=60)[2]
+        path, _, body = exports.get(timeout=60)
+        assert path.startswith("/chosen")
+        sent += body
     private = ["payroll", "salaries", "bonuses", tenant.name]
     revealed = [text for text in private if text.encode() in sent]
     assert revealed == (private if variable == "HAY_OTLP_ENDPOINT" else [])

@@ -136,7 +136,7 @@ gateway:
   # Origins whose web pages may call the HTTP API, such as https://app.example.com, or "*" for all.
   corsOrigins: []
   # Addresses or CIDR ranges of the ingress controller and other proxies: see docs/operations/proxy.md. Without them,
-  # bucket policies and logs see the proxy's address and scheme.
+  # clients have an unknown address, so policies that test aws:SourceIp refuse them.
   trustedProxies: []
   # trafficDistribution is PreferClose (the same zone; Kubernetes 1.31), PreferSameZone or PreferSameNode (1.34).
   service: {type: ClusterIP, port: 8080, trafficDistribution: "", annotations: {}}
