@@ -53,6 +53,15 @@ def test_own_tenant_needs_editor_and_keeps_its_presigned_lifetimes(server, tenan
 
 
 @pytest.mark.parametrize("permission", LEVELS)
+def test_link_to_a_snapshot_needs_editor(server, tenant, permission):
+    user = tenant.new_user()
+    grant(tenant, f"user:{user.user}", permission)
+    tenant.native("POST", "snapshots", json={"name": "v1", "path": "docs/"})
+    link = create(user, f"tenant:/@v1/{FILE}", 403 if permission == "viewer" else 201)
+    assert permission == "viewer" or use(server, link).content == b"plan"
+
+
+@pytest.mark.parametrize("permission", LEVELS)
 def test_another_tenant_needs_owner_for_links_and_long_urls(server, tenant, partner, namespace, permission):
     alias = symlink(tenant, "/docs/", partner, permission)
     admit(tenant, partner, namespace, permission)
@@ -77,7 +86,7 @@ def test_only_a_choice_of_creators_replaces_the_default(server, tenant, partner)
 
 @pytest.mark.parametrize("signature", ["s3", "s3v4"])
 def test_another_tenants_s3_url_lasts_15_minutes(server, tenant, partner, monkeypatch, signature):
-    def status(key, bucket, age_s, lifetime_s):
+    def get(key, bucket, age_s, lifetime_s):
         signed_at = (datetime.now(UTC) - timedelta(seconds=age_s)).replace(tzinfo=None)
         with monkeypatch.context() as patch:
             patch.setattr("botocore.auth.get_current_datetime", lambda: signed_at)
@@ -85,17 +94,18 @@ def test_another_tenants_s3_url_lasts_15_minutes(server, tenant, partner, monkey
             url = key.client(signature_version=signature).generate_presigned_url(
                 "get_object", place, lifetime_s
             )
-        return requests.get(url, verify=server.verify, timeout=60).status_code
+        return requests.get(url, verify=server.verify, timeout=60)
 
     alias = symlink(tenant, "/docs/", partner)
-    assert status(partner, alias, 0, 600) == 200
-    assert status(partner, alias, 3600, DAY) == 403
-    assert status(tenant.new_key(access="read"), "docs", 3600, DAY) == 200
+    assert get(partner, alias, 0, 600).ok
+    refused = get(partner, alias, 3600, DAY)
+    assert refused.status_code == 403 and "15 minutes" in refused.text
+    assert get(tenant.new_key(access="read"), "docs", 3600, DAY).ok
     set_policy(tenant, creators="viewers")
-    assert status(partner, alias, 3600, DAY) == 200
+    assert get(partner, alias, 3600, DAY).ok
     set_policy(tenant, creators="default")
     grant(tenant, f"tenant:{partner.name}", "owner")
-    assert status(partner, alias, 3600, DAY) == 200
+    assert get(partner, alias, 3600, DAY).ok
 
 
 def test_editor_of_a_namespaces_owner_publishes(server, tenant, namespace):
@@ -148,6 +158,29 @@ def test_folders_name_needs_no_slash(server, tenant, name):
     for data in b"first", b"second":
         assert send(server, link, "a", data).status_code == 204
     assert {"a": b"first", "a (2)": b"second"}.items() <= files(tenant, f"{name}/").items()
+
+
+def test_folders_name_needs_no_slash_in_another_tree(server, tenant, partner, namespace):
+    tenant.file("PUT", "v1.0/old", data=b"old")
+    tenant.file("PUT", f"shared/{namespace}/v1.0/old", data=b"old")
+    alias, shared = symlink(tenant, "/v1.0/", partner, "owner"), f"shared/{namespace}"
+    admit(tenant, partner, namespace, "owner")
+    for path, folder in (
+        (alias, "v1.0/"),
+        (f"{alias}/inbox", "v1.0/inbox/"),
+        (f"tenant:{tenant.name}/v1.0", "v1.0/"),
+        (shared, f"{shared}/"),
+        (f"{shared}/v1.0", f"{shared}/v1.0/"),
+    ):
+        name = unique("scan")
+        assert send(server, create(partner, path, method="upload"), name, b"sent").status_code == 204
+        assert tenant.file("GET", folder + name).content == b"sent"
+
+
+def test_command_warns_that_a_files_link_replaces(tenant):
+    for path, is_file in ("/inbox", False), ("/inbox.2026", True), ("/", False):
+        result = hay(tenant, "public-link", "create", path, "--upload")
+        assert (b"Each upload replaces" in result.stderr) == is_file
 
 
 @pytest.mark.parametrize("name", ["README", "new.pdf"])

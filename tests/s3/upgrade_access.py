@@ -27,8 +27,14 @@ LOSSES = {
     },
     "Public links need `editor`": {
         "link of a viewer": {"plan"},
+        "link of a read-only key": {"plan"},
         "link of another tenant's editor": {"plan"},
     },
+    "A policy that only limits the lifetime": {
+        "viewer's link in a tenant that limits lifetimes": {"limited"},
+        "viewer's link in a namespace that limits lifetimes": {"limited"},
+    },
+    "existing presigned S3 URLs": {"S3 URL of another tenant's viewer": {"kept"}},
     "earlier membership": {"link of a partner who rejoined": {"lab notes"}},
     "suspends a link": {"link to a replaced file": {"later scan"}},
     "moved and then deleted": {"viewer of a folder that was moved in": {"minutes"}},
@@ -120,6 +126,12 @@ class Store:
         url = creator.native("POST", route, json={"path": path, **fields}).json()["url"]
         self.readers[name] = partial(download, self.server.native_url + url)
 
+    def add_s3_url(self, name, signer, bucket, key):
+        """Version 2 has no signing time, so the link policy judges the hour that remains."""
+        client = signer.client(signature_version="s3")
+        url = client.generate_presigned_url("get_object", {"Bucket": bucket, "Key": key}, 3600)
+        self.readers[name] = partial(download, url)
+
     def add_share(self, name, path):
         reference = self.owner.native("POST", "shares", json={"path": path}).json()["share_ref"]
         self.readers[name] = partial(self.import_share, reference, "/" if path.endswith("/") else "")
@@ -178,6 +190,9 @@ def add_grants(store):
     store.grant("team/", f"tenant:{partner.name}")
     partner.native("POST", "symlinks", json={"source": f"/tenant:{owner.name}/team/", "target": "/linked"})
     store.addresses.add(f"tenant:{partner.name}/linked/kept")
+    store.add_link("presigned URL of another tenant's viewer", partner, "linked/kept", route="presign")
+    store.add_s3_url("S3 URL of another tenant's viewer", partner, "linked", "kept")
+    store.add_s3_url("S3 URL of a read-only key", owner.new_key(access="read"), "team", "kept")
     former = store.add_user("former viewer", "team/")
     owner.native("DELETE", "permissions", params={"path": "team/", "to": f"user:{former.user}"})
 
@@ -212,6 +227,7 @@ def add_links(store):
     viewer = store.add_user("viewer", "docs/")
     store.add_link("link of a viewer", viewer, "docs/plan")
     store.add_link("presigned URL of a viewer", viewer, "docs/plan", route="presign")
+    store.add_link("link of a read-only key", owner.new_key(access="read"), "docs/plan")
     store.add_link("link of an editor", store.add_user("editor", "docs/", "editor"), "docs/plan")
     store.grant("docs/", f"tenant:{partner.name}", "editor")
     store.add_link("link of another tenant's editor", partner, f"/tenant:{owner.name}/docs/plan")
@@ -219,6 +235,7 @@ def add_links(store):
     store.write("scans/edited", "draft")
     store.write("scans/scan", "first scan")
     store.add_link("link to a folder", owner, "scans/")
+    store.add_link("presigned URL of a folder", owner, "scans/", route="presign")
     store.add_link("link to an overwritten file", owner, "scans/edited")
     store.add_link("link to a replaced file", owner, "scans/scan")
     store.write("scans/edited", "final")
@@ -249,6 +266,23 @@ def add_namespace(store):
     owner.native("DELETE", "namespaces/lab/members", params={"member": member["tenant"]})
     join()
     store.add_link("link of a present partner", partner, "shared/lab/notes")
+
+
+def add_link_policies(store):
+    """The previous release stores `viewers` both where they were chosen and where only the lifetime was."""
+    lifetime = {"max_lifetime": "30d"}
+    for text, description, changes in (
+        ("limited", "limits lifetimes", [lifetime]),
+        ("chosen", "chose viewers", [{"creators": "viewers"}, lifetime]),
+    ):
+        tenant = Tenant(store.server)
+        tenant.native("POST", "namespaces", json={"path": f"/shared/{text}"})
+        reader = tenant.new_key(access="read")
+        for kind, root in ("tenant", "/"), ("namespace", f"/shared/{text}/"):
+            tenant.file("PUT", f"{root[1:]}file", data=text.encode())
+            for change in changes:
+                tenant.native("PUT", "public-link-policy", params={"path": root}, json=change)
+            store.add_link(f"viewer's link in a {kind} that {description}", reader, f"{root}file")
 
 
 def add_policies(store):
@@ -301,7 +335,7 @@ def differences(more, fewer):
 def test_access_after_the_upgrade(tmp_path):
     with OldServer(tmp_path / "server", master_key=False) as server:
         store = Store(server)
-        for add in add_grants, add_shares, add_links, add_namespace, add_policies:
+        for add in add_grants, add_shares, add_links, add_namespace, add_link_policies, add_policies:
             add(store)
         second_key = add_migrated_user(store)
         before = store.readable()

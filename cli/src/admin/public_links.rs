@@ -170,7 +170,13 @@ async fn create(args: CreateArgs, context: &Context) -> Result<Exit, CommandErro
     let issued = issued.map_err(|error| CommandError::from(error).about(&path.display()))?;
     // Only the URL goes to stdout, so that a script can capture it.
     let exit = print(context.out, &issued, |issued| issued.created.url.clone())?;
-    let PublicLink { id, expires_at, .. } = issued.created.link;
+    let PublicLink { id, expires_at, path: stored, .. } = issued.created.link;
+    if args.upload && !stored.is_empty() && !stored.ends_with('/') {
+        context.out.note(format!(
+            "Each upload replaces the file {}. To receive many files, name a folder with a final slash.",
+            path.display()
+        ));
+    }
     context.out.note(format!("The link is valid until {expires_at}. To end it: hay public-link revoke {id}"));
     Ok(exit)
 }
@@ -200,7 +206,11 @@ async fn policy(args: PolicyArgs, context: &Context) -> Result<Exit, CommandErro
     };
     print(context.out, &policy, |policy| {
         let lifetime = format_duration(policy.max_lifetime.saturating_mul(1_000));
-        format!("creators: {}\nmaximum lifetime: {lifetime}", variant_name(policy.creators))
+        let meaning = match policy.creators {
+            LinkCreators::Default => " (the tenant's own editors, and owners from other tenants)",
+            _ => "",
+        };
+        format!("creators: {}{meaning}\nmaximum lifetime: {lifetime}", variant_name(policy.creators))
     })
 }
 

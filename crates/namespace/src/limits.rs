@@ -390,6 +390,8 @@ pub const LINKED_FILE_GRACE: Duration = Duration::from_secs(5);
 pub const UPGRADED_LINKS_MAX: usize = 20_000;
 /// The audit records that the upgrade searches for the creation of those links.
 pub const UPGRADED_LINK_RECORDS_MAX: usize = 500_000;
+/// The audit records that the upgrade searches for changes of link policies. All trees share them equally.
+pub const UPGRADED_POLICY_RECORDS_MAX: usize = 200_000;
 /// Lifetime of a presigned URL whose creator may not create public links. The console downloads through such URLs.
 pub const RESTRICTED_PRESIGNED_TTL_MAX: Duration = Duration::from_secs(15 * 60);
 /// How far a new URL's expiry may exceed the link policy, because it comes from a gateway's clock.

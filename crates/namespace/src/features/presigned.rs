@@ -52,7 +52,7 @@ pub(crate) fn record(
             if parsed.is_directory() || entry_at(context.batch, tenant, &format!("{path}/"))?.is_some() {
                 let text = format!(
                     "{path:?} is a directory; an upload URL needs the path of a file. To receive many files, \
-                     create a public link, and end its path with a slash"
+                     create a public link"
                 );
                 return refuse(ErrorCode::IsDirectory, text);
             }

@@ -20,6 +20,7 @@ use crate::access::accounts::{find_tenant, is_active, name_of};
 use crate::access::authentication::authenticate_signer;
 use crate::access::permissions::{Requester, RequiredAccess};
 use crate::command::{Context, TokenHash};
+use crate::limits::RESTRICTED_PRESIGNED_TTL_MAX;
 use crate::rows::log_state::log_time;
 use crate::rows::saved::{SavedView, check_captured, find_set, has_lost_policy};
 use crate::rows::{OpResult, Refusal, RenameOverlay, Rows, RowsError, TreeView, entry_at, read};
@@ -460,12 +461,13 @@ impl Bucket {
 
     /// The failure for a denied request. It does not reveal the reason, or whether the bucket exists.
     pub(crate) fn denial(&self) -> Failure {
+        let is_long_url = self.foreign_url_lifetime_s() > Some(RESTRICTED_PRESIGNED_TTL_MAX.as_secs());
         let advice = match self.route {
+            _ if is_long_url => {
+                "; the owner's link policy can limit a presigned URL to 15 minutes, so try a new, shorter one"
+            }
             Route::Link { is_writable: false } => {
                 "; it is a link, and read-only until a manager runs `hay link --accept`"
-            }
-            _ if self.foreign_url_lifetime_s().is_some() => {
-                "; the owner's link policy can limit a presigned URL to 15 minutes, so try a new, shorter one"
             }
             _ if self.caller.1.policy.is_some() => {
                 "; the key's policy must allow it too, see `hay key list --json`"

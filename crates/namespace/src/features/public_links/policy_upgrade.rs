@@ -8,13 +8,12 @@ use hay_common::ids::TenantId;
 use hay_metadata::presigned::{LinkCreators, LinkPolicy};
 
 use crate::command::Context;
+use crate::limits::UPGRADED_POLICY_RECORDS_MAX;
 use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::keys::{self, Family, audit_record};
 use crate::schema::public_links::link_policy;
 use crate::schema::values::{AuditRow, Row};
 
-/// Audit records that the upgrade reads, which all trees share equally.
-const RECORDS_READ_MAX: usize = 200_000;
 /// How earlier versions began the record of a change that named `viewers`.
 const CHOICE_DETAIL: &str = "link policy: creators viewers,";
 
@@ -28,7 +27,7 @@ pub(crate) fn apply_default(context: &mut Context<'_, '_>) -> Result<(), RowsErr
         }
         Ok(Walk::Continue)
     })?;
-    let records_max = RECORDS_READ_MAX / ambiguous.len().max(1);
+    let records_max = UPGRADED_POLICY_RECORDS_MAX / ambiguous.len().max(1);
     for (tree, policy) in ambiguous {
         if !has_chosen_viewers(context.batch, tree, records_max)? {
             context.batch.put(link_policy(tree), &LinkPolicy { creators: LinkCreators::Default, ..policy });
