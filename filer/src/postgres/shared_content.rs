@@ -12,8 +12,8 @@ pub(super) mod write_path;
 
 use deadpool_postgres::ClientWrapper;
 use hay_namespace::rows::RowsError;
-use hay_namespace::schema::keys;
 use hay_namespace::schema::values::{LogTimeRow, Row};
+use hay_namespace::schema::{arrival, keys};
 
 use self::jobs::queue_backfill;
 use self::write_path::IS_DEPLOYED;
@@ -22,9 +22,9 @@ use super::failure::TransactionError;
 use super::sql::statements::Statement;
 use crate::limits::SHARED_INDEX_LOCK_TIMEOUT;
 
-/// The first state-machine version whose filers all maintain the index. Older filers miss changes and write
-/// rows for merged copies, so the index is rebuilt when this version becomes active.
-const MAINTAINED_SINCE: u8 = 6;
+/// The first state-machine version whose filers index what these do. Older filers also list the files that arrived
+/// after a share, so the index is rebuilt when this version becomes active.
+const MAINTAINED_SINCE: u8 = arrival::SINCE;
 
 /// All tables of the index.
 pub(super) const TABLES: &str = "shared_content_index, shared_content_files, shared_content_shares, shared_content_jobs, shared_content_steps";

@@ -341,7 +341,10 @@ class Client:
     def import_shared(
         self, share_ref: str, target_path: str, *, password: str | None = None
     ) -> models.Imported:
-        """Adds the shared file or directory at `target_path`, without copying data."""
+        """Adds the shared file or directory at `target_path`, without copying data.
+
+        `left_out` counts the skipped files, such as those that were added or changed after the share.
+        """
         body = {"share_ref": share_ref, "target_path": target_path, "password": password}
         return cast(models.Imported, self._http.call("POST", "imports", body, extra_time_s=BULK_TIME_S))
 

@@ -247,9 +247,9 @@ fn index_of_older_release_is_rebuilt() {
         assert_eq!(steps, Steps { deployed: true, filled: true, written: true, read: true });
     };
     assert_rebuilt();
-    // The state after a rolling upgrade, during which an earlier filer kept writing.
+    // The state that 0.4.0 leaves, which lists more files than a share offers.
     index.sql(&wrong_row);
-    index.sql("UPDATE shared_content_steps SET state_version = 4");
+    index.sql("UPDATE shared_content_steps SET state_version = 6");
     assert_rebuilt();
 }
 
