@@ -351,6 +351,21 @@ fn default_reserve(total_bytes: u64) -> u64 {
     FREE_SPACE_RESERVE_BYTES.max(total_bytes / FREE_SPACE_RESERVE_DIVISOR)
 }
 
+/// Where `credentials.toml` sends clients, and which certificates they trust there. One write stores all of it, because
+/// a waiting client gives up at a URL that it cannot trust.
+pub struct GatewayAddress {
+    pub(crate) url: String,
+    pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) ca_certificates: Option<String>,
+}
+
+impl GatewayAddress {
+    /// An address for which clients need no further certificates.
+    pub fn new(url: &str) -> Self {
+        Self { url: url.to_owned(), ca_file: None, ca_certificates: None }
+    }
+}
+
 /// The contents of `credentials.toml`.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 pub struct Credentials {
@@ -365,7 +380,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Loads the directory's credentials and updates their address and CA file. If the file is missing,
+    /// Loads the directory's credentials and updates their address. If the file is missing,
     /// generates a token on the first startup or if `renew` is set.
     ///
     /// Also returns whether the token is new. An existing token may have been revoked and must not be
@@ -376,16 +391,15 @@ impl Credentials {
     pub fn for_directory(
         disk: &dyn Disk,
         directory: &DataDirectory,
-        server: &str,
-        ca_file: Option<PathBuf>,
+        address: GatewayAddress,
         renew: bool,
         random: &dyn Random,
     ) -> Result<(Self, bool), DirectoryError> {
         let path = directory.join("credentials.toml");
         match Self::load(disk, &path)? {
-            Some(found) => Ok((found.update(disk, &path, server, ca_file)?, false)),
+            Some(found) => Ok((found.update(disk, &path, address)?, false)),
             None if directory.is_new() || renew => {
-                let credentials = Self { ca_file, ..Self::generate(server, random) };
+                let credentials = Self::generate(address, random);
                 credentials.store(disk, &path)?;
                 Ok((credentials, true))
             }
@@ -393,31 +407,15 @@ impl Credentials {
         }
     }
 
-    /// Changes the address and CA file of these credentials, which were loaded from `path`. The server does not
-    /// need either, so a full disk only causes a warning.
+    /// Changes the address of these credentials, which were loaded from `path`. The server does not need it, so a
+    /// full disk only causes a warning.
     pub(crate) fn update(
         self,
         disk: &dyn Disk,
         path: &Path,
-        server: &str,
-        ca_file: Option<PathBuf>,
+        address: GatewayAddress,
     ) -> Result<Self, DirectoryError> {
-        let updated = Self { server: server.to_owned(), ca_file, ..self.clone() };
-        self.replace(disk, path, updated)
-    }
-
-    /// Like [`Self::update`], for the CA certificates of `--https`.
-    pub(crate) fn trust(
-        self,
-        disk: &dyn Disk,
-        path: &Path,
-        ca_certificates: Option<String>,
-    ) -> Result<Self, DirectoryError> {
-        let updated = Self { ca_certificates, ..self.clone() };
-        self.replace(disk, path, updated)
-    }
-
-    fn replace(self, disk: &dyn Disk, path: &Path, updated: Self) -> Result<Self, DirectoryError> {
+        let updated = Self::new(address, self.token.clone());
         if updated != self {
             match updated.store(disk, path) {
                 Err(DirectoryError::Io { source, .. }) if is_full(&source) => {
@@ -429,16 +427,16 @@ impl Credentials {
         Ok(updated)
     }
 
+    pub(crate) fn new(address: GatewayAddress, token: String) -> Self {
+        let GatewayAddress { url, ca_file, ca_certificates } = address;
+        Self { server: url, token, ca_file, ca_certificates }
+    }
+
     /// Generates a token from 256 random bits.
-    pub fn generate(server: &str, random: &dyn Random) -> Self {
+    pub fn generate(address: GatewayAddress, random: &dyn Random) -> Self {
         let mut secret = [0; 32];
         random.fill(&mut secret);
-        Self {
-            server: server.to_owned(),
-            token: format!("hay_{}", hex::encode(secret)),
-            ca_file: None,
-            ca_certificates: None,
-        }
+        Self::new(address, format!("hay_{}", hex::encode(secret)))
     }
 
     /// Reads the file. Returns `None` if it does not exist.
@@ -605,7 +603,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("credentials.toml");
         assert!(Credentials::load(&RealDisk, &path).unwrap().is_none());
-        let written = Credentials::generate("http://127.0.0.1:1", SeededRandom::shared(3).as_ref());
+        let written = Credentials::generate(
+            GatewayAddress::new("http://127.0.0.1:1"),
+            SeededRandom::shared(3).as_ref(),
+        );
         written.store(&RealDisk, &path).unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         let read = Credentials::load(&RealDisk, &path).unwrap().unwrap();

@@ -12,7 +12,7 @@ use hay_common::random::SystemRandom;
 use hay_http_client::Client;
 use hay_http_client::config::{Sources, Token, resolve};
 use hay_proto::rpc::credential::ClusterKey;
-use hay_server::directory::{Credentials, DataDirectory};
+use hay_server::directory::{Credentials, DataDirectory, GatewayAddress};
 use hay_server::standalone::{Args, Environment, Roles};
 use tokio::net::TcpListener;
 
@@ -40,8 +40,9 @@ impl InProcess {
         let key = Arc::new(ClusterKey::load_or_create(disk.as_ref(), &key, random.as_ref()).unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = format!("http://{}", listener.local_addr().unwrap());
+        let address = GatewayAddress::new(&server);
         let credentials =
-            Credentials::for_directory(disk.as_ref(), &directory, &server, None, false, random.as_ref());
+            Credentials::for_directory(disk.as_ref(), &directory, address, false, random.as_ref());
         let (credentials, is_new) = credentials.unwrap();
         let metrics = Arc::new(String::new);
         let env =

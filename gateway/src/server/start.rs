@@ -77,19 +77,14 @@ impl Gateway {
         let s3_address = listeners.s3.as_ref().map(|listener| listener.local_addr()).transpose()?;
         let tls = Acceptor::of(&config)?;
         let is_https = tls.is_some();
-        let is_local = |address: SocketAddr| address.ip().to_canonical().is_loopback();
-        if !is_https && !is_local(address) {
-            tracing::warn!(
-                %address,
-                "serving HTTP without TLS on a non-loopback address; tokens and files can be intercepted"
-            );
+        let is_exposed = |address: &SocketAddr| !is_https && !address.ip().to_canonical().is_loopback();
+        for address in std::iter::once(address).chain(s3_address).filter(is_exposed) {
+            tracing::warn!(%address, "serving HTTP without TLS on a non-loopback address; requests can be intercepted");
         }
-        // Behind a proxy on this machine, or one that connects with TLS, the S3 port is as private as the native one.
-        let allow_plain_http = config.allow_plain_http || is_https || s3_address.is_some_and(is_local);
         let spill = spill_dir(&config, &deps).await?;
         let computes_md5 = config.computes_md5 || s3_address.is_some();
         let s3 = S3Config { port: s3_address.map(|address| address.port()), ..config.s3 };
-        let config = GatewayConfig { allow_plain_http, computes_md5, s3, ..config };
+        let config = GatewayConfig { computes_md5, s3, ..config };
         let app = app::App::new(config, deps, spill, shutdown.clone());
         if let Some(path) = &app.config.records.access_log {
             app.records.open_access_log(path).map_err(|error| StartError::AccessLog(path.clone(), error))?;

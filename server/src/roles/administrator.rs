@@ -15,7 +15,7 @@ use hay_proto::rpc::{Credentials as Signer, Role, remote_filer};
 use tokio::task::JoinHandle;
 
 use super::start::Environment;
-use crate::directory::{Credentials, DataDirectory, DirectoryError, FIRST_TENANT};
+use crate::directory::{Credentials, DataDirectory, DirectoryError, FIRST_TENANT, GatewayAddress};
 
 /// Retry interval while the filers have no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -31,23 +31,15 @@ pub struct Administrator {
     renew: bool,
 }
 
-/// Where the credentials file sends clients, and which certificates they trust there.
-pub struct GatewayAddress<'a> {
-    pub url: &'a str,
-    pub ca_file: Option<PathBuf>,
-    pub ca_certificates: Option<String>,
-}
-
 impl Administrator {
     /// Uses the token in the credentials file. Without that file, generates a random token if `renew` is set,
     /// or else derives one from the cluster key.
     pub fn for_directory(
         env: &Environment,
         directory: &DataDirectory,
-        address: GatewayAddress<'_>,
+        address: GatewayAddress,
         renew: bool,
     ) -> Result<Self, DirectoryError> {
-        let GatewayAddress { url: gateway, ca_file, ca_certificates } = address;
         let (disk, path) = (env.disk.as_ref(), directory.join("credentials.toml"));
         let existing = match Credentials::load(disk, &path) {
             // The filer serves without this file, and the token may still be legible in it.
@@ -64,21 +56,12 @@ impl Administrator {
         let renew = renew && existing.is_none();
         let credentials = match existing {
             Some(existing) => {
-                let ca_file = ca_file.or_else(|| existing.ca_file.clone());
-                let updated = existing.update(disk, &path, gateway, ca_file)?;
-                updated.trust(disk, &path, ca_certificates)?.follow_key(disk, &path, &env.key)?
+                let ca_file = address.ca_file.or_else(|| existing.ca_file.clone());
+                let address = GatewayAddress { ca_file, ..address };
+                existing.update(disk, &path, address)?.follow_key(disk, &path, &env.key)?
             }
-            None if renew => Credentials {
-                ca_file,
-                ca_certificates,
-                ..Credentials::generate(gateway, env.random.as_ref())
-            },
-            None => Credentials {
-                server: gateway.to_owned(),
-                token: env.key.seeds().current().first_token(),
-                ca_file,
-                ca_certificates,
-            },
+            None if renew => Credentials::generate(address, env.random.as_ref()),
+            None => Credentials::new(address, env.key.seeds().current().first_token()),
         };
         if renew {
             // Store a new token before registering it. After a crash in between, the next startup checks the
@@ -192,7 +175,8 @@ mod tests {
         while filer.ready().is_err() {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        let credentials = Credentials::generate("http://127.0.0.1:8080", random.as_ref());
+        let credentials =
+            Credentials::generate(GatewayAddress::new("http://127.0.0.1:8080"), random.as_ref());
         let path = dir.path().join("credentials.toml");
         let stored_hash = credentials.stored_hash(&key);
         let administrator =

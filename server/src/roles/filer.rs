@@ -19,7 +19,7 @@ use hay_filer::{
 use hay_proto::rpc::tls::HttpsIssuer;
 use hay_proto::rpc::{Role, serve_filer, serve_raft, transport};
 
-use super::administrator::{Administrator, GatewayAddress, RegistrationDeps};
+use super::administrator::{Administrator, RegistrationDeps};
 use super::database::{LostCommitsFlag, PostgresFlags};
 use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
 use super::integrity::{IntegrityFlags, Membership, Startup};
@@ -31,7 +31,7 @@ use super::reachable::once_reachable;
 use super::running::{Running, supervise};
 use super::start::{Environment, run as run_role};
 use super::upgrade;
-use crate::directory::{DataDirectory, free_space_reserve};
+use crate::directory::{DataDirectory, GatewayAddress, free_space_reserve};
 use crate::empty_metadata::{EmptyMetadataGuard, MetadataLocation};
 use crate::flags::{EngineFlag, LayoutFlag, list_address, parse_stage_max};
 use crate::signals::ShutdownSignals;
@@ -241,7 +241,7 @@ pub(crate) async fn start(
     // A separate filer cannot know whether its gateways have --https or a certificate of their own.
     let may_use_cluster_key = ca_file.is_none() && args.gateway.starts_with("https://");
     let ca_certificates = may_use_cluster_key.then(|| HttpsIssuer::ca_certificates(&env.key)).transpose()?;
-    let address = GatewayAddress { url: &args.gateway, ca_file, ca_certificates };
+    let address = GatewayAddress { url: args.gateway.clone(), ca_file, ca_certificates };
     let administrator = Administrator::for_directory(&env, directory, address, args.new_token)?;
     let signer = env.credentials(Role::Filer, env.new_node());
     env.followed.load(directory.path());

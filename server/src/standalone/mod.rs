@@ -23,7 +23,7 @@ use hay_common::random::SystemRandom;
 use hay_proto::rpc::credential::ClusterKey;
 use tokio::net::TcpListener;
 
-use crate::directory::{Credentials, DataDirectory};
+use crate::directory::{Credentials, DataDirectory, GatewayAddress};
 use crate::restart::restart;
 use crate::roles::gateway::Greeting;
 use crate::roles::{HttpsFlags, operations};
@@ -96,7 +96,7 @@ async fn serve_until(
     let s3_listener = args.s3.listen().await?;
     let s3_address = s3_listener.as_ref().map(TcpListener::local_addr).transpose()?;
     let address = listener.local_addr().context("the HTTP listener has no address")?;
-    let (server, ca_file) = args.https.client_settings(address, &clock)?;
+    let (url, ca_file) = args.https.client_settings(address, &clock)?;
     let operations_port = match args.operations {
         Some(address) => Some(operations::bind(address).await?),
         None => None,
@@ -122,18 +122,10 @@ async fn serve_until(
     };
     key_origin::mark_in_use(&key_path);
     crate::rotation::check_key(disk.as_ref(), &directory, &key)?;
-    let (credentials, is_new) = Credentials::for_directory(
-        disk.as_ref(),
-        &directory,
-        &server,
-        ca_file,
-        args.new_token,
-        random.as_ref(),
-    )?;
-    let credentials_path = directory.join("credentials.toml");
-    let credentials =
-        credentials.trust(disk.as_ref(), &credentials_path, args.https.ca_certificates(&key)?)?;
-    let credentials = credentials.follow_key(disk.as_ref(), &credentials_path, &key)?;
+    let for_clients = GatewayAddress { url, ca_file, ca_certificates: args.https.ca_certificates(&key)? };
+    let (credentials, is_new) =
+        Credentials::for_directory(disk.as_ref(), &directory, for_clients, args.new_token, random.as_ref())?;
+    let credentials = credentials.follow_key(disk.as_ref(), &directory.join("credentials.toml"), &key)?;
     let https = HttpsFlags::listener(https_socket, &key, &clock)?;
 
     let metrics = crate::recorder::install()?;
