@@ -1,5 +1,6 @@
 """A grant or membership opens only the snapshots and trash items that are saved from then on."""
 
+import json
 import time
 from datetime import UTC, datetime, timedelta
 
@@ -90,7 +91,6 @@ def test_every_route_hides_earlier_sets_from_a_new_owner(tenant):
         user.native(
             "POST", "concat", json={"path": "project/taken", "parts": [{"path": address}]}, expect=404
         )
-        user.native("POST", "presign", json={"path": address, "method": "download"}, expect=404)
     user.native("DELETE", "snapshots/old", expect=404)
     assert user.get("project_new", "new") == b"data"
     with denied():
@@ -100,6 +100,56 @@ def test_every_route_hides_earlier_sets_from_a_new_owner(tenant):
     with denied():
         user.s3.copy_object(Bucket="project", Key="taken", CopySource="project_old/old")
     assert reads(tenant, earlier)
+
+
+def test_routes_that_take_an_address_read_only_later_sets(tenant):
+    earlier, user = save(tenant, "old"), tenant.new_user()
+    grant(tenant, "/", user, "owner")
+    later = save(tenant, "new")
+    for addresses, expect in (earlier, 404), (later, None):
+        for address in addresses:
+            folder = address.rpartition("/")[0] + "/"
+            for route in (
+                f"entries/{address}",
+                f"chunks/{address}",
+                f"stream/{address}",
+                f"search/{folder}?name=e",
+                f"tiers/file?path={address}",
+            ):
+                user.native("GET", route, expect=expect)
+            for route, body in (
+                ("archive", {"path": folder}),
+                ("ranges", {"path": address, "ranges": [{"offset": 0, "length": 1}]}),
+                ("presign", {"path": address, "method": "download"}),
+                ("public-links", {"path": address}),
+            ):
+                user.native("POST", route, json=body, expect=expect)
+            batch = user.native("POST", "batch/read", json={"paths": [address]})
+            assert (b"data" in batch.content) == (addresses is later)
+        user.native("GET", "permissions/former", params={"path": addresses[1]}, expect=expect)
+
+
+def test_errors_reveal_no_name_in_an_earlier_set(tenant):
+    put(tenant, "project/layoffs/list")
+    hay(tenant, "rm", "-r", "--yes", "/project/layoffs")
+    [item] = tenant.native("GET", "trash").json()["items"]
+    user = tenant.new_user()
+    grant(tenant, "project/", user, "viewer")
+    folder = item["address"].removesuffix("layoffs/")
+    for route in "files", "entries":
+        errors = [user.native("GET", f"{route}/{folder}{name}", expect=404) for name in ("layoffs", "other")]
+        assert len({error.json()["error"]["message"] for error in errors}) == 1
+
+
+def test_a_mount_shows_only_a_later_snapshot(tenant, new_mount):
+    save(tenant, "old")
+    user = tenant.new_user()
+    grant(tenant, "project/", user, "viewer")
+    save(tenant, "new")
+    mount = new_mount(user, "/tenant:/@new/project")
+    assert (mount / "new").read_bytes() == b"data"
+    with pytest.raises(Exception, match="not found"):
+        new_mount(user, "/tenant:/@old/project")
 
 
 @pytest.mark.parametrize(
@@ -164,6 +214,19 @@ def test_a_changed_grant_keeps_its_start_and_a_revoked_one_does_not(tenant):
     give(tenant, named(user), "renamed/")
     assert not reads(user, later)
     assert fetch(user, url) != 200
+
+
+def test_a_permission_that_a_document_changes_keeps_its_start(tenant, tmp_path):
+    earlier, user = save(tenant, "old"), tenant.new_user()
+    give(tenant, named(user), permission="editor")
+    later = save(tenant, "new")
+    for permission in "viewer", "owner":
+        buckets = {"project": {"grants": {named(user): permission}}}
+        (tmp_path / "store.yaml").write_text(json.dumps({"tenants": {tenant.name: {"buckets": buckets}}}))
+        hay(tenant, "apply", tmp_path / "store.yaml")
+        [held] = tenant.native("GET", "permissions", params={"path": "project/"}).json()["permissions"]
+        assert held["permission"] == permission
+        assert reads(user, later) and not reads(user, earlier)
 
 
 def test_an_expired_grant_starts_again(tenant):
@@ -243,6 +306,15 @@ def test_moving_a_folder_under_a_grant_opens_none_of_its_past(tenant):
     assert reads(user, later)
     give(tenant, named(user), "open/", include_earlier=True)
     assert reads(user, saved)
+
+
+def test_an_owner_of_the_root_includes_the_past_of_a_moved_folder(tenant):
+    owner, friend = tenant.new_user(), tenant.new_user()
+    give(tenant, named(owner), "/", "owner")
+    saved = save(tenant, "old")
+    move(tenant, "project/", "open/project/")
+    give(owner, named(friend), "open/", include_earlier=True)
+    assert reads(friend, saved)
 
 
 def test_a_shared_namespace_counts_from_the_tenants_and_the_users_admission(server, tenant):

@@ -44,9 +44,10 @@ impl Moment {
         Self { ms: self.ms.max(other.ms), last_set: self.last_set.max(other.last_set) }
     }
 
-    /// The same moment in another tree, whose sets have other ids.
+    /// The same moment in another tree, whose sets have other ids. A set with the same timestamp counts as earlier,
+    /// because timestamps stand still after a clock was set back.
     pub fn in_other_tree(self) -> Self {
-        Self { last_set: 0, ..self }
+        Self { ms: if self.ms == 0 { 0 } else { self.ms + 1 }, last_set: 0 }
     }
 }
 

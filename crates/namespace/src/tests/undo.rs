@@ -1,4 +1,4 @@
-//! Tests of the trash and snapshots through native commands. All of them are in tree 1, and set ids count from 1.
+//! Tests of the trash and snapshots through native commands. Most of them are in tree 1, and set ids count from 1.
 
 mod copies;
 
@@ -280,6 +280,33 @@ fn restored_directory_keeps_its_encryption_policy() {
             Encryption::Tenant
         );
     }
+}
+
+#[test]
+fn joining_a_group_opens_no_earlier_set_of_another_tenant_while_the_clock_stands_still() {
+    use crate::model::principal_suite::{
+        add, create, create_user_key, permit, principal_id, user, user_token,
+    };
+    use crate::permissions::Grantee;
+    use crate::schema::values::{Access, PrincipalKind, Role};
+
+    let mut rows = MemoryRows::new();
+    let mut driver = MultiTenant::open(&mut rows, 2);
+    driver.act(2, step(TRASH_ON, None, 0)).unwrap();
+    driver.store_file(token(2), "d/before", 1).unwrap();
+    driver.store_file(token(2), "d/after", 2).unwrap();
+    driver.change_principals(TOKEN, create(1, "ann", PrincipalKind::User(Role::Member))).unwrap();
+    driver.change_principals(TOKEN, create_user_key(1, "ann", Access::Write)).unwrap();
+    driver.change_principals(TOKEN, create(2, "staff", PrincipalKind::Group)).unwrap();
+    let staff = Grantee::Key { tenant: "t1".into(), principal: principal_id(2) };
+    driver.act(2, permit("d/", staff, Relation::VIEWER)).unwrap();
+    driver.act(2, delete("d/before", false)).unwrap();
+    driver.change_principals(TOKEN, add("staff", user("ann"))).unwrap();
+    driver.wall_ms += 1;
+    driver.act(2, delete("d/after", false)).unwrap();
+    let addresses = [Source::Trash(1).address("d/before"), Source::Trash(2).address("d/after")];
+    let sizes = addresses.map(|address| driver.visible_size(user_token(1), 2, &address));
+    assert_eq!(sizes, [Err(ErrorCode::NotFound), Ok(102)]);
 }
 
 #[test]

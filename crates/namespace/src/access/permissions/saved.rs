@@ -65,7 +65,9 @@ impl HeldGrant {
     fn passed_on(&self, now_ms: u64) -> Start {
         let is_moved_in = self.entry.is_some() && self.moved_ms > self.moves_until_ms;
         let moved = Moment { ms: if is_moved_in { self.moved_ms + 1 } else { 0 }, last_set: 0 };
-        Start { from: self.from.latest(moved), included_ms: now_ms, moves_until_ms: self.moves_until_ms }
+        // Every directory has always been below the root.
+        let moves_until_ms = if self.entry.is_none() { now_ms } else { self.moves_until_ms };
+        Start { from: self.from.latest(moved), included_ms: now_ms, moves_until_ms }
     }
 }
 
@@ -79,13 +81,13 @@ pub(super) struct SavedEntry {
 
 impl SavedEntry {
     /// Returns `None` unless `text` is an address in a snapshot or trash item. A handle opens only to its holders.
+    /// The set need not have the path, or errors such as `is_directory` would reveal the names in an earlier set.
     pub fn find(rows: &dyn Rows, tenant: TenantId, text: &str) -> Result<Option<Self>, RowsError> {
         let address = Address::parse(text);
         let path = address.original.as_str();
         if matches!(address.source, Some(Source::Snapshot(_) | Source::Trash(_)))
             && active_version(rows, u8::MAX)? >= START_SINCE
             && let Some(origin) = Origin::find(rows, tenant, address.source.as_ref())?
-            && origin.overlaps(path)
         {
             let set = origin.set();
             return Ok(Some(Self {
