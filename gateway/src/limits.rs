@@ -353,7 +353,7 @@ pub const COMPOSE_PAGE_CONCURRENCY: u64 = 8;
 
 // ---- encryption ----
 
-/// Interval at which a gateway with a master key polls for files to encrypt, and for their old bytes.
+/// Interval at which a gateway polls for files to encrypt, once the cluster has a secret.
 pub const CONVERSION_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The longest pause after an encryption has failed. It exceeds the filer's lease, so that another gateway can take over.
 pub const CONVERSION_RETRY_DELAY: Duration = Duration::from_secs(30);

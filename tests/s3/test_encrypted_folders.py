@@ -36,7 +36,7 @@ def move(key, old, new, **options):
 
 
 def remove(key, directory):
-    key.file("DELETE", f"{directory}?recursive=true")
+    key.native("DELETE", f"files/{directory}?recursive=true")
 
 
 def wait_until_left(server, **expected):
@@ -44,7 +44,7 @@ def wait_until_left(server, **expected):
         remaining = administer(server, "encryption", "status")[1]["remaining"]
         return {name: count for name, count in remaining.items() if count} == expected
 
-    server.group.wait_for(is_reached)
+    eventually(is_reached)
 
 
 def test_policy_outlasts_its_directory(tenant):

@@ -55,4 +55,7 @@ pub struct FileLabels {
     pub locked: Option<bool>,
     /// The encryption that SSE-S3 or the directory's policy requires.
     pub encryption: Encryption,
+    /// Whether an administrator has set the policy `none`, which lets a mirror store encrypted files as plaintext.
+    #[serde(default)]
+    pub allows_plaintext: bool,
 }

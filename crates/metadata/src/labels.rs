@@ -38,4 +38,6 @@ pub struct FileLabels {
     pub is_locked: Option<bool>,
     /// What SSE-S3 or the directory's policy requires.
     pub encryption: Encryption,
+    /// Whether the policy `none` applies, as opposed to no policy.
+    pub allows_plaintext: bool,
 }

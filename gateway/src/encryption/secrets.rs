@@ -12,6 +12,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{BackupId, ContentHash, DomainKeyId};
 use hay_common::random::Random;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::format::{ContentKey, Secret};
 use super::master::{MasterKeys, source_name};
@@ -38,6 +39,8 @@ pub(crate) struct Secrets {
     pub(super) backup: Mutex<Option<(BackupId, WrappedKey)>>,
     /// The result of the last check of the master keys; see [`crate::jobs::key_health`].
     pub(crate) unusable: Mutex<UnusableKeys>,
+    /// Becomes true once this gateway has generated a secret, or its check of the master keys has found one.
+    pub(crate) are_used: watch::Sender<bool>,
     clock: SharedClock,
 }
 
@@ -53,6 +56,7 @@ impl Secrets {
             cache: Mutex::default(),
             backup: Mutex::default(),
             unusable: Mutex::default(),
+            are_used: watch::Sender::new(false),
             clock,
         }
     }
@@ -137,6 +141,7 @@ impl Secrets {
     pub(crate) async fn generate(&self, random: &dyn Random) -> Result<WrappedKey, Failure> {
         let (id, mut secret) = (DomainKeyId::from_random(random.u128()), [0; 32]);
         random.fill(&mut secret);
+        self.are_used.send_replace(true);
         wrap_verified(self.master_keys()?, id, secret).await
     }
 

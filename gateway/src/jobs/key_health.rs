@@ -36,6 +36,9 @@ pub(crate) async fn unusable_keys(app: &App) -> UnusableKeys {
     let Ok(samples) = one_secret_per_master_key(app).await else {
         return app.secrets.last_unusable();
     };
+    if !samples.is_empty() {
+        app.secrets.are_used.send_replace(true);
+    }
     let probes = samples.values().filter(|secret| !app.config.lost_master_keys.contains(&secret.master)).map(
         |secret| async move { Some((secret.master.clone(), app.secrets.probe(secret).await.err()?.message)) },
     );

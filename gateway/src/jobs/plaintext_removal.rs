@@ -23,6 +23,7 @@ use crate::operations::compaction::compact_by_move;
 const WAIT_PERIODS: u128 = 1;
 /// Likewise in the metadata, and in a cold or coded volume, which must be fetched as a whole.
 const COSTLY_WAIT_PERIODS: u128 = 24;
+const PASSES_PER_PERIOD: u32 = 60;
 const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A failed compaction may have copied a whole volume, so the pause after it grows to this.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(3600);
@@ -42,10 +43,11 @@ impl Job for PlaintextRemoval {
 
     async fn run(&mut self, progress: &Progress) -> Result<Next, Failure> {
         loop {
-            let residues = self.app.deps.filer.residues(self.gateway, self.after).await?;
+            let (residues, gc_grace) = self.app.deps.filer.residues(self.gateway, self.after).await?;
             if residues.is_empty() {
                 self.after = None;
-                return self.failure.take().map_or(Ok(Next::Idle(CONVERSION_POLL_INTERVAL)), Err);
+                let pause = (gc_grace / PASSES_PER_PERIOD).max(CONVERSION_POLL_INTERVAL);
+                return self.failure.take().map_or(Ok(Next::Idle(pause)), Err);
             }
             for (residue, periods) in residues {
                 self.after = Some(residue.site);

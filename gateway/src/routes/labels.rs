@@ -105,6 +105,7 @@ fn file_json(file: FileLabels) -> api::FileLabels {
     json.has_acl = file.has_acl;
     json.locked = file.is_locked;
     json.encryption = file.encryption;
+    json.allows_plaintext = file.allows_plaintext;
     json
 }
 

@@ -186,6 +186,8 @@ pub(crate) async fn run_background_jobs(app: Arc<app::App>, shutdown: Cancellati
         if !app.secrets.has_master_key() {
             return std::future::pending().await;
         }
+        // A store that encrypts nothing is not polled. The sender outlives this future.
+        let _ = app.secrets.are_used.subscribe().wait_for(|are_used| *are_used).await;
         let encryption = app.jobs.run(BackgroundEncryption::new(Arc::clone(&app)), stop_conversion.clone());
         let removal = app.jobs.run(PlaintextRemoval::new(Arc::clone(&app)), stop_conversion);
         tokio::join!(encryption, removal);

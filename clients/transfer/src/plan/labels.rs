@@ -164,10 +164,16 @@ fn tags_differ(source: &FileLabels, copy: &FileLabels) -> bool {
     }
 }
 
+/// Whether an encrypted file has a plaintext copy that no administrator has allowed. Writing it again fails, and names
+/// the remedy.
+fn is_exposed(source: &FileLabels, copy: &FileLabels) -> bool {
+    source.encryption != Encryption::None && copy.encryption == Encryption::None && !copy.allows_plaintext
+}
+
 /// The result for a copy that has the data of its source.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Comparison {
-    /// The labels differ, so the file must be written again.
+    /// The labels differ or the copy is exposed, so the file must be written again.
     pub differ: bool,
     pub gaps: Gaps,
 }
@@ -175,8 +181,9 @@ pub struct Comparison {
 impl Comparison {
     pub fn of(source: &Reported, copy: &Reported) -> Self {
         let both = source.file().zip(copy.file());
-        let differ =
-            both.is_some_and(|(source, copy)| headers_differ(source, copy) || tags_differ(source, copy));
+        let differ = both.is_some_and(|(source, copy)| {
+            headers_differ(source, copy) || tags_differ(source, copy) || is_exposed(source, copy)
+        });
         // A file that has gone since it was listed is no longer the subject of a copy.
         let is_gone = *source == Reported::Absent || *copy == Reported::Absent;
         Self { differ, gaps: if is_gone { Gaps::default() } else { Gaps::between(source, copy) } }
@@ -228,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn every_loss_is_a_gap_and_only_labels_cause_a_rewrite() {
+    fn every_loss_is_a_gap_and_only_labels_and_plaintext_cause_a_rewrite() {
         let pair = || BTreeMap::from([("a".to_owned(), "b".to_owned())]);
         let plain = || file(|_| {});
         let tagged = || file(|file| file.tags = Some(pair()));
@@ -249,6 +256,13 @@ mod tests {
             (file(|file| file.locked = None), plain(), false, vec![Gap::Lock]),
             (encrypted(Encryption::Tenant), encrypted(Encryption::Content), false, vec![Gap::Encryption]),
             (encrypted(Encryption::Content), encrypted(Encryption::Tenant), false, vec![]),
+            (encrypted(Encryption::Content), plain(), true, vec![Gap::Encryption]),
+            (
+                encrypted(Encryption::Content),
+                file(|file| file.allows_plaintext = true),
+                false,
+                vec![Gap::Encryption],
+            ),
             (Reported::Unsupported, tagged(), false, vec![Gap::SourceUnknown]),
         ] {
             let expected = Comparison { differ, gaps: gaps.into_iter().collect() };

@@ -48,12 +48,13 @@ impl FilerClient {
         }
     }
 
-    /// The next residues for `gateway` to erase, each with the number of grace periods that it has waited.
+    /// The next residues for `gateway` to erase, each with the number of grace periods that it has waited, and the
+    /// length of a period.
     pub async fn residues(
         &self,
         gateway: u64,
         after: Option<ResidueSite>,
-    ) -> Result<Vec<(Residue, u128)>, Failure> {
+    ) -> Result<(Vec<(Residue, u128)>, Duration), Failure> {
         let BackgroundReply::Residues { residues, log_ms, gc_grace } =
             self.background(BackgroundRequest::Residues { gateway, after }).await?
         else {
@@ -63,7 +64,7 @@ impl FilerClient {
             let waited = Duration::from_millis(log_ms.saturating_sub(residue.since_ms));
             (residue, waited.as_millis().checked_div(gc_grace.as_millis()).unwrap_or(u128::MAX))
         };
-        Ok(residues.into_iter().map(with_periods).collect())
+        Ok((residues.into_iter().map(with_periods).collect(), gc_grace))
     }
 
     /// Returns false if the filer refuses the step.

@@ -384,6 +384,9 @@ pub(crate) fn release_copy(
     if row.is_some_and(|row| row.copy.codec.encryption() == Encryption::Tenant) {
         encryption::remove_dependency(context, tenant, hash)?;
     }
+    if let Some(row) = &row {
+        encryption::residue::on_released(context, tenant, hash, &row.copy)?;
+    }
     queue_if_unused(context, hash, copy, row.as_ref().map(|row| &row.copy))
 }
 

@@ -159,7 +159,11 @@ pub(crate) fn pack<'p>(
             // The command is a retry.
             Some(row) if row.copy.location == copy.location => {}
             // The copy was packed into another needle first, the tenant has dropped it, or the volume is fenced.
-            _ => record_unused_copy(context, hash, &Copy { id: *fallback_copy_id, ..*copy })?,
+            _ => {
+                let unused = Copy { id: *fallback_copy_id, ..*copy };
+                encryption::residue::on_packed_unused(context, hash, &unused)?;
+                record_unused_copy(context, hash, &unused)?;
+            }
         }
     }
     if done > 0 {

@@ -80,7 +80,9 @@ fn overlaps_pending(context: &Context<'_, '_>, tenant: TenantId, path: &str) -> 
 }
 
 fn add(context: &mut Context<'_, '_>, tenant: TenantId, key: Key, subject: Subject) -> Result<(), RowsError> {
-    let change = read_feed(context.batch, tenant)?.last;
+    // Some commands append their change only afterwards, so the feed alone could repeat a number.
+    let after_earlier = context.read::<PendingRow>(&key)?.map_or(0, |row| row.change + 1);
+    let change = read_feed(context.batch, tenant)?.last.max(after_earlier);
     context.batch.put(key, &PendingRow { change, subject });
     Ok(())
 }

@@ -35,8 +35,8 @@ async fn refuse_plaintext(attempt: Attempt<'_>) -> Result<(), CopyError> {
     }
     let directory = request.path.rsplit_once('/').map_or("", |(directory, _)| directory);
     let message = format!(
-        "the file is encrypted, and its copy would not be; in this store, run `hay encryption set {} tenant`, or set \
-         `none` to allow plaintext",
+        "the source's file is encrypted, and the target has no encryption setting for it; in the target, run `hay \
+         encryption set {} tenant` and `hay encryption apply`, or set `none` to allow plaintext",
         shell::word(&format!("{directory}/"))
     );
     Err(CopyError::Target(Error::new(ErrorKind::UnsafeTarget, message)))

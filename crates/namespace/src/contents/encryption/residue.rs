@@ -4,15 +4,16 @@
 //! leaves a *residue*, which a gateway then has compacted.
 
 use hay_common::encryption::Encryption;
-use hay_common::ids::{ContentHash, VolumeId};
+use hay_common::ids::{ContentHash, TenantId, VolumeId};
 use hay_common::limits::STAGE_BYTES_MAX;
 use hay_common::model::{Copy, Location};
 use hay_metadata::conversion::{Residue, ResidueSite};
 
+use super::tree_row;
 use crate::command::Context;
 use crate::limits::CONVERSION_COPIES_MAX;
 use crate::rows::{Order, RowsError, collect_keys, first};
-use crate::schema::conversion::{SINCE, residue, weak_copy};
+use crate::schema::conversion::{SINCE, all_pending, residue, weak_copy};
 use crate::schema::keys::{self, Family};
 use crate::schema::values::{CopyRow, EmptyValue};
 
@@ -46,6 +47,36 @@ pub(crate) fn follow_unused(
         {
             on_replaced(context, hash, &copy, mode)?;
         }
+    }
+    Ok(())
+}
+
+/// Follows a plaintext copy that the tenant was the last to drop, if its file may have been waiting to be encrypted.
+pub(crate) fn on_released(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    hash: &ContentHash,
+    copy: &Copy,
+) -> Result<(), RowsError> {
+    if context.version >= SINCE
+        && copy.codec.encryption() == Encryption::None
+        && tree_row(context.batch, tenant)?.is_some()
+        && first(context.batch, &all_pending(tenant), Order::Forward)?.is_some()
+        && first(context.batch, &keys::holders(copy.id), Order::Forward)?.is_none()
+    {
+        on_replaced(context, hash, copy, Encryption::Content)?;
+    }
+    Ok(())
+}
+
+/// Follows a needle that was packed in vain, if its staged copy may have been replaced meanwhile.
+pub(crate) fn on_packed_unused(
+    context: &mut Context<'_, '_>,
+    hash: &ContentHash,
+    copy: &Copy,
+) -> Result<(), RowsError> {
+    if context.exists(&residue(ResidueSite::Metadata))? && !context.exists(&keys::copy(hash, copy.id))? {
+        on_replaced(context, hash, copy, Encryption::Content)?;
     }
     Ok(())
 }

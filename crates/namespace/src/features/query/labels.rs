@@ -9,7 +9,7 @@ use hay_metadata::undo::Address;
 use crate::access::buckets::Denials;
 use crate::access::permissions::{Requester, RequiredAccess, identify};
 use crate::command::Caller;
-use crate::contents::encryption::required_mode;
+use crate::contents::encryption::stated_mode;
 use crate::contents::imports::check_import_readable;
 use crate::features::leases::handles::readable_entry;
 use crate::rows::entry_cache::EntryCache;
@@ -72,14 +72,15 @@ fn describe(
     let shows_lock = may(S3Action::GetObjectRetention)? && may(S3Action::GetObjectLegalHold)?;
     let object = entry.object();
     let encryption = match object.map(|object| object.encryption) {
-        Some(ObjectEncryption::Server) => Encryption::Tenant,
-        _ => required_mode(rows, requester.auth.tenant, Some(Address::parse(path).original.as_str()))?,
+        Some(ObjectEncryption::Server) => Some(Encryption::Tenant),
+        _ => stated_mode(rows, requester.auth.tenant, Address::parse(path).original.as_str())?,
     };
     Ok(Some(FileLabels {
         hash,
         labels,
         has_acl: shows_acl.then_some(object.is_some_and(|object| !object.acl.is_private())),
         is_locked: shows_lock.then_some(is_locked(entry, log_time(rows)?)),
-        encryption,
+        encryption: encryption.unwrap_or_default(),
+        allows_plaintext: encryption == Some(Encryption::None),
     }))
 }
