@@ -12,7 +12,7 @@ from servers import Server, hay_binary
 class DropIn(Server):
     """`minio server data` with these variables. `prepare` is a shell command that runs first, as in an entry point."""
 
-    def __init__(self, directory, *, prepare="true", https=False, **variables):
+    def __init__(self, directory, *, prepare="true", https=False, binary=None, **variables):
         self.group = Group(directory)
         self.directory = directory
         self.ca_file = None
@@ -23,7 +23,7 @@ class DropIn(Server):
         self.native_url, self.s3_url = f"{scheme}://{self._native_address}", f"{scheme}://{self._s3_address}"
         self.native_urls, self.s3_urls = [self.native_url], [self.s3_url]
         try:
-            (directory / "minio").symlink_to(hay_binary())
+            (directory / "minio").symlink_to(binary or hay_binary())
             self._secrets(https, master_key=False)
             self.restart_with(**variables)
         except BaseException:

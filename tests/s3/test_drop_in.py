@@ -176,6 +176,9 @@ def test_a_new_store_generates_its_password(tmp_path):
     with DropIn(tmp_path / "server") as server:
         password = server.root.token
         assert sign_in(server, password="minioadmin").status_code == 401
+        default = Key(server, {"name": "default", "access_key_id": "minioadmin", "token": "minioadmin"})
+        with fails("SignatureDoesNotMatch"):
+            default.s3.list_buckets()
         assert (server.directory / "data/.haystore/root-password").stat().st_mode & 0o077 == 0
         server.restart_with()
         assert sign_in(server, password=password).ok and not has_warning(server)

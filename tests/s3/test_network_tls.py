@@ -78,6 +78,13 @@ def test_plain_http_on_the_network_is_refused_before_anything_is_written(group, 
     assert not (group.directory / "store").exists()
 
 
+def test_allowing_plain_http_allows_no_plaintext_between_servers(group):
+    succeed(group, "cluster new-key key")
+    flags = f"--cluster-key key --peers {HOST},198.18.0.2,198.18.0.3 --internal-tls off --allow-plain-http"
+    result = hay(group, f"server --dir store {flags}")
+    assert result.returncode != 0 and "--insecure-no-tls" in result.stderr
+
+
 def test_a_copied_credentials_file_passes_its_trust_on(group):
     credentials = serve(group, "--https 0.0.0.0:8443")
     assert "PRIVATE" not in credentials["ca_certificates"]
@@ -152,6 +159,36 @@ def test_the_cluster_command_serves_https_with_another_ca_than_the_internal_one(
     ca = tomllib.loads((group.directory / "0/credentials.toml").read_text())["ca_certificates"]
     with pytest.raises(ssl.SSLCertVerificationError, match="issuer"):
         handshake(ca, "master.haystore.internal", 7001)
+
+
+def test_a_separate_filer_writes_credentials_for_the_https_of_a_gateway(group):
+    succeed(group, "cluster new-key key")
+    (group.directory / "gateway.toml").write_text(f'https = "{HOST}:8443"')
+    masters, storage = "--masters 127.0.0.1:7001", "--free-space-reserve 0"
+    for role, flags in {
+        "master": "--dir master --listen 127.0.0.1:7001 --replicas 1",
+        "volume-server": f"--dir volumes --listen 127.0.0.1:7002 {masters} {storage}",
+        "filer": f"--dir filer --listen 127.0.0.1:7003 {masters} {storage} --gateway {URL}",
+        "gateway": f"--config gateway.toml {masters} --filers 127.0.0.1:7003",
+    }.items():
+        group.start(role, [hay_binary(), role, "--cluster-key", "key", *flags.split()])
+    succeed(group, "--credentials filer/credentials.toml wait --timeout 50s")
+    succeed(group, "--credentials filer/credentials.toml put gateway.toml /file")
+
+
+def test_only_a_trusted_proxy_can_vouch_for_an_s3_client(group):
+    def is_refused(url, client, scheme):
+        headers = {"X-Forwarded-For": client, "X-Forwarded-Proto": scheme, "x-hay-administrator-token": "any"}
+        return "must be sent over HTTPS" in requests.get(url, headers=headers, timeout=60).text
+
+    local = "http://127.0.0.1:8333"
+    serve(group, S3_FLAGS)
+    assert is_refused(S3_URL, "127.0.0.1", "https")
+    assert not is_refused(local, "198.18.0.2", "https")
+    serve(group, f"{S3_FLAGS} --trusted-proxies {HOST},127.0.0.1")
+    for url in S3_URL, local:
+        assert is_refused(url, "198.18.0.2", "http")
+        assert not is_refused(url, "198.18.0.2", "https")
 
 
 @pytest.mark.parametrize("is_allowed", [False, True])

@@ -21,6 +21,7 @@ from bench.errors import BenchError
 from bench.processes import free_address
 from bench.servers import minio_s3, start_postgres
 
+from drop_in import DropIn
 from harness import Tenant, fails, native
 from machines import growth
 from machines.cluster import temporary_cluster
@@ -429,6 +430,16 @@ def test_peers_upgrade_after(event):
         eventually(lambda: any(newest_version_activated() in machine.log() for machine in survivors))
         cluster.wait_until_ready(survivors[0], "?for=traffic")
         stock.verify(survivors[0])
+
+
+def test_a_drop_in_store_keeps_the_default_password(tmp_path):
+    with DropIn(tmp_path / "server", binary=OLD_BINARY) as server:
+        server.root.s3.create_bucket(Bucket="kept")
+        (server.directory / "minio").unlink()
+        (server.directory / "minio").symlink_to(hay_binary())
+        server.restart_with()
+        assert server.root.token == "minioadmin"
+        server.root.s3.head_bucket(Bucket="kept")
 
 
 class OldServer(Server):

@@ -141,7 +141,7 @@ gateway:
   # trafficDistribution is PreferClose (the same zone; Kubernetes 1.31), PreferSameZone or PreferSameNode (1.34).
   service: {type: ClusterIP, port: 8080, trafficDistribution: "", annotations: {}}
   tls:
-    # A Secret with tls.crt and tls.key. If set, the gateways serve HTTPS instead of HTTP.
+    # A Secret with tls.crt and tls.key. If set, the gateways serve HTTPS. Otherwise they take tokens over plain HTTP.
     secretName: ""
     # A name in the certificate by which pods reach the Service. Defaults to gateway.NAMESPACE.svc.
     serverName: ""

@@ -108,7 +108,7 @@ a removed master with its old directory; with an empty one it joins as a new mas
 Examples:
   hay filer --dir /srv/filer --cluster-key /etc/haystore/cluster.key \\
       --listen 10.0.0.24:7003 \\
-      --gateway http://10.0.0.31:8080 \\
+      --gateway https://10.0.0.31:8443 \\
       --masters 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001 \\
       --peers 10.0.0.21:7003,10.0.0.22:7003,10.0.0.23:7003,10.0.0.24:7003
   hay cluster add-filer 10.0.0.24:7003
