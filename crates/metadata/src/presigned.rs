@@ -75,15 +75,15 @@ pub enum PublicLinkState {
 /// Whether a public link passes to another file or directory that takes its path.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LinkBinding {
-    /// It is older than bindings, and therefore suspended.
+    /// It does not: it is older than bindings, and therefore suspended.
     #[default]
     Unbound,
     /// It does, at its creator's request.
     Name,
     /// It works only with this directory. `None` if its path had no directory when it was bound.
     Directory(Option<EntryId>),
-    /// It works only with this directory, and only while its file stays at the path.
-    File(EntryId),
+    /// It works only while its file stays at the path.
+    File,
 }
 
 /// What a public link shows to its visitors, and requires of them.

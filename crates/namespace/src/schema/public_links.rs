@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use hay_common::ids::{PrincipalId, TenantId};
+use hay_common::ids::{EntryId, PrincipalId, TenantId};
 use hay_metadata::caller::TokenHash;
 use hay_metadata::presigned::{LinkBinding, LinkPolicy, PresignedEvent, PresignedMethod};
 use hay_metadata::shares::SecretHash;
@@ -90,8 +90,10 @@ impl EntryRow {
 /// Whether a link's file is at its path: see [`crate::tree::linked_files`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkedFileRow {
-    /// The modification time of the version for which the link was made.
-    pub written_ms: u64,
+    /// The file's directory. A file of the same name in a later directory is another one.
+    pub directory: EntryId,
+    /// The number in the path's history of the version for which the link was made.
+    pub version_number: u64,
     /// When the file left the path, unless it has returned in time.
     pub left_ms: Option<u64>,
 }

@@ -29,60 +29,60 @@ pub(super) fn bound_path(row: &PublicLinkRow) -> &str {
 
 /// How a link relates to what its path has now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
-    Holds,
+pub(super) enum BindingState {
+    Valid,
     /// The link is from an earlier release, and the upgrade could not bind it: see [`super::upgrade`].
     Suspended,
     /// Its file or directory has left the path.
     Left,
 }
 
-pub(super) fn standing(rows: &dyn Rows, row: &PublicLinkRow) -> Result<Standing, RowsError> {
-    standing_at(&TreeView::new(rows, row.tree)?, row, active_version(rows, u8::MAX)?)
+pub(super) fn state(rows: &dyn Rows, row: &PublicLinkRow) -> Result<BindingState, RowsError> {
+    state_at(&TreeView::new(rows, row.tree)?, row, active_version(rows, u8::MAX)?)
 }
 
-/// Like [`standing`], under a state-machine version. `rows` must have the overlay of the link's tree.
-pub(super) fn standing_at(rows: &dyn Rows, row: &PublicLinkRow, version: u8) -> Result<Standing, RowsError> {
+/// Like [`state`], under a state-machine version. `rows` must have the overlay of the link's tree.
+pub(super) fn state_at(rows: &dyn Rows, row: &PublicLinkRow, version: u8) -> Result<BindingState, RowsError> {
     let has_directory = |id: Option<EntryId>| -> Result<bool, RowsError> {
         Ok(addressed_entry(rows, row.tree, bound_path(row))?.is_some_and(|entry| Some(entry.id) == id))
     };
     let is_upgraded = version >= FILES_SINCE;
     Ok(match row.binding {
-        LinkBinding::Unbound if is_upgraded => Standing::Suspended,
-        LinkBinding::Unbound | LinkBinding::Name => Standing::Holds,
-        LinkBinding::Directory(id) if !has_directory(id)? => Standing::Left,
-        LinkBinding::Directory(_) if is_upgraded && row.is_for_file() => Standing::Suspended,
-        LinkBinding::Directory(_) => Standing::Holds,
-        LinkBinding::File(id) if has_directory(Some(id))? && linked_files::is_in_place(rows, row)? => {
-            Standing::Holds
-        }
-        LinkBinding::File(_) => Standing::Left,
+        LinkBinding::Unbound if is_upgraded => BindingState::Suspended,
+        LinkBinding::Unbound | LinkBinding::Name => BindingState::Valid,
+        LinkBinding::Directory(id) if !has_directory(id)? => BindingState::Left,
+        LinkBinding::Directory(_) if is_upgraded && row.is_for_file() => BindingState::Suspended,
+        LinkBinding::Directory(_) => BindingState::Valid,
+        LinkBinding::File if linked_files::is_in_place(rows, row)? => BindingState::Valid,
+        LinkBinding::File => BindingState::Left,
     })
 }
 
-/// Stores a link with what its path has now. The batch must have the overlay of the link's tree.
-pub(super) fn bind(context: &mut Context<'_, '_>, row: PublicLinkRow) -> OpResult<()> {
+/// Stores a link with what its path has now, and returns it. The batch must have the overlay of the link's tree.
+pub(super) fn bind(context: &mut Context<'_, '_>, row: PublicLinkRow) -> OpResult<PublicLinkRow> {
     let is_upload = row.url.method == PresignedMethod::Upload;
     if is_upload && entry_at(context.batch, row.tree, bound_path(&row))?.is_none() {
         make_upload_directory(context, &row)?;
     }
     let row = bind_to_directory(context, row)?;
-    if context.version >= FILES_SINCE {
-        bind_file(context, row)?;
-    }
-    Ok(())
+    Ok(if context.version >= FILES_SINCE { bind_to_file(context, row)? } else { row })
 }
 
-/// Also binds a link to its file, if it is for one and is bound to the file's directory.
-pub(super) fn bind_file(context: &mut Context<'_, '_>, row: PublicLinkRow) -> Result<(), RowsError> {
+/// Stores a link with its file, if it is for one and is bound to the file's directory, and returns it.
+pub(super) fn bind_to_file(
+    context: &mut Context<'_, '_>,
+    mut row: PublicLinkRow,
+) -> Result<PublicLinkRow, RowsError> {
     if row.is_for_file()
         && let LinkBinding::Directory(Some(directory)) = row.binding
         && let Some(file) = entry_at(context.batch, row.tree, &row.url.path)?
+        && file.content.hash().is_some()
     {
-        linked_files::begin(context, &row, &file)?;
-        store(context, &PublicLinkRow { binding: LinkBinding::File(directory), ..row });
+        linked_files::begin(context, &row, directory, &file)?;
+        row.binding = LinkBinding::File;
+        store(context, &row);
     }
-    Ok(())
+    Ok(row)
 }
 
 /// Stores a link with the directory that its path has now, and returns it.
@@ -142,35 +142,33 @@ pub(crate) fn resume(
     let row = find_changeable(context, token, requester, id)?;
     let overlay = RenameOverlay::load(context.batch, row.tree)?;
     context.batch.set_overlay(overlay);
+    // In older log entries, this command bound any link that had no directory.
     if context.version < FILES_SINCE {
         if matches!(row.binding, LinkBinding::Directory(_)) {
             return Ok(());
         }
         audit(context, requester, &row, "bound to its directory")?;
-        return bind(context, row);
+        return bind(context, row).map(drop);
     }
-    match standing_at(context.batch, &row, context.version)? {
-        Standing::Holds => return Ok(()),
-        Standing::Left => {
+    match state_at(context.batch, &row, context.version)? {
+        BindingState::Valid => return Ok(()),
+        BindingState::Left => {
             let text = format!(
-                "public link {id:016x} has ended, because its file or folder was moved or deleted; create a new link"
+                "public link {id:016x} cannot be resumed, because its file or folder was moved or deleted; \
+                 create a new link"
             );
             return refuse(ErrorCode::PreconditionFailed, text);
         }
-        Standing::Suspended => {}
+        BindingState::Suspended => {}
     }
-    let is_upload = row.url.method == PresignedMethod::Upload;
-    if is_upload && entry_at(context.batch, row.tree, bound_path(&row))?.is_none() {
-        make_upload_directory(context, &row)?;
-    }
-    let path = if is_upload { bound_path(&row) } else { row.url.path.as_str() };
-    if addressed_entry(context.batch, row.tree, path)?.is_none() {
-        let text =
-            format!("nothing is at the path of public link {id:016x}; restore it, and then resume the link");
+    let row = bind(context, row)?;
+    if state_at(context.batch, &row, context.version)? != BindingState::Valid {
+        let text = format!(
+            "the file or folder of public link {id:016x} is missing; restore it, and then resume the link"
+        );
         return refuse(ErrorCode::PreconditionFailed, text);
     }
-    audit(context, requester, &row, "resumed")?;
-    bind(context, row)
+    Ok(audit(context, requester, &row, "resumed")?)
 }
 
 pub(crate) fn follow_name(
@@ -184,7 +182,7 @@ pub(crate) fn follow_name(
         return refuse(ErrorCode::Forbidden, "only its creator can let a public link follow its name");
     }
     audit(context, requester, &row, "follows its name")?;
-    if matches!(row.binding, LinkBinding::File(_)) {
+    if row.binding == LinkBinding::File {
         context.batch.remove(row.file_key());
     }
     store(context, &PublicLinkRow { binding: LinkBinding::Name, ..row });

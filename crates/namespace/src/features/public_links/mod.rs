@@ -173,7 +173,7 @@ fn remove(context: &mut Context<'_, '_>, key: &[u8]) -> Result<(), RowsError> {
         for key in row.keys().into_iter().chain([row.expiry_key()]) {
             context.batch.remove(key);
         }
-        if matches!(row.binding, LinkBinding::File(_)) {
+        if row.binding == LinkBinding::File {
             context.batch.remove(row.file_key());
         }
     }

@@ -12,7 +12,7 @@ use hay_metadata::presigned::{
 };
 use hay_metadata::undo::Address;
 
-use super::binding::Standing;
+use super::binding::BindingState;
 use super::{Authority, binding, namespaces, unless_refused};
 use crate::access::link_policy;
 use crate::access::permissions::{Requester, RequiredAccess, identify};
@@ -39,10 +39,10 @@ pub fn check(rows: &dyn Rows, caller: Caller, id: u64, expires_ms: u64) -> OpRes
     match read::<PublicLinkRow>(rows, &link(auth.tenant, id))? {
         Some(row) if row.creator == auth.principal && row.url.expires_ms == expires_ms => {
             let terms = check_policy(rows, &creator, &row)?;
-            match binding::standing(rows, &row)? {
-                Standing::Holds => Ok(terms),
-                Standing::Suspended => refuse(ErrorCode::NotFound, "the public link is suspended"),
-                Standing::Left => refuse(
+            match binding::state(rows, &row)? {
+                BindingState::Valid => Ok(terms),
+                BindingState::Suspended => refuse(ErrorCode::NotFound, "the public link is suspended"),
+                BindingState::Left => refuse(
                     ErrorCode::NotFound,
                     "the file or directory of the public link was moved or deleted",
                 ),
@@ -228,10 +228,10 @@ fn state(rows: &dyn Rows, row: &PublicLinkRow, idle_ms_max: Option<u64>) -> OpRe
         rows,
         if is_upload { RequiredAccess::Write(path) } else { RequiredAccess::Read(path) },
     )?;
-    match binding::standing(rows, row)? {
-        Standing::Holds => {}
-        Standing::Suspended => return Ok(PublicLinkState::Suspended),
-        Standing::Left => return Ok(PublicLinkState::Missing),
+    match binding::state(rows, row)? {
+        BindingState::Valid => {}
+        BindingState::Suspended => return Ok(PublicLinkState::Suspended),
+        BindingState::Left => return Ok(PublicLinkState::Missing),
     }
     Ok(match addressed_entry(&TreeView::new(rows, row.tree)?, row.tree, path)? {
         None if !path.is_empty() && !is_upload => PublicLinkState::Missing,

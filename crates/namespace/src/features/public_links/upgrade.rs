@@ -12,10 +12,10 @@ use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::presigned::{LinkBinding, PresignedMethod};
 use hay_metadata::undo::Address;
 
-use super::binding::{Standing, bind_file, bind_to_directory, bound_path, standing_at};
+use super::binding::{BindingState, bind_to_directory, bind_to_file, bound_path, state_at};
 use crate::command::Context;
 use crate::limits::{UPGRADED_LINK_RECORDS_MAX, UPGRADED_LINKS_MAX};
-use crate::rows::origin::directory_entries;
+use crate::rows::origin::{directories_in, directory_entries};
 use crate::rows::{Order, RenameOverlay, Rows, RowsError, Walk, read};
 use crate::schema::keys::{self, Family};
 use crate::schema::moves;
@@ -29,11 +29,12 @@ pub(crate) fn bind_links(context: &mut Context<'_, '_>) -> Result<(), RowsError>
         let originals = original_entries(context.batch, tree, &links, &mut records_left)?;
         let overlay = RenameOverlay::load(context.batch, tree)?;
         context.batch.set_overlay(overlay);
+        prefetch_entries(context.batch, tree, &links)?;
         for row in links {
-            let is_suspended = standing_at(context.batch, &row, FILES_SINCE)? == Standing::Suspended;
+            let is_suspended = state_at(context.batch, &row, FILES_SINCE)? == BindingState::Suspended;
             if is_suspended && has_original(context.batch, &row, originals.get(&row.url.id).copied())? {
                 let row = bind_to_directory(context, row)?;
-                bind_file(context, row)?;
+                bind_to_file(context, row)?;
             }
         }
         context.batch.set_overlay(None);
@@ -49,7 +50,7 @@ fn links_by_tree(context: &Context<'_, '_>) -> Result<BTreeMap<TenantId, Vec<Pub
         let lacks_binding = match row.binding {
             LinkBinding::Unbound => true,
             LinkBinding::Directory(_) => row.is_for_file(),
-            LinkBinding::Name | LinkBinding::File(_) => false,
+            LinkBinding::Name | LinkBinding::File => false,
         };
         // A link is also stored under its creator's tenant.
         if lacks_binding && key == link(row.tree, row.url.id).as_slice() {
@@ -59,6 +60,13 @@ fn links_by_tree(context: &Context<'_, '_>) -> Result<BTreeMap<TenantId, Vec<Pub
         Ok(if count < UPGRADED_LINKS_MAX { Walk::Continue } else { Walk::Stop })
     })?;
     Ok(trees)
+}
+
+/// Spares a SQL database several round trips for each link.
+fn prefetch_entries(rows: &dyn Rows, tree: TenantId, links: &[PublicLinkRow]) -> Result<(), RowsError> {
+    let paths = links.iter().map(|row| row.url.path.as_str()).filter(|path| !Address::has_prefix(path));
+    let paths: BTreeSet<&str> = paths.flat_map(|path| directories_in(path).chain([path])).collect();
+    rows.prefetch(paths.into_iter().map(|path| keys::entry(tree, path.as_bytes())).collect())
 }
 
 /// Finds the entry for which each download link was made, as far as the audit log still has its creation.

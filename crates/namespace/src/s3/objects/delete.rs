@@ -181,10 +181,10 @@ fn take_next(
     Target { tenant, path, .. }: Target<'_>,
 ) -> OpResult<Option<EntryRow>> {
     let newest = history::newest(context.batch, tenant, path)?.filter(|(_, entry)| !entry.delete_marker);
-    Ok(newest.map(|(number, entry)| {
-        history::unlink(context, tenant, path.as_bytes(), number, &entry);
-        entry
-    }))
+    let Some((number, entry)) = newest else { return Ok(None) };
+    history::unlink(context, tenant, path.as_bytes(), number, &entry);
+    linked_files::on_uncovered(context, tenant, path, number)?;
+    Ok(Some(entry))
 }
 
 /// Makes an old version the entry at its path. As in a put, it keeps the id and grants of the entry that it
@@ -207,7 +207,6 @@ fn uncover(
     arrival::stamp(context, tenant, &mut entry)?;
     pending_encryption::add_file(context, tenant, path, entry.content)?;
     context.batch.put(keys::entry(tenant, path.as_bytes()), &entry);
-    linked_files::on_uncovered(context, tenant, path, &entry)?;
     let change = FileSummary::of(&entry.content).map(|file| TreeChange::Put {
         id: entry.id,
         path: path.to_owned(),

@@ -27,8 +27,12 @@ fn golden_public_link_rows_and_commands() {
     assert_eq!(hex(&row.expiry_key()), format!("c1000000000000012c{T}0000000000000003"));
     assert_eq!(hex(&row.file_key()), format!("c3{T}61000000000000000003"));
     check_spaced(
-        crate::schema::public_links::LinkedFileRow { written_ms: 5, left_ms: Some(6) },
-        "01 05 0106",
+        crate::schema::public_links::LinkedFileRow {
+            directory: sample_id(EntryId::from_random),
+            version_number: 5,
+            left_ms: Some(6),
+        },
+        &format!("01 10{M} 05 0106"),
     );
     let fields = format!("03016101ac0200 0162 10{T} 10{M} 10{M} {} 05", "ab".repeat(32));
     check_spaced(row.clone(), &format!("01 {fields}"));
@@ -36,7 +40,7 @@ fn golden_public_link_rows_and_commands() {
         (LinkBinding::Name, "01".to_owned()),
         (LinkBinding::Directory(None), "02 00".to_owned()),
         (LinkBinding::Directory(Some(sample_id(EntryId::from_random))), format!("02 0110{M}")),
-        (LinkBinding::File(sample_id(EntryId::from_random)), format!("03 10{M}")),
+        (LinkBinding::File, "03".to_owned()),
     ] {
         check_spaced(
             PublicLinkRow { shows_label: true, binding, ..row.clone() },

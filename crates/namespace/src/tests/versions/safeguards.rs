@@ -119,6 +119,51 @@ fn upgrade_binds_a_public_link_or_suspends_it() {
 }
 
 #[test]
+fn upgrade_compares_times_if_the_audit_log_lacks_the_creation_of_a_link() {
+    let unchanged: fn(&mut MultiTenant<'_>) = |_| {};
+    let new_file: fn(&mut MultiTenant<'_>) = |driver| {
+        rename(driver, "d/f", "d/former");
+        driver.act(1, file("d/f", 3)).unwrap();
+    };
+    let new_directory: fn(&mut MultiTenant<'_>) = |driver| open_after_replacement(driver, 3).unwrap();
+    let older_directory: fn(&mut MultiTenant<'_>) = |driver| {
+        rename(driver, "d/", "former/");
+        rename(driver, "older/", "d/");
+    };
+    let (download, upload) = (PresignedMethod::Download, PresignedMethod::Upload);
+    let cases = [
+        (download, "d/f", unchanged, true),
+        (download, "d/f", new_file, false),
+        (download, "d/f", older_directory, false),
+        (download, "d/", new_file, true),
+        (download, "d/", new_directory, false),
+        (download, "d/", older_directory, false),
+        (download, "", new_directory, true),
+        (upload, "d/f", new_file, true),
+        (upload, "d/f", new_directory, false),
+        (upload, "missing/f", unchanged, false),
+    ];
+    for (case, (method, path, change, is_bound)) in cases.into_iter().enumerate() {
+        let mut rows = MemoryRows::new();
+        let mut driver = shared_at(&mut rows, 21, Relation::VIEWER);
+        driver.act(1, file("older/f", 2)).unwrap();
+        let event =
+            PresignedEvent { id: 1, path: path.into(), method, expires_ms: LINK_END_MS, is_use: false };
+        driver.act(1, Action::CreatePublicLink { event, label: String::new(), idempotency: None }).unwrap();
+        driver.wall_ms += 1_000;
+        change(&mut driver);
+        driver.op(Op::Tick);
+        driver.op(Op::ExpireAudit { kept_ms: 0, max: 1_000 });
+        assert_eq!(row_versions(&driver, Family::AuditRecord), [0_u8; 0]);
+
+        driver.op(Op::ActivateVersion { version: STATE_VERSION });
+        assert_eq!(open_public_link(&driver).is_ok(), is_bound, "case {case}");
+        act_unchecked(&mut driver, 1, Action::Review(ReviewChange::ResumePublicLink { id: 1 })).unwrap();
+        assert_eq!(open_public_link(&driver), Ok(()), "case {case}");
+    }
+}
+
+#[test]
 fn delete_through_a_link_is_kept_for_a_day_from_version_22() {
     let day_ms = 24 * 3_600_000;
     for (version, elapsed_ms, items, exempt_bytes) in

@@ -95,6 +95,19 @@ fn parse(key: &[u8]) -> Result<(&[u8], u64), RowsError> {
     history_in(key).ok_or_else(|| RowsError::truncated_key(Family::History))
 }
 
+/// The number that the current version of `path` would have in the history.
+pub(crate) fn number_of_current(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    path: &str,
+    entry: &EntryRow,
+) -> Result<u64, RowsError> {
+    Ok(match entry.version {
+        Some(id) => version_number(id),
+        None => newest_number(rows, tenant, path)? + 1,
+    })
+}
+
 /// Adds a version to the history as its newest row, and returns its number.
 fn archive(
     context: &mut Context<'_, '_>,
@@ -102,14 +115,10 @@ fn archive(
     path: &str,
     mut entry: EntryRow,
 ) -> Result<u64, RowsError> {
-    let number = match entry.version {
-        Some(id) => version_number(id),
-        None => {
-            let number = newest_number(context.batch, tenant, path)? + 1;
-            context.batch.put(null_version(tenant, path.as_bytes()), &NullVersionRow { number });
-            number
-        }
-    };
+    let number = number_of_current(context.batch, tenant, path, &entry)?;
+    if entry.version.is_none() {
+        context.batch.put(null_version(tenant, path.as_bytes()), &NullVersionRow { number });
+    }
     // Grants and stamps belong to the entry at the path, and nothing refreshes the hints of history rows.
     entry.attributes.retain(|attribute| {
         !matches!(attribute, Attribute::HasGrants | Attribute::Arrived(_) | Attribute::LocationHint(_))
