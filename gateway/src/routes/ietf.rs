@@ -98,7 +98,7 @@ async fn begin(
     app.whoami(&caller).await?;
     match upload_complete(&request.head.headers) {
         // The body is the whole file, so handle it as a PUT.
-        Some(true) => put::put(app, caller, raw_path, request).await,
+        Some(true) => Box::pin(put::put(app, caller, raw_path, request)).await,
         Some(false) => Box::pin(begin_partial(app, caller, raw_path, request)).await,
         None => Err(invalid_argument(
             "POST starts a resumable upload and requires Upload-Complete: ?0; use PUT for a whole file",

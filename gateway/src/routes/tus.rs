@@ -261,7 +261,7 @@ async fn post(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
     let prefix = forwarded_prefix(&head.headers)?;
     let (params, target_caller) = parse_new_upload(app, caller, &head.headers).await?;
     if let Some(parts) = params.note.concat.strip_prefix(FINAL_PREFIX) {
-        return join(app, caller, target_caller, parts, &params, prefix).await;
+        return Box::pin(join(app, caller, target_caller, parts, &params, prefix)).await;
     }
     if !matches!(params.note.concat.as_str(), "" | "partial") {
         return Err(invalid_argument(

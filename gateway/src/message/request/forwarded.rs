@@ -110,6 +110,17 @@ mod tests {
     }
 
     #[test]
+    fn other_senders_keep_the_scheme_of_their_connection() {
+        for is_tls in [false, true] {
+            for scheme in ["http", "https"] {
+                let headers = HeaderMap::from_iter([(FORWARDED_PROTO, HeaderValue::from_static(scheme))]);
+                let socket = Connection { peer: Ipv4Addr::LOCALHOST.into(), is_tls };
+                assert_eq!(resolve(&[], socket, &headers), Connection { peer: UNKNOWN_CLIENT, is_tls });
+            }
+        }
+    }
+
+    #[test]
     fn names_and_unlimited_ranges_are_not_proxies() {
         for text in ["", "*", "ingress", "10.0.0.1:80", "10.0.0.0/33", "0.0.0.0/0", "::/0", "::ffff:0:0/96"] {
             assert!(text.parse::<TrustedProxy>().is_err(), "{text}");

@@ -70,7 +70,7 @@ pub(super) async fn upload(
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
     record(app, &caller, grant, true).await?;
-    put::put(app, caller, raw_path, request).await?;
+    Box::pin(put::put(app, caller, raw_path, request)).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
