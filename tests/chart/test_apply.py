@@ -72,8 +72,12 @@ class Rendering(unittest.TestCase):
         directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
         values = values_flag(directory, yaml.safe_dump(document))
         data = apply_object(render(values, f"--set-json=apply.files.a={json.dumps(text)}"), "ConfigMap")["data"]
-        self.assertEqual(json.loads(data["store.json"], parse_float=str), document)
+        self.assertEqual(json.loads(data["store.json"], parse_float=str), document | {"name": "helm-chart"})
         self.assertEqual(data["a"], text)
+
+    def test_the_document_can_have_its_own_name(self) -> None:
+        data = apply_object(render(MINIMAL, "apply.document.name=store.yaml"), "ConfigMap")["data"]
+        self.assertEqual(json.loads(data["store.json"])["name"], "store.yaml")
 
     def test_invalid_values_are_refused_by_name(self) -> None:
         for value, field in [

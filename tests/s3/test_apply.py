@@ -5,6 +5,7 @@ import json
 import re
 import secrets
 import signal
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -14,6 +15,7 @@ from types import SimpleNamespace
 import pytest
 
 from harness import Key, fails, native, unique
+from servers import hay_binary
 from test_access import statement
 from test_sessions import allow, policy
 from wire import Wire
@@ -294,7 +296,7 @@ def test_documents_share_a_tenant_and_a_user(applied):
     assert applied.apply("--prune") == []
     first["tenants"][applied.name] = {}
     assert applied.apply("--prune") == ["set user ann to disabled", "set key app-1 to disabled"]
-    assert "user:app stays enabled, because it is also listed by second" in applied.wire.stderr
+    assert "user:app is kept, because it is also listed by second" in applied.wire.stderr
     assert applied.works(other_id)
     applied.document = second | {"tenants": {applied.name: {}}}
     assert applied.apply("--prune") == ["set user app to disabled", "set key app-2 to disabled"]
@@ -338,12 +340,52 @@ def test_a_file_adopts_its_keys_and_their_users_from_before_there_were_records(a
     assert setup.apply("--prune") == ["set user app to disabled", "set key app-1 to disabled"]
 
 
+def test_a_tenant_does_not_learn_the_other_tenants_of_a_file(admin):
+    setup, other = Setup(admin), Setup(admin)
+    setup.document["tenants"][other.name] = other.tenant
+    setup.tenant["users"]["ann"] = {"role": "manager"}
+    setup.apply()
+    del setup.document["tenants"][other.name]
+    manager, own = setup.new_key("laptop", "ann"), setup.new_key("own", None)
+    for key, items in ((manager, ["policy:logs", "user:ann", "user:app"]), (own, ["policy:logs"])):
+        assert [found["item"] for found in key.native("GET", "declarations").json()["declarations"]] == items
+    setup.apply("--prune")
+    records = manager.native("GET", "audit").text
+    assert "drops another tenant" in records and other.name not in records
+
+
+def test_a_suspended_tenant_can_be_dropped(admin):
+    setup, other = Setup(admin), Setup(admin)
+    setup.document["tenants"][other.name] = other.tenant
+    setup.apply()
+    admin.run("tenant", "suspend", other.name)
+    del setup.document["tenants"][other.name]
+    assert setup.apply() == []
+    assert "set key app-1 to disabled" in setup.apply("--prune")
+
+
+def test_a_piped_document_needs_a_name_to_prune(server, applied):
+    def pipe(users, *flags, **fields):
+        document = json.dumps({"tenants": {applied.name: {"users": users}}} | fields)
+        env = {"HAY_SERVER": f"http://127.0.0.1:{applied.wire.server_port}", "HAY_TOKEN": server.admin_token}
+        command = [hay_binary(), "apply", "/dev/stdin", *flags]
+        return subprocess.run(command, input=document, env=env, text=True, capture_output=True, check=False)
+
+    assert pipe({"bob": {}}).returncode == pipe({"eve": {}}, name="piped").returncode == 0
+    refused = pipe({}, "--prune")
+    assert refused.returncode == 2 and "top-level `name`" in refused.stderr
+    assert re.findall("set user (.*) to disabled", pipe({}, "--prune", name="piped").stdout) == ["eve"]
+
+
 def test_only_an_administrator_declares_keys_and_tenants(applied):
     applied.wire.run("user", "role", applied.name, "ann", "manager")
     manager = applied.new_key("laptop", "ann")
     for item, status in (("key:app-1", 403), ("tenant:default", 403), ("app", 400), ("user:a/b", 400)):
         request = {"document": "store.yaml", "action": "disable", "items": [item]}
         manager.native("PUT", "declarations", json=request, expect=status)
+    applied.new_key("own", None).native(
+        "PUT", "declarations", json=request | {"items": ["user:app"]}, expect=403
+    )
     assert applied.works()
 
 
@@ -360,7 +402,7 @@ def test_a_long_file_is_recorded_and_read_in_pages(admin):
 
 
 def test_a_dropped_policy_loses_only_its_public_allows(applied):
-    ann = {"AWS": f"arn:aws:iam::{applied.name}:user/ann"}
+    ann = f"arn:aws:iam::{applied.name}:user/ann"
     private = [*POLICY["Statement"], statement("Allow", ann, "s3:GetObject", "logs/*")]
     names = {kind: unique(kind) for kind in ("omitted", "manual")}
 
@@ -384,6 +426,45 @@ def test_a_dropped_policy_loses_only_its_public_allows(applied):
         s3.get_bucket_policy(Bucket=names["omitted"])
     assert "Allow" in s3.get_bucket_policy(Bucket=names["manual"])["Policy"]
     assert applied.apply("--prune") == []
+
+
+def test_a_pruned_policy_keeps_its_principals(applied):
+    def about(effect, user):
+        return statement(effect, f"arn:aws:iam::{applied.name}:user/{user}", "s3:GetObject", "logs/*")
+
+    for user in ("bob", "eve"):
+        applied.wire.run("user", "create", applied.name, user)
+    own = applied.new_key("own", None)
+    public = statement("Allow", "*", "s3:GetObject", "logs/*")
+    logs = {"policy": json.dumps({"Statement": [public, about("Allow", "bob"), about("Deny", "eve")]})}
+    applied.document = {"name": "site", "tenants": {applied.name: {"buckets": {"logs": logs}}}}
+    applied.apply(key=own)
+    own.s3.put_object(Bucket="logs", Key="a", Body=b"x")
+    for user in ("bob", "eve"):
+        applied.wire.run("user", "delete", applied.name, user, "--yes")
+    applied.wire.run("user", "create", applied.name, "bob")
+    later_bob = applied.new_key("laptop", "bob")
+
+    logs.clear()
+    assert applied.apply("--prune", key=own) == []
+    assert "policy:logs is kept, because it is also listed by store.yaml" in applied.wire.stderr
+    del applied.logs["policy"]
+    applied.document = {"tenants": {applied.name: applied.tenant}}
+    assert later_bob.get("logs", "a") == b"x"
+    assert applied.apply("--prune") == ["remove public access from the policy of bucket logs"]
+    with fails("AccessDenied"):
+        later_bob.get("logs", "a")
+
+
+def test_a_tenants_own_key_prunes_its_policy(applied):
+    own, bucket = applied.new_key("own", None), unique("site")
+    public = {"policy": json.dumps({"Statement": [statement("Allow", "*", "s3:GetObject", f"{bucket}/*")]})}
+    applied.document = {"name": "site", "tenants": {applied.name: {"buckets": {bucket: public}}}}
+    applied.apply(key=own)
+    public.clear()
+    assert applied.apply("--prune", key=own) == [f"remove public access from the policy of bucket {bucket}"]
+    with fails("NoSuchBucketPolicy"):
+        own.s3.get_bucket_policy(Bucket=bucket)
 
 
 def test_the_plan_shows_old_and_new_values_but_no_secret(applied):

@@ -22,17 +22,15 @@ pub struct DeclarationPage {
     pub next: Option<String>,
 }
 
-/// What a document does with some items.
+/// What a document does with some items. `list` and `unlist` only record whether it has them, and they need not exist
+/// yet. `enable` also enables the users and keys that a document has disabled. `disable` also disables those that no
+/// other document lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DeclareAction {
-    /// The document lists the items, which need not exist yet.
     List,
-    /// The document does not list the items.
     Unlist,
-    /// Like `list`, and enables the users and keys that a document has disabled.
     Enable,
-    /// Like `unlist`, and disables the users and keys that no other document lists.
     Disable,
 }
 
@@ -43,6 +41,6 @@ pub struct DeclareRequest {
     /// The document's name.
     pub document: String,
     pub action: DeclareAction,
-    /// At most 256. Only an administrator may name keys and tenants.
+    /// At most 256. Users need a manager, and keys and tenants an administrator.
     pub items: Vec<String>,
 }

@@ -27,11 +27,6 @@ impl Item {
         let (Self::User(name) | Self::Key(name) | Self::Policy(name) | Self::Tenant(name)) = self;
         name
     }
-
-    /// Whether a manager may declare the item. The others need an administrator.
-    pub fn is_for_managers(&self) -> bool {
-        matches!(self, Self::User(_) | Self::Policy(_))
-    }
 }
 
 /// Row keys contain this text, so it must not change.

@@ -163,7 +163,7 @@ pub enum MetadataQuery {
     LastPoint(LastPointStep),
     /// The fence of the directory with this path, which is empty or ends in a slash. Needs read access to it.
     MirrorFence(String),
-    /// A page of a tenant's declarations, after the text of an item. Needs a manager.
+    /// A page of a tenant's declarations, after the text of an item. Has only those that the caller may change.
     Declarations {
         tenant: TenantId,
         after: String,

@@ -17,13 +17,13 @@ const ROUTE: &str = "/api/nfs/declarations";
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::get(ROUTE, "listDeclarations", AccessLevel::Manager)
+        Operation::get(ROUTE, "listDeclarations", AccessLevel::Tenant)
             .handler(handler!(call => list(call)))
             .json_response::<api::DeclarationPage>(200)
             .summary("Lists which documents of `hay apply` have a tenant's users, keys and bucket policies.")
             .query([TENANT, AFTER])
             .errors([ErrorCode::NotFound]),
-        Operation::put(ROUTE, "declare", AccessLevel::Manager)
+        Operation::put(ROUTE, "declare", AccessLevel::TenantWriter)
             .handler(handler!(call => declare(call)))
             .json_body::<api::DeclareRequest>()
             .empty_response(204)
@@ -34,7 +34,7 @@ pub(super) fn operations() -> Vec<Operation> {
 }
 
 async fn list(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
-    let identity = app.manager(&caller).await?;
+    let identity = app.whoami(&caller).await?;
     let query = Query::parse(request.head.uri.query())?;
     let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
     let after = query.text("after").unwrap_or_default().to_owned();
@@ -48,7 +48,7 @@ async fn list(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Http
 }
 
 async fn declare(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
-    let identity = app.manager(&caller).await?;
+    let identity = app.whoami(&caller).await?;
     let query = Query::parse(request.head.uri.query())?;
     let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
     let api::DeclareRequest { document, action, items } = json::read(request.body).await?;

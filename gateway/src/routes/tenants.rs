@@ -335,8 +335,8 @@ async fn set_rate_limits(
     Ok(reply::json(StatusCode::OK, &rate_limits_json(limits)))
 }
 
-/// Returns the ID of the named tenant, or by default the caller's. The caller must be a manager (see
-/// [`App::manager`]); only administrators may name another tenant.
+/// Returns the ID of the named tenant, or by default the caller's. Only administrators may name another
+/// tenant. Checks no other right.
 pub(super) async fn managed_tenant(
     app: &App,
     caller: &Authenticated,

@@ -68,12 +68,20 @@ pub struct ApplyArgs {
 /// Makes the store match a document.
 pub async fn run(args: ApplyArgs, global: &Global) -> Result<Exit, CommandError> {
     let document = load(&args.file)?;
+    let name = document.name.clone().or_else(|| default_name(&args.file));
+    if args.prune && name.is_none() {
+        return Err(CommandError::usage(format!(
+            "--prune cannot tell {} from other piped documents; give the document a top-level `name`",
+            args.file.display()
+        )));
+    }
     let context = global.context()?;
     let options = Options { prune: args.prune };
-    let file_name = args.file.file_name().unwrap_or_default().to_string_lossy();
-    let name = document.name.as_deref().unwrap_or(&file_name);
     let mut state = state::read(&context.client, &document).await?;
-    Box::pin(state::read_declarations(&context.client, &document, name, &mut state)).await?;
+    if let Some(name) = name.as_deref().filter(|_| !state.is_member) {
+        Box::pin(state::read_declarations(&context.client, &document, name, &mut state)).await?;
+    }
+    let name = state.document_name.as_deref().unwrap_or_default();
     let mut plan = plan::plan(&document, &state, options);
     check_refusals(&plan)?;
     if options.prune {
@@ -106,6 +114,15 @@ pub async fn run(args: ApplyArgs, global: &Global) -> Result<Exit, CommandError>
     report(&plan, &state, args.dry_run, context.out)
 }
 
+/// The name of a document's file. A file descriptor has none, because unrelated documents would share it.
+fn default_name(path: &Path) -> Option<String> {
+    let directory = path.parent()?;
+    if ["/dev", "/dev/fd", "/proc/self/fd"].into_iter().any(|name| directory == Path::new(name)) {
+        return None;
+    }
+    Some(path.file_name()?.to_string_lossy().into_owned())
+}
+
 /// Applies the document of a migration without printing, and returns the warnings. It records nothing for `--prune`.
 pub async fn apply_file(path: &Path, client: &Client, dry_run: bool) -> Result<Vec<String>, CommandError> {
     let document = load(path)?;
@@ -114,8 +131,9 @@ pub async fn apply_file(path: &Path, client: &Client, dry_run: bool) -> Result<V
     plan.refusals.extend(existing::refusals(client, &document, &plan, &state).await?);
     check_refusals(&plan)?;
     if !dry_run {
+        let name = state.document_name.as_deref().unwrap_or_default();
         for (done, step) in plan.steps.iter().enumerate() {
-            execute_step(client, &state.document_name, step, done, plan.steps.len()).await?;
+            execute_step(client, name, step, done, plan.steps.len()).await?;
         }
     }
     Ok(plan.warnings)

@@ -18,11 +18,13 @@ use crate::support::paging::all_pages;
 
 #[derive(Default)]
 pub struct State {
-    /// The name under which the store records what the document lists.
-    pub document_name: String,
+    /// The name under which the store records what the document lists. `None` if the run records nothing.
+    pub document_name: Option<String>,
     /// The tenants that the document has dropped. They are in `tenants` too.
     pub dropped_tenants: BTreeSet<String>,
     pub is_administrator: bool,
+    /// Whether the caller is a user who manages nothing.
+    pub is_member: bool,
     pub webhook_targets: Vec<api::WebhookTarget>,
     /// Only those that exist.
     pub tenants: ByName<TenantState>,
@@ -93,7 +95,8 @@ pub struct BucketState {
 
 pub async fn read(client: &Client, document: &Document) -> Result<State, CommandError> {
     let caller = client.whoami().await?;
-    let mut state = State { is_administrator: caller.administrator, ..State::default() };
+    let is_member = caller.user.is_some() && !caller.manager && !caller.administrator;
+    let mut state = State { is_administrator: caller.administrator, is_member, ..State::default() };
     if caller.administrator {
         state.unknown_tenants = unknown_tenants(client, document).await?;
     }
@@ -125,20 +128,18 @@ pub async fn read_declarations(
     name: &str,
     state: &mut State,
 ) -> Result<(), CommandError> {
-    name.clone_into(&mut state.document_name);
+    state.document_name = Some(name.to_owned());
     let empty = Tenant::default();
     let mut pending: Vec<String> = state.tenants.keys().cloned().collect();
     while let Some(tenant) = pending.pop() {
-        let Some(current) = state.tenants.get_mut(&tenant).filter(|found| !found.hides_principals) else {
-            continue;
-        };
+        let Some(current) = state.tenants.get_mut(&tenant) else { continue };
         let wanted = document.tenants.get(&tenant).unwrap_or(&empty);
         let result = Reader { client, tenant: &tenant }.declarations(name, wanted, current).await;
         result.map_err(|error| error.about(&format!("tenant {tenant}")))?;
         let items: Vec<Item> = current.listed_by(name).into_iter().cloned().collect();
         for item in items {
             let Item::Tenant(other) = item else { continue };
-            if !state.is_administrator || state.tenants.contains_key(&other) {
+            if state.tenants.contains_key(&other) {
                 continue;
             }
             let caller = client.whoami().await?;
@@ -301,7 +302,7 @@ impl Reader<'_> {
             let item = item.parse::<Item>().map_err(|failure| CommandError::local(failure.message))?;
             if let Item::Policy(bucket) = &item
                 && documents == [document_name]
-                && wanted.buckets.get(bucket).and_then(Bucket::policy).is_none()
+                && wanted.omits_policy(bucket)
             {
                 let found = if_found(client.bucket_setting(tenant, bucket, "policy").await);
                 let found = found.map_err(|error| about(error, &format!("policy of bucket {bucket}")))?;

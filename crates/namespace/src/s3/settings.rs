@@ -2,8 +2,8 @@
 
 use hay_common::ids::TenantId;
 use hay_metadata::s3::{
-    Acl, BucketSetting, CorsRule, Ownership, Policy, PolicyDocument, RequestContext, S3Action, S3Code,
-    S3Query, Setting, SettingKind, Versioning,
+    Acl, BucketSetting, CorsRule, Effect, Ownership, Policy, PolicyDocument, Principal, RequestContext,
+    S3Action, S3Code, S3Query, Setting, SettingKind, Versioning,
 };
 use hay_metadata::undo::Address;
 
@@ -23,6 +23,9 @@ use crate::schema::values::{Attribute, TenantRow};
 use crate::tree::buckets::release_name;
 use crate::tree::event_rules;
 use crate::tree::versioning::lock::check_default_period;
+
+/// First state-machine version in which a policy that only loses its public Allows keeps its principals.
+const UNPUBLISH_SINCE: u8 = 29;
 
 /// The action that changes a setting to this value.
 pub(super) fn action_for(setting: &Setting) -> S3Action {
@@ -94,8 +97,13 @@ pub(super) fn set(
         Setting::Policy(document) => {
             let text = document.as_ref().map(|document| PolicyTextRow { text: document.text.clone() });
             write(context, bucket, text)?;
-            let policy =
-                document.as_ref().map(|document| resolve(context.batch, bucket, document)).transpose()?;
+            let policy = match document {
+                Some(document) => match unpublished(context, bucket, document)? {
+                    Some(policy) => Some(policy),
+                    None => Some(resolve(context.batch, bucket, document)?),
+                },
+                None => None,
+            };
             settings.has_anonymous_policy = policy.as_ref().is_some_and(Policy::admits_anonymous);
             settings.has_policy = write(context, bucket, policy.map(|policy| PolicyRow { policy }))?;
         }
@@ -138,6 +146,26 @@ fn check_state(current: &BucketSettings, setting: &Setting) -> OpResult<()> {
         }
         _ => Ok(()),
     }
+}
+
+/// Returns the stored policy without its public Allows, if `document` says exactly that. Its principals keep their ids.
+/// Resolving them again would fail for a deleted user, and would move a statement to the next holder of a name.
+fn unpublished(
+    context: &Context<'_, '_>,
+    bucket: &Bucket,
+    document: &PolicyDocument,
+) -> Result<Option<Policy>, RowsError> {
+    if context.version < UNPUBLISH_SINCE || !bucket.settings.has_anonymous_policy {
+        return Ok(None);
+    }
+    let stored = context.read::<PolicyRow>(&PolicyRow::key(bucket.tenant, bucket.id))?;
+    let Some(PolicyRow { mut policy }) = stored else { return Ok(None) };
+    policy.statements.retain(|statement| {
+        statement.effect == Effect::Deny || !statement.principals.items.contains(&Principal::Everyone)
+    });
+    let mut unresolved = policy.clone();
+    unresolved.named_principals_mut().for_each(|named| named.id = None);
+    Ok((unresolved.statements == document.policy.statements).then_some(policy))
 }
 
 /// Returns a policy with the ids of its principals.

@@ -1,7 +1,9 @@
 {{- if (.Values.apply).document }}
 {{- $settings := .Values.apply }}
+{{- /* With its own name, the document prunes nothing of a store.json that is applied by hand. */}}
+{{- $named := set (deepCopy $settings.document) "name" ($settings.document.name | default "helm-chart") }}
 {{- /* JSON keeps large numbers out of exponent form. */}}
-{{- $document := toPrettyJson $settings.document }}
+{{- $document := toPrettyJson $named }}
 {{- if hasKey ($settings.files | default dict) "store.json" }}
   {{- fail "apply.files: store.json is the name of the document; choose another" }}
 {{- end }}

@@ -31,6 +31,7 @@ const VARIANTS = [
   ['create_share', /^presigned /, 'Create presigned URL'],
   ['create_share', /^public /, 'Create public link'],
   ['revoke_share', /^public /, 'Revoke public link'],
+  ['configure_bucket', /^document /, 'Apply document'],
   ['configure_bucket', /^link policy/, 'Change link policy'],
   ['configure_bucket', /^auditing .*: on$/, 'Turn on auditing'],
   ['configure_bucket', /^auditing .*: off$/, 'Turn off auditing'],

@@ -58,6 +58,10 @@ pub struct Tenant {
 }
 
 impl Tenant {
+    pub fn omits_policy(&self, bucket: &str) -> bool {
+        self.buckets.get(bucket).and_then(Bucket::policy).is_none()
+    }
+
     /// Whether the user is under `users`, or owns a key under `keys`.
     pub fn lists_user(&self, name: &str) -> bool {
         self.users.contains_key(name) || self.keys.iter().flatten().any(|(_, key)| key.user == name)

@@ -11,24 +11,31 @@ use crate::admin::apply::change::{Change, Record};
 
 impl Planner<'_> {
     pub(super) fn declarations(&mut self) {
-        let Self { state, current, .. } = *self;
-        if current.hides_principals {
+        let Self { state, wanted, current, .. } = *self;
+        let Some(document_name) = &state.document_name else {
+            if self.options.prune {
+                self.warn("a member's run leaves dropped policies in place; use a manager's key");
+            }
             return;
-        }
+        };
         let items = self.items();
         for item in &items {
-            if !self.was_listed(item) && self.may_declare(item) {
+            if !self.was_listed(item) {
                 self.plan.listed.push(Record { tenant: self.tenant.to_owned(), item: item.clone() });
             }
         }
-        for item in current.listed_by(&state.document_name) {
+        for item in current.listed_by(document_name) {
             // `unlisted.rs` decides on the users and keys that exist.
             let is_decided = match item {
                 Item::User(name) => current.users.contains_key(name),
                 Item::Key(name) => current.keys.iter().any(|key| key.name == *name),
                 Item::Policy(_) | Item::Tenant(_) => false,
             };
-            if !is_decided && !items.contains(item) {
+            if is_decided || items.contains(item) {
+                continue;
+            }
+            let is_omitted = matches!(item, Item::Policy(bucket) if wanted.omits_policy(bucket));
+            if !(is_omitted && self.leave_to_other_documents(item)) {
                 self.drop_item(item);
             }
         }
@@ -92,12 +99,9 @@ impl Planner<'_> {
         }
     }
 
-    fn may_declare(&self, item: &Item) -> bool {
-        self.state.is_administrator || item.is_for_managers()
-    }
-
     pub(super) fn was_listed(&self, item: &Item) -> bool {
-        self.current.declarations.get(item).is_some_and(|found| found.is_listed_by(&self.state.document_name))
+        let found = self.current.declarations.get(item).zip(self.state.document_name.as_deref());
+        found.is_some_and(|(declaration, name)| declaration.is_listed_by(name))
     }
 
     pub(super) fn is_pruned(&self, item: &Item) -> bool {
@@ -106,7 +110,7 @@ impl Planner<'_> {
 
     /// With `--prune`, removes the document's record of an item, and leaves the item as it is.
     pub(super) fn drop_item(&mut self, item: &Item) {
-        if self.options.prune && self.was_listed(item) && self.may_declare(item) {
+        if self.options.prune && self.was_listed(item) {
             self.plan.dropped.push(Record { tenant: self.tenant.to_owned(), item: item.clone() });
         }
     }
@@ -115,13 +119,14 @@ impl Planner<'_> {
     pub(super) fn leave_to_other_documents(&mut self, item: &Item) -> bool {
         let Self { state, current, .. } = *self;
         let documents = current.declarations.get(item).into_iter().flat_map(|found| &found.documents);
+        let own_name = state.document_name.as_deref();
         let others: Vec<&str> =
-            documents.filter(|name| **name != state.document_name).map(String::as_str).collect();
+            documents.map(String::as_str).filter(|name| Some(*name) != own_name).collect();
         if others.is_empty() {
             return false;
         }
         if self.options.prune && self.was_listed(item) {
-            self.warn(format!("{item} stays enabled, because it is also listed by {}", others.join(", ")));
+            self.warn(format!("{item} is kept, because it is also listed by {}", others.join(", ")));
         }
         self.drop_item(item);
         true

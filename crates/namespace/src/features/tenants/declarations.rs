@@ -12,7 +12,7 @@ use hay_metadata::principals::PrincipalChange;
 use super::change::{Administer, Change, administer};
 use crate::access::accounts::{check_name, existing_tenant, find_tenant, is_disabled, is_user_key};
 use crate::access::audit::new_event;
-use crate::access::authentication::{authenticate, require_manager};
+use crate::access::authentication::authenticate;
 use crate::command::{Context, TokenHash};
 use crate::limits::{DECLARATIONS_BATCH_MAX, DECLARATIONS_PER_TENANT_MAX, DOCUMENTS_PER_ITEM_MAX};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, collect_keys, read, refuse};
@@ -30,6 +30,25 @@ enum Status {
     Disabled,
     /// The item does not exist, or is neither a user nor a key.
     Absent,
+}
+
+/// Whether the caller acts for the whole tenant.
+fn speaks_for(auth: &TokenRow, tenant: TenantId) -> bool {
+    auth.administrator || (auth.tenant == tenant && !auth.is_ordinary_user())
+}
+
+/// Whether a caller who [speaks for](speaks_for) the tenant may read and change the item's declaration. In particular, a
+/// tenant must not learn the names of the others in an administrator's document.
+fn controls(auth: &TokenRow, item: &Item) -> bool {
+    match item {
+        Item::Policy(_) => true,
+        Item::User(_) => auth.manages(auth.tenant),
+        Item::Key(_) | Item::Tenant(_) => auth.administrator,
+    }
+}
+
+pub(crate) fn may_declare(auth: &TokenRow, request: &Declare) -> bool {
+    speaks_for(auth, request.tenant) && request.items.iter().all(|item| controls(auth, item))
 }
 
 pub(super) fn declare(
@@ -136,6 +155,8 @@ pub(super) fn event(request: &Declare) -> Event {
         DeclareOp::Unlist | DeclareOp::Disable => "drops",
     };
     let items = match request.items.as_slice() {
+        // The tenant reads this record.
+        [Item::Tenant(_)] => "another tenant".to_owned(),
         [item] => item.to_string(),
         items => format!("{} items", items.len()),
     };
@@ -163,12 +184,16 @@ pub(crate) fn on_removed(context: &mut Context<'_, '_>, tenant: TenantId, item: 
     }
 }
 
-/// Returns the declarations after the item `after`.
+/// Returns the declarations after the item `after`, as far as the caller may change them.
 ///
 /// # Errors
-/// `forbidden` unless the caller is an administrator or manages the tenant.
+/// `forbidden` for a member, and for a caller of another tenant who is not an administrator.
 pub fn list(rows: &dyn Rows, token: &TokenHash, tenant: TenantId, after: &str) -> OpResult<DeclarationPage> {
-    require_manager(&authenticate(rows, token)?, tenant)?;
+    let auth = authenticate(rows, token)?;
+    if !speaks_for(&auth, tenant) {
+        let text = "this operation requires a tenant manager or one of the tenant's own keys";
+        return refuse(ErrorCode::Forbidden, text);
+    }
     let mut range = declarations(tenant);
     let prefix_bytes = range.start.len();
     range.start = declaration(tenant, after);
@@ -181,7 +206,9 @@ pub fn list(rows: &dyn Rows, token: &TokenHash, tenant: TenantId, after: &str) -
             return Ok(Walk::Stop);
         }
         let item = String::from_utf8_lossy(key.get(prefix_bytes..).unwrap_or_default()).into_owned();
-        page.declarations.push((item, Declaration::decode(value)?));
+        if item.parse::<Item>().is_ok_and(|item| controls(&auth, &item)) {
+            page.declarations.push((item, Declaration::decode(value)?));
+        }
         Ok(Walk::Continue)
     })?;
     Ok(page)
