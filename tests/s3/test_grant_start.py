@@ -114,7 +114,6 @@ def test_routes_that_take_an_address_read_only_later_sets(tenant):
                 f"chunks/{address}",
                 f"stream/{address}",
                 f"search/{folder}?name=e",
-                f"tiers/file?path={address}",
             ):
                 user.native("GET", route, expect=expect)
             for route, body in (

@@ -306,11 +306,17 @@ def test_groups_follow_the_claims_and_keep_what_a_manager_added(
     assert "pods" in native(server, token, "GET", "whoami", expect=403).text
 
 
-def test_groups_of_a_token_open_snapshots_from_the_groups_grant(server, issuer, tenant, assume):
+def test_groups_of_a_token_open_snapshots_from_the_groups_grant(server, issuer, tenant, bucket, assume):
     name = fill(tenant, bucket_of_group(tenant, "idp-ml"))
+    grant = {"path": f"/{name}", "to": "group:idp-ml", "permission": "editor"}
+    tenant.native("DELETE", "permissions", params=grant)
+    tenant.native("POST", "snapshots", json={"name": "old", "path": "/"})
+    tenant.native("POST", "permissions", json=grant)
     tenant.native("POST", "snapshots", json={"name": "new", "path": "/"})
     token = issuer.token(tenant.name, groups=["ml"])
-    assert readable(connect(server, assume(token)), f"{name}_new/in/a") == [f"{name}_new/in/a"]
+    old, new = f"{name}_old/in/a", f"{name}_new/in/a"
+    assert readable(connect(server, assume(token)), old, new) == [new]
+    native(server, token, "GET", f"files/tenant:/@old/{name}/in/a", expect=404)
     native(server, token, "GET", f"files/tenant:/@new/{name}/in/a")
 
 
