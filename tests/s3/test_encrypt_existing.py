@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from harness import MIB, Tenant, fails
+from observed import eventually
 from test_listing import hay
 
 CUSTOMER_KEY = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": os.urandom(32)}
@@ -151,12 +152,13 @@ def test_interrupted_run_keeps_concurrent_writes(tenant):
     first = batch(tenant, "d/")
     assert first["found"]["unencrypted"] == 64
     files["d/068"] = put(tenant, "d/068", 50)
-    # This file moves behind the cursor, so the interrupted run misses it.
+    # This file moves behind the cursor, so the interrupted run leaves it to the background job.
     tenant.native("POST", "rename", json={"from": "d/069", "to": "d/0"})
     files["d/0"] = files.pop("d/069")
     assert batch(tenant, "d/", after=first["next"])["found"]["unencrypted"] == 4
+    eventually(lambda: batch(tenant, "d/", dry_run=True)["found"]["unencrypted"] == 0)
     report = apply(tenant, "d")
-    assert (report.files, report.encrypted_bytes, report.unencrypted) == (70, 50, 0)
+    assert (report.files, report.encrypted_bytes, report.unencrypted) == (70, 0, 0)
     assert {path: tenant.file("GET", path).content for path in files} == files
 
     set_policy(tenant, "d/", "tenant")

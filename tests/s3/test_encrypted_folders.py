@@ -1,5 +1,6 @@
 """A file under an encryption policy does not stay on disk as plaintext, here or in another store."""
 
+import json
 import os
 
 import pytest
@@ -201,3 +202,44 @@ def test_copy_to_another_store_needs_a_policy_there(sites, mode):
     assert report["not_copied"]["encryption"]["files"] == 3
     assert {path: target.file("GET", f"copy/{path}").content for path in files} == files
     assert len(on_disk(target.server, files.values())) == (3 if mode == "none" else 0)
+
+
+def test_mirror_fails_a_plaintext_copy_of_a_file_that_moves_under_a_policy(sites):
+    source, target = sites.source, sites.target
+    make_encrypted(source, "data/hr")
+    data = put(source, "data/file", 20_000)
+    mirror = sites.mirror("--delete")
+    move(source, "data/file", "data/hr/file")
+    eventually(lambda: "hay encryption set /copy/hr/ tenant" in mirror.stderr.read_text())
+    assert target.file("GET", "copy/hr/file").content == data
+
+
+@pytest.mark.parametrize("mode", ["tenant", "none"])
+def test_earlier_plaintext_copy_fails_until_the_target_has_a_policy(sites, mode):
+    data = put(sites.source, "data/hr/file", 20_000)
+    sites.sync()
+    set_policy(sites.source, "data/hr/", "tenant")
+    assert "hay encryption apply" in "".join(sites.hay("sync", "source:/data", "target:/copy", code=1))
+    set_policy(sites.target, "copy/", mode)
+    changes = sites.target.native("GET", "changes?after=oldest").json()
+    sites.sync()
+    assert sites.target.native("GET", "changes?after=oldest").json() == changes
+    assert sites.target.file("GET", "copy/hr/file").content == data
+
+
+def test_jobs_start_with_the_first_secret(new_server):
+    def conversion_jobs():
+        listed = json.dumps(administer(server, "job", "list")[1])
+        return [name for name in ("encryption", "plaintext-removal") if f'"{name}"' in listed]
+
+    with new_server(**EMBEDDED) as server:
+        tenant = Tenant(server)
+        put(tenant, "file", 100)
+        move(tenant, "file", "moved")
+        wait_until_left(server)
+        assert conversion_jobs() == []
+        make_encrypted(tenant, "hr")
+        eventually(lambda: len(conversion_jobs()) == 2)
+        server.kill()
+        server.restart()
+        eventually(lambda: len(conversion_jobs()) == 2)

@@ -23,6 +23,7 @@ mod backups;
 mod charging;
 mod chunking;
 mod compose;
+mod conversion;
 mod denials;
 mod directory_quotas;
 mod displacement;

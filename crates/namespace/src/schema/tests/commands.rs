@@ -272,3 +272,18 @@ fn command_limits_are_fixed() {
     assert_eq!([REPLACING_UPLOADS_MAX, UPLOAD_METADATA_FREE_BYTES, UPLOAD_ITEM_BYTES], [32, 256 << 10, 256]);
     assert_eq!([RATE_LIMIT_REQUESTS_PER_S, RATE_LIMIT_BYTES_PER_S], [1..=10_000_000, 1_024..=(1 << 40)]);
 }
+
+#[test]
+fn conversion_commands_are_fixed() {
+    use hay_metadata::conversion::{ConversionStep, Pending, Residue, ResidueSite};
+    let chunk = ChunkRef { chunk: Chunk { hash: ContentHash([0xab; 32]), size: 3 }, new_copy: None };
+    let pending = Pending { tenant: tenant(), name: vec![7], change: 2 };
+    let residue = Residue { site: ResidueSite::Metadata, since_ms: 4, copies: 6 };
+    for (step, bytes) in [
+        (ConversionStep::Replace { tenant: tenant(), chunk }, format!("0010{T}{}0300", "ab".repeat(32))),
+        (ConversionStep::Encrypted(pending), format!("0110{T}010702")),
+        (ConversionStep::Compacted(residue), "02010406".to_owned()),
+    ] {
+        check(Proposal { wall_ms: 5, op: Op::Conversion(step) }, &format!("010534{bytes}"));
+    }
+}
