@@ -9,29 +9,33 @@ import itertools
 import os
 import random
 import re
+import time
 from collections import Counter
 from dataclasses import dataclass
+from io import BytesIO
 from posixpath import dirname
+from zipfile import ZipFile
 
 import pytest
 import requests
 
 from harness import Tenant, unique
 from test_access_review import items
+from test_link_binding import GRACE_S
 
-WEIGHTS = {
-    "write": 6,
-    "overwrite": 2,
-    "move_file": 3,
-    "move_folder": 4,
-    "delete": 4,
-    "snapshot": 3,
-    "restore": 2,
-}
-WEIGHTS |= {"grant": 4, "revoke": 2, "membership": 2, "share": 2, "publish": 2}
+WEIGHTS = {"write": 4, "backdate": 2, "overwrite": 2, "move_file": 3, "move_folder": 4, "delete": 4}
+WEIGHTS |= {"snapshot": 3, "restore": 2, "grant": 4, "revoke": 2, "membership": 2}
+WEIGHTS |= {"share_folder": 2, "share_file": 1, "share_snapshot": 1}
+WEIGHTS |= {"link_folder": 1, "link_file": 2, "presign_folder": 1}
+# A run must see each of these both give and withhold a file.
+WAYS = ["snapshot", "trash", "share", "folder link", "file link"]
 # There are few names, so that a path often passes to another folder.
 FOLDERS = ["one/", "two/", "six/", "one/in/", "two/in/"]
 SAVED_CHECKS_PER_STEP = 2
+
+
+def is_snapshot(address):
+    return address.startswith("tenant:/@v")
 
 
 @dataclass
@@ -39,10 +43,13 @@ class Offer:
     """A share or a public link of a folder or file."""
 
     path: str
-    entry: str
+    # None for a snapshot, which never changes.
+    entry: str | None
     made: dict
     # For a share: the sizes, by relative path, of the files that have been there ever since its creation.
     files: dict
+    # For a file's link: whether its path has ever been vacant.
+    has_left: bool = False
 
 
 class History:
@@ -58,7 +65,7 @@ class History:
         self.files, self.paths = {}, {}
         # The address and size of each file in a snapshot or the trash, and the addresses of those sets.
         self.saved, self.sets = {}, []
-        self.grants, self.shares, self.links = [], [], []
+        self.grants, self.shares, self.folder_links, self.file_links = [], [], [], []
         self.owner.native("PUT", "trash", json={"period_s": "1d"})
         self.owner.admin("POST", "groups", json={"tenant": self.owner.name, "name": "team"})
         for folder in FOLDERS:
@@ -98,6 +105,17 @@ class History:
         size = next(self.sizes)
         return self.change("PUT", f"files/{self.pick(FOLDERS)}f{size}", data=bytes(size))
 
+    def backdate(self):
+        """Writes as a migration does."""
+        size = next(self.sizes)
+        headers = {
+            "x-hay-original-time": "1000000000000",
+            "x-hay-administrator-token": self.server.admin_token,
+        }
+        path = f"/{self.pick(FOLDERS)}b{size}"
+        print("PUT", path, "backdated")
+        return self.owner.request("PUT", path, bytes(size), headers)
+
     def overwrite(self):
         return self.change("PUT", f"files/{self.file()}", data=bytes(next(self.sizes)))
 
@@ -106,8 +124,11 @@ class History:
         return self.change("POST", "rename", json=body)
 
     def move_folder(self):
-        source = self.pick(FOLDERS)
-        target = self.pick([self.pick(FOLDERS), f"{self.pick(FOLDERS)}d{next(self.sizes)}/"])
+        folders = [path for path in self.paths.values() if path.endswith("/")]
+        source = self.pick(folders or ["none/"])
+        targets = [path for path in FOLDERS if path not in folders]
+        targets += [f"{self.pick(FOLDERS)}d{next(self.sizes)}/", f"away{next(self.sizes)}/"]
+        target = self.pick([path for path in targets if not path.startswith(source)])
         return self.change("POST", "rename", json={"from": source, "to": target})
 
     def delete(self):
@@ -136,9 +157,9 @@ class History:
     def membership(self):
         member, token = {"member": f"user:{self.member.user}"}, self.server.admin_token
         route = f"groups/team/members?tenant={self.owner.name}"
-        return self.send(token, "DELETE", route, params=member) or self.send(
-            token, "POST", route, json=member
-        )
+        left = self.send(token, "DELETE", route, params=member)
+        print("the member", "leaves" if left else "joins")
+        return left or self.send(token, "POST", route, json=member)
 
     def offer(self, route, path, offers):
         if made := self.change("POST", route, json={"path": path}):
@@ -146,11 +167,26 @@ class History:
             offers.append(Offer(path, entry, made.json(), self.below(path)))
         return made
 
-    def share(self):
+    def share_folder(self):
         return self.offer("shares", self.pick(FOLDERS), self.shares)
 
-    def publish(self):
-        return self.offer("public-links", self.pick([self.file(), self.pick(FOLDERS)]), self.links)
+    def share_file(self):
+        return self.offer("shares", self.file(), self.shares)
+
+    def share_snapshot(self):
+        address = self.pick([address for address in self.sets if is_snapshot(address)] or ["none"])
+        if made := self.change("POST", "shares", json={"path": address}):
+            self.shares.append(Offer(address, None, made.json(), self.files_in(self.owner, address)))
+        return made
+
+    def link_folder(self):
+        return self.offer("public-links", self.pick(FOLDERS), self.folder_links)
+
+    def presign_folder(self):
+        return self.offer("presign", self.pick(FOLDERS), self.folder_links)
+
+    def link_file(self):
+        return self.offer("public-links", self.file(), self.file_links)
 
     def below(self, root):
         is_folder = root.endswith("/")
@@ -176,56 +212,102 @@ class History:
             unseen = {dirname(path): path for path, size in self.files.items() if size not in seen}
             readable = {folder for folder, path in unseen.items() if self.read(reader, path)}
             seen |= {size for path, size in self.files.items() if dirname(path) in readable}
-        for share in self.shares:
+        for share in (share for share in self.shares if share.entry):
             present = self.below(self.paths.get(share.entry, "none"))
             share.files = dict(share.files.items() & present.items())
+        for link in self.file_links:
+            link.has_left |= link.path not in self.files
 
     def check_saved(self, address):
         for reader, seen in self.seen.items():
             size = self.read(reader, address)
             assert size is None or size in seen, f"{reader.user or 'the partner'} reads {address}"
-            self.counts["snapshot" if "/@v" in address else "trash", size is not None] += 1
+            self.counts["snapshot" if is_snapshot(address) else "trash", size is not None] += 1
+
+    def is_in_place(self, offer):
+        return offer.entry is None or self.paths.get(offer.entry) == offer.path
 
     def check_share(self, share):
-        target = f"{unique('import')}/"
+        is_folder = share.path.endswith("/")
+        target = unique("import") + ("/" if is_folder else "")
         body = {"share_ref": share.made["share_ref"], "target_path": target}
         response = self.send(self.partner.token, "POST", "imports", json=body)
-        assert response.ok == (self.paths.get(share.entry) == share.path), (share, response.text)
+        assert response.ok == (self.is_in_place(share) and (is_folder or bool(share.files))), share
+        present = self.below(share.path) if share.entry else share.files
         if response:
-            assert self.files_in(self.partner, target) == share.files, share
+            if is_folder:
+                assert self.files_in(self.partner, target) == share.files, share
+            else:
+                assert len(self.send(self.partner.token, "GET", f"files/{target}").content) == share.files[""]
             left_out = response.json()["left_out"]
-            assert left_out == len(self.below(share.path)) - len(share.files), share
+            assert left_out == len(present) - len(share.files), share
             self.counts["share", left_out == 0] += 1
-        for path in list(self.below(share.path))[:1]:
+        if present and share.entry:
+            path = self.pick(list(present))
             listed = items(self.owner.native, "permissions/readers", path=share.path + path)
             is_listed = f"share {share.made['id']}" in [item["via"] for item in listed]
             assert is_listed == (response.ok and path in share.files), (share, path)
 
-    def check_link(self, link):
-        for path in self.below(link.path).keys() | link.files.keys():
-            url = self.server.native_url + link.made["url"]
-            response = self.http.get(url, params={"entry": path or None}, timeout=60)
-            if response:
-                assert len(response.content) == self.files.get(link.path + path), (link, path)
-                # The name of a file may return within seconds, as when an editor saves.
-                assert not path or self.paths.get(link.entry) == link.path, (link, path)
-            self.counts["link", response.ok] += 1
+    def follow(self, link, **params):
+        response = self.http.get(self.server.native_urls[-1] + link.made["url"], params=params, timeout=60)
+        assert response.ok or response.status_code == 404, response.text
+        return response
+
+    def check_folder_link(self, link):
+        response, present = self.follow(link), self.below(link.path)
+        assert response.ok == self.is_in_place(link), link
+        if response:
+            members = ZipFile(BytesIO(response.content)).infolist()
+            assert {at.filename: at.file_size for at in members if not at.is_dir()} == present, link
+        if present:
+            assert self.follow(link, entry=self.pick(list(present))).ok == response.ok, link
+            self.counts["folder link", response.ok] += 1
+
+    def check_file_link(self, link):
+        # The link survives if the name returns within seconds, so either answer is right once it has left.
+        if response := self.follow(link):
+            assert len(response.content) == self.files.get(link.path), link
+        else:
+            assert link.has_left, link
+        if not link.has_left:
+            self.counts["file link", True] += 1
 
     def run(self, steps):
-        for name in self.choices.choices(list(WEIGHTS), list(WEIGHTS.values()), k=steps):
+        checks = [
+            (self.check_share, self.shares),
+            (self.check_folder_link, self.folder_links),
+            (self.check_file_link, self.file_links),
+        ]
+        # Without early access, nearly every check would be a refusal.
+        opening = ["snapshot", "membership", "grant", "grant", "grant", "snapshot"]
+        for name in opening + self.choices.choices(list(WEIGHTS), list(WEIGHTS.values()), k=steps):
             if getattr(self, name)():
                 self.counts[name] += 1
                 self.observe()
-                for address in self.choices.sample(
-                    list(self.saved), min(len(self.saved), SAVED_CHECKS_PER_STEP)
-                ):
+                sample_size = min(len(self.saved), SAVED_CHECKS_PER_STEP)
+                for address in self.choices.sample(list(self.saved), sample_size):
                     self.check_saved(address)
-                if self.shares:
-                    self.check_share(self.pick(self.shares))
-                if self.links:
-                    self.check_link(self.pick(self.links))
+                for check, offers in checks:
+                    if offers:
+                        check(self.pick(offers))
+        self.ended_at = time.monotonic()
         for address in self.saved:
             self.check_saved(address)
+        for check, offers in checks:
+            for offer in offers:
+                check(offer)
+
+    def reuse_vacant_names(self):
+        """No link serves a later folder of its name, or a file that takes its name after the grace period."""
+        for link in (link for link in self.folder_links if not self.is_in_place(link)):
+            self.owner.file("PUT", f"{link.path}later", data=bytes(next(self.sizes)))
+            assert not self.follow(link), link
+            self.counts["folder link", False] += 1
+        for link in (link for link in self.file_links if link.path not in self.files):
+            time.sleep(max(0, self.ended_at + GRACE_S + 0.5 - time.monotonic()))
+            self.owner.file("PUT", link.path, data=bytes(next(self.sizes)))
+            assert not self.follow(link), link
+            self.counts["file link", False] += 1
 
 
 @pytest.mark.parametrize(
@@ -242,7 +324,11 @@ def test_no_one_reads_a_file_that_was_never_open_to_them(server, request, histor
     choices, counts = random.Random(seed), Counter()
     with requests.Session() as http:
         http.verify, http.trust_env = server.verify, False
-        for _ in range(histories):
-            History(server, http, choices, counts).run(steps=50)
-    ways = itertools.product(["snapshot", "trash", "share", "link"], [False, True])
-    assert set(counts) == {*WEIGHTS, *ways}, "the run missed a case"
+        runs = [History(server, http, choices, counts) for _ in range(histories)]
+        for history in runs:
+            history.run(steps=50)
+        # This comes last, so that the histories share one wait.
+        for history in runs:
+            history.reuse_vacant_names()
+    missed = {*WEIGHTS, *itertools.product(WAYS, [False, True])} - set(counts)
+    assert not missed, f"the run missed a case: {counts}"

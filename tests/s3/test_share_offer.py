@@ -5,6 +5,7 @@ import pytest
 from harness import Tenant, unique
 from test_access_review import items
 from test_arrival import put_old
+from test_encrypt_existing import apply, set_policy
 from test_native import set_versioning
 from test_open_files import options
 from test_undo import hay
@@ -51,6 +52,17 @@ def test_later_writes_are_left_out(tenant, s3, bucket, partner):
     assert imported(partner, share(tenant, f"{bucket}/"))[1] == 0
 
 
+def test_encrypting_tagging_and_granting_leave_a_file_offered(tenant, s3, bucket, partner):
+    s3.put_object(Bucket=bucket, Key="d/f", Body=b"old")
+    made = share(tenant, f"{bucket}/")
+    set_policy(tenant, f"{bucket}/d/", "tenant")
+    assert apply(tenant, f"{bucket}/d").unencrypted == 0
+    s3.put_object_tagging(Bucket=bucket, Key="d/f", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    grant = {"path": f"{bucket}/d/f", "to": f"user:{tenant.new_user().user}", "permission": "viewer"}
+    tenant.native("POST", "permissions", json=grant)
+    assert imported(partner, made) == (["d/", "d/f"], 0)
+
+
 def test_later_moves_and_restores_are_left_out(tenant, partner):
     hay(tenant, "trash", "period", "1d")
     for path in ["d/deleted", "d/kept", "d/saved-over", "file", "folder/deep/f", "draft"]:
@@ -69,6 +81,32 @@ def test_later_moves_and_restores_are_left_out(tenant, partner):
     for path, count in [("d/kept", 1), ("d/file", 0), ("d/folder/deep/f", 0)]:
         readers = items(tenant.native, "permissions/readers", path=path)
         assert [item["reason"] for item in readers].count("share") == count, path
+
+
+def test_file_that_a_snapshot_puts_back_is_left_out(tenant, partner):
+    tenant.file("PUT", "d/kept")
+    for path in "d/redacted", "d/sub/removed":
+        tenant.file("PUT", path, data=b"secret")
+    hay(tenant, "snapshot", "create", "before", "/d")
+    tenant.file("PUT", "d/redacted", data=b"redacted")
+    tenant.file("DELETE", "d/sub/removed")
+    made = share(tenant, "d/")
+    for path, existing in ("d/redacted", "replace"), ("d/", "keep"):
+        tenant.native("POST", "restore", json={"from": f"tenant:/@before/{path}", "existing": existing})
+    assert tenant.file("GET", "d/redacted").content == b"secret"
+    assert imported(partner, made) == (["kept", "sub/"], 2)
+
+
+def test_uploads_that_finish_later_are_left_out(tenant, s3, bucket, partner):
+    where = {"Bucket": bucket, "Key": "multipart"}
+    where["UploadId"] = s3.create_multipart_upload(**where)["UploadId"]
+    part = {"PartNumber": 1, "ETag": s3.upload_part(**where, PartNumber=1, Body=b"new")["ETag"]}
+    upload = tenant.native("POST", "upload/init", json={"path": f"{bucket}/chunked", "total_size": 3}).json()
+    tenant.native("PUT", f"upload/{upload['upload_id']}/chunk/0", data=b"new")
+    made = share(tenant, f"{bucket}/")
+    s3.complete_multipart_upload(**where, MultipartUpload={"Parts": [part]})
+    tenant.native("POST", f"upload/{upload['upload_id']}/complete")
+    assert imported(partner, made) == ([], 2)
 
 
 def test_large_folder_that_moves_in_is_left_out(tenant, partner):
