@@ -104,7 +104,7 @@ test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root
 test-upgrade: setup-tests setup-interop $(if $(HAY_BINARY),,build-static) ## Upgrade a cluster of the previous release [UPGRADE_FROM=COMMIT T=rocksdb|postgres|distributed|peers|access]
 	@$(if $(HAY_OLD_BINARY),,sh scripts/build-commit.sh '$(UPGRADE_FROM)')
 	HAY_BINARY='$(or $(HAY_BINARY),$(TARGET_DIR)/quick/static/hay)' \
-		.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/s3/upgrade.py tests/s3/upgrade_access.py -k '$(T)'
+		.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/s3/upgrade.py tests/s3/upgrade_access.py tests/s3/upgrade_links.py -k '$(T)'
 
 release-check: $(if $(filter 0,$(MINUTES)),,setup-tests setup-interop) ## Build the packages and continue their checks [MINUTES=60 T='UNIT…']
 	@$(INTEROP) exec python3 -B -m scripts.release_check $(if $(MINUTES),--minutes '$(MINUTES)') --only '$(T)' \

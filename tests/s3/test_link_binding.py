@@ -8,6 +8,7 @@ import zipfile
 import pytest
 
 from harness import Tenant
+from test_access import link as link_into
 from test_open_files import options
 from test_public_links import FILE, create, listed, revoke, use
 from test_undo import hay
@@ -40,6 +41,10 @@ def test_link_ends_with_its_file(server, tenant, s3, bucket):
     for name in names:
         put(tenant, f"{name}/scan.pdf", f"{name}/scan.pdf.bak")
         links[name] = create(tenant, f"{name}/scan.pdf")
+    for name in "emptied", "swapped", "covered":
+        put(tenant, f"{name}/scan.pdf", f"{name}/kept")
+        links[name] = create(tenant, f"{name}/scan.pdf")
+    kept = create(tenant, "emptied/kept")
     neighbour = create(tenant, "deleted/scan.pdf.bak")
     upload = create(tenant, "deleted/scan.pdf", method="upload")
     by_name = tenant.native("POST", "public-links?follow_name=true", json={"path": "deleted/scan.pdf"}).json()
@@ -51,16 +56,30 @@ def test_link_ends_with_its_file(server, tenant, s3, bucket):
     move(tenant, "parent/", "away/")
     s3.delete_object(Bucket=bucket, Key="scan.pdf")
     s3.delete_object(Bucket=versioned, Key="scan.pdf")
+    # This folder returns in time, but without the file.
+    move(tenant, "emptied/", "elsewhere/")
+    tenant.file("DELETE", "elsewhere/scan.pdf")
+    move(tenant, "elsewhere/", "emptied/")
+    # This name returns in time, but in another folder.
+    move(tenant, "swapped/", "original/")
+    put(tenant, "swapped/scan.pdf")
+    # This name stays in use, but not by a file.
+    partner = Tenant(server)
+    put(partner, "file")
+    replace(tenant, link_into(partner, "/file", tenant), "covered/scan.pdf")
     time.sleep(GRACE_S + 0.5)
+    move(tenant, "swapped/", "substitute/")
+    move(tenant, "original/", "swapped/")
+    tenant.file("DELETE", "covered/scan.pdf")
     hay(tenant, "trash", "restore", "/restored/scan.pdf")
     move(tenant, "returned/alice.pdf", "returned/scan.pdf")
     move(tenant, "away/", "parent/")
-    for name in "deleted", "moved", "parent/sub", bucket, versioned:
+    for name in "deleted", "moved", "parent/sub", "emptied", "covered", bucket, versioned:
         tenant.file("PUT", f"{name}/scan.pdf", data=b"bob")
 
-    assert {name: served(server, link) for name, link in links.items()} == dict.fromkeys(names, 404)
-    assert listed(tenant, "state").count("missing") == len(names)
-    assert (served(server, neighbour), served(server, by_name)) == (b"data", b"bob")
+    assert {name: served(server, link) for name, link in links.items()} == dict.fromkeys(links, 404)
+    assert listed(tenant, "state").count("missing") == len(links)
+    assert [served(server, link) for link in (kept, neighbour, by_name)] == [b"data", b"data", b"bob"]
     assert served(server, create(tenant, "deleted/scan.pdf")) == b"bob"
     assert use(server, upload, "PUT", data=b"upload").ok
 
@@ -95,28 +114,30 @@ def test_link_survives_saving(server, tenant, save, is_versioned):
         assert served(server, link) == text
 
 
-def test_link_returns_with_its_folder_only_if_that_has_the_file(server, tenant):
-    put(tenant, "docs/kept", "docs/gone")
-    kept, gone = create(tenant, "docs/kept"), create(tenant, "docs/gone")
-    move(tenant, "docs/", "away/")
-    tenant.file("DELETE", "away/gone")
-    move(tenant, "away/", "docs/")
-    assert served(server, kept) == b"data"
-    time.sleep(GRACE_S + 0.5)
-    put(tenant, "docs/gone")
-    assert (served(server, kept), served(server, gone)) == (b"data", 404)
+def test_link_survives_saving_in_a_mount(server, tenant, mount):
+    (mount / "plan.txt").write_text("first")
+    mount.shell("sync plan.txt")
+    link = create(tenant, "plan.txt")
+    saves = {
+        "second": "sed -i s/first/second/ plan.txt",
+        "third": "mv plan.txt plan.txt~; printf third >plan.txt; rm plan.txt~",
+        "fourth": "rm plan.txt; printf fourth >plan.txt",
+    }
+    for text, script in saves.items():
+        mount.shell(f"{script}; sync plan.txt")
+        assert served(server, link) == text.encode()
 
 
-def test_link_does_not_serve_a_version_from_before_its_file(server, tenant, s3):
+@pytest.mark.parametrize("versioning", ["Enabled", "Suspended"])
+def test_link_does_not_serve_a_version_from_before_its_file(server, tenant, s3, versioning):
     bucket = versioned_bucket(tenant)
 
-    def write(body):
-        # Versions are ordered by their times in ms.
-        time.sleep(0.005)
-        return s3.put_object(Bucket=bucket, Key="scan.pdf", Body=body)["VersionId"]
+    def write(body, status="Enabled"):
+        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": status})
+        return s3.put_object(Bucket=bucket, Key="scan.pdf", Body=body).get("VersionId", "null")
 
     write(b"bob")
-    linked = write(b"alice")
+    linked = write(b"alice", versioning)
     link = create(tenant, f"{bucket}/scan.pdf")
     for version, expected in (write(b"mistake"), b"alice"), (linked, 404):
         s3.delete_object(Bucket=bucket, Key="scan.pdf", VersionId=version)
@@ -133,6 +154,29 @@ def test_resuming_needs_the_right_to_revoke_and_changes_no_working_link(server, 
         resumed = json.loads(hay(tenant, "--json", "public-link", "resume", link_id).stdout)
         assert resumed["link"]["state"] == "active"
     assert sorted(listed(tenant, "binding")) == ["file", "name"]
+
+
+def test_links_work_at_the_top_of_a_tree_and_in_other_trees(server, tenant):
+    partner = Tenant(server)
+    tenant.native("POST", "namespaces", json={"path": "/shared/lab", "members": []})
+    put(tenant, "top", "docs/plan", "shared/lab/top")
+    tenant.native("POST", "snapshots", json={"name": "before", "path": "/"})
+    linked = link_into(tenant, "/docs/", partner, "owner")
+    for key, folder, name in (
+        (tenant, "", "top"),
+        (tenant, "shared/lab/", "top"),
+        (tenant, "tenant:/@before/", "top"),
+        (tenant, "tenant:/@before/docs/", "plan"),
+        (partner, f"{linked}/", "plan"),
+    ):
+        url = key.native("POST", "presign", json={"path": f"/{folder}"}).json()
+        assert name in zipfile.ZipFile(io.BytesIO(served(server, url))).namelist(), folder
+        link = create(key, f"/{folder}{name}")
+        assert served(server, link) == b"data", folder
+        if key is tenant and "@" not in folder:
+            key.file("DELETE", folder + name)
+            key.file("PUT", folder + name, data=b"saved")
+            assert served(server, link) == b"saved", folder
 
 
 @pytest.mark.parametrize("change", ["move", "move parent", "delete"])
