@@ -37,8 +37,8 @@ LOSSES = {
     "existing presigned S3 URLs": {"S3 URL of another tenant's viewer": {"kept"}},
     "earlier membership": {"link of a partner who rejoined": {"lab notes"}},
     "suspends a link": {"link to a replaced file": {"later scan"}},
-    "moved and then deleted": {"viewer of a folder that was moved in": {"minutes"}},
-    "does not open the snapshot bucket": {"user whom a policy admits": {"catalog", "withdrawn catalog"}},
+    "closes to that grant once the folder is deleted": {"viewer of a folder that was moved in": {"minutes"}},
+    "no longer opens the snapshot buckets": {"user whom a policy admits": {"catalog", "withdrawn catalog"}},
     "bind the native API": {
         "owner's key": {"denied"},
         "manager": {"denied"},
