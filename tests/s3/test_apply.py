@@ -350,7 +350,7 @@ def test_a_tenant_does_not_learn_the_other_tenants_of_a_file(admin):
     for key, items in ((manager, ["policy:logs", "user:ann", "user:app"]), (own, ["policy:logs"])):
         assert [found["item"] for found in key.native("GET", "declarations").json()["declarations"]] == items
     setup.apply("--prune")
-    records = manager.native("GET", "audit").text
+    records = own.native("GET", "audit").text
     assert "drops another tenant" in records and other.name not in records
 
 
