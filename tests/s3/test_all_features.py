@@ -22,6 +22,7 @@ from observed import eventually
 from servers import ROOT
 from sites import Sites
 from test_mirror_faults import assert_stays_stopped
+from test_open_files import make_encrypted
 
 SECONDS = int(os.environ.get("HAY_SECONDS", "180"))
 # Ends a run that hangs.
@@ -124,6 +125,7 @@ def test_acknowledged_writes_survive_kills_and_the_loss_of_the_site(cluster, off
     tenant = sites.source
     load = Load(seed, tenant, interfaces)
     models = [writer.model for writer in load.writers]
+    make_encrypted(sites.target, "copy")
     mirror = sites.mirror("--delete")
     run_under_kills(cluster, load, Faults(seed, cluster, mirror, load))
 

@@ -288,11 +288,10 @@ def test_a_versioned_rename_leaves_locked_versions_intact(tenant, s3):
             s3.delete_object(**version)
 
 
-def test_a_move_into_an_encrypted_directory_is_refused_or_reported(tenant, file):
+def test_a_move_into_an_encrypted_directory_is_refused_only_on_request(tenant, file):
     make_encrypted(tenant, "secret")
     rename(tenant, "d/f", "secret/f", "encrypted", expect=400)
-    assert b"encrypt" not in hay(tenant, "mv", "/d/f", "/d/g").stderr
-    assert b"does not encrypt" in hay(tenant, "mv", "/d/g", "/secret/f").stderr
+    assert hay(tenant, "mv", "/d/f", "/secret/f").stderr == b""
     assert read(tenant, "secret/f") == b"old"
 
 
