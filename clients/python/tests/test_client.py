@@ -128,6 +128,16 @@ def test_permissions_and_links(client, new_tenant):
         other.stat("link/f")
 
 
+def test_a_grant_includes_earlier_snapshots_only_on_request(client, new_tenant):
+    other, address = new_tenant(), f"/tenant:/@v1/tenant:{client.name}/d/f"
+    client.write("d/f", b"x")
+    client.request("POST", "snapshots", {"name": "v1", "path": "d/"})
+    client.grant("d", f"tenant:{other.name}")
+    assert not other.exists(address)
+    client.grant("d", f"tenant:{other.name}", include_earlier=True)
+    assert other.read(address) == b"x"
+
+
 def test_shares_and_namespaces(client, new_tenant):
     other = new_tenant()
     client.write("d/f", b"x")
