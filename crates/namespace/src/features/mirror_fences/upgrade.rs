@@ -134,7 +134,7 @@ fn parse_statement(statement: &Value, bucket_name: &str) -> Option<Converted> {
         exclude: Vec::new(),
     };
     let is_denial = statement.get("Effect")?.as_str()? == "Deny";
-    is_denial.then(|| Converted { path, settings })
+    is_denial.then_some(Converted { path, settings })
 }
 
 /// A bucket has its row of settings only while one differs from its default.
