@@ -38,7 +38,7 @@ LOSSES = {
     "earlier membership": {"link of a partner who rejoined": {"lab notes"}},
     "suspends a link": {"link to a replaced file": {"later scan"}},
     "closes to that grant once the folder is deleted": {"viewer of a folder that was moved in": {"minutes"}},
-    "no longer opens the snapshot buckets": {"user whom a policy admits": {"catalog", "withdrawn catalog"}},
+    "no longer opens the snapshot buckets": {"user whom a policy admits": {"withdrawn catalog"}},
     "bind the native API": {
         "owner's key": {"denied"},
         "manager": {"denied"},
@@ -84,8 +84,10 @@ class Store:
     def __init__(self, server):
         self.server, self.readers = server, {}
         self.owner, self.partner, self.importer = Tenant(server), Tenant(server), Tenant(server)
-        # The owner's paths, and the addresses that name no tree or are already complete.
-        self.paths, self.addresses, self.snapshots = set(), set(), []
+        # The paths in the owner's tree, and complete addresses in other trees.
+        self.paths, self.addresses = set(), set()
+        # The owner's snapshots and trash items: the prefix of each one's addresses, and the path that it has saved.
+        self.saved = set()
         self.owner.native("PUT", "trash", json={"period_s": "1d"})
         self.add_key("owner's key", self.owner)
         self.add_key("partner's key", self.partner)
@@ -98,9 +100,9 @@ class Store:
         self.paths.add(path)
 
     def delete(self, path):
-        self.owner.file("DELETE", path)
+        self.owner.file("DELETE", path, params={"recursive": "true"} if path.endswith("/") else {})
         for item in self.owner.native("GET", "trash").json()["items"]:
-            self.addresses.add(item["address"].lstrip("/").replace("tenant:/", f"tenant:{self.owner.name}/"))
+            self.saved.add((f"tenant:/@trash={item['id']}", item["path"]))
 
     def move(self, source, target):
         self.owner.native("POST", "rename", json={"from": source, "to": target})
@@ -108,7 +110,7 @@ class Store:
 
     def snapshot(self, name, path):
         self.owner.native("POST", "snapshots", json={"name": name, "path": path})
-        self.snapshots.append((name, path))
+        self.saved.add((f"tenant:/@{name}", path))
 
     def grant(self, path, to, permission="viewer"):
         self.owner.native("POST", "permissions", json={"path": path, "to": to, "permission": permission})
@@ -138,10 +140,10 @@ class Store:
         return reference
 
     def read_natively(self, key):
-        saved = {
-            f"@{name}/{path}" for name, root in self.snapshots for path in self.paths if path.startswith(root)
-        }
-        addresses = {f"tenant:{self.owner.name}/{path}" for path in self.paths | saved} | self.addresses
+        tree = f"tenant:{self.owner.name}"
+        addresses = self.addresses | {f"{tree}/{path}" for path in self.paths}
+        for prefix, root in self.saved:
+            addresses |= {f"{prefix}/{tree}/{path}" for path in self.paths if path.startswith(root)}
         urls = (f"{self.server.native_url}/api/nfs/files/{quote(address)}" for address in addresses)
         return {text for url in urls for text in download(url, Authorization=f"Bearer {key.token}")}
 
@@ -202,7 +204,7 @@ def add_grants(store):
     store.write("board/2026/minutes", "corrected minutes")
     store.move("board/2026/", "archive/2026/")
     store.add_user("viewer of a folder that was moved in", "archive/")
-    store.owner.file("DELETE", "archive/2026/", params={"recursive": "true"})
+    store.delete("archive/2026/")
 
 
 def add_shares(store):
@@ -255,7 +257,10 @@ def add_namespace(store):
     namespace = {"path": "/shared/lab", "members": [], "default_permission": "viewer"}
     owner.native("POST", "namespaces", json=namespace)
     owner.file("PUT", "shared/lab/notes", data=b"lab notes")
-    store.addresses |= {f"tenant:{tenant.name}/shared/lab/notes" for tenant in (owner, partner)}
+    owner.file("PUT", "shared/lab/draft", data=b"lab draft")
+    owner.native("POST", "snapshots", json={"name": "lab", "path": "shared/lab/"})
+    owner.file("DELETE", "shared/lab/draft")
+    store.addresses |= {"shared/lab/notes", "tenant:/@lab/shared/lab/draft"}
 
     def join():
         owner.native("POST", "namespaces/lab/members", json=member)
@@ -349,6 +354,9 @@ def test_access_after_the_upgrade(tmp_path):
 
     closed = {"user without grants", "unrelated tenant", "former viewer", "link to a replaced folder"}
     assert {name for name, texts in before.items() if not texts} == closed
+    # The readers reach snapshots and the trash, so a change of access there would show.
+    assert {"minutes", "corrected minutes", "first scan"} <= after["owner's key"]
+    assert {"moved", "deleted", "lab draft"} <= after["partner's key"]
     assert after["late viewer"] == after["late group member"] == {"kept", "moved", "deleted"}
     assert differences(after, before) == {}
     assert differences(before, after) == {
