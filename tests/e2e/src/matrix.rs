@@ -337,6 +337,8 @@ async fn send(document: &Document, call: &Call<'_>, caller: &str, api: &Api, tra
     }
     let content = &call.operation["requestBody"]["content"];
     let body = match content.get("application/json") {
+        // A fence would refuse the writes of the other operations.
+        Some(_) if call.id == "setFence" => json!({ "fence": null }).to_string(),
         Some(json) => document.minimal_value(&json["schema"], "", call.id, caller).to_string(),
         None if call.id == "writeBatch" => {
             format!("{}\nx", json!({ "path": sample(call.id, "path", caller), "length": 1 }))
