@@ -60,6 +60,7 @@ class History:
         self.pick, self.sizes = choices.choice, itertools.count(1)
         self.owner, self.partner = Tenant(server), Tenant(server)
         self.user, self.member = self.owner.new_user(), self.owner.new_user()
+        self.grantees = [f"user:{self.user.user}", "group:team", f"tenant:{self.partner.name}"]
         self.seen = {reader: set() for reader in (self.user, self.member, self.partner)}
         # Sizes by path, and the path of each entry by its id.
         self.files, self.paths = {}, {}
@@ -147,7 +148,7 @@ class History:
         return self.change("POST", "restore", json=body)
 
     def grant(self):
-        to = self.pick([f"user:{self.user.user}", "group:team", f"tenant:{self.partner.name}"])
+        to = self.pick(self.grantees)
         self.grants.append({"path": self.pick(FOLDERS), "to": to, "permission": "editor"})
         return self.change("POST", "permissions", json=self.grants[-1])
 
@@ -290,24 +291,35 @@ class History:
                 for check, offers in checks:
                     if offers:
                         check(self.pick(offers))
-        self.ended_at = time.monotonic()
+        self.provoke_leaks()
         for address in self.saved:
             self.check_saved(address)
         for check, offers in checks:
             for offer in offers:
                 check(offer)
 
-    def reuse_vacant_names(self):
-        """No link serves a later folder of its name, or a file that takes its name after the grace period."""
-        for link in (link for link in self.folder_links if not self.is_in_place(link)):
-            self.owner.file("PUT", f"{link.path}later", data=bytes(next(self.sizes)))
-            assert not self.follow(link), link
-            self.counts["folder link", False] += 1
+    def provoke_leaks(self):
+        """Chance alone rarely deletes a linked file, or grants the folder of a deleted one."""
+        for link in self.file_links[::2]:
+            self.change("DELETE", f"files/{link.path}")
+        self.ended_at = time.monotonic()
+        self.observe()
+        for folder, to in itertools.product(FOLDERS, self.grantees):
+            self.change("POST", "permissions", json={"path": folder, "to": to, "permission": "editor"})
+        self.observe()
+
+    def reuse_linked_names(self):
+        """No link serves a file that takes its name after the grace period, or a later folder."""
+        time.sleep(max(0, self.ended_at + GRACE_S + 0.5 - time.monotonic()))
         for link in (link for link in self.file_links if link.path not in self.files):
-            time.sleep(max(0, self.ended_at + GRACE_S + 0.5 - time.monotonic()))
             self.owner.file("PUT", link.path, data=bytes(next(self.sizes)))
             assert not self.follow(link), link
             self.counts["file link", False] += 1
+        for link in self.folder_links:
+            self.change("POST", "rename", json={"from": link.path, "to": f"away{next(self.sizes)}/"})
+            self.owner.file("PUT", f"{link.path}later", data=bytes(next(self.sizes)))
+            assert not self.follow(link), link
+            self.counts["folder link", False] += 1
 
 
 @pytest.mark.parametrize(
@@ -329,6 +341,6 @@ def test_no_one_reads_a_file_that_was_never_open_to_them(server, request, histor
             history.run(steps=50)
         # This comes last, so that the histories share one wait.
         for history in runs:
-            history.reuse_vacant_names()
+            history.reuse_linked_names()
     missed = {*WEIGHTS, *itertools.product(WAYS, [False, True])} - set(counts)
     assert not missed, f"the run missed a case: {counts}"
