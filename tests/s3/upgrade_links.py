@@ -56,10 +56,8 @@ def test_access_through_suspended_links_returns_when_they_are_resumed(tmp_path):
             resumed = json.loads(hay(key, "--json", "public-link", "resume", links[name]["id"]).stdout)
             assert (resumed["link"]["state"], served(server, links[name])) == ("active", text)
         records = owner.native("GET", "audit").json()["records"]
-        assert {record["path"] for record in records if record["detail"].endswith(": resumed")} >= {
-            "docs/replaced",
-            "docs/deleted",
-        }
+        resumptions = [record["detail"] for record in records if record["detail"].endswith(": resumed")]
+        assert [name for name in names if links[name]["id"] in str(resumptions)] == ["replaced", "deleted"]
 
         # Both a bound and a resumed link now end with their files.
         for name in "kept", "replaced":
