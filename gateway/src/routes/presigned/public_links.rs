@@ -41,7 +41,7 @@ const FOLLOW_NAME: Parameter =
 
 pub(super) fn operations() -> [Operation; 4] {
     [
-        Operation::post("/api/nfs/public-links", "createPublicLink", AccessLevel::Viewer)
+        Operation::post("/api/nfs/public-links", "createPublicLink", AccessLevel::Editor)
             .handler(handler!(call => create(call)))
             .json_body::<api::NewPublicLink>()
             .json_response::<api::IssuedPublicLink>(201)
