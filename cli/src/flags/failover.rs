@@ -14,7 +14,7 @@ pub enum FailoverCommand {
     /// Fence a mirror's target, so that it refuses all writers except the mirror
     #[command(after_help = "\
 Examples:
-  hay failover protect berlin:/datasets --source paris:/datasets --mirror-user mirror
+  hay failover protect berlin:/data --source paris:/data --mirror-user mirror
   hay failover protect berlin:/work --source paris:/work --exclude scratch/
 
 `hay sync --follow` needs a fenced target. The fence also binds managers and the tenant's own keys. Paths that the
