@@ -53,7 +53,7 @@ use self::store::{Response, Store};
 /// The simulated creation time of the stores, fixed so that nothing in them expires with real time.
 const CREATED_MS: u64 = 1_700_000_000_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
-const NEWEST: &str = "stores-26";
+const NEWEST: &str = "stores-27";
 const ENGINES: [&str; 3] = ["rocksdb", "leveldb", "memory"];
 const MIB: usize = 1 << 20;
 
@@ -102,7 +102,7 @@ macro_rules! test_sets {
 test_sets!(
     stores_1, stores_2, stores_3, stores_4, stores_5, stores_6, stores_7, stores_8, stores_9, stores_10,
     stores_11, stores_12, stores_13, stores_14, stores_15, stores_16, stores_17, stores_18, stores_19,
-    stores_20, stores_21, stores_22, stores_23, stores_24, stores_25, stores_26
+    stores_20, stores_21, stores_22, stores_23, stores_24, stores_25, stores_26, stores_27
 );
 
 #[test]
