@@ -37,7 +37,7 @@ async fn refuse_plaintext(attempt: Attempt<'_>) -> Result<(), CopyError> {
     let message = format!(
         "the source's file is encrypted, and the target has no encryption setting for it; in the target, run `hay \
          encryption set {} tenant` and `hay encryption apply`, or set `none` to allow plaintext",
-        shell::word(&format!("{directory}/"))
+        shell::word(format!("{directory}/"))
     );
     Err(CopyError::Target(Error::new(ErrorKind::UnsafeTarget, message)))
 }
