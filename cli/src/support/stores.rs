@@ -226,7 +226,7 @@ impl<'a> Arguments<'a> {
         let local =
             |text: &str| (!has_prefix(text) && machine.could_be_local(text)).then(|| shell::word(text));
         let stored = |location: &str| {
-            s3_urls::stored_path(location).map_or_else(|| "/BUCKET/KEY".to_owned(), |path| shell::word(path))
+            s3_urls::stored_path(location).map_or_else(|| "/BUCKET/KEY".to_owned(), shell::word)
         };
         let (command, from, to) = match (s3_urls::location(from), s3_urls::location(to)) {
             (None, Some(location)) => ("put", local(from)?, stored(location)),
