@@ -1,4 +1,4 @@
-//! Foundations shared by the other crates: ids, limits, checksums, errors, and the clock, randomness and disk
+//! Foundations shared by the other crates: ids, limits, hashes, errors, and the clock, randomness and disk
 //! interfaces.
 //!
 //! Nothing here depends on a service, a wire format or a file layout.
@@ -8,7 +8,6 @@ pub mod audit;
 pub mod backup;
 pub mod buffers;
 pub mod charging;
-pub mod checksum;
 pub mod chunking;
 pub mod clock;
 pub mod cluster;
@@ -22,6 +21,7 @@ pub mod hashing;
 pub mod identity;
 pub mod ids;
 pub mod jobs;
+pub mod last_good;
 pub mod limits;
 pub mod maintenance;
 pub mod manifest;

@@ -1,12 +1,11 @@
 //! Resource usage and limits of this process.
 
 use std::fs;
+use std::time::Duration;
 
 use metrics::gauge;
 use rustix::process::{Resource, getrlimit};
-
-/// Clock ticks per second in /proc/PID/stat, fixed by the Linux ABI.
-const TICKS_PER_S: f64 = 100.0;
+use rustix::time::{ClockId, clock_gettime};
 
 /// The number of files that a database may keep open: `requested`, capped at a quarter of the process's
 /// limit.
@@ -20,8 +19,8 @@ fn cap_at_quarter(allowed: Option<u64>, requested: u16) -> u16 {
 
 /// Updates the process gauges. Reads files, so it must not run on an async thread.
 pub fn observe() {
-    if let Some(seconds) = fs::read_to_string("/proc/self/stat").ok().as_deref().and_then(cpu_seconds) {
-        gauge!("process_cpu_seconds_total").set(seconds);
+    if let Ok(cpu_time) = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)) {
+        gauge!("process_cpu_seconds_total").set(cpu_time.as_secs_f64());
     }
     if let Ok(status) = fs::read_to_string("/proc/self/status") {
         for (field, name) in [
@@ -51,15 +50,6 @@ pub fn anonymous_bytes_exact() -> Option<u64> {
         .map(|bytes| bytes as u64)
 }
 
-/// Parses user plus system time. The process name in parentheses may contain any character.
-fn cpu_seconds(stat: &str) -> Option<f64> {
-    let (_, after) = stat.rsplit_once(')')?;
-    let mut fields = after.split_ascii_whitespace().skip(11);
-    let user: f64 = fields.next()?.parse().ok()?;
-    let system: f64 = fields.next()?.parse().ok()?;
-    Some((user + system) / TICKS_PER_S)
-}
-
 /// Parses a field given in KiB, and returns bytes.
 fn parse_kib_field(text: &str, field: &str) -> Option<f64> {
     let line = text.lines().find_map(|l| l.strip_prefix(field))?;
@@ -73,10 +63,7 @@ mod tests {
 
     #[test]
     fn proc_files_are_parsed() {
-        let stat = "42 (a) b (c)) S 1 42 42 0 -1 4194560 100 0 0 0 250 150 0 0 20 0 1 0 100 1000 200";
-        assert_eq!(cpu_seconds(stat), Some(4.0));
         assert_eq!(parse_kib_field("Name:\thay\nVmHWM:\t  3 kB\nVmRSS:\t 12 kB\n", "VmHWM:"), Some(3072.0));
-        assert!(cpu_seconds(&fs::read_to_string("/proc/self/stat").unwrap()).is_some());
         assert!(parse_kib_field(&fs::read_to_string("/proc/self/status").unwrap(), "VmRSS:").unwrap() > 0.0);
     }
 

@@ -34,6 +34,13 @@ pub fn read_bytes(source: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Returns the contents of a regular file, for comparison with earlier ones. Returns `None` for a file that is
+/// unreadable or longer than `bytes_max`, and for a pipe, which can be read only once.
+pub fn regular_file_contents(path: &Path, bytes_max: u64) -> Option<Vec<u8>> {
+    let file = path.is_file().then(|| File::open(path))?.ok()?;
+    read_bytes(file, bytes_max).ok()
+}
+
 /// Returns the text with LF line endings, and without byte order marks or spaces at the end of a line.
 ///
 /// # Errors
@@ -91,18 +98,9 @@ fn not_text(line: usize) -> io::Error {
 
 /// Returns the text with LF line endings, and whether all of its characters were valid.
 fn to_unicode(bytes: &[u8]) -> (String, bool) {
-    let (text, is_valid) = match bytes {
-        [0xff, 0xfe, rest @ ..] => from_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => from_utf16(rest, u16::from_be_bytes),
-        _ => (String::from_utf8_lossy(bytes).into_owned(), str::from_utf8(bytes).is_ok()),
-    };
-    (text.trim_start_matches(BYTE_ORDER_MARK).replace("\r\n", "\n").replace('\r', "\n"), is_valid)
-}
-
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> (String, bool) {
-    // An odd byte at the end becomes an unpaired surrogate, which is invalid.
-    let units: Vec<u16> = bytes.chunks(2).map(|pair| pair.try_into().map_or(0xd800, unit)).collect();
-    (String::from_utf16_lossy(&units), String::from_utf16(&units).is_ok())
+    // A byte order mark overrides the encoding.
+    let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    (text.replace("\r\n", "\n").replace('\r', "\n"), !has_errors)
 }
 
 /// Concatenated files can have several byte order marks.

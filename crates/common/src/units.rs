@@ -2,7 +2,6 @@
 
 mod duration;
 pub mod json;
-mod number;
 mod size;
 
 use bytesize::ByteSize;
@@ -15,7 +14,7 @@ pub use size::{parse_mebibytes, parse_positive_mebibytes, parse_rate, parse_size
 pub enum UnitError {
     #[error("{0:?} is not a size: write 4096, 4KiB, 64MiB or 1.5GiB")]
     Size(String),
-    #[error("{0:?} is not a duration: write 500ms, 60s, 5m, 1h30m, 14d or a number of seconds")]
+    #[error("{0:?} is not a duration: write 500ms, 60s, 5m, 1h30m, 14d, 1d12h or a number of seconds")]
     Duration(String),
     #[error("{0:?} is not a {1}: it must not be negative")]
     Negative(String, &'static str),

@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use hay_common::checksum::{crc32c, crc32c_append};
+use crc32c::{crc32c, crc32c_append};
 use hay_common::limits::NEEDLE_BYTES_MAX;
 
 use crate::{ALIGN_BYTES, HEADER_BYTES};

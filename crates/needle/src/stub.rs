@@ -9,7 +9,7 @@
 
 use std::ops::Range;
 
-use hay_common::checksum::crc32c;
+use crc32c::crc32c;
 use hay_common::ids::{Epoch, Incarnation};
 use hay_common::tiers::ObjectName;
 

@@ -1,7 +1,7 @@
 //! Needles: a volume's records, stubs, the index of a cold object, and compressed data. The first byte chooses
 //! the format. Checksums are computed here, so that mutations reach the fields.
 
-use hay_common::checksum::crc32c;
+use crc32c::crc32c;
 use hay_common::codec::{Decoder, Encoder, Frames};
 use hay_common::ids::{Cookie, Epoch, Incarnation, NeedleKey, VolumeId};
 use hay_common::model::SizeClass;

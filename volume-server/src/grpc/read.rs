@@ -62,16 +62,14 @@ impl ReadRequest {
     }
 
     pub fn result(&self, needle: Needle) -> v1::ReadResult {
-        let crc32c = self.checksum.then(|| hay_common::checksum::crc32c(&needle.data));
+        let crc32c = self.checksum.then(|| crc32c::crc32c(&needle.data));
         v1::ReadResult { data: needle.data, codec: u32::from(needle.codec), crc32c, ..Default::default() }
     }
 }
 
 fn part(data: Bytes, codec: u8, checksum: bool) -> v1::ReadPart {
     match checksum {
-        true => {
-            v1::ReadPart { crc32c: Some(hay_common::checksum::crc32c(&data)), codec: u32::from(codec), data }
-        }
+        true => v1::ReadPart { crc32c: Some(crc32c::crc32c(&data)), codec: u32::from(codec), data },
         false => v1::ReadPart { data, ..v1::ReadPart::default() },
     }
 }

@@ -166,7 +166,7 @@ pub(crate) async fn read_large(
 }
 
 fn check(data: &Bytes, checksum: Option<u32>) -> Result<(), Failure> {
-    match checksum == Some(hay_common::checksum::crc32c(data)) {
+    match checksum == Some(crc32c::crc32c(data)) {
         true => Ok(()),
         false => Err(Failure::new(ErrorCode::DigestMismatch, "a needle was corrupted in transit")),
     }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_common::checksum::crc32c_append;
+use crc32c::crc32c_append;
 use hay_common::disk::{DiskFile, OpenMode, is_full};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::tiers::{ShardId, ShardReport};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 
-use hay_common::checksum::crc32c_append;
+use crc32c::crc32c_append;
 use hay_common::hashing::Sha256;
 use hay_common::model::Chunk;
 use memchr::memmem::Finder;

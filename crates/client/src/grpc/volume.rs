@@ -1,8 +1,8 @@
 //! Volume server calls and the conversions of their messages.
 
 use bytes::Bytes;
+use crc32c::crc32c_append;
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
-use hay_common::checksum::crc32c_append;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, Epoch, Incarnation, NeedleKey, NodeId, VolumeId};
 use hay_common::limits::{

@@ -3,10 +3,7 @@
 use std::num::NonZeroU32;
 use std::str::FromStr;
 
-use bytesize::ByteSize;
-
 use super::UnitError;
-use super::number::Number;
 
 /// The letter, decimal name and binary name of each prefix, in rising order.
 const PREFIXES: [(&str, &str, &str); 6] = [
@@ -25,25 +22,25 @@ const PREFIXES: [(&str, &str, &str); 6] = [
 /// Fails if the text is malformed, or the size is negative or overflows 64 bits.
 pub fn parse_size(text: &str) -> Result<u64, UnitError> {
     let malformed = || UnitError::Size(text.to_owned());
-    let lower = text.trim().to_ascii_lowercase();
-    let (number, unit) =
-        Number::split(lower.strip_prefix(['+', '-']).unwrap_or(&lower)).ok_or_else(malformed)?;
-    let unit = unit_bytes(unit.trim_start()).ok_or_else(malformed)?;
-    if lower.starts_with('-') {
-        return Err(UnitError::Negative(text.to_owned(), "size"));
-    }
     let too_large = || UnitError::TooLarge(text.to_owned(), "size");
-    let (bytes, is_exact) = number.times(unit).ok_or_else(too_large)?;
-    let bytes = u64::try_from(bytes).map_err(|_| too_large())?;
-    match unit {
-        1 if is_exact => Ok(bytes),
+    let lower = text.trim().to_ascii_lowercase().replace('_', "");
+    let number = lower.trim_end_matches(|c: char| c.is_alphabetic() || c.is_whitespace());
+    let unit =
+        lower.strip_prefix(number).and_then(|unit| unit_bytes(unit.trim_start())).ok_or_else(malformed)?;
+    // A float is not exact from 2^53 on.
+    if let Ok(whole) = number.parse::<u64>() {
+        return whole.checked_mul(unit).ok_or_else(too_large);
+    }
+    let bytes = number.parse::<f64>().map_err(|_| malformed())? * unit as f64;
+    if bytes.is_sign_negative() {
+        Err(UnitError::Negative(text.to_owned(), "size"))
+    } else if bytes >= u64::MAX as f64 {
+        Err(too_large())
+    } else if unit == 1 && bytes.fract() != 0.0 {
         // For a fraction of a byte, the unit was most likely forgotten.
-        1 => Err(malformed()),
-        // bytesize multiplies fractions in floating point. Existing settings keep the value that it gives them.
-        _ => {
-            let suffix = if lower.ends_with(['k', 'm', 'g', 't', 'p', 'e']) { "ib" } else { "" };
-            Ok(format!("{lower}{suffix}").parse().map_or(bytes, |ByteSize(bytes)| bytes))
-        }
+        Err(malformed())
+    } else {
+        Ok(bytes as u64)
     }
 }
 

@@ -8,7 +8,7 @@
 
 use std::ops::Range;
 
-use hay_common::checksum::crc32c;
+use crc32c::crc32c;
 use hay_common::ids::VolumeId;
 use hay_common::model::SizeClass;
 use hay_common::tiers::{Scheme, ShardId, StripeId, StripeSummary};

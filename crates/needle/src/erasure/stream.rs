@@ -6,7 +6,7 @@
 //! ```
 
 use bytes::{Bytes, BytesMut};
-use hay_common::checksum::crc32c_append;
+use crc32c::crc32c_append;
 use hay_common::ids::{Cookie, NeedleKey};
 use hay_common::limits::NEEDLE_BYTES_MAX;
 use hay_common::tiers::{Scheme, ShardId, StripeId};

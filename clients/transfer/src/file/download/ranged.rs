@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_common::checksum::crc32c;
+use crc32c::crc32c;
 use hay_common::hashing::Sha256;
 use hay_common::ids::ContentHash;
 use hay_http_client::remote::RemotePath;

@@ -1,4 +1,4 @@
-use hay_common::checksum::crc32c;
+use crc32c::crc32c;
 use hay_common::hashing::content_hash;
 use hay_common::random::SeededRandom;
 
