@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use hay_common::metric_catalog;
 use hay_gateway::RenderMetrics;
 use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, SharedString, Unit};
-use metrics_exporter_prometheus::formatting::{write_metric_line, write_type_line};
+use metrics_exporter_prometheus::formatting::{write_help_line, write_metric_line, write_type_line};
 use metrics_exporter_prometheus::{LabelSet, PrometheusBuilder, PrometheusRecorder};
 use parking_lot::Mutex;
 use sketches_ddsketch::{Config, DDSketch};
@@ -47,7 +48,9 @@ struct Recorder {
 
 impl Recorder {
     fn new() -> Self {
-        Self { exporter: PrometheusBuilder::new().build_recorder(), summaries: Mutex::default() }
+        let exporter = PrometheusBuilder::new().build_recorder();
+        metric_catalog::describe(&exporter, "");
+        Self { exporter, summaries: Mutex::default() }
     }
 
     fn start_period(&self) {
@@ -64,6 +67,10 @@ impl Recorder {
         let mut previous_name = "";
         for (key, summary) in &summaries {
             if key.name() != previous_name {
+                if let Some((name, help)) = metric_catalog::help_texts().find(|(name, _)| *name == key.name())
+                {
+                    write_help_line(&mut text, name, None, None, help);
+                }
                 write_type_line(&mut text, key.name(), None, None, "summary");
                 previous_name = key.name();
             }
@@ -146,7 +153,7 @@ impl Summary {
 
 #[cfg(test)]
 mod tests {
-    use metrics::{counter, histogram, with_local_recorder};
+    use metrics::{counter, gauge, histogram, with_local_recorder};
 
     use super::*;
 
@@ -175,6 +182,21 @@ mod tests {
         }
         let values = [MEDIAN, "wait_sum", "wait_count"].map(|series| value(&recorder, series));
         assert_eq!(values, [0.0, 2.0, 1.0]);
+    }
+
+    #[test]
+    fn every_kind_of_metric_has_its_help_text() {
+        let recorder = Recorder::new();
+        let described: Vec<_> = metric_catalog::help_texts().take(3).collect();
+        with_local_recorder(&recorder, || {
+            counter!(described[0].0).increment(1);
+            gauge!(described[1].0).set(1.0);
+            histogram!(described[2].0).record(1.0);
+        });
+        let text = recorder.render();
+        for (name, help) in described {
+            assert!(text.contains(&format!("# HELP {name} {help}\n# TYPE {name} ")), "{text}");
+        }
     }
 
     #[test]

@@ -49,6 +49,7 @@ impl TenantSeries {
 
     pub fn render(&self) -> String {
         let recorder = PrometheusBuilder::new().build_recorder();
+        hay_common::metric_catalog::describe(&recorder, "hay_tenant_");
         metrics::with_local_recorder(&recorder, || {
             record("other", "", &self.other);
             for Series { sender, totals, .. } in &self.named {
@@ -93,6 +94,7 @@ mod tests {
         let text = series.render();
         assert_eq!(text.matches("hay_tenant_requests_total{").count(), TENANT_SERIES_MAX + 1);
         assert!(text.contains("t900") && !text.contains("t901"));
+        assert_eq!(text.matches("# HELP ").count(), text.matches("# TYPE ").count());
         assert_eq!(series.other.requests, 201);
     }
 }

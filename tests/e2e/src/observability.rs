@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use hay_common::metric_catalog::{DEPRECATED_NAMES, help_texts};
+use hay_common::metric_catalog::help_texts;
 
 use crate::harness::{
     Cluster, Metrics, RawConnection, START_TIMEOUT, Server, StartOptions, Topology, cluster_permit,
@@ -17,26 +17,20 @@ fn every_metric_has_a_help_text() {
     let is_name = |text: &&str| text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     let starts = code.match_indices("\"hay_").chain(code.match_indices("\"process_"));
     let literals = starts.filter_map(|(at, _)| code[at + 1..].split('"').next());
-    let mut recorded: Vec<&str> = literals.filter(is_name).filter(|name| !name.ends_with('_')).collect();
-    // The table of deprecated names mentions each name once, which does not count as recording it.
-    for name in DEPRECATED_NAMES.iter().flat_map(|(current, old)| [current, old]) {
-        recorded.remove(recorded.iter().position(|found| found == name).unwrap());
-    }
-    let (recorded, described) = (BTreeSet::from_iter(recorded), help_texts().map(|(name, _)| name).collect());
+    let recorded: BTreeSet<&str> = literals.filter(is_name).filter(|name| !name.ends_with('_')).collect();
+    let described = help_texts().map(|(name, _)| name).collect();
     let differences: Vec<_> = recorded.symmetric_difference(&described).collect();
     assert!(differences.is_empty(), "not both in the code and in metric_catalog.txt: {differences:?}");
 }
 
 #[test]
-fn scraped_metrics_have_help_texts_and_deprecated_names() {
+fn scraped_metrics_have_help_texts() {
     let server = shared_server();
     let text = server.raw("GET /metrics HTTP/1.1", b"").unwrap().text();
     for name in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()) {
         assert_eq!(text.matches(&format!("# HELP {name} ")).count(), 1, "{name}");
     }
-    for name in ["hay_http_requests_in_flight", "hay_http_requests_in_work"] {
-        assert!(text.lines().any(|line| line.starts_with(name)), "{name} is missing:\n{text}");
-    }
+    assert!(text.lines().any(|line| line.starts_with("hay_http_requests_in_flight")), "{text}");
 }
 
 /// Fetches the metrics of an operations port, without a token.
