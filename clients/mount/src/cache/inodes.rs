@@ -363,7 +363,16 @@ mod tests {
 
     fn node(kind: EntryKind, size: u64) -> Node {
         let (id, name, modified) = ("id".to_owned(), String::new(), SystemTime::UNIX_EPOCH);
-        Node { id, name, kind, size, etag: None, modified, attributes: Default::default(), is_revocable: false }
+        Node {
+            id,
+            name,
+            kind,
+            size,
+            etag: None,
+            modified,
+            attributes: Default::default(),
+            is_revocable: false,
+        }
     }
 
     fn asked_at(seconds: u64) -> Validity {

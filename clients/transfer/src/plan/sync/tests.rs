@@ -40,7 +40,12 @@ fn copies_what_is_missing_and_deletes_contents_first() {
     let census = Census { source: 2, target_before: 2, target_after: 2 };
     assert_eq!(
         plan(&source, &source, &options(&[], &[])),
-        Plan { transfers: vec![("a/b/new", Verify), ("same", Verify)], target_files: 2, census, ..Plan::default() }
+        Plan {
+            transfers: vec![("a/b/new", Verify), ("same", Verify)],
+            target_files: 2,
+            census,
+            ..Plan::default()
+        }
     );
 }
 

@@ -46,7 +46,8 @@ pub(super) fn read_directory<T>(
     query: &ListQuery,
     read: impl FnOnce(&dyn Rows, &Requester, &ListQuery) -> OpResult<(Vec<EntryInfo>, T)>,
 ) -> OpResult<(Vec<EntryInfo>, T)> {
-    read_exact_directory(rows, caller, query, read).map_err(|refusal| other_form::with_hint(rows, caller, &query.directory, refusal))
+    read_exact_directory(rows, caller, query, read)
+        .map_err(|refusal| other_form::with_hint(rows, caller, &query.directory, refusal))
 }
 
 fn read_exact_directory<T>(
