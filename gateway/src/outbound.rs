@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use hay_common::address::is_loopback;
-use hay_common::text_file;
-use parking_lot::Mutex;
+use hay_common::last_good::LastGood;
+use hay_common::text_file::regular_file_contents;
 use reqwest::{Client, ClientBuilder, Url, redirect};
 
 /// Larger CA files are used, but their changes go unnoticed.
@@ -17,40 +17,35 @@ const WATCHED_FILE_BYTES_MAX: u64 = 4 << 20;
 /// Certificate authorities that are trusted in addition to the system's. A server's own certificate counts too.
 /// Each new client gets the current contents of their file.
 #[derive(Debug, Clone, Default)]
-pub struct CaBundle(Option<Arc<Mutex<CaFile>>>);
+pub struct CaBundle(Option<Arc<CaFile>>);
 
 #[derive(Debug)]
 struct CaFile {
     path: PathBuf,
-    /// What the file held when it was last read.
+    trust: LastGood<Trust>,
+}
+
+#[derive(Debug, Clone)]
+struct Trust {
+    /// What the file held when `config` was made.
     contents: Option<Vec<u8>>,
-    /// From the last valid contents.
     config: rustls::ClientConfig,
 }
 
-fn contents_of(path: &Path) -> Option<Vec<u8>> {
-    // A pipe can be read only once.
-    let file = path.is_file().then(|| File::open(path))?.ok()?;
-    text_file::read_bytes(file, WATCHED_FILE_BYTES_MAX).ok()
-}
-
 impl CaFile {
-    fn current(&mut self) -> rustls::ClientConfig {
-        let contents = contents_of(&self.path);
-        if contents != self.contents {
-            self.contents = contents;
-            let path = self.path.display();
-            match hay_tls::client_config(Some(&self.path)) {
-                Ok(config) => {
-                    self.config = config;
-                    tracing::info!(%path, "CA certificates reloaded");
-                }
-                Err(error) => {
-                    tracing::warn!(%path, %error, "cannot reload CA certificates; using the previous ones")
-                }
+    fn current(&self) -> rustls::ClientConfig {
+        let path = self.path.display();
+        let load = |previous: &Trust| {
+            let contents = regular_file_contents(&self.path, WATCHED_FILE_BYTES_MAX);
+            if contents == previous.contents {
+                return Ok(previous.clone());
             }
-        }
-        self.config.clone()
+            let config = hay_tls::client_config(Some(&self.path))?;
+            tracing::info!(%path, "CA certificates reloaded");
+            Ok::<_, hay_tls::Error>(Trust { contents, config })
+        };
+        let warn = |error: &str| tracing::warn!(%path, error, "cannot reload CA certificates; using the previous ones");
+        self.trust.reload(load, warn).config
     }
 }
 
@@ -72,9 +67,10 @@ impl CaBundle {
     /// See [`CaBundleError`].
     pub fn read(file: &Path) -> Result<Self, CaBundleError> {
         File::open(file)?;
-        let contents = contents_of(file);
+        let contents = regular_file_contents(file, WATCHED_FILE_BYTES_MAX);
         let config = hay_tls::client_config(Some(file)).map_err(|_| CaBundleError::Invalid)?;
-        Ok(Self(Some(Arc::new(Mutex::new(CaFile { path: file.to_owned(), contents, config })))))
+        let trust = LastGood::new(Trust { contents, config });
+        Ok(Self(Some(Arc::new(CaFile { path: file.to_owned(), trust }))))
     }
 }
 
@@ -104,7 +100,7 @@ pub(crate) fn client(address: &Url, ca: &CaBundle) -> ClientBuilder {
         return builder.tls_certs_only([]);
     }
     match ca.0.as_deref() {
-        Some(file) => builder.tls_backend_preconfigured(file.lock().current()),
+        Some(file) => builder.tls_backend_preconfigured(file.current()),
         None => builder,
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use hay_common::clock::SharedClock;
+use hay_common::last_good::LastGood;
 use object_store::CredentialProvider;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -52,15 +53,18 @@ struct Source<T> {
     label: String,
     clock: SharedClock,
     file: Option<KeyFile<T>>,
+    loaded: LastGood<Arc<Loaded<T>>>,
     state: Mutex<State<T>>,
+}
+
+struct Loaded<T> {
+    issuer: Issuer<T>,
+    /// The contents from which `issuer` was made.
+    file_text: Option<String>,
 }
 
 /// Times are on the monotonic clock.
 struct State<T> {
-    issuer: Issuer<T>,
-    /// The contents from which `issuer` was made.
-    file_text: Option<String>,
-    file_problem: Option<BucketError>,
     /// The latest refresh, and when it started.
     refresh: Option<(Refresh<T>, Duration)>,
     /// The issuer's latest credentials, and when it returned them.
@@ -85,15 +89,13 @@ impl<T> State<T> {
 impl<T: Send + Sync + 'static> Rotating<T> {
     /// With a `file`, `issuer` serves until the file has been read and found valid.
     pub fn wrap(issuer: Issuer<T>, file: Option<KeyFile<T>>, label: &str, clock: &SharedClock) -> Issuer<T> {
-        let state = State {
-            issuer,
-            file_text: None,
-            file_problem: None,
-            refresh: None,
-            last: None,
-            failing_since: None,
+        let source = Source {
+            label: label.to_owned(),
+            clock: clock.clone(),
+            file,
+            loaded: LastGood::new(Arc::new(Loaded { issuer, file_text: None })),
+            state: Mutex::new(State { refresh: None, last: None, failing_since: None }),
         };
-        let source = Source { label: label.to_owned(), clock: clock.clone(), file, state: Mutex::new(state) };
         Arc::new(Self(Arc::new(source)))
     }
 
@@ -135,7 +137,7 @@ impl<T: Send + Sync + 'static> Source<T> {
             // If the file system hangs, the previous contents stay in use.
             drop(timeout(CREDENTIALS_REFRESH_TIMEOUT, reload).await);
         }
-        let issuer = self.state.lock().issuer.clone();
+        let issuer = self.loaded.get().issuer.clone();
         let result = match hay_dns::timeout(CREDENTIALS_REFRESH_TIMEOUT, issuer.get_credential()).await {
             Ok(result) => result.map_err(Cause::from),
             Err(_) => Err(Cause::NoCredentials("no answer".to_owned())),
@@ -160,23 +162,27 @@ impl<T: Send + Sync + 'static> Source<T> {
     /// Blocks.
     fn reload_file(&self) {
         let Some(file) = &self.file else { return };
-        let previous = self.state.lock().file_text.clone();
-        let changed = file.read().and_then(|text| {
-            if previous.as_ref() == Some(&text) { Ok(None) } else { Ok(Some(((file.parse)(&text)?, text))) }
-        });
-        let mut state = self.state.lock();
-        let problem = changed.as_ref().err().cloned();
-        if let Some(error) = problem.as_ref().filter(|_| problem != state.file_problem) {
-            tracing::warn!(bucket = self.label, %error, "bucket credentials not reloaded; the previous ones stay in use");
-        }
-        state.file_problem = problem;
-        if let Ok(Some((issuer, text))) = changed {
-            state.issuer = issuer;
-            state.file_text = Some(text);
-            if previous.is_some() {
+        // The file is read before the reload, so that a hung file system holds no lock.
+        let text = file.read();
+        let load = |previous: &Arc<Loaded<T>>| {
+            let text = text?;
+            if previous.file_text.as_ref() == Some(&text) {
+                return Ok(previous.clone());
+            }
+            let issuer = (file.parse)(&text)?;
+            if previous.file_text.is_some() {
                 tracing::info!(bucket = self.label, "bucket credentials reloaded");
             }
-        }
+            Ok::<_, BucketError>(Arc::new(Loaded { issuer, file_text: Some(text) }))
+        };
+        let warn = |error: &str| {
+            tracing::warn!(
+                bucket = self.label,
+                error,
+                "bucket credentials not reloaded; the previous ones stay in use"
+            );
+        };
+        self.loaded.reload(load, warn);
     }
 }
 

@@ -52,32 +52,25 @@ export async function loadDetails(entry, signal) {
 }
 
 /**
- * Recognises UTF-16 by its byte order mark, or by the zero bytes of Latin text.
- * @param {Uint8Array} bytes
- * @returns {string}
+ * @param {(reader: FileReader) => void} start
+ * @returns {Promise<string>}
  */
-function encodingOf(bytes) {
-  if (bytes[0] === 0xff && bytes[1] === 0xfe) return 'utf-16le';
-  if (bytes[0] === 0xfe && bytes[1] === 0xff) return 'utf-16be';
-  const sample = bytes.subarray(0, 512);
-  const [even, odd] = [0, 1].map((parity) => sample.filter((byte, index) => index % 2 === parity && !byte).length);
-  if (even === 0 && odd > sample.length / 3) return 'utf-16le';
-  return odd === 0 && even > sample.length / 3 ? 'utf-16be' : 'utf-8';
+function readString(start) {
+  return new Promise((resolve, reject) => {
+    const reader = new FileReader();
+    reader.onload = () => resolve(String(reader.result));
+    reader.onerror = () => reject(reader.error);
+    start(reader);
+  });
 }
 
 /**
- * Returns the bytes as text, or null if they are binary data.
- * @param {Uint8Array} bytes
- * @param {boolean} isPartial Whether the last character can be cut off.
- * @returns {string | null}
+ * Returns the bytes as text, or null if they are binary data. They are UTF-8 unless a byte order mark says otherwise.
+ * @param {ArrayBuffer} bytes
+ * @returns {Promise<string | null>}
  */
-function decodeText(bytes, isPartial) {
-  let text;
-  try {
-    text = new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes, { stream: isPartial });
-  } catch {
-    text = new TextDecoder('windows-1252').decode(bytes);
-  }
+async function decodeText(bytes) {
+  const text = await readString((reader) => reader.readAsText(new Blob([bytes]), 'utf-8'));
   const controls = text.match(/[^\P{Cc}\t\n\r\f]/gu) ?? [];
   // Logs contain escape characters for colours.
   const unusual = controls.filter((character) => character !== '\u001b');
@@ -95,12 +88,7 @@ export async function readStart(path, length, signal) {
  * @returns {Promise<string>}
  */
 export function dataUrlOf(blob) {
-  return new Promise((resolve, reject) => {
-    const reader = new FileReader();
-    reader.onload = () => resolve(String(reader.result));
-    reader.onerror = () => reject(reader.error);
-    reader.readAsDataURL(blob);
-  });
+  return readString((reader) => reader.readAsDataURL(blob));
 }
 
 /**
@@ -123,7 +111,7 @@ export async function loadContent(path, { size, content_type: declared }, signal
     const signed = await call('POST presign', { body, signal });
     return { kind, url: absoluteUrl(signed.url), expiresMs: Date.parse(signed.expires_at) };
   }
-  const text = decodeText(new Uint8Array(await readStart(path, TEXT_BYTES_MAX, signal)), size > TEXT_BYTES_MAX);
+  const text = await decodeText(await readStart(path, TEXT_BYTES_MAX, signal));
   // The name counts too, because Windows gives CSV files the type of an Excel workbook.
   const isTable = /\.[ct]sv$/i.test(path) || /\/(csv|tab-separated-values)$/.test(type);
   return text === null ? { kind: 'other' } : { kind: isTable ? 'table' : 'text', text };

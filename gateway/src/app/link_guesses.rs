@@ -44,9 +44,7 @@ pub(crate) struct LinkGuesses {
 
 impl LinkGuesses {
     pub(crate) fn new(clock: SharedClock) -> Self {
-        // Unlike `LruCache::new`, this allocates only as entries are added.
-        let mut queues = LruCache::unbounded();
-        queues.resize(NonZeroUsize::new(LINK_GUESS_QUEUES_MAX).unwrap_or(NonZeroUsize::MIN));
+        let queues = LruCache::sparse(NonZeroUsize::new(LINK_GUESS_QUEUES_MAX).unwrap_or(NonZeroUsize::MIN));
         Self { clock, queues: Mutex::new(queues) }
     }
 

@@ -32,7 +32,10 @@ impl fmt::Debug for KeyFile {
 
 impl KeyFile {
     /// Starts with `keys`. Whenever `read` fails, the last good keys remain in use.
-    pub fn new(keys: LocalKeys, read: impl Fn() -> Result<LocalKeys, String> + Send + 'static) -> Self {
+    pub fn new(
+        keys: LocalKeys,
+        read: impl Fn() -> Result<LocalKeys, String> + Send + Sync + 'static,
+    ) -> Self {
         let first = Arc::new(keys);
         let file = Reloaded::new(Some(Arc::clone(&first)), move |previous: Option<&Arc<LocalKeys>>| {
             let keys = read()?;

@@ -4,54 +4,34 @@
 use std::sync::Arc;
 
 use hay_common::error::{ErrorCode, Failure};
-use parking_lot::Mutex;
-
-/// Reads a value, given the last good one. An error names the file, and contains no secret.
-type Load<T> = Box<dyn Fn(Option<&T>) -> Result<T, String> + Send>;
+use hay_common::last_good::LastGood;
 
 /// A value from a file. While the file is missing or invalid, the last good value remains in use.
-pub(super) struct Reloaded<T>(Arc<Mutex<State<T>>>);
-
-struct State<T> {
-    load: Load<T>,
-    value: Option<T>,
-    /// The error that was last logged.
-    error: Option<String>,
-}
+pub(super) struct Reloaded<T>(Arc<dyn Fn() -> Result<T, String> + Send + Sync>);
 
 impl<T: Clone + Send + 'static> Reloaded<T> {
+    /// `load` reads a value, given the last good one. Its error names the file, and contains no secret.
     pub(super) fn new(
-        value: Option<T>,
-        load: impl Fn(Option<&T>) -> Result<T, String> + Send + 'static,
+        first: Option<T>,
+        load: impl Fn(Option<&T>) -> Result<T, String> + Send + Sync + 'static,
     ) -> Self {
-        Self(Arc::new(Mutex::new(State { load: Box::new(load), value, error: None })))
+        // Until the file has been valid once, the latest error takes the place of the value.
+        let last_good = LastGood::new(first.ok_or_else(String::new));
+        let load = move |previous: &Result<T, String>| match previous {
+            Ok(previous) => load(Some(previous)).map(Ok),
+            Err(_) => Ok(load(None)),
+        };
+        let warn =
+            |cause: &str| tracing::warn!(cause, "cannot reload a file; its previous contents remain in use");
+        Self(Arc::new(move || last_good.reload(&load, warn)))
     }
 
     /// # Errors
     /// Returns `key_unavailable` if the file has never been valid.
     pub(super) async fn get(&self) -> Result<T, Failure> {
-        let state = Arc::clone(&self.0);
-        let loaded = tokio::task::spawn_blocking(move || state.lock().reload()).await;
+        let reload = Arc::clone(&self.0);
+        let loaded = tokio::task::spawn_blocking(move || reload()).await;
         let loaded = loaded.unwrap_or_else(|error| Err(error.to_string()));
         loaded.map_err(|message| Failure::new(ErrorCode::KeyUnavailable, message))
-    }
-}
-
-impl<T: Clone> State<T> {
-    fn reload(&mut self) -> Result<T, String> {
-        match (self.load)(self.value.as_ref()) {
-            Ok(value) => {
-                self.error = None;
-                Ok(self.value.insert(value).clone())
-            }
-            Err(cause) => {
-                let Some(previous) = self.value.clone() else { return Err(cause) };
-                if self.error.as_ref() != Some(&cause) {
-                    tracing::warn!(cause, "cannot reload a file; its previous contents remain in use");
-                    self.error = Some(cause);
-                }
-                Ok(previous)
-            }
-        }
     }
 }

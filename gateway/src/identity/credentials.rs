@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use hay_common::clock::SharedClock;
+use hay_common::ids::{KeyId, TenantId};
 use hay_common::random::SharedRandom;
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::secrets::SecretCipher;
+use hay_s3::signature::SigningKey;
 
+use super::access_keys::StoredSecret;
+use super::caller_cache::CallerCache;
 use super::oidc::{Issuers, OidcConfig, Sso};
 use super::presigned::{AuditedDownloads, UrlSigner};
-use super::s3_secrets::SecretCache;
 use super::s3_sessions::SessionKeys;
-use super::tenant_cache::TenantCache;
 use super::tokens::Tokens;
 
 pub(crate) struct Credentials {
@@ -24,9 +26,17 @@ pub(crate) struct Credentials {
     pub(crate) sso: Option<Arc<Sso>>,
     /// Encrypts API key secrets for storage in the filer.
     pub(crate) key_secret_cipher: SecretCipher,
-    pub(crate) s3_secrets: SecretCache,
+    /// The secrets of the access keys that have signed requests.
+    pub(crate) s3_secrets: CallerCache<KeyId, Arc<Secret>>,
     pub(crate) s3_sessions: SessionKeys,
-    pub(crate) tenant_cache: TenantCache,
+    /// The tenant of each API key, by the hash of its token. A key never changes tenant.
+    pub(crate) tenant_cache: CallerCache<[u8; 32], TenantId>,
+}
+
+/// An access key's secret, with the signing key of its latest request.
+pub(crate) struct Secret {
+    pub(crate) stored: StoredSecret,
+    pub(crate) signing_key: SigningKey,
 }
 
 impl Credentials {
@@ -43,9 +53,9 @@ impl Credentials {
             issuers: Issuers::new(oidc, clock).with_own_tokens(key),
             sso: Sso::new(oidc, key, clock, random).map(Arc::new),
             key_secret_cipher: key.access_key_cipher(),
-            s3_secrets: SecretCache::default(),
+            s3_secrets: CallerCache::new(),
             s3_sessions: SessionKeys::new(key),
-            tenant_cache: TenantCache::default(),
+            tenant_cache: CallerCache::new(),
         }
     }
 

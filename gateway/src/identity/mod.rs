@@ -2,11 +2,10 @@
 
 pub(crate) mod access_keys;
 pub(crate) mod auth;
+mod caller_cache;
 pub(crate) mod credentials;
 pub(crate) mod oidc;
 pub(crate) mod presigned;
 pub(crate) mod root_key;
-pub(crate) mod s3_secrets;
 pub(crate) mod s3_sessions;
-pub(crate) mod tenant_cache;
 pub(crate) mod tokens;

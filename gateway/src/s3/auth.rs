@@ -16,7 +16,7 @@ use http::request::Parts;
 use crate::app::App;
 use crate::identity::access_keys::{StoredSecret, fetch, key_id};
 use crate::identity::auth::Authenticated;
-use crate::identity::s3_secrets::Secret;
+use crate::identity::credentials::Secret;
 
 /// The sender of a request.
 pub(crate) struct Identity {
@@ -74,11 +74,11 @@ pub(super) async fn verify(app: &App, claim: Claim, is_presigned: bool) -> Resul
         let (token_hash, signing_key) = (stored.token_hash, claim.signing_key(&stored.secret));
         // Only a valid signature changes the cache.
         let signing = claim.verify(&signing_key)?;
-        app.credentials.s3_secrets.insert(id, Secret { stored, signing_key });
+        app.credentials.s3_secrets.insert(id, Arc::new(Secret { stored, signing_key }));
         Ok::<_, Failure>((token_hash, signing))
     };
     let verified =
-        app.credentials.s3_secrets.get(id).and_then(|cached| match claim.accepts(&cached.signing_key) {
+        app.credentials.s3_secrets.get(&id).and_then(|cached| match claim.accepts(&cached.signing_key) {
             true => Some((cached.stored.token_hash, claim.verify(&cached.signing_key).ok()?)),
             false => verify_and_cache(cached.stored.clone()).ok(),
         });

@@ -5,7 +5,6 @@
 //! user, the password and the certificates change. A truncated connection string can still be valid, and must
 //! neither weaken TLS nor lead to another database.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -54,9 +53,8 @@ impl Contents {
     fn read(text: Result<String, String>, ca: Option<&Path>) -> Self {
         let options = text.as_ref().ok().and_then(|text| syntax::parse(text.trim()).ok()).unwrap_or_default();
         let named = ["sslrootcert", "sslcert", "sslkey"].map(|name| options.get(name).map(Path::new));
-        // Opening a pipe again would block.
-        let paths = named.into_iter().chain([ca]).flatten().filter(|path| path.is_file());
-        let read = |path| text_file::read_bytes(File::open(path).ok()?, WATCHED_FILE_BYTES_MAX).ok();
+        let paths = named.into_iter().chain([ca]).flatten();
+        let read = |path| text_file::regular_file_contents(path, WATCHED_FILE_BYTES_MAX);
         Self { certificates: paths.map(read).collect(), text }
     }
 }

@@ -1,8 +1,7 @@
 //! Calls to Vault's HTTP API.
 
-use std::fs::File;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::text_file;
@@ -65,7 +64,10 @@ impl Connector {
     /// Keeps the `previous` client unless the CA file has changed.
     fn connect(&self, previous: Option<&Connections>) -> Result<Connections, String> {
         let flags = self.flags;
-        let ca_pem = self.ca_file.as_deref().and_then(regular_file_contents);
+        let ca_pem = self
+            .ca_file
+            .as_deref()
+            .and_then(|file| text_file::regular_file_contents(file, TEXT_FILE_BYTES_MAX));
         if let Some(previous) = previous.filter(|previous| previous.ca_pem == ca_pem) {
             return Ok(previous.clone());
         }
@@ -83,12 +85,6 @@ impl Connector {
         })?;
         Ok(Connections { http, ca_pem })
     }
-}
-
-/// Leaves a pipe alone, because it can be read only once.
-fn regular_file_contents(path: &Path) -> Option<Vec<u8>> {
-    let file = path.is_file().then(|| File::open(path))?.ok()?;
-    text_file::read_bytes(file, TEXT_FILE_BYTES_MAX).ok()
 }
 
 impl VaultClient {

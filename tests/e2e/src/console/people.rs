@@ -12,7 +12,7 @@ const RIGHT_ARROW: &str = "\u{e014}";
 /// Files as spreadsheets save them, each with its cells.
 const TABLES: [(&[u8], &str); 5] = [
     (b"\xef\xbb\xbfa,b\r\n\"1,\"\"2\"\"\r\n3\",<b>\r\n\r\n5\" disk", "a|b/1,\"2\"\n3|<b>/5\" disk|"),
-    (b"K\xf6ln;1,5\rGraz;2,5\r", "Köln|1,5/Graz|2,5"),
+    (b"K\xc3\xb6ln;1,5\rZ\xfcrich;2,5\r", "Köln|1,5/Z\u{fffd}rich|2,5"),
     (b"\xff\xfea\0\t\0b\0\n\0c\0\t\0", "a|b/c|"),
     (b"sep=,\na;b,c\n", "a;b|c"),
     (b"a,\"b;c\"\nd,\"e;f\"\n", "a|b;c/d|e;f"),
