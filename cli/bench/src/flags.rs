@@ -73,7 +73,7 @@ pub struct BenchArgs {
     #[command(flatten)]
     pub schedule_args: RoundArgs,
     /// Directory on the same file system as the server's data; defaults to the credentials file's directory
-    #[arg(long, alias = "floor-dir", value_name = "DIR")]
+    #[arg(long, value_name = "DIR")]
     pub baseline_dir: Option<PathBuf>,
     /// Number of load client threads; defaults to half the CPUs
     #[arg(long, value_name = "N")]

@@ -310,7 +310,7 @@ pub struct RestoreArgs {
     #[arg(long, value_enum, default_value = "shared")]
     pub path_index_layout: LayoutFlag,
     /// Restore an expired backup, although some of its files may have lost their contents
-    #[arg(long, alias = "even-if-contents-may-be-gone")]
+    #[arg(long)]
     pub allow_expired: bool,
 }
 

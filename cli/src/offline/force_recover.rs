@@ -31,7 +31,7 @@ pub struct ForceRecoverArgs {
     #[arg(long)]
     pub dry_run: bool,
     /// Proceed even if an unrelated process responds at a lost member's address, or DNS gives no answer for it
-    #[arg(long, alias = "although-others-answer")]
+    #[arg(long)]
     pub ignore_reachable_members: bool,
     /// Do not ask for confirmation
     #[arg(long, short)]

@@ -53,14 +53,13 @@ pub(super) fn open(args: OpenArgs, out: Output) -> Result<Exit, CommandError> {
         hold = Some(restored.hold.incarnation);
         Ok(Exit::Ok)
     })?;
-    let served = standalone::run(standalone::Args {
-        dir: dir.to_owned(),
-        http: args.http,
-        master_key: args.master_key,
-        is_past_state: true,
-        free_space_reserve: Some(0),
-        ..defaults(&["--buckets-read-only"])?
-    });
+    let mut server: standalone::Args = defaults(&["--buckets-read-only"])?;
+    server.data.dir = dir.to_owned();
+    server.gateway.http = args.http;
+    server.gateway.master_key = args.master_key;
+    server.storage.free_space_reserve = Some(0);
+    server.is_past_state = true;
+    let served = standalone::run(server);
     // The earlier client's connections have ended with its runtime.
     let repository = args.point.source.connect()?;
     block_on(async {
@@ -74,9 +73,10 @@ pub(super) fn open(args: OpenArgs, out: Output) -> Result<Exit, CommandError> {
 }
 
 fn open_backup(args: OpenArgs, backup: &Path, dir: &Path, out: Output) -> Result<Exit, CommandError> {
-    let mut gateway: roles::GatewayArgs = defaults(&["--cluster-key", "-"])?;
-    gateway.process.cluster_key = args.point.source.key_path()?.to_owned();
-    (gateway.process.tls, gateway.process.insecure_no_tls) = (args.tls, args.insecure_no_tls);
+    let mut server: roles::GatewayArgs = defaults(&["--cluster-key", "-"])?;
+    server.key.cluster_key = args.point.source.key_path()?.to_owned();
+    server.process.tls = args.tls;
+    server.process.insecure_no_tls = args.insecure_no_tls;
     let request = RestoreArgs {
         from: backup.to_owned(),
         dir: dir.to_owned(),
@@ -86,12 +86,9 @@ fn open_backup(args: OpenArgs, backup: &Path, dir: &Path, out: Output) -> Result
     };
     let (manifest, ..) = restore_backup(&request, out, &random()?, &SystemClock::shared())?;
     out.note(format_args!("serving the store as of {}; use a token that was valid then", manifest.taken));
-    let OpenArgs { http, masters, master_key, .. } = args;
-    server_exit(roles::run_gateway(roles::GatewayArgs {
-        restored_dir: Some(dir.to_owned()),
-        http,
-        masters,
-        master_key,
-        ..gateway
-    }))
+    server.restored_dir = Some(dir.to_owned());
+    server.masters = args.masters;
+    server.gateway.http = args.http;
+    server.gateway.master_key = args.master_key;
+    server_exit(roles::run_gateway(server))
 }

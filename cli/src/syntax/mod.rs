@@ -281,7 +281,7 @@ For an administrator, this is `hay cluster status`. Other users see whether the 
         dir: PathBuf,
     },
     /// Run a benchmark's baseline as a child process
-    #[command(hide = true, alias = "bench-floor")]
+    #[command(hide = true)]
     #[cfg(feature = "servers")]
     BenchBaseline(BaselineArgs),
 }

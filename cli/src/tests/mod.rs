@@ -1,7 +1,6 @@
 //! Tests that combine the command line with servers.
 
 mod deployed;
-mod deprecated;
 mod fixtures;
 mod in_process;
 mod released_names;

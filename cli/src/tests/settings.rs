@@ -52,8 +52,8 @@ fn file_supplies_defaults_for_flags() {
     assert_eq!(args.masters, ["a:1", "b:2"]);
     assert_eq!(args.filers, ["c:3"]);
     assert_eq!((args.process.insecure_no_tls, args.process.workers), (true, 3));
-    assert_eq!(args.compress, CompressFlag::Off);
-    assert!(args.oidc.oidc_issuer.len() == 2 && args.oidc.config().is_ok());
+    assert_eq!(args.gateway.compress, CompressFlag::Off);
+    assert!(args.gateway.oidc.oidc_issuer.len() == 2 && args.gateway.oidc.config().is_ok());
     let args = parse(GATEWAY_SETTINGS, &["--masters", "d:4,e:5", "--workers", "1"]).unwrap();
     assert_eq!((args.masters.len(), args.process.workers), (2, 1));
 }
@@ -63,8 +63,11 @@ fn path_index_is_set_in_toml_table() {
     let filer = |file| parse_role("filer", file, &["--dir", "d", "--cluster-key", "k", "--masters", "a:1"]);
     let table = "[storage.path_index]\nmode = \"memory\"\nlayout = \"per_tenant\"\ncache_size_mb = 7";
     let Ok(Command::Filer(FilerCommand::Run(args))) = filer(table) else { panic!("{:?}", filer(table)) };
-    assert_eq!((args.path_index_mode, args.path_index_layout), (EngineFlag::Memory, LayoutFlag::PerTenant));
-    assert_eq!(args.cache_size_mb, Some(7));
+    assert_eq!(
+        (args.filer.path_index_mode, args.filer.path_index_layout),
+        (EngineFlag::Memory, LayoutFlag::PerTenant)
+    );
+    assert_eq!(args.filer.cache_size_mb, Some(7));
     assert!(filer("storage.path_index.kind = 1").unwrap_err().contains("storage.path_index.kind"));
     assert!(filer("cache-size-mb = 1\nstorage.path_index.cache_size_mb = 2").unwrap_err().contains("twice"));
 }
@@ -114,7 +117,7 @@ fn tiers_are_set_in_yaml_or_toml() {
     for (name, file) in [("a.yaml", TIERS_YAML), ("A.YML", &windows), ("a.toml", TIERS_TOML)] {
         let args = server(name, file, &[]);
         let tiers = &args.tiers;
-        assert_eq!(args.path_index_mode, EngineFlag::Leveldb);
+        assert_eq!(args.filer.path_index_mode, EngineFlag::Leveldb);
         assert_eq!(tiers.hot_dir, [Path::new("/ssd/hay")]);
         assert_eq!(
             (tiers.hot_max_size, tiers.warm_max_size),
@@ -133,7 +136,7 @@ fn path_index_is_set_in_block_yaml() {
     let file =
         "storage:\n  path_index:\n    mode: leveldb  # memory | leveldb | rocksdb\n    cache_size_mb: 7\n";
     let args = server("a.yaml", file, &[]);
-    assert_eq!((args.path_index_mode, args.cache_size_mb), (EngineFlag::Leveldb, Some(7)));
+    assert_eq!((args.filer.path_index_mode, args.filer.cache_size_mb), (EngineFlag::Leveldb, Some(7)));
 }
 
 #[test]
@@ -162,10 +165,16 @@ fn empty_file_changes_nothing() {
 fn tenant_weight_keys_are_kept_verbatim() {
     let file = "tiering:\n  tenant_weights: {acme.com: 4, batch-jobs: 0}\n  default_weight: 2\n";
     let args = server("a.yaml", file, &[]);
-    assert_eq!(args.weights.by_tenant().unwrap(), [("acme.com".to_owned(), 4), ("batch-jobs".to_owned(), 0)]);
-    assert_eq!((args.weights.default_weight, args.tiering.policy().unwrap()), (2, None));
+    assert_eq!(
+        args.gateway.weights.by_tenant().unwrap(),
+        [("acme.com".to_owned(), 4), ("batch-jobs".to_owned(), 0)]
+    );
+    assert_eq!((args.gateway.weights.default_weight, args.tiering.policy().unwrap()), (2, None));
     let args = parse(&format!("{GATEWAY_SETTINGS}\n[tiering.tenant_weights]\nacme = 64"), &[]).unwrap();
-    assert_eq!((args.weights.tenant_weight, args.weights.default_weight), (vec![("acme".to_owned(), 64)], 1));
+    assert_eq!(
+        (args.gateway.weights.tenant_weight, args.gateway.weights.default_weight),
+        (vec![("acme".to_owned(), 64)], 1)
+    );
 }
 
 #[test]
@@ -257,7 +266,7 @@ fn default_identity_sections_of_the_chart_change_nothing() {
     let values = include_str!("../../../deploy/helm/haystore/values.yaml");
     for header in ["\noidc:\n", "\nsso:\n"] {
         let section = values.split("\n\n").find(|section| section.contains(header)).unwrap();
-        let flags = [section, ""].map(|file| format!("{:?}", server("a.yaml", file, &[]).oidc));
+        let flags = [section, ""].map(|file| format!("{:?}", server("a.yaml", file, &[]).gateway.oidc));
         assert_eq!(flags[0], flags[1]);
     }
 }
@@ -266,11 +275,11 @@ fn default_identity_sections_of_the_chart_change_nothing() {
 fn identity_sections_are_read_as_in_the_chart() {
     let file = "oidc:\n issuer: https://a\n rules: [{role: r, tenant: t, claims: {sub: [a, b]}}]\n\
                 sso: {issuer: 'https://b', clientId: hay, linkMaxIdle: 5s}";
-    let flags = server("a.yaml", file, &[]).oidc;
+    let flags = server("a.yaml", file, &[]).gateway.oidc;
     flags.config().unwrap();
     assert_eq!(flags.oidc_audience, ["haystore"]);
     assert_eq!(flags.sso_link_max_idle, Some(Duration::from_secs(5)));
-    let ambiguous = server("a.yaml", file, &["--oidc-issuer=https://a,https://c"]).oidc;
+    let ambiguous = server("a.yaml", file, &["--oidc-issuer=https://a,https://c"]).gateway.oidc;
     let error = format!("{:#}", ambiguous.config().unwrap_err());
     assert!(error.contains("oidc.rules: the section has 2 issuers"), "{error}");
 }

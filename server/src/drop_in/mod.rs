@@ -52,21 +52,24 @@ fn run(command_line: &CommandLine) -> anyhow::Result<()> {
         server.try_get_matches_from(translation.flags).and_then(|found| Args::from_arg_matches(&found));
     let mut args = parsed.context("cannot translate MinIO's settings; see docs/minio.md")?;
     anyhow::ensure!(args.cluster.peers.is_empty(), "the drop-in mode runs a single server; unset HAY_PEERS");
-    anyhow::ensure!(args.config.is_none(), "the drop-in mode reads no configuration file; unset HAY_CONFIG");
-    args.dir = translation.directory.join(data_directory::STORE_SUBDIR);
-    args.s3.add_initial_buckets(translation.buckets);
-    args.s3.add_initial_buckets(subdirectories.iter().map(|name| InitialBucket::private(name)));
+    anyhow::ensure!(
+        args.process.config.is_none(),
+        "the drop-in mode reads no configuration file; unset HAY_CONFIG"
+    );
+    args.data.dir = translation.directory.join(data_directory::STORE_SUBDIR);
+    args.gateway.s3.add_initial_buckets(translation.buckets);
+    args.gateway.s3.add_initial_buckets(subdirectories.iter().map(|name| InitialBucket::private(name)));
     // MinIO serves plain HTTP on all addresses unless it finds a certificate.
-    args.https.allow_plain_http = true;
+    args.gateway.https.allow_plain_http = true;
     args.drop_in = Some(Box::new(translation.settings));
     if let Some(link) = std::env::var_os("HAY_STORE_LINK")
-        && let Err(error) = link_store(Path::new(&link), &args.dir)
+        && let Err(error) = link_store(Path::new(&link), &args.data.dir)
     {
         let _ = writeln!(
             io::stderr(),
             "hay: cannot update {} ({error}); `hay` commands need --credentials {}/credentials.toml",
             link.display(),
-            args.dir.display()
+            args.data.dir.display()
         );
     }
     standalone::run(args)

@@ -3,15 +3,12 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context;
 use futures::FutureExt;
 use hay_client::group::{Members, masters};
 use hay_client::{MasterClient, Peers, Remover, ReplicaReader, VolumeClient, Writer};
 use hay_common::address::parse_listen_address;
-use hay_common::limits::SNAPSHOT_EVERY_ENTRIES;
-use hay_common::units::{parse_duration, parse_mebibytes};
 use hay_consensus::{GrpcTransport, RaftEndpoint};
 use hay_filer::{
     CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PackerConfig, PostgresAddress, StartError,
@@ -20,8 +17,7 @@ use hay_proto::rpc::tls::HttpsIssuer;
 use hay_proto::rpc::{Role, serve_filer, serve_raft, transport};
 
 use super::administrator::{Administrator, RegistrationDeps};
-use super::database::{LostCommitsFlag, PostgresFlags};
-use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
+use super::flags::{ClusterKeyFlag, ServiceFlags};
 use super::integrity::{IntegrityFlags, Membership, Startup};
 use super::last_point;
 use super::listen::Port;
@@ -29,11 +25,12 @@ use super::offsite::OffsiteFlags;
 use super::operations;
 use super::reachable::once_reachable;
 use super::running::{Running, supervise};
+use super::shared::{DataFlags, FilerFlags, ProcessFlags, StorageFlags};
 use super::start::{Environment, run as run_role};
 use super::upgrade;
 use crate::directory::{DataDirectory, GatewayAddress, free_space_reserve};
 use crate::empty_metadata::{EmptyMetadataGuard, MetadataLocation};
-use crate::flags::{EngineFlag, LayoutFlag, list_address, parse_stage_max};
+use crate::flags::list_address;
 use crate::signals::ShutdownSignals;
 
 /// Flags of `hay filer`.
@@ -69,42 +66,6 @@ pub struct FilerArgs {
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_MASTERS")]
     #[arg(value_parser = list_address)]
     pub masters: Vec<String>,
-    /// How long to keep unreferenced contents before garbage collection
-    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration, env = "HAY_GC_GRACE")]
-    pub gc_grace: Duration,
-    /// How often to merge identical contents stored by different tenants
-    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration, env = "HAY_MERGE_EVERY")]
-    pub merge_every: Duration,
-    /// Deduplicate across tenants during upload instead of merging later. WARNING: upload latency then
-    /// reveals whether another tenant has a file. Use only if tenants trust each other
-    #[arg(long, env = "HAY_DEDUP_ACROSS_TENANTS")]
-    pub dedup_across_tenants: bool,
-    /// How long to keep the change feed (`hay watch`). Use the same value on all filers
-    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = parse_duration, env = "HAY_CHANGES_RETENTION")]
-    pub changes_retention: Duration,
-    /// Deprecated name of --changes-retention; `with_settings` forwards its value
-    #[arg(id = "changes_kept", long = "changes-kept", hide = true, value_parser = parse_duration, env = "HAY_CHANGES_KEPT")]
-    pub deprecated_changes_retention: Option<Duration>,
-    /// How long to keep the audit log (`hay audit`). Use the same value on all filers
-    #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_duration, env = "HAY_AUDIT_RETENTION")]
-    pub audit_retention: Duration,
-    /// Deprecated name of --audit-retention; `with_settings` forwards its value
-    #[arg(id = "audit_kept", long = "audit-kept", hide = true, value_parser = parse_duration, env = "HAY_AUDIT_KEPT")]
-    pub deprecated_audit_retention: Option<Duration>,
-    /// How long to keep daily usage records (`hay usage report`). Use the same value on all filers
-    #[arg(long, value_name = "TIME", default_value = "400d", value_parser = parse_duration, env = "HAY_USAGE_RETENTION")]
-    pub usage_retention: Duration,
-    /// Deprecated name of --usage-retention; `with_settings` forwards its value
-    #[arg(id = "usage_kept", long = "usage-kept", hide = true, value_parser = parse_duration, env = "HAY_USAGE_KEPT")]
-    pub deprecated_usage_retention: Option<Duration>,
-    /// The length of a day in S3 lifecycle rules, for tests
-    #[arg(long, hide = true, value_name = "TIME", default_value = "1d", value_parser = parse_duration)]
-    pub s3_lifecycle_day: Duration,
-    /// Stage contents up to this size in the metadata until they are packed into volumes, so a small write
-    /// takes one call and one sync; 0 disables. Applies only if the filers tolerate as many failures as a
-    /// volume does, and not on PostgreSQL
-    #[arg(long, value_name = "SIZE", default_value = "8KiB", value_parser = parse_stage_max, env = "HAY_STAGE_MAX")]
-    pub stage_max: u32,
     /// Advertised addresses of all filers, including this one. Use the same list on each; omit it for a
     /// single filer
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', env = "HAY_PEERS")]
@@ -116,45 +77,27 @@ pub struct FilerArgs {
     /// The certificates that the credentials file names for `gateway`, if this process serves it.
     #[arg(skip)]
     pub gateway_ca_file: Option<PathBuf>,
-    /// Storage engine for the metadata; change it with `hay filer convert`
-    #[arg(long, value_enum, default_value = "rocksdb", env = "HAY_PATH_INDEX_MODE")]
-    pub path_index_mode: EngineFlag,
-    /// Whether tenants share metadata files or each have their own
-    #[arg(long, value_enum, default_value = "shared", env = "HAY_PATH_INDEX_LAYOUT")]
-    pub path_index_layout: LayoutFlag,
-    /// Size of the metadata caches, in MiB [default: about 1/8 of the memory or its limit, at most 16GiB]
-    #[arg(long, value_name = "MIB", value_parser = parse_mebibytes::<usize>, env = "HAY_CACHE_SIZE_MB")]
-    pub cache_size_mb: Option<usize>,
-    /// PostgreSQL connection settings.
+    /// Settings of the filer.
     #[command(flatten)]
-    pub postgres: PostgresFlags,
-    /// What to do if PostgreSQL has lost acknowledged commits, as in a failover to a lagging standby. Use the
-    /// same value on all filers
-    #[arg(long, value_enum, default_value = "refuse", env = "HAY_ON_LOST_COMMITS")]
-    pub on_lost_commits: LostCommitsFlag,
-    /// Number of log entries between metadata snapshots. A filer that lags behind the retained log receives a
-    /// snapshot
-    #[arg(long, value_name = "N", default_value_t = SNAPSHOT_EVERY_ENTRIES, value_parser = clap::value_parser!(u64).range(100..), env = "HAY_SNAPSHOT_EVERY")]
-    pub snapshot_every: u64,
-    /// Create a new administrator token if DIR/credentials.toml is missing. Existing tokens stay valid
-    #[arg(long)]
-    pub new_token: bool,
-    /// Start with empty metadata even if the volumes hold data. This abandons all stored files. With --peers,
-    /// give it to all filers
-    #[arg(long)]
-    pub begin_empty: bool,
+    pub filer: Box<FilerFlags>,
     /// Protection of the metadata from corruption.
     #[command(flatten)]
     pub integrity: IntegrityFlags,
+    /// The data directory.
+    #[command(flatten)]
+    pub data: DataFlags,
     /// Flags of the roles that serve gRPC.
     #[command(flatten)]
     pub service: ServiceFlags,
     /// Flags of the roles that store bulk data.
     #[command(flatten)]
     pub storage: StorageFlags,
-    /// Flags shared by all roles.
+    /// The cluster key.
     #[command(flatten)]
-    pub process: ProcessFlags,
+    pub key: ClusterKeyFlag,
+    /// Flags of every server process.
+    #[command(flatten)]
+    pub process: Box<ProcessFlags>,
     /// The off-site copy.
     #[command(flatten)]
     pub offsite: Box<OffsiteFlags>,
@@ -162,26 +105,27 @@ pub struct FilerArgs {
 
 /// Runs a filer until it receives a stop signal.
 pub fn run(args: FilerArgs) -> anyhow::Result<()> {
+    FilerFlags::check_variables(std::env::var_os)?;
     let flags = args.process.clone();
-    run_role(&flags, Role::Filer, |env, stop| serve(args, env, stop))
+    let key = args.key.clone();
+    run_role(&flags, &key, Role::Filer, |env, stop| serve(args, env, stop))
 }
 
 impl FilerArgs {
     /// Validates the settings that clap cannot.
     pub(crate) fn check(&self, env: &Environment) -> anyhow::Result<()> {
         Members::from_addresses(&self.masters).context("--masters")?;
-        let engine = self.path_index_mode.embedded();
-        engine.map(|engine| engine.with_layout(self.path_index_layout)).transpose()?;
-        self.offsite.config(engine.is_none(), &env.key, &env.clock, &env.random).map(drop)
+        let mode = self.filer.embedded_mode()?;
+        self.offsite.config(mode.is_none(), &env.key, &env.clock, &env.random).map(drop)
     }
 
     /// The database that holds the metadata, if one does. [`start`] refuses a database together with `--peers`.
     pub(crate) fn database(&self) -> anyhow::Result<Option<PostgresAddress>> {
-        if self.path_index_mode.embedded().is_some() || !self.peers.is_empty() {
+        if self.filer.path_index_mode.embedded().is_some() || !self.peers.is_empty() {
             return Ok(None);
         }
-        let address = self.postgres.shared_address(self.process.insecure_no_tls)?;
-        Ok(Some(address.distributed(self.path_index_mode.is_distributed())))
+        let address = self.filer.postgres.shared_address(self.process.insecure_no_tls)?;
+        Ok(Some(address.distributed(self.filer.path_index_mode.is_distributed())))
     }
 }
 
@@ -191,14 +135,14 @@ async fn serve(args: FilerArgs, env: Environment, stop: ShutdownSignals) -> anyh
     let process = upgrade::Process {
         env: &env,
         role: Role::Filer,
-        dir: &args.service.dir,
+        dir: &args.data.dir,
         masters: &args.masters,
         master_port: None,
         database: args.database()?,
         operations: args.process.operations,
     };
     Box::pin(process.wait_for_upgrade()).await?;
-    let directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
+    let directory = DataDirectory::open(env.disk.as_ref(), &args.data.dir)?;
     directory.end_standby()?;
     crate::rotation::check_key(env.disk.as_ref(), &directory, &env.key)?;
     anyhow::ensure!(
@@ -233,21 +177,20 @@ pub(crate) async fn start(
     startup: &Arc<Startup<Filer>>,
 ) -> anyhow::Result<Running> {
     let master_members = Members::from_addresses(&args.masters).context("--masters")?;
-    let engine = args.path_index_mode.embedded();
+    let engine = args.filer.path_index_mode.embedded();
     let mut offsite = args.offsite.config(engine.is_none(), &env.key, &env.clock, &env.random)?;
-    offsite.begins_empty = args.begin_empty;
+    offsite.begins_empty = args.filer.begin_empty;
     offsite.directory_identity = crate::copies::directory_identity(directory.path(), env.random.as_ref());
     let ca_file = args.gateway_ca_file.clone();
     // A separate filer cannot know whether its gateways have --https or a certificate of their own.
     let may_use_cluster_key = ca_file.is_none() && args.gateway.starts_with("https://");
     let ca_certificates = may_use_cluster_key.then(|| HttpsIssuer::ca_certificates(&env.key)).transpose()?;
     let address = GatewayAddress { url: args.gateway.clone(), ca_file, ca_certificates };
-    let administrator = Administrator::for_directory(&env, directory, address, args.new_token)?;
+    let administrator = Administrator::for_directory(&env, directory, address, args.filer.new_token)?;
     let signer = env.credentials(Role::Filer, env.new_node());
     env.followed.load(directory.path());
     let master_members = master_members.admitted_by(env.followed.masters(&signer));
     let masters = masters(master_members, &signer, env.clock.clone(), env.random.clone());
-    let mode = engine.map(|engine| engine.with_layout(args.path_index_layout)).transpose()?;
     let empty_metadata_guard = EmptyMetadataGuard {
         masters: masters.clone(),
         clock: env.clock.clone(),
@@ -257,30 +200,23 @@ pub(crate) async fn start(
             Some(_) if args.peers.iter().all(|peer| *peer == port.address) => MetadataLocation::SingleFiler,
             Some(_) => MetadataLocation::Group,
         },
-        skip_check: args.begin_empty,
+        skip_check: args.filer.begin_empty,
         wait_reason: startup.wait_reason.clone(),
     };
-    let dir = empty_metadata_guard.check_directory(directory, env.disk.as_ref(), args.begin_empty).await?;
+    let dir =
+        empty_metadata_guard.check_directory(directory, env.disk.as_ref(), args.filer.begin_empty).await?;
     let config = FilerConfig {
         address: port.address.clone(),
         bootstrap_check: empty_metadata_guard.bootstrap_check(),
-        durability: args.service.durability.into(),
-        path_index_mode: mode.unwrap_or_default(),
-        cache_size_mb: crate::process::cache_size_mb(args.cache_size_mb),
+        durability: args.data.durability.into(),
         free_space_reserve_bytes: free_space_reserve(
             env.disk.as_ref(),
             &dir,
             args.storage.free_space_reserve,
         )?,
-        snapshot_every_entries: args.snapshot_every,
-        changes_retention: args.changes_retention,
-        audit_retention: args.audit_retention,
-        usage_retention: args.usage_retention,
-        s3_lifecycle_day: args.s3_lifecycle_day,
-        dedup_across_tenants: args.dedup_across_tenants,
         integrity: args.integrity.config(),
         offsite,
-        ..FilerConfig::new(&dir, env.key.cluster())
+        ..args.filer.config(&dir, env.key.cluster())?
     };
     let deps = FilerDeps { disk: env.disk.clone(), clock: env.clock.clone(), random: env.random.clone() };
     let filer = if engine.is_none() {
@@ -289,11 +225,12 @@ pub(crate) async fn start(
             "filers on PostgreSQL do not form a Raft group; remove --peers"
         );
         let database = args
+            .filer
             .postgres
             .shared_address(args.process.insecure_no_tls)?
-            .distributed(args.path_index_mode.is_distributed());
+            .distributed(args.filer.path_index_mode.is_distributed());
         empty_metadata_guard.check_database(&database).await.context("cannot start the filer")?;
-        let failover = args.on_lost_commits.config(masters.clone());
+        let failover = args.filer.on_lost_commits.config(masters.clone());
         Filer::on_postgres_with(config, deps, database, failover).await.map_err(anyhow::Error::from)
     } else {
         let (peers, transport) = (&args.peers, GrpcTransport::shared(signer.clone()));
@@ -311,17 +248,17 @@ pub(crate) async fn start(
     }
     let peers = Peers::new(Some(signer.clone()));
     let replicas = Arc::new(ReplicaReader::new(masters.clone(), peers.clone()));
-    filer.merge(replicas.clone(), args.merge_every);
+    filer.merge(replicas.clone(), args.filer.merge_every);
     filer.audit_losses(replicas.clone());
     let needles = Arc::new(Remover::new(masters.clone(), peers.clone()));
-    filer.collect(CollectorConfig { gc_grace: args.gc_grace, ..CollectorConfig::new(needles) });
+    filer.collect(CollectorConfig { gc_grace: args.filer.gc_grace, ..CollectorConfig::new(needles) });
     let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());
     let needles = Writer::new(lease_client, VolumeClient::new(peers), env.random.clone());
-    filer.consolidate(replicas.clone(), needles.clone(), args.gc_grace);
+    filer.consolidate(replicas.clone(), needles.clone(), args.filer.gc_grace);
     filer.ship(replicas, needles.clone());
     filer.deliver_events(env.key.clone());
     filer.reencrypt_secrets(&env.key);
-    filer.pack(PackerConfig { stage_bytes_max: args.stage_max, needles: Arc::new(needles) });
+    filer.pack(PackerConfig { stage_bytes_max: args.filer.stage_max, needles: Arc::new(needles) });
     // This precedes the first answer to a readiness probe.
     let registration_deps = RegistrationDeps { disk: env.disk, clock: env.clock, random: env.random, signer };
     let registration = administrator.start_registration(filer.clone(), registration_deps);

@@ -9,7 +9,6 @@ use anyhow::Context;
 use futures::FutureExt;
 use hay_client::group::{Members, filers, masters};
 use hay_client::{FilerClient, MasterClient, Peers, VolumeClient};
-use hay_common::address::parse_listen_address;
 use hay_common::disk::{DirLock, Disk};
 use hay_common::error::Remedy;
 use hay_common::units::parse_size;
@@ -19,23 +18,17 @@ use hay_proto::rpc::{Peer, Role, direct_volume};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use super::backups::BackupFlags;
-use super::cors::CorsFlags;
-use super::flags::{OidcFlags, ProcessFlags};
+use super::flags::ClusterKeyFlag;
 use super::https::HttpsFlags;
-use super::master_key::MasterKeyFlags;
 use super::operations::{self, Ready};
-use super::proxies::ProxyFlags;
-use super::records::RecordFlags;
 use super::restored_filer::RestoredFiler;
 use super::running::Running;
-use super::s3::S3Flags;
+use super::shared::{GatewayFlags, ProcessFlags};
 use super::start::{Environment, run as run_role};
 use crate::directory::SPILL_SUBDIR;
-use crate::flags::{CompressFlag, list_address, list_item};
-use crate::open_files;
+use crate::flags::list_address;
 use crate::signals::ShutdownSignals;
-use crate::tiers::{VolumeServers, WeightFlags};
+use crate::tiers::VolumeServers;
 
 /// Flags of `hay gateway`.
 #[derive(Debug, Clone, clap::Args)]
@@ -48,25 +41,9 @@ Gateways are stateless, so you can run any number of them. The HTTP port also se
 and, for administrators, /metrics. --operations serves all three without a token. Point load balancers at
 /readyz?for=traffic.")]
 pub struct GatewayArgs {
-    /// Address to listen on for the HTTP API; port 0 picks a free port. Beyond loopback, it needs
-    /// --tls-cert or --allow-plain-http
-    #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, default_value = "127.0.0.1:8080", env = "HAY_HTTP")]
-    pub http: SocketAddr,
-    /// The certificate for HTTPS.
+    /// Settings of the gateway.
     #[command(flatten)]
-    pub https: HttpsFlags,
-    /// Cross-origin access.
-    #[command(flatten)]
-    pub cors: CorsFlags,
-    /// Reverse proxies.
-    #[command(flatten)]
-    pub proxies: ProxyFlags,
-    /// The records of requests.
-    #[command(flatten)]
-    pub records: RecordFlags,
-    /// The S3 API.
-    #[command(flatten)]
-    pub s3: S3Flags,
+    pub gateway: Box<GatewayFlags>,
     /// Addresses of all masters
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_MASTERS")]
     #[arg(value_parser = list_address)]
@@ -79,56 +56,33 @@ pub struct GatewayArgs {
     /// gateway is then read-only
     #[arg(long, value_name = "DIR", conflicts_with_all = ["filers", "backup_every"])]
     pub restored_dir: Option<PathBuf>,
-    /// Whether to compress new contents. Compressed data stays readable with either setting
-    #[arg(long, value_enum, default_value = "auto", env = "HAY_COMPRESS")]
-    pub compress: CompressFlag,
     /// Directory where stalled uploads spill under memory pressure; without it, they are evicted instead. It
     /// holds only temporary data
     #[arg(long, value_name = "DIR", env = "HAY_SPILL_DIR")]
     pub spill_dir: Option<PathBuf>,
-    /// Deprecated name of --spill-dir; `with_settings` forwards its value
-    #[arg(id = "aside_dir", long = "aside-dir", hide = true, env = "HAY_ASIDE_DIR")]
-    pub deprecated_spill_dir: Option<PathBuf>,
     /// Stop spilling uploads when the spill directory's disk has less free space than this
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_size, env = "HAY_FREE_SPACE_RESERVE")]
     pub free_space_reserve: u64,
-    /// Size of the cache of contents that are read repeatedly, in MiB; 0 disables it [default: 64, or less under a
-    /// memory limit]
-    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(..=1 << 20), env = "HAY_READ_CACHE_MB")]
-    pub read_cache_mb: Option<u32>,
-    /// The schedule of metadata backups.
+    /// The cluster key.
     #[command(flatten)]
-    pub backups: BackupFlags,
-    /// OpenID Connect settings.
+    pub key: ClusterKeyFlag,
+    /// Flags of every server process.
     #[command(flatten)]
-    pub oidc: OidcFlags,
-    /// Source of the master key for encryption at rest.
-    #[command(flatten)]
-    pub master_key: MasterKeyFlags,
-    /// Master keys that are permanently lost, as `hay encryption status` names them. They no longer count as
-    /// a failure
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',', env = "HAY_LOST_MASTER_KEYS")]
-    #[arg(value_parser = list_item::<String>)]
-    pub lost_master_keys: Vec<String>,
-    /// Flags shared by all roles.
-    #[command(flatten)]
-    pub process: ProcessFlags,
-    /// Per-tenant weights of reads in tiering decisions.
-    #[command(flatten)]
-    pub weights: WeightFlags,
+    pub process: Box<ProcessFlags>,
 }
 
 /// Runs a gateway until it receives a stop signal.
 pub fn run(args: GatewayArgs) -> anyhow::Result<()> {
-    args.https.check(args.http)?;
+    args.gateway.https.check(args.gateway.http)?;
     let flags = args.process.clone();
-    run_role(&flags, Role::Gateway, |env, stop| serve(args, env, stop))
+    let key = args.key.clone();
+    run_role(&flags, &key, Role::Gateway, |env, stop| serve(args, env, stop))
 }
 
 async fn serve(args: GatewayArgs, env: Environment, stop: ShutdownSignals) -> anyhow::Result<()> {
-    let listener = TcpListener::bind(args.http)
-        .await
-        .with_context(|| format!("cannot listen on {}; choose another address with --http", args.http))?;
+    let listener = TcpListener::bind(args.gateway.http).await.with_context(|| {
+        format!("cannot listen on {}; choose another address with --http", args.gateway.http)
+    })?;
     let token = TokenHash(env.key.seeds().first_tokens().stored);
     let Started { running, ready, traffic, greeting } = start(&args, &env, listener, token, None).await?;
     let for_traffic = Some(operations::Purpose::Traffic(traffic));
@@ -178,13 +132,11 @@ pub(crate) async fn start(
     token: TokenHash,
     local: Option<&VolumeServers>,
 ) -> anyhow::Result<Started> {
-    let (oidc, master_keys) = (args.oidc.config()?, args.master_key.keys()?);
-    let initial_setup = args.restored_dir.is_none().then(|| args.s3.initial_setup()).transpose()?;
-    let certificate = args.https.certificate(&env.clock)?;
-    let (tenant_weights, backups) = (args.weights.by_tenant()?, args.backups.schedule()?);
+    let shared_config = args.gateway.config(&env.clock)?;
+    let initial_setup = args.restored_dir.is_none().then(|| args.gateway.s3.initial_setup()).transpose()?;
     let master_members = Members::from_addresses(&args.masters).context("--masters")?;
-    let https = HttpsFlags::listener(args.https.bind().await?, &env.key, &env.clock)?;
-    let listeners = Listeners { http: listener, https, s3: args.s3.listen().await? };
+    let https = HttpsFlags::listener(args.gateway.https.bind().await?, &env.key, &env.clock)?;
+    let listeners = Listeners { http: listener, https, s3: args.gateway.s3.listen().await? };
     // The spill directory is emptied at startup, so no other gateway may use it.
     let spill_lock =
         args.spill_dir.as_deref().map(|dir| lock_spill_dir(env.disk.as_ref(), dir)).transpose()?;
@@ -243,25 +195,12 @@ pub(crate) async fn start(
         }
     }
     let memory = crate::process::memory_limit();
+    let given_cache_bytes = args.gateway.read_cache_mb.map(|mb| (mb as usize) << 20);
     let mut config = GatewayConfig {
-        certificate,
-        allow_plain_http: args.https.allow_plain_http,
-        cors_origins: args.cors.cors_origins.clone(),
-        trusted_proxies: args.proxies.trusted_proxies.clone(),
-        records: args.records.config(),
-        connections_max: open_files::connections(),
-        oidc,
-        compress: args.compress == CompressFlag::Auto,
-        master_keys,
-        lost_master_keys: args.lost_master_keys.clone(),
         spill_dir: args.spill_dir.as_ref().map(|dir| dir.join(SPILL_SUBDIR)),
         free_space_reserve_bytes: args.free_space_reserve,
-        backups,
-        tenant_weights,
-        default_weight: args.weights.default_weight,
-        s3: args.s3.config(),
-        read_cache_bytes: args.read_cache_mb.map_or(memory.scale(READ_CACHE_BYTES), |mb| (mb as usize) << 20),
-        ..GatewayConfig::within(memory)
+        read_cache_bytes: given_cache_bytes.unwrap_or(memory.scale(READ_CACHE_BYTES)),
+        ..shared_config
     };
     if restored.is_some() {
         // Reads with a weight would move data between tiers.
@@ -271,7 +210,7 @@ pub(crate) async fn start(
         .await
         .context("cannot start the gateway")?;
     let (watched, traffic) = (master_client.clone(), gateway.traffic_check());
-    let greeting = Greeting::new(&args.https, gateway.address(), gateway.s3_address());
+    let greeting = Greeting::new(&args.gateway.https, gateway.address(), gateway.s3_address());
     let running = Running {
         role: Role::Gateway,
         group: None,

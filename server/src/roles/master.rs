@@ -10,17 +10,17 @@ use hay_consensus::{GrpcTransport, RaftEndpoint};
 use hay_master::{Master, MasterConfig, MasterCore, MasterDeps, MasterNetwork, StartError};
 use hay_proto::rpc::{Role, serve_master, serve_raft, transport};
 
-use super::flags::{ProcessFlags, ServiceFlags};
-use super::healing::HealingFlags;
+use super::flags::{ClusterKeyFlag, ServiceFlags};
 use super::integrity::{IntegrityFlags, Membership, Startup};
 use super::listen::Port;
 use super::operations;
 use super::reachable::once_reachable;
 use super::running::Running;
+use super::shared::{DataFlags, MasterFlags, ProcessFlags};
 use super::start::{Environment, run as run_role};
 use super::upgrade;
 use crate::directory::DataDirectory;
-use crate::flags::{list_address, reduced_replica_count, replica_count};
+use crate::flags::list_address;
 use crate::signals::ShutdownSignals;
 use crate::tiers::TieringFlags;
 
@@ -48,30 +48,27 @@ pub struct MasterArgs {
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', env = "HAY_PEERS")]
     #[arg(value_parser = list_address)]
     pub peers: Vec<String>,
-    /// Number of replicas for new volumes. If omitted, the cluster keeps its current setting, initially 1.
-    /// `hay volume set-replicas N --all` overrides this flag until its value changes
-    #[arg(long, value_name = "N", env = "HAY_REPLICAS", value_parser = replica_count())]
-    pub replicas: Option<u8>,
+    /// Settings of the master.
+    #[command(flatten)]
+    pub master: Box<MasterFlags>,
     /// The replica count of a new cluster without --replicas, if it is not 1.
     #[arg(skip)]
     pub initial_replicas: Option<u8>,
-    /// Keep writing while hosts are down: new volumes may start with as few as N replicas, on separate hosts, and
-    /// repair adds the others later. At least 2, and at most --replicas [default: writes need all replicas]
-    #[arg(long, value_name = "N", env = "HAY_REPLICAS_MIN")]
-    #[arg(value_parser = reduced_replica_count())]
-    pub replicas_min: Option<u8>,
     /// Protection of the metadata from corruption.
     #[command(flatten)]
     pub integrity: IntegrityFlags,
+    /// The data directory.
+    #[command(flatten)]
+    pub data: DataFlags,
     /// Flags of the roles that serve gRPC.
     #[command(flatten)]
     pub service: ServiceFlags,
-    /// Flags shared by all roles.
+    /// The cluster key.
     #[command(flatten)]
-    pub process: ProcessFlags,
-    /// Flags for automatic repair and balancing.
+    pub key: ClusterKeyFlag,
+    /// Flags of every server process.
     #[command(flatten)]
-    pub healing: HealingFlags,
+    pub process: Box<ProcessFlags>,
     /// Thresholds for moving contents between tiers.
     #[command(flatten)]
     pub tiering: TieringFlags,
@@ -80,7 +77,7 @@ pub struct MasterArgs {
 impl MasterArgs {
     /// Validates the settings that clap cannot.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        if let Some((replicas_min, replicas)) = self.replicas_min.zip(self.replicas) {
+        if let Some((replicas_min, replicas)) = self.master.replicas_min.zip(self.master.replicas) {
             anyhow::ensure!(
                 replicas_min <= replicas,
                 "--replicas-min {replicas_min} exceeds --replicas {replicas}; lower it, or omit it"
@@ -93,7 +90,8 @@ impl MasterArgs {
 /// Runs a master until it receives a stop signal.
 pub fn run(args: MasterArgs) -> anyhow::Result<()> {
     let flags = args.process.clone();
-    run_role(&flags, Role::Master, |env, stop| serve(args, env, stop))
+    let key = args.key.clone();
+    run_role(&flags, &key, Role::Master, |env, stop| serve(args, env, stop))
 }
 
 async fn serve(args: MasterArgs, env: Environment, stop: ShutdownSignals) -> anyhow::Result<()> {
@@ -107,14 +105,14 @@ async fn serve(args: MasterArgs, env: Environment, stop: ShutdownSignals) -> any
     let process = upgrade::Process {
         env: &env,
         role: Role::Master,
-        dir: &args.service.dir,
+        dir: &args.data.dir,
         masters: &args.peers,
         master_port: Some(&port),
         database: None,
         operations: args.process.operations,
     };
     Box::pin(process.wait_for_upgrade()).await?;
-    let directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
+    let directory = DataDirectory::open(env.disk.as_ref(), &args.data.dir)?;
     // Answer probes from now on, because a master with corrupt files may wait for its peers indefinitely.
     let startup = Startup::new("master");
     let ready = once_reachable(&port.address, startup.readiness(MasterCore::check_health));
@@ -135,11 +133,11 @@ pub(crate) async fn start(
 ) -> anyhow::Result<Running> {
     let config = MasterConfig {
         address: port.address.clone(),
-        durability: args.service.durability.into(),
-        replicas: args.replicas,
+        durability: args.data.durability.into(),
+        replicas: args.master.replicas,
         initial_replicas: args.initial_replicas,
-        replicas_min: args.replicas_min,
-        policy: args.healing.policy(),
+        replicas_min: args.master.replicas_min,
+        policy: args.master.healing.policy(),
         tiering: args.tiering.policy()?,
         integrity: args.integrity.config(),
         ..MasterConfig::standalone(directory.member_dir(env.disk.as_ref(), "master")?)

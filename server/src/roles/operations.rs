@@ -18,7 +18,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-use super::flags::ProcessFlags;
+use super::shared::ProcessFlags;
 use crate::limits::OPERATIONS_CONNECTIONS_MAX;
 
 /// Delay after a failed accept, which usually means that file descriptors ran out.

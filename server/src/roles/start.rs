@@ -15,8 +15,9 @@ use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::tls::InternalTls;
 use hay_proto::rpc::{Credentials, Guard, Peer, Role};
 
-use super::flags::ProcessFlags;
+use super::flags::ClusterKeyFlag;
 use super::followed::Followed;
+use super::shared::ProcessFlags;
 use crate::process;
 use crate::secret_file::check_private;
 use crate::signals::ShutdownSignals;
@@ -39,10 +40,15 @@ pub struct Environment {
 
 impl Environment {
     /// Loads the cluster key and installs the metrics recorder, so a process calls this once.
-    pub async fn load(flags: &ProcessFlags, role: Role, clock: SharedClock) -> anyhow::Result<Self> {
+    pub async fn load(
+        flags: &ProcessFlags,
+        key: &ClusterKeyFlag,
+        role: Role,
+        clock: SharedClock,
+    ) -> anyhow::Result<Self> {
         let disk: SharedDisk = RealDisk::shared();
         let random = SystemRandom::shared().context("cannot read random bytes from the system")?;
-        let key = Arc::new(load_key(&disk, &flags.cluster_key).await?);
+        let key = Arc::new(load_key(&disk, &key.cluster_key).await?);
         let guard = Arc::new(Guard::new(&key, clock.clone()));
         let metrics = crate::recorder::install()?;
         crate::rotation::report_step(&key);
@@ -81,18 +87,20 @@ fn start_tls(
 /// Creates the runtime and environment, and runs `serve` to completion.
 pub fn run<F>(
     flags: &ProcessFlags,
+    key: &ClusterKeyFlag,
     role: Role,
     serve: impl FnOnce(Environment, ShutdownSignals) -> F,
 ) -> anyhow::Result<()>
 where
     F: Future<Output = anyhow::Result<()>>,
 {
-    run_with_disks(flags, role, 0, serve)
+    run_with_disks(flags, key, role, 0, serve)
 }
 
 /// Like [`run`], for a process that keeps volumes on `disks` disks.
 pub fn run_with_disks<F>(
     flags: &ProcessFlags,
+    key: &ClusterKeyFlag,
     role: Role,
     disks: usize,
     serve: impl FnOnce(Environment, ShutdownSignals) -> F,
@@ -110,7 +118,7 @@ where
     process::run(&role.to_string(), &flags.traces, flags.log_format, workers, disks, async {
         let clock = SystemClock::shared();
         let stop = ShutdownSignals::listen(clock.clone()).context("cannot install signal handlers")?;
-        let env = Environment::load(flags, role, clock).await?;
+        let env = Environment::load(flags, key, role, clock).await?;
         stop.during_startup()?.run(serve(env, stop)).await
     })
 }

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures::FutureExt;
@@ -12,24 +11,24 @@ use hay_client::group::{Members, masters};
 use hay_common::address::parse_listen_address;
 use hay_common::limits::COMPACT_GARBAGE_PERCENT;
 use hay_common::tiers::{Erasure, Tier};
-use hay_common::units::{parse_duration, parse_positive_mebibytes, parse_rate};
 use hay_proto::rpc::{Credentials, Peer, Role, direct_volume, serve_volume, transport};
 use hay_volume_server::store::StoreConfig;
 
-use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
+use super::flags::{ClusterKeyFlag, ServiceFlags};
 use super::listen::{Port, Serving};
 use super::operations::{self, Ready};
 use super::reachable::once_reachable;
 use super::running::Running;
+use super::shared::{DataFlags, ProcessFlags, StorageFlags, VolumeFlags};
 use super::start::{Environment, run_with_disks};
 use super::upgrade;
 use crate::directory::DataDirectory;
-use crate::flags::{IndexFlag, list_address};
+use crate::flags::list_address;
 use crate::limits::DIRECTORY_PORT_STEP;
 use crate::signals::ShutdownSignals;
 use crate::tiers::{
     BucketAccessFlag, FailureDomain, Layout, Purpose, ServerConnections, ServerSlot, SharedConfig, TIERING,
-    TIERS, TierFlags, Tiers, VolumeServers, machine_name, parse_host,
+    TIERS, TierFlags, Tiers, VolumeServers, machine_name,
 };
 
 /// Flags of `hay volume-server`.
@@ -54,45 +53,33 @@ pub struct VolumeServerArgs {
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_MASTERS")]
     #[arg(value_parser = list_address)]
     pub masters: Vec<String>,
-    /// Machine that this server runs on; replicas and shards are spread across hosts [default: its host name]
-    #[arg(long, value_name = "NAME", value_parser = parse_host, env = "HAY_HOST")]
-    pub host: Option<String>,
+    /// Settings of the volume servers.
+    #[command(flatten)]
+    pub volumes: VolumeFlags,
     /// With `disk`, each directory counts as a host of its own, so one machine may hold all copies of a volume
     #[arg(long, value_name = "DOMAIN", value_enum, default_value = "host", env = "HAY_FAILURE_DOMAIN")]
     pub failure_domain: FailureDomain,
-    /// Rack of this server; replicas are spread across racks
-    #[arg(long, value_name = "NAME", default_value = "", env = "HAY_RACK")]
-    pub rack: String,
-    /// Zone of this server; replicas are spread across zones
-    #[arg(long, value_name = "NAME", default_value = "", env = "HAY_ZONE")]
-    pub zone: String,
     /// Storage tier of --dir, for a server with a single directory
     #[arg(long, value_name = "TIER", default_value = "hot", value_parser = ["hot", "warm", "cold"], env = "HAY_TIER")]
     pub tier: String,
-    /// How often to scrub (read and verify) every volume; 0 scrubs only on request
-    #[arg(long, value_name = "TIME", default_value = "14d", value_parser = parse_duration, env = "HAY_SCRUB_EVERY")]
-    pub scrub_every: Duration,
     /// Compact a sealed volume once this percentage of it is garbage
     #[arg(long, value_name = "PERCENT", default_value_t = COMPACT_GARBAGE_PERCENT, value_parser = clap::value_parser!(u64).range(1..=100), env = "HAY_COMPACT_GARBAGE")]
     pub compact_garbage: u64,
-    /// Disk bandwidth limit for background jobs, in bytes per second; 0 uses whatever clients leave free
-    #[arg(long, value_name = "SIZE", default_value = "32MiB", value_parser = parse_rate, env = "HAY_BACKGROUND_RATE")]
-    pub background_rate: u64,
-    /// Where to keep the needle index; an on-disk index saves memory
-    #[arg(long, value_enum, default_value = "memory", env = "HAY_NEEDLE_INDEX")]
-    pub needle_index: IndexFlag,
-    /// Block cache size of an on-disk needle index, in MiB [default: 4, or less under a memory limit below 1GiB]
-    #[arg(long, value_name = "MIB", value_parser = parse_positive_mebibytes, env = "HAY_INDEX_CACHE_MB")]
-    pub index_cache_mb: Option<u32>,
+    /// The data directory.
+    #[command(flatten)]
+    pub data: DataFlags,
     /// Flags of the roles that serve gRPC.
     #[command(flatten)]
     pub service: ServiceFlags,
     /// Flags of the roles that store bulk data.
     #[command(flatten)]
     pub storage: StorageFlags,
-    /// Flags shared by all roles.
+    /// The cluster key.
     #[command(flatten)]
-    pub process: ProcessFlags,
+    pub key: ClusterKeyFlag,
+    /// Flags of every server process.
+    #[command(flatten)]
+    pub process: Box<ProcessFlags>,
     /// Directories and bucket of the storage tiers.
     #[command(flatten)]
     pub tiers: Box<TierFlags>,
@@ -128,7 +115,7 @@ impl VolumeServerArgs {
     pub fn resolved_tiers(&self) -> anyhow::Result<Tiers> {
         let label =
             Tier::from_label(&self.tier).with_context(|| format!("--tier {} is not a tier", self.tier))?;
-        let mut tiers = self.tiers.resolve(&self.service.dir, label, self.erasure)?;
+        let mut tiers = self.tiers.resolve(&self.data.dir, label, self.erasure)?;
         tiers.bucket_access = self.buckets.access();
         ensure!(
             self.warm_listen.is_none() || !self.tiers.warm_dir.is_empty(),
@@ -175,8 +162,10 @@ impl VolumeServerArgs {
 
 /// Runs a volume server until it receives a stop signal.
 pub fn run(args: VolumeServerArgs) -> anyhow::Result<()> {
-    let (flags, tiers) = (args.process.clone(), args.resolved_tiers()?);
-    run_with_disks(&flags, Role::VolumeServer, tiers.disks(), |env, stop| serve(args, tiers, env, stop))
+    let tiers = args.resolved_tiers()?;
+    let flags = args.process.clone();
+    let key = args.key.clone();
+    run_with_disks(&flags, &key, Role::VolumeServer, tiers.disks(), |env, stop| serve(args, tiers, env, stop))
 }
 
 async fn serve(
@@ -191,14 +180,14 @@ async fn serve(
     let process = upgrade::Process {
         env: &env,
         role: Role::VolumeServer,
-        dir: &args.service.dir,
+        dir: &args.data.dir,
         masters: &args.masters,
         master_port: None,
         database: None,
         operations: args.process.operations,
     };
     Box::pin(process.wait_for_upgrade()).await?;
-    let directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
+    let directory = DataDirectory::open(env.disk.as_ref(), &args.data.dir)?;
     let Started { running, volumes, ready_to_read } = start(&args, &tiers, &env, &directory, ports).await?;
     let can_read = ready_to_read.clone();
     let ready = Arc::new(move || can_read().and_then(|()| volumes.ready()));
@@ -291,24 +280,17 @@ pub(crate) async fn start(
 
 fn shared_config(args: &VolumeServerArgs, env: &Environment) -> anyhow::Result<SharedConfig> {
     let store = StoreConfig {
-        durability: args.service.durability.into(),
-        trim: crate::allocator::trim,
-        scrub_every: args.scrub_every,
-        needle_index: args.needle_index.into(),
-        index_cache_bytes: crate::process::index_cache_bytes(args.index_cache_mb),
         compact_garbage_percent: args.compact_garbage,
-        maintenance_bytes_per_s: args.background_rate,
-        memory: crate::process::memory_limit(),
-        ..StoreConfig::new(&args.service.dir, env.key.cluster())
+        ..args.volumes.store_config(&args.data, env.key.cluster())
     };
     Ok(SharedConfig {
         store,
         free_space_reserve: args.storage.free_space_reserve,
-        machine: args.host.clone().map_or_else(machine_name, Ok)?,
+        machine: args.volumes.host.clone().map_or_else(machine_name, Ok)?,
         failure_domain: args.failure_domain,
         outlives_disks: args.shares_process,
-        rack: args.rack.clone(),
-        zone: args.zone.clone(),
+        rack: args.volumes.rack.clone().unwrap_or_default(),
+        zone: args.volumes.zone.clone().unwrap_or_default(),
         disk: env.disk.clone(),
         clock: env.clock.clone(),
         random: env.random.clone(),

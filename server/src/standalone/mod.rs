@@ -26,6 +26,7 @@ use tokio::net::TcpListener;
 use crate::directory::{Credentials, DataDirectory, GatewayAddress};
 use crate::restart::restart;
 use crate::roles::gateway::Greeting;
+use crate::roles::shared::FilerFlags;
 use crate::roles::{HttpsFlags, operations};
 use crate::tiers::Tiers;
 use crate::{key_origin, process, signals};
@@ -39,27 +40,29 @@ pub use roles::{Environment, Roles};
 /// Runs all roles until the process receives a stop signal.
 pub fn run(args: Args) -> anyhow::Result<()> {
     // Validate these flags before touching the data directory.
-    args.https.check(args.http)?;
-    args.oidc.config()?;
-    args.master_key.keys()?;
+    args.gateway.https.check(args.gateway.http)?;
+    args.gateway.oidc.config()?;
+    args.gateway.master_key.keys()?;
     args.tiering.policy()?;
-    args.weights.by_tenant()?;
-    args.backups.schedule()?;
+    args.gateway.weights.by_tenant()?;
+    args.gateway.backups.schedule()?;
     if !args.is_past_state {
-        args.s3.initial_setup()?;
+        args.gateway.s3.initial_setup()?;
+        FilerFlags::check_variables(std::env::var_os)?;
     }
     // Before a machine reports that DIR/cluster.key is missing.
-    crate::directory::check_disk(&args.dir)?;
+    crate::directory::check_disk(&args.data.dir)?;
     if !args.cluster.peers.is_empty() {
         return machine::run(&args);
     }
-    args.cluster.check_unused()?;
-    let tiers = args.resolved_tiers(&args.dir)?;
-    if !args.begin_empty {
-        check_mounted(&args.dir, &tiers)?;
+    args.check_cluster_flags()?;
+    let tiers = args.resolved_tiers(&args.data.dir)?;
+    if !args.filer.begin_empty {
+        check_mounted(&args.data.dir, &tiers)?;
     }
     let workers = args.worker_threads();
-    process::run("server", &args.traces.clone(), args.log_format, workers, tiers.disks(), serve(args))
+    let flags = args.process.clone();
+    process::run("server", &flags.traces, flags.log_format, workers, tiers.disks(), serve(args))
 }
 
 /// Refuses to create a store beside tier directories that already belong to one. Its new key would be left in the mount
@@ -79,7 +82,7 @@ fn check_mounted(dir: &Path, tiers: &Tiers) -> anyhow::Result<()> {
 }
 
 async fn serve(args: Args) -> anyhow::Result<()> {
-    args.cluster.log_unused();
+    args.log_cluster_variables();
     let clock = SystemClock::shared();
     let stop = signals::ShutdownSignals::listen(clock.clone()).context("cannot install signal handlers")?;
     stop.during_startup()?.run(Box::pin(serve_until(args, clock, stop))).await
@@ -91,24 +94,24 @@ async fn serve_until(
     mut stop: signals::ShutdownSignals,
 ) -> anyhow::Result<()> {
     // Bind first, so that a server that cannot listen leaves its data untouched.
-    let listener = TcpListener::bind(args.http).await.map_err(|error| args.bind_error(&error))?;
-    let https_socket = args.https.bind().await?;
-    let s3_listener = args.s3.listen().await?;
+    let listener = TcpListener::bind(args.gateway.http).await.map_err(|error| args.bind_error(&error))?;
+    let https_socket = args.gateway.https.bind().await?;
+    let s3_listener = args.gateway.s3.listen().await?;
     let s3_address = s3_listener.as_ref().map(TcpListener::local_addr).transpose()?;
     let address = listener.local_addr().context("the HTTP listener has no address")?;
-    let (url, ca_file) = args.https.client_settings(address, &clock)?;
-    let operations_port = match args.operations {
+    let (url, ca_file) = args.gateway.https.client_settings(address, &clock)?;
+    let operations_port = match args.process.operations {
         Some(address) => Some(operations::bind(address).await?),
         None => None,
     };
 
     let disk: SharedDisk = RealDisk::shared();
     let random = SystemRandom::shared().context("cannot read random bytes from the system")?;
-    let directory = DataDirectory::open(disk.as_ref(), &args.dir)?;
+    let directory = DataDirectory::open(disk.as_ref(), &args.data.dir)?;
     anyhow::ensure!(
         !directory.is_joined(),
         "{} belongs to a machine of a cluster, and does not hold the whole store; start it with its --peers",
-        args.dir.display()
+        args.data.dir.display()
     );
     directory.end_standby()?;
     let key_path = directory.join("cluster.key");
@@ -122,9 +125,15 @@ async fn serve_until(
     };
     key_origin::mark_in_use(&key_path);
     crate::rotation::check_key(disk.as_ref(), &directory, &key)?;
-    let for_clients = GatewayAddress { url, ca_file, ca_certificates: args.https.ca_certificates(&key)? };
-    let (credentials, is_new) =
-        Credentials::for_directory(disk.as_ref(), &directory, for_clients, args.new_token, random.as_ref())?;
+    let for_clients =
+        GatewayAddress { url, ca_file, ca_certificates: args.gateway.https.ca_certificates(&key)? };
+    let (credentials, is_new) = Credentials::for_directory(
+        disk.as_ref(),
+        &directory,
+        for_clients,
+        args.filer.new_token,
+        random.as_ref(),
+    )?;
     let credentials = credentials.follow_key(disk.as_ref(), &directory.join("credentials.toml"), &key)?;
     let https = HttpsFlags::listener(https_socket, &key, &clock)?;
 
@@ -141,7 +150,7 @@ async fn serve_until(
         operations::serve_on(listener, "server", metrics, ready, Some(roles.traffic_check()));
     }
 
-    Greeting::new(&args.https, address, s3_address).print();
+    Greeting::new(&args.gateway.https, address, s3_address).print();
     crate::service_manager::report_started();
     let signal = tokio::select! {
         biased;

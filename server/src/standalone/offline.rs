@@ -109,6 +109,7 @@ async fn wait_until_readable(master: &MasterCore, volumes: &VolumeServers) {
 fn default_args() -> anyhow::Result<Args> {
     let command =
         <Args as clap::Args>::augment_args(clap::Command::new("server")).mut_args(|flag| flag.env(None));
-    let args = Args::from_arg_matches(&command.try_get_matches_from(["server"])?)?;
-    Ok(Args { scrub_every: Duration::ZERO, ..args })
+    let mut args = Args::from_arg_matches(&command.try_get_matches_from(["server"])?)?;
+    args.volumes.scrub_every = Duration::ZERO;
+    Ok(args)
 }

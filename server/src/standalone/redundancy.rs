@@ -21,7 +21,7 @@ pub(super) fn initial_replicas(tiers: &Tiers) -> Option<u8> {
 
 /// Lets writes continue on the last disk, unless `--replicas` demands a count.
 pub(super) fn replicas_min(args: &Args, directory: &DataDirectory) -> Option<u8> {
-    (args.replicas.is_none() && directory.is_multi_disk()).then_some(1)
+    (args.master.replicas.is_none() && directory.is_multi_disk()).then_some(1)
 }
 
 /// Reports tiers that have fewer disks than the stored replica count. The store works, so the start continues.
@@ -41,14 +41,14 @@ pub(super) fn backup_schedule(
     master: &MasterCore,
 ) -> anyhow::Result<Option<BackupSchedule>> {
     // The backup of an empty store would be the newest, and hide the one that a recovery is about to fetch.
-    if args.backups.backup_every.is_some() {
-        let given = args.backups.schedule()?;
-        return Ok(if args.begin_empty { given.map(BackupSchedule::once_used) } else { given });
+    if args.gateway.backups.backup_every.is_some() {
+        let given = args.gateway.backups.schedule()?;
+        return Ok(if args.filer.begin_empty { given.map(BackupSchedule::once_used) } else { given });
     }
     // A replicated store keeps its backups after a failed disk has been taken off the list.
     let has_other_disks =
         initial_replicas(tiers).is_some() || master.state().read().configuration.replicas > 1;
-    if !has_other_disks || args.path_index_mode.embedded().is_none() {
+    if !has_other_disks || args.filer.path_index_mode.embedded().is_none() {
         return Ok(None);
     }
     Ok(Some(BackupSchedule::new(MULTI_DISK_BACKUP_EVERY, Some(MULTI_DISK_BACKUP_KEEP))?.once_used()))
@@ -65,11 +65,11 @@ pub(super) fn create_key(
     path: &Path,
     random: &dyn Random,
 ) -> anyhow::Result<ClusterKey> {
-    let Some(cluster) = args.resolved_tiers(&args.dir)?.used_cluster(disk)? else {
+    let Some(cluster) = args.resolved_tiers(&args.data.dir)?.used_cluster(disk)? else {
         return Ok(ClusterKey::load_or_create(disk, path, random)?);
     };
     anyhow::ensure!(
-        args.begin_empty,
+        args.filer.begin_empty,
         "{} is missing, but the tier directories belong to an existing store; put its key there, or recover without \
          it as docs/operations/disks.md describes",
         path.display()

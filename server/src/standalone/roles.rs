@@ -22,8 +22,6 @@ use super::read_ports::ReadPorts;
 use super::{redundancy, volumes};
 use crate::directory::{DataDirectory, FIRST_TENANT, SPILL_SUBDIR, free_space_reserve};
 use crate::empty_metadata::{EmptyMetadataGuard, MetadataLocation};
-use crate::flags::CompressFlag;
-use crate::open_files;
 use crate::roles::listen::Serving;
 use crate::tiers::{Layout, Tiers, VolumeServers};
 
@@ -68,15 +66,14 @@ impl Roles {
         let node_id = NodeId::from_random(env.random.u128());
         let guard = Arc::new(Guard::new(&env.key, env.clock.clone()));
 
-        let engine = args.path_index_mode.embedded();
+        let engine = args.filer.path_index_mode.embedded();
         let mut offsite = args.offsite.config(engine.is_none(), &env.key, &env.clock, &env.random)?;
-        offsite.begins_empty = args.begin_empty;
+        offsite.begins_empty = args.filer.begin_empty;
         offsite.is_past_state = args.is_past_state;
         offsite.own_key = Some(crate::key_origin::own_key(disk, directory, &env.key)?);
         offsite.directory_identity = crate::copies::directory_identity(directory.path(), env.random.as_ref());
-        let mode = engine.map(|engine| engine.with_layout(args.path_index_layout)).transpose()?;
         // Adding tiers cannot be undone, so check first that the filer will accept the metadata engine.
-        if let Some(mode) = mode {
+        if let Some(mode) = args.filer.embedded_mode()? {
             hay_filer::store::check_mode(&directory.path().join("filer"), mode, disk)
                 .context("cannot start the filer")?;
         }
@@ -84,10 +81,10 @@ impl Roles {
         let mut tiers = args.resolved_tiers(directory.path())?;
         tiers.lacks_metadata = engine.is_some()
             && directory.is_new()
-            && !args.begin_empty
+            && !args.filer.begin_empty
             && disk.file_len(&directory.join("filer/raft"))?.is_none();
         let layout = Layout::prepare(&tiers, directory, &shared).await?;
-        let ports = ReadPorts::bind(args.listen, &args.cluster.tls, layout.directories().len(), &env).await?;
+        let ports = ReadPorts::bind(args.listen, &args.process.tls, layout.directories().len(), &env).await?;
         let master = start_master(args, args.tiering.policy()?, Some(&tiers), directory, &env).await?;
         let volumes = volumes::start(layout, &shared, &guard, &master, &ports).await?;
         let read_ports = ports.serve(&master, &volumes, &guard);
@@ -106,36 +103,31 @@ impl Roles {
                 MetadataLocation::Postgres
             },
             // Nothing can have been stored before the first start has completed.
-            skip_check: args.begin_empty || directory.is_new(),
+            skip_check: args.filer.begin_empty || directory.is_new(),
             wait_reason: Arc::default(),
         };
-        let dir = empty_metadata_guard.check_directory(directory, disk, args.begin_empty).await?;
-        let reserve_bytes = free_space_reserve(disk, &dir, args.free_space_reserve)?;
+        let dir = empty_metadata_guard.check_directory(directory, disk, args.filer.begin_empty).await?;
+        let reserve_bytes = free_space_reserve(disk, &dir, args.storage.free_space_reserve)?;
         let filer_config = FilerConfig {
             address: IN_PROCESS.to_owned(),
             bootstrap_check: empty_metadata_guard.bootstrap_check(),
-            durability: args.durability.into(),
-            path_index_mode: mode.unwrap_or_default(),
-            cache_size_mb: crate::process::cache_size_mb(args.cache_size_mb),
+            durability: args.data.durability.into(),
             free_space_reserve_bytes: reserve_bytes,
-            snapshot_every_entries: args.snapshot_every,
-            changes_retention: args.changes_retention,
-            audit_retention: args.audit_retention,
-            usage_retention: args.usage_retention,
-            s3_lifecycle_day: args.s3_lifecycle_day,
-            dedup_across_tenants: args.dedup_across_tenants,
             integrity: args.integrity.config(),
             offsite,
             applies_lifecycle: !args.is_past_state,
-            ..FilerConfig::new(dir, cluster)
+            ..args.filer.config(&dir, cluster)?
         };
         let deps = FilerDeps { disk: env.disk.clone(), clock: env.clock.clone(), random: env.random.clone() };
         let filer = match engine {
             None => {
-                let database =
-                    args.postgres.address(false)?.distributed(args.path_index_mode.is_distributed());
+                let database = args
+                    .filer
+                    .postgres
+                    .address(false)?
+                    .distributed(args.filer.path_index_mode.is_distributed());
                 empty_metadata_guard.check_database(&database).await.context("cannot start the filer")?;
-                let failover = args.on_lost_commits.config(masters.clone());
+                let failover = args.filer.on_lost_commits.config(masters.clone());
                 Filer::on_postgres_with(filer_config, deps, database, failover)
             }
             Some(_) => Filer::start(filer_config, deps),
@@ -155,23 +147,23 @@ impl Roles {
         }
         let filer_peers = volumes::peers(volumes.slots(), &guard, as_filer);
         let replicas = Arc::new(ReplicaReader::new(masters.clone(), filer_peers.clone()));
-        filer.merge(replicas.clone(), args.merge_every);
+        filer.merge(replicas.clone(), args.filer.merge_every);
         filer.audit_losses(replicas.clone());
         let needles = Arc::new(Remover::new(masters.clone(), filer_peers.clone()));
-        filer.collect(CollectorConfig { gc_grace: args.gc_grace, ..CollectorConfig::new(needles) });
+        filer.collect(CollectorConfig { gc_grace: args.filer.gc_grace, ..CollectorConfig::new(needles) });
         let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());
         let needles = Writer::new(lease_client, VolumeClient::new(filer_peers), env.random.clone());
         if !args.is_past_state {
             if filer.has_unfetched_contents().await == Ok(true) {
                 super::surviving::adopt(&master, &volumes).await;
             }
-            filer.consolidate(replicas.clone(), needles.clone(), args.gc_grace);
+            filer.consolidate(replicas.clone(), needles.clone(), args.filer.gc_grace);
             filer.record_own_key().await;
             filer.ship(replicas, needles.clone());
             filer.deliver_events(env.key.clone());
             filer.reencrypt_secrets(&env.key);
         }
-        filer.pack(PackerConfig { stage_bytes_max: args.stage_max, needles: Arc::new(needles) });
+        filer.pack(PackerConfig { stage_bytes_max: args.filer.stage_max, needles: Arc::new(needles) });
 
         let master_client = MasterClient::start(
             direct_master(master.clone(), guard.clone(), as_gateway),
@@ -200,24 +192,12 @@ impl Roles {
         redundancy::warn_if_unfit(&tiers, &master);
         let s3 = prepare_s3(args, directory, &filer, &deps, token).await?;
         let config = GatewayConfig {
-            certificate: args.https.certificate(&deps.clock)?,
-            allow_plain_http: args.https.allow_plain_http,
-            cors_origins: args.cors.cors_origins.clone(),
-            trusted_proxies: args.proxies.trusted_proxies.clone(),
-            records: args.records.config(),
-            connections_max: open_files::connections(),
-            oidc: args.oidc.config()?,
-            compress: args.compress == CompressFlag::Auto,
-            master_keys: args.master_key.keys()?,
-            lost_master_keys: args.lost_master_keys.clone(),
             // The spill directory holds only temporary data, so it skips the check for lost role directories.
             spill_dir: Some(directory.join("gateway").join(SPILL_SUBDIR)),
             free_space_reserve_bytes: reserve_bytes,
             backups: redundancy::backup_schedule(args, &tiers, &master)?,
-            tenant_weights: args.weights.by_tenant()?,
-            default_weight: args.weights.default_weight,
             s3,
-            ..GatewayConfig::within(crate::process::memory_limit())
+            ..args.gateway.config(&deps.clock)?
         };
         let gateway = Gateway::start(config, deps, listeners, CancellationToken::new())
             .await
@@ -293,9 +273,9 @@ async fn prepare_s3(
 ) -> anyhow::Result<S3Config> {
     let is_damaged = || filer.group_status().integrity.damage.is_some();
     if !args.is_past_state && !is_damaged() {
-        args.s3.initial_setup()?.apply(deps, token).await?;
+        args.gateway.s3.initial_setup()?.apply(deps, token).await?;
     }
-    let mut config = args.s3.config();
+    let mut config = args.gateway.s3.config();
     if let Some(drop_in) = &args.drop_in {
         match drop_in.apply(&mut config, directory, deps, token).await {
             Err(error) if is_damaged() => tracing::warn!(%error, "root credentials are not usable"),
@@ -313,8 +293,8 @@ pub(super) async fn start_master(
     env: &Environment,
 ) -> anyhow::Result<Arc<MasterCore>> {
     let config = MasterConfig {
-        durability: args.durability.into(),
-        replicas: args.replicas.or((!directory.is_multi_disk()).then_some(1)),
+        durability: args.data.durability.into(),
+        replicas: args.master.replicas.or((!directory.is_multi_disk()).then_some(1)),
         initial_replicas: tiers.and_then(redundancy::initial_replicas),
         replicas_min: redundancy::replicas_min(args, directory),
         tiering,
@@ -322,7 +302,7 @@ pub(super) async fn start_master(
         policy: Policy {
             is_standalone: true,
             has_sole_warm_directory: tiers.is_some_and(|tiers| tiers.count(Tier::Warm) == 1),
-            ..args.cluster.healing.policy()
+            ..args.master.healing.policy()
         },
         ..MasterConfig::standalone(directory.role_dir(env.disk.as_ref(), "master")?)
     };

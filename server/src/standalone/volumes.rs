@@ -6,7 +6,6 @@ use std::sync::Arc;
 use hay_client::Peers;
 use hay_master::MasterCore;
 use hay_proto::rpc::{Guard, Peer, Role, direct_master, direct_volume};
-use hay_volume_server::store::StoreConfig;
 use sha2::{Digest, Sha256};
 
 use super::args::Args;
@@ -18,19 +17,9 @@ use crate::tiers::{
 };
 
 pub(super) fn shared_config(args: &Args, env: &Environment) -> SharedConfig {
-    let store = StoreConfig {
-        durability: args.durability.into(),
-        trim: crate::allocator::trim,
-        scrub_every: args.scrub_every,
-        maintenance_bytes_per_s: args.background_rate,
-        needle_index: args.needle_index.into(),
-        index_cache_bytes: crate::process::index_cache_bytes(args.index_cache_mb),
-        memory: crate::process::memory_limit(),
-        ..StoreConfig::new(&args.dir, env.key.cluster())
-    };
     SharedConfig {
-        store,
-        free_space_reserve: args.free_space_reserve,
+        store: args.volumes.store_config(&args.data, env.key.cluster()),
+        free_space_reserve: args.storage.free_space_reserve,
         machine: String::new(),
         failure_domain: FailureDomain::Disk,
         outlives_disks: false,

@@ -215,7 +215,6 @@ The command refuses if another member responds, because two groups would then ac
 
 The other members are removed from the group. One that returns stops serving when it meets this one; see
 `hay cluster rejoin`. After recovering a master, see `hay cluster adopt-volumes`.")]
-    #[command(alias = "go-on-alone")]
     #[cfg(feature = "servers")]
     ForceRecover(ForceRecoverArgs),
     /// Let a copied or restored data directory write to the cold tier's bucket

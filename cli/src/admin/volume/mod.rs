@@ -31,7 +31,7 @@ pub enum VolumeCommand {
     #[command(after_help = "Examples:\n  hay volume list\n  hay volume list --unhealthy")]
     List {
         /// List only volumes that are under-replicated or unreadable, or have divergent replicas
-        #[arg(long, alias = "lacking")]
+        #[arg(long)]
         unhealthy: bool,
     },
     /// Show a volume and its replicas or shards

@@ -40,10 +40,10 @@ pub struct RepairArgs {
     pub after: u32,
     /// Cancel the repair in progress. Existing replicas are kept; a partial new replica stays on disk,
     /// unused
-    #[arg(long, alias = "give-up", conflicts_with = "all")]
+    #[arg(long, conflicts_with = "all")]
     pub cancel: bool,
     /// Id or address of a permanently lost volume server; data that only it held is abandoned
-    #[arg(long, alias = "without", value_name = "SERVER", conflicts_with = "cancel")]
+    #[arg(long, value_name = "SERVER", conflicts_with = "cancel")]
     pub lost_server: Option<String>,
     /// Wait until the repairs have ended; fail if a volume still needs repair
     #[arg(long, conflicts_with_all = ["cancel", "dry_run"])]

@@ -4,7 +4,6 @@ use std::error::Error;
 
 use clap::{Arg, ArgAction, Command};
 
-use super::deprecated::current_id;
 use super::identity::{self, DEFAULT_AUDIENCE};
 use crate::tiers::check_bucket_setting;
 use hay_settings::tree::{Entry, Problem, Value};
@@ -139,7 +138,6 @@ impl Resolver<'_> {
             .iter()
             .find(|(long, _)| *long == normalized)
             .map_or(normalized.as_str(), |(_, id)| id);
-        let id = current_id(id);
         let flag = find_flag(self.role, id).ok_or_else(|| self.unknown(name, id))?;
         if let Some(first) = self.line_of(id) {
             return Err(format!("`{name}` is set twice, first on line {first}; remove one"));

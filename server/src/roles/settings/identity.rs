@@ -2,7 +2,7 @@
 
 use serde_json::Value as Json;
 
-use crate::roles::flags::inline_rule;
+use crate::roles::oidc::inline_rule;
 use hay_settings::tree::{Entry, Problem, Value};
 
 /// The chart's default for `oidc.audience`.

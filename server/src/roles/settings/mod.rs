@@ -2,7 +2,6 @@
 //! environment variables therefore override it, and values from all three sources use the same parser.
 
 mod defaults;
-mod deprecated;
 mod displaced;
 mod identity;
 
@@ -36,8 +35,8 @@ pub enum SettingsError {
     Displaced { variable: &'static str, chosen: PathBuf, store: PathBuf },
 }
 
-/// Returns `command` with the values from the `--config` file, and from deprecated flags and variables, as
-/// defaults of the selected subcommand. `arguments` is the process's command line.
+/// Returns `command` with the values from the `--config` file as defaults of the selected subcommand.
+/// `arguments` is the process's command line.
 ///
 /// # Errors
 /// See [`SettingsError`]. Other errors in the arguments are left for the caller's parsing to report.
@@ -66,10 +65,9 @@ pub fn with_settings(command: Command, arguments: &[OsString]) -> Result<Command
             Some(dir) => sub.mut_arg("dir", |argument| argument.default_value(dir.clone())),
             None => sub,
         };
-        let sub = defaults.into_iter().fold(sub, |sub, default| {
+        defaults.into_iter().fold(sub, |sub, default| {
             sub.mut_arg(default.id, |argument| argument.required(false).default_values(default.values))
-        });
-        deprecated::forward(sub, matches)
+        })
     }))
 }
 

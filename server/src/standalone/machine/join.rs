@@ -97,7 +97,7 @@ pub(super) async fn meet_peers(
     let has_state = settings.is_peer() && !directory.is_new();
     if has_state {
         directory.role_dir(disk, "master")?;
-        if !settings.args.begin_empty && settings.args.path_index_mode.embedded().is_some() {
+        if !settings.args.filer.begin_empty && settings.args.filer.path_index_mode.embedded().is_some() {
             directory.role_dir(disk, "filer")?;
         }
     }

@@ -48,11 +48,18 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
     let settings = Settings { args, listen_ip: locate::listen_ip(&address), address };
     settings.master().check()?;
     let tiers = settings.volume_server().resolved_tiers()?;
-    process::run("server", &args.traces, args.log_format, args.worker_threads(), tiers.disks(), async {
-        let stop = ShutdownSignals::listen(clock.clone()).context("cannot install signal handlers")?;
-        let env = Environment::load(&settings.process(), Role::Master, clock).await?;
-        stop.during_startup()?.run(Box::pin(serve(&settings, &tiers, &env, stop))).await
-    })
+    process::run(
+        "server",
+        &args.process.traces,
+        args.process.log_format,
+        args.worker_threads(),
+        tiers.disks(),
+        async {
+            let stop = ShutdownSignals::listen(clock.clone()).context("cannot install signal handlers")?;
+            let env = Environment::load(&args.process, &settings.key(), Role::Master, clock).await?;
+            stop.during_startup()?.run(Box::pin(serve(&settings, &tiers, &env, stop))).await
+        },
+    )
 }
 
 /// What the roles of a machine share.
@@ -83,11 +90,11 @@ async fn serve(
 
     // Try the ports first, so that a machine that cannot listen leaves its data untouched. Those that are not served
     // yet are closed again, so that callers fail over at once.
-    let http = reserve(args.http).map_err(|error| args.bind_error(&error))?;
-    let filer_args = settings.filer(args.https.client_settings(http.local_addr()?, &env.clock)?);
+    let http = reserve(args.gateway.http).map_err(|error| args.bind_error(&error))?;
+    let filer_args = settings.filer(args.gateway.https.client_settings(http.local_addr()?, &env.clock)?);
     filer_args.check(env)?;
-    drop(args.https.bind().await?);
-    drop(args.s3.listen().await?);
+    drop(args.gateway.https.bind().await?);
+    drop(args.gateway.s3.listen().await?);
     drop(volume_server::bind(&settings.volume_server(), env).await.context(PORTS_HINT)?);
     let mut master_port = None;
     if is_peer {
@@ -98,15 +105,15 @@ async fn serve(
     let process = upgrade::Process {
         env,
         role: Role::Master,
-        dir: &args.dir,
+        dir: &args.data.dir,
         masters: &filer_args.masters,
         master_port: master_port.as_ref(),
         database: if is_peer { filer_args.database()? } else { None },
-        operations: args.operations,
+        operations: args.process.operations,
     };
     Box::pin(process.wait_for_upgrade()).await?;
     let readiness = Readiness::new(is_peer);
-    if let Some(address) = args.operations {
+    if let Some(address) = args.process.operations {
         let (for_roles, for_traffic) = (readiness.clone(), readiness.clone());
         let ready = Arc::new(move || for_roles.check_roles());
         let traffic = Purpose::Traffic(Arc::new(move || for_traffic.check_traffic()));
@@ -119,7 +126,7 @@ async fn serve(
         );
     }
 
-    let directory = DataDirectory::open(env.disk.as_ref(), &args.dir)?;
+    let directory = DataDirectory::open(env.disk.as_ref(), &args.data.dir)?;
     join::check_cluster(env, &directory)?;
     join::check_listed(settings, &directory)?;
     crate::service_manager::report_started();
@@ -132,7 +139,7 @@ async fn serve(
     let starting = machine.start(master_port, &filer_args, tiers, http);
     let failure = starting.into_stream().filter_map(async |result| result.err().map(Err));
     let filers = settings.peers(PortOffset::Filer);
-    let gateway_env = env.with_role(&settings.process(), Role::Gateway)?;
+    let gateway_env = env.with_role(&args.process, Role::Gateway)?;
     let has_copy = args.offsite.offsite_url.is_some();
     let last_point = has_copy.then(|| last_point::wait(&filers, &gateway_env, Role::Gateway).boxed_local());
     supervise(stream::select(roles, failure), stop, last_point).await
