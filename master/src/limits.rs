@@ -152,10 +152,6 @@ pub const HEAT_VOLUME_BYTES_MIN: u64 = 32 << 20;
 pub const TIER_STEP_VOLUMES: usize = 8 * 1024;
 /// Interval between plans while a directory is nearly full or retired, or planned moves are waiting.
 pub const URGENT_PLAN_EVERY: Duration = Duration::from_millis(500);
-/// Time limit for asking the other masters whether they support moves.
-pub const VERSION_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// Delay after that check has failed. Asking an unresponsive master delays the planner's other work.
-pub const VERSION_CHECK_RETRY: Duration = Duration::from_secs(10);
 /// How long the leader remembers that a server finished a release or purge.
 pub const CLEANUP_RETENTION: Duration = Duration::from_secs(60);
 /// Maximum jobs in a listing.

@@ -6,7 +6,7 @@
 //! Format 2 appends the skipped volume ids to format 1, format 3 the mixed volumes, format 4 the moves,
 //! format 5 the maintenance state, format 6 the abandoned volumes, format 7 the hosts and stripes, format 8
 //! the minimum replica count, and format 9 the commit marks. A snapshot uses the oldest format that omits only empty
-//! fields, so that older masters can read it. The checksum does not cover the format, so a new format must not be
+//! fields, as every release has done. The checksum does not cover the format, so a new format must not be
 //! decodable as an older one.
 
 use std::io;

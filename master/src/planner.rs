@@ -12,11 +12,11 @@ use tokio::sync::watch;
 
 use crate::core::MasterCore;
 use crate::error::ChangeError;
-use crate::limits::{PLAN_PAUSE_MIN, PLAN_PAUSE_PER_OPEN_VOLUME, SURVEY_EVERY, VERSION_CHECK_RETRY};
+use crate::limits::{PLAN_PAUSE_MIN, PLAN_PAUSE_PER_OPEN_VOLUME, SURVEY_EVERY};
 use crate::operations::execute::{PlannerError, execute};
 use crate::operations::heal::HealSchedule;
 use crate::operations::mixed::ReconcileState;
-use crate::operations::moves::{CODING_VERSION, Schedule};
+use crate::operations::moves::Schedule;
 use crate::operations::replica_count::SurplusScan;
 use crate::operations::shards::ShardSchedule;
 use crate::plan::{Plan, catch_up, decide, host_changes};
@@ -50,10 +50,6 @@ struct TermState {
     moves: Schedule,
     surplus: SurplusScan,
     shards: ShardSchedule,
-    /// When to check again whether all masters support hosts.
-    next_host_check: Duration,
-    /// The same for reduced volumes.
-    next_reduced_check: Duration,
 }
 
 impl Job for Planner {
@@ -76,12 +72,12 @@ impl Job for Planner {
             self.last_planned = Some(self.core.clock.monotonic());
             return Ok(Next::Standby(HEARTBEAT_INTERVAL));
         }
-        let mut executed = execute_plans(&self.core, &mut self.term_state.next_host_check).await;
+        let mut executed = execute_plans(&self.core).await;
         let is_healing = self.core.heal(&mut self.term_state.heal).await;
         let has_more_shards = self.core.maintain_shards(&mut self.term_state.shards).await;
         self.core.remove_surplus(&mut self.term_state.surplus).await;
         if self.core.start_due_moves(&mut self.term_state.moves).await {
-            executed = executed.and(execute_plans(&self.core, &mut self.term_state.next_host_check).await);
+            executed = executed.and(execute_plans(&self.core).await);
         }
         let now = self.core.clock.monotonic();
         self.last_planned = Some(now);
@@ -164,7 +160,7 @@ impl Planner {
             self.core.configure().await?;
             self.term_state.is_configured = true;
         }
-        self.core.record_replicas_min(&mut self.term_state.next_reduced_check).await
+        self.core.record_replicas_min().await
     }
 
     /// Advances the survey, the periodic check of all volumes' health, if it is due. Once it is complete,
@@ -217,24 +213,20 @@ fn plan_pause(core: &MasterCore) -> Option<Duration> {
 }
 
 /// Plans and executes until there is nothing left to propose, a pause is due, or a command fails.
-async fn execute_plans(core: &MasterCore, next_host_check: &mut Duration) -> Result<(), PlannerError> {
+async fn execute_plans(core: &MasterCore) -> Result<(), PlannerError> {
     // Recheck on each iteration, because a proposal can outlast the term, and reports from an earlier term
     // are invalid.
     while core.is_leader() {
-        let (plan, version, is_first_host) = {
+        let (plan, version) = {
             let (state, live) = (core.shared.state.read(), core.live.lock());
             let view = core.view(&state, &live);
             // A server's host is recorded before any volume is placed on it.
-            let commands = if view.now < *next_host_check { Vec::new() } else { host_changes(&view) };
+            let commands = host_changes(&view);
             match commands.is_empty() {
-                true => (decide(&view), state.version, false),
-                false => (Plan { commands, ..Plan::default() }, 0, state.hosts.is_empty()),
+                true => (decide(&view), state.version),
+                false => (Plan { commands, ..Plan::default() }, 0),
             }
         };
-        if is_first_host && core.check_version(CODING_VERSION).await.is_err() {
-            *next_host_check = core.clock.monotonic() + VERSION_CHECK_RETRY;
-            continue;
-        }
         let is_last = plan.commands.is_empty();
         core.live.lock().mark_confirmed(version);
         execute(core, plan).await?;

@@ -11,7 +11,6 @@ use crate::core::MasterCore;
 use crate::error::StartError;
 use crate::limits::RECOVERY_COPY_RESERVE_BYTES;
 use crate::machine::Machine;
-use crate::operations::moves::STATE_VERSION;
 use crate::planner::Planner;
 use crate::standalone_id::load_or_create;
 
@@ -95,7 +94,6 @@ fn with_master_settings(config: &MasterConfig, group: GroupConfig) -> GroupConfi
         election_max,
         integrity: config.integrity,
         free_space_reserve_bytes: RECOVERY_COPY_RESERVE_BYTES,
-        state_version: STATE_VERSION,
         ..group
     }
 }

@@ -496,8 +496,7 @@ async fn server_below_reserve_is_excluded_with_reason() {
     let mut server = Server::connect(&harness, 1, Vec::new()).await;
     server.execute_commands(4).await;
     harness.poll_until(|core| core.ready().ok()).await;
-    assert_eq!(harness.core.status().nodes[0].reserve_bytes, GIB, "an older server gets the default reserve");
-    let message = v1::HeartbeatReport { free_space_reserve_bytes: Some(150 * GIB), ..server.message(false) };
+    let message = v1::HeartbeatReport { free_space_reserve_bytes: 150 * GIB, ..server.message(false) };
     server.reports.send(Ok(message)).await.unwrap();
     let reason = harness.poll_until(|core| core.status().nodes[0].no_new_volumes.clone()).await;
     assert!(reason.contains("near the reserve"), "{reason}");

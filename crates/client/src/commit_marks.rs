@@ -3,7 +3,7 @@
 use hay_common::error::Failure;
 use hay_proto::rpc::DynMaster;
 use hay_proto::v1;
-use tonic::{Code, Request};
+use tonic::Request;
 
 use crate::grpc::into_reply;
 
@@ -32,13 +32,11 @@ impl CommitMarkClient {
         Self(masters)
     }
 
-    /// Stores `own` and returns the marks of all filers. Masters of an older release keep none.
+    /// Stores `own` and returns the marks of all filers.
     pub async fn exchange(&self, own: Vec<CommitMark>) -> Result<Vec<CommitMark>, Failure> {
         let request = v1::CommitMarks { marks: own.into_iter().map(encode).collect() };
-        match self.0.exchange_commit_marks(Request::new(request)).await {
-            Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
-            result => Ok(into_reply(result)?.marks.into_iter().map(decode).collect()),
-        }
+        let reply = into_reply(self.0.exchange_commit_marks(Request::new(request)).await)?;
+        Ok(reply.marks.into_iter().map(decode).collect())
     }
 }
 

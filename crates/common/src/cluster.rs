@@ -168,6 +168,6 @@ pub struct MemberScrub {
     pub damage: Option<String>,
     /// Why the scrub could not be completed.
     pub error: Option<String>,
-    /// Set if the server runs a release that cannot scrub.
+    /// Why the server was not scrubbed.
     pub skipped: Option<String>,
 }

@@ -42,8 +42,6 @@ struct Inner {
     bytes_max: HashMap<(String, String), usize>,
     /// Addresses that receive responses but no calls.
     unreachable: HashSet<String>,
-    /// Addresses whose members lack the calls that newer releases added.
-    older_release: HashSet<String>,
     calls_from: HashMap<String, u64>,
     faults: NetworkFaults,
     round_trip: Duration,
@@ -95,11 +93,6 @@ impl MemoryNetwork {
         inner.cut.clear();
         inner.bytes_max.clear();
         inner.unreachable.clear();
-    }
-
-    /// Makes the member at `address` reject the calls that older releases do not have.
-    pub fn run_older_release(&self, address: &str) {
-        self.inner.lock().older_release.insert(address.to_owned());
     }
 
     /// Number of calls that the member at `address` has started, without probes.
@@ -178,14 +171,6 @@ impl Transport for MemoryTransport {
                 std::future::pending::<()>().await;
             }
             let group = network.group_at(&to)?;
-            let is_new_call = is_probe
-                || matches!(
-                    kind,
-                    CallKind::PreVote | CallKind::TakeOver | CallKind::Rejoin | CallKind::Scrub
-                );
-            if is_new_call && network.inner.lock().older_release.contains(&to) {
-                return Err(TransportError::Unsupported);
-            }
             // A delivered message is processed even if the sender stops waiting.
             if network.occurs_per_mille(network.inner.lock().faults.duplicated_per_mille) {
                 let (group, envelope, network) = (group.clone(), envelope.clone(), network.clone());

@@ -113,9 +113,6 @@ pub enum TransportError {
     /// The request arrived and was rejected.
     #[error("{0}")]
     Refused(Failure),
-    /// The receiver runs a release that does not have this call.
-    #[error("the member does not support this call; upgrade it")]
-    Unsupported,
 }
 
 impl From<Failure> for TransportError {

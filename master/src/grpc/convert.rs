@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hay_common::ids::{ClusterId, Epoch, Incarnation, NodeId, VolumeId};
-use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, HEARTBEAT_VOLUMES_MAX, NODE_TEXT_BYTES_MAX};
+use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, NODE_TEXT_BYTES_MAX};
 use hay_common::tiers::{StripeId, VolumeTiering};
 use hay_proto::convert::{ConvertError, WireId, optional, size_class, volume_state};
 use hay_proto::v1::{self, heartbeat_command};
@@ -42,7 +42,7 @@ pub(super) fn decode_report(report: v1::HeartbeatReport) -> Result<(ClusterId, R
             removed: report.removed_shards.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         },
         free_bytes: report.free_bytes,
-        reserve_bytes: report.free_space_reserve_bytes.unwrap_or(FREE_SPACE_RESERVE_BYTES),
+        reserve_bytes: report.free_space_reserve_bytes,
         total_bytes: report.total_bytes,
         digest: report.digest,
         sequence: report.sequence,
@@ -55,8 +55,6 @@ pub(super) fn decode_report(report: v1::HeartbeatReport) -> Result<(ClusterId, R
 }
 
 fn decode_volume(report: v1::VolumeReport) -> Result<VolumeReport, ConvertError> {
-    // Older servers report corrupt ranges only in this text.
-    let opened_corrupt = report.corrupt.unwrap_or_else(|| report.read_only_reason.contains("damaged places"));
     Ok(VolumeReport {
         id: VolumeId(report.id),
         epoch: Epoch(report.epoch),
@@ -72,8 +70,7 @@ fn decode_volume(report: v1::VolumeReport) -> Result<VolumeReport, ConvertError>
         backfill_failures: report.fill_failures,
         failed_replica: optional("volume_report.failed_replica", &report.failed_replica)?,
         incarnation: Incarnation::from_slice(&report.incarnation),
-        opened_corrupt,
-        can_accept_loss: report.corrupt.is_some(),
+        opened_corrupt: report.corrupt,
         damaged: report.damaged,
         first_damaged: report.first_damaged,
         scrubbed_ms: report.scrubbed_ms,
@@ -285,25 +282,4 @@ pub(super) fn decode_mark(mark: v1::CommitMark) -> crate::state::CommitMark {
 pub(super) fn encode_mark(mark: crate::state::CommitMark) -> v1::CommitMark {
     let crate::state::CommitMark { generation, filer, slot, number, at_ms } = mark;
     v1::CommitMark { generation, filer, slot, number, at_ms }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn corruption_is_read_from_the_text_only_for_older_servers() {
-        let old_text = "2 damaged places below its synced length";
-        for (corrupt, text, expected) in [
-            (None, old_text, true),
-            (None, "a sync failed", false),
-            (Some(true), "a sync failed", true),
-            (Some(false), old_text, false),
-        ] {
-            let (class, state) = (v1::SizeClass::Small.into(), v1::VolumeState::Sealed.into());
-            let read_only_reason = text.to_owned();
-            let report = v1::VolumeReport { class, state, corrupt, read_only_reason, ..Default::default() };
-            assert_eq!(decode_volume(report).unwrap().opened_corrupt, expected, "{corrupt:?}, {text}");
-        }
-    }
 }

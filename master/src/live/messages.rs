@@ -44,8 +44,6 @@ pub struct VolumeReport {
     pub incarnation: Option<Incarnation>,
     /// Whether the file had corrupt ranges when it was opened, which `damaged` does not count.
     pub opened_corrupt: bool,
-    /// Whether the server obeys `accept_loss` in a backfill command. Older ones do not.
-    pub can_accept_loss: bool,
     /// Number of corrupt needles, excluding deleted ones.
     pub damaged: u32,
     /// File offset of the first corrupt needle.

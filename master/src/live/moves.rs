@@ -18,8 +18,6 @@ use crate::state::TierLabel;
 pub struct MoveHistory {
     /// Directories whose usage exceeded `pressure_percent` and has not yet fallen to `relief_percent`.
     pub pressured: BTreeSet<NodeId>,
-    /// Why no move can start, if some master does not support moves.
-    pub version_problem: Option<String>,
     /// Why the last full plan left an idle volume replicated.
     pub coding_blocker: Option<String>,
     /// The tiers in which balancing has started and not finished.

@@ -288,7 +288,6 @@ mod tests {
             failed_replica: None,
             incarnation: None,
             opened_corrupt: false,
-            can_accept_loss: true,
             damaged: 0,
             first_damaged: 0,
             scrubbed_ms: 0,

@@ -47,7 +47,6 @@ impl MasterCore {
         if balance.active || is_even {
             return Ok(balance);
         }
-        self.check_maintenance_support().await?;
         if !dry_run {
             self.live.lock().moves.reset_balancing();
             self.change(&Command::SetBalancing(true)).await?;

@@ -4,12 +4,11 @@ use hay_common::error::{ErrorCode, Failure};
 
 use crate::core::MasterCore;
 use crate::limits::COMMIT_MARKS_MAX;
-use crate::operations::moves::{COMMIT_MARKS_VERSION, MoveError};
+use crate::operations::moves::MoveError;
 use crate::state::{Command, CommitMark, merge_marks};
 
 impl MasterCore {
-    /// Records `marks`, if all masters support that, and returns the marks of all filers. Marks that are already
-    /// recorded cause no log entry.
+    /// Records `marks`, and returns the marks of all filers. Marks that are already recorded cause no log entry.
     pub(crate) async fn exchange_commit_marks(
         &self,
         marks: Vec<CommitMark>,
@@ -22,7 +21,7 @@ impl MasterCore {
         self.group.read_barrier().await?;
         let kept = self.shared.state.read().commit_marks.clone();
         let merged = merge_marks(&kept, &marks);
-        if merged == kept || (kept.is_empty() && self.check_version(COMMIT_MARKS_VERSION).await.is_err()) {
+        if merged == kept {
             return Ok(kept);
         }
         self.change(&Command::RecordCommitMarks(marks)).await.map_err(MoveError::from)?;

@@ -80,9 +80,6 @@ impl MasterCore {
     /// See [`MaintenanceError`].
     pub async fn drain(&self, server: &str, cancel: bool, dry_run: bool) -> Result<Drain, MaintenanceError> {
         let nodes = self.with_view(|view| plan_request(view, server, cancel))??;
-        if dry_run && !nodes.is_empty() {
-            self.check_maintenance_support().await?;
-        }
         for node in nodes.into_iter().filter(|_| !dry_run) {
             self.change_maintenance(&Command::SetDraining { node, draining: !cancel }).await?;
             match cancel {

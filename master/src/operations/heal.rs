@@ -163,10 +163,6 @@ impl MasterCore {
         if scan.commands.is_empty() {
             return cursor.is_some();
         }
-        if let Err(error) = self.check_maintenance_support().await {
-            tracing::debug!(%error, "stale replica files are kept");
-            return false;
-        }
         let mut has_released = false;
         for chunk in scan.commands.chunks(PROPOSAL_COMMANDS_MAX) {
             let outcomes = join_all(chunk.iter().map(|command| self.change(command))).await;

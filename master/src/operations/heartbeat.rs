@@ -149,7 +149,7 @@ impl Session {
 
     async fn register(&self, node: NodeId, info: &Node) -> Result<(), HeartbeatError> {
         let known = self.core.shared.state.read().nodes.get(&node).cloned();
-        // The planner records the host, once all masters support that.
+        // The planner records the host.
         if known.is_some_and(|known| Node { host: info.host.clone(), ..known } == *info) {
             return Ok(());
         }

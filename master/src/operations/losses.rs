@@ -7,7 +7,6 @@ use hay_common::model::VolumeState;
 use crate::core::MasterCore;
 use crate::error::{ChangeError, MapError};
 use crate::limits::FAULT_PAGE_VOLUMES_MAX;
-use crate::operations::moves::LOSSES_VERSION;
 use crate::plan::{FaultPage, Unabandonable, fault_page, plan_abandonment};
 use crate::state::{Command, Rejection, State};
 
@@ -18,8 +17,6 @@ pub enum AbandonError {
     NotLeader,
     #[error("volume {0} cannot be abandoned: {1}")]
     Refused(VolumeId, Unabandonable),
-    #[error("abandoning a volume needs all masters to be running a release that supports it: {0}")]
-    Unsupported(String),
     #[error(
         "volume {0} cannot be abandoned until it is sealed, which its servers have not confirmed; try again, and \
          see `hay volume show {0}`"
@@ -37,10 +34,9 @@ impl From<AbandonError> for Failure {
             AbandonError::NotLeader => ErrorCode::NotLeader,
             AbandonError::Change(_) => ErrorCode::Unavailable,
             // Not `Unavailable`, because trying another master would not help.
-            AbandonError::Refused(..)
-            | AbandonError::Unsupported(_)
-            | AbandonError::NotSealed(_)
-            | AbandonError::Changed(_) => ErrorCode::PreconditionFailed,
+            AbandonError::Refused(..) | AbandonError::NotSealed(_) | AbandonError::Changed(_) => {
+                ErrorCode::PreconditionFailed
+            }
         };
         Self::new(code, error.to_string())
     }
@@ -83,10 +79,6 @@ impl MasterCore {
         };
         if plan()?.is_none() {
             return Ok(false);
-        }
-        // An older master would stop at the first such command in the log.
-        if self.shared.state.read().losses.abandoned.is_empty() {
-            self.check_version(LOSSES_VERSION).await.map_err(AbandonError::Unsupported)?;
         }
         if let Some(first @ (Command::Seal { .. } | Command::Shard { .. })) = plan()?.filter(|_| !dry_run) {
             match self.change(&first).await {

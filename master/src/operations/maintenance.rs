@@ -8,7 +8,7 @@ use hay_common::limits::{MAINTENANCE_WINDOW_MAX, REPLICAS_MAX};
 use hay_common::maintenance::MaintenanceWindow;
 
 use crate::core::MasterCore;
-use crate::operations::moves::{MAINTENANCE_VERSION, MoveError};
+use crate::operations::moves::MoveError;
 use crate::plan::{Shortfall, View};
 use crate::state::Command;
 
@@ -72,18 +72,8 @@ pub(crate) fn window(view: &View<'_>) -> MaintenanceWindow {
 }
 
 impl MasterCore {
-    /// Checks that all masters support maintenance commands. An older master would stop at the first one in
-    /// the log.
-    pub(crate) async fn check_maintenance_support(&self) -> Result<(), MoveError> {
-        if self.shared.state.read().maintenance.in_use {
-            return Ok(());
-        }
-        self.check_version(MAINTENANCE_VERSION).await.map_err(MoveError::MaintenanceUnsupported)
-    }
-
-    /// Commits a maintenance command, if all masters support it, and wakes the planner.
+    /// Commits a maintenance command, and wakes the planner.
     pub(crate) async fn change_maintenance(&self, command: &Command) -> Result<(), MoveError> {
-        self.check_maintenance_support().await?;
         self.change(command).await?;
         self.notify();
         Ok(())

@@ -12,7 +12,7 @@ use crate::error::{ChangeError, RepairError};
 use crate::format::comma_list;
 use crate::limits::{REPLICA_CATCH_UP_AFTER, SURVEY_STEP_VOLUMES};
 use crate::plan::{
-    Cancelled, Irreparable, MemberDigests, MixedScan, Repair, catch_up, plan_member_loss, repair, scan_mixed,
+    Cancelled, MemberDigests, MixedScan, Repair, catch_up, plan_member_loss, repair, scan_mixed,
 };
 use crate::state::{Command, Rejection};
 
@@ -110,10 +110,6 @@ impl MasterCore {
             return Ok(Repair { cancel: vec![cancelled], ..Repair::default() });
         }
         let Cancelled { target, reason, .. } = &cancelled;
-        if matches!(command, Command::RemoveSurplus { .. }) && self.check_maintenance_support().await.is_err()
-        {
-            return Err(RepairError::Irreparable(id, Irreparable::Unsupported));
-        }
         self.change(&command).await?;
         tracing::warn!(volume = %id, %target, reason, "lost replica abandoned");
         let mut plan = match self.repair(id, repair, false).await {

@@ -12,32 +12,12 @@ use metrics::counter;
 
 use crate::core::MasterCore;
 use crate::error::ChangeError;
-use crate::limits::{
-    JOBS_LISTED_MAX, MOVES_MAX, MOVES_PER_SERVER, URGENT_PLAN_EVERY, VERSION_CHECK_RETRY,
-    VERSION_CHECK_TIMEOUT,
-};
+use crate::limits::{JOBS_LISTED_MAX, MOVES_MAX, MOVES_PER_SERVER, URGENT_PLAN_EVERY};
 use crate::plan::{
     DrainCursors, MoveRejection, Scope, View, continue_drain, describe_job, jobs, plan_drain, plan_tiers,
     planned_job, pressured, resolve_goal, tier_status,
 };
 use crate::state::{Command, Goal, MoveStep, Rejection};
-
-/// The version that this master announces to the others.
-pub(crate) const STATE_VERSION: u8 = COMMIT_MARKS_VERSION;
-/// The first version that keeps the filers' commit marks.
-pub(crate) const COMMIT_MARKS_VERSION: u8 = 8;
-/// The first version that supports reduced volumes.
-pub(crate) const REDUCED_VERSION: u8 = 7;
-/// The first version that can return a dropped volume to the map.
-pub(crate) const REVIVAL_VERSION: u8 = 6;
-/// The first version that supports hosts and erasure coding.
-pub(crate) const CODING_VERSION: u8 = 5;
-/// The first version that supports giving up volumes and lost members.
-pub(crate) const LOSSES_VERSION: u8 = 4;
-/// The first version that supports maintenance commands.
-pub(crate) const MAINTENANCE_VERSION: u8 = 3;
-/// The first version that supports moves.
-const MOVES_VERSION: u8 = 2;
 
 /// Why a request about moves failed.
 #[derive(Debug, thiserror::Error)]
@@ -50,10 +30,6 @@ pub enum MoveError {
     UnknownJob(u64),
     #[error("job {0} is committed and is only deleting old data, which cannot be stopped")]
     Committed(u64),
-    #[error("moves need all masters to be running a release that supports them: {0}")]
-    Unsupported(String),
-    #[error("maintenance needs all masters to be running a release that supports it: {0}")]
-    MaintenanceUnsupported(String),
     #[error("the change could not be recorded: {0}; try again")]
     Change(#[from] ChangeError),
 }
@@ -68,8 +44,6 @@ impl From<MoveError> for Failure {
             MoveError::Refused(_, MoveRejection::UnknownTarget(_)) => ErrorCode::InvalidArgument,
             MoveError::Refused(..)
             | MoveError::Committed(_)
-            | MoveError::Unsupported(_)
-            | MoveError::MaintenanceUnsupported(_)
             | MoveError::Change(ChangeError::Refused(Rejection::Limit)) => ErrorCode::PreconditionFailed,
             MoveError::Change(_) => ErrorCode::Unavailable,
         };
@@ -87,8 +61,6 @@ pub(crate) struct Schedule {
     next_volume: Option<VolumeId>,
     /// If the last full plan left volumes waiting, the number of jobs after it.
     backlog: Option<usize>,
-    /// When the masters last turned out not to support drain and balance moves.
-    last_unsupported: Option<Duration>,
     drain_cursors: DrainCursors,
 }
 
@@ -103,11 +75,7 @@ impl MasterCore {
                 Ok((goal, job))
             })?
             .map_err(|refusal| MoveError::Refused(id, refusal))?;
-        if planned.id.is_some() {
-            return Ok(planned);
-        }
-        self.check_support().await?;
-        if dry_run {
+        if planned.id.is_some() || dry_run {
             return Ok(planned);
         }
         self.live.lock().moves.clear(id);
@@ -123,27 +91,6 @@ impl MasterCore {
         self.change(&Command::Move { volume, step: MoveStep::Begin(goal) }).await?;
         tracing::info!(%volume, to, reason, "move started");
         Ok(())
-    }
-
-    /// Checks that all masters support moves. An older master would stop at the first move command in the
-    /// log.
-    async fn check_support(&self) -> Result<(), MoveError> {
-        if self.shared.state.read().moves.in_use {
-            return Ok(());
-        }
-        let checked = self.check_version(MOVES_VERSION).await.map_err(MoveError::Unsupported);
-        self.live.lock().moves.version_problem = checked.as_ref().err().map(ToString::to_string);
-        checked
-    }
-
-    /// Checks that all masters announce at least the version `required`.
-    pub(crate) async fn check_version(&self, required: u8) -> Result<(), String> {
-        match tokio::time::timeout(VERSION_CHECK_TIMEOUT, self.group.min_state_version()).await {
-            Ok(Ok(version)) if version >= required => Ok(()),
-            Ok(Ok(_)) => Err("one is older; upgrade it".to_owned()),
-            Ok(Err(reason)) => Err(reason),
-            Err(_) => Err("one does not respond; see `hay cluster members`".to_owned()),
-        }
     }
 
     /// Lists the moves in progress or, with `planned`, those that are due to start.
@@ -218,17 +165,11 @@ impl MasterCore {
             let free = MOVES_MAX.saturating_sub(view.state.moves.jobs.len());
             continue_drain(view, MOVES_PER_SERVER.min(free), &mut schedule.drain_cursors)
         });
-        let mut has_started = self.begin_maintenance_moves(drains.unwrap_or_default(), schedule).await;
+        let mut has_started = self.begin_moves(drains.unwrap_or_default()).await;
         let tier_moves = self.due_tier_moves(schedule, now);
-        if !tier_moves.is_empty() {
-            if self.check_support().await.is_ok() {
-                has_started |= self.begin_moves(tier_moves).await;
-            } else {
-                (schedule.last_plan, schedule.backlog) = (Some(now + VERSION_CHECK_RETRY), None);
-            }
-        }
+        has_started |= self.begin_moves(tier_moves).await;
         let balance_moves = self.due_balance_moves().await;
-        self.begin_maintenance_moves(balance_moves, schedule).await || has_started
+        self.begin_moves(balance_moves).await || has_started
     }
 
     fn due_tier_moves(&self, schedule: &mut Schedule, now: Duration) -> Vec<(VolumeId, Goal)> {
@@ -255,27 +196,16 @@ impl MasterCore {
         plan.moves
     }
 
-    /// Starts drain, placement or balance moves, if all masters support them.
-    async fn begin_maintenance_moves(&self, moves: Vec<(VolumeId, Goal)>, schedule: &mut Schedule) -> bool {
-        let now = self.clock.monotonic();
-        if moves.is_empty() || !has_passed(schedule.last_unsupported, VERSION_CHECK_RETRY, now) {
-            return false;
-        }
-        if self.check_maintenance_support().await.is_err() {
-            schedule.last_unsupported = Some(now);
-            return false;
-        }
-        self.begin_moves(moves).await
-    }
-
+    /// Returns whether there were any moves to start.
     async fn begin_moves(&self, moves: Vec<(VolumeId, Goal)>) -> bool {
+        let has_moves = !moves.is_empty();
         for (volume, goal) in moves {
             if let Err(error) = self.begin_move(volume, goal).await {
                 tracing::warn!(%volume, %error, "move not started");
                 break;
             }
         }
-        true
+        has_moves
     }
 
     /// Logs and counts a step that the leader has recorded.

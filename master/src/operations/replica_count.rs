@@ -9,10 +9,9 @@ use hay_common::maintenance::ReplicaChange;
 
 use crate::core::MasterCore;
 use crate::error::ChangeError;
-use crate::limits::{SET_REPLICAS_BATCH_VOLUMES, URGENT_PLAN_EVERY, VERSION_CHECK_RETRY};
+use crate::limits::{SET_REPLICAS_BATCH_VOLUMES, URGENT_PLAN_EVERY};
 use crate::live::ServerCommand;
 use crate::operations::maintenance::{MaintenanceError, check_reported, volume_count};
-use crate::operations::moves::LOSSES_VERSION;
 use crate::plan::{CountChange, SurplusPlan, View, differing_volumes, plan_count, plan_surplus};
 use crate::state::{Command, Configuration};
 
@@ -62,7 +61,6 @@ impl MasterCore {
         }
         let CountChange { mut to_set, pending, copy_bytes, freed_bytes } =
             self.with_view(|view| plan_request(view, volumes.as_deref(), replicas))??;
-        self.check_maintenance_support().await?;
         if !dry_run {
             if volumes.is_none() {
                 self.change_maintenance(&Command::SetDefaultReplicas(replicas)).await?;
@@ -85,33 +83,13 @@ impl MasterCore {
             return;
         }
         scan.not_before = now + URGENT_PLAN_EVERY;
-        // Check first, so that the plan is fresh when it is proposed.
-        if self.check_maintenance_support().await.is_err() {
-            scan.not_before = now + VERSION_CHECK_RETRY;
-            return;
-        }
         let Ok(plan) = self.with_view(|view| plan_surplus(view, scan.after)) else { return };
         let SurplusPlan { commands, scrubs, next } = plan;
         scan.after = next;
         for (node, volume) in scrubs {
             self.live.lock().send(node, ServerCommand::Scrub { volume }, now);
         }
-        let (lost, others): (Vec<_>, Vec<_>) =
-            commands.into_iter().partition(|command| matches!(command, Command::RemoveLostSurplus { .. }));
-        self.commit_removals(&others).await;
-        // These delete nothing, so they are still safe after the delay of the check.
-        if !lost.is_empty() {
-            match self.check_version(LOSSES_VERSION).await {
-                Ok(()) => self.commit_removals(&lost).await,
-                Err(reason) => {
-                    tracing::debug!(
-                        reason,
-                        "lost surplus members are kept until all masters support their removal"
-                    );
-                    scan.not_before = now + VERSION_CHECK_RETRY;
-                }
-            }
-        }
+        self.commit_removals(&commands).await;
     }
 
     async fn commit_removals(&self, commands: &[Command]) {

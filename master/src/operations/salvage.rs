@@ -4,7 +4,6 @@ use hay_common::ids::{Epoch, NodeId, VolumeId};
 
 use crate::core::MasterCore;
 use crate::limits::VOLUME_EPOCHS_SKIPPED;
-use crate::operations::moves::REVIVAL_VERSION;
 use crate::plan::{SalvageStep, plan_salvages};
 use crate::state::Command;
 
@@ -38,9 +37,6 @@ impl MasterCore {
                 self.start_salvage_copy(volume, member, epoch, &command).await?;
             }
             SalvageStep::Revive { member, size, epoch } => {
-                self.check_version(REVIVAL_VERSION)
-                    .await
-                    .map_err(|reason| format!("it needs all masters, but {reason}"))?;
                 let command = Command::Revive { volume, size, epoch, node: member };
                 let revived = Epoch(epoch.0.saturating_add(VOLUME_EPOCHS_SKIPPED));
                 self.start_salvage_copy(volume, member, revived, &command).await?;

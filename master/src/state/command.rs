@@ -208,10 +208,10 @@ pub enum Command {
         /// The lost member.
         node: NodeId,
     },
-    /// A step of a move. The first one is proposed only when all masters support it.
+    /// A step of a move.
     Move { volume: VolumeId, step: MoveStep },
     /// Starts or cancels the drain of a server. This and the variants up to `ReleaseStale` are *maintenance
-    /// commands*. The first one is proposed only when all masters support it.
+    /// commands*.
     SetDraining { node: NodeId, draining: bool },
     /// Sets the end of the maintenance window, in Unix milliseconds, or ends it.
     SetWindow { end_ms: Option<u64> },
@@ -226,8 +226,7 @@ pub enum Command {
     RemoveSurplus { volume: VolumeId, epoch: Epoch, node: NodeId },
     /// Schedules the release of a file that a non-member holds. Raises the epoch.
     ReleaseStale { volume: VolumeId, epoch: Epoch, node: NodeId },
-    /// Drops a volume whose replicas are all lost, and deletes none of its files or objects. This and the later
-    /// variants are proposed only when all masters support them.
+    /// Drops a volume whose replicas are all lost, and deletes none of its files or objects.
     DropLost { volume: VolumeId, epoch: Epoch },
     /// Reduces a sealed volume to the members in `survivors`, and gives up the needles that none of them can read.
     AcceptLoss { volume: VolumeId, epoch: Epoch, survivors: Vec<NodeId> },

@@ -14,7 +14,7 @@ use crate::state::TierLabel;
 /// The maintenance that operators have requested. It is encoded by position, so fields must keep their order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Maintenance {
-    /// Set by the first maintenance command, which is proposed only once all masters support it.
+    /// Set by the first maintenance command.
     pub in_use: bool,
     /// The servers that an operator is emptying, or has emptied.
     pub draining: BTreeSet<NodeId>,

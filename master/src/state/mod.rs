@@ -71,12 +71,12 @@ pub struct State {
     pub moves: Moves,
     pub maintenance: Maintenance,
     pub losses: Losses,
-    /// The host of each server that has reported one. The first is recorded once all masters support this.
+    /// The host of each server that has reported one.
     pub hosts: BTreeMap<NodeId, String>,
     pub coding: Coding,
-    /// The leader's `--replicas-min`. It is first recorded once all masters support this.
+    /// The leader's `--replicas-min`.
     pub replicas_min: Option<u8>,
-    /// The latest commits of filers on PostgreSQL. The first is recorded once all masters support this.
+    /// The latest commits of filers on PostgreSQL.
     pub commit_marks: Vec<CommitMark>,
     /// Indexes derived from the other fields.
     #[serde(skip)]

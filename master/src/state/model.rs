@@ -149,7 +149,7 @@ impl Default for Configuration {
 /// All moves in progress, and the old data that moves have yet to delete.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moves {
-    /// Set by the first move, which starts only once all masters support moves.
+    /// Set by the first move.
     pub in_use: bool,
     pub jobs: BTreeMap<VolumeId, Move>,
     /// Former members that must delete their replica.

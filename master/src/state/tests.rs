@@ -226,7 +226,7 @@ fn golden_bytes_of_commands() {
     assert_eq!(backfill.encode().unwrap().as_ref(), expected);
     let forget = Command::Forget { node: target };
     assert_eq!(forget.encode().unwrap().as_ref(), [&[1, 14, 16][..], &[9; 16]].concat());
-    // Commands that older masters do not know have a later format.
+    // Commands that later releases added have a later format.
     let skip_ids = Command::SkipIds { upto: VolumeId(7) };
     assert_eq!(skip_ids.encode().unwrap().as_ref(), [2, 15, 7]);
     let adopt = Command::Adopt {
@@ -373,7 +373,7 @@ fn newer_snapshot_is_not_reported_as_corrupt() {
     assert!(message.contains("upgrade this server"), "{message}");
 }
 
-/// Older masters can read any snapshot that uses no newer feature, because its header shows the older format.
+/// A snapshot that uses no newer feature keeps the older format, and thus the bytes that earlier releases wrote.
 #[test]
 fn snapshot_uses_oldest_sufficient_format() {
     let dir = tempfile::tempdir().unwrap();

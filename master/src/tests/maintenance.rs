@@ -32,7 +32,7 @@ async fn window_survives_a_restart_and_ends_by_itself() {
     let too_long = MAINTENANCE_WINDOW_MAX + Duration::from_secs(1);
     assert_eq!(code(harness.core.set_window(Some(too_long)).await), ErrorCode::InvalidArgument);
     assert_eq!(harness.core.set_window(None).await.unwrap().remaining_ms, None);
-    assert!(!harness.core.state().read().maintenance.in_use, "a downgrade is still possible");
+    assert!(!harness.core.state().read().maintenance.in_use, "nothing was recorded");
     let minute = Duration::from_secs(60);
     assert_eq!(harness.core.set_window(Some(2 * minute)).await.unwrap().remaining_ms, Some(120_000));
     harness.core.shutdown().await;

@@ -49,10 +49,7 @@ pub fn to_failure(status: &Status) -> Failure {
         None => nearest(status.code()),
     };
     if status.code() == Code::Unimplemented && status.message().is_empty() {
-        return Failure::new(
-            code,
-            "the server runs an older version that does not support this call; upgrade it",
-        );
+        return Failure::new(code, "the server does not support this call; check its role, or upgrade it");
     }
     Failure::new(code, status.message())
 }

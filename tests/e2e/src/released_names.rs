@@ -1,9 +1,7 @@
-//! Every metric, gRPC call and field of `--json` output of a release still exists.
+//! Every metric, public gRPC call and field of `--json` output of a release still exists.
 //!
 //! The tests of `hay-cli` check the other public names: commands, flags, routes and the fields of the HTTP
 //! API.
-
-mod wire_format;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -76,11 +74,9 @@ fn proto_names(path: &Path, names: &mut BTreeSet<String>) {
 fn released_names_of_grpc_exist() {
     let mut names = BTreeSet::new();
     proto_names(&root().join("proto/proto"), &mut names);
-    for released in released_lists("grpc.txt", &names) {
-        assert_names_exist(released.lines().filter(|line| !wire_format::is_internal(line)), &names);
-        let changed = Vec::from_iter(wire_format::changed(&released, &names));
-        assert!(changed.is_empty(), "released binaries rely on these declarations:\n{}", changed.join("\n"));
-    }
+    // The protocol between servers may change with the protocol number.
+    names.retain(|name| !name.starts_with("haystore.v1."));
+    assert_released_names_exist("grpc.txt", &names);
 }
 
 /// Commands that are run in this order against one server. `TMP` is a scratch directory.

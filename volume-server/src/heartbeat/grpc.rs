@@ -107,7 +107,7 @@ fn to_wire(report: Report) -> v1::HeartbeatReport {
         digest: report.digest,
         sequence: report.sequence,
         instance: Bytes::copy_from_slice(&report.instance.to_be_bytes()),
-        free_space_reserve_bytes: Some(report.reserve_bytes),
+        free_space_reserve_bytes: report.reserve_bytes,
         tiering: Some(report.tiering.into()),
         finished_cleanups: report.cleaned.into_iter().map(Into::into).collect(),
     }
@@ -130,7 +130,7 @@ pub(crate) fn volume_report(info: VolumeInfo) -> v1::VolumeReport {
         incomplete: info.incomplete,
         fill_problem: info.fill_problem.unwrap_or_default(),
         fill_failures: info.fill_failures,
-        corrupt: Some(info.opened_corrupt),
+        corrupt: info.opened_corrupt,
         damaged: info.damaged_needles,
         first_damaged: info.first_damaged.unwrap_or(0),
         scrubbed_ms: info.scrubbed_ms,

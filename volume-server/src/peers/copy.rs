@@ -84,7 +84,7 @@ pub(crate) async fn is_incomplete(source: &DynVolume, volume: VolumeId) -> Resul
     Ok(reply.map_err(|status| to_failure(&status))?.into_inner().incomplete)
 }
 
-/// The reads and writes by clients since the source's start. An older server reports 0.
+/// The reads and writes by clients since the source's start.
 pub(crate) async fn client_requests(source: &DynVolume) -> Option<u64> {
     let request = Request::new(v1::VolumeStatusRequest { probe: Some(Bytes::new()) });
     Some(source.volume_status(request).await.ok()?.into_inner().client_requests)

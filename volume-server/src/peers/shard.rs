@@ -64,8 +64,9 @@ impl RemoteShard<'_> {
         let length = (range.end - range.start) as u32;
         let read = self.request(range.start, Operation::ReadUncached(length));
         let reply = self.call(v1::ShardRequest { checksum_only: true, ..read }, length as usize).await?;
-        // An older server returns the data.
-        Ok(reply.crc32.unwrap_or_else(|| crc32fast::hash(&reply.data)))
+        let missing =
+            || Failure::new(ErrorCode::Unavailable, format!("{} returned no checksum", self.address));
+        reply.crc32.ok_or_else(missing)
     }
 
     pub async fn header(&self) -> Result<ShardHeader, Failure> {

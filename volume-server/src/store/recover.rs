@@ -457,7 +457,6 @@ fn handle_outcome(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<()
         volume.damaged.store(true, Ordering::Relaxed);
         volume.opened_corrupt.store(true, Ordering::Relaxed);
         let ranges = outcome.corrupt_count;
-        // Older masters recognise corruption by the words "damaged places".
         volume.fail(&format!(
             "{ranges} damaged places below its synced length, the first at offset {at}: {reason}"
         ));

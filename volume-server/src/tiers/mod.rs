@@ -304,7 +304,6 @@ impl Tiers {
             accepts_shards: self.role.accepts_shards,
             disks: self.role.disks.lock().clone(),
             is_checking_bucket: self.cold.as_ref().is_some_and(Cold::is_checking),
-            can_salvage: true,
             read_only_dir: self.store.is_read_only().then(|| self.store.config().dir.display().to_string()),
             device: self.role.device,
             syncs: self.store.sync_times(),

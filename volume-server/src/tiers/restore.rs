@@ -36,7 +36,7 @@ impl Cold {
 
     async fn restore_volume(&self, volume: VolumeId) -> Result<(), ColdError> {
         let listing = self.bucket.list(volume).await?;
-        // An index without an object remains if an upload fails, or if an older release deletes the object.
+        // An index without an object remains if an upload fails, or if an older release deleted the object.
         let indexes: Vec<_> =
             listing.objects.keys().rev().flat_map(|object| listing.indexes_of(*object)).collect();
         let (Some(epoch), Some(class)) =

@@ -2,21 +2,14 @@
 
 use std::time::Duration;
 
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::Failure;
 use hay_common::ids::VolumeId;
 use hay_common::maintenance::{Balance, Drain, MaintenanceStatus, MaintenanceWindow, ReplicaChange};
 use hay_proto::rpc::DynMaster;
 use hay_proto::v1;
-use tonic::{Code, Request, Response, Status};
+use tonic::Request;
 
-fn into_reply<R>(result: Result<Response<R>, Status>) -> Result<R, Failure> {
-    if result.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
-        let message = "a master runs an older release without drains, maintenance windows, balancing or changes \
-                       of the replica count; upgrade all masters";
-        return Err(Failure::new(ErrorCode::PreconditionFailed, message));
-    }
-    super::into_reply(result)
-}
+use super::into_reply;
 
 pub(crate) async fn status(master: &DynMaster) -> Result<MaintenanceStatus, Failure> {
     let request = v1::MaintenanceStatusRequest {};

@@ -166,8 +166,7 @@ pub(crate) async fn read_whole(
     }
 }
 
-/// Returns the tier from which the server would read the needle. An older server reads one byte instead, and
-/// names no tier.
+/// Returns the tier from which the server would read the needle.
 pub(crate) async fn locate(server: &DynVolume, range: NeedleRange) -> Result<Option<Tier>, Failure> {
     let item = v1::ReadItem { locate: true, ..read_item(NeedleRange { offset: 0, length: 1, ..range }, 0) };
     let request = Request::new(v1::ReadBatchRequest { items: vec![item] });

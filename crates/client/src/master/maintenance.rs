@@ -1,5 +1,5 @@
 //! Drains, maintenance windows, balancing and replica counts. Every call is safe to repeat, and one with
-//! `dry_run` changes nothing. Masters of an older release cause the error `precondition_failed`.
+//! `dry_run` changes nothing.
 
 use std::time::Duration;
 

@@ -44,7 +44,7 @@ pub(crate) struct FakeVolume {
     pub short_by: AtomicUsize,
     /// The weight that each read carried.
     pub weights: Mutex<Vec<Option<u32>>>,
-    /// The answer to `locate`. If empty, the server ignores that field like an older release.
+    /// The answer to `locate`. If empty, the server ignores that field.
     pub tier: Mutex<&'static str>,
 }
 

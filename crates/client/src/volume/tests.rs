@@ -319,7 +319,6 @@ async fn tier_comes_from_preferred_replica() {
     let read_from = fixture.servers.iter().position(|server| !server.weights.lock().is_empty()).unwrap();
     let (first, second) = (&fixture.servers[read_from], &fixture.servers[1 - read_from]);
     let tier = async || fixture.client.tier_of(&fixture.addresses, range(0, 100)).await;
-    assert_eq!(tier().await, Ok(None), "an older server names no tier");
     *first.tier.lock() = "hot";
     *second.tier.lock() = "cold";
     assert_eq!(tier().await, Ok(Some(Tier::Hot)));

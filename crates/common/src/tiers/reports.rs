@@ -42,8 +42,6 @@ pub struct ServerTiering {
     /// Whether the server may be given shards: its process has erasure coding on, or still holds coded data.
     pub accepts_shards: bool,
     pub disks: DiskReport,
-    /// Whether the server can copy needles from stale files and foreign shards. Older ones cannot.
-    pub can_salvage: bool,
     /// The server's directory, if its file system is read-only.
     pub read_only_dir: Option<String>,
     /// The device number of that file system. It can be compared only within a process.

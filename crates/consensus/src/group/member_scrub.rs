@@ -31,8 +31,6 @@ enum ScrubProgress {
     Done(ScrubResult),
     /// There is no result, for this reason.
     Unknown(String),
-    /// The member runs a release that cannot scrub.
-    Unsupported,
 }
 
 impl ScrubProgress {
@@ -41,10 +39,6 @@ impl ScrubProgress {
         match self {
             Self::Running => MemberScrub { running: true, ..member },
             Self::Unknown(reason) => MemberScrub { error: Some(reason), ..member },
-            Self::Unsupported => {
-                let reason = "it runs an older release, which cannot scrub metadata".to_owned();
-                MemberScrub { skipped: Some(reason), ..member }
-            }
             Self::Done(ScrubResult { bytes, repaired, damage, error, .. }) => {
                 MemberScrub { bytes, repaired, damage, error, ..member }
             }
@@ -98,7 +92,6 @@ impl Group {
                 true => self.scrub_progress(request).await,
                 false => match self.ask(&member, request).await {
                     Ok(progress) => progress,
-                    Err(TransportError::Unsupported) => ScrubProgress::Unsupported,
                     Err(error) => ScrubProgress::Unknown(error.to_string()),
                 },
             };

@@ -5,7 +5,7 @@ use hay_common::ids::{ClusterId, MemberId};
 use hay_proto::rpc::{to_failure, to_status};
 use hay_proto::v1;
 use hay_proto::v1::raft_snapshot_part::Part;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::storage::group_id::GroupId;
 use crate::transport::{Envelope, FilePart, SnapshotAck, SnapshotEnd, SnapshotPart, TransportError};
@@ -78,15 +78,11 @@ pub(super) fn encode_error(error: TransportError) -> Status {
         TransportError::Unreachable(reason) => Failure::new(ErrorCode::Unavailable, reason),
         TransportError::TimedOut => Failure::new(ErrorCode::DeadlineExceeded, error.to_string()),
         TransportError::Refused(failure) => failure,
-        TransportError::Unsupported => return Status::unimplemented(""),
     })
 }
 
 pub(super) fn decode_error(status: &Status) -> TransportError {
-    match status.code() {
-        Code::Unimplemented => TransportError::Unsupported,
-        _ => to_failure(status).into(),
-    }
+    to_failure(status).into()
 }
 
 fn malformed(what: &str) -> Status {

@@ -135,7 +135,7 @@ impl Network {
         let response =
             tokio::time::timeout(timeout, self.transport.call(address, kind, envelope, timeout)).await;
         let response = response.unwrap_or(Err(TransportError::TimedOut));
-        let error = response.as_ref().err().filter(|error| **error != TransportError::Unsupported);
+        let error = response.as_ref().err();
         // A member that cannot replicate still answers the regular poll for its warnings.
         if !matches!(kind, CallKind::Scrub) {
             self.record_result(member, address, error);
@@ -143,7 +143,7 @@ impl Network {
         wire::decode(&response?).map_err(malformed)
     }
 
-    /// Sends both probes to a member. Returns `None` if it refuses them, as an older release does.
+    /// Sends both probes to a member. Returns `None` if it refuses them.
     pub(crate) async fn probe(&self, member: u64, address: &str) -> Option<Link> {
         let passes = async |kind: CallKind, bytes_min: usize| {
             let envelope = self.envelope(Some(MemberId(member)), self.probes.encode(bytes_min).ok()?);
@@ -153,7 +153,7 @@ impl Network {
             match reply.unwrap_or(Err(TransportError::TimedOut)) {
                 Ok(body) => self.probes.receive(member, &body).ok().map(|()| true),
                 Err(TransportError::TimedOut | TransportError::Unreachable(_)) => Some(false),
-                Err(TransportError::Refused(_) | TransportError::Unsupported) => None,
+                Err(TransportError::Refused(_)) => None,
             }
         };
         let timed_small = async {

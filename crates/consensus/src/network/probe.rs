@@ -54,7 +54,7 @@ impl FreeSpace {
 /// What a member knows about itself. It is encoded by position, and may grow only at its end.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
-    /// By the id of the member that was probed. An unknown link, such as one to an older release, is missing.
+    /// By the id of the member that was probed. An unknown link is missing.
     pub(crate) links: BTreeMap<u64, Link>,
     pub(crate) syncs: SyncTimes,
     /// See [`SyncWatch::pessimistic_latency`].

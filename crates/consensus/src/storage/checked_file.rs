@@ -6,7 +6,7 @@
 //! copy   a frame that contains only the body
 //! ```
 //! Integers are little-endian. The copies replace a damaged body. They are in the same file, so they are
-//! never older than the body, which matters for a vote. Older releases ignore them, and write none.
+//! never older than the body, which matters for a vote. Files of older releases have none.
 
 use std::borrow::Cow;
 use std::io;
@@ -182,7 +182,7 @@ mod tests {
         FILE_FORMAT.decode(Path::new("x"), bytes).ok()
     }
 
-    /// The file as an older release writes it.
+    /// The file as an older release wrote it.
     fn without_copies() -> Vec<u8> {
         frame(b"hayTests\x03\0\0\0", &postcard::to_stdvec(&body()).unwrap()).unwrap()
     }

@@ -215,8 +215,8 @@ mod tests {
             self.syncs(id, 2)
         }
 
-        /// Makes a member run an older release, which neither sends nor answers probes.
-        fn older(mut self, id: u64) -> Self {
+        /// Removes what is known of the links from and to a member.
+        fn unprobed(mut self, id: u64) -> Self {
             self.1.remove(&id);
             self.1.values_mut().for_each(|report| report.links.retain(|to, _| *to != id));
             self
@@ -241,7 +241,7 @@ mod tests {
             assert_eq!(Group::of(3).links(&[(2, 1)], link).first(), None, "one follower is enough");
             assert_eq!(Group::of(3).links(&to_first, link).links(&[(2, 3)], link).first(), None);
             assert_eq!(Group::of(3).links(&to_first, link).hung(2).first(), None);
-            assert_eq!(Group::of(3).links(&to_first, link).older(3).first(), None);
+            assert_eq!(Group::of(3).links(&to_first, link).unprobed(3).first(), None);
             assert_eq!(Group::of(2).links(&[(2, 1)], link).first(), None);
             assert_eq!(Group::of(5).links(&to_first, link).first(), None);
             assert_eq!(Group::of(5).links(&[(2, 1), (3, 1), (1, 4)], link).first(), Some(Sickness::Network));
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(Group::of(3).syncs(1, 150).first(), None, "it is fast enough");
         assert_eq!(slow_first().syncs(2, 200).first(), None, "a quorum needs both others");
         assert_eq!(slow_first().hung(2).first(), None);
-        assert_eq!(slow_first().older(2).first(), None);
+        assert_eq!(slow_first().unprobed(2).first(), None);
         assert_eq!(slow_first().links(&[(2, 3)], Link::SmallOnly).first(), None);
         let all_slow = slow_first().syncs(2, 600).syncs(3, 800);
         assert_eq!((all_slow.first(), all_slow.view().common_latency()), (None, Duration::from_millis(600)));
@@ -308,6 +308,6 @@ mod tests {
     fn links_to_a_stopped_member_are_not_counted() {
         let count = |group: Group| group.view().count_links(1, Link::Unreachable);
         assert_eq!(count(Group::of(3).links(&[(1, 3)], Link::Unreachable)), 1);
-        assert_eq!(count(Group::of(3).older(3).links(&[(1, 3), (2, 3)], Link::Unreachable)), 0);
+        assert_eq!(count(Group::of(3).unprobed(3).links(&[(1, 3), (2, 3)], Link::Unreachable)), 0);
     }
 }

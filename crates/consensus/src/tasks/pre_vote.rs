@@ -12,9 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::RAFT_PRE_VOTE_TIMEOUT;
 use crate::network::Network;
-use crate::network::wire::PeerState;
 use crate::storage::types::{LogId, Raft, Vote};
-use crate::transport::{CallKind, TransportError};
+use crate::transport::CallKind;
 
 /// The body of a pre-vote call. The reply is a `bool`. Terms are not compared: a candidate whose term is too
 /// low learns the current one from the real vote, and would otherwise never learn it.
@@ -87,28 +86,7 @@ pub(crate) async fn quorum_would_elect(network: &Network, state: &VoterState) ->
 }
 
 async fn ask(network: &Network, voter: u64, address: &str, request: PreVoteRequest) -> bool {
-    match network.request(voter, address, CallKind::PreVote, &request, RAFT_PRE_VOTE_TIMEOUT).await {
-        Ok(granted) => granted,
-        Err(TransportError::Unsupported) => has_no_live_leader(network, voter, address).await,
-        Err(_) => false,
-    }
-}
-
-/// Stands in for the pre-vote of a voter whose release has none. Such a voter can name a leader that is long
-/// gone, so the leader must confirm it.
-async fn has_no_live_leader(network: &Network, voter: u64, address: &str) -> bool {
-    let leader_known_to = async |member: u64, address: &str| {
-        let state =
-            network.request::<PeerState>(member, address, CallKind::Describe, &(), RAFT_PRE_VOTE_TIMEOUT);
-        state.await.map(|state| state.leader)
-    };
-    match leader_known_to(voter, address).await {
-        Ok(Some((leader, address))) if leader != network.member.0 => {
-            !matches!(leader_known_to(leader, &address).await, Ok(Some((id, _))) if id == leader)
-        }
-        Ok(_) => true,
-        Err(_) => false,
-    }
+    network.request(voter, address, CallKind::PreVote, &request, RAFT_PRE_VOTE_TIMEOUT).await.unwrap_or(false)
 }
 
 #[cfg(test)]

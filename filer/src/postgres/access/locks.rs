@@ -4,14 +4,11 @@
 //!
 //! 1. The global lock, which is shared unless the transaction is exclusive.
 //!
-//! 2. For tenant commands, the lock of the tenant's *lane*, in shared mode. Older filers have no tenant locks,
-//!    and take this one of 16 locks in exclusive mode instead.
-//!
-//! 3. For tenant commands, the tenant's lock, so that they queue instead of aborting each other. Tenants of one
-//!    lane can share a transaction, which takes their locks in ascending order. A background command takes
+//! 2. For tenant commands, the tenant's lock, so that they queue instead of aborting each other. Tenants of one
+//!    *lane* can share a transaction, which takes their locks in ascending order. A background command takes
 //!    those of its [`ContendedTenants`].
 //!
-//! 4. Unless it is exclusive, the lock of a counter stripe that no other transaction uses.
+//! 3. Unless it is exclusive, the lock of a counter stripe that no other transaction uses.
 //!
 //! Correctness comes mostly from serializable isolation (docs/design/postgresql.md), and the locks avoid
 //! wasted work. Only sessions and exclusive commands depend on them.
@@ -26,13 +23,11 @@ use parking_lot::Mutex;
 use crate::limits::POSTGRES_CONTENDED_TENANTS_MAX;
 use crate::postgres::sql::tables::{TENANT, table_of};
 
-/// Number of lanes. It must match that of older filers.
+/// Number of lanes. The last byte of a tenant's id selects its lane.
 const LANES: u8 = 16;
 
 /// Key of the global advisory lock. Advisory locks are scoped to one database.
 const GLOBAL_LOCK_KEY: i64 = 0x6861_7973_746f_7265;
-/// First half of a lane's lock key. The second half is the lane number.
-const LANE_LOCK_KEY: i32 = 0x6861_7973;
 /// First half of a tenant's lock key. The second half is the last 31 bits of the tenant's id.
 const TENANT_LOCK_KEY: i32 = 0x6861_7974;
 /// First half of a counter stripe's lock key. The second half is the stripe number.
@@ -75,8 +70,7 @@ impl LockMode {
         self.lock_with([])
     }
 
-    /// Like [`LockMode::lock`], and also locks `others`. For tenant commands they must be in the same lane, except
-    /// for S3 commands, which run only when there are no older filers.
+    /// Like [`LockMode::lock`], and also locks `others`.
     pub fn lock_with(self, others: impl IntoIterator<Item = TenantId>) -> String {
         let tenant = match self {
             Self::Tenant(tenant) => Some(tenant),
@@ -89,9 +83,6 @@ impl LockMode {
         };
         let ids: BTreeSet<u32> = others.into_iter().chain(tenant).map(id).collect();
         let mut sql = format!("SELECT pg_advisory_lock_shared({GLOBAL_LOCK_KEY})");
-        sql.extend(
-            self.lane().map(|lane| format!("; SELECT pg_advisory_lock_shared({LANE_LOCK_KEY}, {lane})")),
-        );
         sql.extend(ids.iter().map(|id| format!("; SELECT pg_advisory_lock({TENANT_LOCK_KEY}, {id})")));
         sql
     }
@@ -100,8 +91,9 @@ impl LockMode {
     /// before the transaction begins, so that the snapshot includes the stripe's last update.
     pub fn lock_stripe(self) -> String {
         match self {
-            // Older filers write the stripes up to `LANES`. The series is produced lazily, so this locks only
-            // the first free number, and there are never more stripes than concurrent transactions.
+            // The stripes up to `LANES` keep the values of older releases. The series is produced lazily,
+            // so this locks only the first free number, and there are never more stripes than concurrent
+            // transactions.
             Self::Tenant(_) | Self::Background | Self::Sessions => format!(
                 "SELECT n FROM (SELECT generate_series({LANES} + 1, 1000000) AS n) AS stripes \
                  WHERE pg_try_advisory_lock({STRIPE_LOCK_KEY}, n) LIMIT 1"

@@ -33,7 +33,7 @@ impl Statement {
     /// Combines inserts and deletes of different rows into one statement. Returns `None` if there are none.
     ///
     /// PostgreSQL runs unreferenced `WITH` clauses from last to first, so they are listed in reverse. It does not
-    /// promise that order. Another could cause a deadlock with an older filer, which is retried.
+    /// promise that order. Another could cause a deadlock with another filer, which is retried.
     pub fn combine(writes: Vec<Self>) -> Option<Self> {
         let (mut clauses, mut values) = (Vec::new(), Vec::new());
         for write in writes.into_iter().rev() {

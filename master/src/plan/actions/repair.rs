@@ -97,9 +97,4 @@ pub enum Irreparable {
          show`)"
     )]
     AmbiguousAddress,
-    /// A master may not know the command that removes a surplus member.
-    #[error(
-        "abandoning this replica needs all masters to be running and upgraded; see `hay cluster members`"
-    )]
-    Unsupported,
 }

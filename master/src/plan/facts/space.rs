@@ -75,7 +75,6 @@ pub fn pressured(view: &View<'_>, policy: &TieringPolicy) -> BTreeSet<NodeId> {
 /// Whether the bucket can take volumes now, so that full directories will get free space.
 pub(crate) fn is_demoting(view: &View<'_>) -> bool {
     view.tiering().is_some()
-        && view.live.moves.version_problem.is_none()
         && eligible_targets(view, &TierLabel::Bucket).count()
             >= usize::from(view.state.configuration.replicas)
 }

@@ -276,9 +276,6 @@ pub(crate) fn copy_blocker(view: &View<'_>, id: VolumeId, volume: &Volume) -> Op
  "is unavailable; start that server, wait for its repair, or, if no replica is left, run `hay volume \
                  abandon ID`"
 }
-            Some(_) if view.live.tiering(node).is_none() => {
-                "is on a server without support for moves; upgrade it"
-            }
             // A writable replica that a failed append has stopped is healthy again once it is sealed.
             Some(report) if report.needs_rebuild() && report.failed_replica.is_none() => {
                 "is damaged and must be repaired first, or given up with `hay volume abandon ID`"
@@ -474,9 +471,8 @@ fn copy_failure(
     if let Some((_, node)) = lost.find(|(_, node)| is_written || !view.live.alive(*node, view.now)) {
         return Some(format!("the shard at {} is unavailable or damaged", address(node)));
     }
-    // A server of an older version would not verify the copy.
     let Some(tiering) = view.live.tiering(target) else {
-        return Some(format!("the target {} does not support moves", address(target)));
+        return Some(format!("the target {} has not reported its tier", address(target)));
     };
     let copied_bytes = report(target).map_or(0, |copy| copy.size_bytes);
     let is_full = available_bytes(view, target) + copied_bytes < bytes_in_tier(view, id, volume, &goal.tier);

@@ -103,7 +103,7 @@ pub struct Holders<'a>(pub Vec<Holder<'a>>);
 /// give volumes a narrower scheme for good.
 fn is_in_service(view: &View<'_>, node: NodeId, info: &Node) -> bool {
     let accepts_shards = view.live.tiering(node).is_none_or(|tiering| tiering.accepts_shards);
-    // Hosts are recorded only once all masters support erasure coding.
+    // The planner records a new server's host shortly after its registration.
     accepts_shards
         && !info.host.is_empty()
         && !view.is_draining(node)
@@ -216,7 +216,7 @@ impl<'a> Holders<'a> {
                 let tier = self.0.first().map_or("warm or hot", |holder| holder.info.tier.as_str());
                 Err(format!(
                     "{scheme} needs {needed} hosts with a {tier} directory, but the cluster has {hosts}; add or start hosts, and check \
-                     that every process is upgraded and every volume server has tiering.erasure and the right --host"
+                     that every volume server has tiering.erasure and the right --host"
                 ))
             } else if self.place(scheme, domain, |_| true).is_none() {
                 Err(format!(

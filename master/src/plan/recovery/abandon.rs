@@ -7,7 +7,6 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::HEARTBEAT_TIMEOUT;
 use hay_common::model::VolumeState;
 
-use crate::live::VolumeReport;
 use crate::plan::facts::faults::{Reach, has_fault};
 use crate::plan::facts::mixed::is_awaiting_report;
 use crate::plan::facts::replicas::{reports, seal};
@@ -40,8 +39,6 @@ pub enum Unabandonable {
          status` describes"
     )]
     Archived(String),
-    #[error("volume server {0} runs an older release that cannot give up needles; upgrade it")]
-    OldServer(String),
     #[error(
         "its shards are readable, and only their index is lost; run `hay volume repair ID` to restore it"
     )]
@@ -70,12 +67,9 @@ pub fn plan_abandonment(view: &View<'_>, id: VolumeId) -> Result<Option<Command>
         let report = view.live.report(member.node, id, view.now)?;
         // The stubs of an unfinished coding point to nothing.
         let has_data = !view.state.is_index_server(member.node) || view.state.stripe(id).is_some();
-        (has_data && (member.role.serves_reads() || report.needles > 0)).then_some((member.node, report))
+        (has_data && (member.role.serves_reads() || report.needles > 0)).then_some(member.node)
     });
-    let (survivors, reports): (Vec<NodeId>, Vec<&VolumeReport>) = survivors.unzip();
-    if let Some((node, _)) = survivors.iter().zip(reports).find(|(_, report)| !report.can_accept_loss) {
-        return Err(Unabandonable::OldServer(view.state.peer(*node).address));
-    }
+    let survivors: Vec<NodeId> = survivors.collect();
     let is_in_progress =
         view.state.losses.accepting.contains_key(&id) && survivors.len() == volume.members.len();
     Ok(match volume.state {

@@ -50,8 +50,6 @@ enum Delay {
     Busy,
     #[error("it does not have all its healthy replicas")]
     Unhealthy,
-    #[error("a server of the volume runs an older release; upgrade it")]
-    OldServer,
     #[error("its servers lack the free space for the old data")]
     NoSpace,
     #[error("it must be decoded first; `hay volume move ID --to warm --dry-run` shows the obstacle")]
@@ -167,18 +165,11 @@ fn next(view: &View<'_>, id: VolumeId, salvage: &Salvage) -> Result<SalvageStep,
     }
     let missing_bytes = found.live_bytes.saturating_sub(data_bytes(view, id, volume));
     let has_space = |node| view.state.is_bucket_server(node) || available_bytes(view, node) >= missing_bytes;
-    let has_old_holder = matches!(salvage.data, OldData::File { node, .. } if !can_salvage(view, node));
-    if has_old_holder || !volume.replicas().all(|node| can_salvage(view, node)) {
-        Err(Delay::OldServer)
-    } else if !volume.replicas().all(has_space) {
+    if !volume.replicas().all(has_space) {
         Err(Delay::NoSpace)
     } else {
         Ok(SalvageStep::Copy { member, epoch: volume.epoch })
     }
-}
-
-fn can_salvage(view: &View<'_>, node: NodeId) -> bool {
-    view.live.tiering(node).is_some_and(|tiering| tiering.can_salvage)
 }
 
 /// Whether a move of the volume is advancing. A blocked one may be waiting for the salvage.
@@ -233,7 +224,7 @@ fn revival(view: &View<'_>, id: VolumeId, data: &OldData, found: &Found) -> Resu
     let fits_warm_tier =
         view.live.count_independent(in_tier(&TierLabel::Warm)) >= view.state.configuration.replicas.into();
     let servers = in_tier(&TierLabel::Hot).chain(in_tier(&TierLabel::Warm).filter(|_| fits_warm_tier));
-    let candidates = servers.filter(|node| can_salvage(view, *node) && (is_holder(node) || can_copy(node)));
+    let candidates = servers.filter(|node| is_holder(node) || can_copy(node));
     let member = candidates
         .max_by_key(|node| (is_holder(node), available_bytes(view, *node)))
         .ok_or(Delay::NoSpace)?;

@@ -27,7 +27,6 @@ pub fn tier_status(view: &View<'_>) -> TierStatus {
     tiers.iter_mut().for_each(|usage| usage.read_share = usage.reads as f64 / reads as f64);
     let mut problems = bucket_problems(view);
     problems.extend(bucket_warning(view));
-    problems.extend(view.live.moves.version_problem.clone());
     problems.extend(full_directories(view));
     problems.extend(missing_promotion_cache_warning(view));
     TierStatus {
@@ -143,7 +142,7 @@ pub fn bucket_problems(view: &View<'_>) -> Vec<String> {
         {
             problems.push(format!("the cold tier fails on {}: {problem}", view.state.peer(node).address));
         }
-        // The objects of a former member are deleted on purpose, and an older server reports them as missing.
+        // The objects of a former member are deleted on purpose.
         let is_replica = |id: VolumeId| {
             let mut members = view.state.volumes.get(&id).into_iter().flat_map(|volume| &volume.members);
             members.any(|member| member.node == node && member.role.serves_reads())

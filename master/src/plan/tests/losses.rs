@@ -219,9 +219,6 @@ fn damaged_survivor_becomes_healthy_and_the_absent_file_is_kept() {
         world.change_report(0, id, damage);
         assert_eq!(plan_abandonment(&world.view(), id), Err(Unabandonable::NotDead("server-1".to_owned())));
         world.pass_timeout();
-        world.change_report(0, id, |report| report.can_accept_loss = false);
-        assert_eq!(plan_abandonment(&world.view(), id), Err(Unabandonable::OldServer("server-0".to_owned())));
-        world.change_report(0, id, |report| report.can_accept_loss = true);
         world.abandon(id);
         world.survey();
         let healings = HealPass::default().step(&world.view(), &world.health, usize::MAX);

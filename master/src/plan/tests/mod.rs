@@ -97,7 +97,6 @@ fn empty_report(volume: VolumeId, epoch: Epoch, class: SizeClass) -> VolumeRepor
         failed_replica: None,
         incarnation: None,
         opened_corrupt: false,
-        can_accept_loss: true,
         damaged: 0,
         first_damaged: 0,
         scrubbed_ms: 0,

@@ -181,10 +181,6 @@ fn impossible_requests_are_refused() {
     world.directories.get_mut(&COLD).unwrap().1.bucket_problem = Some("access denied".to_owned());
     world.report(COLD);
     assert!(refusal(&world, volume, "cold").to_string().contains("no server of the cold tier"));
-    // A server of an older version sends no report about tiers.
-    world.directories.remove(&HOT);
-    world.report(HOT);
-    assert!(refusal(&world, volume, "warm").to_string().contains("upgrade it"));
 }
 
 #[test]

@@ -108,7 +108,7 @@ pub(super) fn assert_matches_fixture(state: &State, name: &str) {
     assert_eq!(*read.state.read(), *state);
 }
 
-/// An older master cannot decode the reason, so the snapshot must ask it for an upgrade.
+/// The earlier formats lack these reasons, so the snapshot must have a later one.
 #[test]
 fn move_with_a_new_reason_counts_as_maintenance() {
     for reason in MoveReason::ALL {

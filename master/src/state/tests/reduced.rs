@@ -28,7 +28,11 @@ fn reduced_volume_needs_the_recorded_minimum() {
     assert_eq!(state.apply(Command::CreateReduced(volumes(3, &[1]))), STALE);
     assert_eq!(state.apply(Command::CreateReduced(volumes(3, &[1, 1]))), INVALID);
     assert_eq!(state.apply(Command::CreateReduced(volumes(2, &[1, 2]))), INVALID);
-    assert_eq!(state.apply(Command::Create(volumes(3, &[1, 2]))), INVALID, "as on an older master");
+    assert_eq!(
+        state.apply(Command::Create(volumes(3, &[1, 2]))),
+        INVALID,
+        "as in the logs of earlier releases"
+    );
     let outcome = state.apply(Command::CreateReduced(volumes(3, &[1, 2])));
     assert_eq!(outcome, Outcome::Created(state.maintenance.raised.iter().copied().collect()));
 }

@@ -16,14 +16,13 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
-use super::fixture::{Cluster, listen};
+use super::fixture::{Cluster, Streams, listen};
 use super::volume::FakeService;
 use crate::rpc::credential::ClusterKey;
 use crate::rpc::transport::{self, Channels};
 use crate::rpc::{
     Credentials, DynVolume, Guard, Layer, Layered, Payload, Role, Rpc, remote_volume, serve_volume,
 };
-use crate::v1::volume_server::VolumeServer;
 use crate::v1::{AppendBatchRequest, AppendItem, ReadBatchRequest, ReadItem};
 
 const KEY: Bytes = Bytes::from_static(b"a needle of 4 KiB");
@@ -90,18 +89,14 @@ impl ClientAndServer {
         let core = Arc::new(Layered { inner: Arc::new(FakeService::default()), layer });
         let (incoming, address) = server.block_on(listen());
         let served = async move {
-            let mut server = transport::server();
-            let router = if is_multiplexed {
-                server.add_service(serve_volume(core, guard))
-            } else {
-                server.add_service(VolumeServer::new(Layered { inner: core, layer: guard }))
-            };
+            let router = transport::server().add_service(serve_volume(core, guard));
             router.serve_with_incoming(incoming).await.unwrap();
         };
         std::thread::spawn(move || server.block_on(served));
         let credentials = Credentials::new(key, Cluster::peer(Role::Gateway), clock);
         let entered = client.enter();
-        let volume = remote_volume(Channels::lazy(&address).unwrap(), credentials);
+        let inner = remote_volume(Channels::lazy(&address).unwrap(), credentials);
+        let volume: DynVolume = Arc::new(Layered { inner, layer: Streams { is_multiplexed } });
         client.block_on(async {
             let item = AppendItem { key: KEY, data: vec![7; 4096].into(), ..AppendItem::default() };
             let append = AppendBatchRequest { items: vec![item], ..AppendBatchRequest::default() };

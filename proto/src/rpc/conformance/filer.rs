@@ -287,7 +287,7 @@ impl Filer for FakeService {
     }
 }
 
-fixture!(Fixture, FakeService, DynFiler, RemoteFiler, serve_filer, crate::v1::filer_server::FilerServer<_>);
+fixture!(Fixture, FakeService, DynFiler, RemoteFiler, serve_filer);
 
 impl ServiceUnderTest for Fixture {
     const ALLOWED_ROLE: Role = Role::Admin;

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 use super::control::node;
 use crate::rpc::credential::ClusterKey;
 use crate::rpc::sign::CREDENTIAL_KEY;
-use crate::rpc::{ClientLayer, Credentials, Guard, Layer, Payload, Peer, Role, Rpc};
+use crate::rpc::{ClientLayer, Credentials, Guard, Layer, Payload, Peer, Role, Rpc, use_own_stream};
 
 pub const NOW_MS: u64 = 1_800_000_000_000;
 
@@ -24,11 +24,11 @@ pub enum Binding {
     Direct,
     /// Over loopback TCP, with small calls multiplexed.
     Wire,
-    /// Over loopback TCP to an older server without multiplexing, so each call has its own stream.
-    LegacyServer,
+    /// Over loopback TCP with a stream for each call, as large calls have.
+    OwnStreams,
 }
 
-pub const BINDINGS: [Binding; 3] = [Binding::Direct, Binding::Wire, Binding::LegacyServer];
+pub const BINDINGS: [Binding; 3] = [Binding::Direct, Binding::Wire, Binding::OwnStreams];
 
 /// The identity that a client presents.
 #[derive(Clone)]
@@ -65,7 +65,7 @@ impl Cluster {
         let peer = Self::peer(role);
         match binding {
             Binding::Direct => ClientLayer::in_process(peer),
-            Binding::Wire | Binding::LegacyServer => {
+            Binding::Wire | Binding::OwnStreams => {
                 ClientLayer::remote(Credentials::new(self.key.clone(), peer, self.clock.clone()))
             }
         }
@@ -93,6 +93,31 @@ impl Layer for WithToken {
     }
 }
 
+/// A client layer that decides whether small calls share a stream.
+pub struct Streams {
+    pub is_multiplexed: bool,
+}
+
+impl Layer for Streams {
+    async fn around<Q, R, F, Fut>(
+        &self,
+        _: Rpc,
+        mut request: Request<Q>,
+        next: F,
+    ) -> Result<Response<R>, Status>
+    where
+        Q: Payload,
+        R: Payload,
+        F: FnOnce(Request<Q>) -> Fut + Send,
+        Fut: Future<Output = Result<Response<R>, Status>> + Send,
+    {
+        if !self.is_multiplexed {
+            use_own_stream(&mut request);
+        }
+        next(request).await
+    }
+}
+
 /// A listener on a free port, and its address.
 pub async fn listen() -> (TcpListenerStream, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -102,7 +127,7 @@ pub async fn listen() -> (TcpListenerStream, String) {
 
 /// Defines the test fixture of one service.
 macro_rules! fixture {
-    ($fixture:ident, $core:ty, $dyn:ty, $remote:ident, $serve:ident, $legacy_server:ty) => {
+    ($fixture:ident, $core:ty, $dyn:ty, $remote:ident, $serve:ident) => {
         pub struct $fixture {
             pub core: std::sync::Arc<$core>,
             pub cluster: $crate::rpc::conformance::fixture::Cluster,
@@ -122,26 +147,22 @@ macro_rules! fixture {
                         std::sync::Arc::new($crate::rpc::Layered { inner: core.clone(), layer: guard }),
                         None,
                     ),
-                    Binding::Wire | Binding::LegacyServer => {
+                    Binding::Wire | Binding::OwnStreams => {
                         let (incoming, address) = listen().await;
-                        let mut server = $crate::rpc::transport::server();
-                        let router = if binding == Binding::Wire {
-                            server.add_service($crate::rpc::$serve(core.clone(), guard))
-                        } else {
-                            let older = <$legacy_server>::new($crate::rpc::Layered {
-                                inner: core.clone(),
-                                layer: guard,
-                            });
-                            let older = older.max_decoding_message_size($crate::rpc::MESSAGE_BYTES_MAX);
-                            server
-                                .add_service(older.max_encoding_message_size($crate::rpc::MESSAGE_BYTES_MAX))
-                        };
+                        let service = $crate::rpc::$serve(core.clone(), guard);
+                        let router = $crate::rpc::transport::server().add_service(service);
                         let task =
                             tokio::spawn(async move { router.serve_with_incoming(incoming).await.unwrap() });
                         let channels = $crate::rpc::transport::Channels::lazy(&address).unwrap();
                         let remote = $crate::rpc::$remote::new(channels.small, channels.bulk);
+                        let layer = $crate::rpc::conformance::fixture::Streams {
+                            is_multiplexed: binding == Binding::Wire,
+                        };
                         (
-                            std::sync::Arc::new(remote),
+                            std::sync::Arc::new($crate::rpc::Layered {
+                                inner: std::sync::Arc::new(remote),
+                                layer,
+                            }),
                             Some($crate::rpc::conformance::fixture::AbortOnDrop(task)),
                         )
                     }

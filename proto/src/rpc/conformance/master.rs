@@ -224,14 +224,7 @@ impl Master for FakeService {
     }
 }
 
-fixture!(
-    Fixture,
-    FakeService,
-    DynMaster,
-    RemoteMaster,
-    serve_master,
-    crate::v1::master_server::MasterServer<_>
-);
+fixture!(Fixture, FakeService, DynMaster, RemoteMaster, serve_master);
 
 impl ServiceUnderTest for Fixture {
     const ALLOWED_ROLE: Role = Role::Gateway;

@@ -19,7 +19,7 @@ use tonic::codegen::http;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Endpoint;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 use super::control::until;
@@ -314,13 +314,8 @@ async fn unread_replies_apply_backpressure() {
 }
 
 /// A server that records the called methods in order and never reads a request body. It rejects every method
-/// except `Carry`, and `Carry` too if `older` is set.
-async fn stalled_server(
-    listener: TcpListener,
-    called: Arc<Mutex<Vec<String>>>,
-    older: bool,
-    calls_max: usize,
-) {
+/// except `Carry`.
+async fn stalled_server(listener: TcpListener, called: Arc<Mutex<Vec<String>>>, calls_max: usize) {
     loop {
         let (socket, _) = listener.accept().await.unwrap();
         let mut connection = h2::server::handshake(socket).await.unwrap();
@@ -328,11 +323,10 @@ async fn stalled_server(
         for _ in 0..calls_max {
             let Some(Ok((request, mut respond))) = connection.accept().await else { break };
             let method = request.uri().path().rsplit('/').next().unwrap().to_owned();
-            let accepts = method == "Carry" && !older;
-            let code = if method == "Carry" { "12" } else { "5" };
+            let accepts = method == "Carry";
             called.lock().push(method);
             let answer = http::Response::builder().header("content-type", "application/grpc");
-            let answer = if accepts { answer } else { answer.header("grpc-status", code) };
+            let answer = if accepts { answer } else { answer.header("grpc-status", "5") };
             open.push((respond.send_response(answer.body(()).unwrap(), !accepts).unwrap(), request));
         }
         connection.graceful_shutdown();
@@ -341,33 +335,19 @@ async fn stalled_server(
 }
 
 /// Returns a client of a [`stalled_server`] and the list of methods called on it.
-async fn stalled_server_client(
-    older: bool,
-    calls_max: usize,
-) -> (DynVolume, Arc<Mutex<Vec<String>>>, AbortOnDrop) {
+async fn stalled_server_client(calls_max: usize) -> (DynVolume, Arc<Mutex<Vec<String>>>, AbortOnDrop) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = client_of(&Cluster::new(), &listener.local_addr().unwrap().to_string());
     let called = Arc::<Mutex<Vec<_>>>::default();
-    let task = tokio::spawn(stalled_server(listener, called.clone(), older, calls_max));
+    let task = tokio::spawn(stalled_server(listener, called.clone(), calls_max));
     (client, called, AbortOnDrop(task))
-}
-
-#[tokio::test]
-async fn older_server_is_probed_once_per_connection() {
-    let (client, called, _server) = stalled_server_client(true, 4).await;
-    for _ in 0..6 {
-        let status = client.volume_status(Request::new(VolumeStatusRequest::default())).await.unwrap_err();
-        assert_eq!(status.code(), Code::NotFound, "{status}");
-    }
-    let once = ["Carry", "VolumeStatus", "VolumeStatus", "VolumeStatus"];
-    assert_eq!(*called.lock(), [once, once].concat());
 }
 
 #[tokio::test]
 async fn send_queue_is_bounded() {
     const CALLS: usize = 300;
     const BYTES: usize = 60 << 10;
-    let (client, called, _server) = stalled_server_client(false, CALLS).await;
+    let (client, called, _server) = stalled_server_client(CALLS).await;
     let append = async |_| {
         let item = AppendItem { data: vec![0; BYTES].into(), ..AppendItem::default() };
         let append = AppendBatchRequest { items: vec![item], ..AppendBatchRequest::default() };

@@ -182,14 +182,7 @@ impl Volume for FakeService {
     }
 }
 
-fixture!(
-    Fixture,
-    FakeService,
-    DynVolume,
-    RemoteVolume,
-    serve_volume,
-    crate::v1::volume_server::VolumeServer<_>
-);
+fixture!(Fixture, FakeService, DynVolume, RemoteVolume, serve_volume);
 
 impl ServiceUnderTest for Fixture {
     const ALLOWED_ROLE: Role = Role::Filer;

@@ -3,19 +3,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::Waker;
 
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use h2::client::SendRequest;
 use hay_common::limits::RPC_MULTIPLEXED_BYTES_MAX;
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::oneshot;
 use tonic::codegen::http::header::{CONTENT_TYPE, HeaderValue, TE};
 use tonic::codegen::http::{self, StatusCode, Uri};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use super::frames::{put, put_nested};
 use super::{BUFFER_BYTES, CONTENT_TYPE_GRPC, MultiplexedCall, StreamDriver};
@@ -57,26 +56,7 @@ struct Current {
     opening: Opening,
 }
 
-type Opening = Shared<BoxFuture<'static, Result<OpenResult, Status>>>;
-
-#[derive(Clone)]
-enum OpenResult {
-    Stream(Arc<Stream>),
-    /// The server is too old to support multiplexing. This is remembered until the connection closes.
-    Unsupported(SendRequest<Bytes>),
-}
-
-impl OpenResult {
-    fn has_ended(&self) -> bool {
-        match self {
-            Self::Stream(stream) => stream.0.lock().has_ended,
-            Self::Unsupported(requests) => {
-                let ready = requests.clone().poll_ready(&mut Context::from_waker(Waker::noop()));
-                matches!(ready, Poll::Ready(Err(_)))
-            }
-        }
-    }
-}
+type Opening = Shared<BoxFuture<'static, Result<Arc<Stream>, Status>>>;
 
 impl Multiplexer {
     pub(in crate::rpc) fn new(channel: UnaryChannel, path: &'static str) -> Self {
@@ -96,8 +76,7 @@ impl Multiplexer {
         }
         let opening = self.opening(request.metadata().as_ref().get(CREDENTIAL_KEY));
         let call = match opening.await {
-            Ok(OpenResult::Stream(stream)) => Call::start(stream, method, &request),
-            Ok(OpenResult::Unsupported(_)) => None,
+            Ok(stream) => Call::start(stream, method, &request),
             Err(status) => return Dispatch::Multiplexed(Err(status)),
         };
         let Some(call) = call else { return Dispatch::OwnStream(request) };
@@ -115,7 +94,7 @@ impl Multiplexer {
                 && existing
                     .opening
                     .peek()
-                    .is_none_or(|result| result.as_ref().is_ok_and(|opened| !opened.has_ended()))
+                    .is_none_or(|result| result.as_ref().is_ok_and(|stream| !stream.0.lock().has_ended))
         };
         if let Some(existing) = current.as_ref().filter(is_usable) {
             return existing.opening.clone();
@@ -132,7 +111,7 @@ async fn open(
     channel: UnaryChannel,
     path: &'static str,
     credential: Option<HeaderValue>,
-) -> Result<OpenResult, Status> {
+) -> Result<Arc<Stream>, Status> {
     let opened = async {
         let Connected { mut requests, drivers } = channel.ready().await?;
         let mut request =
@@ -146,9 +125,6 @@ async fn open(
         let (response, calls) = requests.send_request(request, false).map_err(connection_error)?;
         let response = response.await.map_err(connection_error)?;
         match Status::from_header_map(response.headers()) {
-            Some(status) if status.code() == Code::Unimplemented => {
-                return Ok(OpenResult::Unsupported(requests));
-            }
             Some(status) => return Err(status),
             None if response.status() != StatusCode::OK => {
                 return Err(Status::unavailable(format!("HTTP status {}", response.status())));
@@ -164,7 +140,7 @@ async fn open(
         if drivers.is_closed() {
             return Err(connection_lost());
         }
-        Ok(OpenResult::Stream(Arc::new(Stream(state))))
+        Ok(Arc::new(Stream(state)))
     };
     let timed_out = |_| Err(Status::unavailable("timed out opening a multiplexed stream"));
     tokio::time::timeout(RPC_CONNECT_TIMEOUT, opened).await.unwrap_or_else(timed_out)

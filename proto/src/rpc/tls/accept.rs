@@ -103,7 +103,7 @@ impl InternalTls {
         dial::configure(&socket)?;
         if first != [HANDSHAKE_RECORD] {
             if !self.permits_plaintext(listen) {
-                let reason = "the peer does not use TLS; upgrade it, or remove its --internal-tls off";
+                let reason = "the peer does not use TLS; remove its --internal-tls off";
                 return Err(Failure::Unauthenticated(reason.to_owned()));
             }
             let gauge = plaintext_gauge();

@@ -49,21 +49,14 @@ pub fn healthy_members(volume: &Value) -> BTreeSet<String> {
     list(&volume["members"]).iter().filter(is_healthy).map(|member| member["node"].to_string()).collect()
 }
 
-/// The first move needs all masters to be reachable: an unreachable one might run an older release, which
-/// would stop when it found a move in its Raft log.
-async fn assert_first_move_needs_all_masters(cluster: &mut Cluster, admin: &Admin, volume: u64) {
+async fn assert_first_move_needs_only_a_quorum(cluster: &mut Cluster, admin: &Admin, volume: u64) {
     let id = volume.to_string();
-    let preview = || admin.try_run(TIMEOUT, &["volume", "move", &id, "--to", "cold", "--dry-run"]);
     cluster.process("master-3").kill();
-    admin.until("the move is refused", || {
-        let error = preview().stderr;
-        if error.contains("all masters") { Ok(()) } else { Err(error) }
-    });
-    cluster.start_one("master-3");
     admin.until("the move is allowed", || {
-        let result = preview();
+        let result = admin.try_run(TIMEOUT, &["volume", "move", &id, "--to", "cold", "--dry-run"]);
         if result.code == Some(0) { Ok(()) } else { Err(result.stderr) }
     });
+    cluster.start_one("master-3");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -80,7 +73,7 @@ async fn tiers_cluster_replicas_share_one_cold_copy() {
             admin.compare_bucket(shared.archive_bytes(), SMALL_BYTES)
         });
     };
-    assert_first_move_needs_all_masters(&mut cluster, &admin, volume).await;
+    assert_first_move_needs_only_a_quorum(&mut cluster, &admin, volume).await;
     admin.move_files(&files, "cold");
     wait_bucket_matches();
     let members = healthy_members(&admin.volume(volume));

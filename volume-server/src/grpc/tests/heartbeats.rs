@@ -38,7 +38,7 @@ async fn create_and_seal_commands_are_reported() {
     let mut session = sessions.recv().await.unwrap();
     let first = session.report().await;
     assert!(first.full && first.volumes.is_empty() && first.digest == 0);
-    assert_eq!(first.free_space_reserve_bytes, Some(0), "the configured value, not the default");
+    assert_eq!(first.free_space_reserve_bytes, 0, "the configured value, not the default");
     assert_eq!(first.node, server_core.node().to_wire());
     assert_eq!((first.tier.as_str(), first.address.as_str()), ("hot", "127.0.0.1:1"));
     assert!(first.total_bytes > 0);

@@ -260,19 +260,16 @@ async fn index_is_restored_and_volume_is_decoded_from_parity_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shards_are_verified_on_their_servers_unless_those_are_older() {
-    for is_older in [false, true] {
-        let mut cluster = Cluster::new(1).await;
-        cluster.links.has_older_servers.store(is_older, Ordering::Relaxed);
-        for n in 0..4 {
-            cluster.links.set(INDEX, n, LinkFault::AltersShard);
-            assert!(cluster.encode().await.unwrap_err().contains(&format!("shard {n} differs")));
-            cluster.links.heal();
-        }
-        assert_eq!(cluster.encode().await, Ok(()));
-        assert_eq!(cluster.links.shard_reply_bytes.load(Ordering::Relaxed) > 0, is_older);
-        assert_eq!(cluster.read_all(INDEX, &[0, 1]).await, Ok(()));
+async fn shards_are_verified_on_their_servers() {
+    let mut cluster = Cluster::new(1).await;
+    for n in 0..4 {
+        cluster.links.set(INDEX, n, LinkFault::AltersShard);
+        assert!(cluster.encode().await.unwrap_err().contains(&format!("shard {n} differs")));
+        cluster.links.heal();
     }
+    assert_eq!(cluster.encode().await, Ok(()));
+    assert_eq!(cluster.links.shard_reply_bytes.load(Ordering::Relaxed), 0);
+    assert_eq!(cluster.read_all(INDEX, &[0, 1]).await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]

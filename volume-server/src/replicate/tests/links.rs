@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use hay_client::Peers;
@@ -35,8 +35,6 @@ pub(super) struct Links {
     faults: Mutex<HashMap<(usize, usize), LinkFault>>,
     /// The total number of replication batches sent.
     pub batches: AtomicUsize,
-    /// Servers ignore `checksum_only`, as an older release does.
-    pub has_older_servers: AtomicBool,
     /// The total length of the data in replies about shards.
     pub shard_reply_bytes: AtomicUsize,
     /// The number of replication batches per receiver.
@@ -50,7 +48,6 @@ impl Links {
             cores: Mutex::new(vec![None; count]),
             faults: Mutex::default(),
             batches: AtomicUsize::new(0),
-            has_older_servers: AtomicBool::new(false),
             shard_reply_bytes: AtomicUsize::new(0),
             sent: Mutex::new(vec![0; count]),
         })
@@ -170,7 +167,6 @@ impl Volume for Link {
             let mask = [0xf1, 0x76, 0xec, 0x05, 0x01].into_iter().chain(std::iter::repeat(0));
             *data = data.iter().zip(mask).map(|(byte, mask)| byte ^ mask).collect();
         }
-        request.get_mut().checksum_only &= !self.links.has_older_servers.load(Ordering::Relaxed);
         let reply = self.deliver(|server_core| async move { server_core.shard(request).await }).await?;
         self.links.shard_reply_bytes.fetch_add(reply.get_ref().data.len(), Ordering::Relaxed);
         Ok(reply)

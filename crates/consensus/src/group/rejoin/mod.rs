@@ -26,7 +26,7 @@ use super::status::GroupStatus;
 use crate::config::GroupConfig;
 use crate::error::{StartError, io_failed};
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, REJOIN_POLL_INTERVAL, REJOIN_QUARANTINES_MAX};
-use crate::network::wire::{self, JoinRequest, PeerState};
+use crate::network::wire::{self, PeerState};
 use crate::storage::group_id::{GroupId, read_record};
 use crate::storage::identity;
 use crate::storage::open::random_member_id;
@@ -115,7 +115,7 @@ impl DamagedMember {
                 self.config.role_dir().display()
             ));
         }
-        // The calls never use the former id, and never repeat an id; see below.
+        // The calls never use the former id, which has lost its state.
         let from = random_member_id(self.deps.random.as_ref());
         let describe = async |address: &String| {
             let reply = self.call(from, None, address, CallKind::Describe, Bytes::new()).await;
@@ -124,18 +124,9 @@ impl DamagedMember {
         let replies: Vec<PeerState> =
             join_all(self.other_peers().map(describe)).await.into_iter().flatten().collect();
         let (group_id, leader) = choose_leader(former, &self.config.address, &replies)?;
-        let call = |kind, body| self.call(from, Some(group_id), &leader, kind, body);
         let request = wire::encode(&RejoinRequest::ConfirmQuorum).map_err(|error| error.to_string())?;
-        let confirmed = match call(CallKind::Rejoin, request).await {
-            // An older leader answers a join request from an unknown id only after it has committed the new
-            // learner. It drops that learner when the next one joins from the same address.
-            Err(TransportError::Unsupported) if leads(&replies, group_id, &leader) => {
-                let request = JoinRequest { address: self.config.address.clone() };
-                call(CallKind::Join, wire::encode(&request).map_err(|error| error.to_string())?).await
-            }
-            reply => reply,
-        };
-        confirmed
+        self.call(from, Some(group_id), &leader, CallKind::Rejoin, request)
+            .await
             .map(|_| group_id)
             .map_err(|error| format!("{leader} has not confirmed one ({error}). {START_OTHERS}"))
     }
@@ -224,13 +215,6 @@ fn choose_leader(
         Some((_, leader)) => Ok((group_id, leader.clone())),
         None => Err(format!("they have no leader. {START_OTHERS}")),
     }
-}
-
-/// Whether the server at `address` has itself reported that it leads `group_id`. The receiver of a join request
-/// does not check the group id.
-fn leads(replies: &[PeerState], group_id: GroupId, address: &str) -> bool {
-    let mut members = replies.iter().filter(|peer| peer.group_id == Some(group_id));
-    members.any(|peer| peer.leader == Some((peer.member, address.to_owned())))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, BOOTSTRAP_POLL_INTERVAL};
 use crate::network::wire;
 use crate::storage::quarantine::{Marker, remove_marker};
 use crate::storage::types::Batch;
-use crate::transport::{CallKind, Envelope, TransportError};
+use crate::transport::{CallKind, Envelope};
 
 impl Group {
     pub(crate) async fn handle_rejoin(&self, envelope: &Envelope) -> Result<(), Rejection> {
@@ -89,7 +89,7 @@ impl Group {
 
     /// Asks the leader once, and returns what this member is waiting for.
     async fn request_replacement(&self, predecessor: MemberId) -> String {
-        let (group, me) = (self.name(), self.member());
+        let me = self.member();
         let replaced = match self.leader() {
             None => return "waiting for a leader".to_owned(),
             Some(leader) if leader.member == me => {
@@ -98,13 +98,8 @@ impl Group {
             Some(leader) => {
                 let (id, address, request) = (leader.member.0, &leader.address, &RejoinRequest::Replace);
                 let network = &self.inner.network;
-                match network.request(id, address, CallKind::Rejoin, request, BOOTSTRAP_CALL_TIMEOUT).await {
-                    Err(TransportError::Unsupported) => Err(format!(
-                        "the leader runs an older release; upgrade it, or run `hay cluster add-{group} {me}` and \
-                         `hay cluster remove-{group} {predecessor}`"
-                    )),
-                    reply => reply.map_err(|error| error.to_string()),
-                }
+                let reply = network.request(id, address, CallKind::Rejoin, request, BOOTSTRAP_CALL_TIMEOUT);
+                reply.await.map_err(|error| error.to_string())
             }
         };
         match replaced {

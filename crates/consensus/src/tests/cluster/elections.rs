@@ -31,12 +31,10 @@ async fn settled_cluster(seed: u64, adjust_config: fn(GroupConfig) -> GroupConfi
 
 /// Restarts a follower that can call the others but receives no calls, like a pod whose new IP address is not
 /// in DNS yet.
-async fn assert_unreachable_member_keeps_term(peers_have_pre_vote: bool) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unreachable_member_does_not_depose_leader() {
     let (mut cluster, leader, term) = settled_cluster(21, slow_heartbeat).await;
     let restarted = usize::from(leader == 0);
-    if !peers_have_pre_vote {
-        cluster.slots.iter().for_each(|slot| cluster.network.run_older_release(&slot.address));
-    }
     let address = cluster.slots[restarted].address.clone();
     cluster.kill(restarted).await;
     cluster.network.drop_calls_to(&address);
@@ -54,30 +52,6 @@ async fn assert_unreachable_member_keeps_term(peers_have_pre_vote: bool) {
     cluster.write_among(&ALL, "after").await;
     cluster.wait_converged(&ALL).await;
     assert_eq!((cluster.leader().await, cluster.group(leader).status().term), (leader, term));
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unreachable_member_does_not_depose_leader() {
-    assert_unreachable_member_keeps_term(true).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unreachable_member_does_not_depose_leader_of_older_release() {
-    assert_unreachable_member_keeps_term(false).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn silent_leader_is_replaced_with_vote_of_older_release() {
-    let (cluster, leader, _) = settled_cluster(22, identity).await;
-    let (candidate, older) = ((leader + 1) % 3, (leader + 2) % 3);
-    let address = |n: usize| cluster.slots[n].address.as_str();
-    cluster.network.run_older_release(address(older));
-    // Keep it from campaigning, so that the election depends on the other member.
-    cluster.group(older).hand_over().await;
-    cluster.network.partition(&[address(leader)], &[address(candidate), address(older)]);
-    cluster.write_among(&[candidate], "after").await;
-    assert_eq!(cluster.applied_commands(candidate), ["before", "after"]);
     cluster.stop().await;
 }
 
@@ -141,8 +115,9 @@ async fn leader_hands_over_under_load_without_failing_a_write() {
 async fn leader_without_successor_lets_others_elect() {
     let (cluster, leader, _) = settled_cluster(25, identity).await;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
-    others.iter().for_each(|n| cluster.network.run_older_release(&cluster.slots[*n].address));
+    others.iter().for_each(|n| cluster.network.drop_calls_to(&cluster.slots[*n].address));
     cluster.group(leader).hand_over().await;
+    cluster.network.heal();
     let read = cluster.group(leader).read_barrier().await;
     assert!(matches!(read, Err(ReadError::NotLeader { .. })), "{read:?}");
     cluster.write_among(&others, "after").await;

@@ -9,7 +9,7 @@ use hay_common::disk::RealDisk;
 use hay_common::ids::MemberId;
 use tokio::task::JoinHandle;
 
-use super::{Cluster, TIMEOUT, eventually, promote};
+use super::{Cluster, TIMEOUT, eventually};
 use crate::{DamagedMember, GroupDeps, StartError, finish_quarantine};
 
 /// A damaged member that waits for a quorum.
@@ -111,32 +111,24 @@ async fn damaged_member_replaces_its_former_id() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_damaged_members_keep_their_files() {
-    for is_older_release in [false, true] {
-        let mut cluster = Cluster::with_one_write(2).await;
-        let leader = cluster.leader().await;
-        if is_older_release {
-            cluster.network.run_older_release(&cluster.slots[leader].address);
-        }
-        let followers = [(leader + 1) % 3, (leader + 2) % 3];
-        let mut waiting = Vec::new();
-        for n in followers {
-            cluster.destroy(n, "log/state").await;
-        }
-        for n in followers {
-            waiting.push(cluster.start_damaged(n).await);
-        }
-        for (n, waiting) in followers.into_iter().zip(waiting) {
-            waiting.is_refused(2).await;
-            let reason = waiting.reason.lock().clone();
-            assert!(
-                reason.contains("log/state is corrupt") && reason.contains("disaster-recovery"),
-                "{reason}"
-            );
-            assert!(cluster.quarantines(n).is_empty() && cluster.config(n).dir.join("identity").exists());
-            waiting.task.abort();
-        }
-        cluster.stop().await;
+    let mut cluster = Cluster::with_one_write(2).await;
+    let leader = cluster.leader().await;
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    let mut waiting = Vec::new();
+    for n in followers {
+        cluster.destroy(n, "log/state").await;
     }
+    for n in followers {
+        waiting.push(cluster.start_damaged(n).await);
+    }
+    for (n, waiting) in followers.into_iter().zip(waiting) {
+        waiting.is_refused(2).await;
+        let reason = waiting.reason.lock().clone();
+        assert!(reason.contains("log/state is corrupt") && reason.contains("disaster-recovery"), "{reason}");
+        assert!(cluster.quarantines(n).is_empty() && cluster.config(n).dir.join("identity").exists());
+        waiting.task.abort();
+    }
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -162,27 +154,6 @@ async fn rejoining_member_never_bootstraps() {
     })
     .await;
     assert!((0..3).all(|n| cluster.group(n).status().last_log_index.is_none()));
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn older_leader_confirms_quorum_and_leaves_promotion_to_operator() {
-    let mut cluster = Cluster::with_one_write(4).await;
-    cluster.peers.iter().for_each(|address| cluster.network.run_older_release(address));
-    let former = cluster.group(0).member();
-    cluster.destroy(0, "log/state").await;
-    cluster.start_damaged(0).await.quarantined().await;
-    cluster.start(0).await;
-    let member = cluster.group(0).member();
-    let advice = format!("`hay cluster add-test {member}` and `hay cluster remove-test {former}`");
-    eventually("the advice", || cluster.group(0).status().problem().filter(|text| text.contains(&advice)))
-        .await;
-    cluster.wait_converged(&[0, 1, 2]).await;
-    let leader = cluster.group(cluster.leader().await);
-    eventually("the learner catches up", || leader.check_promote(member).ok()).await;
-    promote(&leader, member).await;
-    leader.remove_member(former).await.unwrap();
-    cluster.wait_rejoined(0).await;
     cluster.stop().await;
 }
 
@@ -219,10 +190,9 @@ async fn interrupted_rejoins_are_completed_and_limited() {
 async fn scrub_reports_every_member() {
     let mut cluster = Cluster::with_one_write(6).await;
     let leader = cluster.leader().await;
-    let (stopped, older) = ((leader + 1) % 3, cluster.add_slot());
-    cluster.start(older).await;
-    cluster.wait_converged(&[leader, older]).await;
-    cluster.network.run_older_release(&cluster.slots[older].address);
+    let (stopped, learner) = ((leader + 1) % 3, cluster.add_slot());
+    cluster.start(learner).await;
+    cluster.wait_converged(&[leader, learner]).await;
     cluster.kill(stopped).await;
     let mut scrubs = cluster.group(leader).scrub_members(true).await;
     while scrubs.iter().any(|scrub| scrub.running) {
@@ -231,8 +201,8 @@ async fn scrub_reports_every_member() {
     for (n, slot) in cluster.slots.iter().enumerate() {
         let scrub = scrubs.iter().find(|scrub| scrub.address == slot.address).unwrap();
         let outcome = (scrub.error.is_some(), scrub.skipped.is_some(), &scrub.damage);
-        assert_eq!(outcome, (n == stopped, n == older, &None), "member {n}: {scrub:?}");
-        if n != stopped && n != older {
+        assert_eq!(outcome, (n == stopped, false, &None), "member {n}: {scrub:?}");
+        if n != stopped {
             assert!(cluster.group(n).status().integrity.last_scrub_ms.is_some());
         }
     }

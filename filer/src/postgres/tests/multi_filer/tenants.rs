@@ -127,17 +127,3 @@ fn lookup_passes_a_blocked_one() {
         assert_eq!(blocked.await, Ok(false), "the statement must not have timed out");
     });
 }
-
-#[test]
-fn tenant_waits_for_the_lane_lock_of_an_older_filer() {
-    let url = Server::shared().database();
-    runtime().block_on(async {
-        let filers = filers(&url, 1).await;
-        let older_filer = Address::parse(&url, None).unwrap().connect().await.unwrap();
-        let lane = id(FIRST).as_bytes()[15] % 16;
-        older_filer.batch_execute(&format!("SELECT pg_advisory_lock(1751218547, {lane})")).await.unwrap();
-        let pending = blocked_put(&filers[0], &url, FIRST, 1).await;
-        older_filer.batch_execute(UNLOCK).await.unwrap();
-        pending.await.unwrap();
-    });
-}

@@ -6,9 +6,7 @@ use super::*;
 fn with_longer_stale_file() -> (Site, VolumeId) {
     let mut site = Site::new(3);
     for n in 0..3 {
-        site.world
-            .directories
-            .insert(n, ("hot", ServerTiering { can_salvage: true, ..ServerTiering::default() }));
+        site.world.directories.insert(n, ("hot", ServerTiering::default()));
         site.restart(n);
     }
     let id = site.add_volume(&[1, 2]);
