@@ -14,6 +14,10 @@ use hay_proto::RPC_FILER_CALLS_MAX;
 
 /// Interval at which log time advances when no other command advances it.
 pub const LOG_TIME_TICK_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a command waits until its state-machine version is active.
+pub const VERSION_WAIT: Duration = Duration::from_secs(2);
+/// How often a starting filer looks whether another one has activated the version.
+pub const VERSION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 // ---- filer, sharing between tenants ----
 

@@ -19,7 +19,7 @@ use hay_jobs::{Job, Next, Progress};
 use hay_namespace::command::Op;
 use hay_namespace::command::offsite::{Healed, OffsiteOp};
 use hay_namespace::gc::is_held;
-use hay_namespace::offsite::{HEALING_SINCE, is_shippable};
+use hay_namespace::offsite::is_shippable;
 use hay_namespace::reconcile::copy_of_needle;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
@@ -101,9 +101,6 @@ fn select(volumes: &[VolumeInfo], is_emptied: impl Fn(VolumeId) -> bool) -> Vec<
 
 impl Consolidation {
     async fn pass(&mut self, progress: &Progress) -> Result<(), OffsiteError> {
-        if !self.core.is_version_active(HEALING_SINCE).await? {
-            return Ok(());
-        }
         let volumes = self.replicas.volumes().await?;
         let (now, retry_after) = (self.core.clock.monotonic(), self.interval * CONSOLIDATION_RETRY_INTERVALS);
         self.emptied.retain(|_, at| now < *at + retry_after);

@@ -1,7 +1,7 @@
 //! The state of a running filer, and the queries and proposals that involve no feature.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use hay_common::clock::SharedClock;
@@ -19,7 +19,7 @@ use hay_namespace::query::{self, ClusterTotals, TokenInfo};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::backend::Backend;
 use super::reader::Reader;
@@ -61,8 +61,8 @@ pub(crate) struct Core {
     pub rename_wakeup: Notify,
     /// The highest state-machine version that this filer supports.
     pub state_version: u8,
-    /// The active state-machine version when it was last read. See [`Core::is_version_active`].
-    pub active_version_cache: AtomicU8,
+    /// The active state-machine version when it was last read. See [`Core::await_version`].
+    pub active_version_cache: watch::Sender<u8>,
     /// Retention of change-feed records.
     pub changes_retention: Duration,
     /// See [`super::FilerConfig::dedup_across_tenants`].
@@ -130,6 +130,10 @@ pub(super) fn unexpected_reply() -> Failure {
 impl Core {
     /// Applies a command durably.
     pub async fn propose(&self, op: Op) -> Result<Reply, Failure> {
+        // A starting filer proposes these before the version is active. Every version has them.
+        if !matches!(op, Op::Tick | Op::Bootstrap(_) | Op::ActivateVersion { .. }) {
+            self.await_version(self.base_version()).await?;
+        }
         self.backend.propose(Proposal { wall_ms: self.clock.wall_ms(), op }).await
     }
 

@@ -30,7 +30,30 @@ pub struct Filer {
 }
 
 impl Filer {
+    /// Starts `job` once the state-machine version is active. Before that, it could miss rows that the activation adds.
     pub(super) fn start_job(&self, job: impl Job) {
+        let core = self.core.clone();
+        let runs = self.jobs.run(job, self.stop.subscribe());
+        self.spawn_until_stop(async move {
+            core.activation_of(core.base_version()).await;
+            runs.await;
+        });
+    }
+
+    /// Runs `task` until it ends or the filer stops.
+    pub(super) fn spawn_until_stop(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let mut stop = self.stop.subscribe();
+        self.tasks.lock().push(tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => {}
+                () = task => {}
+            }
+        }));
+    }
+
+    /// Starts a job that must run before the state-machine version is active.
+    pub(super) fn start_job_at_once(&self, job: impl Job) {
         self.tasks.lock().push(tokio::spawn(self.jobs.run(job, self.stop.subscribe())));
     }
 

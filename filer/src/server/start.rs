@@ -1,7 +1,7 @@
 //! Starts a filer and its background jobs.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -40,7 +40,7 @@ use super::jobs::saved_sets::SavedSets;
 use super::jobs::ticker::Ticker;
 use super::reader::{Reader, Storage};
 use super::requests::audit::reads::record_queued_reads;
-use super::requests::state_version::query_version;
+use super::requests::state_version::{poll_version, query_version};
 use super::state::audit::AuditState;
 use super::state::backup_export::remove_leftovers;
 use super::state::bucket_sizes::BucketSizes;
@@ -200,7 +200,7 @@ impl Filer {
             let backend = Backend::Postgres(postgres.clone());
             let filer =
                 Self::with_backend(config, deps, backend, Storage::Postgres(postgres.clone())).await?;
-            filer.core.active_version_cache.fetch_max(version, Ordering::Relaxed);
+            filer.core.cache_version(version);
             if !postgres.is_distributed() {
                 filer.start_job(SharedContentJob::new(postgres.clone()));
                 if let Some(masters) = failover.masters {
@@ -247,7 +247,7 @@ impl Filer {
             check_totals: Mutex::default(),
             rename_wakeup: Notify::new(),
             state_version: config.state_version,
-            active_version_cache: AtomicU8::new(0),
+            active_version_cache: watch::Sender::new(0),
             changes_retention: config.changes_retention,
             dedup_across_tenants: config.dedup_across_tenants,
             audit_state: AuditState::new(config.audit_retention),
@@ -280,7 +280,8 @@ impl Filer {
     /// Starts the background work that needs no volume servers.
     fn start_metadata_jobs(&self) {
         let core = || self.core.clone();
-        self.start_job(Ticker::new(core()));
+        self.spawn_until_stop(poll_version(core()));
+        self.start_job_at_once(Ticker::new(core()));
         self.start_job(Drainer::new(core()));
         self.start_job(RenameMover::new(core()));
         self.start_job(QuotaCounter::new(core()));
@@ -296,17 +297,11 @@ impl Filer {
         self.start_job(DenialWriter::new(core()));
         self.start_job(ChargingJob::new(core()));
         self.start_job(BackupExporter::new(core(), self.config.dir.clone()));
-        self.start_job(FreeSpaceCheck::new(core()));
+        self.start_job_at_once(FreeSpaceCheck::new(core()));
         if let Storage::Store(store) = &self.core.reader.rows {
             self.start_job(DeletedRows { core: core(), store: store.clone() });
         }
-        let (mut stop, recorder) = (self.stop.subscribe(), record_queued_reads(core()));
-        self.tasks.lock().push(tokio::spawn(async move {
-            tokio::select! {
-                _ = stop.wait_for(|stop| *stop) => {}
-                () = recorder => {}
-            }
-        }));
+        self.spawn_until_stop(record_queued_reads(core()));
     }
 
     /// Starts the garbage collector, which stops with the filer.

@@ -59,18 +59,6 @@ impl S3Write {
         }
     }
 
-    /// Whether the change has a storage class or a lifecycle spelling, which older filers cannot decode.
-    pub fn has_labels(&self) -> bool {
-        let settings = match self {
-            Self::PutObject(PutObject { object, .. }) | Self::CopyObject(CopyObject { object, .. }) => {
-                &object.settings
-            }
-            Self::Multipart(MultipartWrite::Create(create)) => &create.settings,
-            _ => return matches!(self, Self::SetBucket(Setting::SpelledLifecycle(..))),
-        };
-        super::storage_class(&settings.headers).is_some()
-    }
-
     /// The key of the object or upload that the change concerns.
     pub fn key(&self) -> Option<&str> {
         Some(match self {

@@ -30,7 +30,7 @@ use crate::schema::values::{EntryRow, GrantRow, KeyRow, Row};
 /// A page of grants, and the cursor for the next page. The page can be empty although more follow.
 pub type GrantsPage = (Vec<GrantInfo>, Option<Vec<u8>>);
 
-/// The first byte of an encoded [`Position`]. Any other cursor is the end of a grant's key, as older filers expect.
+/// The first byte of an encoded [`Position`]. Any other cursor is the end of a grant's key.
 const POSITION_TAG: u8 = 0xff;
 
 #[derive(Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! The denied requests that a command records in the audit log.
 
-use hay_common::audit::{Action, Denied, Outcome};
+use hay_common::audit::{Action, Outcome};
 use hay_common::ids::TenantId;
 use serde::{Deserialize, Serialize};
 
@@ -67,21 +67,4 @@ pub struct Denial {
     /// The first request's path within the tree, or the name of whatever else it addressed. Truncated if it
     /// is long.
     pub path: String,
-}
-
-impl Denial {
-    /// Converts to the form used before [`crate::access::audit::OWNER_DENIALS_SINCE`], which has no records
-    /// for owners.
-    pub fn to_legacy(&self) -> Option<Denied<TokenHash>> {
-        let DenialGroup { log: DenialLog::Caller(target), token, attempt, outcome } = &self.group else {
-            return None;
-        };
-        let object = match target {
-            Target::Named(name) => format!("tenant:{name}/{}", self.path),
-            Target::Opened(id) => format!("tenant:{id}/{}", self.path),
-            Target::Own => self.path.clone(),
-            Target::Various => String::new(),
-        };
-        Some(Denied { who: *token, action: attempt.action(), outcome: *outcome, count: self.count, object })
-    }
 }

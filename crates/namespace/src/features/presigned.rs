@@ -92,7 +92,7 @@ pub(super) fn audit(
 ) -> Result<(), RowsError> {
     let PresignedEvent { id, path, method, expires_ms, .. } = url;
     let tenant = auth.tenant;
-    // Older gateways and clients cannot read a log with a stream or an action that they do not know.
+    // Old logs must replay to the same records, which had no stream or action of their own.
     let (stream, verb) = match method {
         PresignedMethod::Download => (Stream::CrossTenantReads, "download"),
         PresignedMethod::Upload => (Stream::CrossTenantChanges, "upload"),

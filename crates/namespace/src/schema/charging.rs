@@ -81,8 +81,8 @@ impl Row for ContentRefRow {
     const NAME: &'static str = "content-reference";
     const VERSION: u8 = 2;
 
-    /// A row without an acquisition time or origin is still encoded as version 1, so that older filers in the
-    /// same group write identical bytes.
+    /// A row without an acquisition time or origin is still encoded as version 1, so that old logs
+    /// replay to the same bytes.
     fn encode(&self) -> Vec<u8> {
         let Self { references, size, copy, since_ms, from } = self;
         let start = |version| {

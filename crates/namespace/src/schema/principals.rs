@@ -171,8 +171,8 @@ impl Row for TokenRow {
     const VERSION: u8 = 5;
     hot_row!(Token);
 
-    /// A row without the newer fields is still encoded as version 1, so that older filers in the same group
-    /// write identical bytes.
+    /// A row without the newer fields is still encoded as version 1, so that old logs
+    /// replay to the same bytes.
     fn encode(&self) -> Vec<u8> {
         let Self { principal, tenant, administrator, access, is_disabled, credential, .. } = *self;
         if *self == (Self { administrator, ..Self::new(principal, tenant, access) }) {

@@ -45,7 +45,7 @@ impl Row for PublicLinkRow {
     const NAME: &'static str = "public link";
     const VERSION: u8 = 3;
 
-    /// Uses the oldest version that can hold the row, so that older filers in the same group write identical bytes.
+    /// Uses the oldest version that can hold the row, so that old logs replay to the same bytes.
     fn encode(&self) -> Vec<u8> {
         let terms = (self.shows_label, self.password);
         match (terms, self.binding) {

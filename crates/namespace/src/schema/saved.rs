@@ -171,7 +171,7 @@ impl Row for SetRow {
     const NAME: &'static str = "saved-set";
     const VERSION: u8 = 3;
 
-    /// Uses the oldest version that can hold the row, so that older filers in the same group write identical bytes.
+    /// Uses the oldest version that can hold the row, so that old logs replay to the same bytes.
     fn encode(&self) -> Vec<u8> {
         let origin = (self.directories.as_slice(), self.actor);
         match (origin, self.accounting) {

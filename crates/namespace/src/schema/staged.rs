@@ -46,7 +46,7 @@ impl Row for StagedRow {
     const NAME: &'static str = "staged";
     const VERSION: u8 = 2;
 
-    /// Uses version 1 for a row without a file, so that older filers in the same group write identical bytes.
+    /// Uses version 1 for a row without a file, so that old logs replay to the same bytes.
     fn encode(&self) -> Vec<u8> {
         let Self { hash, copy, codec, data, file } = self;
         let path_bytes = file.as_ref().map_or(0, |file| file.path.len());

@@ -106,8 +106,7 @@ impl Row for TenantRow {
     const VERSION: u8 = 10;
     hot_row!(Tenant);
 
-    /// Uses the oldest version that can hold the row, so that older filers in the same group write identical
-    /// bytes.
+    /// Uses the oldest version that can hold the row, so that old logs replay to the same bytes.
     fn encode(&self) -> Vec<u8> {
         let Self {
             name,
@@ -411,8 +410,7 @@ impl Row for UsageRow {
     const VERSION: u8 = 6;
     hot_row!(Usage);
 
-    /// Uses the oldest version that can hold the row, so that older filers in the same group write identical
-    /// bytes.
+    /// Uses the oldest version that can hold the row, so that old logs replay to the same bytes.
     fn encode(&self) -> Vec<u8> {
         let Self { logical_bytes, files, directories, uploading_bytes, quota, meter, open, .. } = self;
         let v5_fields = (self.distinct, self.duplicate_bytes);
@@ -478,8 +476,8 @@ impl Row for KeyRow {
     const NAME: &'static str = "tenant-key";
     const VERSION: u8 = 4;
 
-    /// A row without the newer fields is still encoded as version 1, so that older filers in the same group
-    /// write identical bytes.
+    /// A row without the newer fields is still encoded as version 1, so that old logs
+    /// replay to the same bytes.
     fn encode(&self) -> Vec<u8> {
         let Self { token, principal, administrator, access, created_ms, is_disabled, last_used_ms, .. } =
             *self;

@@ -124,7 +124,7 @@ pub(super) fn decode_fields<T: DeserializeOwned>(
 }
 
 /// Encodes a row whose newest fields are skipped by serde, and given in `added`. Without them, the row keeps its
-/// previous version, so that older filers in the same group write identical bytes.
+/// previous version, so that old logs replay to the same bytes.
 pub(super) fn encode_extended<R: Row>(row: &R, added: Option<impl Serialize>) -> Vec<u8> {
     match added {
         Some(added) => encode_fields(R::VERSION, &(row, added), 0),

@@ -409,7 +409,7 @@ fn group_lookup_is_bounded() {
     }
 }
 
-/// Under an older version the reply must match that of older filers, because each of them stores it.
+/// Under an older version the reply must stay as it was, because a replay stores it again.
 #[test]
 fn viewer_gets_forbidden_despite_expired_grants() {
     const GROUPS: u128 = 600;

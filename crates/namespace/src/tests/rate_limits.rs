@@ -5,7 +5,6 @@ use hay_metadata::tenants::{RateLimits, TENANT_STATES_MAX, TenantState};
 use super::tenants::{change, delete_tenant, tenant_id, token, with_error_code};
 use super::*;
 use crate::features::tenants::rate_limits::{SINCE, bucket_owner, tenant_states};
-use crate::features::tenants::required_version;
 use crate::schema::s3::buckets::{PublicNameRow, public_name};
 
 const NONE: RateLimits = RateLimits { requests_per_s: None, read_bytes_per_s: None, write_bytes_per_s: None };
@@ -49,7 +48,6 @@ fn limits_follow_their_tenant() {
 
 #[test]
 fn only_administrators_set_limits_and_only_sensible_ones() {
-    assert_eq!(required_version(&Change::SetRateLimits { tenant: tenant(), limits: NONE }), 15);
     let mut world = two_tenants();
     world.act(set(1, LIMITS)).unwrap();
     assert_eq!(world.act_as(token(1), set(1, NONE)), Err(ErrorCode::Forbidden));

@@ -15,6 +15,7 @@ use hay_namespace::stored_backup::is_in_volumes;
 use crate::server::core::unexpected_reply;
 use crate::server::filer::Filer;
 use crate::server::losses::fences;
+use crate::server::requests::audit::audited;
 use crate::server::state::backup_export::{
     BackupExport, ExportState, discard, open_for_download, read_piece, unreadable,
 };
@@ -38,7 +39,7 @@ impl Filer {
             return Err(busy());
         }
         let keep_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
-        let op = self.audited_if_known(token, Op::BeginBackup { id, keep_ms }).await?;
+        let op = audited_if_known(token, Op::BeginBackup { id, keep_ms });
         match self.core.propose(op).await? {
             Reply::Progress { done: 0, .. } => {
                 let text = format!("limit of {BACKUPS_MAX} retained backups reached; release one first");
@@ -64,7 +65,7 @@ impl Filer {
 
     /// Releases a backup, which unpins its contents.
     pub(crate) async fn release_backup(&self, token: Option<TokenHash>, id: BackupId) -> Result<(), Failure> {
-        let op = self.audited_if_known(token, Op::ReleaseBackup { id }).await?;
+        let op = audited_if_known(token, Op::ReleaseBackup { id });
         self.core.propose(op).await?;
         // An export that was not downloaded would keep deleted rows on the disk for hours.
         let mut export = self.core.backup.lock();
@@ -73,13 +74,6 @@ impl Filer {
             discard(&self.config.dir);
         }
         Ok(())
-    }
-
-    async fn audited_if_known(&self, token: Option<TokenHash>, op: Op) -> Result<Op, Failure> {
-        match token {
-            Some(token) => self.core.audited(token, op).await,
-            None => Ok(op),
-        }
     }
 
     /// Records the location of a backup part that is stored in a volume. Idempotent.
@@ -127,5 +121,12 @@ impl Filer {
         };
         let piece = tokio::task::spawn_blocking(move || read_piece(file, offset)).await;
         piece.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(|error| unreadable(id, &error))
+    }
+}
+
+fn audited_if_known(token: Option<TokenHash>, op: Op) -> Op {
+    match token {
+        Some(token) => audited(token, op),
+        None => op,
     }
 }

@@ -23,7 +23,6 @@ use hay_namespace::command::LossChange;
 use hay_namespace::encryption::check::missing_metadata;
 use hay_namespace::gc::is_held;
 use hay_namespace::log_state::log_time;
-use hay_namespace::losses;
 use hay_namespace::reconcile::{copies_after, existed_at, needles_referenced};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{Rows, RowsError};
@@ -225,12 +224,9 @@ impl Filer {
         let unreadable: Vec<(CopyId, UnreadableCopy)> =
             stream::iter(reads).buffered(CHECK_READS_MAX).filter_map(std::future::ready).collect().await;
         let unreadable = self.still_needed(unreadable).await?;
-        if self.core.is_version_active(losses::SINCE).await? {
-            let lost = unreadable.iter().filter(|(_, copy)| copy.lost);
-            let found: Vec<_> =
-                lost.map(|(id, copy)| LossChange::Found { hash: copy.hash, copy: *id }).collect();
-            self.core.record_losses(&found).await?;
-        }
+        let lost = unreadable.iter().filter(|(_, copy)| copy.lost);
+        let found: Vec<_> = lost.map(|(id, copy)| LossChange::Found { hash: copy.hash, copy: *id }).collect();
+        self.core.record_losses(&found).await?;
         let unreadable: Vec<UnreadableCopy> = unreadable.into_iter().map(|(_, copy)| copy).collect();
         for copy in unreadable.iter().filter(|copy| copy.lost) {
             tracing::error!(hash = %copy.hash, volume = %copy.volume, problem = copy.problem, "referenced content is unreadable on all replicas");

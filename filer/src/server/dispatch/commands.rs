@@ -7,25 +7,16 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_fair::Permit;
 use hay_metadata::files::BeginPut;
 use hay_metadata::leases::WriteOptions;
-use hay_metadata::undo::{Address, Restore, Source, UndoOp};
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{Action, Change, ClientCommand, Details, NewContent, Op, PutFile, Reply};
-use hay_namespace::compose::SINCE as COMPOSE_SINCE;
-use hay_namespace::delete::SINCE as DELETE_REST_SINCE;
-use hay_namespace::permissions::PermissionChange;
-use hay_namespace::presigned::SINCE as PRESIGNED_SINCE;
-use hay_namespace::query::{ContentHint, PutCheck};
-use hay_namespace::refused::SINCE as REFUSED_SINCE;
+use hay_namespace::query::{self, ContentHint, PutCheck};
 use hay_namespace::rows::Rows;
-use hay_namespace::s3::AGREEMENT_SINCE;
-use hay_namespace::schema::grants::START_SINCE;
 use hay_namespace::schema::shares::SharingAnswer;
-use hay_namespace::schema::values::{Answer, PERMISSIONS_SINCE};
-use hay_namespace::undo::SINCE as UNDO_SINCE;
-use hay_namespace::uploads::{SINCE as UPLOADS_SINCE, UploadOp};
-use hay_namespace::{leases, mirror_fences, query};
+use hay_namespace::schema::values::Answer;
+use hay_namespace::uploads::UploadOp;
 
 use crate::server::core::{AddressedCommand, Core, unexpected_reply};
+use crate::server::requests::audit::audited;
 use crate::server::state::command_gate::CommandPermit;
 
 /// The result of `begin`.
@@ -37,70 +28,20 @@ pub enum BeginOutcome {
     Done(PutCheck, Answer),
 }
 
-/// Returns the state-machine version that introduced `action`, or `None` if it has always existed or
-/// has a check of its own.
-fn required_version(action: &Action) -> Option<u8> {
-    match action {
-        Action::Compose(request) if request.sources.iter().any(|file| is_handle(&file.path)) => {
-            Some(leases::SINCE)
-        }
-        // An older filer finds nothing at the address of a version, and would refuse what the others apply.
-        Action::Compose(request) if request.sources.iter().any(|file| Address::has_prefix(&file.path)) => {
-            Some(UNDO_SINCE)
-        }
-        Action::Presigned(event) | Action::CreatePublicLink { event, .. } if is_handle(&event.path) => {
-            Some(leases::SINCE)
-        }
-        Action::Undo(step)
-            if matches!(step.op, UndoOp::Restore(Restore { source: Source::Handle(_), .. })) =>
-        {
-            Some(leases::SINCE)
-        }
-        Action::Presigned(event) if Address::has_prefix(&event.path) => Some(UNDO_SINCE),
-        Action::SetPermission(set) if matches!(set.change, PermissionChange::GrantWithEarlier { .. }) => {
-            Some(START_SINCE)
-        }
-        Action::SetPermission(_) => Some(PERMISSIONS_SINCE),
-        Action::Sharing(request) => Some(hay_namespace::shares::required_version(&request.change)),
-        Action::Administer(request) => Some(hay_namespace::tenants::required_version(&request.change)),
-        Action::Upload(UploadOp::Forget { .. }) => Some(hay_namespace::uploads::FORGET_SINCE),
-        Action::Upload(_) => Some(UPLOADS_SINCE),
-        Action::Compose(_) => Some(COMPOSE_SINCE),
-        Action::Discard(_) => Some(REFUSED_SINCE),
-        Action::Undo(step) if matches!(step.op, UndoOp::Copy(_)) => Some(hay_namespace::undo::COPY_SINCE),
-        Action::Undo(_) => Some(UNDO_SINCE),
-        Action::Lease(_) => Some(leases::SINCE),
-        Action::RecordSession(_) => Some(hay_namespace::principals::credentials::SINCE),
-        Action::UpdateMetadata(_) => Some(hay_namespace::user_metadata::SINCE),
-        Action::Presigned(_) => Some(PRESIGNED_SINCE),
-        Action::CreatePublicLink { event, .. } | Action::CreateProtectedLink { event, .. }
-            if hay_namespace::presigned::is_folder_upload(event) =>
-        {
-            Some(hay_namespace::schema::values::FOLDER_UPLOADS_SINCE)
-        }
-        Action::CreatePublicLink { .. } | Action::RevokePublicLink { .. } => {
-            Some(hay_namespace::schema::public_links::SINCE)
-        }
-        Action::CreateProtectedLink { .. } => Some(hay_namespace::schema::public_links::TERMS_SINCE),
-        Action::Review(_) => Some(hay_namespace::schema::values::SAFEGUARDS_SINCE),
-        Action::MirrorFence(_) => Some(mirror_fences::SINCE),
-        Action::ReplaceCopy(_) => Some(hay_namespace::conversion::SINCE),
-        Action::AddCreditedReferences { .. } => Some(hay_namespace::schema::values::CREDIT_SINCE),
-        Action::ContinueDelete(..) => Some(DELETE_REST_SINCE),
-        Action::PutFile(_)
-        | Action::PutStaged(_)
-        | Action::AddReferences(_)
-        | Action::AbandonManifest { .. }
-        | Action::MakeDirectory(_)
-        | Action::Delete(_)
-        | Action::Rename(_)
-        | Action::ReportDamaged { .. }
-        | Action::S3(_) => None,
+/// Wraps `op` with those of the options that apply to it.
+fn with_options(mut options: WriteOptions, mut op: Op) -> Op {
+    if let Some(run) = options.mirror_run.take() {
+        op = Op::FromMirror(run, Box::new(op));
     }
-}
-
-fn is_handle(text: &str) -> bool {
-    matches!(Source::split(text), Some((Source::Handle(_), _)))
+    let (Op::Client(command) | Op::ClientInTree { command, .. }) = op.inner() else { return op };
+    if command.action.edited_path().is_none() {
+        return op;
+    }
+    let suggested_type = match &command.action {
+        Action::Rename(rename) => mime_guess::from_path(&rename.to).first_raw().map(str::to_owned),
+        _ => None,
+    };
+    Op::WithOptions { options, suggested_type, op: Box::new(op) }
 }
 
 /// Converts a wrong-password reply to an error. The command itself succeeds, so that the attempt is counted.
@@ -146,11 +87,6 @@ impl Core {
             let ClientCommand { token, session, sequence, .. } = addressed.command;
             let envelope = move |action| ClientCommand { token, session, sequence, action };
             return self.commit_s3(token, command, envelope).await;
-        }
-        // Rarely needed futures are boxed, because they would enlarge this future, which is copied when
-        // moved.
-        if let Some(version) = required_version(&addressed.command.action) {
-            Box::pin(self.require_version(version)).await?;
         }
         let changes_encryption = matches!(&addressed.command.action, Action::Administer(request) if matches!(request.change, Change::Encryption(_)));
         if changes_encryption {
@@ -198,28 +134,20 @@ impl Core {
             Some(tree) => Op::ClientInTree { tree, command },
         };
         let op = match audited_token {
-            Some(audited_token) => Box::pin(self.audited(audited_token, op)).await?,
-            None if self.may_reuse_other_tenants(&op) => Box::pin(self.allow_cross_tenant_dedup(op)).await?,
+            Some(audited_token) => audited(audited_token, op),
+            None if self.may_reuse_other_tenants(&op) => Op::AcrossTenants(Box::new(op)),
             None => op,
         };
-        // While an older filer may be running, the file is stored without its MD5.
-        let is_detailed = details != Details::default()
-            && (self.is_version_cached(AGREEMENT_SINCE)
-                || Box::pin(self.is_version_active(AGREEMENT_SINCE)).await?);
-        let op = if is_detailed { Op::Detailed(details, Box::new(op)) } else { op };
+        let op = if details == Details::default() { op } else { Op::Detailed(details, Box::new(op)) };
         let op = match options {
-            Some(options) => Box::pin(self.with_options(options, op)).await?,
+            Some(options) => with_options(options, op),
             None => op,
         };
-        // While an older filer may be running, the file is stored without its labels.
         let op = match labels {
-            Some(labels) if Box::pin(self.is_version_active(hay_namespace::labels::SINCE)).await? => {
-                Op::WithLabels(labels, Box::new(op))
-            }
-            _ => op,
+            Some(labels) => Op::WithLabels(labels, Box::new(op)),
+            None => op,
         };
-        let names_link = is_link && Box::pin(self.is_version_active(hay_namespace::audited::SINCE)).await?;
-        let op = if names_link { Op::ThroughLink(Box::new(op)) } else { op };
+        let op = if is_link { Op::ThroughLink(Box::new(op)) } else { op };
         let reply = self.propose(op).await?;
         if changes_encryption {
             // Set the flag again: the packer may have cleared it after reading the old encryption policy.
@@ -240,26 +168,6 @@ impl Core {
             }
             _ => Err(unexpected_reply()),
         }
-    }
-
-    /// While an older filer may be running, no lease exists, and a write behaves as it does in that release.
-    async fn with_options(&self, mut options: WriteOptions, mut op: Op) -> Result<Op, Failure> {
-        if let Some(run) = options.mirror_run.take() {
-            self.require_version(mirror_fences::SINCE).await?;
-            op = Op::FromMirror(run, Box::new(op));
-        }
-        let (Op::Client(command) | Op::ClientInTree { command, .. }) = op.inner() else { return Ok(op) };
-        if options.lease.is_some() {
-            self.require_version(leases::SINCE).await?;
-        }
-        if command.action.edited_path().is_none() || !self.is_version_active(leases::SINCE).await? {
-            return Ok(op);
-        }
-        let suggested_type = match &command.action {
-            Action::Rename(rename) => mime_guess::from_path(&rename.to).first_raw().map(str::to_owned),
-            _ => None,
-        };
-        Ok(Op::WithOptions { options, suggested_type, op: Box::new(op) })
     }
 
     /// Applies commands concurrently.

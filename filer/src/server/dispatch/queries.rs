@@ -22,7 +22,6 @@ use hay_namespace::query::traits::traits;
 use hay_namespace::query::{quota_bytes, search};
 use hay_namespace::rows::Rows;
 use hay_namespace::savings::queued_bytes;
-use hay_namespace::schema::values::CREDIT_SINCE;
 use hay_namespace::shared_with_me;
 use hay_namespace::tenants::rate_limits::{bucket_owner, caller_tenant, tenant_states};
 use hay_namespace::tenants::senders::{anonymous_caller, keyed_caller, named_caller, visible_tenant};
@@ -163,7 +162,6 @@ impl Core {
                 self.read_as(caller, Attempt::WRITE, Effort::Small, check).await
             }
             MetadataQuery::CheckDelta(delta) => {
-                self.require_version(CREDIT_SINCE).await?;
                 let check =
                     move |rows: &dyn Rows| check_delta(rows, caller, &delta).map(MetadataReply::CheckDelta);
                 self.read_as(caller, Attempt::WRITE, Effort::Small, check).await
@@ -236,8 +234,6 @@ impl Core {
                 self.read_as(caller, Attempt::READ, Effort::Small, read).await
             }
             MetadataQuery::Conversion(query) => {
-                // Otherwise the gateway would store copies that no command can record.
-                self.require_version(conversion::SINCE).await?;
                 let scan = move |rows: &dyn Rows| conversion::scan(rows, caller, &query);
                 self.read_as(caller, Attempt::ADMINISTER, Effort::Large, scan)
                     .await

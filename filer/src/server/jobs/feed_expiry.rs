@@ -9,7 +9,6 @@ use hay_namespace::command::Op;
 use hay_namespace::feed::due_tenants;
 use hay_namespace::limits::RETENTION_BATCH_MAX;
 use hay_namespace::rows::Rows;
-use hay_namespace::schema::jobs::SINCE;
 
 use super::leadership::{Assignment, STANDBY, standby_if_deposed};
 use crate::partitions::Partitions;
@@ -61,7 +60,7 @@ async fn step(core: &Core, held: Partitions) -> Result<Next, Failure> {
         return Ok(Next::Idle(POLL_INTERVAL));
     }
     // A Raft log has no conflicts, so there small tenants share a command and its sync.
-    let ops = if matches!(core.backend, Backend::Postgres(_)) && core.is_version_active(SINCE).await? {
+    let ops = if matches!(core.backend, Backend::Postgres(_)) {
         tenants.into_iter().map(|tenant| Op::ExpireFeed { tenant, kept_ms, max }).collect()
     } else {
         vec![Op::ExpireChanges { kept_ms, max }]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use hay_common::error::Failure;
 use hay_jobs::{Job, Next, Progress};
 use hay_namespace::command::Op;
-use hay_namespace::hints::{SINCE, next_scan_step};
+use hay_namespace::hints::next_scan_step;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 
@@ -33,7 +33,7 @@ impl HintRefresher {
     async fn step(&mut self) -> Result<Next, Failure> {
         let core = &self.core;
         let may_scan = self.leadership.is_leader() && !self.is_scan_finished;
-        if (!may_scan && core.hint_queue.is_empty()) || !core.is_version_active(SINCE).await? {
+        if !may_scan && core.hint_queue.is_empty() {
             return Ok(Next::Idle(HINT_POLL_INTERVAL));
         }
         let started = core.clock.monotonic();

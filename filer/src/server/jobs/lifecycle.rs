@@ -94,7 +94,6 @@ impl Lifecycle {
         position.cursor = next.unwrap_or_default();
         if (is_finished || started >= position.stored_at + CHECKPOINT_INTERVAL)
             && position.cursor != position.stored
-            && core.is_version_active(jobs::SINCE).await?
         {
             core.propose_step(Op::SaveCursor { family: FAMILY, partition, cursor: position.cursor.clone() })
                 .await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use hay_common::error::{ErrorCode, Failure};
 use hay_jobs::{Job, Next, Progress};
 use hay_metadata::losses::{Extent, VolumeLoss};
-use hay_namespace::losses::{Record, SINCE};
+use hay_namespace::losses::Record;
 
 use super::leadership::{Leadership, RETRY_DELAY, STANDBY, standby_if_deposed};
 use crate::limits::{
@@ -19,10 +19,9 @@ use crate::server::losses::audit::{Audit, VolumeVersions};
 use crate::server::volumes::clients::ReadReplicas;
 
 /// Updates the record and the fences from the masters. Returns `None` if the filers or the masters are not
-/// ready, which is normal during an upgrade or an election and which the cluster's status reports itself.
+/// ready, which is normal during an election and which the cluster's status reports itself.
 async fn current_record(core: &Core, replicas: &dyn ReadReplicas, progress: &Progress) -> Option<Record> {
     let update = async {
-        core.require_version(SINCE).await?;
         let fenced = core.fenced_volumes().await?;
         let record = core.record_faults(replicas).await?;
         core.update_fences(replicas, &fenced, &record).await?;

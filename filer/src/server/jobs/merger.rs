@@ -85,9 +85,6 @@ pub(in crate::server) async fn merge_all(
     progress: &Progress,
 ) -> Result<u64, Failure> {
     backoff.prune(core.clock.monotonic());
-    if !core.is_version_active(jobs::SINCE).await? {
-        return Ok(0);
-    }
     let (mut assignment, mut merged) = (Assignment::watch(core), 0);
     for partition in Partition::all() {
         if !assignment.held().contains(partition) {

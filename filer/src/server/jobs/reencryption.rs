@@ -9,7 +9,7 @@ use hay_common::error::Failure;
 use hay_common::ids::KeyId;
 use hay_jobs::{Job, Next, Progress};
 use hay_namespace::command::Op;
-use hay_namespace::tenants::{REENCRYPTION_SINCE, stored_secrets};
+use hay_namespace::tenants::stored_secrets;
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::rotation::Step;
 use hay_proto::rpc::secrets::{SecretCipher, imported_owner};
@@ -81,7 +81,6 @@ impl Reencryption {
             }
         }
         if !changed.is_empty() {
-            self.core.require_version(REENCRYPTION_SINCE).await?;
             self.done += self.core.propose_step(Op::ReencryptSecrets(changed)).await?.done;
         }
         self.after = Some(last);

@@ -61,7 +61,7 @@ impl Core {
         record: &Record,
     ) -> Result<(), Failure> {
         let volumes: BTreeSet<VolumeId> = abandoned(record).chain(fenced.iter().copied()).collect();
-        if volumes.is_empty() || !self.is_version_active(fences::SINCE).await? {
+        if volumes.is_empty() {
             return Ok(());
         }
         let mapped = replicas.mapped(volumes.into_iter().collect()).await?;
@@ -73,7 +73,6 @@ impl Filer {
     /// Returns once every later command refuses new copies in the volume.
     pub(crate) async fn fence_volume(&self, volume: VolumeId) -> Result<(), Failure> {
         self.loss_replicas().await?;
-        self.core.require_version(fences::SINCE).await?;
         self.core.record_losses(&[LossChange::Fence { volume }]).await
     }
 

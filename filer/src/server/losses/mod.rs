@@ -51,9 +51,10 @@ impl Core {
         let LossAudit { replicas, started_at, first_write_at, admits_writes, asking, .. } = &self.loss_audit;
         let Some((replicas, started_at)) = replicas.get().zip(started_at.get()) else { return Ok(()) };
         self.backend.read_barrier().await?;
+        self.await_version(self.base_version()).await?;
         let now = self.clock.monotonic();
         let deadline = *first_write_at.get_or_init(|| now) + FIRST_FAULTS_WAIT;
-        if now < *started_at + FIRST_FAULTS_PERIOD && self.is_version_active(losses::SINCE).await? {
+        if now < *started_at + FIRST_FAULTS_PERIOD {
             let record = async {
                 let _asking = asking.lock().await;
                 while !admits_writes.load(Ordering::Acquire)
@@ -137,10 +138,7 @@ impl Filer {
     async fn loss_replicas(&self) -> Result<&Arc<dyn ReadReplicas>, Failure> {
         self.core.backend.check_leader()?;
         self.core.backend.read_barrier().await?;
-        if !self.core.is_version_active(losses::SINCE).await? {
-            let text = "the record of losses requires all filers to run the current release; upgrade them";
-            return Err(Failure::new(ErrorCode::PreconditionFailed, text));
-        }
+        self.core.await_version(self.core.base_version()).await?;
         let text = "this filer keeps no record of losses, because it is read-only or has no masters";
         self.core.loss_audit.replicas.get().ok_or_else(|| Failure::new(ErrorCode::PreconditionFailed, text))
     }

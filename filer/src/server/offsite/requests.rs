@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::offsite::{Healing, OffsiteReply, OffsiteRequest};
-use hay_namespace::offsite::{HEALING_SINCE, shipper_row};
+use hay_namespace::offsite::shipper_row;
 
 use super::query;
 use super::session::{advance, retargeted};
@@ -53,10 +53,6 @@ impl Core {
     }
 
     async fn start_healing(&self) -> Result<(), Failure> {
-        if !self.is_version_active(HEALING_SINCE).await? && self.raise_version().await? < HEALING_SINCE {
-            let text = "healing requires all filers to run the current release; upgrade them";
-            return Err(Failure::new(ErrorCode::PreconditionFailed, text));
-        }
         let mut healing = self.offsite.requests.healing.lock();
         if healing.as_ref().is_none_or(|healing| healing.is_finished) {
             *healing = Some(Healing::default());

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::Failure;
 use hay_jobs::{Job, Next, Progress};
 use hay_namespace::command::offsite::OffsiteOp;
-use hay_namespace::offsite::SAVED_KEY_SINCE;
 use hay_namespace::rows::read;
 use hay_namespace::schema::offsite::{SavedKeyRow, saved_key};
 use hay_offsite::Repository;
@@ -31,12 +30,6 @@ async fn stored_row(core: &Core) -> Result<Option<SavedKeyRow>, Failure> {
 }
 
 async fn store_row(core: &Core, row: SavedKeyRow) -> Result<(), Failure> {
-    if !core.is_version_active(SAVED_KEY_SINCE).await? && core.raise_version().await? < SAVED_KEY_SINCE {
-        return Err(Failure::new(
-            ErrorCode::PreconditionFailed,
-            "cannot record the cluster key, because some filers run an older release; upgrade them",
-        ));
-    }
     Ok(propose(core, OffsiteOp::RecordKey(row)).await?)
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::offsite::{SINCE, shipper_row};
+use hay_namespace::offsite::shipper_row;
 use hay_namespace::schema::offsite::ShipperRow;
 use hay_offsite::OffsiteError;
 
@@ -47,9 +47,6 @@ impl Shipper {
             }
             return Ok(Next::Idle(Duration::MAX));
         };
-        if !core.is_version_active(SINCE).await? && core.raise_version().await? < SINCE {
-            return Err(OffsiteError::other("some filers run an older release; upgrade them"));
-        }
         let new = || Session::new(core.clone(), self.replicas.clone(), target.clone(), self.settings.clone());
         core.offsite.report.send_modify(|report| report.is_shipping = true);
         Box::pin(self.session.get_or_insert_with(new).step(progress)).await

@@ -4,8 +4,8 @@
 use hay_common::audit::Chain;
 use hay_common::error::Failure;
 use hay_metadata::audit::number_base;
+use hay_namespace::audit::is_due;
 use hay_namespace::audit::query::{AuditPage, AuditQuery, audit, heads};
-use hay_namespace::audit::{CROSS_TENANT_SINCE, SINCE, is_due};
 use hay_namespace::command::{Audited, AuditedRead, CrossTenantRead, Op, TokenHash};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
@@ -22,16 +22,12 @@ use crate::store::Effort;
 mod denials;
 pub(crate) mod reads;
 
-impl Core {
-    /// Wraps `op` with the caller and request id for the audit log, if the state-machine version supports
-    /// that.
-    pub async fn audited(&self, token: TokenHash, op: Op) -> Result<Op, Failure> {
-        if !self.is_version_active(SINCE).await? {
-            return Ok(op);
-        }
-        Ok(Op::Audited(Audited { token, request: request_id().map(|id| id.0), op: Box::new(op) }))
-    }
+/// Wraps `op` with the caller and request id for the audit log.
+pub(crate) fn audited(token: TokenHash, op: Op) -> Op {
+    Op::Audited(Audited { token, request: request_id().map(|id| id.0), op: Box::new(op) })
+}
 
+impl Core {
     /// Records a read in the owner's audit log before any bytes are sent. If the record cannot be written, the read
     /// fails.
     pub async fn audit_read(
@@ -41,9 +37,7 @@ impl Core {
         read: CrossTenantRead,
     ) -> Result<(), Failure> {
         let (key, now) = (ReadKey { token, is_link, entry: read.entry }, self.clock.monotonic());
-        if self.audit_state.was_read_recorded(&key, now)
-            || !self.is_version_active(CROSS_TENANT_SINCE).await?
-        {
+        if self.audit_state.was_read_recorded(&key, now) {
             return Ok(());
         }
         let CrossTenantRead { tree, path, entry } = read;

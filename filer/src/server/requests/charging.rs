@@ -12,7 +12,7 @@ use hay_namespace::charging::apportion::{Page, page};
 use hay_namespace::charging::contents::{ContentReport, content};
 use hay_namespace::charging::report::{Period, UsageReport, charging, report};
 use hay_namespace::charging::shared::{SharedContent, SharedQuery, contents};
-use hay_namespace::charging::{SINCE, is_due, stale_meters};
+use hay_namespace::charging::{is_due, stale_meters};
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::metering::{ChargeBatch, Metering, Next};
 use hay_namespace::command::{Caller, Op, TokenHash};
@@ -22,7 +22,6 @@ use hay_namespace::rows::Rows;
 use hay_namespace::rows::meter::charging_state;
 use hay_namespace::schema::charging::{ChargingRow, RoundCursor};
 
-use super::state_version::query_version;
 use crate::limits::{
     CHARGING_CHECKPOINT_INTERVAL, CHARGING_INTERVAL, CHARGING_PAGE_ROWS_MAX, CHARGING_THROTTLE_FACTOR,
     EXPIRE_COMMANDS_MAX, METER_BATCH_MAX, USAGE_EXPIRE_BATCH_MAX,
@@ -50,9 +49,6 @@ impl Core {
         metered: &mut MeteredUpTo,
         progress: &Progress,
     ) -> Result<(), Failure> {
-        if self.reader.query(Effort::Small, query_version(self.state_version)).await? < SINCE {
-            return Ok(());
-        }
         let (state, now_ms) = self.charging_state().await?;
         let due = Some((now_ms / DAY_MS, state.effective_round));
         if *metered != due {

@@ -4,7 +4,7 @@ use hay_common::error::Failure;
 use hay_common::limits::GC_GRACE;
 use hay_metadata::conversion::{BackgroundReply, BackgroundRequest};
 use hay_namespace::command::Op;
-use hay_namespace::conversion::background::{SINCE, backlog, list_pending, list_residues, scan};
+use hay_namespace::conversion::background::{backlog, list_pending, list_residues, scan};
 use hay_namespace::log_state::log_time;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
@@ -43,7 +43,6 @@ impl Core {
                 Ok(BackgroundReply::Residues { residues, log_ms, gc_grace })
             }
             BackgroundRequest::Commit(step) => {
-                self.require_version(SINCE).await?;
                 let result = self.propose_step(Op::Conversion(step)).await?;
                 Ok(BackgroundReply::Commit { is_applied: result.done > 0 })
             }

@@ -2,7 +2,7 @@
 
 use hay_common::error::Failure;
 use hay_namespace::command::{Caller, NewContent, Op};
-use hay_namespace::cross_tenant::{SINCE, references_existing_copy};
+use hay_namespace::cross_tenant::references_existing_copy;
 use hay_namespace::query::{PutCheck, contents_exist};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::reuse::{ExistingCopy, existing_copy};
@@ -12,14 +12,6 @@ use crate::server::core::Core;
 use crate::store::Effort;
 
 impl Core {
-    /// Wraps `op` so that it may use other tenants' contents, if the state-machine version allows it.
-    pub async fn allow_cross_tenant_dedup(&self, op: Op) -> Result<Op, Failure> {
-        match self.is_version_active(SINCE).await? {
-            true => Ok(Op::AcrossTenants(Box::new(op))),
-            false => Ok(op),
-        }
-    }
-
     /// Returns true if cross-tenant deduplication is enabled and applies to `op`.
     pub fn may_reuse_other_tenants(&self, op: &Op) -> bool {
         let applies = match op {

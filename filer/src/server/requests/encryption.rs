@@ -6,10 +6,10 @@ use hay_metadata::policies::{KeysPage, KeysQuery};
 use hay_namespace::chunking::{self, ChunkingAtPath};
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{Caller, Op, TokenHash};
+use hay_namespace::encryption::KeyMaintenance;
 use hay_namespace::encryption::query::{
     self, ClusterEncryption, TreeEncryption, all_keys, retired_secret_dependencies,
 };
-use hay_namespace::encryption::{KeyMaintenance, SINCE};
 use hay_namespace::limits::KEY_MAINTENANCE_BATCH_MAX;
 use hay_namespace::query::{contents_exist, contents_owned};
 use hay_namespace::refusal::Refusal;
@@ -97,7 +97,6 @@ impl Core {
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
         if count > 0 {
-            self.require_version(SINCE).await?;
             self.propose_step(Op::KeyMaintenance(changes)).await?;
         }
         if request == KeysQuery::Nothing {

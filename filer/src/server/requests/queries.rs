@@ -9,7 +9,6 @@ use hay_metadata::shares::ShareQuery;
 use hay_metadata::tenants::TenantSelector;
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{Op, Reply};
-use hay_namespace::principals::credentials;
 use hay_namespace::principals::query::{PrincipalPage, list_principals};
 use hay_namespace::principals::sign_in::{self, Found, Request};
 use hay_namespace::refusal::OpResult;
@@ -53,14 +52,10 @@ impl Core {
         found
     }
 
-    /// Like [`Core::sign_in`]. While an older filer may be running, the user's credentials share their groups.
+    /// Like [`Core::sign_in`]. Each of the user's credentials has its own groups.
     pub(crate) async fn token_sign_in(&self, request: TokenSignIn) -> Result<SignedIn, Failure> {
-        if !self.is_version_cached(credentials::SINCE) {
-            self.backend.read_barrier().await?;
-        }
-        let is_supported = self.is_version_active(credentials::SINCE).await?;
-        self.sign_in(if is_supported { Request::Token(request) } else { Request::Shared(request.sign_in) })
-            .await
+        self.await_version(self.base_version()).await?;
+        self.sign_in(Request::Token(request)).await
     }
 
     /// Returns the user of a verified identity. Only the first use of a token, or a change of its groups, is a write.
@@ -75,7 +70,6 @@ impl Core {
             // Existing users must be able to read and delete on a full disk.
             Found::Nothing { tenant, .. } | Found::Outdated(tenant, _) => tenant,
         };
-        self.require_version(sign_in::SINCE).await?;
         let new_user = PrincipalId::from_random(self.random.u128());
         let op = match request.clone() {
             Request::Shared(request) => Op::SignIn { request: Box::new(request), new_user },

@@ -7,7 +7,6 @@ use hay_metadata::query::MetadataReply;
 use hay_namespace::command::Op;
 use hay_namespace::rows::Rows;
 use hay_namespace::s3::bucket_testing_connections;
-use hay_namespace::tenants::key_state;
 
 use crate::server::core::Core;
 use crate::store::Effort;
@@ -18,7 +17,6 @@ impl Core {
             let text = format!("a report may have at most {KEY_USES_PER_REPORT_MAX} uses of keys");
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
-        self.require_version(key_state::SINCE).await?;
         self.propose_step(Op::RecordKeyUses(uses)).await?;
         Ok(MetadataReply::ReportKeyUses)
     }

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::staged::StagedData;
-use hay_metadata::s3::{
-    ObjectData, PutObject, RequestContext, S3Command, S3Query, S3Read, S3Reply, S3Write, Setting,
-};
+use hay_metadata::s3::{ObjectData, PutObject, RequestContext, S3Command, S3Query, S3Read, S3Reply, S3Write};
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{Action, ClientCommand, CrossTenantRead, Op, Reply, TokenHash};
 use hay_namespace::rows::Rows;
@@ -20,6 +18,7 @@ use crate::limits::STAGED_BYTES_MAX;
 use crate::server::backend::Backend;
 use crate::server::core::{Core, unexpected_reply};
 use crate::server::reader::Requester;
+use crate::server::requests::audit::audited;
 use crate::server::state::hints::HintQueue;
 use crate::store::Effort;
 
@@ -45,17 +44,10 @@ impl QueryHost for Host<'_> {
 }
 
 impl Core {
-    async fn require_s3(&self) -> Result<(), Failure> {
-        if self.is_version_cached(s3::SINCE) {
-            return Ok(());
-        }
-        // Boxed, like every rare path here, because it would enlarge the future of each request.
-        Box::pin(self.require_version(s3::SINCE)).await
-    }
-
     /// Answers a query from one snapshot.
     pub async fn query_s3(&self, token: TokenHash, query: S3Query) -> Result<S3Reply, Failure> {
-        self.require_s3().await?;
+        // The activation may add the rows of buckets.
+        self.await_version(self.base_version()).await?;
         self.backend.read_barrier().await?;
         let query = Arc::new(query);
         let run = {
@@ -106,25 +98,6 @@ impl Core {
         mut command: Box<S3Command>,
         envelope: impl FnOnce(Action) -> ClientCommand,
     ) -> Result<Answer, Failure> {
-        self.require_s3().await?;
-        if command.op.has_labels()
-            || matches!(command.op, S3Write::SetStore(_))
-            || matches!(&command.op, S3Write::Multipart(write) if !write.is_known_to_all_versions())
-        {
-            Box::pin(self.require_version(s3::AGREEMENT_SINCE)).await?;
-        }
-        if matches!(command.op, S3Write::SetBucket(Setting::Notifications(_))) {
-            Box::pin(self.require_version(hay_namespace::events::SINCE)).await?;
-        }
-        if command.context.session().is_some() {
-            Box::pin(self.require_version(hay_namespace::principals::credentials::SINCE)).await?;
-        }
-        if command.context.original_time().is_some() {
-            Box::pin(self.require_version(s3::MIGRATION_SINCE)).await?;
-        }
-        if command.context.administered_tenant().is_some() {
-            Box::pin(self.require_version(s3::ADMINISTERED_BUCKETS_SINCE)).await?;
-        }
         if let Some(ObjectData::Staged(_)) = command.op.data() {
             command = self.admit_staged_object(token, command).await?;
         }
@@ -139,8 +112,8 @@ impl Core {
         let object = [command.bucket.as_str(), op.key().unwrap_or_default()].concat();
         let bucket_bytes = command.bucket.len();
         let op = match Op::Client(envelope(Action::S3(command))) {
-            op if is_audited => Box::pin(self.audited(token, op)).await?,
-            op if self.may_reuse_other_tenants(&op) => Box::pin(self.allow_cross_tenant_dedup(op)).await?,
+            op if is_audited => audited(token, op),
+            op if self.may_reuse_other_tenants(&op) => Op::AcrossTenants(Box::new(op)),
             op => op,
         };
         let Reply::Client(answer) = self.propose(op).await? else { return Err(unexpected_reply()) };

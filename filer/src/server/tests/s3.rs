@@ -6,7 +6,6 @@ use hay_common::ids::{CopyId, EntryId};
 use hay_common::model::Codec;
 use hay_metadata::s3::*;
 use hay_namespace::command::NewContent;
-use hay_namespace::s3::SINCE;
 use hay_real_postgres::Postgres as Server;
 
 use super::group::eventually;
@@ -56,17 +55,6 @@ fn holds(dir: &Path, bytes: &[u8]) -> bool {
         true => holds(&path, bytes),
         false => std::fs::read(path).unwrap().windows(bytes.len()).any(|window| window == bytes),
     })
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s3_is_unavailable_below_its_state_version() {
-    let dir = tempfile::tempdir().unwrap();
-    let filer = start(FilerConfig { state_version: SINCE - 1, ..config(dir.path()) }).await;
-    let client = client(&filer, 2);
-    let read = client.s3_query(TOKEN, request(S3Read::HeadBucket)).await.unwrap_err();
-    let write = client.s3_commit(TOKEN, create_bucket()).await.unwrap_err();
-    assert_eq!([read, write].map(|failure| S3Code::of(&failure).0.http_status()), [503, 503]);
-    filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,24 +1,21 @@
 //! Tests with filers of an older and a newer release running together.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use hay_common::error::Failure;
 use hay_consensus::memory_network::MemoryNetwork;
-use hay_namespace::presigned::{self, PresignedEvent, PresignedMethod};
+use hay_jobs::{Job, Next, Progress};
+use hay_namespace::command::Op;
 use hay_namespace::schema::values::STATE_VERSION;
 use hay_real_postgres::Postgres as Server;
 
 use super::group::{ADDRESSES, eventually, join_as, leader};
 use super::*;
+use crate::server::core::Core;
 use crate::server::requests::state_version::PROTOCOL_STATE_VERSION;
 
 /// The state-machine version of a hypothetical next release.
 const NEWER: u8 = STATE_VERSION + 1;
-
-async fn filer_at_version(state_version: u8) -> (tempfile::TempDir, Arc<Filer>, hay_client::FilerClient) {
-    let dir = tempfile::tempdir().unwrap();
-    let filer = start(FilerConfig { state_version, ..config(dir.path()) }).await;
-    filer.core.raise_version().await.unwrap();
-    let client = hay_client::FilerClient::new(filer.clone(), SystemClock::shared(), SeededRandom::shared(2));
-    (dir, filer, client)
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn version_is_raised_once_all_filers_support_it() {
@@ -83,7 +80,7 @@ async fn quorum_activates_the_version_of_the_protocol_number() {
         }
         for filer in &filers {
             eventually("the version is active", async || {
-                filer.core.is_version_active(state_version).await.ok().filter(|is_active| *is_active)
+                filer.core.is_version_cached(state_version).then_some(())
             })
             .await;
         }
@@ -95,52 +92,45 @@ async fn quorum_activates_the_version_of_the_protocol_number() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn presigned_urls_are_unavailable_below_their_version() {
-    for (state_version, expected) in [(presigned::SINCE - 1, Err(503)), (presigned::SINCE, Ok(()))] {
-        let (_dir, filer, client) = filer_at_version(state_version).await;
-        let method = PresignedMethod::Upload;
-        let event = PresignedEvent { id: 1, path: "a".into(), method, expires_ms: 1_000, is_use: false };
-        let caller = hay_metadata::caller::Caller::new(TOKEN, None);
-        let result = client.commit(caller, hay_metadata::action::Action::Presigned(event)).await;
-        assert_eq!(result.map(drop).map_err(|failure| failure.code.http_status()), expected);
-        filer.shutdown().await.unwrap();
-    }
+async fn commands_and_jobs_wait_until_the_version_is_active() {
+    let dir = tempfile::tempdir().unwrap();
+    let database = Address::parse(&Server::shared().database(), None).unwrap();
+    let deps = || FilerDeps {
+        disk: RealDisk::shared(),
+        clock: SystemClock::shared(),
+        random: SeededRandom::shared(1),
+    };
+    // Only the holder of the lease can activate a version, and this one supports too little.
+    let old_config = FilerConfig { state_version: PROTOCOL_STATE_VERSION - 1, ..config(dir.path()) };
+    let old = Filer::on_postgres(old_config, deps(), database.clone()).await.unwrap();
+    eventually("the older filer leads", async || old.ready().ok()).await;
+
+    let new_dir = tempfile::tempdir().unwrap();
+    let new_deps = FilerDeps { random: SeededRandom::shared(2), ..deps() };
+    let new = Filer::on_postgres(config(new_dir.path()), new_deps, database).await.unwrap();
+    let command = || Op::RecordKeyUses(Vec::new());
+    let failure = new.core.propose(command()).await.unwrap_err();
+    assert!(failure.message.contains("is not active yet"), "{failure}");
+    let has_run = Arc::new(AtomicBool::new(false));
+    new.start_job(Witness(new.core.clone(), has_run.clone()));
+
+    old.shutdown().await.unwrap();
+    eventually("the command is applied", async || new.core.propose(command()).await.ok()).await;
+    eventually("the job runs", async || has_run.load(Ordering::Acquire).then_some(())).await;
+    new.shutdown().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn upload_links_of_folders_are_unavailable_below_their_version() {
-    let since = hay_namespace::schema::values::FOLDER_UPLOADS_SINCE;
-    for (state_version, expected) in [(since - 1, Err(503)), (since, Ok(()))] {
-        let (_dir, filer, client) = filer_at_version(state_version).await;
-        let method = PresignedMethod::Upload;
-        let event = PresignedEvent { id: 1, path: "a/".into(), method, expires_ms: 1_000, is_use: false };
-        let action =
-            hay_metadata::action::Action::CreatePublicLink { event, label: String::new(), idempotency: None };
-        let result = client.commit(hay_metadata::caller::Caller::new(TOKEN, None), action).await;
-        assert_eq!(result.map(drop).map_err(|failure| failure.code.http_status()), expected);
-        filer.shutdown().await.unwrap();
-    }
-}
+/// Sets the flag if its first run finds the version active.
+struct Witness(Arc<Core>, Arc<AtomicBool>);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metadata_updates_and_public_links_are_unavailable_below_their_version() {
-    let since = hay_namespace::user_metadata::SINCE;
-    for (state_version, status) in [(since - 1, 503), (since, 404)] {
-        let (_dir, filer, client) = filer_at_version(state_version).await;
-        let update = hay_metadata::files::UpdateMetadata {
-            path: "absent".into(),
-            set: Vec::new(),
-            remove: Vec::new(),
-            condition: Default::default(),
-            seed: 1,
-            idempotency: None,
-        };
-        let caller = hay_metadata::caller::Caller::new(TOKEN, None);
-        let result = client.commit(caller, hay_metadata::action::Action::UpdateMetadata(update)).await;
-        assert_eq!(result.unwrap_err().code.http_status(), status);
-        let revoke = hay_metadata::action::Action::RevokePublicLink { id: 1, idempotency: None };
-        assert_eq!(client.commit(caller, revoke).await.unwrap_err().code.http_status(), status);
-        filer.shutdown().await.unwrap();
+impl Job for Witness {
+    const NAME: &'static str = "witness";
+    type Error = Failure;
+
+    async fn run(&mut self, _progress: &Progress) -> Result<Next, Failure> {
+        let active = self.0.read_version().await?;
+        self.1.store(active >= PROTOCOL_STATE_VERSION, Ordering::Release);
+        Ok(Next::Idle(Duration::MAX))
     }
 }
 
@@ -163,7 +153,7 @@ async fn ready_filer_on_a_new_database_has_all_features() {
             }
         };
         tokio::time::timeout(Duration::from_secs(120), ready).await.unwrap();
-        assert_eq!(filer.core.is_version_active(STATE_VERSION).await, Ok(true));
+        assert_eq!(filer.core.read_version().await, Ok(STATE_VERSION));
         filer.shutdown().await.unwrap();
     }
 }

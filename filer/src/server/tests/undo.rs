@@ -1,8 +1,6 @@
 //! Tests of the trash and snapshots through the client, the log and the background job.
 
 use futures::future::try_join_all;
-use hay_metadata::files::{Compose, SourceFile};
-use hay_metadata::presigned::{PresignedEvent, PresignedMethod};
 use hay_metadata::undo::{Existing, SavedList, SavedQuery, Source, UndoOp};
 use hay_namespace::command::{Action, Caller, Idempotency};
 use hay_namespace::model::undo_suite::{restore, snapshot, step};
@@ -39,26 +37,6 @@ async fn snapshot_of_many_files() {
     assert_eq!(client.undo(CALLER, snapshot("v1", "d/"), 2, key).await, Ok(created));
     let op = restore(Source::Snapshot("v1".into()), Some("e/"), Existing::Refuse);
     assert_eq!(client.undo(CALLER, op, 1 << 100, None).await, Ok(created));
-    filer.shutdown().await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_with_addresses_wait_for_all_filers() {
-    let dir = tempfile::tempdir().unwrap();
-    let filer =
-        start(FilerConfig { state_version: hay_namespace::undo::SINCE - 1, ..config(dir.path()) }).await;
-    filer.core.raise_version().await.unwrap();
-    let (client, path) = (client(&filer, 2), "tenant:/@version=null/f");
-    let file = model::put("f", model::with_copy(1, 100));
-    let hash = model::chunk(1).hash;
-    let source = SourceFile { tree: None, path: path.into(), entry: file.entry_id, hash, modified_ms: 0 };
-    let method = PresignedMethod::Download;
-    for action in [
-        Action::Compose(Compose { file, sources: vec![source] }),
-        Action::Presigned(PresignedEvent { id: 1, path: path.into(), method, expires_ms: 1, is_use: false }),
-    ] {
-        assert_eq!(client.commit(CALLER, action).await.unwrap_err().code.http_status(), 503);
-    }
     filer.shutdown().await.unwrap();
 }
 

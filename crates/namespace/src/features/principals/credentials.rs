@@ -222,7 +222,7 @@ pub(crate) fn record_session(
         rfc3339(session.expires_ms),
         session.name
     );
-    // Older gateways and clients cannot read a log with a stream or an action that they do not know.
+    // Old logs must replay to the same records, which had no stream or action of their own.
     let event = Event { detail, ..new_event(Action::CreateKey, session.access_key_id.clone()) };
     let (chain, event) = attribute_to(context, Some(auth), auth.tenant, event);
     // A catalog may ask for each query, and must not displace the records of access changes.

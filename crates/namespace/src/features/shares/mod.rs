@@ -38,11 +38,6 @@ pub const SINCE: u8 = 2;
 /// First version that also limits the total bytes of a tenant's shares.
 const BYTES_SINCE: u8 = 3;
 
-/// The minimum state-machine version required to propose `change`.
-pub fn required_version(change: &SharingChange) -> u8 {
-    if matches!(change, SharingChange::Link(_)) { links::SINCE } else { SINCE }
-}
-
 /// Applies a share, import or link command.
 pub(crate) fn change(
     context: &mut Context<'_, '_>,

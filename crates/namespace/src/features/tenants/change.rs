@@ -1,72 +1,29 @@
-//! How the state machine handles each administrative [`Change`]: the version that it requires, the function
-//! that applies it, the answers that it can produce, and its audit event.
+//! How the state machine handles each administrative [`Change`]: the function that applies it,
+//! the answers that it can produce, and its audit event.
 
 use hay_common::audit::{Action, CLUSTER, Chain, Event, Stream};
 use hay_common::ids::TenantId;
 use hay_metadata::keys::{Access, NewKey};
 use hay_metadata::namespaces::{ChangeNamespace, NamespaceOp, NewMember};
 use hay_metadata::policies::{SetChunking, SetEncryption};
-use hay_metadata::presigned::LinkCreators;
 use hay_metadata::principals::{PrincipalChange, PrincipalKind, PrincipalRef, Role};
 use hay_metadata::tenants::Quota;
 
 use super::{create, declarations, delete_tenant, imported, key_state, lifecycle, rate_limits, secrets};
 use crate::access::accounts::{existing_tenant, is_user_key, tenant_not_found};
 use crate::access::audit::{self, INACTIVE_MOUNTS_SINCE, attribute_to, in_permissions_stream, new_event};
-use crate::access::link_policy;
 use crate::command::{Context, TokenHash};
 use crate::contents::{chunking, distinct, encryption};
 use crate::features::leases::holders::end_revoked;
 use crate::features::{charging, directory_quotas, events, principals, public_links, shared_namespaces};
 use crate::limits::AUDIT_PERMISSIONS_KEPT_MAX;
 use crate::rows::{OpResult, RowsError};
-use crate::schema::public_links::TERMS_SINCE;
+use crate::schema::keys;
 use crate::schema::shared_namespaces::{SharedNamespaceRow, member as member_key, namespace_key};
-use crate::schema::values::{Answer, DISTINCT_QUOTA_SINCE, KeyRow, TenantRow, TokenRow};
-use crate::schema::{key_policies, keys};
+use crate::schema::values::{Answer, KeyRow, TenantRow, TokenRow};
 use crate::tree::audited;
 
 pub use hay_metadata::tenants::{Administer, Change};
-
-/// The minimum state-machine version required to propose `change`.
-pub fn required_version(change: &Change) -> u8 {
-    match change {
-        Change::CreateTenant { .. }
-        | Change::DeleteTenant { .. }
-        | Change::CreateKey { .. }
-        | Change::RevokeKey { .. }
-        | Change::SetQuota { .. } => 1,
-        Change::Principals {
-            change: PrincipalChange::AddIdentity { .. } | PrincipalChange::RemoveIdentity { .. },
-            ..
-        } => principals::identities::SINCE,
-        Change::Principals { change: PrincipalChange::SetDisabled { .. }, .. } => {
-            principals::credentials::SINCE
-        }
-        Change::Principals { .. }
-        | Change::MakeKey(_)
-        | Change::RotateKey { .. }
-        | Change::SuspendTenant { .. }
-        | Change::ResumeTenant { .. }
-        | Change::RenameTenant { .. } => principals::SINCE,
-        Change::Namespace(_) => shared_namespaces::SINCE,
-        Change::SetCharging { .. } => charging::SINCE,
-        Change::Encryption(_) => encryption::SINCE,
-        Change::Chunking(_) => chunking::SINCE,
-        Change::Events(_) => events::SINCE,
-        Change::SetRateLimits { .. } => rate_limits::SINCE,
-        Change::SetQuotaCount { .. } => DISTINCT_QUOTA_SINCE,
-        Change::AuditDirectory { .. } => audited::SINCE,
-        Change::SetLinkPolicy { creators: Some(LinkCreators::Default), .. } => link_policy::DEFAULT_SINCE,
-        Change::SetLinkPolicy { .. } => TERMS_SINCE,
-        Change::ImportKey { .. } | Change::CreateInitialBucket { .. } => imported::SINCE,
-        Change::ReplaceSecret { .. } => imported::REPLACEMENT_SINCE,
-        Change::SetKeyDisabled { .. } => key_state::SINCE,
-        Change::Declare(_) => declarations::SINCE,
-        Change::MakeKeyWithPolicy { .. } => key_policies::SINCE,
-        Change::SetDirectoryQuota { .. } => directory_quotas::SINCE,
-    }
-}
 
 /// Authorises, applies and audits an administrative change.
 pub(crate) fn administer(
@@ -279,7 +236,7 @@ fn change_event(
                 Change::RotateKey { secret, .. } => {
                     (Action::RotateKey, format!("{holder}, access key {}", secret.id.0.simple()))
                 }
-                // Older gateways and clients cannot read a log with an action that they do not know.
+                // Old logs must replay to the same records, which had no action of their own.
                 Change::SetKeyDisabled { is_disabled, .. } => {
                     let state = if *is_disabled { "disabled" } else { "enabled" };
                     (Action::SetRole, format!("key {state}, {holder}"))
@@ -385,7 +342,7 @@ fn principal_event(change: &PrincipalChange) -> Event {
         PrincipalChange::Delete(PrincipalRef::User(name)) => (Action::DeleteUser, name, String::new()),
         PrincipalChange::Delete(PrincipalRef::Group(name)) => (Action::DeleteGroup, name, String::new()),
         PrincipalChange::SetRole { user, role } => (Action::SetRole, user, role_name(*role).to_owned()),
-        // Older gateways and clients cannot read a log with an action that they do not know.
+        // Old logs must replay to the same records, which had no action of their own.
         PrincipalChange::SetDisabled { user, is_disabled } => {
             (Action::SetRole, user, if *is_disabled { "disabled" } else { "enabled" }.to_owned())
         }

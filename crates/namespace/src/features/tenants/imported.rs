@@ -17,11 +17,6 @@ use crate::schema::tenants::{UsedNameRow, imported_access_key, initial_bucket, r
 use crate::schema::values::{Answer, EmptyValue, KeyRow, PrincipalRow, TokenRow};
 use crate::tree::directory::make_directory;
 
-/// The state-machine version that introduced these commands.
-pub(super) const SINCE: u8 = 13;
-/// First state-machine version that replaces an imported key's secret.
-pub(super) const REPLACEMENT_SINCE: u8 = 20;
-
 pub(super) fn import_key(
     context: &mut Context<'_, '_>,
     key: &NewKey,

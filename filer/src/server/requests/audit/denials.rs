@@ -3,7 +3,6 @@
 
 use hay_common::audit::Outcome;
 use hay_common::error::{ErrorCode, Failure};
-use hay_namespace::audit::{OWNER_DENIALS_SINCE, SINCE};
 use hay_namespace::command::denials::{Attempt, Denial, Target};
 use hay_namespace::command::{Caller, Op, TokenHash};
 use hay_namespace::denials::denied_owner;
@@ -73,22 +72,10 @@ impl Core {
         if self.audit_state.denials.lock().is_empty() {
             return Ok(());
         }
-        let is_audited = self.is_version_active(SINCE).await?;
-        let has_owners = self.is_version_active(OWNER_DENIALS_SINCE).await?;
         let denials = self.audit_state.denials.lock().take();
-        if !is_audited {
-            return Ok(());
-        }
         let (kept_max, mut written) = (AUDIT_DENIALS_RETAINED_MAX, 0);
         for batch in denials.chunks(AUDIT_DENIALS_PER_COMMAND_MAX) {
-            let op = if has_owners {
-                Op::RecordDenials { denials: batch.to_vec(), kept_max }
-            } else {
-                Op::RecordLegacyDenials {
-                    denied: batch.iter().filter_map(Denial::to_legacy).collect(),
-                    kept_max,
-                }
-            };
+            let op = Op::RecordDenials { denials: batch.to_vec(), kept_max };
             if let Err(failure) = self.propose(op).await {
                 // The write may have succeeded, but a duplicate record is better than a missing one.
                 let mut pending = self.audit_state.denials.lock();

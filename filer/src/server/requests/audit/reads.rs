@@ -5,12 +5,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::StreamExt;
-use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
-use hay_namespace::audit::READS_SINCE;
-use hay_namespace::command::{Audited, AuditedRead, CrossTenantRead, Op};
+use hay_namespace::command::{AuditedRead, Op};
 use tokio::sync::oneshot;
 
 use crate::fair_queue::too_many;
@@ -42,17 +40,8 @@ impl Core {
         reads: Vec<AuditedRead>,
         is_link: bool,
     ) -> Result<(), Failure> {
-        if is_link && self.is_version_active(hay_namespace::audited::SINCE).await? {
-            return self.propose(Op::RecordLinkReads { tree, reads }).await.map(drop);
-        }
-        if self.is_version_active(READS_SINCE).await? {
-            return self.propose(Op::RecordReads { tree, reads }).await.map(drop);
-        }
-        let record_one = async |AuditedRead { token, request, path, entry }| {
-            let op = Box::new(Op::RecordRead(CrossTenantRead { tree, path, entry }));
-            self.propose(Op::Audited(Audited { token, request, op })).await
-        };
-        try_join_all(reads.into_iter().map(record_one)).await.map(drop)
+        let op = if is_link { Op::RecordLinkReads { tree, reads } } else { Op::RecordReads { tree, reads } };
+        self.propose(op).await.map(drop)
     }
 }
 
