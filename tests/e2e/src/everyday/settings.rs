@@ -203,9 +203,9 @@ async fn sizes_and_durations_take_common_spellings() {
                 "--permission",
                 "viewer",
                 "--expires",
-                "1.5 Days",
+                "36.5 Hours",
             ],
-            2160,
+            2190,
         ),
     ] {
         let before_ms = clock.wall_ms();
