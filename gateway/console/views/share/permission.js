@@ -132,7 +132,9 @@ const GrantForm = ({ path, kinds }) => {
       </div>
       <datalist id=${listId}>${names.map((item) => html`<option value=${item.name} />`)}</datalist>
       <div>
-        <label class="line"><input type="checkbox" name="earlier" value="true" />Include earlier snapshots and trash</label>
+        <label class="line"
+          ><input type="checkbox" name="earlier" value="true" />Include earlier snapshots and trash</label
+        >
         <small>They can have files that were moved or deleted since.</small>
       </div>
     <//>
