@@ -84,7 +84,7 @@ pub struct Report {
     pub partial: bool,
     /// Identifies this run of the server process. `None` if the server does not send it.
     pub instance: Option<u128>,
-    /// `None` if the server does not support moves.
+    /// `None` if the server has sent no report about its tier.
     pub tiering: Option<ServerTiering>,
     /// Release and purge commands that the server has finished.
     pub finished_cleanups: Vec<Cleanup>,

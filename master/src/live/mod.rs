@@ -77,7 +77,7 @@ pub struct LiveNode {
     sent: HashMap<(VolumeId, commands::CommandKind), Duration>,
     /// When the server was first asked to create each volume.
     create_requested: HashMap<VolumeId, Duration>,
-    /// `None` if the server does not support moves.
+    /// `None` if the server has sent no report about its tier.
     pub tiering: Option<ServerTiering>,
     /// When it reported each recent release or purge as finished.
     finished_cleanups: HashMap<Cleanup, Duration>,

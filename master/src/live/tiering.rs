@@ -10,7 +10,7 @@ use super::LiveState;
 use super::commands::CommandKind;
 
 impl LiveState {
-    /// A server's report about tiers. `None` if it has not reported or does not support moves.
+    /// A server's report about tiers. `None` if it has not reported.
     pub fn tiering(&self, node: NodeId) -> Option<&ServerTiering> {
         self.nodes.get(&node)?.tiering.as_ref()
     }

@@ -202,7 +202,7 @@ impl Server {
                 reads: 1,
                 heat: Some(heat),
                 names_digest: (state == v1::VolumeState::Sealed).then_some(1),
-                corrupt: Some(false),
+                corrupt: false,
                 ..Default::default()
             }
         };
@@ -218,7 +218,7 @@ impl Server {
             volumes: ids.into_iter().map(describe).collect(),
             free_bytes: 50_000 * GIB,
             total_bytes: 100_000 * GIB,
-            free_space_reserve_bytes: Some(100 * GIB),
+            free_space_reserve_bytes: 100 * GIB,
             digest: self.digest,
             sequence: self.sequence,
             tiering: Some(ServerTiering::default().into()),
