@@ -123,7 +123,6 @@ impl Service for ChangeFeed {
             since: since(&self.0, &caller, prefix.as_str(), &after).await.map_err(failed)?,
             prefix: prefix.as_str().to_owned(),
             limit: CHANGES_PAGE_DEFAULT,
-            can_encrypt: true,
         };
         let wait = std::time::Duration::ZERO;
         let mut watcher = Watcher {

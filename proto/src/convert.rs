@@ -14,35 +14,23 @@ use hay_common::staged::StagedData;
 use crate::v1;
 
 mod action;
-mod audit;
-mod backups;
+mod call;
 mod caller;
 mod cluster;
 mod encoded;
 mod encryption;
 mod erasure;
-mod feed;
 mod files;
 mod jobs;
-mod keys;
 mod lookup;
 mod maintenance;
-mod namespaces;
-mod permissions;
-mod policies;
-mod presigned;
-mod principals;
 mod s3;
-mod shares;
 mod status;
-mod tenants;
 mod tiers;
-mod uploads;
-mod usage;
 
 pub use caller::decode_caller;
-pub use encoded::{from_postcard, to_postcard};
-pub use encryption::{chunking, codec, encryption};
+pub use encoded::{decode_reply, decode_request, encode_named, from_postcard, to_postcard};
+pub use encryption::{codec, encryption};
 pub use maintenance::replica_count;
 pub use tiers::job_action;
 
@@ -74,14 +62,6 @@ impl From<ConvertError> for tonic::Status {
     fn from(error: ConvertError) -> Self {
         crate::rpc::to_status(error.into())
     }
-}
-
-/// One page of a listing, to be encoded as a reply.
-#[derive(Debug)]
-pub struct Paged<T, Next> {
-    pub items: Vec<T>,
-    /// The cursor of the next page, or whether there is one.
-    pub next: Next,
 }
 
 /// Converts `field` to an array of exactly `N` bytes.
@@ -431,10 +411,6 @@ fn encode_optional_array<const N: usize>(bytes: Option<[u8; N]>) -> Bytes {
 /// Maps an empty string or cursor to `None`.
 fn non_empty<T: AsRef<[u8]>>(value: T) -> Option<T> {
     Some(value).filter(|value| !value.as_ref().is_empty())
-}
-
-fn encode_limit(limit: usize) -> u32 {
-    u32::try_from(limit).unwrap_or(u32::MAX)
 }
 
 fn encode_all<T: Into<M>, M>(items: Vec<T>) -> Vec<M> {

@@ -145,9 +145,7 @@ pub struct EntryInfo {
     pub md5: Option<Md5>,
     /// Whether the stored bytes are encrypted with an S3 client's own key (SSE-C).
     pub is_ciphertext: bool,
-    /// Whether the file is known not to come from a revocable share. Only a lookup reports this, and an older filer
-    /// never does.
-    #[serde(skip)]
+    /// Whether the file is known not to come from a revocable share.
     pub is_irrevocable: bool,
 }
 

@@ -181,10 +181,15 @@ impl Action {
 
     /// Removes and returns the labels of the file that the action writes.
     pub fn take_labels(&mut self) -> Option<Box<NewLabels>> {
+        self.labels_mut()?.take()
+    }
+
+    /// The labels of the file that the action writes. The action's encoding omits them.
+    pub fn labels_mut(&mut self) -> Option<&mut Option<Box<NewLabels>>> {
         match self {
             Self::PutFile(file)
             | Self::PutStaged(PutStaged { file, .. })
-            | Self::Compose(Compose { file, .. }) => file.labels.take(),
+            | Self::Compose(Compose { file, .. }) => Some(&mut file.labels),
             _ => None,
         }
     }
@@ -259,7 +264,7 @@ pub struct Outcome {
     pub removed: u32,
     /// Whether a recursive delete or an import must be continued.
     pub more: bool,
-    /// The directory of an unfinished recursive delete. Older filers do not set this.
+    /// The directory of an unfinished recursive delete.
     pub directory: Option<EntryId>,
     pub import: Option<ImportProgress>,
     pub s3: Option<Written>,

@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 use hay_common::audit::{Chain, ChainPage, Stream};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{PrincipalId, TenantId};
+use serde::{Deserialize, Serialize};
 
 /// The direction of a listing that merges the chains by time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TimeOrder {
     OldestFirst,
     NewestFirst,
 }
 
 /// Selects audit records. Without filters, all records are returned, so that the chains can be verified.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct AuditQuery {
     /// The tenant whose log is read. `None` means the caller's own, or for an administrator the logs of all
     /// tenants and the cluster.
@@ -38,20 +39,19 @@ pub struct AuditQuery {
 }
 
 /// A page of the audit log.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditPage {
     /// The matching records, grouped by chain. In time order, a chain can have several parts.
     pub parts: Vec<ChainPage>,
     /// The cursor for the next page, or `None` on the last page.
     pub next: Option<(Chain, u64)>,
-    /// The time of the record `next`, or 0 on the last page. `None` if the page is in chain order, which an
-    /// older filer uses for every query.
+    /// The time of the record `next`, or 0 on the last page. `None` if the page is in chain order.
     pub next_ms: Option<u64>,
     pub names: AuditNames,
 }
 
 /// The names that the caller may know, of the ids in a page.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct AuditNames {
     /// Tenants and shared namespaces.
     pub tenants: BTreeMap<TenantId, String>,

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use hay_common::ids::BackupId;
 use hay_common::model::Copy;
+use serde::{Deserialize, Serialize};
 
 /// A retained backup.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
     pub id: BackupId,
     /// When the backup started, in ms since the Unix epoch.
@@ -26,7 +27,7 @@ pub struct Backup {
 }
 
 /// A change to the set of backups.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupsChange {
     /// Starts a backup of the current state, which protects its contents from garbage collection for the
     /// given time.

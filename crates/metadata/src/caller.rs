@@ -79,7 +79,7 @@ impl Idempotency {
 }
 
 /// The identity that a token authenticates.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Whoami {
     pub principal: Principal,
     pub tenant_name: String,
@@ -87,6 +87,6 @@ pub struct Whoami {
     pub user: Option<String>,
     /// Whether the user is a manager of the tenant.
     pub is_manager: bool,
-    /// Whether the token may write. An older filer does not report it.
+    /// Whether the token may write.
     pub access: Option<Access>,
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 /// ```
 ///
 /// The last three bytes are XORed with the low bytes of the change's time in ms, if that was known.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ChangeCursor(pub [u8; CHANGE_CURSOR_BYTES]);
 
 pub fn cursor_expired() -> Failure {
@@ -32,7 +32,7 @@ fn changes_gone(reason: &str) -> Failure {
 }
 
 /// Where a read of the feed starts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Since {
     /// After the newest change.
     Now,
@@ -43,15 +43,13 @@ pub enum Since {
 }
 
 /// Selects the changes to read.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangesQuery {
     pub since: Since,
     /// Only changes to paths with this prefix.
     pub prefix: String,
     /// Maximum number of changes. 0 selects the default.
     pub limit: usize,
-    /// Whether the gateway obeys [`FeedPage::private_ttl_ms`]. Otherwise grantees are refused.
-    pub can_encrypt: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +65,7 @@ pub enum ChangeKind {
 }
 
 /// One record of the change feed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedChange {
     /// Cursor for resuming after this change.
     pub cursor: ChangeCursor,
@@ -88,7 +86,7 @@ pub struct FeedChange {
 }
 
 /// A page of changes, in commit order.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedPage {
     pub changes: Vec<FeedChange>,
     /// Cursor for the next page.
@@ -102,7 +100,7 @@ pub struct FeedPage {
 }
 
 /// The innermost path at or below which bucket policies may have withheld changes from a reader.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Withheld(Option<String>);
 
 impl Withheld {

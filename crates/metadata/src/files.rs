@@ -83,7 +83,7 @@ pub struct PutFile {
     pub directory_seed: u128,
     pub content: NewContent,
     pub idempotency: Option<Idempotency>,
-    /// Travels only to the filer, which moves it into a wrapper of the log's command. Older filers ignore it.
+    /// Travels only to the filer, which moves it into a wrapper of the log's command.
     #[serde(skip)]
     pub labels: Option<Box<NewLabels>>,
 }
@@ -116,7 +116,7 @@ impl PutFile {
 }
 
 /// A file's client-supplied metadata.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Attributes {
     pub content_type: Option<String>,
     /// Names are lower-case, sorted and unique.
@@ -280,8 +280,6 @@ pub struct BeginPut {
     pub size: Option<u64>,
     /// The session and sequence number under which the put may be committed.
     pub ticket: Option<(SessionId, u64)>,
-    /// Whether the gateway supports encryption. Older gateways are rejected if the path requires it.
-    pub can_encrypt: bool,
     /// The MD5 of `content`.
     pub md5: Option<Md5>,
 }
@@ -312,7 +310,7 @@ pub enum BeginResult {
 }
 
 /// The result of a put or mkdir.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Put {
     /// The entry after the command.
     pub entry: EntryInfo,
@@ -327,6 +325,6 @@ pub struct Deleted {
     pub removed: u32,
     /// Entries remain, so the command must be repeated.
     pub more: bool,
-    /// The directory that still has entries. Older filers do not set this.
+    /// The directory that still has entries.
     pub directory: Option<EntryId>,
 }

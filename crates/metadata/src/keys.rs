@@ -63,7 +63,7 @@ impl fmt::Debug for EncryptedSecret {
 }
 
 /// A request for a page of a tenant's keys, ordered by name.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyQuery {
     pub tenant: TenantId,
     /// Cursor: start after this name. Empty for the first page.
@@ -73,7 +73,7 @@ pub struct KeyQuery {
 }
 
 /// A key as shown in listings.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyInfo {
     pub name: String,
     pub principal: PrincipalId,
@@ -104,7 +104,7 @@ pub fn is_key_use_due(last_used_ms: Option<u64>, used_ms: u64) -> bool {
     last_used_ms.is_none_or(|last_ms| used_ms.saturating_sub(last_ms) >= KEY_USE_PRECISION_MS)
 }
 
-/// The part of a key's listing that older filers do not have.
+/// Whether a key is disabled, and when it was last used.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyState {
     pub name: String,

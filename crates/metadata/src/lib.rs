@@ -1,15 +1,18 @@
 //! The requests and replies of the filer's metadata operations, shared by the gateway, the filer client, the
 //! filer and its state machine. This crate does no I/O. `docs/ARCHITECTURE.md` defines the terms.
 //!
-//! Types that derive `Serialize` travel to the filer, or are stored in the Raft log or in rows. Their encoding is
-//! postcard, which is positional: never reorder or remove a field or a variant, and add variants only at the end.
+//! Commands, S3 requests and all that the Raft log or a row stores are encoded with postcard, which is positional: never
+//! reorder or remove a field or a variant of theirs, and add variants only at the end. The requests that [`call`] lists,
+//! and their replies, travel with the names of their fields and variants, so those names must not change either.
 
 pub mod action;
 pub mod activity;
 pub mod audit;
 pub mod backups;
 pub mod buckets;
+pub mod call;
 pub mod caller;
+mod checks;
 pub mod conversion;
 pub mod declarations;
 pub mod events;
@@ -28,7 +31,7 @@ pub mod permissions;
 pub mod policies;
 pub mod presigned;
 pub mod principals;
-pub mod query;
+pub mod requests;
 pub mod review;
 pub mod s3;
 pub mod shared_with_me;

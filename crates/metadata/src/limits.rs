@@ -8,5 +8,5 @@ pub const PART_BYTES_MIN: u64 = 5 << 20;
 pub const PART_BYTES_MAX: u64 = 5 << 30;
 /// Chunks in a [`crate::s3::ChunkBatch`]. Changing this value needs a new state-machine version.
 pub const BATCH_CHUNKS_MAX: usize = 1_024;
-/// Tenants in one [`crate::query::MetadataQuery::TenantStates`].
+/// Tenants in one [`crate::requests::TenantStates`].
 pub const TENANT_STATES_MAX: usize = 256;

@@ -61,7 +61,7 @@ pub struct ManifestQuery {
 }
 
 /// Selects the entries to list.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ListQuery {
     /// Empty for the root; otherwise ends in a slash.
     pub directory: String,
@@ -98,7 +98,7 @@ pub struct SearchPage {
 }
 
 /// One page of a listing.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
     /// Sorted bytewise by path.
     pub entries: Vec<EntryInfo>,
@@ -107,7 +107,7 @@ pub struct Page {
 }
 
 /// Asks which of the given contents the tenant already stores, so that they need not be uploaded again.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnedQuery {
     pub hashes: Vec<ContentHash>,
     /// The destination path. A copy counts only if it satisfies that path's encryption policy or, if `None`,

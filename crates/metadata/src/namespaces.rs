@@ -77,7 +77,7 @@ pub struct NewMember {
 }
 
 /// Selects the shared namespaces to list.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NamespaceSelector {
     /// The namespace with this name.
     Named(String),
@@ -90,7 +90,7 @@ pub enum NamespaceSelector {
     },
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Namespace {
     /// The id, name, usage and quota.
     pub usage: Usage,
@@ -105,7 +105,7 @@ pub struct Namespace {
 }
 
 /// A member of a shared namespace, or an invited tenant.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// The tenant's name.
     pub tenant: String,

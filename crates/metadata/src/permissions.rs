@@ -3,13 +3,11 @@
 use std::fmt;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{PrincipalId, TenantId};
+use hay_common::ids::PrincipalId;
 use serde::{Deserialize, Serialize};
 
 use crate::caller::Idempotency;
-use crate::namespaces::NamespaceSelector;
 use crate::principals::PrincipalRef;
-use crate::shared_with_me::SharedWithMeQuery;
 
 pub use hay_permissions::Relation;
 
@@ -89,33 +87,8 @@ pub enum PermissionChange {
     GrantWithEarlier { relation: Relation, expires_ms: Option<u64> },
 }
 
-/// A query about permissions, or about a path that leads into another tree.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PermissionQuery {
-    /// Resolves a tenant's name to its id, if the caller may see `path` in its tree.
-    OpenTree {
-        tenant: String,
-        path: String,
-        intent: Intent,
-    },
-    /// Checks whether a subject has a relation to the entry at a path.
-    Check {
-        path: String,
-        relation: Relation,
-        /// The subject to check, if it is not the caller.
-        other: Option<Grantee>,
-    },
-    Grants(GrantSelector),
-    /// Resolves a path that passes through a link.
-    FollowLink(String),
-    /// Resolves a path that may pass through the mount of a shared namespace.
-    FollowMount(String, Intent),
-    Namespaces(NamespaceSelector),
-    SharedWithMe(SharedWithMeQuery),
-}
-
 /// What a caller is about to do at a path. It only determines how a denial is audited.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Intent {
     Read,
     Write,
@@ -124,23 +97,8 @@ pub enum Intent {
     Administer,
 }
 
-/// The tree, and the path within it, to which a query leads.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct TreeLocation {
-    /// `None` if the path of a [`PermissionQuery::FollowMount`] contains no mount.
-    pub tree: Option<TenantId>,
-    /// Empty for [`PermissionQuery::OpenTree`].
-    pub path: String,
-}
-
-/// The reply to [`PermissionQuery::Check`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CheckResult {
-    pub allowed: bool,
-}
-
 /// Selects the grants to list.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GrantSelector {
     /// The grants on a path and its ancestors, from the innermost outwards.
     At(String),

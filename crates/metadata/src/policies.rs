@@ -53,19 +53,8 @@ pub struct SetChunking {
     pub chunking: Option<Chunking>,
 }
 
-/// A query for policies.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PolicyQuery {
-    /// The encryption policy for this path.
-    Encryption(String),
-    /// The chunking policy for this path.
-    Chunking(String),
-    /// The cluster's encryption policies and the status of its secrets. For administrators.
-    Cluster,
-}
-
 /// The encryption policy at a path, and all policies of its tree.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EffectiveEncryption {
     /// The mode that applies at the requested path.
     pub encryption: Encryption,
@@ -75,7 +64,7 @@ pub struct EffectiveEncryption {
 }
 
 /// The chunking policy at a path, and all policies of its tree.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EffectiveChunking {
     /// The mode that applies at the requested path.
     pub chunking: Chunking,
@@ -86,7 +75,7 @@ pub struct EffectiveChunking {
 }
 
 /// The encryption policies of a tree.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TreeEncryption {
     pub tenant: TenantId,
     /// The tenant's name.
@@ -96,7 +85,7 @@ pub struct TreeEncryption {
 }
 
 /// The cluster's encryption policies, and counts of the encryption secrets.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ClusterEncryption {
     /// The trees that have policies.
     pub trees: Vec<TreeEncryption>,
@@ -147,7 +136,7 @@ pub struct RewrappedSecret {
 }
 
 /// Selects the encryption secrets or contents that a gateway wants to inspect for rewrapping.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum KeysQuery {
     #[default]
     Nothing,
@@ -159,7 +148,7 @@ pub enum KeysQuery {
 }
 
 /// The reply to a [`KeysQuery`].
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct KeysPage {
     pub keys: Vec<WrappedKey>,
     pub dependencies: Vec<SecretDependency>,
@@ -168,7 +157,7 @@ pub struct KeysPage {
 }
 
 /// A content that a tenant decrypts with a deleted tenant's secret.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretDependency {
     /// The tenant that imported the content from a share.
     pub tenant: TenantId,

@@ -97,7 +97,7 @@ pub struct LinkTerms {
 }
 
 impl LinkTerms {
-    /// The terms of a presigned URL, and of every link of an older filer.
+    /// The terms of a presigned URL.
     pub fn until(expires_ms: u64) -> Self {
         Self { label: String::new(), password: None, expires_ms }
     }

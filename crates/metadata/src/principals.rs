@@ -134,7 +134,7 @@ pub struct SignedIn {
 }
 
 /// Selects the users or groups to list.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PrincipalSelector {
     /// All users, ordered by name.
     Users,
@@ -147,7 +147,7 @@ pub enum PrincipalSelector {
 }
 
 /// A request for a page of users or groups.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrincipalsQuery {
     pub tenant: TenantId,
     pub selector: PrincipalSelector,
@@ -158,7 +158,7 @@ pub struct PrincipalsQuery {
 }
 
 /// A user or group as shown in listings.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrincipalSummary {
     /// Never reused.
     pub id: PrincipalId,

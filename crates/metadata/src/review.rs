@@ -13,7 +13,7 @@ pub enum ReviewQuery {
     Readers {
         path: String,
         after: Option<Vec<u8>>,
-        /// As in [`crate::query::MetadataQuery::PublicLinksWithin`].
+        /// As in [`crate::requests::ListPublicLinks`].
         idle_ms_max: Option<u64>,
         /// Whether the gateway serves unsigned S3 requests.
         serves_anonymous: bool,

@@ -110,7 +110,7 @@ impl SecretHash {
 }
 
 /// The totals of an import so far.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportProgress {
     pub id: ImportId,
     pub files: u64,
@@ -127,7 +127,7 @@ pub struct ImportProgress {
 }
 
 /// A request for a page of the shares of the caller's tenant.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareQuery {
     /// The last share of the previous page.
     pub after: Option<ShareId>,
@@ -136,7 +136,7 @@ pub struct ShareQuery {
 }
 
 /// A share as its owner sees it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Share {
     pub id: ShareId,
     pub path: String,

@@ -198,7 +198,7 @@ pub struct CallerTenant {
 }
 
 /// Selects the tenants to list.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TenantSelector {
     /// The caller's own tenant. Requires a manager, or an API key of the tenant itself.
     Own,
@@ -215,7 +215,7 @@ pub enum TenantSelector {
     Deleted,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenant {
     /// The id, name, usage and quota.
     pub usage: Usage,
@@ -228,7 +228,7 @@ pub struct Tenant {
 }
 
 /// A tenant's usage and quota.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     pub tenant: TenantId,
     pub name: String,

@@ -163,37 +163,8 @@ pub struct UploadProgress {
     pub replaced: u64,
 }
 
-/// A query about uploads.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UploadQuery {
-    /// Returns the state of one upload.
-    One(UploadId),
-    /// Lists the caller's uploads.
-    List {
-        /// The last upload of the previous page.
-        after: Option<UploadId>,
-        /// Maximum page size.
-        limit: usize,
-    },
-    /// Lists the uploads of all principals in the tree.
-    All {
-        /// The last upload of the previous page, with the principal that started it.
-        after: Option<(PrincipalId, UploadId)>,
-        /// Maximum page size.
-        limit: usize,
-    },
-    /// Lists the chunks that an upload has received.
-    Chunks {
-        upload: UploadId,
-        /// The first chunk number.
-        from: u32,
-        /// Whether to include the chunks' hashes and sizes.
-        with_chunks: bool,
-    },
-}
-
 /// An upload in progress.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upload {
     pub id: UploadId,
     /// Destination path. Empty for a part.
@@ -217,7 +188,7 @@ pub struct Upload {
 }
 
 /// The state of an upload.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UploadStatus {
     /// In progress.
     Open(Upload),
@@ -231,7 +202,7 @@ pub enum UploadStatus {
 }
 
 /// The result of a completed upload.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UploadResult {
     /// The upload became a file.
     Put(Put),
@@ -240,7 +211,7 @@ pub enum UploadResult {
 }
 
 /// A page of an upload's received chunks.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ChunksPage {
     /// In file order.
     pub runs: Vec<Run>,
@@ -251,7 +222,7 @@ pub struct ChunksPage {
 }
 
 /// A run of consecutive chunks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
     /// The number of the first chunk.
     pub first: u32,

@@ -5,19 +5,8 @@ use hay_common::ids::{ContentHash, CopyId, TenantId};
 use hay_common::model::Copy;
 use serde::{Deserialize, Serialize};
 
-/// A query about usage or charges.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum UsageQuery {
-    Report(Period),
-    /// The [`ChargingState`]. For administrators.
-    Charging,
-    /// The tenants that reference this content. For administrators.
-    Content(ContentHash),
-    Shared(SharedQuery),
-}
-
 /// The tenant and range of days to report.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Period {
     /// `None` means the caller's own tenant.
     pub tenant: Option<TenantId>,
@@ -28,7 +17,7 @@ pub struct Period {
 }
 
 /// A tenant's daily usage.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageReport {
     pub tenant: TenantId,
     /// The tenant's name. `None` once a deleted tenant's data is all gone.
@@ -57,7 +46,7 @@ pub struct DailyUsage {
 }
 
 /// The charging mode and the state of the job that computes charges.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChargingState {
     /// The configured mode.
     pub mode: Charging,
@@ -70,7 +59,7 @@ pub struct ChargingState {
 }
 
 /// An administrator's view of a content.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContentReport {
     /// Size in bytes.
     pub size: u32,
@@ -83,7 +72,7 @@ pub struct ContentReport {
 }
 
 /// A tenant that references a content.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReferencingTenant {
     pub tenant: TenantId,
     pub name: Option<String>,
@@ -95,7 +84,7 @@ pub struct ReferencingTenant {
 }
 
 /// A query for contents imported through shares.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedQuery {
     /// Whether to list imports or exports.
     pub side: Side,
@@ -108,7 +97,7 @@ pub struct SharedQuery {
 }
 
 /// The direction of an import, from one tenant's point of view.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Side {
     /// This tenant imported the content from the other.
@@ -118,7 +107,7 @@ pub enum Side {
 }
 
 /// A content that one tenant imported from another.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedContent {
     pub hash: ContentHash,
     /// In bytes.

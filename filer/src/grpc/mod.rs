@@ -3,4 +3,5 @@
 
 mod commands;
 mod replies;
+mod requests;
 mod service;

@@ -13,7 +13,6 @@ use hay_metadata::files::Attributes;
 use hay_metadata::namespaces::{Member, Namespace};
 use hay_metadata::policies::{DirectoryPolicy, EffectiveChunking, EffectiveEncryption, TreeEncryption};
 use hay_metadata::principals::{PrincipalKind, PrincipalRef, PrincipalSummary, Role};
-use hay_metadata::s3::{ETag, ObjectLookup, S3Reply, is_markup};
 use hay_metadata::shares::Share;
 use hay_metadata::status::{GarbageStatus, StagingStatus};
 use hay_metadata::tenants::{Tenant, Usage};
@@ -33,15 +32,14 @@ use hay_namespace::schema::values::{Answer, StagingRow, TreeChange, UsageRow};
 use hay_namespace::shared_namespaces::query::NamespaceInfo;
 use hay_namespace::tenants::query::TenantInfo;
 use hay_namespace::uploads::query::{self as upload_query, UploadState};
-use hay_proto::convert::Paged;
 
 use super::commands::ReplyContext;
 use crate::server::state::backup_export::{BackupExport, ExportState};
 use crate::server::{GcStatus, Staging};
 
 /// Converts the items of a page, and keeps its cursor or `more` flag.
-pub(super) fn page<T, U, Next>(items: Vec<T>, next: Next, convert: impl FnMut(T) -> U) -> Paged<U, Next> {
-    Paged { items: items.into_iter().map(convert).collect(), next }
+pub(super) fn page<T, U, Next>((items, next): (Vec<T>, Next), convert: impl FnMut(T) -> U) -> (Vec<U>, Next) {
+    (items.into_iter().map(convert).collect(), next)
 }
 
 pub(super) fn whoami(info: TokenInfo) -> Whoami {
@@ -262,17 +260,4 @@ pub(super) fn staging(row: StagingRow, staging: &Staging) -> StagingStatus {
         bytes: row.bytes,
         problem: staging.problem(),
     }
-}
-
-/// An older gateway recognises a native file by its ETag, and only then keeps it from running scripts. It
-/// therefore gets such a page without its MD5.
-pub(super) fn for_older_gateway(mut reply: S3Reply) -> S3Reply {
-    if let S3Reply::Object(ObjectLookup::Found(found)) = &mut reply
-        && found.is_native
-        && found.info.size > 0
-        && found.info.settings.content_type.as_ref().is_some_and(|text| is_markup(text.as_bytes()))
-    {
-        found.info.digests.etag = ETag::of_native(&found.info.content_hash);
-    }
-    reply
 }

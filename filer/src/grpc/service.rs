@@ -2,23 +2,20 @@
 
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{BackupId, SessionId, VolumeId};
+use hay_common::ids::{SessionId, VolumeId};
 use hay_common::model::Durability;
 use hay_consensus::grpc::scrub_members;
 use hay_metadata::action::Outcome;
-use hay_metadata::backups::{Backup, BackupsChange};
-use hay_metadata::caller::{Caller, TokenHash};
+use hay_metadata::call::Method;
+use hay_metadata::caller::Caller;
 use hay_metadata::files::{BeginPut, BeginResult};
-use hay_metadata::lookup::{ManifestQuery, Page, Resolved};
+use hay_metadata::lookup::Resolved;
 use hay_metadata::losses::LossRequest;
-use hay_metadata::policies::PolicyQuery;
-use hay_metadata::query::MetadataQuery;
-use hay_metadata::uploads::UploadQuery;
-use hay_metadata::usage::UsageQuery;
 use hay_namespace::limits::TENANTS_REPORTED_MAX;
 use hay_namespace::query::ClusterTotals;
 use hay_namespace::schema::values::Answer;
-use hay_proto::convert::{Paged, WireId, array, decode_caller, from_postcard, optional, to_postcard};
+use hay_proto::convert::{WireId, decode_caller, decode_request, from_postcard, optional, to_postcard};
+use hay_proto::rpc::permissions::authorize_request;
 use hay_proto::rpc::{Peer, Role, to_status, with_leader};
 use hay_proto::v1;
 use tonic::{Request, Response, Status};
@@ -28,19 +25,11 @@ use super::replies;
 use crate::server::Filer;
 use crate::server::core::{AddressedCommand, check_batch_size};
 use crate::server::dispatch::commands::BeginOutcome;
-use crate::server::requests::permissions::PermissionReply;
-use crate::server::requests::uploads::UploadReply;
 
 type Reply<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl v1::filer_server::Filer for Filer {
-    async fn whoami(&self, request: Request<v1::WhoamiRequest>) -> Reply<v1::WhoamiReply> {
-        let v1::WhoamiRequest { caller, action, allow_managers } = request.into_inner();
-        let token = decode_caller(caller).map_err(to_status)?.token;
-        self.reply(self.core.whoami(token, action.as_deref(), allow_managers).await.map(replies::whoami))
-    }
-
     async fn begin(&self, request: Request<v1::BeginRequest>) -> Reply<v1::BeginReply> {
         self.reply(self.begin_put(decode(request)?).await)
     }
@@ -79,48 +68,21 @@ impl v1::filer_server::Filer for Filer {
         Ok(Response::new(v1::ResolveBatchReply { items }))
     }
 
-    async fn read_manifest(&self, request: Request<v1::ReadManifestRequest>) -> Reply<v1::ReadManifestReply> {
-        let (caller, ManifestQuery { manifest, first_number, count }) = decode(request)?;
-        self.reply(self.core.read_manifest(caller, manifest, first_number, count).await)
-    }
-
-    /// Reports which of the given contents the tenant already stores.
-    async fn find_own(&self, request: Request<v1::FindOwnRequest>) -> Reply<v1::FindOwnReply> {
-        let (caller, query) = decode(request)?;
-        self.reply(self.core.find_owned_contents(caller, query).await)
-    }
-
     async fn query(&self, request: Request<v1::QueryRequest>) -> Reply<v1::QueryReply> {
-        let is_from_filer = request.extensions().get::<Peer>().is_some_and(|peer| peer.role == Role::Filer);
-        let v1::QueryRequest { caller, query } = request.into_inner();
-        let caller = decode_caller(caller).map_err(to_status)?;
-        let query = from_postcard("query.query", &query).map_err(to_status)?;
-        // Only gateways may act for a principal.
-        if is_from_filer && !matches!(query, MetadataQuery::LastPoint(_)) {
-            let text =
-                "a filer may ask another only for a last recovery point; send this query from a gateway";
-            return Err(to_status(Failure::new(ErrorCode::Forbidden, text)));
-        }
-        let reply = self.core.query(caller, query).await;
-        self.reply(reply.map(|reply| v1::QueryReply { reply: to_postcard(&reply) }))
+        self.reply(self.serve_request(Method::Query, request).await)
+    }
+
+    async fn changes(&self, request: Request<v1::QueryRequest>) -> Reply<v1::QueryReply> {
+        self.reply(self.serve_request(Method::Changes, request).await)
+    }
+
+    async fn perform(&self, request: Request<v1::QueryRequest>) -> Reply<v1::QueryReply> {
+        self.reply(self.serve_request(Method::Perform, request).await)
     }
 
     async fn query_s3(&self, request: Request<v1::QueryS3Request>) -> Reply<v1::QueryS3Reply> {
-        let is_older = !request.get_ref().reads_is_native;
         let (token, query) = decode(request)?;
-        let reply = self.core.query_s3(token, query).await;
-        self.reply(if is_older { reply.map(replies::for_older_gateway) } else { reply })
-    }
-
-    async fn list(&self, request: Request<v1::ListRequest>) -> Reply<v1::ListReply> {
-        let (caller, query) = decode(request)?;
-        self.reply(self.core.list(caller, query).await.map(|(entries, more)| Page { entries, more }))
-    }
-
-    async fn changes(&self, request: Request<v1::ChangesRequest>) -> Reply<v1::ChangesReply> {
-        let (caller, query, wait) = decode(request)?;
-        let page = self.core.changes(caller, query, wait).await;
-        self.reply(page.map(|page| replies::feed_page(page, self.core.changes_retention_ms())))
+        self.reply(self.core.query_s3(token, query).await)
     }
 
     async fn open_sessions(&self, request: Request<v1::OpenSessionsRequest>) -> Reply<v1::OpenSessionsReply> {
@@ -153,17 +115,6 @@ impl v1::filer_server::Filer for Filer {
             LossRequest::Fenced(volumes) => self.fenced_among(volumes).await.map(|found| to_postcard(&found)),
         };
         self.reply(reply.map(|reply| v1::LossesReply { reply }))
-    }
-
-    async fn backups(&self, request: Request<v1::BackupsRequest>) -> Reply<v1::BackupsReply> {
-        let (caller, change) = decode(request)?;
-        self.reply(self.change_backups(caller, change).await)
-    }
-
-    async fn read_backup(&self, request: Request<v1::ReadBackupRequest>) -> Reply<v1::ReadBackupReply> {
-        let v1::ReadBackupRequest { id, offset } = request.into_inner();
-        let piece = self.read_backup_piece(BackupId::from_wire("read_backup.id", &id)?, offset).await;
-        self.reply(piece.map(|data| v1::ReadBackupReply { data: data.into() }))
     }
 
     async fn filer_status(&self, request: Request<v1::FilerStatusRequest>) -> Reply<v1::FilerStatusReply> {
@@ -210,94 +161,6 @@ impl v1::filer_server::Filer for Filer {
         let changed = group.change_members(&request.member, change, request.dry_run).await;
         self.reply(changed.map(v1::ChangeMembersReply::from).map_err(Failure::from))
     }
-
-    async fn bootstrap(&self, request: Request<v1::BootstrapRequest>) -> Reply<v1::BootstrapReply> {
-        let v1::BootstrapRequest { tenant_name, token_hash, renew } = request.into_inner();
-        let token = array("bootstrap.token_hash", &token_hash).map_err(Failure::from).map_err(to_status)?;
-        let registered = self.bootstrap_once(&tenant_name, TokenHash(token), renew).await;
-        self.reply(registered.map(|is_administrator| v1::BootstrapReply { is_administrator }))
-    }
-
-    async fn list_tenants(&self, request: Request<v1::ListTenantsRequest>) -> Reply<v1::ListTenantsReply> {
-        let (caller, selector): (Caller, _) = decode(request)?;
-        let page = self.core.tenants(caller.token, selector).await;
-        self.reply(page.map(|(tenants, more)| replies::page(tenants, more, replies::tenant)))
-    }
-
-    async fn audit(&self, request: Request<v1::AuditRequest>) -> Reply<v1::AuditReply> {
-        let (caller, query): (Caller, _) = decode(request)?;
-        self.reply(self.core.audit(caller.token, query).await)
-    }
-
-    async fn list_shares(&self, request: Request<v1::ListSharesRequest>) -> Reply<v1::ListSharesReply> {
-        let (caller, query) = decode(request)?;
-        let page = self.core.shares(caller, query).await;
-        self.reply(
-            page.map(|(shares, more)| replies::page(shares, more, |(id, row)| replies::share(id, row))),
-        )
-    }
-
-    async fn uploads(&self, request: Request<v1::UploadsRequest>) -> Reply<v1::UploadsReply> {
-        let (caller, query) = decode(request)?;
-        self.reply(self.query_uploads(caller, query).await)
-    }
-
-    async fn usage(&self, request: Request<v1::UsageRequest>) -> Reply<v1::UsageReply> {
-        let (caller, query) = decode(request)?;
-        self.reply(self.query_usage(caller, query).await)
-    }
-
-    async fn encryption(&self, request: Request<v1::EncryptionRequest>) -> Reply<v1::EncryptionReply> {
-        let (caller, query): (Caller, _) = decode(request)?;
-        match query {
-            PolicyQuery::Encryption(path) => {
-                let found = self.core.encryption(caller, path).await;
-                self.reply(found.map(|(policy, tree)| replies::encryption(policy, tree)))
-            }
-            PolicyQuery::Chunking(path) => {
-                let found = self.core.chunking(caller, path).await;
-                self.reply(found.map(|(policy, directories)| replies::chunking(policy, directories)))
-            }
-            PolicyQuery::Cluster => self.reply(self.core.cluster_encryption(caller.token).await),
-        }
-    }
-
-    /// Stores the results of encryption key maintenance, and returns the next page of work.
-    async fn keep_keys(&self, request: Request<v1::KeyMaintenanceRequest>) -> Reply<v1::KeyMaintenanceReply> {
-        let (changes, query) = decode(request)?;
-        self.reply(self.core.maintain_keys(changes, query).await)
-    }
-
-    async fn list_keys(&self, request: Request<v1::ListKeysRequest>) -> Reply<v1::ListKeysReply> {
-        let (caller, query): (Caller, _) = decode(request)?;
-        self.reply(self.core.keys(caller.token, query).await.map(|(items, next)| Paged { items, next }))
-    }
-
-    /// Lists users and groups.
-    async fn list_people(
-        &self,
-        request: Request<v1::ListPrincipalsRequest>,
-    ) -> Reply<v1::ListPrincipalsReply> {
-        let (caller, query): (Caller, _) = decode(request)?;
-        let page = self.core.principals(caller.token, query).await;
-        let summary = |(id, row, identities)| replies::principal(id, row, identities);
-        self.reply(page.map(|(principals, next)| replies::page(principals, next, summary)))
-    }
-
-    async fn permissions(&self, request: Request<v1::PermissionsRequest>) -> Reply<v1::PermissionsReply> {
-        let (caller, query) = decode(request)?;
-        let reply =
-            self.core.permissions(caller, query).await.map_err(|failure| self.error_status(failure))?;
-        Ok(Response::new(match reply {
-            PermissionReply::Location(location) => location.into(),
-            PermissionReply::Check(result) => result.into(),
-            PermissionReply::Grants((items, next)) => Paged { items, next }.into(),
-            PermissionReply::SharedWithMe(page) => page.into(),
-            PermissionReply::Namespaces(namespaces, more) => {
-                replies::page(namespaces, more, replies::namespace).into()
-            }
-        }))
-    }
 }
 
 fn decode<Q, T: TryFrom<Q, Error = Failure>>(request: Request<Q>) -> Result<T, Status> {
@@ -328,15 +191,24 @@ impl Filer {
         }
     }
 
+    /// Checks the sender of a request of `hay_metadata::call`, and answers it.
+    async fn serve_request(
+        &self,
+        method: Method,
+        message: Request<v1::QueryRequest>,
+    ) -> Result<v1::QueryReply, Failure> {
+        // The guard names the peer of every call. Only tests and benchmarks, which stand in for a gateway, bypass it.
+        let role = message.extensions().get::<Peer>().map_or(Role::Gateway, |peer| peer.role);
+        let message = message.into_inner();
+        let caller = decode_caller(message.caller)?;
+        let request = decode_request(&message.request)?;
+        authorize_request(role, method, request.description())?;
+        Ok(v1::QueryReply { reply: self.answer(caller, request).await? })
+    }
+
     async fn begin_put(&self, begin: BeginPut) -> Result<v1::BeginReply, Failure> {
         let context = ReplyContext::for_put(&begin.put);
-        let can_encrypt = begin.can_encrypt;
         match self.core.begin(begin).await? {
-            BeginOutcome::SendBytes(check) if check.seal.is_some() && !can_encrypt => {
-                let text =
-                    "the path requires encryption, which this gateway does not support; upgrade the gateway";
-                Err(Failure::new(ErrorCode::KeyUnavailable, text))
-            }
             BeginOutcome::SendBytes(check) => Ok(v1::BeginReply::from(BeginResult::Proceed {
                 tenant: check.tenant,
                 required_encryption: check.seal,
@@ -351,48 +223,6 @@ impl Filer {
                 Ok(v1::BeginReply { tenant: check.tenant.to_wire(), ..finished.into() })
             }
         }
-    }
-
-    async fn query_uploads(&self, caller: Caller, query: UploadQuery) -> Result<v1::UploadsReply, Failure> {
-        Ok(match self.core.uploads(caller, query).await? {
-            UploadReply::One(state) => replies::upload_status(state)?.into(),
-            UploadReply::List(uploads, more) => replies::page(uploads, more, replies::upload).into(),
-            UploadReply::Chunks(page) => page.into(),
-        })
-    }
-
-    async fn query_usage(&self, caller: Caller, query: UsageQuery) -> Result<v1::UsageReply, Failure> {
-        Ok(match query {
-            UsageQuery::Report(period) => self.core.usage_report(caller.token, period).await?.into(),
-            UsageQuery::Charging => replies::charging(&self.core.charging(caller.token).await?).into(),
-            UsageQuery::Content(hash) => self.core.content(caller.token, hash).await?.into(),
-            UsageQuery::Shared(query) => {
-                let (contents, next) = self.core.shared_contents(caller, query).await?;
-                replies::page(contents, next, replies::shared_content).into()
-            }
-        })
-    }
-
-    /// Applies `change`, if any, and returns the backups that are retained afterwards.
-    async fn change_backups(
-        &self,
-        caller: Option<Caller>,
-        change: Option<BackupsChange>,
-    ) -> Result<Vec<Backup>, Failure> {
-        let token = caller.map(|caller| caller.token);
-        match change {
-            None => {}
-            Some(BackupsChange::Begin(id, retention)) => self.begin_backup(token, id, retention).await?,
-            Some(BackupsChange::Release(id)) => self.release_backup(token, id).await?,
-            Some(BackupsChange::Stored(id, number, copy)) => self.store_backup_part(id, number, copy).await?,
-        }
-        let (retained, export) = self.retained_backups().await?;
-        let now_ms = self.core.clock.wall_ms();
-        let in_volumes = self.backups_in_volumes(retained.iter().map(|backup| backup.id).collect()).await?;
-        let backups = retained.iter();
-        Ok(backups
-            .map(|backup| replies::backup(backup, export.as_ref(), in_volumes.contains(&backup.id), now_ms))
-            .collect())
     }
 
     fn status(&self, totals: ClusterTotals) -> v1::FilerStatusReply {

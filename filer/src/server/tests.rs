@@ -10,14 +10,23 @@ use bytes::Bytes;
 use hay_common::clock::{SharedClock, SystemClock};
 use hay_common::disk::RealDisk;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{ClusterId, SessionId};
+use hay_common::ids::{ClusterId, ContentHash, CopyId, EntryId, ManifestId, SessionId};
 use hay_common::limits::{MIB, RPC_BATCH_ITEMS_MAX};
 use hay_common::random::SeededRandom;
+use hay_metadata::action::Action;
+use hay_metadata::call::{self, AnyRequest, Method};
+use hay_metadata::caller::Caller;
+use hay_metadata::feed::{ChangesQuery, Since};
+use hay_metadata::files::{AddReferences, BeginPut, ChunkRef, Condition, MakeDirectory, NewContent, PutFile};
+use hay_metadata::lookup::{ListQuery, ManifestQuery, OwnedQuery};
+use hay_metadata::requests::{Identify, NextChanges};
+use hay_metadata::tenants::{Administer, Change};
 use hay_namespace::model;
-use hay_proto::convert::WireId;
+use hay_namespace::model::{with_copy, without_copy};
+use hay_proto::convert::{WireId, decode_reply, to_postcard};
 use hay_proto::v1::filer_server::Filer as _;
 use hay_proto::{rpc, v1};
-use tonic::Request;
+use tonic::{Request, Status};
 
 use super::*;
 use crate::postgres::{Address, OpenError};
@@ -96,29 +105,62 @@ async fn open_session(filer: &Filer) {
     assert_eq!(ttl_ms, 24 * 3_600_000);
 }
 
-fn put(path: &str, content: v1::put_file::Content) -> v1::PutFile {
-    v1::PutFile {
-        path: Bytes::copy_from_slice(path.as_bytes()),
-        entry_id: hay_common::ids::EntryId::from_random(1).to_wire(),
-        directory_id_seed_low: 10,
-        content: Some(content),
-        ..Default::default()
+fn put(path: &str, content: NewContent) -> PutFile {
+    PutFile { entry_id: EntryId::from_random(1), directory_seed: 10, ..model::put(path, content) }
+}
+
+fn administration(change: Change) -> Action {
+    Action::Administer(Administer { change, idempotency: None })
+}
+
+fn begin_request(put: PutFile) -> v1::BeginRequest {
+    let content = Some(put.content);
+    BeginPut { caller: Caller::from(&TOKEN), put, content, size: None, ticket: None, md5: None }.into()
+}
+
+const WHOAMI: Identify = Identify { action: None, allow_managers: false };
+
+fn changes(since: Since) -> NextChanges {
+    NextChanges { query: ChangesQuery { since, prefix: String::new(), limit: 10 }, wait: Duration::ZERO }
+}
+
+fn all_entries() -> ListQuery {
+    ListQuery {
+        directory: String::new(),
+        prefix: String::new(),
+        recursive: true,
+        limit: 5_000,
+        after: String::new(),
     }
 }
 
-fn with_copy(n: u64, copy: u128) -> v1::put_file::Content {
-    v1::put_file::Content::Chunk(v1::ChunkRef {
-        chunk: Some(model::chunk(n).into()),
-        new_copy: Some(model::copy(copy).into()),
-    })
+async fn send(filer: &Filer, method: Method, message: Request<v1::QueryRequest>) -> Result<Bytes, Status> {
+    let reply = match method {
+        Method::Query => filer.query(message),
+        Method::Changes => filer.changes(message),
+        Method::Perform => filer.perform(message),
+    };
+    Ok(reply.await?.into_inner().reply)
 }
 
-fn without_copy(n: u64) -> v1::put_file::Content {
-    v1::put_file::Content::Chunk(v1::ChunkRef { chunk: Some(model::chunk(n).into()), new_copy: None })
+async fn call_as<R: call::Request>(filer: &Filer, caller: Caller, request: R) -> Result<R::Reply, Status> {
+    let request: AnyRequest = request.into();
+    let message = Request::new(v1::QueryRequest::new(caller, &request));
+    Ok(decode_reply(&send(filer, request.description().method, message).await?).unwrap())
 }
 
-fn command(sequence: u64, op: v1::command::Op) -> v1::Command {
-    v1::Command { caller: caller(), session: session(), sequence, op: Some(op), ..Default::default() }
+async fn call<R: call::Request>(filer: &Filer, request: R) -> Result<R::Reply, ErrorCode> {
+    call_as(filer, Caller::from(&TOKEN), request).await.map_err(|status| rpc::to_failure(&status).code)
+}
+
+fn command(sequence: u64, action: Action) -> v1::Command {
+    v1::Command {
+        caller: caller(),
+        session: session(),
+        sequence,
+        action: to_postcard(&action),
+        ..Default::default()
+    }
 }
 
 async fn commit(filer: &Filer, commands: Vec<v1::Command>) -> Vec<v1::Outcome> {
@@ -150,25 +192,25 @@ async fn put_resolve_and_delete_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
-    let put_file = v1::PutFile {
-        attributes: Some(v1::Attributes {
-            content_type: Some("text/plain".into()),
-            user_metadata: vec![v1::NameValue { name: "k".into(), value: "v".into() }],
-        }),
+    let put_file = PutFile {
+        content_type: Some("text/plain".into()),
+        user_metadata: vec![("k".into(), "v".into())],
         ..put("d/e/file", with_copy(1, 100))
     };
     let outcomes = commit(
         &filer,
         vec![
-            command(1, v1::command::Op::PutFile(put_file.clone())),
-            command(2, v1::command::Op::PutFile(put("d", with_copy(2, 101)))),
-            v1::Command { caller: None, ..command(3, v1::command::Op::PutFile(put_file.clone())) },
+            command(1, Action::PutFile(put_file.clone())),
+            command(2, Action::PutFile(put("d", with_copy(2, 101)))),
+            v1::Command { caller: None, ..command(3, Action::PutFile(put_file.clone())) },
             command(
                 4,
-                v1::command::Op::MakeDirectory(v1::MakeDirectory {
-                    path: Bytes::from_static(b"m/"),
-                    entry_id: hay_common::ids::EntryId::from_random(3).to_wire(),
-                    ..Default::default()
+                Action::MakeDirectory(MakeDirectory {
+                    path: "m/".into(),
+                    entry_id: EntryId::from_random(3),
+                    directory_seed: 0,
+                    exist_ok: false,
+                    idempotency: None,
                 }),
             ),
         ],
@@ -178,8 +220,7 @@ async fn put_resolve_and_delete_survive_a_restart() {
     // The commands of a batch run concurrently, so "d" may be applied before "d/e/file".
     assert!(matches!(codes[..2], [None, Some("is_directory")] | [Some("not_directory"), None]), "{codes:?}");
     assert_eq!(codes[2..], [Some("invalid_argument"), None]);
-    let outcomes =
-        commit(&filer, vec![command(5, v1::command::Op::PutFile(put("z/file", with_copy(3, 103))))]).await;
+    let outcomes = commit(&filer, vec![command(5, Action::PutFile(put("z/file", with_copy(3, 103))))]).await;
     let entry = outcomes[0].entry.clone().unwrap();
     assert!(outcomes[0].created);
     assert_eq!((entry.path, entry.size, entry.chunk_count), (Bytes::from_static(b"z/file"), 103, 1));
@@ -193,15 +234,13 @@ async fn put_resolve_and_delete_survive_a_restart() {
     assert_eq!(code(&resolve(&filer, "z").await.failure), Some("is_directory"));
     assert_eq!(code(&resolve(&filer, "nothing").await.failure), Some("not_found"));
     // A retry after the restart is still applied only once.
-    let retried =
-        commit(&filer, vec![command(5, v1::command::Op::PutFile(put("z/file", with_copy(3, 103))))]).await;
+    let retried = commit(&filer, vec![command(5, Action::PutFile(put("z/file", with_copy(3, 103))))]).await;
     assert!(retried[0].created && retried[0].entry.is_some());
-    let remove = v1::Delete { path: Bytes::from_static(b"z/"), recursive: true, ..Default::default() };
-    let removed = commit(&filer, vec![command(6, v1::command::Op::Delete(remove))]).await;
+    let remove = model::delete("z/", true);
+    let removed = commit(&filer, vec![command(6, remove)]).await;
     assert_eq!((removed[0].removed, removed[0].more), (2, false));
-    let page = v1::ListRequest { caller: caller(), recursive: true, ..Default::default() };
-    let page = filer.list(Request::new(page)).await.unwrap().into_inner();
-    assert!(page.entries.iter().all(|e| !e.path.starts_with(b"z")) && !page.more);
+    let page = call(&filer, all_entries()).await.unwrap();
+    assert!(page.entries.iter().all(|e| !e.path.starts_with('z')) && !page.more);
     let status = status(&filer).await;
     // The delete queue holds the removed file's copy and that of the rejected command.
     assert!(status.ready && status.sessions == 1 && status.delete_queue == 2, "{status:?}");
@@ -214,31 +253,30 @@ async fn begin_commits_only_an_empty_file() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
-    let begin = async |put: v1::PutFile, sequence| {
-        let request = v1::BeginRequest {
-            caller: caller(),
-            put: Some(put),
-            session: session(),
-            sequence,
-            ..Default::default()
-        };
+    let begin = async |put: PutFile, sequence| {
+        let request = v1::BeginRequest { session: session(), sequence, ..begin_request(put) };
         filer.begin(Request::new(request)).await.map(|reply| reply.into_inner().finished)
     };
     assert_eq!(begin(put("a", without_copy(1)), 1).await.unwrap(), None, "the content is new");
-    let without_content = v1::PutFile { content: None, ..put("a", without_copy(1)) };
-    assert_eq!(begin(without_content, 1).await.unwrap(), None, "the hash is not known yet");
-    commit(&filer, vec![command(1, v1::command::Op::PutFile(put("a", with_copy(1, 100))))]).await;
-    let duplicate =
-        v1::BeginRequest { caller: caller(), put: Some(put("b", without_copy(1))), ..Default::default() };
+    let without_content = v1::BeginRequest {
+        has_content: false,
+        session: session(),
+        sequence: 1,
+        ..begin_request(put("a", NewContent::Empty))
+    };
+    let finished = filer.begin(Request::new(without_content)).await.unwrap().into_inner().finished;
+    assert_eq!(finished, None, "the hash is not known yet");
+    commit(&filer, vec![command(1, Action::PutFile(put("a", with_copy(1, 100))))]).await;
+    let duplicate = begin_request(put("b", without_copy(1)));
     let existing_copy = filer.begin(Request::new(duplicate)).await.unwrap().into_inner().existing_copy;
     assert_eq!(existing_copy, Some(model::copy(100).into()));
     assert_eq!(begin(put("b", without_copy(1)), 2).await.unwrap(), None, "the copy is not verified yet");
-    let finished = begin(put("c", v1::put_file::Content::Empty(v1::Empty {})), 3).await.unwrap();
+    let finished = begin(put("c", NewContent::Empty), 3).await.unwrap();
     assert_eq!(finished.unwrap().entry.unwrap().size, 0);
     // A retry after a lost reply gets the stored reply, although its own put has made the precondition false.
-    let only_new = v1::PutFile {
-        condition: Some(v1::Condition { if_none_match_any: true, ..Default::default() }),
-        ..put("e", v1::put_file::Content::Empty(v1::Empty {}))
+    let only_new = PutFile {
+        condition: Condition { if_none_match_any: true, ..Default::default() },
+        ..put("e", NewContent::Empty)
     };
     let first = begin(only_new.clone(), 7).await.unwrap();
     assert!(first.is_some());
@@ -247,24 +285,16 @@ async fn begin_commits_only_an_empty_file() {
     assert_eq!(rpc::to_failure(&refused).code, ErrorCode::PreconditionFailed);
     let refused = begin(put("a/b", without_copy(1)), 4).await.unwrap_err();
     assert_eq!(rpc::to_failure(&refused).code, ErrorCode::NotDirectory);
-    let mut unknown =
-        v1::BeginRequest { caller: caller(), put: Some(put("d", without_copy(9))), ..Default::default() };
+    let mut unknown = begin_request(put("d", without_copy(9)));
     unknown.caller =
         Some(v1::Caller { token_hash: Bytes::from_static(&[1; 32]), group: 0, ..Default::default() });
     let refused = filer.begin(Request::new(unknown)).await.unwrap_err();
     assert_eq!(rpc::to_failure(&refused).code, ErrorCode::Unauthenticated);
-    let owned = v1::FindOwnRequest {
-        caller: caller(),
-        hashes: vec![model::chunk(1).hash.to_wire(), model::chunk(2).hash.to_wire()],
-        ..Default::default()
-    };
-    assert_eq!(filer.find_own(Request::new(owned)).await.unwrap().into_inner().owned, [true, false]);
-    let info = filer
-        .whoami(Request::new(v1::WhoamiRequest { caller: caller(), ..Default::default() }))
-        .await
-        .unwrap()
-        .into_inner();
-    assert!(info.administrator && info.tenant_name == "default");
+    let owned =
+        OwnedQuery { hashes: vec![model::chunk(1).hash, model::chunk(2).hash], path: None, incoming: None };
+    assert_eq!(call(&filer, owned).await.unwrap().owned, [true, false]);
+    let info = call(&filer, WHOAMI).await.unwrap();
+    assert!(info.principal.administrator && info.tenant_name == "default");
     filer.shutdown().await.unwrap();
 }
 
@@ -273,29 +303,18 @@ async fn next_put_replaces_a_damaged_copy() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
-    commit(&filer, vec![command(1, v1::command::Op::PutFile(put("a", with_copy(1, 100))))]).await;
-    let report = v1::ReportDamaged {
-        hash: model::chunk(1).hash.to_wire(),
-        copy: hay_common::ids::CopyId::from_random(100).to_wire(),
-    };
-    let outcomes = commit(&filer, vec![command(2, v1::command::Op::ReportDamaged(report))]).await;
+    commit(&filer, vec![command(1, Action::PutFile(put("a", with_copy(1, 100))))]).await;
+    let report = Action::ReportDamaged { hash: model::chunk(1).hash, copy: CopyId::from_random(100) };
+    let outcomes = commit(&filer, vec![command(2, report)]).await;
     assert_eq!(outcomes[0], v1::Outcome::default());
     let found = resolve(&filer, "a").await.chunks.remove(0).copy.unwrap();
     assert_eq!(found, v1::Copy { damaged: true, ..model::copy(100).into() });
-    let begin = v1::BeginRequest {
-        caller: caller(),
-        put: Some(put("a", without_copy(1))),
-        session: session(),
-        sequence: 3,
-        ..Default::default()
-    };
+    let begin =
+        v1::BeginRequest { session: session(), sequence: 3, ..begin_request(put("a", without_copy(1))) };
     let reply = filer.begin(Request::new(begin)).await.unwrap().into_inner();
     assert_eq!(reply.finished, None, "the bytes must be uploaded again");
-    commit(&filer, vec![command(3, v1::command::Op::PutFile(put("a", with_copy(1, 101))))]).await;
+    commit(&filer, vec![command(3, Action::PutFile(put("a", with_copy(1, 101))))]).await;
     assert_eq!(resolve(&filer, "a").await.chunks[0].copy, Some(model::copy(101).into()));
-    let malformed = v1::ReportDamaged { hash: Bytes::new(), copy: Bytes::new() };
-    let outcomes = commit(&filer, vec![command(4, v1::command::Op::ReportDamaged(malformed))]).await;
-    assert_eq!(code(&outcomes[0].failure), Some("invalid_argument"));
     filer.shutdown().await.unwrap();
 }
 
@@ -332,43 +351,29 @@ async fn large_file_is_published_read_and_drained() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
-    let id = hay_common::ids::ManifestId::from_random(4).to_wire();
+    let id = ManifestId::from_random(4);
     let mut offset = 0;
     for batch in 0..3u32 {
         let chunks: Vec<_> = (0..64)
-            .map(|n| v1::ChunkRef {
-                chunk: Some(model::chunk(n).into()),
-                new_copy: Some(model::copy(u128::from(n) + 200).into()),
-            })
+            .map(|n| ChunkRef { chunk: model::chunk(n), new_copy: Some(model::copy(u128::from(n) + 200)) })
             .collect();
         let bytes: u64 = (0..64).map(|n| u64::from(model::chunk(n).size)).sum();
-        let add = v1::AddReferences {
-            manifest: id.clone(),
-            first_number: batch * 64,
-            first_offset: offset,
-            chunks,
-        };
+        let add = AddReferences { manifest: id, first_number: batch * 64, first_offset: offset, chunks };
         offset += bytes;
-        let outcomes =
-            commit(&filer, vec![command(u64::from(batch) + 1, v1::command::Op::AddReferences(add))]).await;
+        let outcomes = commit(&filer, vec![command(u64::from(batch) + 1, Action::AddReferences(add))]).await;
         assert_eq!(outcomes[0].failure, None);
     }
     assert_eq!(status(&filer).await.manifests_unpublished, 1);
-    let content = v1::put_file::Content::Manifest(v1::ManifestRef {
-        id: id.clone(),
-        root_hash: Bytes::from_static(&[9; 32]),
-        chunk_count: 192,
-        size: offset,
-    });
-    let outcomes = commit(&filer, vec![command(9, v1::command::Op::PutFile(put("big", content)))]).await;
+    let content = NewContent::Manifest { id, root: ContentHash([9; 32]), chunk_count: 192, size: offset };
+    let outcomes = commit(&filer, vec![command(9, Action::PutFile(put("big", content)))]).await;
     assert_eq!(outcomes[0].failure, None);
-    let page = v1::ReadManifestRequest { caller: caller(), manifest: id, first_number: 100, count: 1000 };
-    let chunks = filer.read_manifest(Request::new(page)).await.unwrap().into_inner().chunks;
+    let page = ManifestQuery { manifest: id, first_number: 100, count: 1000 };
+    let chunks = call(&filer, page).await.unwrap();
     assert_eq!((chunks.len(), chunks[0].number), (64, 100));
     let before = status(&filer).await;
     assert_eq!((before.references, before.contents_owned, before.manifests_unpublished), (192, 64, 0));
-    let remove = v1::Delete { path: Bytes::from_static(b"big"), ..Default::default() };
-    commit(&filer, vec![command(10, v1::command::Op::Delete(remove))]).await;
+    let remove = model::delete("big", false);
+    commit(&filer, vec![command(10, remove)]).await;
     let mut after = status(&filer).await;
     for _ in 0..200 {
         if after.references == 0 {
@@ -387,25 +392,18 @@ async fn only_deletes_succeed_below_the_reserve() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
-    commit(&filer, vec![command(1, v1::command::Op::PutFile(put("a", with_copy(1, 100))))]).await;
+    commit(&filer, vec![command(1, Action::PutFile(put("a", with_copy(1, 100))))]).await;
     filer.shutdown().await.unwrap();
     drop(filer);
     let full = FilerConfig { free_space_reserve_bytes: u64::MAX, ..config(dir.path()) };
     let filer = start(full).await;
     let outcomes = commit(
         &filer,
-        vec![
-            command(2, v1::command::Op::PutFile(put("b", with_copy(2, 101)))),
-            command(
-                3,
-                v1::command::Op::Delete(v1::Delete { path: Bytes::from_static(b"a"), ..Default::default() }),
-            ),
-        ],
+        vec![command(2, Action::PutFile(put("b", with_copy(2, 101)))), command(3, model::delete("a", false))],
     )
     .await;
     assert_eq!(outcomes.iter().map(|o| code(&o.failure)).collect::<Vec<_>>(), [Some("storage_full"), None]);
-    let begin =
-        v1::BeginRequest { caller: caller(), put: Some(put("b", without_copy(2))), ..Default::default() };
+    let begin = begin_request(put("b", without_copy(2)));
     let refused = filer.begin(Request::new(begin)).await.unwrap_err();
     assert_eq!(rpc::to_failure(&refused).code, ErrorCode::StorageFull);
     // A gateway that has just started needs a session to delete files.
@@ -452,9 +450,10 @@ async fn malformed_messages_are_refused_item_by_item() {
     let refused =
         filer.resolve_batch(Request::new(v1::ResolveBatchRequest { items: long })).await.unwrap_err();
     assert_eq!(rpc::to_failure(&refused).code, ErrorCode::InvalidArgument);
-    let no_content = v1::PutFile { content: None, ..put("a", without_copy(1)) };
-    let empty = v1::Command { op: None, ..command(3, v1::command::Op::Delete(v1::Delete::default())) };
-    let outcomes = commit(&filer, vec![command(1, v1::command::Op::PutFile(no_content)), empty]).await;
+    let valid = command(1, Action::PutFile(put("a", without_copy(1))));
+    let truncated = v1::Command { action: valid.action.slice(..valid.action.len() - 1), ..valid.clone() };
+    let empty = v1::Command { action: Bytes::new(), ..valid };
+    let outcomes = commit(&filer, vec![truncated, empty]).await;
     assert!(outcomes.iter().all(|o| code(&o.failure) == invalid_argument), "{outcomes:?}");
     filer.shutdown().await.unwrap();
 }

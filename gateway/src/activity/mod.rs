@@ -7,18 +7,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use hay_client::FilerClient;
+use hay_client::filer::NO_CALLER;
 use hay_client::filer::activity::{
     ActivityRow, Counts, REPORT_INTERVAL, Sender, WINDOW, by_tenant, summarize,
 };
-use hay_client::filer::is_from_older_filer;
+use hay_client::filer::requests::ReportActivity;
 use hay_common::metric_catalog::set_changing_series;
 use parking_lot::Mutex;
 use tokio::time::MissedTickBehavior;
 
 use series::TenantSeries;
-
-/// Such a filer logs a warning for each report.
-const REPORTS_SKIPPED_FOR_OLDER_FILER: u32 = 15;
 
 /// What one sender has done since the last report.
 pub(crate) struct Tally {
@@ -57,7 +55,6 @@ impl Tallies {
         let mut ticks = tokio::time::interval(REPORT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         set_changing_series(series.render());
-        let mut skipped_reports = 0;
         loop {
             ticks.tick().await;
             let rows = self.take_rows();
@@ -68,15 +65,13 @@ impl Tallies {
             intervals.push_front(summarize(rows.into_iter()));
             intervals.truncate((WINDOW.as_secs() / REPORT_INTERVAL.as_secs()) as usize);
             let report = summarize(intervals.iter().flatten().cloned());
-            if skipped_reports > 0 {
-                skipped_reports -= 1;
-            } else if !report.is_empty()
-                && let Ok(Err(failure)) =
-                    tokio::time::timeout(REPORT_INTERVAL, filer.report_activity(gateway, report)).await
+            if !report.is_empty()
+                && let Ok(Err(failure)) = tokio::time::timeout(
+                    REPORT_INTERVAL,
+                    filer.call(NO_CALLER, ReportActivity { gateway, rows: report }),
+                )
+                .await
             {
-                if is_from_older_filer(&failure) {
-                    skipped_reports = REPORTS_SKIPPED_FOR_OLDER_FILER;
-                }
                 tracing::debug!(reason = failure.message, "cannot report the activity to the filer");
             }
         }

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use hay_client::FilerClient;
 use hay_client::filer::activity::REPORT_INTERVAL;
-use hay_client::filer::{KEY_USES_PER_REPORT_MAX, KeyUse, TokenHash, is_from_older_filer};
+use hay_client::filer::requests::{ReportForwarding, ReportKeyUses};
+use hay_client::filer::{KEY_USES_PER_REPORT_MAX, KeyUse, NO_CALLER, TokenHash};
 use hay_common::error::Failure;
 use parking_lot::Mutex;
 
-use super::REPORTS_SKIPPED_FOR_OLDER_FILER;
 use crate::limits::CALLER_CACHE_ENTRIES_MAX;
 
 /// What the filer has not confirmed yet.
@@ -42,7 +42,7 @@ impl Reports {
             if batch.is_empty() {
                 return Ok(());
             }
-            filer.report_key_uses(batch.clone()).await?;
+            filer.call(NO_CALLER, ReportKeyUses { uses: batch.clone() }).await?;
             for used in batch {
                 self.key_uses.lock().remove(&used.token);
             }
@@ -51,7 +51,7 @@ impl Reports {
 
     async fn send_forwarding(&self, filer: &FilerClient) -> Result<(), Failure> {
         if self.has_forwarding.load(Ordering::Relaxed) {
-            filer.report_forwarding().await?;
+            filer.call(NO_CALLER, ReportForwarding {}).await?;
             self.has_forwarding.store(false, Ordering::Relaxed);
         }
         Ok(())
@@ -64,9 +64,6 @@ impl Reports {
             let (uses, forwarding) = tokio::join!(self.send_key_uses(filer), self.send_forwarding(filer));
             if let Err(failure) = uses.and(forwarding) {
                 tracing::debug!(reason = failure.message, "cannot send a report to the filer");
-                if is_from_older_filer(&failure) {
-                    tokio::time::sleep(REPORT_INTERVAL * REPORTS_SKIPPED_FOR_OLDER_FILER).await;
-                }
             }
         }
     }

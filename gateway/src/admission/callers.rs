@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use hay_client::FilerClient;
 use hay_client::filer::activity::{Sender, link_holder};
+use hay_client::filer::requests::{DescribeCaller, TenantOfCaller};
 use hay_client::filer::s3::ANONYMOUS;
 use hay_client::filer::{
-    Caller, CallerTenant, KeyState, KeyUse, TENANT_STATES_MAX, TokenHash, is_from_older_filer, is_key_use_due,
+    Caller, CallerTenant, KeyState, KeyUse, TENANT_STATES_MAX, TokenHash, is_key_use_due,
 };
 use hay_common::clock::SharedClock;
 use hay_common::error::Failure;
@@ -152,27 +153,21 @@ impl Callers {
             .outdated(subject)
             .map(|known| known.names)
             .filter(|names| is_key && self.clock.monotonic() < names.expires_at);
-        if names.is_none() {
-            match self.filer.keyed_caller(caller, bucket.map(str::to_owned)).await {
-                Err(failure) if is_from_older_filer(&failure) => {}
-                found => {
-                    let Some((tenant, sender, key)) = found? else { return Ok(None) };
-                    if let Some(key) = &key {
-                        self.note_use(tenant.id, token, key);
-                    }
-                    return Ok(Some((tenant, self.names_of(sender, key))));
-                }
+        let Some(names) = names else {
+            let request = DescribeCaller { bucket: bucket.map(str::to_owned) };
+            let Some((tenant, sender, key)) = self.filer.call(caller, request).await? else {
+                return Ok(None);
+            };
+            if let Some(key) = &key {
+                self.note_use(tenant.id, token, key);
             }
-        }
-        let tenant = match bucket {
-            Some(name) => self.bucket_tenant(name).await?,
-            None => self.filer.caller_tenant(caller).await?,
+            return Ok(Some((tenant, self.names_of(sender, key))));
         };
-        let Some(tenant) = tenant else { return Ok(None) };
-        let names = names.filter(|names| names.own.sender.tenant == Some(tenant.id));
-        let names = names
-            .unwrap_or_else(|| self.names_of(Sender { tenant: Some(tenant.id), ..Sender::default() }, None));
-        Ok(Some((tenant, names)))
+        let Some(tenant) = self.filer.call(caller, TenantOfCaller {}).await? else { return Ok(None) };
+        if names.own.sender.tenant == Some(tenant.id) {
+            return Ok(Some((tenant, names)));
+        }
+        Ok(Some((tenant, self.names_of(Sender { tenant: Some(tenant.id), ..Sender::default() }, None))))
     }
 
     /// The names of an active caller are looked up about once a minute, so other requests need not note their use.
@@ -192,12 +187,6 @@ impl Callers {
             key: key.map(|key| Arc::from(key.name)),
             expires_at: self.clock.monotonic() + CALLER_NAME_TTL,
         })
-    }
-
-    async fn bucket_tenant(&self, name: &str) -> Result<Option<CallerTenant>, Failure> {
-        let Some(id) = self.filer.bucket_owner(name).await? else { return Ok(None) };
-        let state = self.filer.tenant_states(&[id]).await?.pop();
-        Ok(state.map(|state| CallerTenant { id, is_administrator: false, state }))
     }
 
     fn active_account(&self, tenant: TenantId) -> Arc<Account> {

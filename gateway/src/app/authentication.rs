@@ -1,10 +1,7 @@
 //! Identifies and authorises callers, with the help of the filer.
 
-use hay_client::filer::s3::ANONYMOUS;
-use hay_client::filer::{
-    Caller, MetadataQuery, MetadataReply, RuleMatch, SignIn, SignedIn, TokenSignIn, Whoami,
-    is_from_older_filer,
-};
+use hay_client::filer::requests::SignInUser;
+use hay_client::filer::{NO_CALLER, RuleMatch, SignIn, SignedIn, TokenSignIn, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use http::HeaderMap;
 
@@ -102,23 +99,16 @@ impl App {
             }
         };
         let request = TokenSignIn {
-            sign_in: sign_in.clone(),
+            sign_in,
             issued_ms: token.issued_ms,
             until_ms,
             outlives_token: matches!(lifetime, Lifetime::OfLink),
         };
-        let caller = Caller::from(&ANONYMOUS);
-        let mut reply = self.deps.filer.query(caller, &MetadataQuery::TokenSignIn(request)).await;
-        if reply.as_ref().is_err_and(is_from_older_filer) {
-            reply = self.deps.filer.query(caller, &MetadataQuery::SignIn(sign_in)).await;
-        }
-        match reply {
-            Ok(MetadataReply::SignIn(user)) => Ok(user),
-            Ok(_) => Err(Failure::new(ErrorCode::Internal, "the filer's reply has an unexpected type")),
+        match self.deps.filer.call(NO_CALLER, SignInUser { sign_in: request, may_create: true }).await {
             Err(failure) if failure.code == ErrorCode::Unauthenticated => {
                 Err(self.credentials.issuers.explain_refusal(token))
             }
-            Err(failure) => Err(failure),
+            reply => reply,
         }
     }
 
@@ -132,11 +122,7 @@ impl App {
             until_ms: token.expires_ms,
             outlives_token: false,
         };
-        self.deps
-            .filer
-            .query(Caller::from(&ANONYMOUS), &MetadataQuery::ExistingSignIn(request))
-            .await
-            .map(drop)
+        self.deps.filer.call(NO_CALLER, SignInUser { sign_in: request, may_create: false }).await.map(drop)
     }
 
     /// Verifies the caller's token with the filer. For requests that would otherwise make no filer call.

@@ -1,9 +1,7 @@
 //! Tests of change feed long polling, which polls the filer repeatedly.
 
-use hay_client::filer::{ChangesQuery, Since};
-use hay_proto::v1::{self, changes_request};
-
-use hay_proto::convert::WireId;
+use hay_client::filer::{ChangeCursor, ChangeKind, ChangesQuery, FeedChange, FeedPage, Since};
+use hay_common::ids::EntryId;
 
 use super::services::FakeState;
 use super::*;
@@ -11,42 +9,43 @@ use crate::admission::Admission;
 use crate::routes::changes::next_page;
 
 /// Returns the cursor for position `at`.
-fn cursor_at(at: u8) -> Bytes {
-    Bytes::copy_from_slice(&[at; 16])
+fn cursor_at(at: u8) -> ChangeCursor {
+    ChangeCursor([at; 16])
 }
 
 /// Serves the next scripted page, and records the cursor it was requested with.
-pub(super) fn response(
-    fake_state: &mut FakeState,
-    request: v1::ChangesRequest,
-) -> Result<tonic::Response<v1::ChangesReply>, tonic::Status> {
-    fake_state.calls.push(match request.since {
-        None => "changes from now on",
-        Some(changes_request::Since::Oldest(_)) => "all changes",
-        Some(changes_request::Since::Cursor(cursor)) if cursor == cursor_at(1) => "changes after 1",
-        Some(changes_request::Since::Cursor(cursor)) if cursor == cursor_at(2) => "changes after 2",
-        Some(changes_request::Since::Cursor(_)) => "changes after another cursor",
+pub(super) fn response(fake_state: &mut FakeState, since: Since) -> FeedPage {
+    fake_state.calls.push(match since {
+        Since::Now => "changes from now on",
+        Since::Oldest => "all changes",
+        Since::Cursor(cursor) if cursor == cursor_at(1) => "changes after 1",
+        Since::Cursor(cursor) if cursor == cursor_at(2) => "changes after 2",
+        Since::Cursor(_) => "changes after another cursor",
     });
     let (next, path) = fake_state.changes.pop_front().unwrap_or((9, None));
-    let change = |path: &'static str| v1::Change {
+    let change = |path: &'static str| FeedChange {
         cursor: cursor_at(next),
-        kind: v1::ChangeKind::Created.into(),
-        id: Bytes::from_static(&[1; 16]),
+        ms: 0,
+        kind: ChangeKind::Created,
+        id: EntryId::from_slice(&[1; 16]).unwrap(),
         path: path.into(),
-        ..Default::default()
+        from: None,
+        file: None,
+        is_mount: false,
+        actor: None,
     };
     let changes = path.map(change).into_iter().collect();
-    Ok(tonic::Response::new(v1::ChangesReply {
+    FeedPage {
         changes,
         next: cursor_at(next),
         more: false,
         private_ttl_ms: None,
-        withheld: None,
-    }))
+        withheld: Default::default(),
+    }
 }
 
 fn changes_query() -> ChangesQuery {
-    ChangesQuery { since: Since::Now, prefix: String::new(), limit: 10, can_encrypt: true }
+    ChangesQuery { since: Since::Now, prefix: String::new(), limit: 10 }
 }
 
 #[tokio::test]
@@ -56,7 +55,7 @@ async fn long_poll_skips_empty_pages() {
     let app = app(&services);
     let page =
         next_page(&app, &Admission::current(), &caller(), changes_query(), TEST_TIMEOUT).await.unwrap();
-    assert_eq!((page.changes[0].path.as_str(), page.next.to_wire()), ("a/file", cursor_at(3)));
+    assert_eq!((page.changes[0].path.as_str(), page.next), ("a/file", cursor_at(3)));
     assert_eq!(services.0.lock().calls, ["changes from now on", "changes after 1", "changes after 2"]);
 }
 
@@ -67,11 +66,11 @@ async fn poll_returns_at_once_without_wait_or_during_shutdown() {
     let app = app(&services);
     let page =
         next_page(&app, &Admission::current(), &caller(), changes_query(), Duration::ZERO).await.unwrap();
-    assert_eq!((page.changes.len(), page.next.to_wire()), (0, cursor_at(1)));
+    assert_eq!((page.changes.len(), page.next), (0, cursor_at(1)));
     app.stopping.cancel();
     let page =
         next_page(&app, &Admission::current(), &caller(), changes_query(), TEST_TIMEOUT).await.unwrap();
-    assert_eq!((page.changes.len(), page.next.to_wire()), (0, cursor_at(2)));
+    assert_eq!((page.changes.len(), page.next), (0, cursor_at(2)));
 }
 
 #[tokio::test]
@@ -104,10 +103,10 @@ async fn grpc_streams_changes_until_shutdown() {
     assert_eq!(client.watch(request("x")).await.unwrap_err().code(), tonic::Code::InvalidArgument);
     let mut stream = client.watch(request("")).await.unwrap().into_inner();
     let first = stream.message().await.unwrap().unwrap();
-    assert_eq!((first.changes.len(), first.next), (0, hex::encode(cursor_at(1))));
+    assert_eq!((first.changes.len(), first.next), (0, hex::encode(cursor_at(1).0)));
     let second = stream.message().await.unwrap().unwrap();
     assert_eq!((second.changes[0].kind(), second.changes[0].path.as_str()), (Kind::Created, "a/file"));
-    assert_eq!(second.next, hex::encode(cursor_at(2)));
+    assert_eq!(second.next, hex::encode(cursor_at(2).0));
     server.app.stopping.cancel();
     let ended = async {
         while let Ok(Some(reply)) = stream.message().await {

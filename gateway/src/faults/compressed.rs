@@ -1,7 +1,6 @@
 //! Tests of compressed chunks, including data that fails to decode.
 
 use hay_common::codec::{Encoder, FRAME_BYTES};
-use hay_proto::v1;
 
 use super::*;
 
@@ -20,11 +19,11 @@ fn letters(len: usize) -> Bytes {
     noise(len).iter().map(|byte| b'a' + byte % 16).collect()
 }
 
-pub(super) fn located(references: Vec<v1::ChunkRef>) -> Vec<LocatedChunk> {
+pub(super) fn located(references: Vec<ChunkRef>) -> Vec<LocatedChunk> {
     let mut offset = 0;
-    let located = |(number, reference): (usize, v1::ChunkRef)| {
-        let chunk: Chunk = reference.chunk.unwrap().try_into().unwrap();
-        let copy = reference.new_copy.unwrap().try_into().unwrap();
+    let located = |(number, reference): (usize, ChunkRef)| {
+        let chunk: Chunk = reference.chunk;
+        let copy = reference.new_copy.unwrap();
         offset += u64::from(chunk.size);
         let offset = offset - u64::from(chunk.size);
         LocatedChunk { number: number as u32, offset, chunk, copy, staged: None, key_material: None }
@@ -36,7 +35,8 @@ pub(super) fn located(references: Vec<v1::ChunkRef>) -> Vec<LocatedChunk> {
 async fn put_and_locate(app: &Arc<App>, services: &FakeServices, bytes: &Bytes) -> LocatedChunk {
     let put = put_small(app, small_body(bytes)).await.unwrap();
     assert_eq!((put.entry.size, put.entry.content_hash), (bytes.len() as u64, Some(sha256(bytes))));
-    let Some(Content::Chunk(reference)) = services.0.lock().files.get(b"a/file".as_slice()).cloned() else {
+    let Some(NewContent::Chunk(reference)) = services.0.lock().files.get(b"a/file".as_slice()).copied()
+    else {
         panic!("no file")
     };
     located(vec![reference]).remove(0)

@@ -32,7 +32,7 @@ fn multi_page_download(app: &Arc<App>, services: &FakeServices) -> Download {
         }
     };
     let all: Vec<LocatedChunk> = (0..CHUNKS).map(located).collect();
-    services.0.lock().manifest_chunks = all.iter().cloned().map(Into::into).collect();
+    services.0.lock().manifest_chunks = all.to_vec();
     let plan = Plan::new(0, (CHUNKS as usize * CHUNK_BYTES) as u64, all[..REFS_PER_ROW_MAX].to_vec());
     let manifest = Some(ManifestId::from_random(1));
     let source = FileRef { path: "a/file".into(), content_hash: None, manifest, is_hinted: false };

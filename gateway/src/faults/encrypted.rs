@@ -2,7 +2,6 @@
 
 use hay_common::encryption::{Encryption, KeyMaterial, RequiredEncryption};
 use hay_common::ids::DomainKeyId;
-use hay_proto::v1;
 
 use super::compressed::{located, noise, source, text};
 use super::*;
@@ -20,7 +19,7 @@ pub(super) async fn require_encryption(services: &FakeServices, id: u128) -> Req
     let master_keys = config_with_master_key().master_keys.unwrap();
     let key = master_keys.wrap(DomainKeyId::from_random(id), [id as u8; 32]).await.unwrap();
     let required = RequiredEncryption { encryption: Encryption::Tenant, key };
-    services.0.lock().required_encryption = Some(v1::RequiredEncryption::from(required.clone()));
+    services.0.lock().required_encryption = Some(required.clone());
     required
 }
 
@@ -32,7 +31,7 @@ fn leaks_plaintext(stored: &[u8], content: &[u8]) -> bool {
 
 async fn read_back(
     app: &Arc<App>,
-    references: Vec<v1::ChunkRef>,
+    references: Vec<ChunkRef>,
     required: &RequiredEncryption,
     range: (usize, usize),
 ) -> Vec<u8> {
@@ -57,8 +56,8 @@ async fn small_file_is_encrypted_in_two_calls() {
         let mut fake_state = services.0.lock();
         assert_eq!(std::mem::take(&mut fake_state.calls), ["begin", "put"]);
         let staged = fake_state.staged.pop().unwrap();
-        assert_eq!(staged.encryption_params.unwrap().key, required.key.id.as_bytes()[..]);
-        assert!(!leaks_plaintext(&staged.data.unwrap().data, &bytes));
+        assert_eq!(staged.codec.encryption_params().unwrap().key, required.key.id);
+        assert!(!leaks_plaintext(staged.data.verified().unwrap(), &bytes));
     }
 }
 
@@ -114,7 +113,7 @@ async fn deduplication_requires_a_decryptable_copy() {
     let services = FakeServices::default();
     let required = require_encryption(&services, 5).await;
     let (small_file, large_file) = (Bytes::from_static(TEXT), TEXT.repeat(40_000));
-    services.0.lock().existing_copy_secret = Some(required.key.into());
+    services.0.lock().existing_copy_secret = Some(required.key);
     services.0.lock().owned_hashes = large_file.chunks(CHUNK).map(|chunk| sha256(chunk).0.to_vec()).collect();
     let wrong_key = LocalKeys::parse(&"cd".repeat(32)).unwrap();
     let wrong_key = GatewayConfig { master_keys: Some(Arc::new(wrong_key)), ..GatewayConfig::default() };

@@ -3,9 +3,11 @@
 //! The fake filer knows the token `t`, and the tokens `t1` to `t9` of nine further tenants.
 
 use futures::stream::FuturesUnordered;
-use hay_client::filer::{CallerTenant, MetadataQuery, MetadataReply, RateLimits, TenantState};
+use hay_client::filer::activity::Sender;
+use hay_client::filer::call::AnyRequest;
+use hay_client::filer::{Caller, CallerTenant, KeyState, RateLimits, TenantState};
 use hay_common::ids::TenantId;
-use hay_proto::convert::{from_postcard, to_postcard};
+use hay_proto::convert::encode_named;
 use hay_proto::v1;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -20,36 +22,33 @@ pub(super) fn tenant_of(token_hash: &[u8]) -> Option<TenantId> {
     (0..10).find(|number| Sha256::digest(token(*number)).as_slice() == token_hash).map(TenantId::from_random)
 }
 
-/// Answers the queries of admission control.
-pub(super) fn answer(fake_state: &mut FakeState, request: &v1::QueryRequest) -> Option<v1::QueryReply> {
+/// Answers the requests of admission control.
+pub(super) fn answer(fake_state: &mut FakeState, caller: Caller, request: AnyRequest) -> Option<Bytes> {
     let active = TenantState { is_suspended: false, limits: RateLimits::default() };
     let state_of = |tenant| fake_state.tenant_states.get(&tenant).copied().unwrap_or(active);
-    let reply = match from_postcard("query", &request.query).unwrap() {
-        MetadataQuery::TenantStates(tenants) => {
-            MetadataReply::TenantStates(tenants.into_iter().map(state_of).collect())
+    Some(match request {
+        AnyRequest::TenantStates(query) => {
+            encode_named(&Vec::from_iter(query.tenants.into_iter().map(state_of)))
         }
-        query @ (MetadataQuery::CallerTenant
-        | MetadataQuery::KeyedCaller
-        | MetadataQuery::NamedCaller { .. }) => {
+        AnyRequest::TenantOfCaller(_) | AnyRequest::DescribeCaller(_) => {
             let is_administrator = fake_state.administrator;
-            let tenant = tenant_of(&request.caller.as_ref()?.token_hash);
-            let tenant = tenant.map(|id| CallerTenant { id, is_administrator, state: state_of(id) });
+            let tenant = tenant_of(&caller.token.0).map(|id| CallerTenant {
+                id,
+                is_administrator,
+                state: state_of(id),
+            });
             fake_state.calls.push("caller_tenant");
             let tenant = tenant.filter(|tenant| !tenant.state.is_suspended);
-            match query {
-                MetadataQuery::CallerTenant => MetadataReply::CallerTenant(tenant),
-                MetadataQuery::KeyedCaller => {
-                    MetadataReply::KeyedCaller(tenant.zip(Some(Default::default())), None)
-                }
-                _ => MetadataReply::NamedCaller(tenant.zip(Some(Default::default()))),
+            match request {
+                AnyRequest::TenantOfCaller(_) => encode_named(&tenant),
+                _ => encode_named(&tenant.map(|tenant| (tenant, Sender::default(), None::<KeyState>))),
             }
         }
-        MetadataQuery::ReportActivity { .. } => MetadataReply::ReportActivity,
-        MetadataQuery::BucketBehindProxy => MetadataReply::BucketBehindProxy(None),
-        MetadataQuery::QueuedBytes => MetadataReply::QueuedBytes(0),
+        AnyRequest::ReportActivity(_) => encode_named(&()),
+        AnyRequest::BucketBehindProxy(_) => encode_named(&None::<String>),
+        AnyRequest::QueuedBytes(_) => encode_named(&0_u64),
         _ => return None,
-    };
-    Some(v1::QueryReply { reply: to_postcard(&reply) })
+    })
 }
 
 fn head(request: &str, tenant: u128) -> String {

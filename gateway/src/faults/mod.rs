@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
-use hay_client::filer::{Attributes, Condition};
+use hay_client::filer::{Attributes, ChunkRef, Condition, NewContent};
 use hay_client::{FilerClient, MasterClient, Peers, VolumeClient};
 use hay_common::clock::{ManualClock, SystemClock};
 use hay_common::disk::RealDisk;
@@ -32,7 +32,6 @@ use hay_common::manifest::content_hash;
 use hay_common::model::{Chunk, Codec, Copy, CopyState, LocatedChunk, Location};
 use hay_common::random::SeededRandom;
 use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::v1::put_file::Content;
 use http::HeaderMap;
 use http_body_util::StreamBody;
 use sha2::{Digest, Sha256};
@@ -208,7 +207,7 @@ async fn copy_lost_before_commit_is_stored_again() {
         put_small(&app, small_body(&Bytes::from_static(b"again"))).await.unwrap();
         let fake_state = services.0.lock();
         assert_eq!(fake_state.needles.len(), 2, "{code}");
-        let Some(Content::Chunk(chunk)) = fake_state.files.get(b"a/file".as_slice()) else {
+        let Some(NewContent::Chunk(chunk)) = fake_state.files.get(b"a/file".as_slice()) else {
             panic!("no file")
         };
         assert!(chunk.new_copy.is_some());
@@ -228,7 +227,7 @@ async fn large_file_is_referenced_in_order_and_published_once() {
     {
         let fake_state = services.0.lock();
         let manifest = fake_state.manifests.values().next().unwrap();
-        let hashes: Vec<_> = manifest.iter().map(|r| r.chunk.as_ref().unwrap().hash.to_vec()).collect();
+        let hashes: Vec<_> = manifest.iter().map(|r| r.chunk.hash.0.to_vec()).collect();
         assert_eq!(hashes, chunks.iter().map(|c| c.hash.0.to_vec()).collect::<Vec<_>>());
         assert!(fake_state.abandoned.is_empty());
     }
@@ -269,7 +268,7 @@ async fn interrupted_body_leaves_no_manifest_or_file() {
         {
             let fake_state = services.0.lock();
             assert!(fake_state.files.is_empty(), "{sent}");
-            let referenced: Vec<_> = fake_state.manifests.keys().cloned().collect();
+            let referenced: Vec<_> = fake_state.manifests.keys().copied().collect();
             assert_eq!(fake_state.abandoned, referenced, "{sent}: the manifest is abandoned");
         }
         assert_buffers_released(&app, &format!("{sent} bytes sent, {code}")).await;
@@ -323,7 +322,7 @@ async fn failed_upload_reports_all_copies_to_the_filer() {
     let fake_state = services.0.lock();
     assert!(!fake_state.needles.is_empty() && !fake_state.calls.contains(&"put"));
     assert_eq!(fake_state.reported_copies, fake_state.needles.len(), "unreported copies are never collected");
-    assert_eq!(fake_state.abandoned, fake_state.manifests.keys().cloned().collect::<Vec<_>>());
+    assert_eq!(fake_state.abandoned, fake_state.manifests.keys().copied().collect::<Vec<_>>());
 }
 
 #[tokio::test]
@@ -354,14 +353,15 @@ async fn failed_read_is_retried() {
     let app = app(&services);
     let bytes = Bytes::from_static(b"0123456789");
     put_small(&app, small_body(&bytes)).await.unwrap();
-    let Some(Content::Chunk(reference)) = services.0.lock().files.get(b"a/file".as_slice()).cloned() else {
+    let Some(NewContent::Chunk(reference)) = services.0.lock().files.get(b"a/file".as_slice()).copied()
+    else {
         panic!("no file")
     };
     let located = LocatedChunk {
         number: 0,
         offset: 0,
-        chunk: reference.chunk.unwrap().try_into().unwrap(),
-        copy: reference.new_copy.unwrap().try_into().unwrap(),
+        chunk: reference.chunk,
+        copy: reference.new_copy.unwrap(),
         staged: None,
         key_material: None,
     };
@@ -515,7 +515,7 @@ async fn reread_of_an_upload_closes_its_read_stream_for_a_stalled_receiver() {
     let (app, caller) = (app(&services), caller());
     let open_streams = || Arc::strong_count(&services.0.lock().open_reads) - 1;
     let chunks = large_chunks(&services);
-    services.0.lock().manifest_chunks = chunks.into_iter().map(Into::into).collect();
+    services.0.lock().manifest_chunks = chunks;
     let data = UploadData { manifest: ManifestId::from_random(1), chunks: 4, bytes: 32 << 20 };
     let (parts, mut receiver) = tokio::sync::mpsc::channel(1);
     tokio::spawn(async move { read_all(&app, &caller, data, &parts, false).await.unwrap() });

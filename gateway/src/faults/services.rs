@@ -6,17 +6,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use hay_client::filer::call::AnyRequest;
+use hay_client::filer::{Action, ChunkRef, NewContent, OwnedContents, PutFile, PutStaged, UploadOp, Whoami};
+use hay_common::encryption::{RequiredEncryption, WrappedKey};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::CopyId;
+use hay_common::ids::{ContentHash, CopyId, EntryId, ManifestId, PrincipalId, TenantId};
 use hay_common::limits::MIB;
-use hay_common::model::{Codec, Copy, CopyState, Location};
+use hay_common::model::{Codec, Copy, CopyState, LocatedChunk, Location, Principal};
+use hay_proto::convert::{WireId, decode_caller, decode_request, encode_named, from_postcard};
 use hay_proto::rpc::{BoxStream, to_status};
 use hay_proto::v1::append_part::Part;
-use hay_proto::v1::command::Op;
 use hay_proto::v1::filer_server::Filer;
 use hay_proto::v1::master_server::Master;
-use hay_proto::v1::put_file::Content;
-use hay_proto::v1::upload_op::Op as UploadOp;
 use hay_proto::v1::volume_server::Volume;
 use hay_proto::v1::{self, SizeClass, VolumeState};
 use parking_lot::Mutex;
@@ -27,7 +28,9 @@ use crate::memory::gauge::BufferGauge;
 type RpcResult<T> = Result<Response<T>, Status>;
 
 /// ID of the large directory being deleted.
-const DELETED_DIRECTORY_ID: &[u8] = &[7; 16];
+fn deleted_directory() -> EntryId {
+    EntryId::from_random(7)
+}
 
 /// The state and scripted responses of the fake services.
 #[derive(Default)]
@@ -35,10 +38,10 @@ pub(super) struct FakeState {
     /// (volume, cookie) → bytes.
     pub(super) needles: BTreeMap<(u32, u32), Bytes>,
     /// path → committed content.
-    pub(super) files: BTreeMap<Vec<u8>, Content>,
+    pub(super) files: BTreeMap<Vec<u8>, NewContent>,
     /// manifest → references, in order.
-    pub(super) manifests: BTreeMap<Vec<u8>, Vec<v1::ChunkRef>>,
-    pub(super) abandoned: Vec<Vec<u8>>,
+    pub(super) manifests: BTreeMap<ManifestId, Vec<ChunkRef>>,
+    pub(super) abandoned: Vec<ManifestId>,
     /// Number of new copies reported to the filer, in manifests or discards.
     pub(super) reported_copies: usize,
     /// The gateway's buffered bytes each time a manifest was abandoned. Recorded only if `buffers` is set.
@@ -52,7 +55,7 @@ pub(super) struct FakeState {
     pub(super) add_references_delay: Duration,
     pub(super) read_failures: VecDeque<ErrorCode>,
     /// The chunks that manifest reads return: those of a large file, or of the upload in progress.
-    pub(super) manifest_chunks: Vec<v1::LocatedChunk>,
+    pub(super) manifest_chunks: Vec<LocatedChunk>,
     /// If set, manifest reads fail with this code.
     pub(super) manifest_read_failure: Option<ErrorCode>,
     /// If set, path lookups fail with this code.
@@ -78,15 +81,15 @@ pub(super) struct FakeState {
     /// Scripted change feed pages: the end cursor, and the path of the page's change if it has one.
     pub(super) changes: VecDeque<(u8, Option<&'static str>)>,
     /// Staged copies sent with successful writes.
-    pub(super) staged: Vec<v1::StagedCopy>,
+    pub(super) staged: Vec<PutStaged>,
     /// Maximum size of a staged content.
     pub(super) stage_bytes_max: u32,
     /// The same limit, as returned by `Begin`.
     pub(super) begin_stage_bytes_max: u32,
     /// The encryption that the filer requires.
-    pub(super) required_encryption: Option<v1::RequiredEncryption>,
+    pub(super) required_encryption: Option<RequiredEncryption>,
     /// The secret of all the tenant's existing copies.
-    pub(super) existing_copy_secret: Option<v1::WrappedKey>,
+    pub(super) existing_copy_secret: Option<WrappedKey>,
     pub(super) tenant_states: BTreeMap<hay_common::ids::TenantId, hay_client::filer::TenantState>,
     /// The filer's status. With `None`, the call fails.
     pub(super) filer_status: Option<v1::FilerStatusReply>,
@@ -100,9 +103,9 @@ fn failure(code: ErrorCode) -> Failure {
 }
 
 /// A copy that passes verification without a needle.
-fn intact_copy() -> v1::Copy {
+fn intact_copy() -> Copy {
     let (id, location) = (CopyId::from_random(1), Location::Staged { group: 0, number: 1 });
-    Copy { id, location, codec: Codec::PLAIN, stored_bytes: 1, state: CopyState::Live }.into()
+    Copy { id, location, codec: Codec::PLAIN, stored_bytes: 1, state: CopyState::Live }
 }
 
 fn absent() -> Failure {
@@ -120,29 +123,27 @@ impl FakeServices {
         [ADDRESS].into_iter().chain(replica).collect()
     }
 
-    fn commit(&self, op: Op) -> v1::Outcome {
+    fn commit(&self, action: Action) -> v1::Outcome {
         let mut fake_state = self.0.lock();
-        fake_state.calls.push(match &op {
-            Op::PutFile(_) => "put",
-            Op::AddReferences(_) => "add",
-            Op::AbandonManifest(_) | Op::Discard(_) => "abandon",
-            Op::ReportDamaged(_) => "report",
-            Op::Delete(_) => "delete",
+        fake_state.calls.push(match &action {
+            Action::PutFile(_) | Action::PutStaged(_) => "put",
+            Action::AddReferences(_) => "add",
+            Action::AbandonManifest { .. } | Action::Discard(_) => "abandon",
+            Action::ReportDamaged { .. } => "report",
+            Action::Delete(_) | Action::ContinueDelete(..) => "delete",
             _ => "other",
         });
-        let chunks = match &op {
-            Op::AddReferences(add) => &add.chunks[..],
-            Op::Discard(discard) => &discard.chunks,
-            _ => &[],
-        };
-        fake_state.reported_copies += chunks.iter().filter(|chunk| chunk.new_copy.is_some()).count();
-        let abandoned_manifest = match &op {
-            Op::AbandonManifest(abandon) => Some(&abandon.manifest),
-            Op::Discard(discard) => Some(&discard.manifest),
+        if let Action::AddReferences(_) | Action::Discard(_) = action {
+            fake_state.reported_copies +=
+                action.chunks().iter().filter(|chunk| chunk.new_copy.is_some()).count();
+        }
+        let abandoned_manifest = match &action {
+            Action::AbandonManifest { manifest } => Some(Some(*manifest)),
+            Action::Discard(discard) => Some(discard.manifest),
             _ => None,
         };
         if let Some(manifest) = abandoned_manifest {
-            fake_state.abandoned.extend((!manifest.is_empty()).then(|| manifest.to_vec()));
+            fake_state.abandoned.extend(manifest);
             let held = fake_state.buffers.as_ref().map(BufferGauge::held);
             fake_state.held_at_abandon.extend(held);
             return v1::Outcome::default();
@@ -150,84 +151,117 @@ impl FakeServices {
         if let Some(code) = fake_state.commit_failures.pop_front() {
             return v1::Outcome { failure: Some(failure(code).into()), ..Default::default() };
         }
-        match op {
-            Op::PutFile(put) => {
-                let content = put.content.clone().expect("a commit has content");
-                let entry = entry(&put, &content);
-                let created = fake_state.files.insert(put.path.to_vec(), content).is_none();
-                fake_state.staged.extend(put.staged);
-                v1::Outcome { entry: Some(entry), created, ..Default::default() }
+        match action {
+            Action::PutFile(put) => publish(&mut fake_state, &put),
+            Action::PutStaged(put) => {
+                fake_state.staged.push(put.clone());
+                publish(&mut fake_state, &put.file)
             }
-            Op::AddReferences(add) => {
-                let references = fake_state.manifests.entry(add.manifest.to_vec()).or_default();
+            Action::AddReferences(add) => {
+                let references = fake_state.manifests.entry(add.manifest).or_default();
                 assert_eq!(references.len(), add.first_number as usize, "references arrive in order");
-                let offset: u64 = references.iter().map(|r| u64::from(r.chunk.as_ref().unwrap().size)).sum();
+                let offset: u64 = references.iter().map(|r| u64::from(r.chunk.size)).sum();
                 assert_eq!(offset, add.first_offset);
                 references.extend(add.chunks);
                 v1::Outcome::default()
             }
             // After the first command, the name belongs to another directory.
-            Op::Delete(delete) => match fake_state.calls.iter().filter(|call| **call == "delete").count() {
-                1 => {
-                    let directory = Bytes::from_static(DELETED_DIRECTORY_ID);
-                    v1::Outcome { removed: 500, more: true, directory, ..Default::default() }
+            Action::Delete(_) | Action::ContinueDelete(..) => {
+                match fake_state.calls.iter().filter(|call| **call == "delete").count() {
+                    1 => {
+                        let directory = deleted_directory().to_wire();
+                        v1::Outcome { removed: 500, more: true, directory, ..Default::default() }
+                    }
+                    _ if matches!(action, Action::ContinueDelete(id, _) if id == deleted_directory()) => {
+                        v1::Outcome::default()
+                    }
+                    _ => v1::Outcome { removed: 300, ..Default::default() },
                 }
-                _ if delete.directory == DELETED_DIRECTORY_ID => v1::Outcome::default(),
-                _ => v1::Outcome { removed: 300, ..Default::default() },
-            },
-            Op::Upload(v1::UploadOp { op: Some(UploadOp::AddChunks(command)) }) => {
+            }
+            Action::Upload(UploadOp::AddChunks(command)) => {
                 super::uploads::add_chunks(&mut fake_state.manifest_chunks, command);
                 v1::Outcome::default()
             }
             _ => v1::Outcome::default(),
         }
     }
+
+    async fn answer(&self, message: v1::QueryRequest) -> RpcResult<v1::QueryReply> {
+        let caller = decode_caller(message.caller).unwrap();
+        let request = decode_request(&message.request).unwrap();
+        if matches!(request, AnyRequest::NextChanges(_)) && self.0.lock().changes.is_empty() {
+            // Wait for a change, as a real filer would.
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        let mut fake_state = self.0.lock();
+        let reply = match request {
+            AnyRequest::Identify(_) => {
+                fake_state.calls.push("whoami");
+                super::fairness::tenant_of(&caller.token.0)
+                    .ok_or_else(|| to_status(failure(ErrorCode::Unauthenticated)))?;
+                let id = PrincipalId::from_slice(&[2; 16]).unwrap();
+                let tenant = TenantId::from_slice(&[2; 16]).unwrap();
+                let principal = Principal { id, tenant, administrator: fake_state.administrator };
+                encode_named(&Whoami {
+                    principal,
+                    tenant_name: "acme".into(),
+                    user: None,
+                    is_manager: false,
+                    access: None,
+                })
+            }
+            AnyRequest::ManifestQuery(query) => {
+                if let Some(code) = fake_state.manifest_read_failure {
+                    return Err(to_status(failure(code)));
+                }
+                let rest = fake_state.manifest_chunks.iter().skip(query.first_number as usize);
+                encode_named(&Vec::from_iter(rest.take(query.count as usize)))
+            }
+            AnyRequest::OwnedQuery(query) => {
+                let is_owned = |hash: &ContentHash| fake_state.owned_hashes.contains(&hash.0.to_vec());
+                let owned: Vec<bool> = query.hashes.iter().map(is_owned).collect();
+                encode_named(&OwnedContents {
+                    copies: owned.iter().filter(|is_owned| **is_owned).map(|_| intact_copy()).collect(),
+                    owned,
+                    required_encryption: fake_state.required_encryption.clone(),
+                    required_secrets: fake_state.existing_copy_secret.iter().cloned().collect(),
+                })
+            }
+            AnyRequest::NextChanges(poll) => {
+                encode_named(&super::changes::response(&mut fake_state, poll.query.since))
+            }
+            request => match super::fairness::answer(&mut fake_state, caller, request) {
+                Some(reply) => reply,
+                None => return unimplemented_call(),
+            },
+        };
+        Ok(Response::new(v1::QueryReply { reply }))
+    }
 }
 
-fn entry(put: &v1::PutFile, content: &Content) -> v1::Entry {
-    let (size, hash, manifest, chunk_count) = match content {
-        Content::Empty(_) => (0, Bytes::from_static(&[0; 32]), Bytes::new(), 0),
-        Content::Chunk(chunk) => {
-            let chunk = chunk.chunk.clone().unwrap();
-            (u64::from(chunk.size), chunk.hash, Bytes::new(), 1)
-        }
-        Content::Manifest(m) => (m.size, m.root_hash.clone(), m.id.clone(), m.chunk_count),
+fn publish(fake_state: &mut FakeState, put: &PutFile) -> v1::Outcome {
+    let (size, hash, manifest, chunk_count) = match put.content {
+        NewContent::Empty => (0, ContentHash([0; 32]), Bytes::new(), 0),
+        NewContent::Chunk(ChunkRef { chunk, .. }) => (u64::from(chunk.size), chunk.hash, Bytes::new(), 1),
+        NewContent::Manifest { id, root, chunk_count, size } => (size, root, id.to_wire(), chunk_count),
     };
-    v1::Entry {
-        id: put.entry_id.clone(),
-        path: put.path.clone(),
+    let entry = v1::Entry {
+        id: put.entry_id.to_wire(),
+        path: put.path.clone().into(),
         kind: v1::EntryKind::File.into(),
         size,
-        content_hash: hash,
+        content_hash: hash.to_wire(),
         modified_ms: 1,
         manifest,
         chunk_count,
         ..Default::default()
-    }
+    };
+    let created = fake_state.files.insert(put.path.clone().into_bytes(), put.content).is_none();
+    v1::Outcome { entry: Some(entry), created, ..Default::default() }
 }
 
 #[tonic::async_trait]
 impl Filer for FakeServices {
-    async fn whoami(&self, request: Request<v1::WhoamiRequest>) -> RpcResult<v1::WhoamiReply> {
-        self.0.lock().calls.push("whoami");
-        if request
-            .get_ref()
-            .caller
-            .as_ref()
-            .is_none_or(|c| super::fairness::tenant_of(&c.token_hash).is_none())
-        {
-            return Err(to_status(failure(ErrorCode::Unauthenticated)));
-        }
-        let id = Bytes::from_static(&[2; 16]);
-        let administrator = self.0.lock().administrator;
-        Ok(Response::new(v1::WhoamiReply {
-            principal: id.clone(),
-            tenant: id,
-            tenant_name: "acme".into(),
-            administrator,
-            ..Default::default()
-        }))
-    }
     async fn begin(&self, request: Request<v1::BeginRequest>) -> RpcResult<v1::BeginReply> {
         let v1::BeginRequest { session, sequence, .. } = request.into_inner();
         self.0.lock().tickets.push((session, sequence));
@@ -235,12 +269,12 @@ impl Filer for FakeServices {
         let fake_state = self.0.lock();
         Ok(Response::new(v1::BeginReply {
             tenant: Bytes::from_static(&[1; 16]),
-            required_encryption: fake_state.required_encryption.clone(),
+            required_encryption: fake_state.required_encryption.clone().map(Into::into),
             stage_bytes_max: fake_state.begin_stage_bytes_max,
             is_content_defined: false,
             is_key_used: false,
-            required_secret: fake_state.existing_copy_secret.clone(),
-            existing_copy: fake_state.existing_copy_secret.as_ref().map(|_| intact_copy()),
+            required_secret: fake_state.existing_copy_secret.clone().map(Into::into),
+            existing_copy: fake_state.existing_copy_secret.as_ref().map(|_| intact_copy().into()),
             finished: None,
         }))
     }
@@ -248,15 +282,18 @@ impl Filer for FakeServices {
         &self,
         request: Request<v1::CommitBatchRequest>,
     ) -> RpcResult<v1::CommitBatchReply> {
-        let commands = request.into_inner().commands;
-        let puts = commands.iter().filter(|command| matches!(command.op, Some(Op::PutFile(_))));
-        self.0.lock().tickets.extend(puts.map(|put| (put.session.clone(), put.sequence)));
-        let add_references_delay = self.0.lock().add_references_delay;
-        let is_adding = commands.iter().any(|command| matches!(command.op, Some(Op::AddReferences(_))));
-        if is_adding && !add_references_delay.is_zero() {
-            tokio::time::sleep(add_references_delay).await;
+        let mut outcomes = Vec::new();
+        for command in request.into_inner().commands {
+            let action: Action = from_postcard("action", &command.action).unwrap();
+            if let Action::PutFile(_) | Action::PutStaged(_) = action {
+                self.0.lock().tickets.push((command.session, command.sequence));
+            }
+            let add_references_delay = self.0.lock().add_references_delay;
+            if matches!(action, Action::AddReferences(_)) && !add_references_delay.is_zero() {
+                tokio::time::sleep(add_references_delay).await;
+            }
+            outcomes.push(self.commit(action));
         }
-        let outcomes = commands.into_iter().map(|c| self.commit(c.op.unwrap())).collect();
         let stage_bytes_max = self.0.lock().stage_bytes_max;
         Ok(Response::new(v1::CommitBatchReply { outcomes, stage_bytes_max }))
     }
@@ -265,44 +302,6 @@ impl Filer for FakeServices {
         call: Request<v1::ResolveBatchRequest>,
     ) -> RpcResult<v1::ResolveBatchReply> {
         super::hints::resolve(&mut self.0.lock(), call.get_ref()).map_err(|code| to_status(failure(code)))
-    }
-    async fn read_manifest(
-        &self,
-        request: Request<v1::ReadManifestRequest>,
-    ) -> RpcResult<v1::ReadManifestReply> {
-        let (from, count) = (request.get_ref().first_number as usize, request.get_ref().count as usize);
-        let fake_state = self.0.lock();
-        if let Some(code) = fake_state.manifest_read_failure {
-            return Err(to_status(failure(code)));
-        }
-        let chunks = fake_state.manifest_chunks.iter().skip(from).take(count).cloned().collect();
-        Ok(Response::new(v1::ReadManifestReply { chunks }))
-    }
-    async fn find_own(&self, request: Request<v1::FindOwnRequest>) -> RpcResult<v1::FindOwnReply> {
-        let fake_state = self.0.lock();
-        let owned: Vec<bool> = request
-            .into_inner()
-            .hashes
-            .iter()
-            .map(|h| fake_state.owned_hashes.contains(&h.to_vec()))
-            .collect();
-        let openers = fake_state.existing_copy_secret.iter().cloned().collect();
-        Ok(Response::new(v1::FindOwnReply {
-            copies: owned.iter().filter(|is_owned| **is_owned).map(|_| intact_copy()).collect(),
-            owned,
-            required_encryption: fake_state.required_encryption.clone(),
-            required_secrets: openers,
-        }))
-    }
-    async fn list(&self, _: Request<v1::ListRequest>) -> RpcResult<v1::ListReply> {
-        unimplemented_call()
-    }
-    async fn changes(&self, request: Request<v1::ChangesRequest>) -> RpcResult<v1::ChangesReply> {
-        if self.0.lock().changes.is_empty() {
-            // Wait for a change, as a real filer would.
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        super::changes::response(&mut self.0.lock(), request.into_inner())
     }
     async fn open_sessions(&self, _: Request<v1::OpenSessionsRequest>) -> RpcResult<v1::OpenSessionsReply> {
         let stage_bytes_max = self.0.lock().stage_bytes_max;
@@ -317,64 +316,31 @@ impl Filer for FakeServices {
     ) -> RpcResult<v1::CheckContentsReply> {
         unimplemented_call()
     }
-    async fn backups(&self, _: Request<v1::BackupsRequest>) -> RpcResult<v1::BackupsReply> {
-        unimplemented_call()
-    }
-    async fn read_backup(&self, _: Request<v1::ReadBackupRequest>) -> RpcResult<v1::ReadBackupReply> {
-        unimplemented_call()
-    }
     async fn filer_status(&self, _: Request<v1::FilerStatusRequest>) -> RpcResult<v1::FilerStatusReply> {
         self.0.lock().filer_status.clone().map_or_else(unimplemented_call, |status| Ok(Response::new(status)))
     }
-    async fn list_tenants(&self, _: Request<v1::ListTenantsRequest>) -> RpcResult<v1::ListTenantsReply> {
-        unimplemented_call()
-    }
-    async fn audit(&self, _: Request<v1::AuditRequest>) -> RpcResult<v1::AuditReply> {
-        unimplemented_call()
-    }
-    async fn list_shares(&self, _: Request<v1::ListSharesRequest>) -> RpcResult<v1::ListSharesReply> {
-        unimplemented_call()
-    }
-    async fn uploads(&self, _: Request<v1::UploadsRequest>) -> RpcResult<v1::UploadsReply> {
-        unimplemented_call()
-    }
-    async fn usage(&self, _: Request<v1::UsageRequest>) -> RpcResult<v1::UsageReply> {
-        unimplemented_call()
-    }
-    async fn encryption(&self, _: Request<v1::EncryptionRequest>) -> RpcResult<v1::EncryptionReply> {
-        unimplemented_call()
-    }
     async fn query(&self, request: Request<v1::QueryRequest>) -> RpcResult<v1::QueryReply> {
-        let reply = super::fairness::answer(&mut self.0.lock(), request.get_ref());
-        reply.map_or_else(unimplemented_call, |reply| Ok(Response::new(reply)))
+        self.answer(request.into_inner()).await
     }
+
+    async fn changes(&self, request: Request<v1::QueryRequest>) -> RpcResult<v1::QueryReply> {
+        self.answer(request.into_inner()).await
+    }
+
+    async fn perform(&self, request: Request<v1::QueryRequest>) -> RpcResult<v1::QueryReply> {
+        self.answer(request.into_inner()).await
+    }
+
     async fn query_s3(&self, _: Request<v1::QueryS3Request>) -> RpcResult<v1::QueryS3Reply> {
         unimplemented_call()
     }
     async fn losses(&self, _: Request<v1::LossesRequest>) -> RpcResult<v1::LossesReply> {
         unimplemented_call()
     }
-    /// Maintenance of encryption keys.
-    async fn keep_keys(&self, _: Request<v1::KeyMaintenanceRequest>) -> RpcResult<v1::KeyMaintenanceReply> {
-        unimplemented_call()
-    }
-    async fn list_keys(&self, _: Request<v1::ListKeysRequest>) -> RpcResult<v1::ListKeysReply> {
-        unimplemented_call()
-    }
-    /// Lists users and groups.
-    async fn list_people(&self, _: Request<v1::ListPrincipalsRequest>) -> RpcResult<v1::ListPrincipalsReply> {
-        unimplemented_call()
-    }
-    async fn permissions(&self, _: Request<v1::PermissionsRequest>) -> RpcResult<v1::PermissionsReply> {
-        unimplemented_call()
-    }
     async fn scrub_filers(&self, _: Request<v1::ScrubMembersRequest>) -> RpcResult<v1::ScrubMembersReply> {
         unimplemented_call()
     }
     async fn change_filers(&self, _: Request<v1::ChangeMembersRequest>) -> RpcResult<v1::ChangeMembersReply> {
-        unimplemented_call()
-    }
-    async fn bootstrap(&self, _: Request<v1::BootstrapRequest>) -> RpcResult<v1::BootstrapReply> {
         unimplemented_call()
     }
 }

@@ -25,7 +25,7 @@ async fn small_content_is_staged_and_larger_is_appended() {
         let mut fake_state = services.0.lock();
         assert_eq!(std::mem::take(&mut fake_state.calls), ["put"]);
         let staged = std::mem::take(&mut fake_state.staged);
-        let data: StagedData = staged[0].data.clone().unwrap().into();
+        let data: StagedData = staged[0].data.clone();
         assert_eq!(data.verified().unwrap(), "0123456789");
         assert!(fake_state.needles.is_empty());
     }
@@ -93,10 +93,10 @@ async fn appended_copy_is_committed_after_a_disconnect() {
     app.tasks.wait().await;
     assert_eq!(app.admission.requests.held(), 0);
     let fake_state = services.0.lock();
-    let Some(Content::Chunk(reference)) = fake_state.files.get(b"a/file".as_slice()) else {
+    let Some(NewContent::Chunk(reference)) = fake_state.files.get(b"a/file".as_slice()) else {
         panic!("no file")
     };
-    let copy: Copy = reference.new_copy.clone().unwrap().try_into().unwrap();
+    let copy: Copy = reference.new_copy.unwrap();
     let Location::Volume { volume, cookie } = copy.location else { panic!("expected a volume location") };
     assert_eq!(fake_state.needles.keys().collect::<Vec<_>>(), [&(volume.0, cookie.0)]);
 }

@@ -1,21 +1,20 @@
 //! Tests of sequential uploads with arbitrarily truncated bodies and disappearing copies.
 
-use hay_client::filer::{Attributes, Upload, UploadProgress};
+use hay_client::filer::{AddChunks, Attributes, ChunkSource, Upload, UploadProgress};
 use hay_common::ids::{PrincipalId, UploadId};
 use hay_common::limits::CHUNK_BYTES_MAX;
-use hay_proto::v1;
 
 use super::*;
 use crate::operations::resumable::UploadHandle;
 use crate::operations::resumable::append::{Appended, append, append_atomically};
 use crate::transfer::ingest::digest::Digest as DeclaredDigest;
 
-fn end_offset(manifest_chunks: &[v1::LocatedChunk]) -> u64 {
-    manifest_chunks.last().map_or(0, |last| last.offset + u64::from(last.chunk.as_ref().unwrap().size))
+fn end_offset(manifest_chunks: &[LocatedChunk]) -> u64 {
+    manifest_chunks.last().map_or(0, |last| last.offset + u64::from(last.chunk.size))
 }
 
 /// Simulates the filer adding fragments to an upload that is shorter than one chunk.
-pub(super) fn add_chunks(manifest_chunks: &mut Vec<v1::LocatedChunk>, command: v1::AddChunks) {
+pub(super) fn add_chunks(manifest_chunks: &mut Vec<LocatedChunk>, command: AddChunks) {
     assert_eq!(
         command.expected_bytes,
         Some(end_offset(manifest_chunks)),
@@ -25,14 +24,16 @@ pub(super) fn add_chunks(manifest_chunks: &mut Vec<v1::LocatedChunk>, command: v
         manifest_chunks.clear();
     }
     assert_eq!(command.offset, end_offset(manifest_chunks));
-    for v1::ChunkRef { chunk, new_copy } in command.chunks {
+    let ChunkSource::Inline(chunks) = command.chunks else { panic!("expected inline chunks") };
+    for ChunkRef { chunk, new_copy } in chunks {
         let (number, offset) = (manifest_chunks.len() as u32, end_offset(manifest_chunks));
-        manifest_chunks.push(v1::LocatedChunk {
+        manifest_chunks.push(LocatedChunk {
             number,
             offset,
             chunk,
-            copy: new_copy,
-            ..Default::default()
+            copy: new_copy.unwrap(),
+            staged: None,
+            key_material: None,
         });
     }
 }
@@ -103,8 +104,8 @@ impl SequentialUpload {
     /// Returns the upload's data by reading the needles that the filer lists.
     fn stored(&self) -> Vec<u8> {
         let fake_state = self.services.0.lock();
-        let needle = |located: &v1::LocatedChunk| {
-            let copy: Copy = located.copy.clone().unwrap().try_into().unwrap();
+        let needle = |located: &LocatedChunk| {
+            let copy: Copy = located.copy;
             let Location::Volume { volume, cookie } = copy.location else {
                 panic!("expected a volume location")
             };

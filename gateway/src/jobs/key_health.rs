@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use hay_client::filer::{KeyMaintenance, KeysQuery};
+use hay_client::filer::requests::MaintainKeys;
+use hay_client::filer::{KeyMaintenance, KeysQuery, NO_CALLER};
 use hay_common::encryption::WrappedKey;
 use hay_common::error::Failure;
 use metrics::gauge;
@@ -57,7 +58,8 @@ pub(crate) async fn unusable_keys(app: &App) -> UnusableKeys {
 async fn one_secret_per_master_key(app: &App) -> Result<BTreeMap<String, WrappedKey>, Failure> {
     let (mut samples, mut cursor) = (BTreeMap::new(), Some(Vec::new()));
     while let Some(after) = cursor {
-        let page = app.deps.filer.maintain_keys(KeyMaintenance::default(), KeysQuery::All(after)).await?;
+        let query = MaintainKeys { changes: KeyMaintenance::default(), query: KeysQuery::All(after) };
+        let page = app.deps.filer.call(NO_CALLER, query).await?;
         samples.extend(page.keys.into_iter().map(|secret| (secret.master.clone(), secret)));
         cursor = page.next;
     }

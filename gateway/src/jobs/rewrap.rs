@@ -10,8 +10,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use hay_client::filer::requests::MaintainKeys;
 use hay_client::filer::{
-    KeyMaintenance, KeysPage, KeysQuery, RewrappedContentKey, RewrappedSecret, SecretDependency,
+    KeyMaintenance, KeysPage, KeysQuery, NO_CALLER, RewrappedContentKey, RewrappedSecret, SecretDependency,
 };
 use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
@@ -46,8 +47,9 @@ pub(crate) async fn rewrap_periodically(app: &Arc<App>) {
 async fn rewrap_content_keys(app: &App) -> Result<(), Failure> {
     let (mut after, mut last_error) = (Vec::new(), None);
     loop {
-        let page =
-            app.deps.filer.maintain_keys(KeyMaintenance::default(), KeysQuery::Dependencies(after)).await?;
+        let request =
+            MaintainKeys { changes: KeyMaintenance::default(), query: KeysQuery::Dependencies(after) };
+        let page = app.deps.filer.call(NO_CALLER, request).await?;
         let (mut maintenance, mut new_secrets) = (KeyMaintenance::default(), HashMap::new());
         for dependency in &page.dependencies {
             match rewrap_content_key(app, dependency, &mut new_secrets).await {
@@ -61,15 +63,11 @@ async fn rewrap_content_keys(app: &App) -> Result<(), Failure> {
             // Use two calls, because both lists together may exceed the filer's limit.
             let content_keys = std::mem::take(&mut maintenance.content_keys);
             if !maintenance.new_secrets.is_empty() {
-                app.deps.filer.maintain_keys(maintenance, KeysQuery::Nothing).await?;
+                let query = MaintainKeys { changes: maintenance, query: KeysQuery::Nothing };
+                app.deps.filer.call(NO_CALLER, query).await?;
             }
-            app.deps
-                .filer
-                .maintain_keys(
-                    KeyMaintenance { content_keys, ..KeyMaintenance::default() },
-                    KeysQuery::Nothing,
-                )
-                .await?;
+            let changes = KeyMaintenance { content_keys, ..KeyMaintenance::default() };
+            app.deps.filer.call(NO_CALLER, MaintainKeys { changes, query: KeysQuery::Nothing }).await?;
             tracing::info!(contents = count, "content keys of deleted tenants rewrapped for importers");
         }
         match page.next {
@@ -135,8 +133,10 @@ pub(crate) struct RotationSummary {
 /// error stops the rotation but keeps its progress, and running it again resumes it.
 pub(crate) async fn rotate(app: &App) -> Result<RotationSummary, Failure> {
     let newest = app.secrets.generate(app.deps.random.as_ref()).await?.master;
-    rotate_to(newest, &app.secrets, |maintenance, query| app.deps.filer.maintain_keys(maintenance, query))
-        .await
+    rotate_to(newest, &app.secrets, |maintenance, query| {
+        app.deps.filer.call(NO_CALLER, MaintainKeys { changes: maintenance, query })
+    })
+    .await
 }
 
 async fn rotate_to<F>(

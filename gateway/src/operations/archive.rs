@@ -83,7 +83,7 @@ impl ArchiveSource {
             limit,
             after,
         };
-        let page = self.app.deps.filer.list(token(&self.caller), query).await;
+        let page = self.app.deps.filer.call(token(&self.caller), query).await;
         self.check_caller().await.and(page)
     }
 

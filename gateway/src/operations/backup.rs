@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use hay_api as api;
-use hay_client::filer::{Backup, BackupsChange, Caller, KeyMaintenance, KeysQuery};
+use hay_client::filer::requests::MaintainKeys;
+use hay_client::filer::{Backup, BackupsChange, Caller, KeyMaintenance, KeysQuery, NO_CALLER};
 use hay_client::writer::APPEND_RETRY;
 use hay_common::backup::BackupPart;
 use hay_common::date::rfc3339;
@@ -79,8 +80,8 @@ async fn backup_key(app: &App, id: BackupId) -> Result<Option<WrappedKey>, Failu
     if let Some(cached) = app.secrets.cached_backup_secret(id) {
         return Ok(Some(cached));
     }
-    let first_page =
-        app.deps.filer.maintain_keys(KeyMaintenance::default(), KeysQuery::All(Vec::new())).await?;
+    let query = MaintainKeys { changes: KeyMaintenance::default(), query: KeysQuery::All(Vec::new()) };
+    let first_page = app.deps.filer.call(NO_CALLER, query).await?;
     match first_page.keys.is_empty() {
         true => Ok(None),
         false => app.secrets.generate_backup_secret(id, app.deps.random.as_ref()).await.map(Some),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hay_client::filer::requests::UploadChunks;
 use hay_client::filer::{ConcatPart, JoinUploads, Put, Upload, UploadResult, UploadStatus};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
@@ -183,7 +184,11 @@ impl ContentHashBuilder {
         disconnected: &CancellationToken,
     ) -> Result<bool, Failure> {
         let (mut number, mut offset) = (0, 0);
-        let fetch_page = |from| app.deps.filer.upload_chunks(token(&handle.caller), handle.id, from, true);
+        let fetch_page = |from| {
+            app.deps
+                .filer
+                .call(token(&handle.caller), UploadChunks { upload: handle.id, from, with_chunks: true })
+        };
         let mut page = fetch_page(0).await?;
         loop {
             for run in &page.runs {

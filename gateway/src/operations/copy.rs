@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hay_client::filer::labels::NewLabels;
+use hay_client::filer::requests::UploadChunks;
 use hay_client::filer::{Attributes, Condition, Idempotency, NewIds, Put, PutFile, SourceFile};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
@@ -117,8 +118,8 @@ pub(crate) enum Part {
 pub(super) async fn open_upload(app: &App, handle: &UploadHandle) -> Result<Arc<ByteSource>, Failure> {
     let upload = handle.open(app).await?;
     // Without a gap, every chunk's number is below the number of chunks.
-    let beyond =
-        app.deps.filer.upload_chunks(token(&handle.caller), handle.id, upload.progress.chunks, false).await?;
+    let query = UploadChunks { upload: handle.id, from: upload.progress.chunks, with_chunks: false };
+    let beyond = app.deps.filer.call(token(&handle.caller), query).await?;
     if !beyond.runs.is_empty() {
         let message =
             format!("upload {} has a gap or is receiving data; send its chunks first", handle.name());

@@ -9,8 +9,8 @@
 use std::sync::Arc;
 
 use hay_api::{DeltaPart, DeltaSource};
+use hay_client::filer::Put;
 use hay_client::filer::leases::DeltaCheck;
-use hay_client::filer::{MetadataQuery, MetadataReply, Put};
 use hay_common::error::{ErrorCode, Failure};
 
 use super::compose::{
@@ -80,7 +80,7 @@ impl Delta {
             Err(error) if matches!(error.code, ErrorCode::QuotaExceeded | ErrorCode::IsLink) => {
                 return Err(error);
             }
-            // Older filers give no credit. Any other cause recurs in the write's own check.
+            // Any other cause recurs in the write's own check.
             terms => terms.ok(),
         };
         let mut target = target.clone();
@@ -113,10 +113,7 @@ impl Delta {
             .is_some_and(|replaced| replaced.version.hash == self.stated.hash || self.may_append(replaced));
         let check =
             DeltaCheck { path: target.put.path.clone(), size, uploaded_bytes, reused_bytes, skips_trash };
-        let reply = app.deps.filer.query(token(&target.caller), &MetadataQuery::CheckDelta(check)).await?;
-        let MetadataReply::CheckDelta(prospect) = reply else {
-            return Err(Failure::new(ErrorCode::Internal, "the filer's reply does not match the query"));
-        };
+        let prospect = app.deps.filer.call(token(&target.caller), check).await?;
         let upload = match upload {
             Some((handle, _)) if self.is_last_use && prospect.has_quota => UploadEnd::BeforeCommit(handle),
             Some((handle, _)) => UploadEnd::IfRefused(handle),

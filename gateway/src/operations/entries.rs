@@ -44,7 +44,7 @@ pub(crate) async fn list_directory(
         limit,
         after: after.unwrap_or_default().to_owned(),
     };
-    let page = app.deps.filer.list(token(caller), request).await?;
+    let page = app.deps.filer.call(token(caller), request).await?;
     let last = page.entries.last().filter(|_| page.more);
     let next = last.map(|last| last.path.strip_prefix(directory).unwrap_or(&last.path).to_owned());
     Ok(Listing { entries: page.entries, next })

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_client::filer::{ChunkRange, HintUse, ResolveItem, Resolved};
+use hay_client::filer::{ChunkRange, HintUse, ManifestQuery, ResolveItem, Resolved};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::EntryId;
 use hay_common::limits::{KIB, REFS_PER_ROW_MAX, RPC_BULK_PART_BYTES};
@@ -178,7 +178,8 @@ pub(crate) async fn list_chunks(
         && end_of(last) < entry.size
     {
         let (first, count) = (last.number.saturating_add(1), to_u32(limit - chunks.len()));
-        match app.deps.filer.read_manifest(token(&caller), manifest, first, count).await {
+        let query = ManifestQuery { manifest, first_number: first, count };
+        match app.deps.filer.call(token(&caller), query).await {
             Err(failure) if failure.code == ErrorCode::NotFound => return Err(file_replaced()),
             Ok(more) if more.is_empty() => break,
             more => chunks.extend(more?),

@@ -2,6 +2,7 @@
 
 use hay_api as api;
 use hay_client::filer::activity::{ActivityRow, CALLERS_MAX, WINDOW, by_tenant};
+use hay_client::filer::requests::GetActivity;
 use http::StatusCode;
 
 use super::table::{AccessLevel, Call, Operation, Parameter, handler};
@@ -23,7 +24,7 @@ pub(super) fn operations() -> Vec<Operation> {
 
 async fn activity(call: Call<'_>) -> Result<Reply, HttpError> {
     let limit = Query::parse(call.query())?.count("limit", ROWS_DEFAULT, CALLERS_MAX)?;
-    let found = call.app.deps.filer.activity(token(&call.caller)).await?;
+    let found = call.app.deps.filer.call(token(&call.caller), GetActivity {}).await?;
     let mut body = api::Activity::default();
     body.window_s = WINDOW.as_secs();
     body.gateways = found.gateways;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use hay_api as api;
 use hay_client::filer::activity::link_holder;
-use hay_client::filer::chain_owner;
-use hay_client::filer::{AuditNames, AuditQuery, TimeOrder, decode_audit_cursor, encode_audit_cursor};
+use hay_client::filer::{
+    AuditNames, AuditQuery, TimeOrder, chain_owner, decode_audit_cursor, encode_audit_cursor,
+};
 use hay_common::audit::{Action, CLUSTER, Chain, ChainPage, ChainedRecord, Event, Record};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{PrincipalId, TenantId};
@@ -87,7 +88,7 @@ pub(super) async fn list(
         until_ms: parse_parameter(&query, "until_ms", "a time in Unix milliseconds")?,
         prefix: query.text("path").unwrap_or_default().to_owned(),
     };
-    let page = app.deps.filer.audit(token(caller), filter).await?;
+    let page = app.deps.filer.call(token(caller), filter).await?;
     if after_ms.is_some() && page.next_ms.is_none() {
         let text = "the filer runs an older release, which cannot list by time; retry after it is upgraded";
         return Err(HttpError::new(ErrorCode::Unavailable, text));

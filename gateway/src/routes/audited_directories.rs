@@ -2,6 +2,7 @@
 
 use hay_api as api;
 use hay_client::filer::Change;
+use hay_client::filer::requests::AuditedDirectories;
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 
@@ -40,7 +41,7 @@ pub(super) fn operations() -> Vec<Operation> {
 async fn list(call: Call<'_>) -> Result<Reply, HttpError> {
     let (path, caller) = open_for_policy(call.app, call.caller, selected_path(&call.request.head)?).await?;
     let mut body = api::AuditedDirectories::default();
-    for directory in call.app.deps.filer.audited_directories(token(&caller)).await? {
+    for directory in call.app.deps.filer.call(token(&caller), AuditedDirectories {}).await? {
         let since = api::Timestamp::from_unix_ms(directory.set_ms);
         body.directories
             .push(api::AuditedDirectory::new(format!("/{}{}", path.tree_prefix(), directory.path), since));

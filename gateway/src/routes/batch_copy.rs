@@ -76,7 +76,6 @@ async fn copy_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest)
     let op = UndoOp::Copy(CopyFiles { files, keeps_existing: body.keep_existing, md5_bytes_max });
     let copied = app.deps.filer.undo(token(&caller), op, app.deps.random.u128(), idempotency).await;
     let copied = copied.map_err(|failure| match failure.code {
-        // `Overloaded` is also the answer while an older filer is running.
         ErrorCode::Overloaded | ErrorCode::CopyGone | ErrorCode::IsLink | ErrorCode::SourceChanged => {
             needs_single_copies(&failure.message)
         }

@@ -66,7 +66,7 @@ async fn fetch(
         Some(name) => caller.in_tree(tree::find_tenant(app, &caller, name).await?.usage.tenant),
         None => caller,
     };
-    app.deps.filer.buckets(token(&caller), query).await
+    app.deps.filer.call(token(&caller), query).await
 }
 
 fn to_json(summary: BucketSummary) -> api::Bucket {

@@ -2,11 +2,11 @@
 //! and the filer's S3 commands, so both APIs validate, authorise and audit them alike.
 
 use hay_api as api;
+use hay_client::filer::Connection;
 use hay_client::filer::s3::{
     BucketRequest, BucketSetting, ConditionKey, EntryTraits, RequestContext, S3Code, S3Read, S3Write,
     SettingKind, TraitsQuery,
 };
-use hay_client::filer::{Connection, MetadataQuery, MetadataReply};
 use hay_common::error::{ErrorCode, Failure};
 use hay_s3::documents::{parse_setting, unset, write_setting};
 use http::{HeaderMap, StatusCode};
@@ -123,10 +123,8 @@ async fn traits(call: Call<'_>) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
     let api::TraitsRequest { path, below } = json::read_up_to(request.body, CONCAT_JSON_BYTES_MAX).await?;
     let (path, caller) = tree::open(app, caller, TreePath::parse_unencoded(&path)?).await?;
-    let query = MetadataQuery::Traits(TraitsQuery { path: path.into_string(), below });
-    let MetadataReply::Traits(found) = app.deps.filer.query(token(&caller), &query).await? else {
-        return Err(HttpError::new(ErrorCode::Internal, "the filer's reply does not match the query"));
-    };
+    let query = TraitsQuery { path: path.into_string(), below };
+    let found = app.deps.filer.call(token(&caller), query).await?;
     let to_json = |traits: EntryTraits| api::Traits {
         bucket: traits.is_bucket,
         shared: traits.is_shared,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
+use hay_client::filer::requests::NextChanges;
 use hay_client::filer::{
     ChangeCursor, ChangeKind, ChangesQuery, FeedChange, FeedPage, NamedActor, Since, Withheld,
     cursor_expired, foreign_cursor,
@@ -104,7 +105,6 @@ pub(super) async fn changes(app: &Arc<App>, caller: Authenticated, head: &Parts)
         since: since(app, &caller, prefix.as_str(), query.text("after").unwrap_or("")).await?,
         prefix: prefix.as_str().to_owned(),
         limit,
-        can_encrypt: true,
     };
     let page =
         next_page(app, &Admission::current(), &caller, feed_query, Duration::from_secs(wait as u64)).await?;
@@ -148,8 +148,9 @@ async fn decrypt_cursor(
     let since = Since::Cursor(ChangeCursor(*cursor));
     if u64::from_be_bytes(*expires_ms) <= app.deps.clock.wall_ms() {
         // Only the filer can tell that the cursor is also from before a restore, which a mirror must not miss.
-        let query = ChangesQuery { since, prefix: prefix.to_owned(), limit: 1, can_encrypt: true };
-        app.deps.filer.changes(token(caller), query, Duration::ZERO).await?;
+        let query = ChangesQuery { since, prefix: prefix.to_owned(), limit: 1 };
+        let query = NextChanges { query, wait: Duration::ZERO };
+        app.deps.filer.call(token(caller), query).await?;
         return Err(cursor_expired());
     }
     Ok(since)
@@ -185,7 +186,7 @@ async fn read_page(
     query: &ChangesQuery,
     wait: Duration,
 ) -> Result<FeedPage, Failure> {
-    let mut page = app.deps.filer.changes(token(caller), query.clone(), wait).await?;
+    let mut page = app.deps.filer.call(token(caller), NextChanges { query: query.clone(), wait }).await?;
     let Some(ttl_ms) = page.private_ttl_ms else { return Ok(page) };
     let limit = query.limit.min(CHANGES_PAGE_DEFAULT);
     for calls in 1.. {
@@ -202,7 +203,8 @@ async fn read_page(
             limit: limit - page.changes.len(),
             ..query.clone()
         };
-        let rest = app.deps.filer.changes(token(caller), rest, Duration::ZERO).await?;
+        let query = NextChanges { query: rest, wait: Duration::ZERO };
+        let rest = app.deps.filer.call(token(caller), query).await?;
         page.changes.extend(rest.changes);
         page.withheld.merge(rest.withheld);
         (page.next, page.more) = (rest.next, rest.more);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
+use hay_client::filer::requests::ChunkingAt;
 use hay_client::filer::{Change, DirectoryPolicy, SetChunking};
 use hay_common::chunking::Chunking;
 use hay_common::error::ErrorCode;
@@ -41,7 +42,7 @@ async fn show(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Res
 }
 
 async fn effective_policy(app: &App, caller: &Authenticated, path: &TreePath) -> Result<Reply, HttpError> {
-    let found = app.deps.filer.chunking(token(caller), path.as_str().to_owned()).await?;
+    let found = app.deps.filer.call(token(caller), ChunkingAt { path: path.as_str().to_owned() }).await?;
     let tree_prefix = path.tree_prefix();
     // Report paths with the prefix that the request used, such as `tenant:NAME/`.
     let directory = |policy: DirectoryPolicy<Chunking>| api::DirectoryChunking {

@@ -3,6 +3,7 @@
 use hay_api as api;
 use hay_client::filer::Change;
 use hay_client::filer::declarations::{Declaration, Declare, DeclareOp, Item};
+use hay_client::filer::requests::Declarations;
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 
@@ -38,7 +39,8 @@ async fn list(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Http
     let query = Query::parse(request.head.uri.query())?;
     let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
     let after = query.text("after").unwrap_or_default().to_owned();
-    let page = app.deps.filer.declarations(token(&caller), tenant, after).await?;
+    let query = Declarations { tenant, after };
+    let page = app.deps.filer.call(token(&caller), query).await?;
     let mut declarations = Vec::new();
     for (item, Declaration { documents, is_pruned }) in page.declarations {
         declarations.push(api::Declaration { item, documents, pruned: is_pruned });

@@ -3,6 +3,7 @@
 use hay_api as api;
 use hay_client::filer::Change;
 use hay_client::filer::buckets::DirectoryQuota;
+use hay_client::filer::requests::QuotaAt;
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
@@ -56,10 +57,8 @@ async fn show(call: Call<'_>) -> Result<Reply, HttpError> {
     let query = Query::parse(call.query())?;
     let (path, caller) = tree::open(call.app, call.caller, directory(&query)?).await?;
     let filer = &call.app.deps.filer;
-    let quota = match query.flag("enclosing")? {
-        true => filer.enclosing_quota(token(&caller), path.into_string()).await?,
-        false => filer.directory_quota(token(&caller), path.into_string()).await?,
-    };
+    let with_parents = query.flag("enclosing")?;
+    let quota = filer.call(token(&caller), QuotaAt { path: path.into_string(), with_parents }).await?;
     Ok(reply::json(StatusCode::OK, &api::DirectoryQuotaStatus::new(quota.map(to_json))))
 }
 

@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hay_api as api;
 use hay_client::filer::conversion::{Backlog, ConversionCursor, ConversionPage, ConversionQuery};
+use hay_client::filer::requests::{EncryptionAt, EncryptionStatus};
 use hay_client::filer::{Change, DirectoryPolicy, SetEncryption, TreeEncryption};
 use hay_common::encryption::Encryption;
 use hay_common::error::{ErrorCode, Failure};
@@ -77,7 +78,7 @@ async fn show(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Res
 }
 
 async fn effective_policy(app: &App, caller: &Authenticated, path: &TreePath) -> Result<Reply, HttpError> {
-    let found = app.deps.filer.encryption(token(caller), path.as_str().to_owned()).await?;
+    let found = app.deps.filer.call(token(caller), EncryptionAt { path: path.as_str().to_owned() }).await?;
     let tree_prefix = path.tree_prefix();
     let body = api::EffectiveEncryption {
         path: format!("/{tree_prefix}{}", path.as_str()),
@@ -123,7 +124,7 @@ async fn apply(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> R
         tracing::info!(by = %administrator.id, %tenant, path = path.as_str(), "encryption of existing files requested");
     }
     let query = ConversionQuery { path: path.as_str().to_owned(), from };
-    let page = app.deps.filer.conversion_page(token(&caller), query).await?;
+    let page = app.deps.filer.call(token(&caller), query).await?;
     let found = counts_json(&page);
     let unreadable = if dry_run {
         Vec::new()
@@ -170,7 +171,7 @@ fn counts_json(page: &ConversionPage) -> api::EncryptionCounts {
 }
 
 async fn status(app: &App, caller: &Authenticated) -> Result<Reply, HttpError> {
-    let found = app.deps.filer.cluster_encryption(token(caller)).await?;
+    let found = app.deps.filer.call(token(caller), EncryptionStatus {}).await?;
     let (mut unusable, unused) =
         futures::join!(unusable_keys(app), app.secrets.unused_sources(&found.secrets_by_master_key));
     let tree = |tree: TreeEncryption| api::TreeEncryption {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{HintUse, MetadataQuery, MetadataReply, UpdateMetadata};
+use hay_client::filer::requests::TreeQuota;
+use hay_client::filer::{HintUse, UpdateMetadata};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::EntryKind;
 use http::StatusCode;
@@ -116,10 +117,7 @@ pub(super) async fn check_anchor(
 }
 
 async fn quota_bytes(app: &App, caller: &Authenticated) -> Result<Option<u64>, Failure> {
-    match app.deps.filer.query(token(caller), &MetadataQuery::Quota).await? {
-        MetadataReply::Quota(bytes) => Ok(bytes),
-        _ => Err(Failure::new(ErrorCode::Internal, "the filer returned a reply of an unexpected type")),
-    }
+    app.deps.filer.call(token(caller), TreeQuota {}).await
 }
 
 /// Looks up a file with its first chunks, which the filer audits as a read.

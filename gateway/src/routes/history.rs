@@ -76,7 +76,7 @@ async fn history(call: Call<'_>) -> Result<Reply, HttpError> {
     };
     let mut body = api::HistoryPage::default();
     for _ in 0..FILL_CALLS_MAX {
-        let page = app.deps.filer.history(token(&caller), query.clone()).await?;
+        let page = app.deps.filer.call(token(&caller), query.clone()).await?;
         query.limit = query.limit.saturating_sub(page.changes.len());
         query.after = page.next;
         body.retention_s = page.retention_ms / 1_000;

@@ -68,7 +68,7 @@ async fn list(
     let (found, _) = app
         .deps
         .filer
-        .principals(token(caller), PrincipalsQuery { tenant, selector, after: Vec::new(), limit: 0 })
+        .call(token(caller), PrincipalsQuery { tenant, selector, after: Vec::new(), limit: 0 })
         .await?;
     let to_json = |(Identity { issuer, subject }, created_ms)| api::Identity {
         issuer,

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 
 use hay_api::{self as api, ImportState};
-use hay_client::filer::{
-    Change, Idempotency, InitialItem, KeyInfo, KeyQuery, MetadataQuery, MetadataReply, Whoami,
-};
+use hay_client::filer::requests::WasCreated;
+use hay_client::filer::{Change, Idempotency, InitialItem, KeyInfo, KeyQuery, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::KEYS_PER_TENANT_MAX;
 use hay_s3::access_key::AccessKey;
@@ -135,9 +134,8 @@ async fn import_state(
         Err(failure) if failure.code == ErrorCode::AlreadyExists => return Ok(ImportState::Taken),
         result => result?,
     };
-    let query = MetadataQuery::WasCreated(InitialItem::Key(wanted.id));
-    let was_imported =
-        app.deps.filer.query(token(caller), &query).await? == MetadataReply::WasCreated(Some(true));
+    let query = WasCreated { item: InitialItem::Key(wanted.id) };
+    let was_imported = app.deps.filer.call(token(caller), query).await? == Some(true);
     let stored = match fetch(&app.deps.filer, &app.deps.key, wanted.id).await {
         Err(failure) if matches!(failure.code, ErrorCode::NotFound | ErrorCode::Unauthenticated) => {
             return Ok(if was_imported { ImportState::Revoked } else { ImportState::Absent });
@@ -166,7 +164,7 @@ async fn named_import(
         result => result?,
     };
     let query = KeyQuery { tenant, after: String::new(), limit: KEYS_PER_TENANT_MAX };
-    let (keys, _) = app.deps.filer.tenant_keys(token(caller), query).await?;
+    let (keys, _) = app.deps.filer.call(token(caller), query).await?;
     let named = keys.into_iter().find(|key| key.name == request.name);
     Ok(named.filter(|key| key.user == request.user && key.imported_id.is_some()))
 }

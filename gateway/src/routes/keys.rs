@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
+use hay_client::filer::requests::{KeyPolicyText, KeyStates, KeysWithPolicies};
 use hay_client::filer::{
     Access, Change, EncryptedSecret, Idempotency, KeyInfo, KeyPolicy, KeyQuery, NewKey, NewSecret, TokenHash,
     Whoami,
@@ -131,11 +132,11 @@ pub(super) async fn list(
     let identity = app.manager(caller).await?;
     let tenant = managed_tenant(app, caller, &identity, query.text("tenant")).await?;
     let after = query.text("after").unwrap_or_default().to_owned();
-    let (keys, more) = app.deps.filer.tenant_keys(token(caller), KeyQuery { tenant, after, limit }).await?;
+    let (keys, more) = app.deps.filer.call(token(caller), KeyQuery { tenant, after, limit }).await?;
     let next = keys.last().filter(|_| more).map(|last| last.name.clone());
-    let states = app.deps.filer.key_states(token(caller), tenant).await?;
+    let states = app.deps.filer.call(token(caller), KeyStates { tenant }).await?;
     let states: HashMap<_, _> = states.iter().map(|state| (state.name.as_str(), state)).collect();
-    let with_policies = app.deps.filer.keys_with_policies(token(caller), tenant).await?;
+    let with_policies = app.deps.filer.call(token(caller), KeysWithPolicies { tenant }).await?;
     let with_policies: HashSet<_> = with_policies.into_iter().collect();
     let with_state = |key: &KeyInfo| {
         let mut json = api::KeyState::from(key_json(key));
@@ -156,7 +157,8 @@ async fn get_policy(call: Call<'_>) -> Result<Reply, HttpError> {
     let name = path::decode(params.0)?.into_owned();
     let query = Query::parse(request.head.uri.query())?;
     let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
-    let policy = app.deps.filer.key_policy(token(&caller), tenant, name).await?;
+    let query = KeyPolicyText { tenant, name };
+    let policy = app.deps.filer.call(token(&caller), query).await?;
     Ok(reply::json(StatusCode::OK, &api::KeyPolicy::new(policy)))
 }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use hay_api as api;
 use hay_client::filer::labels::{FileLabels, LABELS_QUERY_PATHS_MAX, Labels, NewLabels};
+use hay_client::filer::requests::LabelsAt;
 use hay_client::filer::s3::S3Code;
-use hay_client::filer::{MetadataQuery, MetadataReply, is_from_older_filer};
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_s3::documents::tags;
 use hay_s3::headers::{name_of, object_settings};
@@ -84,15 +84,7 @@ async fn query(
     caller: &Authenticated,
     paths: Vec<String>,
 ) -> Result<Vec<Option<FileLabels>>, Failure> {
-    match app.deps.filer.query(token(caller), &MetadataQuery::Labels(paths)).await {
-        Ok(MetadataReply::Labels(files)) => Ok(files),
-        Ok(_) => Err(Failure::new(ErrorCode::Internal, "the filer's reply does not match the query")),
-        // A client would retry `overloaded` for every file until the upgrade is complete.
-        Err(failure) if is_from_older_filer(&failure) => {
-            Err(Failure::new(ErrorCode::PreconditionFailed, "the filer cannot report labels; upgrade it"))
-        }
-        Err(failure) => Err(failure),
-    }
+    app.deps.filer.call(token(caller), LabelsAt { paths }).await
 }
 
 fn file_json(file: FileLabels) -> api::FileLabels {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{MetadataQuery, MetadataReply, SearchQuery};
+use hay_client::filer::SearchQuery;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, STORED_PATH_BYTES_MAX};
 use hay_common::model::{EntryInfo, EntryKind};
@@ -99,17 +99,13 @@ async fn search(
 ) -> Result<Reply, HttpError> {
     let (path, caller) = tree::open(app, caller, TreePath::parse(raw_path)?).await?;
     let (tree_prefix, query) = (path.tree_prefix(), Query::parse(head.uri.query())?);
-    let search = MetadataQuery::Search(SearchQuery {
+    let search = SearchQuery {
         directory: path.into_directory().into_string(),
         name: query.required("name", "give a part of the name to find, as in ?name=report")?.to_owned(),
         limit: query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?,
         after: cursor(&query)?.unwrap_or_default().to_owned(),
-    });
-    let MetadataReply::Search(page) = app.deps.filer.query(token(&caller), &search).await? else {
-        return Err(
-            Failure::new(ErrorCode::Internal, "the filer returned a reply of an unexpected type").into()
-        );
     };
+    let page = app.deps.filer.call(token(&caller), search).await?;
     let entries = page.entries.into_iter().map(|entry| entry_json(entry, &tree_prefix)).collect();
     let mounts = page.mounts.iter().map(|mount| public_path(&tree_prefix, mount)).collect();
     Ok(reply::json(StatusCode::OK, &api::SearchPage { entries, mounts, next: page.next }))

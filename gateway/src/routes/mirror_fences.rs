@@ -1,7 +1,9 @@
 //! Routes for the fence of a mirror's target.
 
 use hay_api as api;
+use hay_client::filer::Action;
 use hay_client::filer::mirror_fences::{ChangeFence, FenceOp, FenceRole, FenceSettings, MirrorFence};
+use hay_client::filer::requests::MirrorFenceAt;
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
@@ -56,7 +58,7 @@ fn directory(query: Option<&str>) -> Result<TreePath, Failure> {
 
 async fn show(call: Call<'_>) -> Result<Reply, HttpError> {
     let (path, caller) = tree::open(call.app, call.caller, directory(call.query())?).await?;
-    let fence = call.app.deps.filer.mirror_fence(token(&caller), path.into_string()).await?;
+    let fence = call.app.deps.filer.call(token(&caller), MirrorFenceAt { path: path.into_string() }).await?;
     Ok(reply::json(StatusCode::OK, &api::FenceStatus { fence: fence.map(to_json) }))
 }
 
@@ -76,7 +78,8 @@ async fn claim(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Htt
 
 async fn commit(app: &App, caller: Authenticated, path: TreePath, op: FenceOp) -> Result<Reply, HttpError> {
     let (path, caller) = open_for_policy(app, caller, path).await?;
-    app.deps.filer.change_mirror_fence(token(&caller), ChangeFence { path: path.into_string(), op }).await?;
+    let change = Box::new(ChangeFence { path: path.into_string(), op });
+    app.deps.filer.commit(token(&caller), Action::MirrorFence(change)).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 

@@ -153,7 +153,7 @@ fn namespace_name(path: &str) -> Result<&str, Failure> {
 /// Fetches a shared namespace with its members, if the caller may see it.
 pub(super) async fn find(app: &App, caller: &Authenticated, name: &str) -> Result<Namespace, Failure> {
     let selector = NamespaceSelector::Named(name.to_owned());
-    let (found, _) = app.deps.filer.namespaces(token(caller), selector).await?;
+    let (found, _) = app.deps.filer.call(token(caller), selector).await?;
     let missing =
         || Failure::new(ErrorCode::Internal, format!("the filer returned no result for namespace {name:?}"));
     found.into_iter().next().ok_or_else(missing)
@@ -177,7 +177,7 @@ async fn list(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> Re
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let after = query.text("after").unwrap_or_default().to_owned();
     let selector = NamespaceSelector::All { after, limit };
-    let (found, more) = app.deps.filer.namespaces(token(caller), selector).await?;
+    let (found, more) = app.deps.filer.call(token(caller), selector).await?;
     let next = found.last().filter(|_| more).map(|last| last.usage.name.clone());
     let namespaces = found.iter().map(namespace_json).collect();
     Ok(reply::json(StatusCode::OK, &api::NamespacePage { namespaces, next }))
@@ -194,7 +194,7 @@ async fn create(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) ->
     let name = namespace_name(&params.path)?;
     let members: Vec<NewMember> = params.members.iter().map(initial_member).collect::<Result<_, _>>()?;
     let default_permission = params.default_permission.clone().unwrap_or_else(|| "viewer".to_owned());
-    let owner = params.owner.as_deref().map(tenant_name);
+    let owner = params.owner.as_deref().map(tenant_name).filter(|name| !name.is_empty());
     let mut fingerprint = Fingerprint::new("create namespace").with(default_permission.as_bytes());
     fingerprint = fingerprint.with(owner.as_deref().unwrap_or_default().as_bytes());
     for member in &members {

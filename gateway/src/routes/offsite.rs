@@ -52,7 +52,7 @@ async fn send(
     if request != OffsiteRequest::Progress {
         tracing::info!(by = %admin_id, ?request, "off-site work requested");
     }
-    Ok(app.deps.filer.request_offsite(token(caller), request).await?)
+    Ok(app.deps.filer.call(token(caller), request).await?)
 }
 
 async fn start(app: &Arc<App>, caller: &Authenticated, request: OffsiteRequest) -> Result<Reply, HttpError> {

@@ -1,11 +1,9 @@
 //! The routes of locks, handles, write checks and the outcomes of writes. None of them follows a link.
 
 use hay_api as api;
-use hay_client::filer::Action;
-use hay_client::filer::Intent;
 use hay_client::filer::leases::{LeaseAnswer, LeaseOp, LockRange, SetLocks, WriteCheck};
 use hay_client::filer::undo::Source;
-use hay_client::filer::{MetadataQuery, MetadataReply};
+use hay_client::filer::{Action, Intent};
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
@@ -127,16 +125,8 @@ async fn check_write(Call { app, caller, request, .. }: Call<'_>) -> Result<Repl
     let api::WriteCheckRequest { path, size, other_bytes, uploaded_bytes, append } =
         json::read(request.body).await?;
     let (path, caller) = open(app, caller, &path, Intent::Write).await?;
-    let query = MetadataQuery::CheckWrite(WriteCheck {
-        path: path.into_string(),
-        size,
-        other_bytes,
-        uploaded_bytes,
-        is_append: append,
-    });
-    let MetadataReply::CheckWrite(prospect) = app.deps.filer.query(token(&caller), &query).await? else {
-        return Err(unexpected_reply().into());
-    };
+    let query = WriteCheck { path: path.into_string(), size, other_bytes, uploaded_bytes, is_append: append };
+    let prospect = app.deps.filer.call(token(&caller), query).await?;
     let mut result = api::WriteCheckResult::default();
     result.spare_bytes = prospect.spare_bytes;
     result.keeps_versions = prospect.keeps_versions;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
+use hay_client::filer::requests::CheckPermission;
 use hay_client::filer::{
     GrantInfo, GrantSelector, Grantee, Idempotency, Intent, PermissionChange, SetPermission, parse_relation,
 };
@@ -201,7 +202,7 @@ pub(super) async fn list(
             }
         }
     };
-    let (grants, next) = app.deps.filer.grants(token(&caller), selector.clone()).await?;
+    let (grants, next) = app.deps.filer.call(token(&caller), selector.clone()).await?;
     let s3 = match selector {
         GrantSelector::At(path) => Some(s3_settings::access(app, &caller, Some(path), &tree_prefix).await),
         GrantSelector::All(after) if after.is_empty() => {
@@ -247,11 +248,12 @@ pub(super) async fn check(
     }
     let subject = query.text("to").map(|to| grantee(to, query.text("principal"))).transpose()?;
     let (path, caller) = tree::open(app, caller, required_path(&query)?).await?;
-    let allowed = app
-        .deps
-        .filer
-        .check_permission(token(&caller), path.as_str(), parse_relation(permission)?, subject)
-        .await?;
+    let query = CheckPermission {
+        path: path.as_str().to_owned(),
+        relation: parse_relation(permission)?,
+        other: subject,
+    };
+    let allowed = app.deps.filer.call(token(&caller), query).await?;
     Ok(reply::json(StatusCode::OK, &api::PermissionCheck { allowed }))
 }
 

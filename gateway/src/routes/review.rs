@@ -4,7 +4,7 @@ use hay_api as api;
 use hay_client::filer::review::{
     AccessItem, OpenFile, OpenKind, Reason, ReviewChange, ReviewQuery, ReviewReply,
 };
-use hay_client::filer::{Action, Intent, MetadataQuery, MetadataReply};
+use hay_client::filer::{Action, Intent};
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
@@ -71,10 +71,7 @@ pub(super) fn operations() -> Vec<Operation> {
 }
 
 async fn ask(app: &App, caller: &Authenticated, query: ReviewQuery) -> Result<ReviewReply, Failure> {
-    match app.deps.filer.query(token(caller), &MetadataQuery::Review(query)).await? {
-        MetadataReply::Review(reply) => Ok(reply),
-        _ => Err(unexpected_reply()),
-    }
+    app.deps.filer.call(token(caller), query).await
 }
 
 pub(super) async fn commit(

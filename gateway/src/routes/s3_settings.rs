@@ -50,7 +50,7 @@ async fn set(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) -> Re
     show(app, caller).await
 }
 
-/// Lists the rules for a path, or for all buckets. An older filer cannot, which must not hide the native grants.
+/// Lists the rules for a path, or for all buckets. A failure must not hide the native grants.
 pub(super) async fn access(
     app: &App,
     caller: &Authenticated,

@@ -28,7 +28,7 @@ pub(super) async fn require_existing(
             Err(failure) if failure.code == ErrorCode::NotFound => {
                 // One page is enough for a hint.
                 let selector = TenantSelector::All { after: String::new(), limit: LIST_PAGE_DEFAULT };
-                let (tenants, _) = app.deps.filer.tenants(token(caller), selector).await?;
+                let (tenants, _) = app.deps.filer.call(token(caller), selector).await?;
                 let mut known = tenants.iter().map(|tenant| &tenant.usage.name);
                 let hint = match known.find(|known| is_typo_of(name, known)) {
                     Some(similar) => format!("did you mean {similar:?}?"),

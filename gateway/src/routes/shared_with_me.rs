@@ -41,7 +41,7 @@ async fn list(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Res
     let kinds = kinds.map(parse_kind).collect::<Result<_, _>>()?;
     let cursors = Cursors::new(app, &caller, CURSOR_PURPOSE);
     let query = SharedWithMeQuery { kinds, after: cursors.after(&query)?, limit };
-    let page = app.deps.filer.shared_with_me(token(&caller), query).await?;
+    let page = app.deps.filer.call(token(&caller), query).await?;
     let next = cursors.next(page.next);
     let items = page.items.into_iter().map(item_json).collect();
     Ok(reply::json(StatusCode::OK, &api::SharedWithMePage { items, next }))

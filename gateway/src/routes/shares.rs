@@ -225,7 +225,7 @@ pub(super) async fn list(
     let after = query.text("after").filter(|after| !after.is_empty()).map(str::parse::<ShareId>).transpose();
     let after = after.map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
     let (tree_prefix, caller) = select_tenant(app, caller, &query).await?;
-    let (shares, has_more) = app.deps.filer.shares(token(&caller), ShareQuery { after, limit }).await?;
+    let (shares, has_more) = app.deps.filer.call(token(&caller), ShareQuery { after, limit }).await?;
     let (next, now_ms) = (shares.last().filter(|_| has_more).map(|last| last.id), app.deps.clock.wall_ms());
     let shares = shares.iter().map(|share| share_json(share, &tree_prefix, now_ms)).collect();
     Ok(reply::json(StatusCode::OK, &api::SharePage { shares, next }))

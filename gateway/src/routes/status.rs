@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
-use hay_client::filer::{FilerStatus, Usage};
+use hay_client::filer::requests::{BucketBehindProxy, GetOffsiteStatus, QueuedBytes};
+use hay_client::filer::{FilerStatus, NO_CALLER, Usage};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::units::format_duration;
 use http::StatusCode;
@@ -111,11 +112,11 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         within(time, "master", app.deps.master.maintenance_status()),
         within(time, "filer", app.deps.filer.backups(None, None)),
         within(time, "filer", app.deps.filer.losses(None)),
-        within(time, "filer", app.deps.filer.offsite_status()),
+        within(time, "filer", app.deps.filer.call(NO_CALLER, GetOffsiteStatus {})),
         within(time, "filer", webhooks::warnings(app, caller)),
-        within(time, "filer", app.deps.filer.bucket_behind_proxy(token(caller))),
+        within(time, "filer", app.deps.filer.call(token(caller), BucketBehindProxy {})),
         within(time, "master", Totals::of_volumes(app)),
-        within(time, "filer", app.deps.filer.queued_bytes()),
+        within(time, "filer", app.deps.filer.call(NO_CALLER, QueuedBytes {})),
         tokio::time::timeout(time, unusable_keys(app)),
         not_ready_reasons(app),
     );
@@ -187,7 +188,6 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     }
     // A restore has its own warning. It stops collection, and its orphans are the later files.
     let is_restored = backups.iter().flatten().any(|backup| backup.is_source);
-    // An older filer fails these two calls.
     let offsite = offsite.ok().and_then(|status| offsite_status_json(status, app.deps.clock.wall_ms()));
     for warning in
         offsite.iter().flat_map(api::OffsiteStatus::warnings).chain(webhook_warnings.unwrap_or_default())

@@ -120,7 +120,7 @@ pub(super) async fn list(
             TenantSelector::All { after, limit }
         }
     };
-    let (tenants, more) = app.deps.filer.tenants(token(caller), selector).await?;
+    let (tenants, more) = app.deps.filer.call(token(caller), selector).await?;
     let mut page = api::CountedTenantPage::default();
     page.next = tenants.last().filter(|_| more).map(|last| last.usage.name.clone());
     page.tenants = tenants.iter().map(tenant_json).collect();
@@ -172,7 +172,7 @@ pub(super) async fn delete(
         let keys = app
             .deps
             .filer
-            .tenant_keys(
+            .call(
                 token(caller),
                 KeyQuery { tenant: tenant.usage.tenant, after: String::new(), limit: KEYS_PER_TENANT_MAX },
             )

@@ -1,5 +1,6 @@
 //! Determines which tree a path refers to: the caller's own, another tenant's or a shared namespace.
 
+use hay_client::filer::requests::{FollowMount, OpenTree};
 use hay_client::filer::{Intent, Tenant, TenantSelector};
 use hay_common::error::{ErrorCode, Failure};
 
@@ -78,7 +79,7 @@ pub(super) async fn open_for(
         return Ok((path.in_source(source), caller));
     }
     // Later calls name the tree by ID, and each checks access again.
-    match app.deps.filer.mounted(token(&caller), path.as_str(), intent).await? {
+    match app.deps.filer.call(token(&caller), FollowMount { path: path.as_str().to_owned(), intent }).await? {
         Some(_) if is_change && !caller.writes_through_mounts() => {
             let message = "the path is in a shared namespace, which this request must not change \
                            (X-Haystore-No-Follow: mounts); exclude the path or choose another";
@@ -118,7 +119,8 @@ async fn select_tenant(
     }
     if !identity.principal.administrator {
         // Each later call checks access again.
-        let tree = app.deps.filer.open_tree(token(&caller), name, path.as_str(), intent).await?;
+        let query = OpenTree { tenant: name.to_owned(), path: path.as_str().to_owned(), intent };
+        let tree = app.deps.filer.call(token(&caller), query).await?;
         return Ok((path, caller.in_tree(tree)));
     }
     // Use the ID from here on, because the name may be reassigned during the request.
@@ -140,7 +142,7 @@ pub(super) async fn own_tenant(app: &App, caller: &Authenticated) -> Result<Tena
 }
 
 async fn fetch_tenant(app: &App, caller: &Authenticated, which: TenantSelector) -> Result<Tenant, Failure> {
-    let (tenants, _) = app.deps.filer.tenants(token(caller), which).await?;
+    let (tenants, _) = app.deps.filer.call(token(caller), which).await?;
     let no_tenant = || Failure::new(ErrorCode::Internal, "the filer returned no tenant");
     tenants.into_iter().next().ok_or_else(no_tenant)
 }

@@ -7,7 +7,7 @@ use hay_client::filer::undo::{
     DeletedQuery, Existing, FileVersion, FormerGrantsQuery, Restore, SavedItem, SavedKind, SavedList,
     SavedPage, SavedQuery, Source, Totals, Undo, UndoOp, VersionsQuery,
 };
-use hay_client::filer::{Idempotency, Intent, MetadataQuery, MetadataReply, NamedActor};
+use hay_client::filer::{Idempotency, Intent, NamedActor};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use http::StatusCode;
@@ -143,7 +143,7 @@ async fn saved(
     let (after, limit) = page_range(&call.request.head)?;
     let (path, caller) = tree::open(call.app, call.caller, selected_path(&call.request.head)?).await?;
     let query = SavedQuery { list, prefix: path.as_str().to_owned(), after, limit };
-    let (mut page, actors) = call.app.deps.filer.attributed_saved(token(&caller), query).await?;
+    let (mut page, actors) = call.app.deps.filer.call(token(&caller), query).await?;
     let actors = page.items.iter().zip(actors).filter_map(|(item, actor)| Some((item.id, actor?))).collect();
     // The filer compares bytes, so `data` also selects `database`.
     let is_sibling = |rest: &str| !path.is_directory() && !rest.is_empty() && !rest.starts_with('/');
@@ -161,7 +161,7 @@ async fn former_grants(call: Call<'_>) -> Result<Reply, HttpError> {
     let from = Query::parse(request.head.uri.query())?.text("after").unwrap_or_default().to_owned();
     let (original, caller) = tree::open(app, caller, original).await?;
     let query = FormerGrantsQuery { item, path: original.as_str().to_owned(), from };
-    let mut found = app.deps.filer.former_grants(token(&caller), query).await?;
+    let mut found = app.deps.filer.call(token(&caller), query).await?;
     found.grants.retain(|grant| grant.expires_ms.is_none_or(|end_ms| end_ms > app.deps.clock.wall_ms()));
     let mut page = api::FormerGrantPage::default();
     page.permissions = found.grants.iter().map(|grant| grant_json(grant, &original.tree_prefix())).collect();
@@ -215,7 +215,7 @@ async fn list_versions(call: Call<'_>) -> Result<Reply, HttpError> {
     let (after, limit) = page_range(&call.request.head)?;
     let (path, caller) = tree::open(call.app, call.caller, TreePath::parse(call.params.0)?).await?;
     let query = VersionsQuery { path: path.as_str().to_owned(), after, limit };
-    let page = call.app.deps.filer.versions(token(&caller), query).await?;
+    let page = call.app.deps.filer.call(token(&caller), query).await?;
     let address = |id| public_path(&path.tree_prefix(), &Source::Version(id).address(path.as_str()));
     let to_json = |version: FileVersion| api::FileVersion {
         id: version.id.to_string(),
@@ -235,10 +235,8 @@ async fn list_deleted(call: Call<'_>) -> Result<Reply, HttpError> {
     let after = query.text("after").map(str::to_owned);
     let (path, caller) = tree::open(call.app, call.caller, TreePath::parse(call.params.0)?).await?;
     let (tree_prefix, directory) = (path.tree_prefix(), path.into_directory().into_string());
-    let query = MetadataQuery::Deleted(DeletedQuery { directory, after, limit });
-    let MetadataReply::Deleted(page) = call.app.deps.filer.query(token(&caller), &query).await? else {
-        return Err(HttpError::new(ErrorCode::Internal, "the filer's reply does not match the query"));
-    };
+    let query = DeletedQuery { directory, after, limit };
+    let page = call.app.deps.filer.call(token(&caller), query).await?;
     let files = page.files.iter().map(|(path, deleted_ms)| api::DeletedFile {
         path: public_path(&tree_prefix, path),
         deleted: api::Timestamp::from_unix_ms(*deleted_ms),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
+use hay_client::filer::requests::{AllUploads, OwnUploads, UploadChunks};
 use hay_client::filer::{
     Attributes, BeginUpload, Idempotency, Intent, NewIds, PutFile, Upload, UploadMode, UploadResult,
     UploadStatus,
@@ -326,7 +327,8 @@ async fn chunks(
             format!("chunk hashes are available only if `chunk_size` is at most {CHUNK_BYTES_MAX} bytes");
         return Err(HttpError::new(ErrorCode::UploadConflict, text));
     };
-    let page = app.deps.filer.upload_chunks(token(&handle.caller), handle.id, from, true).await?;
+    let query = UploadChunks { upload: handle.id, from, with_chunks: true };
+    let page = app.deps.filer.call(token(&handle.caller), query).await?;
     let positions = page.runs.iter().flat_map(|run| {
         (0..run.chunks).map(move |nth| (run.first + nth, run.offset / piece_bytes + u64::from(nth)))
     });
@@ -398,9 +400,11 @@ async fn list(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Res
         let after = after
             .map(|last| last.started_by.map(|by| (by, last.id)).ok_or_else(invalid_cursor))
             .transpose()?;
-        app.deps.filer.all_uploads(token(&caller), after, limit).await?
+        let query = AllUploads { after, limit };
+        app.deps.filer.call(token(&caller), query).await?
     } else {
-        app.deps.filer.uploads(token(&caller), after.map(|last| last.id), limit).await?
+        let query = OwnUploads { after: after.map(|last| last.id), limit };
+        app.deps.filer.call(token(&caller), query).await?
     };
     let handle = |upload: &Upload| UploadHandle {
         id: upload.id,

@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use hay_api as api;
+use hay_client::filer::requests::{ChargingStatus, ContentUsage};
 use hay_client::filer::{
     Change, ChunkRange, ContentReport, DailyUsage, Period, SharedContent, SharedQuery, Side, UsageReport,
 };
@@ -175,7 +176,7 @@ async fn report(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> 
         },
     };
     let period = Period { tenant, from_ms, to_ms };
-    let report = app.deps.filer.usage_report(token(caller), period).await?;
+    let report = app.deps.filer.call(token(caller), period).await?;
     Ok(match as_csv {
         true => reply::text(StatusCode::OK, "text/csv; charset=utf-8", report_csv(&report)),
         false => reply::json(StatusCode::OK, &usage_report_json(&report, from_ms, to_ms)),
@@ -195,7 +196,7 @@ async fn resolve_tenant(app: &App, caller: &Authenticated, name: &str) -> Result
 }
 
 async fn charging(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
-    let state = app.deps.filer.charging(token(caller)).await?;
+    let state = app.deps.filer.call(token(caller), ChargingStatus {}).await?;
     let value = api::ChargingStatus {
         charging: state.mode,
         in_force: state.effective_mode,
@@ -291,7 +292,7 @@ fn parse_hash(text: &str) -> Result<ContentHash, Failure> {
 
 async fn content(app: &Arc<App>, caller: &Authenticated, encoded_hash: &str) -> Result<Reply, HttpError> {
     let hash = parse_hash(&path::decode(encoded_hash)?)?;
-    let report = app.deps.filer.content(token(caller), hash).await?;
+    let report = app.deps.filer.call(token(caller), ContentUsage { hash }).await?;
     Ok(reply::json(StatusCode::OK, &content_json(&hash, &report)))
 }
 
@@ -327,7 +328,7 @@ async fn shared_contents(
             tree::open(app, caller, TreePath::parse_unencoded(&format!("tenant:{name}/"))?).await?.1
         }
     };
-    let (found, next) = app.deps.filer.shared_contents(token(&caller), filter).await?;
+    let (found, next) = app.deps.filer.call(token(&caller), filter).await?;
     let contents = found.into_iter().map(shared_content_json).collect();
     let value = api::SharedContentPage { contents, next: next.map(hex::encode) };
     Ok(reply::json(StatusCode::OK, &value))

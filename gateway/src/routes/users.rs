@@ -175,7 +175,7 @@ async fn page(
         Failure::new(ErrorCode::InvalidArgument, "`after` must be the `next` of the previous page")
     })?;
     let (principals, next) =
-        app.deps.filer.principals(token(caller), PrincipalsQuery { tenant, selector, after, limit }).await?;
+        app.deps.filer.call(token(caller), PrincipalsQuery { tenant, selector, after, limit }).await?;
     Ok((principals, next.map(hex::encode)))
 }
 

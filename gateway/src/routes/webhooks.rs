@@ -3,10 +3,11 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use hay_api as api;
+use hay_client::filer::Change;
 use hay_client::filer::events::{
     Audience, EventChange, EventRule, RuleInfo, SetTarget, TargetInfo, secret_purpose,
 };
-use hay_client::filer::{Change, MetadataQuery, MetadataReply};
+use hay_client::filer::requests::{self, WebhookTargets};
 use hay_common::error::{ErrorCode, Failure};
 use http::header::CACHE_CONTROL;
 use http::{HeaderValue, StatusCode};
@@ -71,20 +72,13 @@ fn invalid(text: &str) -> Failure {
     Failure::new(ErrorCode::InvalidArgument, text)
 }
 
-fn wrong_reply() -> Failure {
-    Failure::new(ErrorCode::Internal, "the filer's reply does not match the query")
-}
-
 async fn commit(app: &App, caller: &Authenticated, change: EventChange) -> Result<Reply, HttpError> {
     app.deps.filer.administer(token(caller), Change::Events(Box::new(change)), None).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
 async fn targets(app: &App, caller: &Authenticated) -> Result<Vec<TargetInfo>, Failure> {
-    match app.deps.filer.query(token(caller), &MetadataQuery::WebhookTargets).await? {
-        MetadataReply::WebhookTargets(targets) => Ok(targets),
-        _ => Err(wrong_reply()),
-    }
+    app.deps.filer.call(token(caller), WebhookTargets {}).await
 }
 
 async fn find_target(app: &App, caller: &Authenticated, name: &str) -> Result<TargetInfo, Failure> {
@@ -191,11 +185,7 @@ async fn open(
 async fn list_rules(call: Call<'_>) -> Result<Reply, HttpError> {
     let query = Query::parse(call.query())?;
     let (path, caller) = open(call.app, call.caller, query.text("path")).await?;
-    let MetadataReply::EventRules(found) =
-        call.app.deps.filer.query(token(&caller), &MetadataQuery::EventRules).await?
-    else {
-        return Err(wrong_reply().into());
-    };
+    let found = call.app.deps.filer.call(token(&caller), requests::EventRules {}).await?;
     let rule_json = |info: RuleInfo| {
         let EventRule { name, target, arn, events, prefix, suffix } = info.rule;
         let path = format!("/{}{}", path.tree_prefix(), info.directory);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_client::filer::s3::S3Code;
-use hay_client::filer::{Action, Connection, IssuedSession, Signer, TokenHash, is_from_older_filer};
+use hay_client::filer::{Action, Connection, IssuedSession, Signer, TokenHash};
 use hay_common::error::{ErrorCode, Failure};
 use hay_proto::rpc::request_id;
 use hay_s3::address::Address;
@@ -158,12 +158,7 @@ impl Session {
             expires_ms,
             has_policy: request.policy.is_some(),
         };
-        match app.deps.filer.commit(token(caller), Action::RecordSession(record.clone())).await {
-            Ok(_) => {}
-            // What earlier releases issued must stay available during an upgrade.
-            Err(failure) if is_from_older_filer(&failure) && caller.is_external() && !record.has_policy => {}
-            Err(failure) => return Err(failure),
-        }
+        app.deps.filer.commit(token(caller), Action::RecordSession(record.clone())).await?;
         Ok(Self { record, secret: keys.secret(&issued), token: issued, owner })
     }
 

@@ -10,10 +10,10 @@
 use std::time::Duration;
 
 use hay_client::filer::declarations::{Declare, DeclareOp, INITIAL_KEY_PREFIX, InitialKey, Item};
+use hay_client::filer::requests::InitialKeys;
+use hay_client::filer::requests::WasCreated;
 use hay_client::filer::s3::{BucketRequest, RequestContext, S3Code, S3Read, S3Write, Setting};
-use hay_client::filer::{
-    Access, Caller, Change, InitialItem, MetadataQuery, MetadataReply, NewKey, TokenHash,
-};
+use hay_client::filer::{Access, Caller, Change, InitialItem, NewKey, TokenHash};
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
 use hay_common::shell;
@@ -61,7 +61,7 @@ impl InitialSetup {
 
     async fn prune_keys(&self, creator: &Creator<'_>) -> Result<(), Failure> {
         let filer = &creator.deps.filer;
-        for stored in filer.initial_keys(creator.caller, self.tenant_name).await? {
+        for stored in filer.call(creator.caller, InitialKeys { tenant: self.tenant_name.to_owned() }).await? {
             let Some(op) = key_change(&stored, &self.keys) else { continue };
             let name = key_name(&stored.access_key_id);
             let items = vec![Item::Key(name.clone())];
@@ -185,7 +185,7 @@ impl Creator<'_> {
 
     /// Whether the bucket is about to be created: it does not exist, and the configuration never created it.
     async fn is_new_bucket(&self, name: &str) -> Result<bool, Failure> {
-        if self.was_created(&MetadataQuery::WasCreated(InitialItem::Bucket(name.to_owned()))).await? {
+        if self.was_created(&InitialItem::Bucket(name.to_owned())).await? {
             return Ok(false);
         }
         let found = self.deps.filer.s3_query(self.token, in_bucket(name, S3Read::HeadBucket)).await;
@@ -198,8 +198,7 @@ impl Creator<'_> {
     }
 
     async fn ensure(&self, label: &str, item: InitialItem, change: BuildChange<'_>) -> Result<(), Failure> {
-        let query = MetadataQuery::WasCreated(item);
-        self.retry(label, || self.create(label, &query, change)).await
+        self.retry(label, || self.create(label, &item, change)).await
     }
 
     /// Repeats a step of creating `label` while the filers are unavailable.
@@ -232,29 +231,24 @@ impl Creator<'_> {
         }
     }
 
-    async fn create(
-        &self,
-        label: &str,
-        query: &MetadataQuery,
-        change: BuildChange<'_>,
-    ) -> Result<(), Failure> {
-        if self.was_created(query).await? {
+    async fn create(&self, label: &str, item: &InitialItem, change: BuildChange<'_>) -> Result<(), Failure> {
+        if self.was_created(item).await? {
             return Ok(());
         }
         let tenant = self.deps.filer.whoami(self.caller).await?.principal.tenant;
         match self.deps.filer.administer(self.caller, change(tenant)?, None).await {
             Ok(_) => tracing::info!(item = label, "created by configuration"),
             // Another gateway was faster.
-            Err(_) if self.was_created(query).await? => {}
+            Err(_) if self.was_created(item).await? => {}
             Err(failure) => return Err(failure),
         }
         Ok(())
     }
 
-    async fn was_created(&self, query: &MetadataQuery) -> Result<bool, Failure> {
-        match self.deps.filer.query(self.caller, query).await? {
-            MetadataReply::WasCreated(Some(was_created)) => Ok(was_created),
-            _ => {
+    async fn was_created(&self, item: &InitialItem) -> Result<bool, Failure> {
+        match self.deps.filer.call(self.caller, WasCreated { item: item.clone() }).await? {
+            Some(was_created) => Ok(was_created),
+            None => {
                 Err(Failure::new(ErrorCode::Unavailable, "the filers have not created the first tenant yet"))
             }
         }

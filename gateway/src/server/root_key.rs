@@ -66,7 +66,7 @@ async fn find(
 ) -> Result<(TenantId, Stored), Failure> {
     let tenant = deps.filer.whoami(caller).await?.principal.tenant;
     let query = KeyQuery { tenant, after: String::new(), limit: KEYS_PER_TENANT_MAX };
-    let (keys, _) = deps.filer.tenant_keys(caller, query).await?;
+    let (keys, _) = deps.filer.call(caller, query).await?;
     let Some(existing) = keys.iter().find(|key| key.name == KEY_NAME) else {
         return Ok((tenant, Stored::Missing));
     };

@@ -4,15 +4,11 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{PrincipalId, TenantId};
-use hay_common::model::Principal;
-use hay_metadata::caller::{Caller, Connection, Idempotency, TokenHash, Whoami};
-use hay_metadata::keys::Access;
+use hay_metadata::caller::{Caller, Connection, TokenHash};
 use hay_metadata::leases::WriteOptions;
 
 use super::encoded::{from_postcard, to_postcard};
-use super::keys::decode_access;
-use super::{ConvertError, WireId, array, encode_optional, non_empty, optional, required};
+use super::{ConvertError, WireId, array, encode_optional, optional, required};
 use crate::v1;
 
 /// The filers' Raft group. There is only one.
@@ -77,52 +73,5 @@ impl WireId for TokenHash {
 
     fn to_wire(&self) -> Bytes {
         Bytes::copy_from_slice(&self.0)
-    }
-}
-
-/// Returns the fields `idempotency_key` and `idempotency_fingerprint`.
-pub(super) fn encode_idempotency(idempotency: Option<Idempotency>) -> (String, Bytes) {
-    idempotency.map_or_else(Default::default, |i| (i.key, Bytes::copy_from_slice(&i.fingerprint)))
-}
-
-pub(super) fn decode_idempotency(
-    key: String,
-    fingerprint: &[u8],
-) -> Result<Option<Idempotency>, ConvertError> {
-    if key.is_empty() {
-        return Ok(None);
-    }
-    Ok(Some(Idempotency { key, fingerprint: array("idempotency_fingerprint", fingerprint)? }))
-}
-
-impl From<Whoami> for v1::WhoamiReply {
-    fn from(identity: Whoami) -> Self {
-        Self {
-            principal: identity.principal.id.to_wire(),
-            tenant: identity.principal.tenant.to_wire(),
-            tenant_name: identity.tenant_name,
-            administrator: identity.principal.administrator,
-            user: identity.user.unwrap_or_default(),
-            manager: identity.is_manager,
-            read_only: identity.access.map(|access| access == Access::Read),
-        }
-    }
-}
-
-impl TryFrom<v1::WhoamiReply> for Whoami {
-    type Error = ConvertError;
-
-    fn try_from(reply: v1::WhoamiReply) -> Result<Self, ConvertError> {
-        Ok(Self {
-            principal: Principal {
-                id: PrincipalId::from_wire("whoami.principal", &reply.principal)?,
-                tenant: TenantId::from_wire("whoami.tenant", &reply.tenant)?,
-                administrator: reply.administrator,
-            },
-            tenant_name: reply.tenant_name,
-            user: non_empty(reply.user),
-            is_manager: reply.manager,
-            access: reply.read_only.map(decode_access),
-        })
     }
 }

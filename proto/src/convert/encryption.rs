@@ -1,6 +1,5 @@
-//! Wire conversions for encryption keys and parameters, and for chunking modes.
+//! Wire conversions for encryption keys and parameters.
 
-use hay_common::chunking::Chunking;
 use hay_common::encryption::{Encryption, EncryptionParams, KeyMaterial, RequiredEncryption, WrappedKey};
 use hay_common::ids::{DomainKeyId, NeedleKey};
 use hay_common::model::Codec;
@@ -88,11 +87,6 @@ impl TryFrom<v1::RequiredEncryption> for RequiredEncryption {
 
 /// Parses the name of an encryption mode.
 pub fn encryption(field: &'static str, name: &str) -> Result<Encryption, ConvertError> {
-    name.parse().map_err(|_| ConvertError::UnknownName { field })
-}
-
-/// Parses the name of a chunking mode.
-pub fn chunking(field: &'static str, name: &str) -> Result<Chunking, ConvertError> {
     name.parse().map_err(|_| ConvertError::UnknownName { field })
 }
 

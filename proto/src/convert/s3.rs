@@ -2,14 +2,14 @@
 
 use hay_common::error::Failure;
 use hay_metadata::caller::TokenHash;
-use hay_metadata::s3::{ObjectLookup, S3Query, S3Reply};
+use hay_metadata::s3::{S3Query, S3Reply};
 
 use super::{WireId, from_postcard, to_postcard};
 use crate::v1;
 
 impl v1::QueryS3Request {
     pub fn new(token: TokenHash, query: &S3Query) -> Self {
-        Self { token_hash: token.to_wire(), query: to_postcard(query), reads_is_native: true }
+        Self { token_hash: token.to_wire(), query: to_postcard(query) }
     }
 }
 
@@ -24,8 +24,7 @@ impl TryFrom<v1::QueryS3Request> for (TokenHash, S3Query) {
 
 impl From<S3Reply> for v1::QueryS3Reply {
     fn from(reply: S3Reply) -> Self {
-        let is_native = matches!(&reply, S3Reply::Object(ObjectLookup::Found(found)) if found.is_native);
-        Self { reply: to_postcard(&reply), is_native }
+        Self { reply: to_postcard(&reply) }
     }
 }
 
@@ -33,19 +32,15 @@ impl TryFrom<v1::QueryS3Reply> for S3Reply {
     type Error = Failure;
 
     fn try_from(reply: v1::QueryS3Reply) -> Result<Self, Failure> {
-        let mut decoded = from_postcard("query_s3.reply", &reply.reply)?;
-        if let Self::Object(ObjectLookup::Found(found)) = &mut decoded {
-            found.is_native = reply.is_native;
-        }
-        Ok(decoded)
+        from_postcard("query_s3.reply", &reply.reply)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use hay_common::error::ErrorCode;
-    use hay_metadata::action::{Action, Outcome};
-    use hay_metadata::s3::{BucketRequest, RequestContext, S3Read, S3Write, Written};
+    use hay_metadata::action::Outcome;
+    use hay_metadata::s3::{BucketRequest, RequestContext, S3Read, Written};
 
     use super::*;
 
@@ -54,9 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_and_their_outcomes_round_trip() {
-        let action = Action::S3(Box::new(request(S3Write::DeleteBucket)));
-        assert_eq!(Action::try_from(v1::command::Op::from(action.clone())), Ok(action));
+    fn outcomes_round_trip() {
         let outcome = Outcome { s3: Some(Written::default()), ..Outcome::default() };
         assert_eq!(Outcome::try_from(v1::Outcome::from(Ok(outcome.clone()))), Ok(outcome));
     }

@@ -1,10 +1,11 @@
-//! Conversions of the types in `hay_metadata::status`.
+//! Conversions of the types in `hay_metadata::status`, and of the tenants' usage in a filer's status.
 
-use hay_common::ids::{ContentHash, VolumeId};
+use hay_common::ids::{ContentHash, TenantId, VolumeId};
 use hay_metadata::status::{
     ContentsCheck, GarbageStatus, MergerStatus, ReconcilerTotals, StagingStatus, StorageSizes,
     UnreadableCopy, VolumeCheck,
 };
+use hay_metadata::tenants::{Quota, Usage};
 
 use super::{ConvertError, WireId, decode_all, encode_all, encode_optional, non_empty, optional};
 use crate::v1;
@@ -165,5 +166,49 @@ impl From<v1::ReconcilerReport> for ReconcilerTotals {
     fn from(report: v1::ReconcilerReport) -> Self {
         let v1::ReconcilerReport { needles, orphans, removed, copies, lost, last_ms } = report;
         Self { needles, orphans, removed, copies, lost, last_ms }
+    }
+}
+
+impl From<Usage> for v1::UsageReport {
+    fn from(usage: Usage) -> Self {
+        Self {
+            tenant: usage.tenant.to_wire(),
+            name: usage.name,
+            logical_bytes: usage.logical_bytes,
+            files: usage.files,
+            directories: usage.directories,
+            uploading_bytes: usage.uploading_bytes,
+            distinct_bytes: usage.distinct_bytes,
+            quota: Some(usage.quota.into()),
+        }
+    }
+}
+
+impl TryFrom<v1::UsageReport> for Usage {
+    type Error = ConvertError;
+
+    fn try_from(usage: v1::UsageReport) -> Result<Self, ConvertError> {
+        Ok(Self {
+            tenant: TenantId::from_wire("usage.tenant", &usage.tenant)?,
+            name: usage.name,
+            logical_bytes: usage.logical_bytes,
+            files: usage.files,
+            directories: usage.directories,
+            uploading_bytes: usage.uploading_bytes,
+            distinct_bytes: usage.distinct_bytes,
+            quota: usage.quota.unwrap_or_default().into(),
+        })
+    }
+}
+
+impl From<Quota> for v1::Quota {
+    fn from(Quota { hard_bytes, soft_bytes, hard_objects, soft_objects }: Quota) -> Self {
+        Self { hard_bytes, soft_bytes, hard_objects, soft_objects }
+    }
+}
+
+impl From<v1::Quota> for Quota {
+    fn from(v1::Quota { hard_bytes, soft_bytes, hard_objects, soft_objects }: v1::Quota) -> Self {
+        Self { hard_bytes, soft_bytes, hard_objects, soft_objects }
     }
 }

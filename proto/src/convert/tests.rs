@@ -1,4 +1,5 @@
 mod commands;
+mod requests;
 
 use hay_common::encryption::{EncryptionParams, KeyMaterial, WrappedKey};
 use hay_common::ids::DomainKeyId;
@@ -46,6 +47,7 @@ proptest! {
             Location::Volume { volume: VolumeId(numbers.0), cookie: Cookie(numbers.1) }
         };
         let chunk = located(bits, location, codec, state, size);
+        prop_assert_eq!(decode_reply(&encode_named(&chunk)), Ok(chunk.clone()));
         prop_assert_eq!(LocatedChunk::try_from(v1::LocatedChunk::from(chunk.clone())).unwrap(), chunk);
     }
 
@@ -71,6 +73,7 @@ proptest! {
             md5: (kind == 0).then_some([8; 16]),
             is_ciphertext: chunks % 2 == 1, is_irrevocable: chunks % 3 == 1,
         };
+        prop_assert_eq!(decode_reply(&encode_named(&entry)), Ok(entry.clone()));
         prop_assert_eq!(EntryInfo::try_from(v1::Entry::from(entry.clone())).unwrap(), entry);
     }
 }

@@ -375,7 +375,7 @@ mod tests {
         let (own, changed, other) = (key(cluster, 1), key(cluster, 2), key(ClusterId::from_random(2), 1));
         let guard = Guard::new(&own, ManualClock::at(now_ms));
         let call = |rpc, credential: Option<&[u8]>| {
-            let mut request = Request::new(v1::WhoamiRequest::default());
+            let mut request = Request::new(v1::QueryRequest::default());
             if let Some(bytes) = credential {
                 request.metadata_mut().insert_bin(CREDENTIAL_KEY, MetadataValue::from_bytes(bytes));
             }
@@ -413,11 +413,11 @@ mod tests {
         let read = || request_from(Role::Gateway, v1::ReadBatchRequest::default());
         let volume = guard.admit(Rpc::VolumeReadBatch, &RequestHead::of(&read())).unwrap();
         assert!(guard.admit(Rpc::VolumeReadBatch, &RequestHead::of(&read())).is_err());
-        let poll = || request_from(Role::Gateway, v1::ChangesRequest::default());
+        let poll = || request_from(Role::Gateway, v1::QueryRequest::default());
         let _long_poll = guard.admit(Rpc::FilerChanges, &RequestHead::of(&poll())).unwrap();
         assert!(guard.admit(Rpc::FilerChanges, &RequestHead::of(&poll())).is_err());
-        let whoami = request_from(Role::Gateway, v1::WhoamiRequest::default());
-        let filer = guard.admit(Rpc::FilerWhoami, &RequestHead::of(&whoami)).unwrap();
+        let query = request_from(Role::Gateway, v1::QueryRequest::default());
+        let filer = guard.admit(Rpc::FilerQuery, &RequestHead::of(&query)).unwrap();
         let lease = request_from(Role::Gateway, v1::LeaseWriteRequest::default());
         let master = guard.admit(Rpc::MasterLeaseWrite, &RequestHead::of(&lease)).unwrap();
         drop((volume, filer, master));

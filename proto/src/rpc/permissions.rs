@@ -1,5 +1,8 @@
 //! The roles that may call each method, and each method's time limit. Roles that are not listed are denied.
 
+use hay_common::error::{ErrorCode, Failure};
+use hay_metadata::call::{Description, Method, Senders};
+
 use super::{Role, Rpc};
 
 /// How long a call may take.
@@ -33,38 +36,19 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         Rpc::VolumeDeleteBatch => &[Filer],
 
         // Only gateways may act for a principal.
-        Rpc::FilerWhoami
-        | Rpc::FilerBegin
+        Rpc::FilerBegin
         | Rpc::FilerCommitBatch
         | Rpc::FilerResolveBatch
-        | Rpc::FilerReadManifest
-        | Rpc::FilerFindOwn
-        | Rpc::FilerList
         | Rpc::FilerChanges
         | Rpc::FilerOpenSessions
-        | Rpc::FilerListTenants
-        | Rpc::FilerListKeys
-        | Rpc::FilerListPeople
-        | Rpc::FilerAudit
-        | Rpc::FilerPermissions
-        | Rpc::FilerListShares
-        | Rpc::FilerUsage
-        | Rpc::FilerUploads
-        | Rpc::FilerEncryption
-        | Rpc::FilerKeepKeys
         | Rpc::FilerQueryS3
         | Rpc::FilerLosses
         | Rpc::FilerCheckVolume
         | Rpc::FilerCheckContents
-        | Rpc::FilerBackups
-        | Rpc::FilerScrubFilers
-        | Rpc::FilerReadBackup => &[Gateway],
-        // The receiver lets a filer ask only for a last recovery point.
-        Rpc::FilerQuery => &[Gateway, Filer],
+        | Rpc::FilerScrubFilers => &[Gateway],
+        // The receiver narrows this for each request, with `authorize_request`.
+        Rpc::FilerQuery | Rpc::FilerPerform => &[Gateway, Filer],
         Rpc::FilerFilerStatus | Rpc::FilerChangeFilers => &[Gateway, Admin],
-        // Registers the token that a filer writes to its directory. A filer could write it to the metadata
-        // anyway.
-        Rpc::FilerBootstrap => &[Filer],
 
         Rpc::MasterHeartbeat => &[VolumeServer],
         Rpc::MasterLeaseWrite => &[Gateway, Filer],
@@ -105,6 +89,22 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
     }
 }
 
+/// Checks that `role` may send a filer this request through `method`. The method must be the request's own, because
+/// read-only access and the limits on calls go by method.
+pub fn authorize_request(role: Role, method: Method, request: Description) -> Result<(), Failure> {
+    let roles: &[Role] = match request.senders {
+        Senders::Gateways => &[Gateway],
+        Senders::Filers => &[Filer],
+        Senders::GatewaysAndFilers => &[Gateway, Filer],
+    };
+    if method == request.method && roles.contains(&role) {
+        return Ok(());
+    }
+    let text =
+        format!("a {role} may not send a filer the request {} through the method {method:?}", request.name);
+    Err(Failure::new(ErrorCode::Forbidden, text))
+}
+
 /// How long a call to `rpc` may take.
 pub fn lifetime(rpc: Rpc) -> Lifetime {
     match rpc {
@@ -119,37 +119,21 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
         | Rpc::VolumeChore
         | Rpc::VolumeDeleteBatch
         | Rpc::VolumeShard
-        | Rpc::FilerWhoami
         | Rpc::FilerBegin
         | Rpc::FilerCommitBatch
         | Rpc::FilerResolveBatch
-        | Rpc::FilerReadManifest
-        | Rpc::FilerFindOwn
-        | Rpc::FilerList
         | Rpc::FilerChanges
         | Rpc::FilerOpenSessions
         | Rpc::FilerFilerStatus
-        | Rpc::FilerListTenants
-        | Rpc::FilerListKeys
-        | Rpc::FilerListPeople
-        | Rpc::FilerAudit
-        | Rpc::FilerPermissions
-        | Rpc::FilerListShares
-        | Rpc::FilerUsage
-        | Rpc::FilerUploads
-        | Rpc::FilerEncryption
-        | Rpc::FilerKeepKeys
         | Rpc::FilerQuery
+        | Rpc::FilerPerform
         | Rpc::FilerQueryS3
         | Rpc::FilerLosses
         | Rpc::FilerChangeFilers
         | Rpc::FilerScrubFilers
         | Rpc::MasterScrubMasters
-        | Rpc::FilerBootstrap
         | Rpc::FilerCheckVolume
         | Rpc::FilerCheckContents
-        | Rpc::FilerBackups
-        | Rpc::FilerReadBackup
         | Rpc::MasterLeaseWrite
         | Rpc::MasterVolumeMap
         | Rpc::MasterClusterStatus
@@ -188,7 +172,10 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
 mod tests {
     use std::collections::BTreeMap;
 
+    use hay_metadata::call::AnyRequest;
+
     use super::*;
+    use crate::rpc::ReadOnly;
 
     const PROTOS: [&str; 4] = [
         include_str!("../../proto/haystore/v1/volume.proto"),
@@ -241,11 +228,63 @@ mod tests {
     #[test]
     fn only_gateways_act_for_principals() {
         let other_methods =
-            [Rpc::FilerFilerStatus, Rpc::FilerChangeFilers, Rpc::FilerBootstrap, Rpc::FilerQuery];
+            [Rpc::FilerFilerStatus, Rpc::FilerChangeFilers, Rpc::FilerPerform, Rpc::FilerQuery];
         for rpc in Rpc::ALL.iter().filter(|rpc| rpc.service() == "filer" && !other_methods.contains(rpc)) {
             assert_eq!(roles(*rpc), [Gateway], "{rpc:?}");
         }
         assert_eq!(roles(Rpc::MasterHeartbeat), [VolumeServer]);
+    }
+
+    /// The requests, the roles that may send them, and whether read-only access may. Change this only on purpose.
+    const SENDERS: [(&str, &[Role], bool); 4] = [
+        (
+            "Identify ListQuery ManifestQuery NextChanges TenantSelector KeyQuery PrincipalsQuery \
+             ShareQuery AuditQuery OpenTree CheckPermission GrantSelector FollowLink FollowMount \
+             NamespaceSelector SharedWithMeQuery Period ChargingStatus ContentUsage SharedQuery \
+             EncryptionAt ChunkingAt EncryptionStatus GetOffsiteStatus ReadOffsite SavedQuery VersionsQuery \
+             SignInUser WasCreated WebhookTargets EventRules FindRoute TreeQuota CheckPublicLink \
+             TraitsQuery DeletedQuery SearchQuery TenantStates TenantOfCaller OffsiteRequest \
+             FormerGrantsQuery WriteCheck CheckSignIn DescribeCaller ReportActivity GetActivity \
+             HistoryQuery AuditedDirectories QueuedBytes LinkAllowanceAt KeyStates ReportKeyUses \
+             ReportForwarding BucketBehindProxy ReviewQuery ListPublicLinks BucketsQuery QuotaAt \
+             KeysWithPolicies KeyPolicyText ConversionQuery DeltaCheck LabelsAt MirrorFenceAt Declarations \
+             InitialKeys BackgroundRequest",
+            &[Gateway],
+            true,
+        ),
+        (
+            "OwnedQuery FindUpload OwnUploads AllUploads UploadChunks MaintainKeys Backups ReadBackup",
+            &[Gateway],
+            false,
+        ),
+        ("LastPointStep", &[Filer, Gateway], true),
+        ("Bootstrap", &[Filer], false),
+    ];
+
+    #[test]
+    fn each_request_is_open_to_exactly_its_roles() {
+        let mut expected = BTreeMap::new();
+        for (names, roles, is_read) in SENDERS {
+            expected.extend(names.split(' ').map(|name| (name, (roles.to_vec(), is_read))));
+        }
+        let methods = [
+            (Rpc::FilerQuery, Method::Query),
+            (Rpc::FilerChanges, Method::Changes),
+            (Rpc::FilerPerform, Method::Perform),
+        ];
+        let mut found: BTreeMap<&str, (Vec<Role>, bool)> = BTreeMap::new();
+        for request in AnyRequest::ALL {
+            let (senders, is_read) = found.entry(request.name).or_default();
+            for role in [Master, VolumeServer, Filer, Gateway, Admin] {
+                for (rpc, method) in methods {
+                    if roles(rpc).contains(&role) && authorize_request(role, method, *request).is_ok() {
+                        senders.push(role);
+                        *is_read |= ReadOnly::check(rpc).is_ok();
+                    }
+                }
+            }
+        }
+        assert_eq!(found, expected);
     }
 
     #[test]

@@ -61,20 +61,9 @@ fn is_read(rpc: Rpc) -> bool {
             | Rpc::MasterVolumeMap
             | Rpc::MasterWatchVolumeMap
             | Rpc::MasterClusterStatus
-            | Rpc::FilerWhoami
             | Rpc::FilerResolveBatch
-            | Rpc::FilerReadManifest
-            | Rpc::FilerList
             | Rpc::FilerChanges
             | Rpc::FilerFilerStatus
-            | Rpc::FilerListTenants
-            | Rpc::FilerListKeys
-            | Rpc::FilerListPeople
-            | Rpc::FilerListShares
-            | Rpc::FilerAudit
-            | Rpc::FilerPermissions
-            | Rpc::FilerUsage
-            | Rpc::FilerEncryption
             | Rpc::FilerQuery
             | Rpc::FilerQueryS3
     )

@@ -4,7 +4,7 @@
 //! are about to stop too, so each asks for a point and waits.
 
 use hay_client::FilerClient;
-use hay_client::filer::{LastPoint, LastPointStep};
+use hay_client::filer::{LastPoint, LastPointStep, NO_CALLER};
 use hay_client::group::{Members, filers};
 use hay_filer::OFFSITE_LAST_POINT_TIMEOUT;
 use hay_proto::rpc::Role;
@@ -31,7 +31,7 @@ pub(crate) async fn wait(filer_addresses: &[String], env: &Environment, role: Ro
 async fn request(client: &FilerClient) -> Result<(), String> {
     let mut step = LastPointStep::Request;
     loop {
-        let answer = timeout(LAST_POINT_ANSWER_TIMEOUT, client.last_point(step)).await;
+        let answer = timeout(LAST_POINT_ANSWER_TIMEOUT, client.call(NO_CALLER, step)).await;
         let answer = answer.map_err(|_| "the filers have no leader".to_owned())?;
         match answer.map_err(|failure| failure.message)? {
             LastPoint::Shipped => return Ok(()),

@@ -15,13 +15,10 @@ const BACKGROUND_METHODS: &[&str] = &[
     "filer_status",
     "cluster_status",
     "volume_status",
-    // Periodic maintenance of encryption keys.
-    "keep_keys",
-    // Each read of the metrics makes one call to authenticate.
-    "whoami",
 ];
 const REPEATS: u64 = 100;
-/// Allowance for retried calls on a slow machine. One extra call per request still exceeds it.
+/// Allowance for retried calls on a slow machine, and for the gateway's periodic requests, which share their methods with
+/// others. One extra call per request still exceeds it.
 const RETRIES_MAX: u64 = REPEATS / 2;
 
 /// Whether these calls were background work. The packer, which moves small staged contents to volumes,

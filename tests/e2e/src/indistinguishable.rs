@@ -51,7 +51,7 @@ type WorkCounters = BTreeMap<String, u64>;
 
 fn work_counters(server: &Server) -> WorkCounters {
     let metrics = server.metrics();
-    let request_methods = ["begin", "append_batch", "append", "commit_batch", "find_own"];
+    let request_methods = ["begin", "append_batch", "append", "commit_batch", "perform"];
     let mut all: WorkCounters = metrics
         .by_label("hay_rpc_client_calls_total", "method")
         .into_iter()

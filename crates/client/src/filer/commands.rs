@@ -25,7 +25,7 @@ use hay_proto::convert::required;
 use hay_proto::v1;
 use tonic::Request;
 
-use super::{FilerClient, Session, Ticket, filer_is_older, is_unanswered, is_unknown_action};
+use super::{FilerClient, Session, Ticket, is_unanswered};
 use crate::grpc::{into_reply, single_result};
 
 impl FilerClient {
@@ -126,19 +126,11 @@ impl FilerClient {
 
     /// Sends a command once, and updates [`FilerClient::stage_bytes_max`] from the reply.
     pub(super) async fn send(&self, command: v1::Command) -> Result<Outcome, Failure> {
-        let feature = match command.op {
-            Some(v1::command::Op::S3(_)) => Some("the S3 API"),
-            Some(v1::command::Op::Action(_)) => Some("this operation"),
-            _ => None,
-        };
         let request = Request::new(v1::CommitBatchRequest { commands: vec![command] });
         let reply = into_reply(self.0.filer.commit_batch(request).await)?;
         let outcome = single_result(reply.outcomes, "commit_batch")?;
         self.0.stage_bytes_max.store(reply.stage_bytes_max, Ordering::Relaxed);
-        Outcome::try_from(outcome).map_err(|failure| match feature {
-            Some(feature) if is_unknown_action(&failure) => filer_is_older(feature),
-            _ => failure,
-        })
+        Outcome::try_from(outcome)
     }
 
     fn retire_if_expired<T>(&self, session: SessionId, result: Result<T, Failure>) -> Result<T, Failure> {
@@ -169,7 +161,6 @@ impl FilerClient {
             md5: content.and_then(|(_, md5)| md5),
             size,
             ticket: Some((session, sequence)),
-            can_encrypt: true,
         };
         let send = |request: v1::BeginRequest| async move {
             ticket.track(into_reply(self.0.filer.begin(Request::new(request)).await))

@@ -2,36 +2,22 @@
 
 use std::time::Duration;
 
-use hay_common::error::Failure;
+use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::conversion::{
-    BackgroundReply, BackgroundRequest, Backlog, ConversionCursor, ConversionPage, ConversionQuery,
-    ConversionStep, Pending, Residue, ResidueSite,
+    BackgroundReply, BackgroundRequest, Backlog, ConversionCursor, ConversionPage, ConversionStep, Pending,
+    Residue, ResidueSite,
 };
 
-use super::offsite_calls::NO_CALLER;
-use super::undo_calls::wrong_reply;
-use super::{Caller, FilerClient, MetadataQuery, MetadataReply};
+use super::{FilerClient, NO_CALLER};
 
 impl FilerClient {
-    /// See [`MetadataQuery::Conversion`].
-    pub async fn conversion_page(
-        &self,
-        caller: Caller,
-        query: ConversionQuery,
-    ) -> Result<ConversionPage, Failure> {
-        match self.query(caller, &MetadataQuery::Conversion(query)).await? {
-            MetadataReply::Conversion(page) => Ok(page),
-            _ => Err(wrong_reply()),
-        }
-    }
-
     /// The next files and directories for `gateway` to encrypt.
     pub async fn pending_encryption(
         &self,
         gateway: u64,
         after: Option<Pending>,
     ) -> Result<Vec<Pending>, Failure> {
-        match self.background(BackgroundRequest::Pending { gateway, after }).await? {
+        match self.call(NO_CALLER, BackgroundRequest::Pending { gateway, after }).await? {
             BackgroundReply::Pending(pending) => Ok(pending),
             _ => Err(wrong_reply()),
         }
@@ -42,7 +28,7 @@ impl FilerClient {
         pending: Pending,
         from: Option<ConversionCursor>,
     ) -> Result<ConversionPage, Failure> {
-        match self.background(BackgroundRequest::Scan { pending, from }).await? {
+        match self.call(NO_CALLER, BackgroundRequest::Scan { pending, from }).await? {
             BackgroundReply::Scan(page) => Ok(page),
             _ => Err(wrong_reply()),
         }
@@ -56,7 +42,7 @@ impl FilerClient {
         after: Option<ResidueSite>,
     ) -> Result<(Vec<(Residue, u128)>, Duration), Failure> {
         let BackgroundReply::Residues { residues, log_ms, gc_grace } =
-            self.background(BackgroundRequest::Residues { gateway, after }).await?
+            self.call(NO_CALLER, BackgroundRequest::Residues { gateway, after }).await?
         else {
             return Err(wrong_reply());
         };
@@ -69,23 +55,20 @@ impl FilerClient {
 
     /// Returns false if the filer refuses the step.
     pub async fn commit_conversion(&self, step: ConversionStep) -> Result<bool, Failure> {
-        match self.background(BackgroundRequest::Commit(step)).await? {
+        match self.call(NO_CALLER, BackgroundRequest::Commit(step)).await? {
             BackgroundReply::Commit { is_applied } => Ok(is_applied),
             _ => Err(wrong_reply()),
         }
     }
 
     pub async fn conversion_backlog(&self) -> Result<Backlog, Failure> {
-        match self.background(BackgroundRequest::Backlog).await? {
+        match self.call(NO_CALLER, BackgroundRequest::Backlog).await? {
             BackgroundReply::Backlog(backlog) => Ok(backlog),
             _ => Err(wrong_reply()),
         }
     }
+}
 
-    async fn background(&self, request: BackgroundRequest) -> Result<BackgroundReply, Failure> {
-        match self.query(NO_CALLER, &MetadataQuery::BackgroundConversion(request)).await? {
-            MetadataReply::BackgroundConversion(reply) => Ok(reply),
-            _ => Err(wrong_reply()),
-        }
-    }
+fn wrong_reply() -> Failure {
+    Failure::new(ErrorCode::Internal, "the filer's reply does not match the request")
 }

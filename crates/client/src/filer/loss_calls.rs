@@ -1,12 +1,12 @@
 //! The filer's record of losses.
 
 use bytes::Bytes;
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::Failure;
 use hay_common::ids::VolumeId;
 use hay_metadata::losses::{LossReport, LossRequest, LostFiles, LostFilesQuery};
 use hay_proto::convert::{from_postcard, to_postcard};
 use hay_proto::v1;
-use tonic::{Code, Request};
+use tonic::Request;
 
 use super::FilerClient;
 use crate::grpc::into_reply;
@@ -27,8 +27,7 @@ impl FilerClient {
         self.call_losses(LossRequest::Abandon(volume)).await.map(drop)
     }
 
-    /// Returns once the filers refuse new copies in a volume, with `copy_gone`. Idempotent. Fails with
-    /// `overloaded` while a filer runs an older release.
+    /// Returns once the filers refuse new copies in a volume, with `copy_gone`. Idempotent.
     pub async fn fence_volume(&self, volume: VolumeId) -> Result<(), Failure> {
         self.call_losses(LossRequest::Fence(volume)).await.map(drop)
     }
@@ -40,13 +39,7 @@ impl FilerClient {
 
     async fn call_losses(&self, request: LossRequest) -> Result<Bytes, Failure> {
         self.with_retries(v1::LossesRequest { request: to_postcard(&request) }, |request| async move {
-            match self.0.filer.losses(Request::new(request)).await {
-                Err(status) if status.code() == Code::Unimplemented => {
-                    let text = "the filer runs an older release, which records no losses; upgrade all filers";
-                    Err(Failure::new(ErrorCode::PreconditionFailed, text))
-                }
-                result => Ok(into_reply(result)?.reply),
-            }
+            Ok(into_reply(self.0.filer.losses(Request::new(request)).await)?.reply)
         })
         .await
     }

@@ -5,19 +5,17 @@ use hay_common::cluster::{GroupMember, MemberScrub, MembersChange, MembersChange
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{BackupId, ClusterId, ContentHash, VolumeId};
 use hay_metadata::backups::{Backup, BackupsChange};
-use hay_metadata::caller::Caller;
-use hay_metadata::policies::{KeyMaintenance, KeysPage, KeysQuery};
+use hay_metadata::caller::{Caller, TokenHash};
+use hay_metadata::requests::{Backups, Bootstrap, ReadBackup};
 use hay_metadata::status::{
     ContentsCheck, GarbageStatus, MergerStatus, ReconcilerTotals, StagingStatus, StorageSizes, VolumeCheck,
 };
 use hay_metadata::tenants::Usage;
-use hay_proto::convert::{ConvertError, WireId, encode_optional};
+use hay_proto::convert::{ConvertError, WireId, encode_optional, required};
 use hay_proto::v1;
 use tonic::Request;
 
-use super::s3::ANONYMOUS;
-use super::undo_calls::wrong_reply;
-use super::{FilerClient, MetadataQuery, MetadataReply};
+use super::{FilerClient, NO_CALLER};
 use crate::grpc::{into_reply, members, probe_padding};
 
 /// Which orphan needles a consistency check deletes.
@@ -127,14 +125,6 @@ impl TryFrom<v1::FilerStatusReply> for FilerStatus {
 }
 
 impl FilerClient {
-    /// See [`MetadataQuery::QueuedBytes`].
-    pub async fn queued_bytes(&self) -> Result<u64, Failure> {
-        match self.query(Caller::from(&ANONYMOUS), &MetadataQuery::QueuedBytes).await? {
-            MetadataReply::QueuedBytes(found) => Ok(found),
-            _ => Err(wrong_reply()),
-        }
-    }
-
     /// Returns the filer's status.
     pub async fn status(&self) -> Result<FilerStatus, Failure> {
         let reply = self.0.filer.filer_status(Request::new(v1::FilerStatusRequest::default())).await;
@@ -152,8 +142,7 @@ impl FilerClient {
     pub async fn storage_sizes(&self) -> Result<StorageSizes, Failure> {
         let request = Request::new(v1::FilerStatusRequest { with_sizes: true, probe: None });
         let sizes = into_reply(self.0.filer.filer_status(request).await)?.sizes;
-        let message = "the filer runs an older release, which does not measure savings; upgrade all filers";
-        sizes.map(Into::into).ok_or_else(|| Failure::new(ErrorCode::PreconditionFailed, message))
+        Ok(required("filer_status.sizes", sizes)?.into())
     }
 
     /// Compares a page of a sealed volume's needles with the metadata, and deletes the orphans that `removal`
@@ -186,37 +175,23 @@ impl FilerClient {
         caller: Option<Caller>,
         change: Option<BackupsChange>,
     ) -> Result<Vec<Backup>, Failure> {
-        let request = v1::BackupsRequest::new(caller, change);
-        self.call(request, |filer, request| filer.backups(request)).await
+        self.call(NO_CALLER, Backups { actor: caller.map(|caller| caller.token), change }).await
     }
 
     /// Reads as much of a backup's export from `offset` as fits in one reply. Reading past the end shows that
     /// the download is complete, and removes the export.
     pub async fn read_backup(&self, id: BackupId, offset: u64) -> Result<Bytes, Failure> {
-        let request = v1::ReadBackupRequest { id: id.to_wire(), offset };
-        Ok(self.call_raw(request, |filer, request| filer.read_backup(request)).await?.data)
-    }
-
-    /// Stores the encryption keys that a gateway has created or rewrapped, and returns the page that `query`
-    /// selects. Idempotent.
-    pub async fn maintain_keys(
-        &self,
-        changes: KeyMaintenance,
-        query: KeysQuery,
-    ) -> Result<KeysPage, Failure> {
-        let request = v1::KeyMaintenanceRequest::new(changes, query);
-        self.call(request, |filer, request| filer.keep_keys(request)).await
+        let piece = self.call(NO_CALLER, ReadBackup { id, offset }).await?;
+        let text = "a piece of the backup was damaged on its way from the filer; try again";
+        piece.verified().cloned().ok_or_else(|| Failure::new(ErrorCode::Unavailable, text))
     }
 
     /// Creates `tenant` if needed, with the token as its administrator. For an existing tenant, the token is
     /// added only if `renew` is set. Returns whether the token now belongs to an administrator. Only filers
     /// may call this.
     pub async fn bootstrap(&self, tenant: &str, token_hash: [u8; 32], renew: bool) -> Result<bool, Failure> {
-        let token_hash = Bytes::copy_from_slice(&token_hash);
-        let request = v1::BootstrapRequest { tenant_name: tenant.to_owned(), token_hash, renew };
-        let v1::BootstrapReply { is_administrator } =
-            self.call_raw(request, |filer, request| filer.bootstrap(request)).await?;
-        Ok(is_administrator)
+        self.call(NO_CALLER, Bootstrap { tenant: tenant.to_owned(), token: TokenHash(token_hash), renew })
+            .await
     }
 
     /// Returns the latest metadata scrub of each filer. With `start`, begins a new one first.
@@ -232,8 +207,8 @@ impl FilerClient {
         let reply = self.0.filer.scrub_filers(request).await;
         if reply.as_ref().is_ok_and(|reply| !reply.get_ref().compact) {
             let text =
-                "the filers cannot compact their metadata; upgrade them, or on PostgreSQL run VACUUM FULL";
-            return Err(Failure::new(hay_common::error::ErrorCode::PreconditionFailed, text));
+                "the filers cannot compact metadata that is in PostgreSQL; run VACUUM FULL there";
+            return Err(Failure::new(ErrorCode::PreconditionFailed, text));
         }
         members::scrubs(reply)
     }

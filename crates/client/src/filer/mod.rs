@@ -2,45 +2,42 @@
 //!
 //! The request and reply types are those of `hay_metadata`, re-exported here.
 
-mod activity_calls;
-mod bucket_calls;
+mod caller_calls;
 mod commands;
 mod conversion_calls;
-mod declaration_calls;
 mod loss_calls;
 mod maintenance;
-mod mirror_fence_calls;
 mod offsite_calls;
-mod public_link_calls;
 mod queries;
 mod s3_calls;
 mod session;
-mod tenant_calls;
 mod undo_calls;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
-use hay_proto::convert::ConvertError;
-use hay_proto::rpc::{CODE_KEY, DynFiler, Phase};
-use hay_proto::v1::filer_server::Filer;
-use tonic::{Code, Request, Response, Status};
+use hay_metadata::call::{AnyRequest, Method, Request};
+use hay_proto::convert::decode_reply;
+use hay_proto::rpc::{DynFiler, Phase};
+use hay_proto::v1;
 
 use crate::grpc::into_reply;
 use session::SessionPool;
 
-pub use activity_calls::*;
+pub use caller_calls::Signer;
 pub use hay_metadata::action::*;
 pub use hay_metadata::activity;
 pub use hay_metadata::audit::*;
 pub use hay_metadata::backups::*;
 pub use hay_metadata::buckets;
+pub use hay_metadata::call;
 pub use hay_metadata::caller::*;
 pub use hay_metadata::conversion;
 pub use hay_metadata::declarations;
@@ -59,7 +56,7 @@ pub use hay_metadata::permissions::*;
 pub use hay_metadata::policies::*;
 pub use hay_metadata::presigned::*;
 pub use hay_metadata::principals::*;
-pub use hay_metadata::query::*;
+pub use hay_metadata::requests;
 pub use hay_metadata::review;
 pub use hay_metadata::s3;
 pub use hay_metadata::shared_with_me::*;
@@ -71,10 +68,9 @@ pub use hay_metadata::uploads::*;
 pub use hay_metadata::usage::*;
 pub use maintenance::{FilerStatus, OrphanRemoval};
 pub use session::{Session, Ticket};
-pub use tenant_calls::is_from_older_filer;
 
-/// A unary method of the filer service.
-type Method<Q, R> = for<'a> fn(&'a dyn Filer, Request<Q>) -> BoxFuture<'a, Result<Response<R>, Status>>;
+/// For the requests that a server sends on its own authority.
+pub const NO_CALLER: Caller = Caller::new(s3::ANONYMOUS, None);
 
 /// Retry policy for unanswered calls.
 const RETRY: RetryPolicy = RetryPolicy {
@@ -103,28 +99,6 @@ struct Inner {
 /// Whether `failure` allows an idempotent or read-only call to be resent unchanged.
 fn is_unanswered(failure: &Failure) -> bool {
     matches!(failure.code, ErrorCode::Unavailable | ErrorCode::DeadlineExceeded | ErrorCode::NotLeader)
-}
-
-fn filer_is_older(feature: &str) -> Failure {
-    let text =
-        format!("{feature} requires all filers to run the current release; retry after upgrading them");
-    Failure::new(ErrorCode::Overloaded, text)
-}
-
-/// Like [`into_reply`], for a method that an older filer does not have.
-fn reply_if_supported<R>(result: Result<Response<R>, Status>, feature: &str) -> Result<R, Failure> {
-    match result {
-        // A handler's `method_not_allowed` has the same gRPC code, but also a stable one.
-        Err(status) if status.code() == Code::Unimplemented && !status.metadata().contains_key(CODE_KEY) => {
-            Err(filer_is_older(feature))
-        }
-        result => into_reply(result),
-    }
-}
-
-/// An older filer skips the field that it does not know, and finds a command without an action.
-fn is_unknown_action(failure: &Failure) -> bool {
-    *failure == ConvertError::Missing { field: "command.op" }.into()
 }
 
 impl FilerClient {
@@ -159,18 +133,24 @@ impl FilerClient {
         self.0.stage_bytes_max.load(Ordering::Relaxed)
     }
 
-    /// Calls an idempotent or read-only method with retries, and decodes its reply.
-    async fn call<Q: Clone, R, T>(&self, request: Q, method: Method<Q, R>) -> Result<T, Failure>
-    where
-        T: TryFrom<R, Error: Into<Failure>>,
-    {
-        T::try_from(self.call_raw(request, method).await?).map_err(Into::into)
+    /// Sends a request of [`hay_metadata::call`], and retries it while it goes unanswered.
+    pub async fn call<R: Request>(&self, caller: Caller, request: R) -> Result<R::Reply, Failure> {
+        decode_reply(&self.call_any(caller, request.into()).await?)
     }
 
-    /// Like `call`, but returns the reply message.
-    async fn call_raw<Q: Clone, R>(&self, request: Q, method: Method<Q, R>) -> Result<R, Failure> {
-        let send = |request| async move { into_reply(method(&*self.0.filer, Request::new(request)).await) };
-        self.with_retries(request, send).await
+    /// The part of `call` that is compiled only once. It is boxed, so that it does not enlarge its callers' futures.
+    fn call_any(&self, caller: Caller, request: AnyRequest) -> BoxFuture<'_, Result<Bytes, Failure>> {
+        let method = request.description().method;
+        let send = move |message| async move {
+            let message = tonic::Request::new(message);
+            let reply = match method {
+                Method::Query => self.0.filer.query(message),
+                Method::Changes => self.0.filer.changes(message),
+                Method::Perform => self.0.filer.perform(message),
+            };
+            Ok(into_reply(reply.await)?.reply)
+        };
+        Box::pin(self.with_retries(v1::QueryRequest::new(caller, &request), send))
     }
 
     /// Sends `request`, and retries it unchanged while it goes unanswered.

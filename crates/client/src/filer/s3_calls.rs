@@ -8,14 +8,15 @@ use hay_proto::convert::required;
 use hay_proto::v1;
 use tonic::Request;
 
-use super::{FilerClient, Ticket, reply_if_supported};
+use super::{FilerClient, Ticket};
+use crate::grpc::into_reply;
 
 impl FilerClient {
-    /// Answers a read from one snapshot. Fails with `overloaded` until all filers support the S3 API.
+    /// Answers a read from one snapshot.
     pub async fn s3_query(&self, token: TokenHash, query: S3Query) -> Result<S3Reply, Failure> {
         self.with_retries(&query, |query| async move {
             let request = Request::new(v1::QueryS3Request::new(token, query));
-            reply_if_supported(self.0.filer.query_s3(request).await, "the S3 API")?.try_into()
+            into_reply(self.0.filer.query_s3(request).await)?.try_into()
         })
         .await
     }

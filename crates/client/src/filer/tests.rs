@@ -1,7 +1,7 @@
 use std::sync::atomic::Ordering;
 
 use hay_common::clock::ManualClock;
-use hay_common::ids::{ContentHash, CopyId, EntryId, ManifestId, SessionId};
+use hay_common::ids::{ContentHash, CopyId, EntryId, SessionId};
 use hay_common::model::Chunk;
 use hay_common::random::SeededRandom;
 use hay_proto::convert::WireId;
@@ -200,7 +200,7 @@ async fn reads_are_retried_and_replies_validated() {
         limit: 10,
         after: "b".into(),
     };
-    assert!(client.list(TOKEN, list).await.unwrap().more);
+    assert!(client.call(TOKEN, list).await.unwrap().more);
 
     *filer.failure.lock() = Some(ErrorCode::NotLeader);
     let before = filer.calls.load(Ordering::SeqCst);
@@ -209,16 +209,6 @@ async fn reads_are_retried_and_replies_validated() {
     *filer.failure.lock() = Some(ErrorCode::NotFound);
     assert_eq!(client.resolve(TOKEN, "a".into(), range).await.unwrap_err().code, ErrorCode::NotFound);
     assert_eq!(filer.calls.load(Ordering::SeqCst), before + 5);
-}
-
-#[tokio::test]
-async fn filer_without_the_s3_api_is_reported_as_overloaded() {
-    let (_, _, client) = fixture();
-    let (bucket, context) = ("photos".to_owned(), s3::RequestContext::default());
-    let query = s3::S3Query { bucket: bucket.clone(), context: context.clone(), op: s3::S3Read::HeadBucket };
-    assert_eq!(client.s3_query(TOKEN.token, query).await.unwrap_err().code, ErrorCode::Overloaded);
-    let command = s3::S3Command { bucket, context, op: s3::S3Write::DeleteBucket };
-    assert_eq!(client.s3_commit(TOKEN.token, command).await.unwrap_err().code, ErrorCode::Overloaded);
 }
 
 fn assert_send<T: Send>(_: &T) {}
@@ -231,7 +221,7 @@ fn futures_are_send(client: &FilerClient, ticket: &Ticket, put: &PutFile, range:
     assert_send(&client.begin(TOKEN, ticket, put, None, None));
     assert_send(&client.put(TOKEN, ticket, put.clone(), NewContent::Empty, None));
     assert_send(&client.find_owned(TOKEN, &[], None, None));
-    assert_send(&client.read_manifest(TOKEN, ManifestId::from_random(1), 0, 1));
+    assert_send(&client.call(TOKEN, requests::TreeQuota {}));
     assert_send(&client.resolve(TOKEN, "a".into(), range));
 }
 
@@ -262,29 +252,15 @@ async fn staging_limit_follows_every_reply() {
 }
 
 #[tokio::test]
-async fn older_filer_makes_new_commands_and_queries_retryable() {
-    let (_, _, client) = fixture();
-    let op =
-        hay_proto::v1::command::Op::Action(hay_proto::convert::to_postcard(&Action::Delete(delete("a"))));
-    let session = client.session().await.unwrap().id().to_wire();
-    let command = hay_proto::v1::Command { session, sequence: 1, op: Some(op), ..Default::default() };
-    assert_eq!(client.send(command).await, Err(filer_is_older("this operation")));
-
-    let query = MetadataQuery::SharedWithMe(SharedWithMeQuery { kinds: Vec::new(), after: None, limit: 1 });
-    assert_eq!(client.query(TOKEN, &query).await, Err(filer_is_older("this operation")));
-}
-
-#[tokio::test]
 async fn oversized_commands_and_queries_are_refused() {
     let (filer, _, client) = fixture();
     let huge = "x".repeat(hay_proto::rpc::MESSAGE_BYTES_MAX);
-    let op =
-        hay_proto::v1::command::Op::Action(hay_proto::convert::to_postcard(&Action::Delete(delete(&huge))));
-    let command = hay_proto::v1::Command { op: Some(op), ..Default::default() };
+    let action = hay_proto::convert::to_postcard(&Action::Delete(delete(&huge)));
+    let command = hay_proto::v1::Command { action, ..Default::default() };
     assert_eq!(client.send(command).await.unwrap_err().code, ErrorCode::TooLarge);
     assert_eq!(filer.calls.load(Ordering::SeqCst), 0);
 
     let query = SharedWithMeQuery { kinds: Vec::new(), after: Some(huge.into_bytes()), limit: 1 };
-    let failure = client.query(TOKEN, &MetadataQuery::SharedWithMe(query)).await.unwrap_err();
+    let failure = client.call(TOKEN, query).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::TooLarge);
 }

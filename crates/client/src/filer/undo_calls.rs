@@ -1,17 +1,13 @@
 //! The filer calls about the trash, snapshots and versions.
 
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::Failure;
 use hay_common::hashing::content_hash;
 use hay_metadata::action::Action;
 use hay_metadata::caller::{Caller, Idempotency};
-use hay_metadata::query::{MetadataQuery, MetadataReply};
-use hay_metadata::undo::{
-    FormerGrantsPage, FormerGrantsQuery, SavedPage, SavedQuery, Undo, UndoOp, UndoProgress, VersionsPage,
-    VersionsQuery,
-};
+use hay_metadata::undo::{Undo, UndoOp, UndoProgress};
 use hay_proto::convert::required;
 
-use super::{FilerClient, NamedActor};
+use super::FilerClient;
 
 impl FilerClient {
     /// Runs all steps of an operation, and returns their sum. `seed` must be random.
@@ -42,47 +38,4 @@ impl FilerClient {
     pub async fn undo_step(&self, caller: Caller, step: Undo) -> Result<UndoProgress, Failure> {
         Ok(required("outcome.undo", self.commit(caller, Action::Undo(Box::new(step))).await?.undo)?)
     }
-
-    /// Lists the trash or the snapshots.
-    pub async fn saved(&self, caller: Caller, query: SavedQuery) -> Result<SavedPage, Failure> {
-        match self.query(caller, &MetadataQuery::Saved(query)).await? {
-            MetadataReply::Saved(page) => Ok(page),
-            _ => Err(wrong_reply()),
-        }
-    }
-
-    /// Like [`FilerClient::saved`], with the actor of each item. An older filer returns no actors.
-    pub async fn attributed_saved(
-        &self,
-        caller: Caller,
-        query: SavedQuery,
-    ) -> Result<(SavedPage, Vec<Option<NamedActor>>), Failure> {
-        match self.query_if_known(caller, &MetadataQuery::AttributedSaved(query.clone())).await? {
-            Some(MetadataReply::AttributedSaved(page, actors)) => Ok((page, actors)),
-            Some(_) => Err(wrong_reply()),
-            None => Ok((self.saved(caller, query).await?, Vec::new())),
-        }
-    }
-
-    pub async fn former_grants(
-        &self,
-        caller: Caller,
-        query: FormerGrantsQuery,
-    ) -> Result<FormerGrantsPage, Failure> {
-        match self.query(caller, &MetadataQuery::FormerGrants(query)).await? {
-            MetadataReply::FormerGrants(page) => Ok(page),
-            _ => Err(wrong_reply()),
-        }
-    }
-
-    pub async fn versions(&self, caller: Caller, query: VersionsQuery) -> Result<VersionsPage, Failure> {
-        match self.query(caller, &MetadataQuery::Versions(query)).await? {
-            MetadataReply::Versions(page) => Ok(page),
-            _ => Err(wrong_reply()),
-        }
-    }
-}
-
-pub(super) fn wrong_reply() -> Failure {
-    Failure::new(ErrorCode::Internal, "the filer's reply does not match the query")
 }

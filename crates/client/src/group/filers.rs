@@ -49,6 +49,9 @@ macro_rules! route_key {
     ($request:expr, caller) => {
         RouteKey::of_caller($request.caller.as_ref())
     };
+    ($request:expr, request) => {
+        RouteKey::of_caller($request.caller.as_ref().filter(|_| $request.by_tenant))
+    };
     ($request:expr, command) => {
         $request.commands.first().and_then(RouteKey::of_command)
     };
@@ -138,28 +141,12 @@ macro_rules! calls {
 }
 
 calls! {
-    whoami(WhoamiRequest) -> WhoamiReply by caller;
     begin(BeginRequest) -> BeginReply by caller;
     commit_batch(CommitBatchRequest) -> CommitBatchReply by command;
     resolve_batch(ResolveBatchRequest) -> ResolveBatchReply by item;
-    read_manifest(ReadManifestRequest) -> ReadManifestReply by caller;
-    find_own(FindOwnRequest) -> FindOwnReply by caller;
-    list(ListRequest) -> ListReply by caller;
-    changes(ChangesRequest) -> ChangesReply by caller;
     open_sessions(OpenSessionsRequest) -> OpenSessionsReply;
-    list_tenants(ListTenantsRequest) -> ListTenantsReply;
-    list_keys(ListKeysRequest) -> ListKeysReply;
-    list_people(ListPrincipalsRequest) -> ListPrincipalsReply;
-    audit(AuditRequest) -> AuditReply;
-    permissions(PermissionsRequest) -> PermissionsReply by caller;
-    list_shares(ListSharesRequest) -> ListSharesReply by caller;
-    usage(UsageRequest) -> UsageReply;
-    encryption(EncryptionRequest) -> EncryptionReply by caller;
-    keep_keys(KeyMaintenanceRequest) -> KeyMaintenanceReply;
-    bootstrap(BootstrapRequest) -> BootstrapReply;
-    backups(BackupsRequest) -> BackupsReply;
-    read_backup(ReadBackupRequest) -> ReadBackupReply;
-    query(QueryRequest) -> QueryReply;
     query_s3(QueryS3Request) -> QueryS3Reply by bucket;
-    uploads(UploadsRequest) -> UploadsReply by caller;
+    query(QueryRequest) -> QueryReply by request;
+    changes(QueryRequest) -> QueryReply by request;
+    perform(QueryRequest) -> QueryReply by request;
 }

@@ -13,17 +13,18 @@ use futures::future::BoxFuture;
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_common::limits::GROUP_CALL_TIMEOUT;
+use hay_metadata::call::AnyRequest;
 use hay_metadata::caller::Caller;
-use hay_metadata::query::{MetadataQuery, MetadataReply, Route};
+use hay_metadata::requests::{FindRoute, Route};
 use hay_metadata::s3::ANONYMOUS;
-use hay_proto::convert::{from_postcard, to_postcard};
+use hay_proto::convert::{decode_reply, encode_named};
 use hay_proto::rpc::to_failure;
 use hay_proto::v1;
 use hay_proto::v1::filer_server::Filer;
 use lru::LruCache;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 
 use super::{Group, Reply, should_fail_over};
 use crate::limits::{FILER_PROBE_INTERVAL, ROUTE_TTL, ROUTES_CACHED_MAX};
@@ -44,13 +45,17 @@ impl<'r> RouteKey<'r> {
     /// `request` is an encoded `BucketRequest`, whose first field is the bucket.
     pub fn of_s3(token: &'r [u8], request: &'r [u8]) -> Option<Self> {
         let (bucket, _) = postcard::take_from_bytes::<&str>(request).ok()?;
+        Self::of_bucket(token, bucket)
+    }
+
+    fn of_bucket(token: &'r [u8], bucket: &'r str) -> Option<Self> {
         (token != ANONYMOUS.0 || !bucket.is_empty()).then_some(Self { token, bucket, ..Self::default() })
     }
 
     pub fn of_command(command: &'r v1::Command) -> Option<Self> {
-        match &command.op {
-            Some(v1::command::Op::S3(request)) => Self::of_s3(&command.caller.as_ref()?.token_hash, request),
-            _ => Self::of_caller(command.caller.as_ref()),
+        match &command.bucket {
+            Some(bucket) => Self::of_bucket(&command.caller.as_ref()?.token_hash, bucket),
+            None => Self::of_caller(command.caller.as_ref()),
         }
     }
 }
@@ -120,11 +125,9 @@ impl Router {
         let (token_hash, tree) = (key.token.to_vec().into(), key.tree.to_vec().into());
         let request = route_query(v1::Caller { token_hash, tree, ..Default::default() }, key.bucket);
         let route = match self.group.call_once(|filer| filer.query(request)).await {
-            Ok(reply) => match from_postcard("query.reply", &reply.get_ref().reply) {
-                Ok(MetadataReply::Route(route)) => route,
-                _ => Route::Any,
-            },
-            Err(status) if is_from_older_filer(&status) => Route::Leader,
+            Ok(reply) => decode_reply(&reply.get_ref().reply).unwrap_or(Route::Any),
+            // A busy filer must not get a query for each request.
+            Err(status) if is_overloaded(&status) => Route::Leader,
             // A second attempt here would double the time for which the caller retries.
             Err(status) if should_fail_over(&status) => return Err(status),
             Err(_) => Route::Any,
@@ -170,7 +173,7 @@ impl Router {
         let request = route_query(Caller::from(&ANONYMOUS).into(), "");
         let reply =
             self.group.call_member(index, self.group.attempt_timeout, |filer| filer.query(request)).await;
-        self.set_working(index, reply.err().is_none_or(|status| is_from_older_filer(&status)));
+        self.set_working(index, reply.err().is_none_or(|status| is_overloaded(&status)));
     }
 
     fn set_working(&self, index: usize, is_working: bool) {
@@ -229,13 +232,12 @@ impl Router {
 }
 
 fn route_query(caller: v1::Caller, bucket: &str) -> Request<v1::QueryRequest> {
-    let query = to_postcard(&MetadataQuery::Route { bucket: bucket.to_owned() });
-    Request::new(v1::QueryRequest { caller: Some(caller), query })
+    let request = encode_named(&AnyRequest::from(FindRoute { bucket: bucket.to_owned() }));
+    Request::new(v1::QueryRequest { caller: Some(caller), request, by_tenant: false })
 }
 
-/// Whether the filer lacks the method or the query.
-fn is_from_older_filer(status: &Status) -> bool {
-    status.code() == Code::Unimplemented || to_failure(status).code == ErrorCode::Overloaded
+fn is_overloaded(status: &Status) -> bool {
+    to_failure(status).code == ErrorCode::Overloaded
 }
 
 #[cfg(test)]

@@ -5,15 +5,19 @@ use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use bytes::Bytes;
 use hay_common::clock::ManualClock;
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{PrincipalId, TenantId};
+use hay_common::model::Principal;
+use hay_metadata::action::Action;
+use hay_metadata::call::AnyRequest;
+use hay_metadata::caller::Whoami;
+use hay_metadata::lookup::{OwnedContents, Page};
+use hay_proto::convert::{WireId, decode_request, encode_named, from_postcard};
 use hay_proto::rpc::{DynFiler, direct_filer, to_status};
-use hay_proto::v1::command::Op;
 use hay_proto::v1::filer_server::Filer;
 use hay_proto::v1::{
-    BeginReply, BeginRequest, BootstrapReply, BootstrapRequest, ChangeMembersReply, ChangeMembersRequest,
-    Command, CommitBatchReply, CommitBatchRequest, Entry, EntryKind, FilerStatusReply, FilerStatusRequest,
-    FindOwnReply, FindOwnRequest, ListKeysReply, ListKeysRequest, ListReply, ListRequest, ListTenantsReply,
-    ListTenantsRequest, OpenSessionsReply, OpenSessionsRequest, Outcome, ReadManifestReply,
-    ReadManifestRequest, ResolveBatchReply, ResolveBatchRequest, WhoamiReply, WhoamiRequest,
+    BeginReply, BeginRequest, ChangeMembersReply, ChangeMembersRequest, Command, CommitBatchReply,
+    CommitBatchRequest, Entry, EntryKind, FilerStatusReply, FilerStatusRequest, OpenSessionsReply,
+    OpenSessionsRequest, Outcome, QueryReply, QueryRequest, ResolveBatchReply, ResolveBatchRequest,
 };
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
@@ -70,6 +74,35 @@ impl FakeFiler {
         self.failure.lock().map_or(Ok(()), |code| Err(to_status(Failure::new(code, "injected failure"))))
     }
 
+    fn answer(&self, message: &QueryRequest) -> Result<Response<QueryReply>, Status> {
+        self.record_call()?;
+        let reply = match decode_request(&message.request).unwrap() {
+            AnyRequest::Identify(_) => {
+                let (id, tenant) = (PrincipalId::from_random(2), TenantId::from_random(2));
+                let principal = Principal { id, tenant, administrator: true };
+                encode_named(&Whoami {
+                    principal,
+                    tenant_name: "default".into(),
+                    user: None,
+                    is_manager: false,
+                    access: None,
+                })
+            }
+            AnyRequest::OwnedQuery(_) => encode_named(&OwnedContents {
+                owned: vec![true],
+                required_encryption: None,
+                required_secrets: Vec::new(),
+                copies: Vec::new(),
+            }),
+            AnyRequest::ListQuery(query) => {
+                assert_eq!(query.after, "b");
+                encode_named(&Page { entries: Vec::new(), more: true })
+            }
+            _ => return Err(Status::unimplemented("not implemented by this fake")),
+        };
+        Ok(Response::new(QueryReply { reply }))
+    }
+
     fn apply(&self, command: Command) -> Outcome {
         if !self.sessions.lock().contains(&command.session) {
             return failed(ErrorCode::SessionExpired);
@@ -78,30 +111,9 @@ impl FakeFiler {
         if let Some(stored) = self.outcomes.lock().get(&name) {
             return stored.clone();
         }
-        let path = match command.op {
-            Some(Op::PutFile(put)) => put.path,
-            Some(Op::MakeDirectory(mkdir)) => mkdir.path,
-            Some(Op::Delete(delete)) => delete.path,
-            Some(Op::Rename(rename)) => rename.from,
-            Some(Op::ReportDamaged(report)) => [report.hash, report.copy].concat().into(),
-            // Like an older release, which skips these unknown fields.
-            Some(Op::S3(_) | Op::Action(_)) => {
-                let failure =
-                    Failure::from(hay_proto::convert::ConvertError::Missing { field: "command.op" });
-                return Outcome { failure: Some(failure.into()), ..Outcome::default() };
-            }
-            Some(Op::SetPermission(set)) => set.path,
-            Some(Op::Compose(compose)) => compose.file.unwrap_or_default().path,
-            Some(
-                Op::AddReferences(_)
-                | Op::AbandonManifest(_)
-                | Op::Discard(_)
-                | Op::Administer(_)
-                | Op::Presigned(_)
-                | Op::Sharing(_)
-                | Op::Upload(_),
-            )
-            | None => Bytes::new(),
+        let path: Bytes = match from_postcard("action", &command.action).unwrap() {
+            Action::ReportDamaged { hash, copy } => [hash.to_wire(), copy.to_wire()].concat().into(),
+            action => action.edited_path().unwrap_or_default().to_owned().into(),
         };
         self.applied.lock().push(path.clone());
         // A damage report is recorded by its binary ids, but an entry's path must be text.
@@ -119,19 +131,6 @@ fn failed(code: ErrorCode) -> Outcome {
 
 #[tonic::async_trait]
 impl Filer for FakeFiler {
-    async fn whoami(&self, _: Request<WhoamiRequest>) -> Result<Response<WhoamiReply>, Status> {
-        self.record_call()?;
-        let id = Bytes::from(vec![2; 16]);
-        let reply = WhoamiReply {
-            principal: id.clone(),
-            tenant: id,
-            tenant_name: "default".into(),
-            administrator: true,
-            ..Default::default()
-        };
-        Ok(Response::new(reply))
-    }
-
     async fn begin(&self, request: Request<BeginRequest>) -> Result<Response<BeginReply>, Status> {
         self.record_call()?;
         if !self.sessions.lock().contains(&request.get_ref().session) {
@@ -172,43 +171,6 @@ impl Filer for FakeFiler {
         Ok(Response::new(ResolveBatchReply::default()))
     }
 
-    async fn read_manifest(
-        &self,
-        _: Request<ReadManifestRequest>,
-    ) -> Result<Response<ReadManifestReply>, Status> {
-        self.record_call()?;
-        Ok(Response::new(ReadManifestReply::default()))
-    }
-
-    async fn find_own(&self, _: Request<FindOwnRequest>) -> Result<Response<FindOwnReply>, Status> {
-        self.record_call()?;
-        Ok(Response::new(FindOwnReply { owned: vec![true], ..Default::default() }))
-    }
-
-    async fn list(&self, request: Request<ListRequest>) -> Result<Response<ListReply>, Status> {
-        self.record_call()?;
-        assert_eq!(request.get_ref().after, "b");
-        Ok(Response::new(ListReply { entries: Vec::new(), more: true }))
-    }
-
-    async fn changes(
-        &self,
-        request: Request<hay_proto::v1::ChangesRequest>,
-    ) -> Result<Response<hay_proto::v1::ChangesReply>, Status> {
-        self.record_call()?;
-        let next = match request.into_inner().since {
-            Some(hay_proto::v1::changes_request::Since::Cursor(cursor)) => cursor,
-            _ => Bytes::from_static(b"now"),
-        };
-        Ok(Response::new(hay_proto::v1::ChangesReply {
-            changes: Vec::new(),
-            next,
-            more: false,
-            private_ttl_ms: None,
-            withheld: None,
-        }))
-    }
-
     async fn open_sessions(
         &self,
         request: Request<OpenSessionsRequest>,
@@ -237,20 +199,6 @@ impl Filer for FakeFiler {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
-    async fn backups(
-        &self,
-        _: Request<hay_proto::v1::BackupsRequest>,
-    ) -> Result<Response<hay_proto::v1::BackupsReply>, Status> {
-        Err(Status::unimplemented("not implemented by this fake"))
-    }
-
-    async fn read_backup(
-        &self,
-        _: Request<hay_proto::v1::ReadBackupRequest>,
-    ) -> Result<Response<hay_proto::v1::ReadBackupReply>, Status> {
-        Err(Status::unimplemented("not implemented by this fake"))
-    }
-
     async fn filer_status(
         &self,
         _: Request<FilerStatusRequest>,
@@ -259,56 +207,16 @@ impl Filer for FakeFiler {
         Ok(Response::new(FilerStatusReply::default()))
     }
 
-    async fn list_tenants(
-        &self,
-        _: Request<ListTenantsRequest>,
-    ) -> Result<Response<ListTenantsReply>, Status> {
-        self.record_call()?;
-        Ok(Response::new(ListTenantsReply::default()))
+    async fn query(&self, request: Request<QueryRequest>) -> Result<Response<QueryReply>, Status> {
+        self.answer(request.get_ref())
     }
 
-    async fn audit(
-        &self,
-        _: Request<hay_proto::v1::AuditRequest>,
-    ) -> Result<Response<hay_proto::v1::AuditReply>, Status> {
-        self.record_call()?;
-        Ok(Response::new(hay_proto::v1::AuditReply::default()))
+    async fn changes(&self, request: Request<QueryRequest>) -> Result<Response<QueryReply>, Status> {
+        self.answer(request.get_ref())
     }
 
-    async fn list_shares(
-        &self,
-        _: Request<hay_proto::v1::ListSharesRequest>,
-    ) -> Result<Response<hay_proto::v1::ListSharesReply>, Status> {
-        self.record_call()?;
-        Ok(Response::new(hay_proto::v1::ListSharesReply::default()))
-    }
-
-    async fn uploads(
-        &self,
-        _: Request<hay_proto::v1::UploadsRequest>,
-    ) -> Result<Response<hay_proto::v1::UploadsReply>, Status> {
-        Err(Status::unimplemented("not implemented by this fake"))
-    }
-
-    async fn usage(
-        &self,
-        _: Request<hay_proto::v1::UsageRequest>,
-    ) -> Result<Response<hay_proto::v1::UsageReply>, Status> {
-        Err(Status::unimplemented("not implemented by this fake"))
-    }
-
-    async fn encryption(
-        &self,
-        _: Request<hay_proto::v1::EncryptionRequest>,
-    ) -> Result<Response<hay_proto::v1::EncryptionReply>, Status> {
-        Err(Status::unimplemented("not implemented by this fake"))
-    }
-
-    async fn query(
-        &self,
-        _: Request<hay_proto::v1::QueryRequest>,
-    ) -> Result<Response<hay_proto::v1::QueryReply>, Status> {
-        Err(Status::unimplemented("not implemented by this fake"))
+    async fn perform(&self, request: Request<QueryRequest>) -> Result<Response<QueryReply>, Status> {
+        self.answer(request.get_ref())
     }
 
     async fn query_s3(
@@ -325,32 +233,6 @@ impl Filer for FakeFiler {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
-    async fn keep_keys(
-        &self,
-        _: Request<hay_proto::v1::KeyMaintenanceRequest>,
-    ) -> Result<Response<hay_proto::v1::KeyMaintenanceReply>, Status> {
-        Err(Status::unimplemented("not implemented by this fake"))
-    }
-
-    async fn list_keys(&self, _: Request<ListKeysRequest>) -> Result<Response<ListKeysReply>, Status> {
-        self.record_call()?;
-        Ok(Response::new(ListKeysReply::default()))
-    }
-
-    async fn list_people(
-        &self,
-        _: Request<hay_proto::v1::ListPrincipalsRequest>,
-    ) -> Result<Response<hay_proto::v1::ListPrincipalsReply>, Status> {
-        Err(Status::unimplemented("not implemented by this fake"))
-    }
-
-    async fn permissions(
-        &self,
-        _: Request<hay_proto::v1::PermissionsRequest>,
-    ) -> Result<Response<hay_proto::v1::PermissionsReply>, Status> {
-        Err(Status::unimplemented("not implemented by this fake"))
-    }
-
     async fn scrub_filers(
         &self,
         _: Request<hay_proto::v1::ScrubMembersRequest>,
@@ -364,10 +246,5 @@ impl Filer for FakeFiler {
     ) -> Result<Response<ChangeMembersReply>, Status> {
         self.record_call()?;
         Ok(Response::new(ChangeMembersReply::default()))
-    }
-
-    async fn bootstrap(&self, _: Request<BootstrapRequest>) -> Result<Response<BootstrapReply>, Status> {
-        self.record_call()?;
-        Ok(Response::new(BootstrapReply { is_administrator: true }))
     }
 }

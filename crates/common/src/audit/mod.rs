@@ -340,7 +340,7 @@ impl FromStr for Head {
 }
 
 /// One page of a chain's records, returned for a query.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChainPage {
     pub chain: Chain,
     /// The last record that has expired, or the empty chain's head if none has.

@@ -103,6 +103,12 @@ impl<'de> Deserialize<'de> for Codec {
                 f.write_str("a codec")
             }
 
+            /// A self-describing format, unlike postcard, presents a bare number as such.
+            fn visit_u64<E: Error>(self, number: u64) -> Result<Codec, E> {
+                let codec = u16::try_from(number).ok().and_then(|number| Codec::of(number, None));
+                codec.ok_or_else(|| E::custom("unknown codec"))
+            }
+
             fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Codec, A::Error> {
                 let missing = || A::Error::custom("truncated codec");
                 let number: u16 = parts.next_element()?.ok_or_else(missing)?;

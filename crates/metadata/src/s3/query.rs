@@ -116,9 +116,7 @@ pub struct FoundObject {
     pub tag_count: u32,
     /// The name of the bucket's tenant. Set only for [`ObjectAspect::Acl`].
     pub owner: String,
-    /// Whether the data was written through the native API. It travels in a gRPC field of its own, which older
-    /// servers skip.
-    #[serde(skip)]
+    /// Whether the data was written through the native API.
     pub is_native: bool,
 }
 

@@ -36,7 +36,6 @@ use crate::rows::Batch;
 use crate::schema::grants;
 use crate::schema::keys::Family;
 use crate::schema::principals::principal;
-use crate::tree::feed::query::{ChangesQuery, Since, changes};
 
 const MEMBER: PrincipalKind = PrincipalKind::User(Role::Member);
 const MANAGER: PrincipalKind = PrincipalKind::User(Role::Manager);
@@ -117,9 +116,6 @@ fn ordinary_users_cannot_query_tenant() {
             driver.act(1, permit("", Grantee::Named(user("ann")), Relation::OWNER)).unwrap();
         }
         let audit_query = AuditQuery::default();
-        // An older gateway would show the change numbers.
-        let since =
-            ChangesQuery { since: Since::Oldest, prefix: String::new(), limit: 0, can_encrypt: false };
         for (token_number, expected) in [(1, Err(ErrorCode::Forbidden)), (2, Ok(()))] {
             let caller = Caller::new(user_token(token_number), None);
             view(driver.engine, |rows| {
@@ -137,10 +133,9 @@ fn ordinary_users_cannot_query_tenant() {
                     ))
                     .map(drop),
                     with_error_code(read_audit_log(rows, &user_token(token_number), &audit_query)).map(drop),
-                    with_error_code(changes(rows, caller, &since)).map(drop),
                     with_error_code(list_shares(rows, caller, None, 0)).map(drop),
                 ];
-                assert_eq!(results, [expected; 6], "{granted}, token {token_number}");
+                assert_eq!(results, [expected; 5], "{granted}, token {token_number}");
             });
         }
     }

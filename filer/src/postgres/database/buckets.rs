@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_metadata::query::Route;
+use hay_metadata::requests::Route;
 use hay_namespace::command::{Caller, TokenHash};
 use hay_namespace::rows::Rows;
 use hay_namespace::s3::prefetch::{BucketLocation, locate};

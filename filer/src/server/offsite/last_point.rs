@@ -24,7 +24,7 @@ fn outcome(report: &Report, requests: u64) -> LastPoint {
 
 impl Core {
     /// Answers a process that is about to stop, which may be this one.
-    pub(in crate::server) async fn last_point(&self, step: LastPointStep) -> Result<LastPoint, Failure> {
+    pub(crate) async fn last_point(&self, step: LastPointStep) -> Result<LastPoint, Failure> {
         self.backend.read_barrier().await?;
         self.backend.check_leader()?;
         if self.offsite.config.target.is_none() {

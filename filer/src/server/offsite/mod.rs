@@ -128,7 +128,7 @@ async fn stored_status(core: &Core) -> Result<OffsiteStatus, Failure> {
 }
 
 impl Core {
-    pub(super) async fn offsite_status(&self) -> Result<OffsiteStatus, Failure> {
+    pub(crate) async fn offsite_status(&self) -> Result<OffsiteStatus, Failure> {
         self.backend.read_barrier().await?;
         let mut status = stored_status(self).await?;
         if status != OffsiteStatus::default() {
@@ -169,7 +169,7 @@ impl Core {
     }
 
     /// Reads a range of a restored copy that is not in a volume yet.
-    pub(super) async fn read_offsite(
+    pub(crate) async fn read_offsite(
         &self,
         content: &PlacedContent,
         range: Range<u32>,

@@ -13,7 +13,7 @@ use crate::store::Effort;
 
 impl Core {
     /// The caller has checked that an administrator asks.
-    pub(in crate::server) async fn request_offsite(
+    pub(crate) async fn request_offsite(
         &self,
         request: OffsiteRequest,
     ) -> Result<OffsiteReply, Failure> {

@@ -1,13 +1,18 @@
 //! Queries about permissions, links and shared namespaces.
 
 use hay_common::error::Failure;
-use hay_metadata::permissions::{CheckResult, Intent, PermissionQuery, TreeLocation};
-use hay_metadata::shared_with_me::SharedWithMePage;
+use hay_common::ids::TenantId;
+use hay_metadata::namespaces::NamespaceSelector;
+use hay_metadata::permissions::Intent;
+use hay_metadata::requests::{CheckPermission, FollowMount, OpenTree};
+use hay_metadata::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
 use hay_namespace::command::Caller;
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::follow::resolve_write_target;
 use hay_namespace::grant_list::{GrantsPage, list};
 use hay_namespace::permission_query::{GrantSelector, check, open};
+use hay_namespace::refusal::OpResult;
+use hay_namespace::rows::Rows;
 use hay_namespace::shared_namespaces::mounted;
 use hay_namespace::shared_namespaces::query::{NamespaceInfo, list_namespaces};
 use hay_namespace::shared_with_me;
@@ -15,15 +20,18 @@ use hay_namespace::shared_with_me;
 use crate::server::core::Core;
 use crate::store::Effort;
 
-/// The reply to a [`PermissionQuery`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PermissionReply {
-    Location(TreeLocation),
-    Check(CheckResult),
-    Grants(GrantsPage),
-    /// A page, and whether there are more.
-    Namespaces(Vec<NamespaceInfo>, bool),
-    SharedWithMe(SharedWithMePage),
+/// What the audit log records if a query is denied.
+struct Denial {
+    attempt: Attempt,
+    /// The tenant that the query names, if any.
+    tenant: Option<String>,
+    path: String,
+}
+
+impl Denial {
+    fn of(attempt: Attempt, path: &str) -> Self {
+        Self { attempt, tenant: None, path: path.to_owned() }
+    }
 }
 
 /// The attempt that is audited if a caller with this intent is denied.
@@ -37,60 +45,78 @@ fn attempt_for(intent: Intent) -> Attempt {
 }
 
 impl Core {
-    /// Runs a permission query on one snapshot.
-    pub async fn permissions(
+    pub async fn open_tree(&self, caller: Caller, request: OpenTree) -> Result<TenantId, Failure> {
+        let OpenTree { tenant, path, intent } = request;
+        let denial = Denial { tenant: Some(tenant.clone()), ..Denial::of(attempt_for(intent), &path) };
+        self.read_or_deny(caller, denial, Effort::Small, move |rows| {
+            open(rows, &caller.token, &tenant, &path)
+        })
+        .await
+    }
+
+    pub async fn check_permission(&self, caller: Caller, request: CheckPermission) -> Result<bool, Failure> {
+        let CheckPermission { path, relation, other } = request;
+        let denial = Denial::of(Attempt::READ, &path);
+        let read = move |rows: &dyn Rows| check(rows, caller, &path, relation, other.as_ref());
+        self.read_or_deny(caller, denial, Effort::Small, read).await
+    }
+
+    pub async fn grants(&self, caller: Caller, selector: GrantSelector) -> Result<GrantsPage, Failure> {
+        let denial = match &selector {
+            GrantSelector::At(path) => Denial::of(Attempt::ADMINISTER, path),
+            GrantSelector::All(_) => Denial::of(Attempt::ADMINISTER, ""),
+        };
+        self.read_or_deny(caller, denial, Effort::Large, move |rows| list(rows, caller, &selector)).await
+    }
+
+    pub async fn follow_link(&self, caller: Caller, path: String) -> Result<(TenantId, String), Failure> {
+        let denial = Denial::of(Attempt::WRITE, &path);
+        self.read_or_deny(caller, denial, Effort::Small, move |rows| {
+            resolve_write_target(rows, caller, &path)
+        })
+        .await
+    }
+
+    pub async fn follow_mount(
         &self,
         caller: Caller,
-        query: PermissionQuery,
-    ) -> Result<PermissionReply, Failure> {
+        request: FollowMount,
+    ) -> Result<Option<(TenantId, String)>, Failure> {
+        let denial = Denial::of(attempt_for(request.intent), &request.path);
+        self.read_or_deny(caller, denial, Effort::Small, move |rows| mounted(rows, caller, &request.path))
+            .await
+    }
+
+    pub async fn namespaces(
+        &self,
+        caller: Caller,
+        selector: NamespaceSelector,
+    ) -> Result<(Vec<NamespaceInfo>, bool), Failure> {
+        let read = move |rows: &dyn Rows| list_namespaces(rows, caller, &selector);
+        self.read_or_deny(caller, Denial::of(Attempt::READ, ""), Effort::Large, read).await
+    }
+
+    pub async fn shared_with_me(
+        &self,
+        caller: Caller,
+        query: SharedWithMeQuery,
+    ) -> Result<SharedWithMePage, Failure> {
+        let read = move |rows: &dyn Rows| shared_with_me::list(rows, &caller.token, &query);
+        self.read_or_deny(caller, Denial::of(Attempt::READ, ""), Effort::Large, read).await
+    }
+
+    async fn read_or_deny<T: Send + 'static>(
+        &self,
+        caller: Caller,
+        denial: Denial,
+        effort: Effort,
+        read: impl Fn(&dyn Rows) -> OpResult<T> + Send + 'static,
+    ) -> Result<T, Failure> {
         self.backend.read_barrier().await?;
-        let effort = if matches!(
-            query,
-            PermissionQuery::Grants(_) | PermissionQuery::Namespaces(_) | PermissionQuery::SharedWithMe(_)
-        ) {
-            Effort::Large
-        } else {
-            Effort::Small
-        };
-        let (attempt, tenant, path) = match &query {
-            PermissionQuery::OpenTree { tenant, path, intent } => {
-                (attempt_for(*intent), Some(tenant.clone()), path.clone())
-            }
-            PermissionQuery::FollowMount(path, intent) => (attempt_for(*intent), None, path.clone()),
-            PermissionQuery::FollowLink(path) => (Attempt::WRITE, None, path.clone()),
-            PermissionQuery::Check { path, .. } => (Attempt::READ, None, path.clone()),
-            PermissionQuery::Grants(GrantSelector::At(path)) => (Attempt::ADMINISTER, None, path.clone()),
-            PermissionQuery::Grants(GrantSelector::All(_)) => (Attempt::ADMINISTER, None, String::new()),
-            PermissionQuery::Namespaces(_) | PermissionQuery::SharedWithMe(_) => {
-                (Attempt::READ, None, String::new())
-            }
-        };
-        let location = |(tree, path)| TreeLocation { tree: Some(tree), path };
-        let reply = self
-            .reader
-            .query_for(caller.into(), effort, move |rows| match &query {
-                PermissionQuery::OpenTree { tenant, path, .. } => open(rows, &caller.token, tenant, path)
-                    .map(|tree| PermissionReply::Location(location((tree, String::new())))),
-                PermissionQuery::Check { path, relation, other } => {
-                    check(rows, caller, path, *relation, other.as_ref())
-                        .map(|allowed| PermissionReply::Check(CheckResult { allowed }))
-                }
-                PermissionQuery::Grants(selector) => {
-                    list(rows, caller, selector).map(PermissionReply::Grants)
-                }
-                PermissionQuery::FollowMount(path, _) => mounted(rows, caller, path)
-                    .map(|target| PermissionReply::Location(target.map(location).unwrap_or_default())),
-                PermissionQuery::Namespaces(selector) => list_namespaces(rows, caller, selector)
-                    .map(|(page, more)| PermissionReply::Namespaces(page, more)),
-                PermissionQuery::SharedWithMe(query) => {
-                    shared_with_me::list(rows, &caller.token, query).map(PermissionReply::SharedWithMe)
-                }
-                PermissionQuery::FollowLink(path) => resolve_write_target(rows, caller, path)
-                    .map(|target| PermissionReply::Location(location(target))),
-            })
-            .await;
+        let reply = self.reader.query_for(caller.into(), effort, read).await;
         if let Err(failure) = &reply {
-            self.count_denied_lookup(caller, attempt, tenant.as_deref(), &path, failure).await;
+            self.count_denied_lookup(caller, denial.attempt, denial.tenant.as_deref(), &denial.path, failure)
+                .await;
         }
         reply
     }

@@ -2,9 +2,9 @@
 
 use hay_common::audit::{Action as AuditAction, CLUSTER, Chain, Outcome, Record, Stream};
 use hay_common::ids::{ContentHash, EntryId, PrincipalId, TenantId, UploadId};
-use hay_metadata::permissions::{Intent, PermissionQuery};
+use hay_metadata::permissions::Intent;
+use hay_metadata::requests::OpenTree;
 use hay_metadata::shares::ShareQuery;
-use hay_metadata::uploads::UploadQuery;
 use hay_namespace::audit::query::AuditQuery;
 use hay_namespace::charging::report::Period;
 use hay_namespace::charging::shared::SharedQuery;
@@ -31,13 +31,8 @@ async fn admin_action_is_audited_with_its_request_id() {
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
     let tenant = TenantId::from_random(77);
-    let create = v1::CreateTenant {
-        name: "acme".into(),
-        tenant: tenant.to_wire(),
-        root_id: hay_common::ids::EntryId::from_random(78).to_wire(),
-    };
-    let change = Some(v1::administer::Change::CreateTenant(create));
-    let op = v1::command::Op::Administer(v1::Administer { change, ..Default::default() });
+    let change = Change::CreateTenant { name: "acme".into(), tenant, root: EntryId::from_random(78) };
+    let op = administration(change);
     let done = with_request_id(RequestId(0xfe), commit(&filer, vec![command(1, op)])).await;
     assert_eq!(done[0].failure, None);
     let recorded = records(&filer, Chain { tenant, stream: Stream::Admin }).await;
@@ -54,16 +49,11 @@ async fn cross_tenant_read_is_audited_before_the_reply() {
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
     let tenant = TenantId::from_random(77);
-    let create = v1::CreateTenant {
-        name: "acme".into(),
-        tenant: tenant.to_wire(),
-        root_id: hay_common::ids::EntryId::from_random(78).to_wire(),
-    };
-    let change = Some(v1::administer::Change::CreateTenant(create));
+    let change = Change::CreateTenant { name: "acme".into(), tenant, root: EntryId::from_random(78) };
     let in_acme = || Some(v1::Caller { tree: tenant.to_wire(), ..caller().unwrap() });
-    let file = v1::command::Op::PutFile(put("d/file", with_copy(1, 100)));
+    let file = Action::PutFile(put("d/file", with_copy(1, 100)));
     for command in [
-        command(1, v1::command::Op::Administer(v1::Administer { change, ..Default::default() })),
+        command(1, administration(change)),
         v1::Command { caller: in_acme(), ..command(2, file.clone()) },
         command(3, file),
     ] {
@@ -119,13 +109,13 @@ async fn denied_lookup_in_another_tree_is_audited() {
         assert_eq!(code(&found.items[0].failure), Some("not_found"), "a denial looks like a missing file");
     }
     let path = "secret".to_owned();
-    let open = PermissionQuery::OpenTree { tenant: "nobody".to_owned(), path, intent: Intent::Read };
+    let open = OpenTree { tenant: "nobody".to_owned(), path, intent: Intent::Read };
+    assert_eq!(call(&filer, open).await, Err(ErrorCode::NotFound));
     let in_missing_tree = Caller::new(TOKEN, Some(TenantId::from_random(80)));
-    for (caller, query) in
-        [(Caller::from(&TOKEN), open), (in_missing_tree, PermissionQuery::FollowLink("a".to_owned()))]
-    {
-        assert_eq!(filer.core.permissions(caller, query).await.unwrap_err().code, ErrorCode::NotFound);
-    }
+    assert_eq!(
+        filer.core.follow_link(in_missing_tree, "a".to_owned()).await.unwrap_err().code,
+        ErrorCode::NotFound
+    );
     let recorded = eventually("the denial is recorded", async || {
         filer.core.flush_denials().await.unwrap();
         let recorded = records(&filer, Chain { tenant, stream: Stream::Denials }).await;
@@ -152,7 +142,7 @@ async fn each_denied_query_is_counted_once() {
     let unknown_caller = Caller::from(&token);
     let period = Period { tenant: None, from_ms: 0, to_ms: 0 };
     let shared = SharedQuery { side: Side::From, hash: None, after: Vec::new(), limit: 0 };
-    let changes = ChangesQuery { since: Since::Now, prefix: String::new(), limit: 0, can_encrypt: true };
+    let changes = ChangesQuery { since: Since::Now, prefix: String::new(), limit: 0 };
     let refused = [
         core.audit(token, AuditQuery::default()).await.err(),
         core.usage_report(token, period).await.err(),
@@ -161,8 +151,8 @@ async fn each_denied_query_is_counted_once() {
         core.shares(unknown_caller, ShareQuery { after: None, limit: 0 }).await.err(),
         core.shared_contents(unknown_caller, shared).await.err(),
         core.changes(unknown_caller, changes, Duration::ZERO).await.err(),
-        core.uploads(unknown_caller, UploadQuery::One(UploadId::from_random(1))).await.err(),
-        core.permissions(unknown_caller, PermissionQuery::FollowLink("a".to_owned())).await.err(),
+        core.find_upload(unknown_caller, UploadId::from_random(1)).await.err(),
+        core.follow_link(unknown_caller, "a".to_owned()).await.err(),
     ];
     for refused in &refused {
         assert_eq!(refused.as_ref().map(|failure| failure.code), Some(ErrorCode::Unauthenticated));
@@ -189,10 +179,8 @@ async fn flood_of_bad_tokens_causes_few_records_and_commands() {
     let applied = || filer.group_status().applied.unwrap().index;
     let before = applied();
     for n in 0..FLOOD {
-        let token_hash = Bytes::copy_from_slice(&[n.to_be_bytes(); 4].concat());
-        let caller = Some(v1::Caller { token_hash, ..Default::default() });
-        let refused =
-            filer.whoami(Request::new(v1::WhoamiRequest { caller, ..Default::default() })).await.unwrap_err();
+        let token = crate::TokenHash([n.to_be_bytes(); 4].concat().try_into().unwrap());
+        let refused = call_as(&filer, Caller::from(&token), WHOAMI).await.unwrap_err();
         assert_eq!(to_failure(&refused).code, ErrorCode::Unauthenticated);
     }
     let chain = Chain { tenant: CLUSTER, stream: Stream::Denials };

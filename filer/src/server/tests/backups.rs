@@ -8,7 +8,6 @@ use hay_common::ids::BackupId;
 use hay_common::model::Location;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{MemoryRows, Order, Rows, Walk};
-use hay_proto::rpc::to_failure;
 
 use super::super::jobs::backup_exporter::BackupExporter;
 use super::collecting::{Servers, collect, wait_for_gc};
@@ -19,23 +18,21 @@ use crate::store::{Effort, Exported, Restore, RestoreError, export_rows, restore
 /// Number of numbered files that exist at a time.
 const FILES: u64 = 5;
 
-async fn commit_ok(filer: &Filer, sequence: u64, op: v1::command::Op) {
+async fn commit_ok(filer: &Filer, sequence: u64, op: Action) {
     assert_eq!(commit(filer, vec![command(sequence, op)]).await[0].failure, None);
 }
 
 /// Writes numbered files in a loop. Each step also overwrites `last` with the same content and deletes the
 /// oldest file.
 async fn write(filer: Arc<Filer>, step: Arc<AtomicU64>, is_done: Arc<AtomicBool>) {
-    use v1::command::Op;
     for n in 1.. {
         if is_done.load(Ordering::Relaxed) {
             return;
         }
-        commit_ok(&filer, 3 * n, Op::PutFile(put(&format!("f{n}"), with_copy(n, u128::from(n))))).await;
-        commit_ok(&filer, 3 * n + 1, Op::PutFile(put("last", without_copy(n)))).await;
+        commit_ok(&filer, 3 * n, Action::PutFile(put(&format!("f{n}"), with_copy(n, u128::from(n))))).await;
+        commit_ok(&filer, 3 * n + 1, Action::PutFile(put("last", without_copy(n)))).await;
         if n > FILES {
-            let path = Bytes::from(format!("f{}", n - FILES));
-            commit_ok(&filer, 3 * n + 2, Op::Delete(v1::Delete { path, ..Default::default() })).await;
+            commit_ok(&filer, 3 * n + 2, model::delete(&format!("f{}", n - FILES), false)).await;
         }
         step.store(n, Ordering::Relaxed);
     }
@@ -105,8 +102,7 @@ async fn restore_is_consistent_and_backup_pins_its_contents() {
     writer.await.unwrap();
     // Copies deleted since the backup are marked but pinned.
     wait_for_gc(&filer, "pinned copies are marked", |garbage| garbage.marked >= 60).await;
-    let request = v1::ChangesRequest { caller: caller(), ..Default::default() };
-    let next = filer.changes(Request::new(request)).await.unwrap().into_inner().next;
+    let next = call(&filer, changes(Since::Now)).await.unwrap().next;
 
     for mode in PathIndexMode::ALL {
         let restore_dir = dir.path().join(mode.as_str());
@@ -118,11 +114,10 @@ async fn restore_is_consistent_and_backup_pins_its_contents() {
         ));
         let restored = start(FilerConfig { path_index_mode: mode, ..config(&restore_dir) }).await;
         model::audit(&all_rows(&restored).await);
-        let page = v1::ListRequest { caller: caller(), limit: 100, ..Default::default() };
-        let entries = restored.list(Request::new(page)).await.unwrap().into_inner().entries;
+        let entries = call(&restored, all_entries()).await.unwrap().entries;
         let (mut files, mut last) = (BTreeSet::new(), 0);
         for entry in &entries {
-            match std::str::from_utf8(&entry.path).unwrap().strip_prefix('f') {
+            match entry.path.strip_prefix('f') {
                 Some(number) => drop(files.insert(number.parse::<u64>().unwrap())),
                 None => last = entry.size - 100,
             }
@@ -141,19 +136,16 @@ async fn restore_is_consistent_and_backup_pins_its_contents() {
             assert!(!servers.deleted().contains(&cookie.0), "{mode}: f{number} has no needle any more");
         }
         // Sessions and change-feed cursors from before the restore are invalid.
-        let late = put("late", v1::put_file::Content::Empty(v1::Empty {}));
-        let refused = commit(&restored, vec![command(900_000, v1::command::Op::PutFile(late))]).await;
+        let late = put("late", NewContent::Empty);
+        let refused = commit(&restored, vec![command(900_000, Action::PutFile(late))]).await;
         assert_eq!(code(&refused[0].failure), Some("session_expired"));
-        let since = Some(v1::changes_request::Since::Cursor(next.clone()));
-        let request = v1::ChangesRequest { caller: caller(), since, ..Default::default() };
-        let refused = restored.changes(Request::new(request)).await.unwrap_err();
-        assert_eq!(to_failure(&refused).code, ErrorCode::ChangesGone);
+        assert_eq!(call(&restored, changes(Since::Cursor(next))).await, Err(ErrorCode::ChangesGone));
         let retained = restored.retained_backups().await.unwrap().0;
         assert!(retained[0].is_source && retained[0].row.expires_ms.is_none(), "{retained:?}");
         // The restored filer works normally.
         open_session(&restored).await;
-        let new = put("new", v1::put_file::Content::Empty(v1::Empty {}));
-        commit_ok(&restored, 1, v1::command::Op::PutFile(new)).await;
+        let new = put("new", NewContent::Empty);
+        commit_ok(&restored, 1, Action::PutFile(new)).await;
         restored.shutdown().await.unwrap();
         drop(restored);
         let restored = start(FilerConfig { path_index_mode: mode, ..config(&restore_dir) }).await;

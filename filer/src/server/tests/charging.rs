@@ -4,6 +4,8 @@ use hay_common::charging::Charging;
 use hay_common::clock::ManualClock;
 use hay_common::ids::ContentHash;
 use hay_common::model::Durability;
+use hay_metadata::requests::ChargingStatus;
+use hay_metadata::usage::Period;
 use hay_namespace::charging::apportion::page;
 use hay_namespace::command::metering::{ChargeBatch, Metering, Next};
 use hay_namespace::command::{Op, Reply};
@@ -13,25 +15,15 @@ use hay_namespace::rows::meter::charging_state;
 use hay_namespace::rows::{Rows, read};
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::UsageRow;
-use hay_proto::rpc::to_failure;
-use hay_proto::v1::usage_request::Query as UsageQuery;
 
 use super::*;
 use crate::store::Effort;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-async fn query_usage(filer: &Filer, query: UsageQuery) -> Result<v1::UsageReply, ErrorCode> {
-    let request = v1::UsageRequest { caller: caller(), query: Some(query) };
-    let reply = filer.usage(Request::new(request)).await;
-    reply.map(tonic::Response::into_inner).map_err(|status| to_failure(&status).code)
-}
-
-async fn set_charging_mode(filer: &Filer, sequence: u64, mode: &str) -> Option<String> {
-    let change = v1::administer::Change::SetCharging(v1::SetCharging { mode: mode.into() });
-    let administer = v1::Administer { change: Some(change), ..Default::default() };
-    let outcomes = commit(filer, vec![command(sequence, v1::command::Op::Administer(administer))]).await;
-    code(&outcomes[0].failure).map(str::to_owned)
+async fn split_charges(filer: &Filer, sequence: u64) {
+    let action = administration(Change::SetCharging { mode: Charging::Split });
+    assert_eq!(commit(filer, vec![command(sequence, action)]).await[0].failure, None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -43,9 +35,8 @@ async fn daily_usage_is_metered_and_expired() {
         FilerConfig { usage_retention: retention, durability: Durability::Async, ..config(dir.path()) };
     let filer = start_with_clock(clock.clone(), config).await;
     open_session(&filer).await;
-    commit(&filer, vec![command(1, v1::command::Op::PutFile(put("a", with_copy(1, 100))))]).await;
-    assert_eq!(set_charging_mode(&filer, 2, "half").await.as_deref(), Some("invalid_argument"));
-    assert_eq!(set_charging_mode(&filer, 2, "split").await, None);
+    commit(&filer, vec![command(1, Action::PutFile(put("a", with_copy(1, 100))))]).await;
+    split_charges(&filer, 2).await;
     let mut metered = None;
     let step = LOG_TIME_JUMP_MAX.as_millis() as u64;
     for n in 0..4 * DAY_MS / step {
@@ -56,24 +47,22 @@ async fn daily_usage_is_metered_and_expired() {
             filer.core.update_accounts(&mut metered, &hay_jobs::Progress::new("test")).await.unwrap();
         }
     }
-    let state = query_usage(&filer, UsageQuery::Charging(v1::Empty {})).await.unwrap();
-    assert_eq!(state.charging, Charging::Split.name());
-    assert_eq!(state.state.unwrap().effective_mode, Charging::Split.name());
+    let state = call(&filer, ChargingStatus {}).await.unwrap();
+    assert_eq!((state.mode, state.effective_mode), (Charging::Split, Charging::Split));
 
-    let period = |from_ms| v1::UsagePeriod { tenant: Bytes::new(), from_ms, to_ms: START_MS + 4 * DAY_MS };
-    let report = query_usage(&filer, UsageQuery::Report(period(START_MS))).await.unwrap().report.unwrap();
-    assert_eq!(report.name, "default");
+    let period = |from_ms| Period { tenant: None, from_ms, to_ms: START_MS + 4 * DAY_MS };
+    let report = call(&filer, period(START_MS)).await.unwrap();
+    assert_eq!(report.name.as_deref(), Some("default"));
     // Days that ended more than a day ago have expired.
     let first = START_MS - START_MS % DAY_MS;
-    let days: Vec<u64> = report.days.iter().map(|day| (day.begin_ms - first) / DAY_MS).collect();
+    let days: Vec<u64> = report.days.iter().map(|(begin_ms, _)| (begin_ms - first) / DAY_MS).collect();
     assert!(matches!(days[..], [2, 3, 4] | [3, 4]), "{days:?}");
     let full_day = u128::from(DAY_MS) * 101;
-    for day in &report.days[..days.len() - 1] {
-        let used = [&day.stored, &day.charged].map(|sum| u128::from_be_bytes(sum[..].try_into().unwrap()));
+    for (_, day) in &report.days[..days.len() - 1] {
+        let used = [day.stored, day.charged];
         assert_eq!((used, day.bytes, day.files), ([full_day; 2], 101, 1));
     }
-    let long_ago = v1::UsagePeriod { from_ms: 0, ..period(0) };
-    assert_eq!(query_usage(&filer, UsageQuery::Report(long_ago)).await, Err(ErrorCode::InvalidArgument));
+    assert_eq!(call(&filer, period(0)).await, Err(ErrorCode::InvalidArgument));
     filer.shutdown().await.unwrap();
 }
 
@@ -82,8 +71,8 @@ async fn partly_saved_charging_run_restarts() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start_with_clock(ManualClock::at(START_MS), config(dir.path())).await;
     open_session(&filer).await;
-    commit(&filer, vec![command(1, v1::command::Op::PutFile(put("a", with_copy(1, 100))))]).await;
-    assert_eq!(set_charging_mode(&filer, 2, "split").await, None);
+    commit(&filer, vec![command(1, Action::PutFile(put("a", with_copy(1, 100))))]).await;
+    split_charges(&filer, 2).await;
     // Simulate a filer that stopped after saving the results for only some tenants.
     let query = |rows: &dyn Rows| {
         let charges = page(rows, Charging::Split, &ContentHash([0; 32]), 9)?.charges;

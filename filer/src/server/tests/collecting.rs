@@ -82,11 +82,11 @@ async fn with_garbage(dir: &Path) -> Arc<Filer> {
     open_session(&filer).await;
     for n in 1..=4u64 {
         let file = put(&format!("f{n}"), with_copy(n, 100 + u128::from(n)));
-        commit(&filer, vec![command(n, v1::command::Op::PutFile(file))]).await;
+        commit(&filer, vec![command(n, Action::PutFile(file))]).await;
     }
     for n in 1..=3u64 {
-        let remove = v1::Delete { path: Bytes::from(format!("f{n}")), ..Default::default() };
-        let outcomes = commit(&filer, vec![command(10 + n, v1::command::Op::Delete(remove))]).await;
+        let remove = model::delete(&format!("f{n}"), false);
+        let outcomes = commit(&filer, vec![command(10 + n, remove)]).await;
         assert_eq!(outcomes[0].failure, None);
     }
     filer

@@ -11,14 +11,13 @@ use crate::postgres::OpenError;
 async fn put_files(filer: &Filer, sequences: std::ops::Range<u64>) {
     for n in sequences {
         let put = put(&format!("d/{n}"), with_copy(n % 40, u128::from(n)));
-        let done = commit(filer, vec![command(n, v1::command::Op::PutFile(put))]).await;
+        let done = commit(filer, vec![command(n, Action::PutFile(put))]).await;
         assert_eq!(done[0].failure, None);
     }
 }
 
-async fn list_all(filer: &Filer) -> Vec<v1::Entry> {
-    let page = v1::ListRequest { caller: caller(), recursive: true, limit: 5_000, ..Default::default() };
-    filer.list(Request::new(page)).await.unwrap().into_inner().entries
+async fn list_all(filer: &Filer) -> Vec<hay_common::model::EntryInfo> {
+    call(filer, all_entries()).await.unwrap().entries
 }
 
 pub(super) async fn start_on_postgres(config: FilerConfig, database: &Address) -> Arc<Filer> {

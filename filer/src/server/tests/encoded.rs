@@ -1,31 +1,22 @@
-//! Tests of commands and queries that arrive in the postcard encoding.
+//! Tests of what a filer checks in the commands and requests that it receives.
 
-use hay_common::ids::{EntryId, KeyId, NodeId, TenantId};
-use hay_metadata::action::Action;
-use hay_metadata::caller::{Caller, TokenHash};
+use hay_common::ids::{KeyId, NodeId, TenantId};
+use hay_metadata::caller::TokenHash;
 use hay_metadata::keys::{EncryptedSecret, NewSecret};
 use hay_metadata::offsite::LastPointStep;
-use hay_metadata::query::{MetadataQuery, MetadataReply};
+use hay_metadata::requests::{Backups, Bootstrap};
 use hay_metadata::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
-use hay_metadata::tenants::{Administer, Change};
-use hay_proto::convert::{from_postcard, to_postcard};
+use hay_proto::rpc::{Peer, Role};
 
 use super::*;
 use crate::limits::ENCRYPTED_SECRET_BYTES_MAX;
 
 fn administer(sequence: u64, change: Change) -> v1::Command {
-    let action = Action::Administer(Administer { change, idempotency: None });
-    command(sequence, v1::command::Op::Action(to_postcard(&action)))
-}
-
-async fn query(filer: &Filer, token: TokenHash, query: Bytes) -> Result<MetadataReply, ErrorCode> {
-    let request = v1::QueryRequest { caller: Some(Caller::from(&token).into()), query };
-    let reply = filer.query(Request::new(request)).await.map_err(|status| rpc::to_failure(&status).code)?;
-    Ok(from_postcard("reply", &reply.into_inner().reply).unwrap())
+    command(sequence, administration(change))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn postcard_commands_are_applied_and_limited() {
+async fn commands_are_applied_and_limited() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
@@ -37,7 +28,7 @@ async fn postcard_commands_are_applied_and_limited() {
     let commands = vec![
         administer(1, create("")),
         administer(2, Change::RotateKey { tenant, name: "key".into(), secret, overlap_ms: 0 }),
-        command(3, v1::command::Op::Action(Bytes::from_static(&[127]))),
+        v1::Command { action: Bytes::from_static(&[127]), ..administer(3, create("other")) },
         administer(4, create("acme")),
     ];
     let outcomes = commit(&filer, commands).await;
@@ -49,33 +40,48 @@ async fn postcard_commands_are_applied_and_limited() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn postcard_queries_are_answered_and_checked() {
+async fn requests_are_answered_and_checked() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
-    let list = |after| {
-        to_postcard(&MetadataQuery::SharedWithMe(SharedWithMeQuery { kinds: Vec::new(), after, limit: 10 }))
-    };
-    let empty = MetadataReply::SharedWithMe(SharedWithMePage { items: Vec::new(), next: None });
-    assert_eq!(query(&filer, TOKEN, list(None)).await, Ok(empty));
-    assert_eq!(query(&filer, TokenHash([0xee; 32]), list(None)).await, Err(ErrorCode::Unauthenticated));
-    assert_eq!(query(&filer, TOKEN, list(Some(vec![0xff]))).await, Err(ErrorCode::InvalidArgument));
-    let trailing = [&list(None)[..], &[0]].concat();
-    assert_eq!(query(&filer, TOKEN, trailing.into()).await, Err(ErrorCode::InvalidArgument));
-    assert_eq!(query(&filer, TOKEN, Bytes::from_static(&[127])).await, Err(ErrorCode::Overloaded));
+    let list = |after| SharedWithMeQuery { kinds: Vec::new(), after, limit: 10 };
+    assert_eq!(call(&filer, list(None)).await, Ok(SharedWithMePage { items: Vec::new(), next: None }));
+    assert_eq!(call(&filer, list(Some(vec![0xff]))).await, Err(ErrorCode::InvalidArgument));
+    let refused = call_as(&filer, Caller::from(&TokenHash([0xee; 32])), list(None)).await.unwrap_err();
+    assert_eq!(rpc::to_failure(&refused).code, ErrorCode::Unauthenticated);
+    let anonymous =
+        v1::QueryRequest { caller: None, ..v1::QueryRequest::new(Caller::from(&TOKEN), &WHOAMI.into()) };
+    let refused = send(&filer, Method::Query, Request::new(anonymous)).await.unwrap_err();
+    assert_eq!(rpc::to_failure(&refused).code, ErrorCode::InvalidArgument);
     filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_filer_may_ask_only_for_a_last_point() {
+async fn request_is_refused_from_another_role_or_through_another_method() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
-    let list = MetadataQuery::SharedWithMe(SharedWithMeQuery { kinds: Vec::new(), after: None, limit: 10 });
-    let last_point = MetadataQuery::LastPoint(LastPointStep::Request);
-    for (query, refusal) in [(list, Some(ErrorCode::Forbidden)), (last_point, None)] {
-        let caller = Some(Caller::from(&TOKEN).into());
-        let mut request = Request::new(v1::QueryRequest { caller, query: to_postcard(&query) });
-        request.extensions_mut().insert(rpc::Peer { role: rpc::Role::Filer, node: NodeId::from_random(1) });
-        assert_eq!(filer.query(request).await.err().map(|status| rpc::to_failure(&status).code), refusal);
+    let bootstrap = Bootstrap { tenant: "default".into(), token: TOKEN, renew: false };
+    let cases: [(AnyRequest, Method, &[Role]); 5] = [
+        (WHOAMI.into(), Method::Query, &[Role::Gateway]),
+        (changes(Since::Now).into(), Method::Changes, &[Role::Gateway]),
+        (Backups { actor: None, change: None }.into(), Method::Perform, &[Role::Gateway]),
+        (bootstrap.into(), Method::Perform, &[Role::Filer]),
+        (LastPointStep::Request.into(), Method::Query, &[Role::Gateway, Role::Filer]),
+    ];
+    for (request, own_method, senders) in cases {
+        for role in [Role::Master, Role::VolumeServer, Role::Filer, Role::Gateway, Role::Admin] {
+            for method in [Method::Query, Method::Changes, Method::Perform] {
+                let mut message = Request::new(v1::QueryRequest::new(Caller::from(&TOKEN), &request));
+                message.extensions_mut().insert(Peer { role, node: NodeId::from_random(1) });
+                let refusal =
+                    send(&filer, method, message).await.err().map(|status| rpc::to_failure(&status).code);
+                let is_allowed = method == own_method && senders.contains(&role);
+                assert_eq!(
+                    refusal,
+                    (!is_allowed).then_some(ErrorCode::Forbidden),
+                    "{request:?}, {role}, {method:?}"
+                );
+            }
+        }
     }
     filer.shutdown().await.unwrap();
 }

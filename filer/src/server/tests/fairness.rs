@@ -1,6 +1,7 @@
 //! Tests that a light tenant overtakes the backlog of one or two heavy ones. The backlog consists of real calls that
 //! are no longer polled, so one that was served first would keep its permit forever.
 
+use hay_metadata::requests::ChargingStatus;
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
 use hay_client::FilerClient;
@@ -82,11 +83,11 @@ impl Fixture {
     async fn list(&self, caller: Caller) -> usize {
         let (prefix, after) = (String::new(), String::new());
         let query = ListQuery { directory: "d/".into(), prefix, recursive: false, limit: 10_000, after };
-        self.client.list(caller, query).await.unwrap().entries.len()
+        self.client.call(caller, query).await.unwrap().entries.len()
     }
 
     async fn changes(&self, caller: Caller, wait: Duration) -> Result<(), ErrorCode> {
-        let query = ChangesQuery { since: Since::Now, prefix: String::new(), limit: 0, can_encrypt: true };
+        let query = ChangesQuery { since: Since::Now, prefix: String::new(), limit: 0 };
         self.filer.core.changes(caller, query, wait).await.map(drop).map_err(|failure| failure.code)
     }
 
@@ -176,8 +177,8 @@ async fn listings_and_feed_reads_overtake_a_backlog_of_queries() {
         let read_feed = async |caller| fixture.changes(caller, Duration::ZERO).await.unwrap();
         let administer = async || {
             fixture.client.whoami(HEAVY[0]).await.unwrap();
-            fixture.client.tenants(HEAVY[0], TenantSelector::Own).await.unwrap();
-            fixture.client.charging(HEAVY[0]).await.unwrap();
+            fixture.client.call(HEAVY[0], TenantSelector::Own).await.unwrap();
+            fixture.client.call(HEAVY[0], ChargingStatus {}).await.unwrap();
             fixture.set_quota().await;
             core.totals().await.unwrap();
         };

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::future::join_all;
 use hay_common::clock::Clock;
 use hay_common::ids::{EntryId, TenantId};
+use hay_metadata::feed::{ChangeCursor, FeedPage};
 use hay_namespace::command::{Action, Administer, Caller, Change, ClientCommand, Op, Reply};
-use hay_namespace::feed::query::{self, ChangesPage, ChangesQuery};
+use hay_namespace::feed::query::{ChangesPage, ChangesQuery};
 use hay_namespace::model::principal_suite;
 use hay_namespace::permissions::{Grantee, PermissionChange, SetPermission};
 use hay_namespace::principals::PrincipalChange;
@@ -14,32 +15,28 @@ use hay_namespace::schema::values::{Access, PrincipalKind, Role};
 use hay_namespace::shared_namespaces::{ChangeNamespace, NamespaceOp, NewNamespace};
 use hay_namespace::tenants::NewKey;
 use hay_permissions::Relation;
-use hay_proto::rpc::to_failure;
-use hay_proto::v1::changes_request::Since;
 use hay_real_postgres::Postgres as Server;
 
 use super::*;
 
-async fn poll(filer: &Filer, since: Option<Since>, wait_ms: u32) -> Result<v1::ChangesReply, ErrorCode> {
-    let request = v1::ChangesRequest { caller: caller(), since, limit: 10, wait_ms, ..Default::default() };
-    let answer = filer.changes(Request::new(request)).await;
-    answer.map(tonic::Response::into_inner).map_err(|status| to_failure(&status).code)
+async fn poll(filer: &Filer, since: Since, wait_ms: u64) -> Result<FeedPage, ErrorCode> {
+    call(filer, NextChanges { wait: Duration::from_millis(wait_ms), ..changes(since) }).await
 }
 
-fn paths(page: &v1::ChangesReply) -> Vec<&[u8]> {
-    page.changes.iter().map(|change| change.path.as_ref()).collect()
+fn paths(page: &FeedPage) -> Vec<&[u8]> {
+    page.changes.iter().map(|change| change.path.as_bytes()).collect()
 }
 
 async fn put_empty(filer: &Filer, sequence: u64, path: &str) {
-    let put = put(path, v1::put_file::Content::Empty(v1::Empty {}));
-    let outcomes = commit(filer, vec![command(sequence, v1::command::Op::PutFile(put))]).await;
+    let put = put(path, NewContent::Empty);
+    let outcomes = commit(filer, vec![command(sequence, Action::PutFile(put))]).await;
     assert_eq!(outcomes[0].failure, None);
 }
 
 /// Polls until there is a change.
-async fn next_page(filer: Arc<Filer>, mut next: Bytes) -> v1::ChangesReply {
+async fn next_page(filer: Arc<Filer>, mut next: ChangeCursor) -> FeedPage {
     loop {
-        let page = poll(&filer, Some(Since::Cursor(next)), 2_000).await.unwrap();
+        let page = poll(&filer, Since::Cursor(next), 2_000).await.unwrap();
         if !page.changes.is_empty() {
             return page;
         }
@@ -53,9 +50,9 @@ async fn long_poll_gets_next_change_and_cursor_survives_restart() {
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
     put_empty(&filer, 1, "before").await;
-    let now = poll(&filer, None, 0).await.unwrap();
+    let now = poll(&filer, Since::Now, 0).await.unwrap();
     assert!(now.changes.is_empty() && !now.more);
-    let waiting = tokio::spawn(next_page(filer.clone(), now.next.clone()));
+    let waiting = tokio::spawn(next_page(filer.clone(), now.next));
     put_empty(&filer, 2, "d/first").await;
     let page = waiting.await.unwrap();
     assert_eq!(paths(&page), [&b"d/"[..], b"d/first"]);
@@ -64,11 +61,11 @@ async fn long_poll_gets_next_change_and_cursor_survives_restart() {
     drop(filer);
 
     let filer = start(config(dir.path())).await;
-    let rest = poll(&filer, Some(Since::Cursor(page.next)), 0).await.unwrap();
+    let rest = poll(&filer, Since::Cursor(page.next), 0).await.unwrap();
     assert_eq!(paths(&rest), [&b"second"[..]]);
-    let from_middle = poll(&filer, Some(Since::Cursor(page.changes[0].cursor.clone())), 0).await.unwrap();
+    let from_middle = poll(&filer, Since::Cursor(page.changes[0].cursor), 0).await.unwrap();
     assert_eq!(paths(&from_middle), [&b"d/first"[..], b"second"]);
-    assert_eq!(paths(&poll(&filer, Some(Since::Oldest(v1::Empty {})), 0).await.unwrap()).len(), 4);
+    assert_eq!(paths(&poll(&filer, Since::Oldest, 0).await.unwrap()).len(), 4);
     filer.shutdown().await.unwrap();
 }
 
@@ -77,13 +74,13 @@ async fn changes_expire_after_the_retention_period() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(FilerConfig { changes_retention: Duration::ZERO, ..config(dir.path()) }).await;
     open_session(&filer).await;
-    let now = poll(&filer, None, 0).await.unwrap();
+    let now = poll(&filer, Since::Now, 0).await.unwrap();
     put_empty(&filer, 1, "a").await;
     // Advance the log time past the put.
     filer.core.propose(Op::Tick).await.unwrap();
     let mut job = jobs::feed_expiry::FeedExpiry::new(filer.core.clone());
     hay_jobs::Job::run(&mut job, &hay_jobs::Progress::new("test")).await.unwrap();
-    assert_eq!(poll(&filer, Some(Since::Cursor(now.next)), 0).await, Err(ErrorCode::ChangesGone));
+    assert_eq!(poll(&filer, Since::Cursor(now.next), 0).await, Err(ErrorCode::ChangesGone));
     filer.shutdown().await.unwrap();
 }
 
@@ -91,9 +88,9 @@ async fn changes_expire_after_the_retention_period() {
 type Watcher = (Caller, ChangesQuery);
 
 async fn watcher(filer: &Filer, caller: Caller) -> Watcher {
-    let now = ChangesQuery { since: query::Since::Now, prefix: String::new(), limit: 0, can_encrypt: true };
+    let now = ChangesQuery { since: Since::Now, prefix: String::new(), limit: 0 };
     let page = filer.core.changes(caller, now.clone(), Duration::ZERO).await.unwrap();
-    (caller, ChangesQuery { since: query::Since::Cursor(page.next), ..now })
+    (caller, ChangesQuery { since: Since::Cursor(page.next), ..now })
 }
 
 async fn poll_all(filer: &Filer, watchers: &[Watcher], wait: Duration) -> Vec<ChangesPage> {
@@ -123,7 +120,7 @@ async fn assert_waiters_need_no_read(filer: &Filer) {
     drop(all_permits);
     for (page, (_, request)) in pages.into_iter().zip(watchers) {
         assert!(page.changes.is_empty() && !page.more);
-        assert_eq!(query::Since::Cursor(page.next), request.since);
+        assert_eq!(Since::Cursor(page.next), request.since);
     }
 }
 
@@ -147,9 +144,8 @@ async fn waiters_see_changes_of_another_filer_on_postgres() {
     }
     assert_waiters_need_no_read(&filers[0]).await;
     filers[0].bootstrap("default", TOKEN).await.unwrap();
-    let now = poll(&filers[0], None, 0).await.unwrap();
-    let waiting: Vec<_> =
-        (0..4).map(|_| tokio::spawn(next_page(filers[0].clone(), now.next.clone()))).collect();
+    let now = poll(&filers[0], Since::Now, 0).await.unwrap();
+    let waiting: Vec<_> = (0..4).map(|_| tokio::spawn(next_page(filers[0].clone(), now.next))).collect();
     open_session(&filers[1]).await;
     put_empty(&filers[1], 1, "d/first").await;
     for page in join_all(waiting).await {

@@ -81,15 +81,12 @@ async fn command_applies_once_across_failover_and_followers_redirect() {
     );
     open_session(&filers[first]).await;
 
-    let put_command = || command(1, v1::command::Op::PutFile(put("d/file", with_copy(1, 100))));
+    let put_command = || command(1, Action::PutFile(put("d/file", with_copy(1, 100))));
     let follower = &filers[(first + 1) % 3];
     let request = || Request::new(v1::CommitBatchRequest { commands: vec![put_command()] });
     for refused in [
         follower.commit_batch(request()).await.unwrap_err(),
-        follower
-            .whoami(Request::new(v1::WhoamiRequest { caller: caller(), ..Default::default() }))
-            .await
-            .unwrap_err(),
+        call_as(follower, Caller::from(&TOKEN), WHOAMI).await.unwrap_err(),
         follower.filer_status(Request::new(v1::FilerStatusRequest::default())).await.unwrap_err(),
         v1::filer_server::Filer::check_contents(&**follower, Request::new(Default::default()))
             .await
@@ -130,10 +127,7 @@ async fn filers_join_a_single_filer_by_snapshot() {
     open_session(&single).await;
     for n in 1..=300 {
         let put = put(&format!("d/{n}"), with_copy(n, u128::from(n)));
-        assert_eq!(
-            code(&commit(&single, vec![command(n, v1::command::Op::PutFile(put))]).await[0].failure),
-            None
-        );
+        assert_eq!(code(&commit(&single, vec![command(n, Action::PutFile(put))]).await[0].failure), None);
     }
     single.shutdown().await.unwrap();
     drop(single);
@@ -178,10 +172,9 @@ async fn forced_recovery_keeps_the_survivors_data() {
     assert!(filers[survivor].bootstrap_once("default", TOKEN, false).await.unwrap());
     open_session(&filers[survivor]).await;
     let file = put("d/file", with_copy(1, 100));
-    let answer = commit(&filers[survivor], vec![command(1, v1::command::Op::PutFile(file))]).await.remove(0);
+    let answer = commit(&filers[survivor], vec![command(1, Action::PutFile(file))]).await.remove(0);
     assert!(answer.created, "{answer:?}");
-    let changes_request = || v1::ChangesRequest { caller: caller(), limit: 10, ..Default::default() };
-    let next = filers[survivor].changes(Request::new(changes_request())).await.unwrap().into_inner().next;
+    let next = call(&filers[survivor], changes(Since::Now)).await.unwrap().next;
     for (address, filer) in ADDRESSES.iter().zip(filers) {
         memory_network.detach(address);
         filer.shutdown().await.unwrap();
@@ -209,15 +202,11 @@ async fn forced_recovery_keeps_the_survivors_data() {
         "{retained:?}"
     );
     // Other members may have served change numbers that this one will reuse.
-    let since = Some(v1::changes_request::Since::Cursor(next));
-    let refused =
-        single.changes(Request::new(v1::ChangesRequest { since, ..changes_request() })).await.unwrap_err();
-    assert_eq!(to_failure(&refused).code, ErrorCode::ChangesGone);
-    let next = single.changes(Request::new(changes_request())).await.unwrap().into_inner().next;
-    let new = put("new", v1::put_file::Content::Empty(v1::Empty {}));
-    assert!(commit(&single, vec![command(2, v1::command::Op::PutFile(new))]).await[0].created);
-    let since = Some(v1::changes_request::Since::Cursor(next));
-    let page = single.changes(Request::new(v1::ChangesRequest { since, ..changes_request() })).await.unwrap();
-    assert_eq!(page.into_inner().changes.len(), 1);
+    assert_eq!(call(&single, changes(Since::Cursor(next))).await, Err(ErrorCode::ChangesGone));
+    let next = call(&single, changes(Since::Now)).await.unwrap().next;
+    let new = put("new", NewContent::Empty);
+    assert!(commit(&single, vec![command(2, Action::PutFile(new))]).await[0].created);
+    let page = call(&single, changes(Since::Cursor(next))).await.unwrap();
+    assert_eq!(page.changes.len(), 1);
     single.shutdown().await.unwrap();
 }

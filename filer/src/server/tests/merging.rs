@@ -172,13 +172,10 @@ impl Fixture {
             state: CopyState::Live,
         };
         let chunk = Chunk { hash, size: content().len() as u32 };
-        let put_content = v1::put_file::Content::Chunk(v1::ChunkRef {
-            chunk: Some(chunk.into()),
-            new_copy: Some(copy.into()),
-        });
+        let put_content = NewContent::Chunk(ChunkRef { chunk, new_copy: Some(copy) });
         self.filer.bootstrap(&format!("t{tenant}"), token(tenant)).await.unwrap();
         let caller = caller(tenant);
-        let op = v1::command::Op::PutFile(put("f", put_content));
+        let op = Action::PutFile(put("f", put_content));
         let outcomes =
             commit(&self.filer, vec![v1::Command { caller, ..command(1 + tenant as u64, op) }]).await;
         assert_eq!(outcomes[0].failure, None);

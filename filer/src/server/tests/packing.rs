@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use hay_client::writer::{BatchItem, Stored};
 use hay_common::ids::{Cookie, CopyId, Epoch, VolumeId};
 use hay_common::staged::StagedData;
+use hay_metadata::files::PutStaged;
 use hay_namespace::command::{Action, Administer, Change, ClientCommand};
 use hay_namespace::schema::values::Quota;
 use hay_real_postgres::Postgres as Server;
@@ -88,18 +89,14 @@ fn bytes(n: u64) -> Bytes {
 }
 
 /// Returns a put of content `n` with staged bytes.
-fn staged(path: &str, n: u64, data: StagedData) -> v1::command::Op {
-    let copy = v1::StagedCopy {
-        copy: CopyId::from_random(100 + u128::from(n)).to_wire(),
-        codec: 0,
-        data: Some(data.into()),
-        encryption_params: None,
-    };
-    v1::command::Op::PutFile(v1::PutFile { staged: Some(copy), ..put(path, without_copy(n)) })
+fn staged(path: &str, n: u64, data: StagedData) -> Action {
+    let copy = CopyId::from_random(100 + u128::from(n));
+    let codec = hay_common::model::Codec::PLAIN;
+    Action::PutStaged(PutStaged { file: put(path, without_copy(n)), copy, codec, data, staged_bytes_max: 0 })
 }
 
 /// Commits `op` and returns its error code, if any, and the current staging limit.
-async fn stage(filer: &Filer, sequence: u64, op: v1::command::Op) -> (Option<String>, u32) {
+async fn stage(filer: &Filer, sequence: u64, op: Action) -> (Option<String>, u32) {
     let request = v1::CommitBatchRequest { commands: vec![command(sequence, op)] };
     let reply = filer.commit_batch(Request::new(request)).await.unwrap().into_inner();
     (code(&reply.outcomes[0].failure).map(str::to_owned), reply.stage_bytes_max)
@@ -239,9 +236,9 @@ async fn rejected_put_writes_no_bytes_to_the_log() {
 
     let large = |path: &str, n| staged(path, n, StagedData::new(vec![7; 5_000].into()));
     let only_new = |path: &str, n| {
-        let v1::command::Op::PutFile(put) = large(path, n) else { panic!("expected a put") };
-        let condition = Some(v1::Condition { if_none_match_any: true, ..Default::default() });
-        v1::command::Op::PutFile(v1::PutFile { condition, ..put })
+        let Action::PutStaged(mut put) = large(path, n) else { panic!("expected a put") };
+        put.file.condition.if_none_match_any = true;
+        Action::PutStaged(put)
     };
     let unknown_caller = v1::Caller { token_hash: Bytes::from_static(&[1; 32]), ..caller().unwrap() };
     let before = filer.group_status().counters.log_bytes;

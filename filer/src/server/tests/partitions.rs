@@ -55,7 +55,7 @@ async fn filers_divide_the_jobs_and_take_over_from_each_other() {
     for tenant in 1..=24 {
         leader.bootstrap(&format!("t{tenant}"), TokenHash([tenant; 32])).await.unwrap();
         let caller = Some(v1::Caller { token_hash: vec![tenant; 32].into(), ..Default::default() });
-        let op = v1::command::Op::PutFile(put("f", v1::put_file::Content::Empty(v1::Empty {})));
+        let op = Action::PutFile(put("f", NewContent::Empty));
         let outcomes = commit(&leader, vec![v1::Command { caller, ..command(tenant.into(), op) }]).await;
         assert_eq!(outcomes[0].failure, None);
     }

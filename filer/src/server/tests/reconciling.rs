@@ -118,7 +118,7 @@ async fn populate(filer: &Filer) -> Arc<Server> {
     open_session(filer).await;
     for n in 1..=2u64 {
         let file = put(&format!("f{n}"), with_copy(n, 100 + u128::from(n)));
-        commit(filer, vec![command(n, v1::command::Op::PutFile(file))]).await;
+        commit(filer, vec![command(n, Action::PutFile(file))]).await;
     }
     let now = SystemClock::shared().wall_ms();
     let old = Some(now - ORPHAN_AGE.as_millis() as u64 - 60_000);
@@ -264,8 +264,8 @@ async fn check_reports_lost_content() {
     server.is_alive.store(false, Ordering::Relaxed);
     let all = check_contents_with(ErrorCode::NotFound).await;
     assert!(all.len() == 2 && all.contains(&(hash, false)), "a dead server is not asked: {all:?}");
-    let remove = v1::Delete { path: Bytes::from_static(b"f2"), ..Default::default() };
-    commit(&filer, vec![command(3, v1::command::Op::Delete(remove))]).await;
+    let remove = model::delete("f2", false);
+    commit(&filer, vec![command(3, remove)]).await;
     assert_eq!(
         check_contents_with(ErrorCode::NotFound).await.len(),
         1,
@@ -285,8 +285,7 @@ async fn restored_database_keeps_orphans_and_invalidates_cursors() {
     let filer = start_on_postgres(config.clone(), &database).await;
     filer.bootstrap("default", TOKEN).await.unwrap();
     let server = populate(&filer).await;
-    let now = v1::ChangesRequest { caller: caller(), ..Default::default() };
-    let cursor = filer.changes(Request::new(now.clone())).await.unwrap().into_inner().next;
+    let cursor = call(&filer, changes(Since::Now)).await.unwrap().next;
     assert!(matches!(mark().await, Err(OpenError::InUse(_))));
     filer.shutdown().await.unwrap();
     drop(filer);
@@ -294,9 +293,7 @@ async fn restored_database_keeps_orphans_and_invalidates_cursors() {
     let backup = mark().await.unwrap().backup;
     let filer = start_on_postgres(config.clone(), &database).await;
     connect_volume_clients(&filer, &server);
-    let since = Some(v1::changes_request::Since::Cursor(cursor));
-    let refused = filer.changes(Request::new(v1::ChangesRequest { since, ..now })).await.unwrap_err();
-    assert_eq!(rpc::to_failure(&refused).code, ErrorCode::ChangesGone);
+    assert_eq!(call(&filer, changes(Since::Cursor(cursor))).await, Err(ErrorCode::ChangesGone));
     let remove = v1::CheckVolumeRequest { volume: 3, remove: true, ..Default::default() };
     let refused = v1::filer_server::Filer::check_volume(&*filer, Request::new(remove)).await.unwrap_err();
     assert!(refused.message().contains(&format!("--release {backup}")), "{refused}");

@@ -55,15 +55,16 @@ async fn job_completes_snapshots_and_expires_only_a_live_trash() {
     // The command that completes this snapshot would also expire the item.
     past.commit(CALLER, step(snapshot("v1", ""), None, 0)).await.unwrap();
     eventually("the snapshot is complete", async || {
-        past.saved(CALLER, query(SavedList::Snapshots))
+        past.call(CALLER, query(SavedList::Snapshots))
             .await
             .unwrap()
+            .0
             .items
             .pop()
             .filter(|item| item.is_complete)
     })
     .await;
-    assert_eq!(past.saved(CALLER, query(SavedList::Trash)).await.unwrap().items.len(), 1);
+    assert_eq!(past.call(CALLER, query(SavedList::Trash)).await.unwrap().0.items.len(), 1);
     filer.shutdown().await.unwrap();
     drop((past, filer));
 

@@ -1,7 +1,6 @@
 //! Tests of resumable upload queries on a complete filer.
 
 use hay_common::ids::{ContentHash, UploadId};
-use hay_metadata::uploads::UploadQuery;
 use hay_namespace::command::{Action, Caller, NewContent};
 use hay_namespace::schema::uploads::UploadMode;
 use hay_namespace::uploads::query::UploadState;
@@ -11,7 +10,6 @@ use hay_real_postgres::Postgres as Server;
 use super::conversion::start_on_postgres;
 use super::feed::act;
 use super::*;
-use crate::server::requests::uploads::UploadReply;
 
 /// The completing commit may lose its connection while waiting for the standby. The file is then visible but
 /// not yet replicated.
@@ -55,14 +53,13 @@ async fn completed_upload_is_reported_only_once_durable() {
         }
     };
     let core = filer.core.clone();
-    let status_query =
-        tokio::spawn(async move { core.uploads(Caller::from(&TOKEN), UploadQuery::One(upload)).await });
+    let status_query = tokio::spawn(async move { core.find_upload(Caller::from(&TOKEN), upload).await });
     while !status_query.is_finished() && waiting() < 2 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert!(!status_query.is_finished(), "the reply must wait until the standby has the file");
     set_standbys("");
     wait_durable.await.unwrap().unwrap();
-    assert!(matches!(status_query.await.unwrap(), Ok(UploadReply::One(UploadState::Done(_)))));
+    assert!(matches!(status_query.await.unwrap(), Ok(UploadState::Done(_))));
     filer.shutdown().await.unwrap();
 }

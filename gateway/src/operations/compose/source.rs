@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use hay_client::filer::{NewContent, SourceFile, Upload};
+use hay_client::filer::{ManifestQuery, NewContent, SourceFile, Upload};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{CHUNK_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
 use hay_common::model::{EntryInfo, LocatedChunk, Md5};
@@ -281,7 +281,8 @@ impl<'a> ChunkIterator<'a> {
         let caller = token(&self.source_range.source.caller);
         let page = |index: u64| {
             let first = next.saturating_add(PAGE_CHUNKS.saturating_mul(index as u32));
-            self.app.deps.filer.read_manifest(caller, manifest, first, PAGE_CHUNKS)
+            let query = ManifestQuery { manifest, first_number: first, count: PAGE_CHUNKS };
+            self.app.deps.filer.call(caller, query)
         };
         let start_position = self.position;
         for page in try_join_all((0..pages).map(page)).await.map_err(as_source_changed)? {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_client::filer::{AddChunks, ChunkRef, ChunkSource, Session, Upload};
+use hay_client::filer::{AddChunks, ChunkRef, ChunkSource, ManifestQuery, Session, Upload};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::hashing::Sha256;
 use hay_common::ids::{ManifestId, UploadId};
@@ -204,7 +204,8 @@ pub(crate) async fn last_chunk(
     buffer.reserve(bytes).await.map_err(buffer_failure)?;
     let count = u32::try_from(REFS_PER_ROW_MAX).unwrap_or(u32::MAX);
     let first = u32::try_from(full_chunks).unwrap_or(u32::MAX);
-    let fragments = app.deps.filer.read_manifest(token(caller), manifest_of(upload), first, count).await?;
+    let query = ManifestQuery { manifest: manifest_of(upload), first_number: first, count };
+    let fragments = app.deps.filer.call(token(caller), query).await?;
     let source = source_of(upload);
     for located in fragments {
         let mut reader = reader(app, caller, &source, located);

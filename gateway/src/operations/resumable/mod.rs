@@ -11,6 +11,7 @@ pub(crate) mod piece;
 pub(crate) mod ranges;
 pub(crate) mod rechunk;
 
+use hay_client::filer::requests::FindUpload;
 use hay_client::filer::{BeginUpload, PutFile, Upload, UploadStatus};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ManifestId, PrincipalId, TenantId, UploadId};
@@ -122,7 +123,7 @@ impl UploadHandle {
     /// # Errors
     /// Returns `not_found`, also for another principal's upload.
     pub(crate) async fn find(&self, app: &App) -> Result<UploadStatus, Failure> {
-        app.deps.filer.upload(token(&self.caller), self.id).await
+        app.deps.filer.call(token(&self.caller), FindUpload { id: self.id }).await
     }
 
     /// Fetches an upload that is still in progress.

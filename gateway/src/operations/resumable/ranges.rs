@@ -3,6 +3,7 @@
 //! A piece is the numbered body that a client sends. The HTTP API and error messages call it a chunk, but it
 //! may be stored as several storage chunks.
 
+use hay_client::filer::requests::UploadChunks;
 use hay_client::filer::{Run, Upload};
 use hay_common::error::{ErrorCode, Failure};
 
@@ -41,7 +42,8 @@ pub(crate) async fn received(
     let piece_bytes = upload.piece_bytes.map_or(u64::MAX, u64::from);
     let mut ranges = Vec::new();
     loop {
-        let page = app.deps.filer.upload_chunks(token(&handle.caller), handle.id, from, false).await?;
+        let query = UploadChunks { upload: handle.id, from, with_chunks: false };
+        let page = app.deps.filer.call(token(&handle.caller), query).await?;
         for run in &page.runs {
             let old_count = ranges.len();
             push(&mut ranges, pieces(run, piece_bytes));

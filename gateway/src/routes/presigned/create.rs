@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api::{self as api, PresignMethod};
+use hay_client::filer::requests::LinkAllowanceAt;
 use hay_client::filer::{Action, Intent, PresignedEvent};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
@@ -39,7 +40,7 @@ pub(super) async fn create(
     let lifetime_s = params.expires_in.unwrap_or(PRESIGNED_TTL_DEFAULT.as_secs());
     let expires_ms = expiry(lifetime_s, PRESIGNED_TTL_MAX, app.deps.clock.wall_ms(), end_ms)?;
     let (mut grant, caller) = prepare(app, caller, own_tenant, &params, expires_ms).await?;
-    let allowed = app.deps.filer.link_allowance(token(&caller), &grant.path).await?;
+    let allowed = app.deps.filer.call(token(&caller), LinkAllowanceAt { path: grant.path.clone() }).await?;
     shorten(&mut grant, allowed.presigned_s_max, app.deps.clock.wall_ms());
     let caller = commit(app, caller, &mut grant, Action::Presigned).await?;
     if grant.path.is_empty() || grant.path.ends_with('/') {

@@ -11,7 +11,8 @@ mod upload;
 mod upload_path;
 
 use hay_api as api;
-use hay_client::filer::{Action, MetadataQuery};
+use hay_client::filer::Action;
+use hay_client::filer::requests::CheckSignIn;
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
@@ -131,7 +132,7 @@ async fn serve(
     let link =
         password::find_link(app, &caller, &grant).await.map_err(|failure| redact(failure, grant.purpose))?;
     if let Some(idle_ms_max) = app.credentials.link_idle_ms_max() {
-        let checked = app.deps.filer.query(token(&caller), &MetadataQuery::CheckSignIn { idle_ms_max }).await;
+        let checked = app.deps.filer.call(token(&caller), CheckSignIn { idle_ms_max }).await;
         checked.map_err(|failure| redact(failure, grant.purpose))?;
     }
     let visit = match link.unlock(app, &caller, &grant, &request.head.headers).await {

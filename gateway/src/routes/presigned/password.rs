@@ -1,5 +1,6 @@
 //! Admits the visitors of a public link that may have a password (docs/design/sharing.md).
 
+use hay_client::filer::requests::CheckPublicLink;
 use hay_client::filer::{LinkTerms, SecretHash};
 use hay_common::error::{ErrorCode, Failure};
 use hay_fair::Owner;
@@ -32,7 +33,8 @@ pub(super) async fn find_link(app: &App, caller: &Authenticated, grant: &Grant) 
     if !grant.is_public_link() {
         return Ok(Link(LinkTerms::until(grant.expires_ms)));
     }
-    let terms = app.deps.filer.link_terms(token(caller), grant.id(), grant.expires_ms).await?;
+    let query = CheckPublicLink { id: grant.id(), expires_ms: grant.expires_ms };
+    let terms = app.deps.filer.call(token(caller), query).await?;
     if terms.password.is_some() != grant.has_password() {
         return Err(Failure::new(ErrorCode::Unauthenticated, "the stored link does not match its URL"));
     }

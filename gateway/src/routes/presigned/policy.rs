@@ -1,6 +1,7 @@
 //! Routes for the link policy of a tenant or a shared namespace.
 
 use hay_api as api;
+use hay_client::filer::requests::LinkAllowanceAt;
 use hay_client::filer::{Change, LinkCreators};
 use hay_common::error::ErrorCode;
 use http::StatusCode;
@@ -63,7 +64,7 @@ async fn set(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpE
 }
 
 async fn describe(app: &App, caller: &Authenticated, path: &str) -> Result<Reply, HttpError> {
-    let allowed = app.deps.filer.link_allowance(token(caller), path).await?;
+    let allowed = app.deps.filer.call(token(caller), LinkAllowanceAt { path: path.to_owned() }).await?;
     let max_lifetime = allowed.policy.lifetime_s_max.unwrap_or(PUBLIC_LINK_TTL_MAX.as_secs());
     let body = api::LinkPolicy::new(creators_json(allowed.policy.creators), max_lifetime, allowed.may_create);
     Ok(reply::json(StatusCode::OK, &body))

@@ -1,6 +1,7 @@
 //! Creates, lists and revokes public links. They are served like any presigned URL.
 
 use hay_api as api;
+use hay_client::filer::requests::{LinkAllowanceAt, ListPublicLinks};
 use hay_client::filer::review::ReviewChange;
 use hay_client::filer::{
     Action, Idempotency, LinkBinding, LinkTerms, PresignedMethod, PublicLinkInfo, PublicLinkQuery,
@@ -91,7 +92,8 @@ async fn create(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Ht
     upload_path::complete(app, caller, &mut grant).await?;
     grant.kind = if password.is_some() { UrlKind::ProtectedLink } else { UrlKind::PublicLink };
     if expires_in.is_none() {
-        let allowed = app.deps.filer.link_allowance(token(&caller), &grant.path).await?;
+        let allowed =
+            app.deps.filer.call(token(&caller), LinkAllowanceAt { path: grant.path.clone() }).await?;
         shorten(&mut grant, allowed.policy.lifetime_s_max, app.deps.clock.wall_ms());
     }
     // The fingerprint is a fast hash that is stored, so it must not depend on the password.
@@ -213,8 +215,11 @@ async fn find(
     after: Option<u128>,
 ) -> Result<(Vec<(PublicLinkInfo, (LinkTerms, LinkBinding))>, Option<u128>), Failure> {
     let query = PublicLinkQuery { selector, after };
-    let (page, terms) =
-        app.deps.filer.public_links(token(caller), query, app.credentials.link_idle_ms_max()).await?;
+    let (page, terms) = app
+        .deps
+        .filer
+        .call(token(caller), ListPublicLinks { query, idle_ms_max: app.credentials.link_idle_ms_max() })
+        .await?;
     Ok((page.links.into_iter().zip(terms).collect(), page.next))
 }
 

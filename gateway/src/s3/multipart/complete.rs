@@ -127,12 +127,9 @@ impl Completion {
     async fn rechunk(&self, open: &OpenUpload, digests: &Digests) -> Result<Option<Written>, Failure> {
         let read = MultipartRead::Plan { upload: self.upload.clone(), condition: self.condition.clone() };
         let CompletionPlan { chunking, required_encryption, is_versioned } =
-            match query(&self.request, read).await {
-                Ok(MultipartReply::Plan(plan)) => plan,
-                Ok(_) => return Err(UnexpectedReply.into()),
-                // An older filer has no code for an unknown query.
-                Err(failure) if failure.message.contains("is from a newer release") => return Ok(None),
-                Err(failure) => return Err(failure),
+            match query(&self.request, read).await? {
+                MultipartReply::Plan(plan) => plan,
+                _ => return Err(UnexpectedReply.into()),
             };
         self.may_have_version.store(is_versioned, Ordering::Relaxed);
         let finder = match chunking {

@@ -1,6 +1,6 @@
 //! The filer calls that a read makes after its first lookup.
 
-use hay_client::filer::ChunkRange;
+use hay_client::filer::{ChunkRange, ManifestQuery};
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, CopyId, ManifestId};
 use hay_common::model::LocatedChunk;
@@ -61,7 +61,8 @@ impl Downloader for Authenticated {
         first_number: u32,
         count: u32,
     ) -> Result<Vec<LocatedChunk>, Failure> {
-        reads.deps.filer.read_manifest(token(self), manifest, first_number, count).await
+        let query = ManifestQuery { manifest, first_number, count };
+        reads.deps.filer.call(token(self), query).await
     }
 
     async fn locate(

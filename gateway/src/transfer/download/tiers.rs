@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use hay_client::ReplicaAddresses;
+use hay_client::filer::ManifestQuery;
 use hay_client::volume::NeedleRange;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ManifestId, VolumeId};
@@ -52,11 +53,8 @@ impl FileTiers {
             }
             let truncated = || Failure::new(ErrorCode::Corrupt, "the file's chunks do not cover its size");
             let manifest = manifest.ok_or_else(truncated)?;
-            let read = reads
-                .deps
-                .filer
-                .read_manifest(token(caller), manifest, next_number, REFS_PER_ROW_MAX as u32)
-                .await;
+            let query = ManifestQuery { manifest, first_number: next_number, count: REFS_PER_ROW_MAX as u32 };
+            let read = reads.deps.filer.call(token(caller), query).await;
             page = read.map_err(|failure| match failure.code {
                 ErrorCode::NotFound => Failure::new(
                     ErrorCode::Unavailable,

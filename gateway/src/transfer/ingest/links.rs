@@ -1,5 +1,6 @@
 //! Writes through links.
 
+use hay_client::filer::requests::FollowLink;
 use hay_common::error::{ErrorCode, Failure};
 
 use super::path::WritePath;
@@ -20,7 +21,7 @@ pub(crate) async fn follow_link(
     if error.code != ErrorCode::IsLink || !caller.writes_through_links() {
         return Err(error);
     }
-    match writes.deps.filer.follow_link(token(caller), path).await {
+    match writes.deps.filer.call(token(caller), FollowLink { path: path.to_owned() }).await {
         Ok((tree, path)) => Ok((path, caller.in_tree(tree))),
         Err(lookup_error) if lookup_error.code == ErrorCode::NotFound => Err(error),
         Err(failure) => Err(failure),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_client::Writer;
-use hay_client::filer::MetadataQuery;
+use hay_client::filer::requests::CheckPublicLink;
 use hay_common::encryption::{Encryption, RequiredEncryption};
 use hay_common::error::Failure;
 use hay_common::limits::CHUNK_BYTES_MAX;
@@ -82,8 +82,7 @@ impl WritePath {
         let Some((id, expires_ms)) = caller.public_link().zip(caller.expires_ms()) else { return Ok(()) };
         // Boxed, so that it does not enlarge the future of every write.
         Box::pin(async move {
-            let query = MetadataQuery::CheckPublicLink { id, expires_ms };
-            self.deps.filer.query(token(caller), &query).await.map(drop)
+            self.deps.filer.call(token(caller), CheckPublicLink { id, expires_ms }).await.map(drop)
         })
         .await
     }

@@ -139,7 +139,7 @@ pub(crate) async fn avoid_abandoned(writes: &WritePath, copies: &[Copy]) {
     if volumes.is_empty() {
         return;
     }
-    // An older filer does not know the question, and refuses no volume.
+    // Without an answer, no volume is avoided.
     for volume in Box::pin(writes.deps.filer.fenced_among(volumes)).await.unwrap_or_default() {
         writes.writer.avoid(volume);
     }

@@ -6,7 +6,7 @@ use hay_common::encryption::Encryption;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::identity::Identity;
 use hay_common::ids::ContentHash;
-use hay_common::model::{Chunk, Codec};
+use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
 use hay_common::staged::StagedData;
 use hay_metadata::action::{Action, Command, Outcome};
 use hay_metadata::caller::{Caller, Idempotency, TokenHash};
@@ -41,10 +41,12 @@ fn command(action: Action) -> Command {
 }
 
 fn decode_postcard(bytes: &[u8]) -> Result<Action, ErrorCode> {
-    Action::try_from(v1::command::Op::Action(bytes.to_vec().into())).map_err(|failure| failure.code)
+    let valid = v1::Command::from(command(Action::AbandonManifest { manifest: id(1) }));
+    let message = v1::Command { action: bytes.to_vec().into(), ..valid };
+    Command::try_from(message).map(|command| command.action).map_err(|failure| failure.code)
 }
 
-/// Checks a released action in its own message, which older filers require, and in the postcard encoding.
+/// Also checks that a truncated or extended action is refused.
 #[track_caller]
 fn assert_round_trip(action: Action) {
     let bytes = to_postcard(&action);
@@ -56,7 +58,6 @@ fn assert_round_trip(action: Action) {
 
     let command = command(action);
     let message = v1::Command::from(command.clone());
-    assert!(!matches!(message.op, Some(v1::command::Op::Action(_))));
     assert_eq!(Command::try_from(message), Ok(command));
 }
 
@@ -323,13 +324,15 @@ fn outcomes_round_trip() {
 fn malformed_commands_are_rejected() {
     let valid = v1::Command::from(command(Action::PutFile(put(NewContent::Empty))));
     let code = |command: v1::Command| Command::try_from(command).unwrap_err().code;
-    let with_put = |put| v1::Command { op: Some(v1::command::Op::PutFile(put)), ..valid.clone() };
-    let put = v1::PutFile::from(put(NewContent::Empty));
-    assert_eq!(code(with_put(v1::PutFile { content: None, ..put.clone() })), ErrorCode::InvalidArgument);
-    assert_eq!(code(with_put(v1::PutFile { path: vec![0xff].into(), ..put })), ErrorCode::InvalidPath);
+    assert_eq!(code(v1::Command { caller: None, ..valid.clone() }), ErrorCode::InvalidArgument);
+    assert_eq!(
+        code(v1::Command { session: vec![1; 15].into(), ..valid.clone() }),
+        ErrorCode::InvalidArgument
+    );
+    assert_eq!(code(v1::Command { md5: vec![1; 15].into(), ..valid.clone() }), ErrorCode::InvalidArgument);
     let other_group = valid.caller.clone().map(|caller| v1::Caller { group: 1, ..caller });
     assert_eq!(code(v1::Command { caller: other_group, ..valid.clone() }), ErrorCode::InvalidArgument);
-    assert_eq!(code(v1::Command { op: None, ..valid }), ErrorCode::InvalidArgument);
+    assert_eq!(code(v1::Command { action: Default::default(), ..valid }), ErrorCode::InvalidArgument);
 }
 
 #[test]
@@ -358,7 +361,7 @@ fn postcard_commands_are_validated() {
             ttl_ms: 1,
         }))
     };
-    // The released message cannot express pieces of no bytes, so they do not reach the state machine.
+    // Pieces of no bytes do not reach the state machine.
     let empty_pieces = to_postcard(&begin(UploadMode::Pieces { bytes: 0 }));
     assert_eq!(decode_postcard(&empty_pieces), Ok(begin(UploadMode::Sequential)));
 }
@@ -373,4 +376,18 @@ fn postcard_command_of_newer_release_is_retryable() {
     let change = PermissionChange::Grant { relation: Relation(99), expires_ms: None };
     let set = SetPermission { path: "a".into(), to: Grantee::Everybody, change, idempotency: None };
     assert_eq!(decode_postcard(&to_postcard(&Action::SetPermission(set))), Err(ErrorCode::Overloaded));
+}
+
+#[test]
+fn reference_to_a_staged_copy_without_its_bytes_is_dropped() {
+    let location = Location::Staged { group: 0, number: 1 };
+    let copy = Copy { id: id(1), location, codec: Codec::PLAIN, stored_bytes: 3, state: CopyState::Live };
+    let actions = |chunk| {
+        let add = AddReferences { manifest: id(1), first_number: 0, first_offset: 0, chunks: vec![chunk] };
+        let discard = Discard { manifest: None, stored_bytes: 0, chunks: vec![chunk] };
+        [Action::PutFile(put(NewContent::Chunk(chunk))), Action::AddReferences(add), Action::Discard(discard)]
+    };
+    let received =
+        actions(ChunkRef { new_copy: Some(copy), ..CHUNK }).map(|sent| decode_postcard(&to_postcard(&sent)));
+    assert_eq!(received, actions(CHUNK).map(Ok));
 }

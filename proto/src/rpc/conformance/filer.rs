@@ -13,15 +13,11 @@ use super::control::Control;
 use super::fixture::{BINDINGS, Binding, Caller, Cluster, fixture};
 use super::shared::{CALLS_MAX, ServiceUnderTest, check, request};
 use crate::rpc::{DynFiler, MESSAGE_BYTES_MAX, Role, Rpc, permissions, to_failure};
-use crate::v1::command::Op;
 use crate::v1::filer_server::Filer;
 use crate::v1::{
-    BeginReply, BeginRequest, BootstrapReply, BootstrapRequest, ChangeMembersReply, ChangeMembersRequest,
-    Command, CommitBatchReply, CommitBatchRequest, Delete, Entry, FilerStatusReply, FilerStatusRequest,
-    FindOwnReply, FindOwnRequest, ListKeysReply, ListKeysRequest, ListReply, ListRequest, ListTenantsReply,
-    ListTenantsRequest, OpenSessionsReply, OpenSessionsRequest, Outcome, PermissionsReply,
-    PermissionsRequest, PutFile, ReadManifestReply, ReadManifestRequest, ResolveBatchReply,
-    ResolveBatchRequest, ResolveItem, Resolved, WhoamiReply, WhoamiRequest,
+    BeginReply, BeginRequest, ChangeMembersReply, ChangeMembersRequest, Command, CommitBatchReply,
+    CommitBatchRequest, Entry, FilerStatusReply, FilerStatusRequest, OpenSessionsReply, OpenSessionsRequest,
+    Outcome, QueryReply, QueryRequest, ResolveBatchReply, ResolveBatchRequest, ResolveItem, Resolved,
 };
 
 /// A fake filer that keeps its paths in memory.
@@ -32,20 +28,18 @@ pub struct FakeService {
 }
 
 impl FakeService {
+    /// The fake's action is a path, which it deletes if the command has no sequence number, and otherwise creates.
     fn apply(&self, command: Command) -> Outcome {
         let mut paths = self.paths.lock();
-        match command.op {
-            Some(Op::PutFile(put)) => {
-                let entry = Entry { path: put.path.clone(), ..Entry::default() };
-                let created = paths.insert(put.path, entry.clone()).is_none();
-                Outcome { entry: Some(entry), created, ..Outcome::default() }
-            }
-            Some(Op::Delete(delete)) => match paths.remove(&delete.path) {
+        if command.sequence == 0 {
+            return match paths.remove(&command.action) {
                 Some(_) => Outcome { removed: 1, ..Outcome::default() },
                 None => failed(Failure::new(ErrorCode::NotFound, "not found")),
-            },
-            _ => failed(Failure::new(ErrorCode::InvalidArgument, "no such command")),
+            };
         }
+        let entry = Entry { path: command.action.clone(), ..Entry::default() };
+        let created = paths.insert(command.action, entry.clone()).is_none();
+        Outcome { entry: Some(entry), created, ..Outcome::default() }
     }
 }
 
@@ -55,11 +49,6 @@ fn failed(failure: Failure) -> Outcome {
 
 #[tonic::async_trait]
 impl Filer for FakeService {
-    async fn whoami(&self, request: Request<WhoamiRequest>) -> Result<Response<WhoamiReply>, Status> {
-        self.control.enter(&request).await?;
-        Ok(Response::new(WhoamiReply { tenant_name: "default".into(), ..WhoamiReply::default() }))
-    }
-
     async fn begin(&self, request: Request<BeginRequest>) -> Result<Response<BeginReply>, Status> {
         self.control.enter(&request).await?;
         Ok(Response::new(BeginReply::default()))
@@ -90,33 +79,6 @@ impl Filer for FakeService {
         Ok(Response::new(ResolveBatchReply { items: items.collect() }))
     }
 
-    async fn read_manifest(
-        &self,
-        request: Request<ReadManifestRequest>,
-    ) -> Result<Response<ReadManifestReply>, Status> {
-        self.control.enter(&request).await?;
-        Ok(Response::new(ReadManifestReply::default()))
-    }
-
-    async fn find_own(&self, request: Request<FindOwnRequest>) -> Result<Response<FindOwnReply>, Status> {
-        self.control.enter(&request).await?;
-        let owned = vec![false; request.get_ref().hashes.len()];
-        Ok(Response::new(FindOwnReply { owned, ..Default::default() }))
-    }
-
-    async fn list(&self, request: Request<ListRequest>) -> Result<Response<ListReply>, Status> {
-        self.control.enter(&request).await?;
-        Ok(Response::new(ListReply { entries: self.paths.lock().values().cloned().collect(), more: false }))
-    }
-
-    async fn changes(
-        &self,
-        request: Request<crate::v1::ChangesRequest>,
-    ) -> Result<Response<crate::v1::ChangesReply>, Status> {
-        self.control.enter(&request).await?;
-        Ok(Response::new(crate::v1::ChangesReply::default()))
-    }
-
     async fn open_sessions(
         &self,
         request: Request<OpenSessionsRequest>,
@@ -139,20 +101,6 @@ impl Filer for FakeService {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
-    async fn backups(
-        &self,
-        _: Request<crate::v1::BackupsRequest>,
-    ) -> Result<Response<crate::v1::BackupsReply>, Status> {
-        Err(Status::unimplemented("not implemented by this fake"))
-    }
-
-    async fn read_backup(
-        &self,
-        _: Request<crate::v1::ReadBackupRequest>,
-    ) -> Result<Response<crate::v1::ReadBackupReply>, Status> {
-        Err(Status::unimplemented("not implemented by this fake"))
-    }
-
     async fn filer_status(
         &self,
         request: Request<FilerStatusRequest>,
@@ -162,60 +110,19 @@ impl Filer for FakeService {
         Ok(Response::new(FilerStatusReply { cluster, ready: true, ..FilerStatusReply::default() }))
     }
 
-    async fn list_tenants(
-        &self,
-        request: Request<ListTenantsRequest>,
-    ) -> Result<Response<ListTenantsReply>, Status> {
+    async fn query(&self, request: Request<QueryRequest>) -> Result<Response<QueryReply>, Status> {
         self.control.enter(&request).await?;
-        Ok(Response::new(ListTenantsReply::default()))
+        Ok(Response::new(QueryReply::default()))
     }
 
-    async fn audit(
-        &self,
-        request: Request<crate::v1::AuditRequest>,
-    ) -> Result<Response<crate::v1::AuditReply>, Status> {
+    async fn changes(&self, request: Request<QueryRequest>) -> Result<Response<QueryReply>, Status> {
         self.control.enter(&request).await?;
-        Ok(Response::new(crate::v1::AuditReply::default()))
+        Ok(Response::new(QueryReply::default()))
     }
 
-    async fn list_shares(
-        &self,
-        request: Request<crate::v1::ListSharesRequest>,
-    ) -> Result<Response<crate::v1::ListSharesReply>, Status> {
+    async fn perform(&self, request: Request<QueryRequest>) -> Result<Response<QueryReply>, Status> {
         self.control.enter(&request).await?;
-        Ok(Response::new(crate::v1::ListSharesReply::default()))
-    }
-
-    async fn uploads(
-        &self,
-        request: Request<crate::v1::UploadsRequest>,
-    ) -> Result<Response<crate::v1::UploadsReply>, Status> {
-        self.control.enter(&request).await?;
-        Ok(Response::new(crate::v1::UploadsReply::default()))
-    }
-
-    async fn usage(
-        &self,
-        request: Request<crate::v1::UsageRequest>,
-    ) -> Result<Response<crate::v1::UsageReply>, Status> {
-        self.control.enter(&request).await?;
-        Ok(Response::new(crate::v1::UsageReply::default()))
-    }
-
-    async fn encryption(
-        &self,
-        request: Request<crate::v1::EncryptionRequest>,
-    ) -> Result<Response<crate::v1::EncryptionReply>, Status> {
-        self.control.enter(&request).await?;
-        Ok(Response::new(crate::v1::EncryptionReply::default()))
-    }
-
-    async fn query(
-        &self,
-        request: Request<crate::v1::QueryRequest>,
-    ) -> Result<Response<crate::v1::QueryReply>, Status> {
-        self.control.enter(&request).await?;
-        Ok(Response::new(crate::v1::QueryReply::default()))
+        Ok(Response::new(QueryReply::default()))
     }
 
     async fn query_s3(
@@ -234,35 +141,6 @@ impl Filer for FakeService {
         Ok(Response::new(crate::v1::LossesReply::default()))
     }
 
-    async fn keep_keys(
-        &self,
-        request: Request<crate::v1::KeyMaintenanceRequest>,
-    ) -> Result<Response<crate::v1::KeyMaintenanceReply>, Status> {
-        self.control.enter(&request).await?;
-        Ok(Response::new(crate::v1::KeyMaintenanceReply::default()))
-    }
-
-    async fn list_keys(&self, request: Request<ListKeysRequest>) -> Result<Response<ListKeysReply>, Status> {
-        self.control.enter(&request).await?;
-        Ok(Response::new(ListKeysReply::default()))
-    }
-
-    async fn list_people(
-        &self,
-        request: Request<crate::v1::ListPrincipalsRequest>,
-    ) -> Result<Response<crate::v1::ListPrincipalsReply>, Status> {
-        self.control.enter(&request).await?;
-        Ok(Response::new(crate::v1::ListPrincipalsReply::default()))
-    }
-
-    async fn permissions(
-        &self,
-        request: Request<PermissionsRequest>,
-    ) -> Result<Response<PermissionsReply>, Status> {
-        self.control.enter(&request).await?;
-        Ok(Response::new(PermissionsReply::default()))
-    }
-
     async fn scrub_filers(
         &self,
         _: Request<crate::v1::ScrubMembersRequest>,
@@ -276,14 +154,6 @@ impl Filer for FakeService {
     ) -> Result<Response<ChangeMembersReply>, Status> {
         self.control.enter(&request).await?;
         Ok(Response::new(ChangeMembersReply::default()))
-    }
-
-    async fn bootstrap(
-        &self,
-        request: Request<BootstrapRequest>,
-    ) -> Result<Response<BootstrapReply>, Status> {
-        self.control.enter(&request).await?;
-        Ok(Response::new(BootstrapReply { is_administrator: true }))
     }
 }
 
@@ -307,13 +177,11 @@ impl ServiceUnderTest for Fixture {
 }
 
 fn put(path: &str) -> Command {
-    let put = PutFile { path: Bytes::copy_from_slice(path.as_bytes()), ..PutFile::default() };
-    Command { op: Some(Op::PutFile(put)), ..Command::default() }
+    Command { action: Bytes::copy_from_slice(path.as_bytes()), sequence: 1, ..Command::default() }
 }
 
-fn delete(path: &'static str) -> Command {
-    let delete = Delete { path: path.into(), ..Delete::default() };
-    Command { op: Some(Op::Delete(delete)), ..Command::default() }
+fn delete(path: &str) -> Command {
+    Command { sequence: 0, ..put(path) }
 }
 
 async fn commit(client: &DynFiler, commands: Vec<Command>) -> Result<Vec<Outcome>, Status> {
@@ -345,36 +213,25 @@ async fn only_gateways_act_for_principals(fixture: &Fixture) {
     for role in [Role::Master, Role::VolumeServer, Role::Filer, Role::Gateway, Role::Admin] {
         let client = fixture.client(Caller::Role(role));
         let answers = [
-            client.whoami(Request::new(Default::default())).await.err(),
             client.begin(Request::new(Default::default())).await.err(),
             client.commit_batch(Request::new(Default::default())).await.err(),
             client.resolve_batch(Request::new(Default::default())).await.err(),
-            client.read_manifest(Request::new(Default::default())).await.err(),
-            client.find_own(Request::new(Default::default())).await.err(),
-            client.list(Request::new(Default::default())).await.err(),
             client.changes(Request::new(Default::default())).await.err(),
             client.open_sessions(Request::new(Default::default())).await.err(),
-            client.list_tenants(Request::new(Default::default())).await.err(),
-            client.list_keys(Request::new(Default::default())).await.err(),
-            client.list_people(Request::new(Default::default())).await.err(),
-            client.audit(Request::new(Default::default())).await.err(),
-            client.permissions(Request::new(Default::default())).await.err(),
-            client.list_shares(Request::new(Default::default())).await.err(),
-            client.usage(Request::new(Default::default())).await.err(),
-            client.encryption(Request::new(Default::default())).await.err(),
             client.query_s3(Request::new(Default::default())).await.err(),
             client.losses(Request::new(Default::default())).await.err(),
-            client.keep_keys(Request::new(Default::default())).await.err(),
-            client.uploads(Request::new(Default::default())).await.err(),
         ];
         for answer in answers {
             let code = answer.map(|status| to_failure(&status).code);
             assert_eq!(code, (role != Role::Gateway).then_some(ErrorCode::Forbidden), "{role:?}");
         }
-        // A stopping filer asks for a last recovery point.
-        let answer = client.query(Request::new(Default::default())).await.err();
+        // The filer narrows these two for each request.
+        let query = client.query(Request::new(Default::default())).await.err();
+        let perform = client.perform(Request::new(Default::default())).await.err();
         let expected = (!matches!(role, Role::Gateway | Role::Filer)).then_some(ErrorCode::Forbidden);
-        assert_eq!(answer.map(|status| to_failure(&status).code), expected, "{role:?}");
+        for answer in [query, perform] {
+            assert_eq!(answer.map(|status| to_failure(&status).code), expected, "{role:?}");
+        }
     }
     assert_eq!(permissions::roles(Rpc::FilerBegin), [Role::Gateway]);
 }

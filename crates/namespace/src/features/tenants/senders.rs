@@ -2,7 +2,7 @@
 
 use hay_common::ids::TenantId;
 use hay_metadata::activity::Sender;
-use hay_metadata::query::MetadataReply;
+use hay_metadata::keys::KeyState;
 use hay_metadata::tenants::CallerTenant;
 
 use super::key_state;
@@ -23,12 +23,15 @@ pub fn named_caller(rows: &dyn Rows, token: &TokenHash) -> OpResult<Option<(Call
 }
 
 /// Like [`named_caller`], with the caller's key.
-pub fn keyed_caller(rows: &dyn Rows, token: &TokenHash) -> OpResult<MetadataReply> {
-    let Some(named) = named_caller(rows, token)? else { return Ok(MetadataReply::KeyedCaller(None, None)) };
+pub fn keyed_caller(
+    rows: &dyn Rows,
+    token: &TokenHash,
+) -> OpResult<Option<(CallerTenant, Sender, Option<KeyState>)>> {
+    let Some((tenant, sender)) = named_caller(rows, token)? else { return Ok(None) };
     let auth = authenticate_signer(rows, token)?;
     // A credential comes from an external identity, which has no key.
     let key = if auth.credential.is_some() { None } else { key_state::find(rows, auth.tenant, token)? };
-    Ok(MetadataReply::KeyedCaller(Some(named), key))
+    Ok(Some((tenant, sender, key)))
 }
 
 /// Describes the sender of an unsigned request for a bucket.

@@ -2,9 +2,7 @@
 
 use hay_common::identity::Identity;
 use hay_metadata::keys::KeyUse;
-use hay_metadata::presigned::{PublicLinkQuery, PublicLinkSelector};
 use hay_metadata::principals::{IssuedSession, RuleMatch, SignIn, TokenSignIn};
-use hay_metadata::query::{MetadataQuery, MetadataReply};
 use hay_metadata::s3::{ConditionKey, Effect, Principal, Selection, SessionPolicy, Statement};
 
 use super::events::check_bytes;
@@ -57,18 +55,13 @@ fn golden_credential_rows() {
 }
 
 #[test]
-fn golden_credential_commands_and_queries() {
+fn golden_credential_commands() {
     let sign_in = SignIn { identity: Identity { issuer: "i".into(), subject: "s".into() }, rule: None };
     let request = TokenSignIn { sign_in, issued_ms: 2, until_ms: 3, outlives_token: true };
-    check_bytes(&MetadataQuery::TokenSignIn(request.clone()), "16 0169 0173 00 02 03 01");
     let new_user = sample_id(PrincipalId::from_random);
     let op = Op::TokenSignIn { tenant: tenant(), request: Box::new(request), new_user };
     check_spaced(Proposal { wall_ms: 5, op }, &format!("01 05 2c 10{T} 0169 0173 00 02 03 01 10{M}"));
     check_bytes(&PrincipalChange::SetDisabled { user: "a".into(), is_disabled: true }, "07 0161 01");
-    check_bytes(&MetadataQuery::CheckSignIn { idle_ms_max: 5 }, "17 05");
-    check_bytes(&MetadataReply::CheckSignIn, "16");
-    let query = PublicLinkQuery { selector: PublicLinkSelector::Id(3), after: Some(4) };
-    check_bytes(&MetadataQuery::PublicLinksWithin { query, idle_ms_max: 5 }, "18 0203 0104 05");
 }
 
 #[test]

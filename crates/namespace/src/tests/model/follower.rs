@@ -37,7 +37,7 @@ pub fn page(
     prefix: &str,
     limit: usize,
 ) -> Result<ChangesPage, ErrorCode> {
-    let request = ChangesQuery { since, prefix: prefix.to_owned(), limit, can_encrypt: true };
+    let request = ChangesQuery { since, prefix: prefix.to_owned(), limit };
     match changes(rows, token, &request) {
         Ok(page) => Ok(page),
         Err(Refusal::Failure(failure)) => Err(failure.code),

@@ -90,8 +90,7 @@ impl MultiTenant<'_> {
     /// The number of changes that `tenant` reads from the feed of another tenant or a shared namespace.
     pub fn feed_length(&self, tenant: u8, tree: u8) -> Result<usize, ErrorCode> {
         let caller = Caller::new(token(tenant), Some(tenant_id(tree)));
-        let request =
-            ChangesQuery { since: Since::Oldest, prefix: String::new(), limit: 0, can_encrypt: true };
+        let request = ChangesQuery { since: Since::Oldest, prefix: String::new(), limit: 0 };
         view(self.engine, |rows| with_error_code(changes(rows, caller, &request)))
             .map(|page| page.changes.len())
     }

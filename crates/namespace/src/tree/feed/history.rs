@@ -98,8 +98,7 @@ pub fn history(
 ) -> OpResult<HistoryPage> {
     let requester = identify(rows, caller)?;
     let tenant = requester.auth.tenant;
-    let of_feed =
-        ChangesQuery { since: Since::Oldest, prefix: query.path.clone(), limit: 0, can_encrypt: true };
+    let of_feed = ChangesQuery { since: Since::Oldest, prefix: query.path.clone(), limit: 0 };
     let subjects = authorize(rows, caller, &requester, &of_feed)?;
     let tree = TreeView::new(rows, tenant)?;
     let mut visibility = Visibility::new(&tree, &requester, subjects, log_time(rows)?.max(rows.clock_ms()));

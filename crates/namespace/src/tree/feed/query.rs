@@ -131,7 +131,7 @@ pub(super) fn authorize(
         // Members may read all of it.
         return requester.authorize_now(rows, RequiredAccess::Read("")).map(|()| None);
     }
-    if !query.can_encrypt || active_version(rows, u8::MAX)? < ACTORS_SINCE {
+    if active_version(rows, u8::MAX)? < ACTORS_SINCE {
         return authorize_full(rows, caller).map(|_| None);
     }
     let need = match query.prefix.as_str() {
