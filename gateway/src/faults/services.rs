@@ -427,31 +427,24 @@ impl Volume for FakeServices {
     async fn volume_status(&self, _: Request<v1::VolumeStatusRequest>) -> RpcResult<v1::VolumeStatusReply> {
         unimplemented_call()
     }
-
     async fn replicate_batch(
         &self,
         _: Request<v1::ReplicateBatchRequest>,
     ) -> RpcResult<v1::ReplicateBatchReply> {
         unimplemented_call()
     }
-
     async fn replicate(&self, _: Request<Streaming<v1::AppendPart>>) -> RpcResult<v1::ReplicateReply> {
         unimplemented_call()
     }
-
     async fn list_needles(&self, _: Request<v1::ListNeedlesRequest>) -> RpcResult<v1::ListNeedlesReply> {
         unimplemented_call()
     }
-
-    /// Runs a maintenance task.
     async fn chore(&self, _: Request<v1::VolumeJobRequest>) -> RpcResult<v1::VolumeJobReply> {
         unimplemented_call()
     }
-
     async fn shard(&self, _: Request<v1::ShardRequest>) -> RpcResult<v1::ShardReply> {
         unimplemented_call()
     }
-
     async fn delete_batch(&self, _: Request<v1::DeleteBatchRequest>) -> RpcResult<v1::DeleteBatchReply> {
         unimplemented_call()
     }
@@ -583,7 +576,6 @@ impl Master for FakeServices {
     async fn exchange_commit_marks(&self, _: Request<v1::CommitMarks>) -> RpcResult<v1::CommitMarks> {
         unimplemented_call()
     }
-
     async fn abandon_volume(
         &self,
         _: Request<v1::AbandonVolumeRequest>,
