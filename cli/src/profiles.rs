@@ -79,11 +79,7 @@ pub async fn login(
 }
 
 async fn offers_sso(context: &Context) -> Result<bool, ApiError> {
-    match context.client.sso_status().await {
-        // An older gateway lacks the route.
-        Err(ApiError::Server { status: 401, .. }) => Ok(false),
-        status => Ok(status?.issuer.is_some()),
-    }
+    Ok(context.client.sso_status().await?.issuer.is_some())
 }
 
 /// Finds the server and token to save. The token of an existing profile is never reused.

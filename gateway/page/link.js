@@ -16,7 +16,7 @@ async function fetchFromGateway(url, options) {
 
 async function fetchStart({ url, bytes }) {
   const response = await fetchFromGateway(url, { headers: { Range: `bytes=0-${bytes - 1}` } });
-  // Any other body is unbounded: an older gateway sends the whole folder's archive.
+  // Any other body is unbounded, because it ignores the range.
   if (response.status !== 206) {
     response.body?.cancel();
     throw new Error(`status ${response.status}`);

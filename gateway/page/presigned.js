@@ -1,13 +1,12 @@
 // The page of a presigned upload URL. It sends the chosen file to its own address with PUT.
 "use strict";
 
-const [nameText, chooser, sendButton, progressBar, statusText] =
-  ["name", "file", "send", "progress", "status"].map((id) => document.getElementById(id));
+const [chooser, sendButton, progressBar, statusText] =
+  ["file", "send", "progress", "status"].map((id) => document.getElementById(id));
 
-// `header` returns a response header or null. Older gateways send only the last two. Proxies generate longer IDs.
+// `header` returns a response header or null.
 function isFromGateway(header) {
-  if (header("X-Haystore-Gateway")) return true;
-  return Boolean(header("Cache-Control")) && /(^|, )[0-9a-f]{16}(,|$)/.test(header("X-Request-Id"));
+  return Boolean(header("X-Haystore-Gateway"));
 }
 
 function proxyFailure(status) {
@@ -77,8 +76,6 @@ function chooseDropped({ dataTransfer: { files, items } }) {
 }
 
 if (chooser) {
-  // An older gateway's page, which loads this script by its URL, has no name in it.
-  nameText.textContent ||= decodeURIComponent(location.pathname.split("/").pop());
   chooser.addEventListener("change", showChoice);
   sendButton.addEventListener("click", () => upload(chooser.files[0]));
   for (const type of ["dragover", "dragleave", "drop"]) addEventListener(type, showDrag);

@@ -105,9 +105,9 @@ impl Watcher {
             .and_then(|page| self.caller.check_not_expired(self.app.deps.clock.as_ref()).map(|()| page))
             .map_err(|failure| status_of(&self.admission, failure))?;
         self.query.since = Since::Cursor(page.next);
-        let page =
+        let (changes, next) =
             encode_page(&self.app, page, |change, cursor| change_message(change, cursor, &self.tree_prefix));
-        Ok(v1::WatchReply { changes: page.changes, next: page.next })
+        Ok(v1::WatchReply { changes, next })
     }
 }
 

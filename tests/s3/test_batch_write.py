@@ -217,19 +217,19 @@ def local_files(root):
     [("put -r d /d", "get -r /d copy"), ("sync d hay:/d", "sync hay:/d copy")],
     ids=["put-get", "sync"],
 )
-@pytest.mark.parametrize("is_older", [False, True], ids=["batches", "older-server"])
-def test_cli_transfers_small_files_in_few_requests(wire, tmp_path, commands, is_older):
-    count = 40 if is_older else 300
+@pytest.mark.parametrize("is_refused", [False, True], ids=["batches", "refused-batches"])
+def test_cli_transfers_small_files_in_few_requests(wire, tmp_path, commands, is_refused):
+    count = 40 if is_refused else 300
     create(tmp_path / "d", *(f"{n % 3}/ü %41 {n}" for n in range(count)))
     (tmp_path / "d/empty").touch()
     (tmp_path / "d/large").write_bytes(os.urandom(MIB + 1))
-    if is_older:
+    if is_refused:
         wire.before["POST batch/"] = lambda: 404
     for command in commands:
         # Files queue up behind two requests, however slowly the client reads them.
         assert wire.hay(*command.split(), "-j", "2")["files"] == count + 2
-        assert set(wire.statuses("POST batch/")) == {404 if is_older else 200}
-        assert len(wire.exchanges) < (count + 20 if is_older else count / 3), wire.exchanges
+        assert set(wire.statuses("POST batch/")) == {404 if is_refused else 200}
+        assert len(wire.exchanges) < (count + 20 if is_refused else count / 3), wire.exchanges
     assert local_files(tmp_path / "copy") == local_files(tmp_path / "d")
 
 

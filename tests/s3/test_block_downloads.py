@@ -70,7 +70,7 @@ def test_shared_and_customer_encrypted_files(server, tenant, s3, bucket, wire, t
 def test_each_request_falls_back_by_itself(tenant, wire, tmp_path):
     tenant.file("PUT", "f", data=NEW)
     for route in ["GET blocks/.*offset=8388608", "POST ranges"]:
-        # An older gateway answers as for a missing file.
+        # The download of the whole chunk reports a file that is really missing.
         wire.before = {route: lambda: 404}
         (tmp_path / "copy").write_bytes(OLD)
         summary = wire.hay("get", "/f", "copy", "--bandwidth", "64MiB")

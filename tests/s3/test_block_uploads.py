@@ -72,8 +72,8 @@ def test_blocks_count_towards_the_share_that_a_base_must_save(tenant, wire, shar
 @pytest.mark.parametrize(
     "request_pattern, status, whole_bytes",
     [
-        pytest.param("GET blocks", 404, len(EDITED), id="older gateway"),
-        pytest.param("PUT upload/.*/recipe/1", 404, len(EDITED) - CHUNK, id="one older gateway"),
+        pytest.param("GET blocks", 404, len(EDITED), id="declined list"),
+        pytest.param("PUT upload/.*/recipe/1", 404, len(EDITED) - CHUNK, id="one declined recipe"),
         pytest.param("PUT upload/.*/recipe/1", 400, len(EDITED) - CHUNK, id="mismatch"),
     ],
 )

@@ -205,33 +205,8 @@ def test_invalid_labels_are_refused(tenant):
     assert statuses(tenant, *records) == [status for _, status in cases]
 
 
-@pytest.mark.parametrize("side", ["source", "target"])
-def test_a_gateway_without_labels_is_reported(sites, side):
-    sites.source.s3.put_object(Bucket="data", Key="f", Body=b"f", **LABELS)
-    sites.wire(side).before["POST batch/labels"] = lambda: 404
-    for _ in range(2):
-        assert gaps(sites.sync()) == {f"{side}_unknown": 1}
-    sites.assert_equal()
-    sites.save_profile(side, getattr(sites, side))
-    assert gaps(sites.sync()) == {}
-    assert served(sites.target, "copy") == served(sites.source, "data")
-
-
-def test_a_write_that_reaches_an_older_gateway_is_repeated_and_reported(sites):
-    sites.source.s3.put_object(Bucket="data", Key="f", Body=DATA[: MIB + 1], **LABELS)
-    wire = sites.wire("target")
-    refusal = json.dumps({"error": {"code": "invalid_argument", "message": "unknown field"}}).encode()
-    wire.before["POST delta"] = lambda: wire.before.clear() or (400, refusal)
-    assert gaps(sites.sync()) == {"headers": 1, "tags": 1}
-    sites.assert_equal()
-
-
-def test_a_completed_upload_gets_its_labels_afterwards(sites):
+def test_a_copy_that_fills_the_quota_gets_its_labels(sites):
     sites.source.s3.put_object(Bucket="data", Key="f", Body=DATA[: MIB + 1], ContentType="a/b", **LABELS)
     quota(sites.target, hard_bytes=MIB + 1)
-    wire = sites.wire("target")
-    # The check of the quota reaches an older gateway.
-    wire.before["POST delta"] = lambda: wire.before.clear() or 400
     assert gaps(sites.sync()) == {}
-    assert wire.statuses("POST upload/.*/complete") == [201]
     assert served(sites.target, "copy") == served(sites.source, "data")

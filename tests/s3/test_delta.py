@@ -80,7 +80,7 @@ def splice(path, offset, removed, inserted):
     ],
 )
 def test_only_changed_chunks_move(tenant, wire, tmp_path, edit, sent_bytes, keeps_grid):
-    """An older gateway lists no blocks, so the counts are those of whole chunks."""
+    """The gateway lists no blocks, so the counts are those of whole chunks."""
     wire.before["GET blocks"] = lambda: 404
     new = edit()
     tenant.file("PUT", "f", data=DATA)

@@ -37,13 +37,13 @@ def first_chunk_of(owner, base):
     return {"path": "new", "base": base, "base_etag": base_etag, "parts": parts, "etag": sha256(OLD[:CHUNK])}
 
 
-@pytest.mark.parametrize("fault, status", [("replaced", 412), ("deleted", 404), ("older gateway", 404)])
+@pytest.mark.parametrize("fault, status", [("replaced", 412), ("deleted", 404), ("refused", 404)])
 def test_refused_delta_is_sent_whole(tenant, wire, fault, status):
     tenant.file("PUT", "f", data=OLD)
     wire.before["POST delta"] = {
         "replaced": lambda: tenant.file("PUT", "f", data=overwrite(OLD, 0)),
         "deleted": lambda: tenant.file("DELETE", "f"),
-        "older gateway": lambda: 404,
+        "refused": lambda: 404,
     }[fault]
     assert_sent(wire, put(wire, NEW, "/f"), len(NEW))
     assert wire.statuses("POST delta") == [status]

@@ -189,11 +189,9 @@ fn status_text(status: &api::EncryptionStatus) -> String {
     let keys = table_of(["MASTER KEY", "SECRETS", "STATE"], &status.master_keys, |key| {
         let state = match key.lost {
             _ if key.problem.is_some() => "unusable",
-            Some(true) => "declared lost",
-            Some(false) if key.secrets == 0 => "usable, unused",
-            Some(false) => "usable",
-            // Older gateways do not check their keys.
-            None => "-",
+            true => "declared lost",
+            false if key.secrets == 0 => "usable, unused",
+            false => "usable",
         };
         [text(&key.name), text(key.secrets), state.to_owned()]
     });

@@ -61,14 +61,12 @@ pub async fn fsck_cluster(args: FsckArgs, context: Context) -> Result<Exit, Comm
         context.out.note(format_args!("the first scan found {found}"));
     }
     let contents = if is_damaged { ContentScan::default() } else { scan_contents(&context).await? };
-    let lost = if is_damaged { None } else { lost_files(&context).await? };
+    let lost = if is_damaged { None } else { Some(LostFiles::list(None, &context).await?) };
     let result = json!({
         "metadata": metadata,
         "volumes": volumes.len(),
         "needles": scan.needles,
         "orphans": scan.orphans,
-        // `strays` is the deprecated name of `orphans`.
-        "strays": scan.orphans,
         "stray_bytes": scan.orphan_bytes,
         // Unreferenced needles that are too recent to count as orphans.
         "young": scan.recent,
@@ -97,15 +95,6 @@ pub async fn fsck_cluster(args: FsckArgs, context: Context) -> Result<Exit, Comm
         contents.unreadable == 0 && lost.is_none_or(|lost| lost.unreadable == 0 && !lost.incomplete);
     let is_consistent = scan.orphans <= scan.removed && is_readable && scan.problems.is_empty();
     Ok(if is_consistent && !metadata.iter().any(Scrubbed::has_problem) { Exit::Ok } else { Exit::Failed })
-}
-
-/// Returns `None` during an upgrade, while some servers keep no record of losses.
-async fn lost_files(context: &Context) -> Result<Option<LostFiles>, CommandError> {
-    let older = [ErrorCode::NotFound, ErrorCode::PreconditionFailed];
-    match LostFiles::list(None, context).await {
-        Err(error) if older.iter().any(|code| error.code == code.as_str()) => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 /// Returns the ids of all sealed volumes, following pagination to the end.
@@ -172,7 +161,7 @@ async fn scan_volumes(
                 }
             };
             scan.needles += page.needles;
-            scan.orphans += page.orphans.0;
+            scan.orphans += page.orphans;
             scan.orphan_bytes += page.orphan_bytes;
             scan.recent += page.recent;
             scan.removed += page.removed;

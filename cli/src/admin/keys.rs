@@ -226,9 +226,8 @@ pub async fn run(mut command: KeyCommand, context: Context) -> Result<Exit, Comm
     }
 }
 
-async fn all_keys(tenant: &str, context: &Context) -> Result<Vec<api::KeyState>, ApiError> {
-    all_pages(async |after| context.client.key_states(tenant, after).await.map(|page| (page.keys, page.next)))
-        .await
+async fn all_keys(tenant: &str, context: &Context) -> Result<Vec<api::Key>, ApiError> {
+    all_pages(async |after| context.client.keys(tenant, after).await.map(|page| (page.keys, page.next))).await
 }
 
 fn access_level(key: &api::Key) -> String {
@@ -238,7 +237,7 @@ fn access_level(key: &api::Key) -> String {
 #[derive(Serialize)]
 struct ListedKey<'a> {
     #[serde(flatten)]
-    state: &'a api::KeyState,
+    key: &'a api::Key,
     #[serde(skip_serializing_if = "Option::is_none")]
     policy: Option<String>,
 }
@@ -247,12 +246,12 @@ struct ListedKey<'a> {
 async fn list(tenant: &str, context: Context) -> Result<Exit, CommandError> {
     let keys = all_keys(tenant, &context).await?;
     let mut listed = Vec::new();
-    for state in keys.iter().filter(|_| context.out.json()) {
-        let policy = match state.has_policy {
-            true => context.client.key_policy(tenant, &state.key.name).await?.policy,
+    for key in keys.iter().filter(|_| context.out.json()) {
+        let policy = match key.has_policy {
+            true => context.client.key_policy(tenant, &key.name).await?.policy,
             false => None,
         };
-        listed.push(ListedKey { state, policy });
+        listed.push(ListedKey { key, policy });
     }
     print(context.out, &json!({ "keys": listed }), |_| {
         let titles = [
@@ -267,8 +266,7 @@ async fn list(tenant: &str, context: Context) -> Result<Exit, CommandError> {
             "LAST USED",
             "POLICY",
         ];
-        table_of(titles, &keys, |state| {
-            let key = &state.key;
+        table_of(titles, &keys, |key| {
             let (user, expires) = (optional(key.user.as_ref()), optional(key.expires_at.as_ref()));
             let access_key_id = optional(key.access_key_id.as_ref());
             [
@@ -279,9 +277,9 @@ async fn list(tenant: &str, context: Context) -> Result<Exit, CommandError> {
                 expires,
                 text(key.id),
                 access_key_id,
-                state_name(state.disabled).to_owned(),
-                optional(state.last_used.as_ref()),
-                optional(state.has_policy.then_some("yes")),
+                state_name(key.disabled).to_owned(),
+                optional(key.last_used.as_ref()),
+                optional(key.has_policy.then_some("yes")),
             ]
         })
     })
@@ -480,7 +478,7 @@ async fn revoke(
     context: Context,
 ) -> Result<Exit, CommandError> {
     let keys = all_keys(tenant, &context).await?;
-    let Some(key) = keys.iter().map(|state| &state.key).find(|key| key.name == name) else {
+    let Some(key) = keys.iter().find(|key| key.name == name) else {
         let message = format!("tenant {tenant:?} has no key {name:?}");
         return Err(CommandError { exit: Exit::NotFound, code: "not_found".into(), message });
     };

@@ -3,7 +3,6 @@
 
 use hay_api::{MemberScrub, MetadataScrub};
 use hay_command::{CommandError, Context, Exit};
-use hay_common::error::ErrorCode;
 use hay_common::units::format_bytes;
 use hay_http_client::ApiError;
 use serde::Serialize;
@@ -102,12 +101,6 @@ async fn scrub_group(
 
 /// The result that stands for a whole group after a failed call.
 fn failed_call(error: ApiError, is_first: bool) -> Result<MemberScrub, CommandError> {
-    let is_unsupported = matches!(error, ApiError::Server { status: 404 | 405, .. })
-        || error.code() == Some(ErrorCode::PreconditionFailed);
-    if is_unsupported {
-        let skipped = Some("a server runs an older release, which cannot scrub metadata".to_owned());
-        return Ok(MemberScrub { skipped, ..MemberScrub::default() });
-    }
     let error = CommandError::from(error);
     match error.exit {
         hay_command::Exit::Denied => Err(error),
@@ -118,6 +111,8 @@ fn failed_call(error: ApiError, is_first: bool) -> Result<MemberScrub, CommandEr
 
 #[cfg(test)]
 mod tests {
+    use hay_common::error::ErrorCode;
+
     use super::*;
 
     fn member(address: &str, running: bool, damage: Option<&str>) -> MemberScrub {
@@ -140,19 +135,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn older_servers_are_skipped_but_failures_are_problems() {
-        let cases = [
-            (404, ErrorCode::NotFound, false),
-            (412, ErrorCode::PreconditionFailed, false),
-            (503, ErrorCode::Unavailable, true),
-        ];
-        for (status, code, has_problem) in cases {
-            let call = async |_| Err(ApiError::Server { status, code: Some(code), message: "no".to_owned() });
-            let results = scrub_group("master", call).await.unwrap();
-            assert_eq!(
-                (results[0].has_problem(), results[0].scrub.skipped.is_none()),
-                (has_problem, has_problem)
-            );
-        }
+    async fn failed_call_is_a_problem() {
+        let code = Some(ErrorCode::Unavailable);
+        let call = async |_| Err(ApiError::Server { status: 503, code, message: "no".to_owned() });
+        let results = scrub_group("master", call).await.unwrap();
+        assert!(results[0].has_problem() && results[0].scrub.skipped.is_none());
     }
 }

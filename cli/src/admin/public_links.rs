@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use hay_api::{
-    BoundPublicLink, ChangeActor, LinkCreators, LinkPolicyChange, NewPublicLink, PresignMethod, PublicLink,
-    PublicLinkState,
+    ChangeActor, LinkCreators, LinkPolicyChange, PresignMethod, PublicLink, PublicLinkDetails,
+    PublicLinkRequest, PublicLinkState,
 };
 use hay_command::{CommandError, Context, Exit};
 use hay_common::units::{format_duration, parse_duration};
@@ -153,24 +153,26 @@ pub async fn run(command: PublicLinkCommand, context: Context) -> Result<Exit, C
 
 async fn create(args: CreateArgs, context: &Context) -> Result<Exit, CommandError> {
     let path = RemotePath::parse_argument(&args.path)?;
-    let mut request = NewPublicLink::default();
-    request.path = path.absolute();
-    request.method = if args.upload { PresignMethod::Upload } else { PresignMethod::Download };
-    request.expires_in = args.expires.map(|lifetime| lifetime.as_secs());
-    request.inline = args.inline;
-    request.label = args.label.unwrap_or_default();
-    request.password = match args.password_file {
+    let password = match args.password_file {
         Some(file) => Some(read_password(&file)?),
         None => args.ask_password.then(ask_for_password).transpose()?,
     };
+    let request = PublicLinkRequest {
+        path: path.absolute(),
+        method: if args.upload { PresignMethod::Upload } else { PresignMethod::Download },
+        expires_in: args.expires.map(|lifetime| lifetime.as_secs()),
+        inline: args.inline,
+        label: args.label.unwrap_or_default(),
+        password,
+    };
     let issued = match args.follow_name {
-        true => context.client.issue_public_link_by_name(&request).await,
-        false => context.client.issue_public_link(&request).await,
+        true => context.client.create_public_link_by_name(&request).await,
+        false => context.client.create_public_link(&request).await,
     };
     let issued = issued.map_err(|error| CommandError::from(error).about(&path.display()))?;
     // Only the URL goes to stdout, so that a script can capture it.
-    let exit = print(context.out, &issued, |issued| issued.created.url.clone())?;
-    let PublicLink { id, expires_at, path: stored, .. } = issued.created.link;
+    let exit = print(context.out, &issued, |issued| issued.url.clone())?;
+    let PublicLinkDetails { id, expires_at, path: stored, .. } = issued.details;
     if args.upload && !stored.is_empty() && !stored.ends_with('/') {
         context.out.note(format!(
             "Each upload replaces the file {}. To receive many files, name a folder with a final slash.",
@@ -214,24 +216,23 @@ async fn policy(args: PolicyArgs, context: &Context) -> Result<Exit, CommandErro
     })
 }
 
-async fn links(path: Option<&RemotePath>, context: &Context) -> Result<Vec<BoundPublicLink>, ApiError> {
+async fn links(path: Option<&RemotePath>, context: &Context) -> Result<Vec<PublicLink>, ApiError> {
     all_pages(async |after| {
-        context.client.bound_public_links(path, after).await.map(|page| (page.links, page.next))
+        context.client.public_links(path, after).await.map(|page| (page.links, page.next))
     })
     .await
 }
 
 async fn list(path: Option<&RemotePath>, context: &Context) -> Result<Exit, CommandError> {
     let links = links(path, context).await?;
-    if links.iter().any(|found| found.listed.link.state == PublicLinkState::Suspended) {
+    if links.iter().any(|found| found.details.state == PublicLinkState::Suspended) {
         context.out.note("hay: check what a suspended link's path has, then run `hay public-link resume ID`");
     }
     print(context.out, &json!({ "links": links }), |_| {
         table_of(
             ["ID", "ALLOWS", "STATE", "EXPIRES", "CREATOR", "PASSWORD", "LABEL", "PATH", "BINDING"],
             &links,
-            |BoundPublicLink { listed, binding, .. }| {
-                let link = &listed.link;
+            |PublicLink { details: link, binding }| {
                 let ChangeActor { name, tenant, .. } = link.creator.clone();
                 [
                     text(&link.id),
@@ -239,7 +240,7 @@ async fn list(path: Option<&RemotePath>, context: &Context) -> Result<Exit, Comm
                     variant_name(link.state),
                     text(&link.expires_at),
                     optional(name.or(tenant.map(|tenant| format!("tenant:{tenant}")))),
-                    text(if listed.password { "yes" } else { "no" }),
+                    text(if link.password { "yes" } else { "no" }),
                     text(&link.label),
                     text(format_args!("/{}", link.path)),
                     variant_name(binding),
@@ -249,12 +250,8 @@ async fn list(path: Option<&RemotePath>, context: &Context) -> Result<Exit, Comm
     })
 }
 
-async fn find(
-    id: &str,
-    path: Option<&RemotePath>,
-    context: &Context,
-) -> Result<BoundPublicLink, CommandError> {
-    links(path, context).await?.into_iter().find(|found| found.listed.link.id == id).ok_or_else(|| {
+async fn find(id: &str, path: Option<&RemotePath>, context: &Context) -> Result<PublicLink, CommandError> {
+    links(path, context).await?.into_iter().find(|found| found.details.id == id).ok_or_else(|| {
         // The argument is not repeated, because it may be the secret URL.
         let message =
             "no public link has this id; see `hay public-link list`, and add the path that you listed";
@@ -267,7 +264,7 @@ async fn resume(id: &str, path: Option<&RemotePath>, context: &Context) -> Resul
     context.client.resume_public_link(id, path).await?;
     let found = find(id, path, context).await?;
     print(context.out, &json!({ "link": found }), |_| {
-        let link = &found.listed.link;
+        let link = &found.details;
         text(format_args!("public link {id} to /{} has the state {}", link.path, variant_name(link.state)))
     })
 }
@@ -284,6 +281,6 @@ async fn revoke(
     }
     print(context.out, &json!({ "dry_run": dry_run, "link": found }), |_| {
         let verb = if dry_run { "would revoke" } else { "revoked" };
-        text(format_args!("{verb} public link {id} to /{}", found.listed.link.path))
+        text(format_args!("{verb} public link {id} to /{}", found.details.path))
     })
 }

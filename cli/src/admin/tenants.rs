@@ -6,7 +6,6 @@ use clap::Subcommand;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::units::{format_bytes, has_unit, parse_seconds, pluralize};
-use hay_http_client::ApiError;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
@@ -197,23 +196,18 @@ async fn list(deleted: bool, context: Context) -> Result<Exit, CommandError> {
 #[derive(serde::Serialize)]
 struct ShownTenant {
     #[serde(flatten)]
-    counted: api::CountedTenant,
+    tenant: api::Tenant,
     limits: api::RateLimits,
 }
 
 async fn show(name: &str, context: Context) -> Result<Exit, CommandError> {
-    let counted = context.client.counted_tenant(name).await?;
-    let tenant = &counted.tenant;
-    let limits = match context.client.rate_limits(&tenant.id.to_string()).await {
-        // A server of an earlier release has neither the route nor any limits.
-        Err(ApiError::Server { status: 404, .. }) => api::RateLimits::default(),
-        limits => limits?,
-    };
+    let tenant = context.client.tenant(name).await?;
+    let limits = context.client.rate_limits(&tenant.id.to_string()).await?;
     if context.out.json() {
-        context.out.value(&json!(ShownTenant { counted, limits }))?;
+        context.out.value(&json!(ShownTenant { tenant, limits }))?;
         return Ok(Exit::Ok);
     }
-    print_usage("tenant", &tenant.usage, counted.distinct_bytes, context.out)?;
+    print_usage("tenant", &tenant.usage, tenant.distinct_bytes, context.out)?;
     context.out.line(rate_limits::describe(&limits))?;
     context.out.line(format_args!("created       {}", tenant.created))?;
     if let Some(since) = &tenant.suspended {
@@ -251,16 +245,16 @@ async fn quota(
     count: Option<Count>,
     context: Context,
 ) -> Result<Exit, CommandError> {
-    let mut counted = match count {
+    let mut tenant = match count {
         Some(count) => context.client.set_quota_count(name, count.into()).await?,
-        None => context.client.counted_tenant(name).await?,
+        None => context.client.tenant(name).await?,
     };
-    if let Some(quota) = with_limits(counted.tenant.usage.quota, limits) {
-        counted.tenant = context.client.set_quota(name, &quota).await?;
+    if let Some(quota) = with_limits(tenant.usage.quota, limits) {
+        tenant = context.client.set_quota(name, &quota).await?;
     }
     match context.out.json() {
-        true => context.out.value(&json!(counted))?,
-        false => print_usage("tenant", &counted.tenant.usage, counted.distinct_bytes, context.out)?,
+        true => context.out.value(&json!(tenant))?,
+        false => print_usage("tenant", &tenant.usage, tenant.distinct_bytes, context.out)?,
     }
     Ok(Exit::Ok)
 }

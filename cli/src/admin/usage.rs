@@ -96,10 +96,10 @@ pub async fn run(command: Option<UsageCommand>, context: Context) -> Result<Exit
 
 /// Prints the usage and quota of the caller's tenant.
 async fn show(context: Context) -> Result<Exit, CommandError> {
-    let counted = context.client.counted_usage().await?;
+    let tenant = context.client.usage().await?;
     match context.out.json() {
-        true => context.out.value(&json!(counted))?,
-        false => print_usage("tenant", &counted.tenant.usage, counted.distinct_bytes, context.out)?,
+        true => context.out.value(&json!(tenant))?,
+        false => print_usage("tenant", &tenant.usage, tenant.distinct_bytes, context.out)?,
     }
     Ok(Exit::Ok)
 }

@@ -240,23 +240,19 @@ pub async fn run_user(mut command: UserCommand, context: Context) -> Result<Exit
     match command {
         UserCommand::List { tenant } => {
             let users = all_pages(async |after| {
-                client.user_states(&tenant, after).await.map(|page| (page.users, page.next))
+                client.users(&tenant, after).await.map(|page| (page.users, page.next))
             })
             .await?;
             print(out, &json!({ "users": users }), |_| {
-                table_of(
-                    ["NAME", "ROLE", "CREATED", "ID", "STATE"],
-                    &users,
-                    |api::UserState { user, disabled }| {
-                        [
-                            text(&user.name),
-                            variant_name(user.role),
-                            optional(user.created.as_ref()),
-                            text(user.id),
-                            state_name(*disabled).to_owned(),
-                        ]
-                    },
-                )
+                table_of(["NAME", "ROLE", "CREATED", "ID", "STATE"], &users, |user| {
+                    [
+                        text(&user.name),
+                        variant_name(user.role),
+                        optional(user.created.as_ref()),
+                        text(user.id),
+                        state_name(user.disabled).to_owned(),
+                    ]
+                })
             })
         }
         UserCommand::Create { tenant, name, role } => {

@@ -102,14 +102,10 @@ async fn probe(sources: &Sources, random: &SharedRandom, healthy: bool) -> Resul
 }
 
 async fn check_health(client: &Client) -> Result<(), ProbeError> {
-    let mut status = client.cluster_status().await.map_err(|error| match error.is_transient() {
+    let status = client.cluster_status().await.map_err(|error| match error.is_transient() {
         true => ProbeError::Transient(error.into()),
         false => ProbeError::Permanent(error.into()),
     })?;
-    // An older gateway does not sum up the status.
-    if status.health.is_none() {
-        status.assess();
-    }
     if status.health_reasons.is_empty() {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use hay_transfer_types::{Error, Traffic};
 /// Points out a `--base` that had no effect.
 pub fn note_unused_base(traffic: Traffic, out: Output) {
     if traffic.reused_bytes == 0 && traffic.sent_bytes > BATCH_FILE_BYTES_MAX {
-        out.note("hay: the whole file was sent, because --base is missing, unusable or too different, or the server is older");
+        out.note("hay: the whole file was sent, because --base is missing, unusable or too different");
     }
 }
 

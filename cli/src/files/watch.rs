@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use hay_api::{AttributedChange, ChangeEvent, ChangePage};
+use hay_api::{ChangeEvent, ChangePage};
 use hay_command::{CommandError, Context, Exit};
 use hay_common::text::escape_controls;
 use hay_http_client::ApiError;
@@ -48,10 +48,10 @@ async fn page(
     prefix: &RemotePath,
     after: Option<&str>,
     wait_s: u64,
-) -> Result<ChangePage<AttributedChange>, CommandError> {
+) -> Result<ChangePage, CommandError> {
     let mut is_reported = false;
     loop {
-        match context.client.attributed_changes(prefix, after, wait_s).await {
+        match context.client.changes(prefix, after, wait_s).await {
             Ok(page) => {
                 if is_reported {
                     context.out.note("hay: reconnected");
@@ -72,13 +72,13 @@ fn report_once(context: &Context, error: &ApiError, is_reported: &mut bool) {
 }
 
 /// Prints and flushes complete lines, so that the cursor can safely be saved afterwards.
-fn print(changes: &[AttributedChange], json: bool, shows_actors: bool) -> io::Result<()> {
+fn print(changes: &[ChangeEvent], json: bool, shows_actors: bool) -> io::Result<()> {
     let mut lines = Vec::new();
     for change in changes {
         if json {
             serde_json::to_writer(&mut lines, &serde_json::json!(change))?;
         } else {
-            lines.extend_from_slice(line(&change.event).as_bytes());
+            lines.extend_from_slice(line(change).as_bytes());
             if let Some(actor) = change.actor.as_ref().filter(|_| shows_actors) {
                 write!(lines, "  (by {})", escape_controls(&describe_actor(actor)))?;
             }

@@ -38,6 +38,7 @@ impl SavedDirectory {
                 target: None,
                 metadata: None,
                 revocable: false,
+                id: None,
             }
         })
     }

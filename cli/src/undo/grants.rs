@@ -40,7 +40,7 @@ impl FormerGrants {
         let mut grants = Self::default();
         for (index, request) in requests.iter().enumerate().filter(|_| mode != GrantMode::Ignore) {
             let listed = match grants.list(request, context).await {
-                // An editor may restore files, but may not see their grants. An older server recorded none.
+                // An editor may restore files, but may not see their grants.
                 Err(_) if mode == GrantMode::Name => {
                     grants.incomplete = true;
                     break;

@@ -192,15 +192,14 @@ fn table(items: &[TrashItem]) -> String {
 }
 
 async fn list(path: &RemotePath, context: &Context) -> Result<Exit, CommandError> {
-    let listed = all_pages(async |after| {
-        context.client.attributed_trash(path, after).await.map(|page| (page.items, page.next))
-    })
-    .await?;
+    let items =
+        all_pages(async |after| context.client.trash(path, after).await.map(|page| (page.items, page.next)))
+            .await?;
     let period_s = context.client.trash(path, "").await?.period_s;
-    print(context.out, &json!({ "items": listed, "period_s": period_s }), |_| {
+    print(context.out, &json!({ "items": items, "period_s": period_s }), |_| {
         let table =
-            table_of(["ID", "REASON", "TIME", "EXPIRES", "FILES", "SIZE", "BY", "PATH"], &listed, |listed| {
-                let [id, reason, time, expires, files, size, path] = row(&listed.item);
+            table_of(["ID", "REASON", "TIME", "EXPIRES", "FILES", "SIZE", "BY", "PATH"], &items, |item| {
+                let [id, reason, time, expires, files, size, path] = row(item);
                 [
                     id,
                     reason,
@@ -208,11 +207,10 @@ async fn list(path: &RemotePath, context: &Context) -> Result<Exit, CommandError
                     expires,
                     files,
                     size,
-                    optional(listed.actor.as_ref().map(describe_actor)),
+                    optional(item.actor.as_ref().map(describe_actor)),
                     path,
                 ]
             });
-        let items: Vec<_> = listed.iter().map(|listed| listed.item.clone()).collect();
         format!("{table}\n{}; {}", summary(&items), describe_period(period_s))
     })
 }

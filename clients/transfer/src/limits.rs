@@ -51,7 +51,7 @@ pub const BATCHES_IN_FLIGHT_MAX: usize = 16;
 /// How long a batch waits for its next file.
 pub const BATCH_DELAY: Duration = Duration::from_millis(3);
 
-/// After a batch has failed, this many files are transferred singly. The server may be older, or limit the rate.
+/// After a batch has failed, this many files are transferred singly. The server may be overloaded, or limit the rate.
 pub const BATCH_PAUSE_FILES: usize = 2_048;
 
 /// Size of an *anchor*: a sample of a stored chunk, which is searched for in a local file.

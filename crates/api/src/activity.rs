@@ -42,7 +42,6 @@ pub struct Activity {
 
 /// A change to a path, to an entry below it, or to a directory above it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct HistoryChange {
     pub time: Timestamp,
     /// `created`, `replaced`, `removed` or `renamed`.
@@ -53,12 +52,6 @@ pub struct HistoryChange {
     pub from: Option<String>,
     pub size: Option<u64>,
     pub actor: Option<ChangeActor>,
-}
-
-impl HistoryChange {
-    pub fn new(time: Timestamp, change: String, path: String) -> Self {
-        Self { time, change, path, from: None, size: None, actor: None }
-    }
 }
 
 /// A page of a path's history, newest first. It can be empty although more follow.

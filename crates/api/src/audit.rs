@@ -1,6 +1,4 @@
 //! The audit log.
-//!
-//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::audit::{Action, Outcome, Stream};
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
@@ -122,7 +120,7 @@ impl AuditOrder {
 pub struct AuditPage {
     pub records: Vec<AuditRecord>,
     pub chains: Vec<AuditChain>,
-    /// The order of `records`. It is always `chain` if the cluster still runs an older release.
+    /// The order of `records`.
     #[serde(default)]
     pub order: AuditOrder,
     /// Pass this as `after` to get the next page. Null on the last page.
@@ -131,16 +129,9 @@ pub struct AuditPage {
 
 /// A directory in which the tenant's own reads, overwrites, deletes and renames are recorded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct AuditedDirectory {
     pub path: String,
     pub since: Timestamp,
-}
-
-impl AuditedDirectory {
-    pub fn new(path: String, since: Timestamp) -> Self {
-        Self { path, since }
-    }
 }
 
 /// All audited directories of a tree.

@@ -1,6 +1,4 @@
 //! Metadata backups.
-//!
-//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::ids::{BackupId, VolumeId};
 use schemars::JsonSchema;

@@ -22,14 +22,13 @@ pub struct BatchReadRequest {
 
 /// The result for one path of a batch read: a line of JSON, which is followed by `length` bytes of data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "BatchRecord")]
-pub struct BatchRecord<F = BatchFile> {
+pub struct BatchRecord {
     /// 200, 304 if the client has the file's chunks, or the HTTP status of `error`.
     pub status: u16,
     /// The file's size if the status is 200, otherwise 0.
     pub length: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub file: Option<F>,
+    pub file: Option<BatchFile>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorFields>,
 }
@@ -42,14 +41,6 @@ pub struct BatchFile {
     pub modified: Timestamp,
     /// All of the file's chunks, with which a client verifies the data.
     pub chunks: Vec<FileChunk>,
-}
-
-/// The version of a file that a batch read found.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "BatchFile")]
-pub struct BatchEntry {
-    #[serde(flatten)]
-    pub file: BatchFile,
     /// The entry's ID.
     pub id: Option<String>,
     pub content_type: Option<String>,
@@ -83,7 +74,6 @@ pub struct BatchWriteRecord {
     /// The file can be sent again with this key, in a batch or with PUT, and is stored once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_key: Option<String>,
-    /// Older gateways refuse this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<crate::Labels>,
 }
@@ -101,7 +91,7 @@ pub struct BatchWriteResults {
 pub struct BatchWriteResult {
     pub status: u16,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub entry: Option<crate::IdentifiedEntry>,
+    pub entry: Option<crate::Entry>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorFields>,
 }

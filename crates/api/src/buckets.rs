@@ -7,7 +7,6 @@ use crate::{Timestamp, Versioning};
 
 /// A bucket with its size and main settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Bucket {
     pub name: String,
     pub created: Timestamp,
@@ -19,16 +18,8 @@ pub struct Bucket {
     pub quota: Option<DirectoryQuota>,
 }
 
-impl Bucket {
-    /// A private bucket without a size or quota.
-    pub fn new(name: String, created: Timestamp, versioning: Versioning) -> Self {
-        Self { name, created, versioning, public: false, size: None, quota: None }
-    }
-}
-
 /// What a background scan found in a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct BucketSize {
     /// Logical bytes, including old versions but not unfinished uploads.
     pub bytes: u64,
@@ -41,67 +32,33 @@ pub struct BucketSize {
     pub measured: Timestamp,
 }
 
-impl BucketSize {
-    pub fn new(bytes: u64, objects: u64, measured: Timestamp) -> Self {
-        Self { bytes, objects, noncurrent_bytes: 0, noncurrent_versions: 0, measured }
-    }
-}
-
 /// A page of a tenant's buckets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct BucketPage {
     pub buckets: Vec<Bucket>,
     /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
 }
 
-impl BucketPage {
-    pub fn new(buckets: Vec<Bucket>, next: Option<String>) -> Self {
-        Self { buckets, next }
-    }
-}
-
 /// A limit on the logical bytes below a directory, including old versions and unfinished uploads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct DirectoryQuota {
     pub limit_bytes: u64,
     /// The exact usage. Null while the existing data is being counted.
     pub used_bytes: Option<u64>,
 }
 
-impl DirectoryQuota {
-    pub fn new(limit_bytes: u64, used_bytes: Option<u64>) -> Self {
-        Self { limit_bytes, used_bytes }
-    }
-}
-
 /// Whether a directory has a quota.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct DirectoryQuotaStatus {
     pub quota: Option<DirectoryQuota>,
-}
-
-impl DirectoryQuotaStatus {
-    pub fn new(quota: Option<DirectoryQuota>) -> Self {
-        Self { quota }
-    }
 }
 
 /// Sets or removes a directory's quota.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct SetDirectoryQuotaRequest {
     /// Bytes, or text such as `"1.5GiB"`. Null or omitted removes the quota.
     #[serde(default, deserialize_with = "hay_common::units::json::size")]
     pub limit_bytes: Option<u64>,
-}
-
-impl SetDirectoryQuotaRequest {
-    pub fn new(limit_bytes: Option<u64>) -> Self {
-        Self { limit_bytes }
-    }
 }

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// Encrypts the next batch of a directory's existing files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ApplyEncryptionRequest {
     /// A directory, or `/` for the entire tree.
     pub path: String,
@@ -18,12 +17,6 @@ pub struct ApplyEncryptionRequest {
     /// Only counts, and changes nothing.
     #[serde(default)]
     pub dry_run: bool,
-}
-
-impl ApplyEncryptionRequest {
-    pub fn new(path: String) -> Self {
-        Self { path, ..Self::default() }
-    }
 }
 
 /// What a batch found before it changed anything. Empty files are not counted.
@@ -73,7 +66,6 @@ impl AddAssign for EncryptionCounts {
 
 /// A chunk that could not be read, and so was not encrypted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct EncryptionFailure {
     /// A file that has the chunk. For a version or a saved file, this is its address.
     pub path: String,
@@ -82,24 +74,11 @@ pub struct EncryptionFailure {
     pub message: String,
 }
 
-impl EncryptionFailure {
-    pub fn new(path: String, bytes: u64, message: String) -> Self {
-        Self { path, bytes, message }
-    }
-}
-
 /// The result of one batch. Its work is bounded, so it can be empty although more follow.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct EncryptionBatch {
     pub found: EncryptionCounts,
     pub failures: Vec<EncryptionFailure>,
     /// Pass this as `after`. Null after the last batch.
     pub next: Option<String>,
-}
-
-impl EncryptionBatch {
-    pub fn new(found: EncryptionCounts, failures: Vec<EncryptionFailure>, next: Option<String>) -> Self {
-        Self { found, failures, next }
-    }
 }

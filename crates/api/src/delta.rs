@@ -5,37 +5,6 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::FileChunkPage;
-
-/// A page of a file's chunks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-#[schemars(rename = "FileChunksPage")]
-pub struct BaseChunkPage {
-    #[serde(flatten)]
-    pub page: FileChunkPage,
-    /// Whether the file can be the base of a delta.
-    #[serde(default)]
-    pub reusable: bool,
-    /// Whether a delta should state its MD5.
-    #[serde(default)]
-    pub wants_md5: bool,
-    /// The file's hexadecimal MD5, if it is known.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub md5: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub content_type: Option<String>,
-    /// User metadata. Older gateways omit it, and the content type.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub metadata: Option<BTreeMap<String, String>>,
-}
-
-impl From<FileChunkPage> for BaseChunkPage {
-    fn from(page: FileChunkPage) -> Self {
-        Self { page, reusable: false, wants_md5: false, md5: None, content_type: None, metadata: None }
-    }
-}
-
 /// Builds a file from ranges of a base and of an upload.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -65,7 +34,6 @@ pub struct DeltaRequest {
     pub content_type: Option<String>,
     #[serde(default)]
     pub metadata: BTreeMap<String, String>,
-    /// Older gateways refuse this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<crate::Labels>,
     /// Only checks that the quotas allow the file, and an upload of the bytes that `upload` still lacks. `upload` may be

@@ -32,14 +32,6 @@ pub struct Entry {
     /// listing or a lookup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub revocable: bool,
-}
-
-/// A file, a directory, a link, or the mount point of a shared namespace.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Entry")]
-pub struct IdentifiedEntry {
-    #[serde(flatten)]
-    pub entry: Entry,
     /// Stays the same when the entry is renamed or overwritten. Null for the root of a tree.
     pub id: Option<String>,
 }
@@ -48,7 +40,7 @@ pub struct IdentifiedEntry {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EntryDetails {
     #[serde(flatten)]
-    pub entry: IdentifiedEntry,
+    pub entry: Entry,
     /// A file's first 64 chunks. Present only with `chunks=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chunks: Option<Vec<FileChunk>>,
@@ -72,8 +64,8 @@ pub struct MetadataUpdate {
 /// A page of a directory listing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "EntriesPage")]
-pub struct EntryPage<E = Entry> {
-    pub entries: Vec<E>,
+pub struct EntryPage {
+    pub entries: Vec<Entry>,
     /// The last entry's path relative to the directory, to pass as `after`. Null on the last page.
     pub next: Option<String>,
 }
@@ -82,7 +74,7 @@ pub struct EntryPage<E = Entry> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SearchPage {
     /// May be short or empty even if more pages follow.
-    pub entries: Vec<IdentifiedEntry>,
+    pub entries: Vec<Entry>,
     /// The paths of the shared namespaces that this page passed. Each needs a search of its own.
     pub mounts: Vec<String>,
     /// Pass this as `after` to continue. Null when the search is complete.
@@ -110,6 +102,20 @@ pub struct FileChunkPage {
     pub chunks: Vec<FileChunk>,
     /// Offset of the next chunk, to pass as `after`. Null on the last page.
     pub next: Option<u64>,
+    /// Whether the file can be the base of a delta.
+    #[serde(default)]
+    pub reusable: bool,
+    /// Whether a delta should state its MD5.
+    #[serde(default)]
+    pub wants_md5: bool,
+    /// The file's hexadecimal MD5, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub md5: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    /// User metadata.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<BTreeMap<String, String>>,
 }
 
 /// Renames a file or directory.
@@ -145,37 +151,23 @@ pub struct RemoveResult {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Joining")]
 #[serde(deny_unknown_fields)]
-pub struct ConcatRequest<P = ConcatPart> {
+pub struct ConcatRequest {
     /// Path of the new file.
     pub path: String,
     /// The parts of the new file, in order.
     #[schemars(length(min = 1))]
-    pub parts: Vec<P>,
+    pub parts: Vec<ConcatPart>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
     #[serde(default)]
     pub metadata: BTreeMap<String, String>,
 }
 
-/// A source file of a concatenation.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "JoinedPart")]
-#[serde(deny_unknown_fields)]
-pub struct ConcatPart {
-    pub path: String,
-    /// `bytes=A-B` or `bytes=A-`: the range to use, which must lie entirely within the source.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub range: Option<String>,
-    /// The ETag that the source must have.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub if_match: Option<String>,
-}
-
 /// A part of a concatenation. It has exactly one of `path`, `upload` and `zeros`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "JoinedPart")]
 #[serde(deny_unknown_fields)]
-pub struct ConcatSource {
+pub struct ConcatPart {
     /// A stored file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
@@ -248,6 +240,8 @@ pub struct ChangeEvent {
     pub time: Timestamp,
     /// Pass this as `after` to resume after this change.
     pub cursor: String,
+    /// Null for changes that an earlier release recorded.
+    pub actor: Option<ChangeActor>,
 }
 
 /// Who made a change. A field is null if the caller may not know it, or if its subject was deleted.
@@ -264,42 +258,16 @@ pub struct ChangeActor {
     pub name: Option<String>,
 }
 
-/// A change to a file or directory, and who made it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Change")]
-pub struct AttributedChange {
-    #[serde(flatten)]
-    pub event: ChangeEvent,
-    /// Null for changes that an earlier release recorded.
-    pub actor: Option<ChangeActor>,
-}
-
 /// A page of the change feed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ChangesPage")]
-pub struct ChangePage<C = ChangeEvent> {
-    pub changes: Vec<C>,
+pub struct ChangePage {
+    pub changes: Vec<ChangeEvent>,
     /// Pass this as `after` to continue.
     pub next: String,
     /// Whether further changes are already available.
     pub more: bool,
-}
-
-/// A page of the change feed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "ChangesPage")]
-#[non_exhaustive]
-pub struct ChangePageWithGaps {
-    #[serde(flatten)]
-    pub page: ChangePage<AttributedChange>,
     /// A path at or below which a bucket policy may have withheld changes from this page. List it to find them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub withheld: Option<String>,
-}
-
-impl ChangePageWithGaps {
-    /// Adds the path of the withheld changes to a page.
-    pub fn new(page: ChangePage<AttributedChange>, withheld: Option<String>) -> Self {
-        Self { page, withheld }
-    }
 }

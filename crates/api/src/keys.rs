@@ -1,6 +1,4 @@
 //! API keys, temporary tokens and the caller's identity.
-//!
-//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::ids::{PrincipalId, TenantId};
 use schemars::JsonSchema;
@@ -20,7 +18,7 @@ pub struct Whoami {
     pub user: Option<String>,
     /// Whether the user is a manager of the tenant.
     pub manager: bool,
-    /// Whether the key may only read, or also write. Null if the cluster still runs an older release.
+    /// Whether the key may only read, or also write.
     pub access: Option<Access>,
 }
 
@@ -74,47 +72,26 @@ pub struct ImportKeyRequest {
 /// Creates a key that signs only the S3 requests that a policy allows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct CreateKeyWithPolicyRequest {
     pub key: CreateKeyRequest,
     /// An IAM policy without principals, as JSON text of at most 20 KiB. It cannot change later.
     pub policy: String,
 }
 
-impl CreateKeyWithPolicyRequest {
-    pub fn new(key: CreateKeyRequest, policy: String) -> Self {
-        Self { key, policy }
-    }
-}
-
 /// Imports a key that signs only the S3 requests that a policy allows.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ImportKeyWithPolicyRequest {
     pub key: ImportKeyRequest,
     /// An IAM policy without principals, as JSON text of at most 20 KiB. It cannot change later.
     pub policy: String,
 }
 
-impl ImportKeyWithPolicyRequest {
-    pub fn new(key: ImportKeyRequest, policy: String) -> Self {
-        Self { key, policy }
-    }
-}
-
 /// The policy that narrows a key's access.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct KeyPolicy {
     /// The JSON text, or null if the key has no policy.
     pub policy: Option<String>,
-}
-
-impl KeyPolicy {
-    pub fn new(policy: Option<String>) -> Self {
-        Self { policy }
-    }
 }
 
 /// A key whose secret signs S3 requests, but is not a bearer token.
@@ -130,15 +107,8 @@ pub struct ImportedKey {
 
 /// How a key that is to be imported compares with the store's keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ImportCheck {
     pub state: ImportState,
-}
-
-impl From<ImportState> for ImportCheck {
-    fn from(state: ImportState) -> Self {
-        Self { state }
-    }
 }
 
 /// The state of an access key ID. It is `absent` if it was never used, and `revoked` if its key was revoked or
@@ -218,25 +188,6 @@ pub struct Key {
     pub expires_at: Option<Timestamp>,
     /// The key's earlier secrets, which remain valid for a while after a rotation.
     pub replaced: Vec<ReplacedSecret>,
-}
-
-/// A page of a tenant's keys.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "KeysPage")]
-pub struct KeyPage {
-    pub tenant: TenantId,
-    pub keys: Vec<Key>,
-    /// Pass this as `after` to get the next page. Null on the last page.
-    pub next: Option<String>,
-}
-
-/// An API key, without its secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Key")]
-#[non_exhaustive]
-pub struct KeyState {
-    #[serde(flatten)]
-    pub key: Key,
     /// Whether the key itself is disabled. Its user can be disabled separately.
     #[serde(default)]
     pub disabled: bool,
@@ -247,28 +198,14 @@ pub struct KeyState {
     pub has_policy: bool,
 }
 
-impl From<Key> for KeyState {
-    fn from(key: Key) -> Self {
-        Self { key, disabled: false, last_used: None, has_policy: false }
-    }
-}
-
 /// A page of a tenant's keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "KeysPage")]
-#[non_exhaustive]
-pub struct KeyStatePage {
+pub struct KeyPage {
     pub tenant: TenantId,
-    pub keys: Vec<KeyState>,
+    pub keys: Vec<Key>,
     /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
-}
-
-impl KeyStatePage {
-    /// `next` is `None` on the last page.
-    pub fn new(tenant: TenantId, keys: Vec<KeyState>, next: Option<String>) -> Self {
-        Self { tenant, keys, next }
-    }
 }
 
 /// A new key. Its token is shown only in this response.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The request header with the options of a write.
 pub const WRITE_OPTIONS_HEADER: &str = "x-haystore-write";
 /// With this request header, a write fails with `is_link` instead of following a link. It is not an option of
-/// [`WRITE_OPTIONS_HEADER`], because batches refuse that header, and older gateways refuse unknown options.
+/// [`WRITE_OPTIONS_HEADER`], because batches refuse that header.
 pub const NO_FOLLOW_HEADER: &str = "x-haystore-no-follow";
 /// The value of [`NO_FOLLOW_HEADER`] with which a change also fails instead of entering a shared namespace.
 pub const NO_FOLLOW_MOUNTS: &str = "mounts";

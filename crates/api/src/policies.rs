@@ -1,6 +1,4 @@
 //! Per-directory policies for chunking and encryption, and master keys.
-//!
-//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::chunking::Chunking;
 use hay_common::encryption::Encryption;
@@ -95,10 +93,7 @@ pub struct MasterKey {
     /// Why the responding gateway cannot use the key. Null if it can, or if the key is declared lost.
     pub problem: Option<String>,
     /// Whether the key is declared lost, by the gateway's `--lost-master-keys`.
-    // `None` from older gateways, which do not check their keys.
-    #[serde(default)]
-    #[schemars(with = "bool", !default)]
-    pub lost: Option<bool>,
+    pub lost: bool,
 }
 
 /// The encryption policies of all tenants and shared namespaces, and the master keys in use.
@@ -144,17 +139,4 @@ pub struct MasterKeyRotation {
     pub rewrapped: u64,
     /// Number of secrets that were already wrapped with `master_key`.
     pub unchanged: u64,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn master_key_parses_from_older_and_newer_servers() {
-        let expected = MasterKey { name: "a".to_owned(), secrets: 2, problem: None, lost: None };
-        for body in [r#"{"name":"a","secrets":2}"#, r#"{"name":"a","secrets":2,"added_later":[1]}"#] {
-            assert_eq!(serde_json::from_str::<MasterKey>(body).unwrap(), expected, "{body}");
-        }
-    }
 }

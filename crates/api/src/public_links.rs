@@ -1,17 +1,14 @@
-//! Public links with passwords, and the link policy.
+//! Public links and the link policy.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{CreatedPublicLink, PresignMethod, PublicLink};
+use crate::{ChangeActor, PresignMethod, Timestamp};
 
 /// A request for a public link: a presigned URL that can be listed and revoked.
-// It repeats `PublicLinkRequest`, because serde does not support `flatten` with `deny_unknown_fields`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(rename = "PublicLinkRequest")]
-#[non_exhaustive]
-pub struct NewPublicLink {
+pub struct PublicLinkRequest {
     /// An existing file or directory for a download, or the file that an upload creates or replaces.
     pub path: String,
     #[serde(default)]
@@ -33,78 +30,72 @@ pub struct NewPublicLink {
     pub password: Option<String>,
 }
 
-impl std::fmt::Debug for NewPublicLink {
+impl std::fmt::Debug for PublicLinkRequest {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("NewPublicLink").field("path", &self.path).finish_non_exhaustive()
+        f.debug_struct("PublicLinkRequest").field("path", &self.path).finish_non_exhaustive()
     }
+}
+
+/// Whether a public link works now. Bucket policies are not considered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PublicLinkState {
+    /// The link works.
+    Active,
+    /// The creator's secret, identity or permission has ended, or the link policy forbids the link.
+    NoAccess,
+    /// The link's file or folder was moved or deleted.
+    Missing,
+    /// The link is from a release before 0.5.0, and its path may have another file or folder by now. It can be resumed.
+    Suspended,
+}
+
+/// What is shown of a public link both at its creation and in listings.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PublicLinkDetails {
+    /// Also identifies the link in the audit log.
+    pub id: String,
+    pub path: String,
+    pub method: PresignMethod,
+    pub label: String,
+    pub state: PublicLinkState,
+    pub creator: ChangeActor,
+    pub created_at: Timestamp,
+    pub expires_at: Timestamp,
+    /// Whether the link has a password.
+    #[serde(default)]
+    pub password: bool,
 }
 
 /// A public link, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "PublicLink")]
-#[non_exhaustive]
-pub struct ListedPublicLink {
+pub struct PublicLink {
     #[serde(flatten)]
-    pub link: PublicLink,
-    /// Whether the link has a password.
-    #[serde(default)]
-    pub password: bool,
-}
-
-impl ListedPublicLink {
-    pub fn new(link: PublicLink, password: bool) -> Self {
-        Self { link, password }
-    }
+    pub details: PublicLinkDetails,
+    pub binding: LinkBinding,
 }
 
 /// A new public link. Its URL is shown only in this response.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "CreatedPublicLink")]
-#[non_exhaustive]
-pub struct IssuedPublicLink {
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CreatedPublicLink {
+    /// The secret path and query. Append it to the server's base address, including any proxy prefix.
+    pub url: String,
     #[serde(flatten)]
-    pub created: CreatedPublicLink,
-    /// Whether the link has a password.
-    #[serde(default)]
-    pub password: bool,
+    pub details: PublicLinkDetails,
 }
 
-impl IssuedPublicLink {
-    pub fn new(url: String, listed: ListedPublicLink) -> Self {
-        Self { created: CreatedPublicLink { url, link: listed.link }, password: listed.password }
+impl std::fmt::Debug for CreatedPublicLink {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CreatedPublicLink").field("details", &self.details).finish_non_exhaustive()
     }
 }
 
 /// Up to 100 public links.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "PublicLinkPage")]
-#[non_exhaustive]
-pub struct PublicLinkListing {
-    pub links: Vec<ListedPublicLink>,
+pub struct PublicLinkPage {
+    pub links: Vec<PublicLink>,
     /// The cursor for the next page, or null on the last.
     pub next: Option<String>,
-}
-
-impl PublicLinkListing {
-    pub fn new(links: Vec<ListedPublicLink>, next: Option<String>) -> Self {
-        Self { links, next }
-    }
-}
-
-/// A public link, without its secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "PublicLink")]
-#[non_exhaustive]
-pub struct BoundPublicLink {
-    #[serde(flatten)]
-    pub listed: ListedPublicLink,
-    pub binding: LinkBinding,
-}
-
-impl BoundPublicLink {
-    pub fn new(listed: ListedPublicLink, binding: LinkBinding) -> Self {
-        Self { listed, binding }
-    }
 }
 
 /// What a public link is bound to.
@@ -118,16 +109,6 @@ pub enum LinkBinding {
     Name,
     /// Its file, which may be overwritten.
     File,
-}
-
-/// Up to 100 public links.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-#[schemars(rename = "PublicLinkPage")]
-pub struct BoundPublicLinkPage {
-    pub links: Vec<BoundPublicLink>,
-    /// The cursor for the next page, or null on the last.
-    pub next: Option<String>,
 }
 
 /// The least access to a path that the creator of a public link needs.
@@ -151,19 +132,12 @@ pub enum LinkCreators {
 
 /// Who may create public links to the files of a tenant or a shared namespace, and for how long.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct LinkPolicy {
     pub creators: LinkCreators,
     /// The longest lifetime of a link, in seconds.
     pub max_lifetime: u64,
     /// Whether the caller may create a download link to the requested path.
     pub may_create: bool,
-}
-
-impl LinkPolicy {
-    pub fn new(creators: LinkCreators, max_lifetime: u64, may_create: bool) -> Self {
-        Self { creators, max_lifetime, may_create }
-    }
 }
 
 /// A change of a link policy. Omitted settings stay as they are.

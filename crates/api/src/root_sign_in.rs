@@ -7,22 +7,13 @@ use crate::Timestamp;
 
 /// Whether the server accepts root credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct RootSignInStatus {
     /// True in the drop-in mode for MinIO.
     pub enabled: bool,
 }
 
-impl RootSignInStatus {
-    /// Creates the response.
-    pub fn new(enabled: bool) -> Self {
-        Self { enabled }
-    }
-}
-
 /// A temporary token for the root credentials.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct RootToken {
     /// The bearer token. It has access to the first tenant's files, and is not an administrator's.
     pub token: String,
@@ -30,11 +21,4 @@ pub struct RootToken {
     pub expires_at: Timestamp,
     /// A text to show to the user if the password is weak.
     pub warning: Option<String>,
-}
-
-impl RootToken {
-    /// Creates the response.
-    pub fn new(token: String, expires_at: Timestamp, warning: Option<String>) -> Self {
-        Self { token, expires_at, warning }
-    }
 }

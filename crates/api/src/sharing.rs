@@ -1,6 +1,4 @@
 //! Permissions, shares, imports and links.
-//!
-//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::ids::{PrincipalId, ShareId};
 use hay_common::model::EntryKind;

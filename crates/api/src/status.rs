@@ -1,6 +1,4 @@
 //! The status of the cluster. Values that are currently unknown are null.
-//!
-//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::backups::BackupStatus;
 use crate::cluster::RaftMember;
-use crate::consistency::OrphanCount;
 use crate::health::Health;
 use crate::losses::Losses;
 use crate::offsite::OffsiteStatus;
@@ -34,27 +31,8 @@ pub struct NotReady {
     pub reason: String,
 }
 
-/// An overview of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Status")]
-#[non_exhaustive]
-pub struct ClusterOverview {
-    #[serde(flatten)]
-    pub report: ClusterReport,
-    /// Null while the leader of the masters or filers does not answer, or has not checked all volumes.
-    #[serde(default)]
-    pub survival: Option<Survival>,
-}
-
-impl ClusterOverview {
-    pub fn new(report: ClusterReport, survival: Option<Survival>) -> Self {
-        Self { report, survival }
-    }
-}
-
 /// What the failure of one machine would do to the store, given the present placement and voters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Survival {
     /// Whether all reads and writes would continue after the failure of any one machine.
     pub any_one_machine: bool,
@@ -67,28 +45,11 @@ pub struct Survival {
     pub exposed_volumes: u32,
 }
 
-impl Survival {
-    pub fn new(risks: Vec<String>, single_machine: bool) -> Self {
-        Self { any_one_machine: risks.is_empty(), single_machine, risks, exposed_volumes: 0 }
-    }
-}
-
-/// An overview of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Status")]
-pub struct ClusterReport {
-    #[serde(flatten)]
-    pub status: ClusterStatus,
-    /// The use and capacity of each reporting volume server, by its `node`.
-    #[serde(default)]
-    pub server_usage: BTreeMap<String, ServerUsage>,
-}
-
 /// An overview of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Status")]
 pub struct ClusterStatus {
-    /// The overall state. Older gateways omit it.
+    /// The overall state.
     pub health: Option<Health>,
     /// Why the cluster is not healthy, most severe first.
     #[serde(default)]
@@ -120,6 +81,12 @@ pub struct ClusterStatus {
     pub space: Option<SpaceUse>,
     /// Null if the store neither writes an off-site copy nor fetches from one, or the filers do not report it.
     pub offsite: Option<OffsiteStatus>,
+    /// The use and capacity of each reporting volume server, by its `node`.
+    #[serde(default)]
+    pub server_usage: BTreeMap<String, ServerUsage>,
+    /// Null while the leader of the masters or filers does not answer, or has not checked all volumes.
+    #[serde(default)]
+    pub survival: Option<Survival>,
 }
 
 /// The status of the gateway that served the request.
@@ -202,7 +169,7 @@ pub struct FilerStatus {
     /// The engine that stores the metadata, as selected by `--path-index-mode`.
     pub path_index_mode: String,
     // Both types have the same name in the schema, which can define it only once.
-    #[schemars(with = "Vec<crate::tenants::CountedUsage>")]
+    #[schemars(with = "Vec<crate::tenants::TenantUsage>")]
     pub tenants: Vec<TenantUsage>,
     /// Number of contents (deduplicated chunks), counted once for each tenant that has them.
     pub contents_owned: u64,
@@ -296,8 +263,9 @@ pub struct MergerStatus {
 pub struct ReconcilerStatus {
     /// Number of needles checked.
     pub needles: u64,
-    #[serde(flatten)]
-    pub orphans: OrphanCount,
+    /// Number of orphans: needles older than two days that no metadata references.
+    #[serde(default)]
+    pub orphans: u64,
     /// Number of orphans deleted.
     pub removed: u64,
     /// Number of stored copies checked for readability.

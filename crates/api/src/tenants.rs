@@ -42,6 +42,10 @@ pub struct TenantUsage {
     pub tenant: TenantId,
     #[serde(flatten)]
     pub usage: TreeUsage,
+    /// The bytes that count against the quota, including uploads in progress. Present only if the quota counts
+    /// distinct bytes, and never in the cluster's status.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub distinct_bytes: Option<u64>,
 }
 
 /// A tenant, with its usage and quota.
@@ -56,6 +60,10 @@ pub struct Tenant {
     pub deleted: Option<Timestamp>,
     /// When the tenant was suspended, or null if it is active.
     pub suspended: Option<Timestamp>,
+    /// The bytes that count against the quota, including uploads in progress. Present only if the quota counts
+    /// distinct bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub distinct_bytes: Option<u64>,
 }
 
 /// A page of tenants.
@@ -63,56 +71,6 @@ pub struct Tenant {
 #[schemars(rename = "TenantsPage")]
 pub struct TenantPage {
     pub tenants: Vec<Tenant>,
-    /// Pass this as `after` to get the next page. Null on the last page.
-    pub next: Option<String>,
-}
-
-/// A tenant's usage and quota.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Usage")]
-#[non_exhaustive]
-pub struct CountedUsage {
-    #[serde(flatten)]
-    pub tenant: TenantUsage,
-    /// The bytes that count against the quota, including uploads in progress. Present only if the quota counts
-    /// distinct bytes, and never in the cluster's status.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub distinct_bytes: Option<u64>,
-}
-
-impl CountedUsage {
-    /// `distinct_bytes` is `None` if the quota counts logical bytes.
-    pub fn new(tenant: TenantUsage, distinct_bytes: Option<u64>) -> Self {
-        Self { tenant, distinct_bytes }
-    }
-}
-
-/// A tenant, with its usage and quota.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Tenant")]
-#[non_exhaustive]
-pub struct CountedTenant {
-    #[serde(flatten)]
-    pub tenant: Tenant,
-    /// The bytes that count against the quota, including uploads in progress. Present only if the quota counts
-    /// distinct bytes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub distinct_bytes: Option<u64>,
-}
-
-impl CountedTenant {
-    /// `distinct_bytes` is `None` if the quota counts logical bytes.
-    pub fn new(tenant: Tenant, distinct_bytes: Option<u64>) -> Self {
-        Self { tenant, distinct_bytes }
-    }
-}
-
-/// A page of tenants.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "TenantsPage")]
-#[non_exhaustive]
-pub struct CountedTenantPage {
-    pub tenants: Vec<CountedTenant>,
     /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
 }
@@ -169,15 +127,8 @@ pub enum QuotaCount {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "NewQuotaCount")]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct SetQuotaCountRequest {
     pub count: QuotaCount,
-}
-
-impl From<QuotaCount> for SetQuotaCountRequest {
-    fn from(count: QuotaCount) -> Self {
-        Self { count }
-    }
 }
 
 /// A tenant's rate limits, which each gateway enforces on its own. Null fields mean unlimited.

@@ -42,41 +42,14 @@ pub struct TrashItem {
     pub expires: Timestamp,
     #[serde(flatten)]
     pub totals: EntryTotals,
-}
-
-/// A deleted or overwritten file, or everything that one recursive delete removed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "TrashItem")]
-#[non_exhaustive]
-pub struct AttributedTrashItem {
-    #[serde(flatten)]
-    pub item: TrashItem,
     /// Who deleted or overwrote it. Null for the items of earlier releases.
     pub actor: Option<crate::ChangeActor>,
-}
-
-impl AttributedTrashItem {
-    pub fn new(item: TrashItem, actor: Option<crate::ChangeActor>) -> Self {
-        Self { item, actor }
-    }
 }
 
 /// A page of the trash, newest first. It can be empty although more pages follow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TrashPage {
     pub items: Vec<TrashItem>,
-    /// Pass this as `after` to get the next page. Null on the last page.
-    pub next: Option<String>,
-    /// For how many seconds new items are kept. 0 if the trash is off.
-    pub period_s: u64,
-}
-
-/// A page of the trash, newest first. It can be empty although more pages follow.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-#[schemars(rename = "TrashPage")]
-pub struct AttributedTrashPage {
-    pub items: Vec<AttributedTrashItem>,
     /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
     /// For how many seconds new items are kept. 0 if the trash is off.

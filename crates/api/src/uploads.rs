@@ -1,6 +1,4 @@
 //! Resumable uploads in numbered chunks.
-//!
-//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use std::collections::BTreeMap;
 

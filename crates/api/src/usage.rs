@@ -1,6 +1,4 @@
 //! Usage reports, charges and references to contents.
-//!
-//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use std::collections::BTreeMap;
 

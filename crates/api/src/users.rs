@@ -61,26 +61,9 @@ pub struct User {
     /// Creation time. Omitted from the response that creates the user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created: Option<Timestamp>,
-}
-
-/// A user.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "User")]
-pub struct UserState {
-    #[serde(flatten)]
-    pub user: User,
     /// Whether the user's keys, tokens, sessions and links are refused.
     #[serde(default)]
     pub disabled: bool,
-}
-
-/// A page of users.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "UsersPage")]
-pub struct UserStatePage {
-    pub users: Vec<UserState>,
-    /// Pass this as `after` to get the next page. Null on the last page.
-    pub next: Option<String>,
 }
 
 /// A group.

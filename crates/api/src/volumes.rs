@@ -1,6 +1,4 @@
 //! Volumes, and the operations that repair, adopt, scrub and compact them.
-//!
-//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};

@@ -21,7 +21,7 @@ pub struct AuditFilter {
     pub until: Option<u64>,
     /// A prefix of the object's path or name.
     pub path: Option<String>,
-    /// An older server ignores it; see `order` in the response.
+    /// The order of the records.
     pub order: api::AuditOrder,
     /// The maximum number of records in a page.
     pub limit: Option<usize>,

@@ -97,28 +97,21 @@ impl Client {
         }
         let stored = |result: api::BatchWriteResult| match result.error {
             Some(error) => Err(file_error(result.status, error)),
-            None => Ok(Stored { etag: result.entry.and_then(|found| parse_etag(&found.entry.etag?)) }),
+            None => Ok(Stored { etag: result.entry.and_then(|found| parse_etag(&found.etag?)) }),
         };
         Ok(results.into_iter().map(stored).collect())
     }
 
-    /// Makes one attempt to read the labels of up to 128 files. Returns `None` if the gateway or its filer is too old.
-    pub async fn labels_once(&self, paths: &[RemotePath]) -> Result<Option<api::LabelsList>, ApiError> {
+    /// Makes one attempt to read the labels of up to 128 files.
+    pub async fn labels_once(&self, paths: &[RemotePath]) -> Result<api::LabelsList, ApiError> {
         let mut body = api::LabelsRequest::default();
         body.paths = paths.iter().map(RemotePath::absolute).collect();
-        let list: api::LabelsList = match self.post_once(routes::BATCH_LABELS, &body).await {
-            Err(error)
-                if matches!(error.code(), Some(ErrorCode::NotFound | ErrorCode::PreconditionFailed)) =>
-            {
-                return Ok(None);
-            }
-            list => list?,
-        };
+        let list: api::LabelsList = self.post_once(routes::BATCH_LABELS, &body).await?;
         if list.files.len() != paths.len() {
             let cause = format!("{} results for {} files", list.files.len(), paths.len());
             return Err(ApiError::InvalidResponse { request: routes::BATCH_LABELS.to_owned(), cause });
         }
-        Ok(Some(list))
+        Ok(list)
     }
 
     /// Copies up to 250 files within the caller's tree, all or none.
@@ -140,13 +133,13 @@ fn file_error(status: u16, error: api::ErrorFields) -> ApiError {
 /// Takes one record from `rest`. Returns `None` if it is malformed or its data does not match its hashes.
 fn next_item(rest: &mut &[u8], path: &RemotePath) -> Option<Result<BatchItem, ApiError>> {
     let line_end = rest.iter().position(|byte| *byte == b'\n')?;
-    let api::BatchRecord::<api::BatchEntry> { status, length, file, error } =
+    let api::BatchRecord { status, length, file, error } =
         serde_json::from_slice(rest.split_off(..line_end + 1)?).ok()?;
     let mut bytes = rest.split_off(..usize::try_from(length).ok()?)?;
     if let Some(error) = error {
         return Some(Err(file_error(status, error)));
     }
-    let api::BatchEntry { file, id, content_type, metadata, revocable } = file?;
+    let file = file?;
     let mut data = Vec::new();
     for chunk in file.chunks.iter().filter(|_| status == 200) {
         let content = bytes.split_off(..chunk.size as usize)?;
@@ -155,14 +148,14 @@ fn next_item(rest: &mut &[u8], path: &RemotePath) -> Option<Result<BatchItem, Ap
         data.push((hash, Bytes::copy_from_slice(content)));
     }
     let node = Node {
-        id: id.unwrap_or_default(),
+        id: file.id.unwrap_or_default(),
         name: path.name().ok()?.to_owned(),
         kind: EntryKind::File,
         size: file.size,
         etag: file.etag.as_deref().and_then(parse_etag),
         modified: parse_time(&file.modified),
-        attributes: Attributes { content_type, metadata },
-        is_revocable: revocable,
+        attributes: Attributes { content_type: file.content_type, metadata: file.metadata },
+        is_revocable: file.revocable,
     };
     Some(Ok(BatchItem { version: FileVersion { node, chunks: file.chunks }, data }))
 }

@@ -148,7 +148,7 @@ impl Client {
             Ok(self.network_time(compression.now().saturating_sub(started), response.headers(), wire_bytes))
         };
         let sent = match self.with_retries(attempt).await {
-            // An older gateway may close the connection on a body that it does not read.
+            // A proxy may close the connection on a body that exceeds its limit.
             Err(ApiError::Connection { reached: true, .. }) => None,
             sent => unless_declined(sent)?,
         };
@@ -227,9 +227,8 @@ async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::Cancelled)
 }
 
-/// Returns `None` for the errors after which the whole chunk can still be transferred. An older gateway answers as for
-/// a missing file, and the other route reports the file if it is missing. A newer one may lack memory, or find the
-/// work too large for the tenant's rate limit.
+/// Returns `None` for the errors after which the whole chunk can still be transferred. The other route reports the
+/// file if it is missing. A gateway may also lack memory, or find the work too large for the tenant's rate limit.
 fn unless_declined<T>(result: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
     let is_declined = |error: &ApiError| {
         error.is_proxy_not_found()

@@ -21,30 +21,4 @@ impl Client {
     ) -> Result<api::ChangePage, ApiError> {
         self.json_once(Method::GET, &routes::changes(prefix, after, wait_s)).await
     }
-
-    /// Like [`Client::attributed_changes`], and also returns where a bucket policy has withheld changes.
-    ///
-    /// # Errors
-    /// As [`Client::changes`].
-    pub async fn changes_with_gaps(
-        &self,
-        prefix: &RemotePath,
-        after: Option<&str>,
-        wait_s: u64,
-    ) -> Result<api::ChangePageWithGaps, ApiError> {
-        self.json_once(Method::GET, &routes::changes(prefix, after, wait_s)).await
-    }
-
-    /// Like [`Client::changes`], with the actor of each change.
-    ///
-    /// # Errors
-    /// As [`Client::changes`].
-    pub async fn attributed_changes(
-        &self,
-        prefix: &RemotePath,
-        after: Option<&str>,
-        wait_s: u64,
-    ) -> Result<api::ChangePage<api::AttributedChange>, ApiError> {
-        self.json_once(Method::GET, &routes::changes(prefix, after, wait_s)).await
-    }
 }

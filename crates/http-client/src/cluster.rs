@@ -66,16 +66,6 @@ impl Client {
         self.json(Method::GET, routes::CLUSTER).await
     }
 
-    /// Returns the cluster's status, with the use and capacity of each volume server.
-    pub async fn cluster_report(&self) -> Result<api::ClusterReport, ApiError> {
-        self.json(Method::GET, routes::CLUSTER).await
-    }
-
-    /// Like [`Client::cluster_report`], with what the failure of one machine would do.
-    pub async fn cluster_overview(&self) -> Result<api::ClusterOverview, ApiError> {
-        self.json(Method::GET, routes::CLUSTER).await
-    }
-
     /// Returns the page of volumes after the ID `after`. With `needing_repair`, only the sealed volumes that
     /// are under-replicated or have divergent replicas.
     pub async fn volumes(&self, after: VolumeId, needing_repair: bool) -> Result<api::VolumePage, ApiError> {

@@ -69,7 +69,7 @@ impl Client {
         let (etag, bytes) = content;
         // Unlike a copy, a concatenation inherits no attributes.
         let (path, if_match) = (path.as_str().to_owned(), Some(format!("\"{etag}\"")));
-        let parts = vec![api::ConcatPart { path: path.clone(), if_match, ..Default::default() }];
+        let parts = vec![api::ConcatPart { path: Some(path.clone()), if_match, ..Default::default() }];
         let Attributes { content_type, metadata } = attributes.clone();
         let request = api::ConcatRequest { path, parts, content_type, metadata };
         let read_time = Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
@@ -98,8 +98,10 @@ impl Client {
         parts: &[RemotePath],
         bytes: u64,
     ) -> Result<api::Entry, ApiError> {
-        let part =
-            |part: &RemotePath| api::ConcatPart { path: part.as_str().to_owned(), ..Default::default() };
+        let part = |part: &RemotePath| api::ConcatPart {
+            path: Some(part.as_str().to_owned()),
+            ..Default::default()
+        };
         let request = api::ConcatRequest {
             path: to.as_str().to_owned(),
             parts: parts.iter().map(part).collect(),

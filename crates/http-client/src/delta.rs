@@ -11,7 +11,6 @@ use http::header::CONTENT_TYPE;
 use super::client::{Client, RESPONSE_TIMEOUT, json_body};
 use super::copies::READ_BYTES_PER_SECOND_MIN;
 use super::error::ApiError;
-use super::files::Attributes;
 use super::remote::RemotePath;
 use super::routes;
 
@@ -24,7 +23,7 @@ impl Client {
         &self,
         path: &RemotePath,
         after: Option<u64>,
-    ) -> Result<api::BaseChunkPage, ApiError> {
+    ) -> Result<api::FileChunkPage, ApiError> {
         self.json(Method::GET, &self.read_route(routes::chunks(path, after))).await
     }
 
@@ -41,26 +40,19 @@ impl Client {
     }
 
     /// Starts an upload for [`api::DeltaSource::Chunks`], and returns its id. Each chunk may have any size up to 8 MiB.
-    /// The upload expires after `ttl` without data. `attributes` apply only if the upload itself is completed.
-    pub async fn begin_chunks_upload(
-        &self,
-        path: &RemotePath,
-        ttl: Duration,
-        attributes: &Attributes,
-    ) -> Result<String, ApiError> {
+    /// The upload expires after `ttl` without data.
+    pub async fn begin_chunks_upload(&self, path: &RemotePath, ttl: Duration) -> Result<String, ApiError> {
         let request = api::StartUploadRequest {
             path: path.as_str().to_owned(),
             chunk_size: Some(CHUNK_BYTES_MAX as u64),
             sha256: Some(UNREACHABLE_HASH.to_string()),
             ttl: Some(ttl.as_secs()),
-            content_type: attributes.content_type.clone(),
-            metadata: attributes.metadata.clone(),
             ..Default::default()
         };
         self.begin(&request).await
     }
 
-    /// Checks that the quotas allow a delta, before its data is sent. Does not retry. Older servers always refuse.
+    /// Checks that the quotas allow a delta, before its data is sent. Does not retry.
     pub async fn check_delta(&self, request: &api::DeltaRequest) -> Result<(), ApiError> {
         let mut body = request.clone();
         body.dry_run = true;

@@ -161,7 +161,7 @@ impl Client {
         etag: &str,
         after: Option<u64>,
     ) -> Result<FileChunkPage, ApiError> {
-        let page = self.base_chunks_page(path, after).await?.page;
+        let page = self.base_chunks_page(path, after).await?;
         if page.etag.as_deref().map(|quoted| quoted.trim_matches('"')) != Some(etag) {
             return Err(ApiError::Changed { path: path.display() });
         }

@@ -31,8 +31,8 @@
 //! - **Errors.** [`ApiError::code`] returns the server's stable error code.
 //! - **Pagination.** A method that takes `after` returns one page. Pass the page's `next` to get the
 //!   following one, until `next` is `None`.
-//! - **Versions.** The client ignores response fields that it does not know, and uses defaults for fields
-//!   that an older server does not send.
+//! - **Versions.** The client ignores response fields that it does not know. It needs servers of 0.5.0 or
+//!   later, and an older one is an [`ApiError::Connection`].
 
 #![warn(missing_docs)]
 

@@ -33,7 +33,7 @@ impl Client {
     }
 
     /// Like [`Client::list`], and asks for each file's user metadata. [`api::Entry::metadata`] is `None` if
-    /// the server is too old to send it, or if the caller may not read the file.
+    /// the caller may not read the file.
     pub async fn list_with_metadata(
         &self,
         directory: &RemotePath,

@@ -1,10 +1,8 @@
 //! Drains, maintenance windows, balancing and replica counts. A call with `dry_run` changes nothing.
 
-use hay_common::error::ErrorCode;
 use hay_common::ids::VolumeId;
 use hay_common::maintenance::{Balance, Drain, MaintenanceStatus, MaintenanceWindow, ReplicaChange};
 use http::Method;
-use serde::de::DeserializeOwned;
 
 use super::client::Client;
 use super::error::ApiError;
@@ -13,7 +11,7 @@ use super::routes;
 impl Client {
     /// Returns the progress of repair, drains and balancing, and the maintenance window.
     pub async fn cluster_maintenance(&self) -> Result<MaintenanceStatus, ApiError> {
-        self.maintenance_call(Method::GET, routes::CLUSTER_MAINTENANCE).await
+        self.json(Method::GET, routes::CLUSTER_MAINTENANCE).await
     }
 
     /// Makes the maintenance window end after `seconds`, or with `None` ends it now.
@@ -23,17 +21,17 @@ impl Client {
         dry_run: bool,
     ) -> Result<MaintenanceWindow, ApiError> {
         let method = if seconds.is_some() { Method::POST } else { Method::DELETE };
-        self.maintenance_call(method, &routes::maintenance_window(seconds, dry_run)).await
+        self.json(method, &routes::maintenance_window(seconds, dry_run)).await
     }
 
     /// Starts or cancels the drain of the volume server with this ID or address.
     pub async fn drain(&self, server: &str, cancel: bool, dry_run: bool) -> Result<Drain, ApiError> {
-        self.maintenance_call(Method::POST, &routes::drain(server, cancel, dry_run)).await
+        self.json(Method::POST, &routes::drain(server, cancel, dry_run)).await
     }
 
     /// Starts or cancels balancing.
     pub async fn balance(&self, cancel: bool, dry_run: bool) -> Result<Balance, ApiError> {
-        self.maintenance_call(Method::POST, &routes::balance(cancel, dry_run)).await
+        self.json(Method::POST, &routes::balance(cancel, dry_run)).await
     }
 
     /// Sets the replica count of `volumes`, or with `None` of all existing and future volumes.
@@ -43,26 +41,6 @@ impl Client {
         replicas: u8,
         dry_run: bool,
     ) -> Result<ReplicaChange, ApiError> {
-        self.maintenance_call(Method::POST, &routes::set_replicas(volumes, replicas, dry_run)).await
-    }
-
-    /// Like `json`, for routes that older gateways lack. These answer 404, or 405 if they take the last segment
-    /// for a volume ID.
-    async fn maintenance_call<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        route: &str,
-    ) -> Result<T, ApiError> {
-        self.json(method, route).await.map_err(|error| match error {
-            ApiError::Server { status, message, .. } if status == 405 || message.starts_with("no such route") => {
-                let message = format!(
-                    "{} runs an older release without drains, maintenance windows, balancing or changes of the \
-                     replica count; upgrade it",
-                    self.server()
-                );
-                ApiError::Server { status, code: Some(ErrorCode::PreconditionFailed), message }
-            }
-            error => error,
-        })
+        self.json(Method::POST, &routes::set_replicas(volumes, replicas, dry_run)).await
     }
 }

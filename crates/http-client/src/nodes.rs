@@ -47,10 +47,10 @@ pub struct Node {
     pub is_revocable: bool,
 }
 
-impl From<api::IdentifiedEntry> for Node {
-    fn from(api::IdentifiedEntry { entry, id }: api::IdentifiedEntry) -> Self {
+impl From<api::Entry> for Node {
+    fn from(entry: api::Entry) -> Self {
         Self {
-            id: id.unwrap_or_default(),
+            id: entry.id.unwrap_or_default(),
             name: entry.name,
             kind: entry.kind,
             size: entry.size,
@@ -135,22 +135,22 @@ impl Part {
         }
     }
 
-    fn to_json(&self) -> api::ConcatSource {
-        let within = |range: &Range<u64>| api::ConcatSource {
+    fn to_json(&self) -> api::ConcatPart {
+        let within = |range: &Range<u64>| api::ConcatPart {
             range: Some(format!("bytes={}-{}", range.start, range.end - 1)),
             ..Default::default()
         };
         match self {
-            Self::File { path, etag, range } if !range.is_empty() => api::ConcatSource {
+            Self::File { path, etag, range } if !range.is_empty() => api::ConcatPart {
                 path: Some(path.as_str().to_owned()),
                 if_match: Some(etag.to_string()),
                 ..within(range)
             },
             Self::Upload { id, range } if !range.is_empty() => {
-                api::ConcatSource { upload: Some(id.clone()), ..within(range) }
+                api::ConcatPart { upload: Some(id.clone()), ..within(range) }
             }
             // The API cannot express an empty range.
-            _ => api::ConcatSource { zeros: Some(self.size()), ..Default::default() },
+            _ => api::ConcatPart { zeros: Some(self.size()), ..Default::default() },
         }
     }
 }
@@ -175,7 +175,7 @@ fn stream_file(file: Arc<File>, Range { start, end }: Range<u64>) -> reqwest::Bo
 impl Client {
     /// Looks up a file or directory. A directory needs no trailing slash.
     pub async fn node(&self, path: &RemotePath) -> Result<Node, ApiError> {
-        self.json::<api::IdentifiedEntry>(Method::GET, &routes::entry(path)).await.map(Node::from)
+        self.json::<api::Entry>(Method::GET, &routes::entry(path)).await.map(Node::from)
     }
 
     /// Like [`Client::node`]. If the path leads through a link, also returns the entry's real path.
@@ -184,15 +184,15 @@ impl Client {
     }
 
     /// Like [`Client::resolve_node`]. Fails with `precondition_failed` unless the entry's directory has the id
-    /// `anchor`. Gateways before 0.4.0 do not check this.
+    /// `anchor`.
     pub async fn resolve_node_in(
         &self,
         path: &RemotePath,
         anchor: Option<&str>,
     ) -> Result<(Node, Option<RemotePath>), ApiError> {
         let route = routes::anchored(routes::entry(path), anchor);
-        let found: api::IdentifiedEntry = self.json(Method::GET, &route).await?;
-        let target = found.entry.target.as_deref().and_then(|target| RemotePath::parse(target).ok());
+        let found: api::Entry = self.json(Method::GET, &route).await?;
+        let target = found.target.as_deref().and_then(|target| RemotePath::parse(target).ok());
         Ok((found.into(), target))
     }
 
@@ -221,7 +221,7 @@ impl Client {
     ) -> Result<NodePage, ApiError> {
         let route = routes::list(directory, "", false, LIST_PAGE_DEFAULT, after) + "&metadata=true";
         let route = routes::anchored(route, anchor);
-        let page: api::EntryPage<api::IdentifiedEntry> = self.json(Method::GET, &route).await?;
+        let page: api::EntryPage = self.json(Method::GET, &route).await?;
         Ok(NodePage { nodes: page.entries.into_iter().map(Node::from).collect(), next: page.next })
     }
 
@@ -351,8 +351,7 @@ impl Client {
                     self.send_slow(request, *time).await?
                 }
             };
-            parse_json::<api::IdentifiedEntry>(route, &self.body(response, JSON_BYTES_MAX).await?)
-                .map(Node::from)
+            parse_json::<api::Entry>(route, &self.body(response, JSON_BYTES_MAX).await?).map(Node::from)
         })
         .await
     }

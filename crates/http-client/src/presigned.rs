@@ -17,16 +17,6 @@ impl Client {
         Ok(api::PresignedUrl { url: format!("{}{}", self.server(), created.url), ..created })
     }
 
-    /// Creates a public link. Unlike the server's, the returned `url` is absolute.
-    pub async fn create_public_link(
-        &self,
-        request: &api::PublicLinkRequest,
-    ) -> Result<api::CreatedPublicLink, ApiError> {
-        let created: api::CreatedPublicLink =
-            self.mutate_with(Method::POST, routes::PUBLIC_LINKS, request).await?;
-        Ok(api::CreatedPublicLink { url: format!("{}{}", self.server(), created.url), ..created })
-    }
-
     /// Returns a page of the public links at, below or above `path`, or of all that concern the caller's tenant.
     /// `after` is empty for the first page.
     pub async fn public_links(
@@ -34,51 +24,33 @@ impl Client {
         path: Option<&RemotePath>,
         after: &str,
     ) -> Result<api::PublicLinkPage, ApiError> {
-        self.json(Method::GET, &page_route(path, after)).await
+        let route = format!("{}?path={}&after={}", routes::PUBLIC_LINKS, encoded(path), encode_query(after));
+        self.json(Method::GET, &route).await
     }
 
-    /// Like [`Client::create_public_link`], with an optional password.
-    pub async fn issue_public_link(
+    /// Creates a public link. Unlike the server's, the returned `url` is absolute.
+    pub async fn create_public_link(
         &self,
-        request: &api::NewPublicLink,
-    ) -> Result<api::IssuedPublicLink, ApiError> {
-        self.issue_at(routes::PUBLIC_LINKS, request).await
+        request: &api::PublicLinkRequest,
+    ) -> Result<api::CreatedPublicLink, ApiError> {
+        self.create_link_at(routes::PUBLIC_LINKS, request).await
     }
 
-    /// Like [`Client::issue_public_link`], but the link passes to a directory that later takes its path.
-    pub async fn issue_public_link_by_name(
+    /// Like [`Client::create_public_link`], but the link passes to a directory that later takes its path.
+    pub async fn create_public_link_by_name(
         &self,
-        request: &api::NewPublicLink,
-    ) -> Result<api::IssuedPublicLink, ApiError> {
-        self.issue_at(&format!("{}?follow_name=true", routes::PUBLIC_LINKS), request).await
+        request: &api::PublicLinkRequest,
+    ) -> Result<api::CreatedPublicLink, ApiError> {
+        self.create_link_at(&format!("{}?follow_name=true", routes::PUBLIC_LINKS), request).await
     }
 
-    async fn issue_at(
+    async fn create_link_at(
         &self,
         route: &str,
-        request: &api::NewPublicLink,
-    ) -> Result<api::IssuedPublicLink, ApiError> {
-        let mut issued: api::IssuedPublicLink = self.mutate_with(Method::POST, route, request).await?;
-        issued.created.url = format!("{}{}", self.server(), issued.created.url);
-        Ok(issued)
-    }
-
-    /// Like [`Client::public_links`], and shows which links have a password.
-    pub async fn list_public_links(
-        &self,
-        path: Option<&RemotePath>,
-        after: &str,
-    ) -> Result<api::PublicLinkListing, ApiError> {
-        self.json(Method::GET, &page_route(path, after)).await
-    }
-
-    /// Like [`Client::list_public_links`], with the binding of each link.
-    pub async fn bound_public_links(
-        &self,
-        path: Option<&RemotePath>,
-        after: &str,
-    ) -> Result<api::BoundPublicLinkPage, ApiError> {
-        self.json(Method::GET, &page_route(path, after)).await
+        request: &api::PublicLinkRequest,
+    ) -> Result<api::CreatedPublicLink, ApiError> {
+        let created: api::CreatedPublicLink = self.mutate_with(Method::POST, route, request).await?;
+        Ok(api::CreatedPublicLink { url: format!("{}{}", self.server(), created.url), ..created })
     }
 
     /// Resumes a suspended link that [`Client::public_links`] lists for `path`.
@@ -108,10 +80,6 @@ impl Client {
     pub async fn revoke_public_link(&self, id: &str, path: Option<&RemotePath>) -> Result<(), ApiError> {
         self.delete(&format!("{}/{}?path={}", routes::PUBLIC_LINKS, encode_query(id), encoded(path))).await
     }
-}
-
-fn page_route(path: Option<&RemotePath>, after: &str) -> String {
-    format!("{}?path={}&after={}", routes::PUBLIC_LINKS, encoded(path), encode_query(after))
 }
 
 fn encoded(path: Option<&RemotePath>) -> String {

@@ -26,7 +26,8 @@ const TIME_ADVICE: &str = "check that a gateway is running, and the proxy's time
 
 /// Whether a gateway sent these response headers.
 pub(super) fn is_from_gateway(headers: &HeaderMap) -> bool {
-    // Older gateways always send both of these headers. The IDs that proxies generate are longer.
+    // A gateway without the mark is recognised only so that `older_gateway` can name the cause. It always sends both
+    // of these headers, and the IDs that proxies generate are longer.
     let is_gateway_id =
         |id: &[u8]| id.len() == 16 && id.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
     headers.contains_key(GATEWAY_MARK)

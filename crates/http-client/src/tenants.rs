@@ -12,10 +12,6 @@ use crate::remote::encode_query;
 
 const POLICY_KEYS: &str = "/api/nfs/policy-keys";
 
-fn key_page(tenant: &str, after: &str) -> String {
-    format!("{}?tenant={}&after={}", routes::KEYS, encode_query(tenant), encode_query(after))
-}
-
 impl Client {
     /// Returns the page of tenants after the name `after`.
     pub async fn tenants(&self, after: &str) -> Result<api::TenantPage, ApiError> {
@@ -45,11 +41,6 @@ impl Client {
 
     /// Returns one tenant.
     pub async fn tenant(&self, tenant: &str) -> Result<api::Tenant, ApiError> {
-        self.json(Method::GET, &routes::tenant(tenant)).await
-    }
-
-    /// Like [`Client::tenant`], with the distinct bytes if the quota counts them.
-    pub async fn counted_tenant(&self, tenant: &str) -> Result<api::CountedTenant, ApiError> {
         self.json(Method::GET, &routes::tenant(tenant)).await
     }
 
@@ -83,9 +74,9 @@ impl Client {
         &self,
         tenant: &str,
         count: api::QuotaCount,
-    ) -> Result<api::CountedTenant, ApiError> {
+    ) -> Result<api::Tenant, ApiError> {
         let route = format!("{}/count", routes::quota(tenant));
-        self.mutate_with(Method::PUT, &route, &api::SetQuotaCountRequest::from(count)).await
+        self.mutate_with(Method::PUT, &route, &api::SetQuotaCountRequest { count }).await
     }
 
     /// Returns a tenant's rate limits.
@@ -104,24 +95,8 @@ impl Client {
 
     /// Returns the page of a tenant's keys after the name `after`.
     pub async fn keys(&self, tenant: &str, after: &str) -> Result<api::KeyPage, ApiError> {
-        self.json(Method::GET, &key_page(tenant, after)).await
-    }
-
-    /// Like [`Client::keys`], and reports which keys are disabled and when each was last used.
-    pub async fn key_states(&self, tenant: &str, after: &str) -> Result<api::KeyStatePage, ApiError> {
-        self.json(Method::GET, &key_page(tenant, after)).await
-    }
-
-    /// Returns the names of all disabled keys of a tenant. An older server has none.
-    pub async fn disabled_keys(&self, tenant: &str) -> Result<Vec<String>, ApiError> {
-        let mut names = Vec::new();
-        let mut next = Some(String::new());
-        while let Some(after) = next {
-            let page = self.key_states(tenant, &after).await?;
-            names.extend(page.keys.into_iter().filter(|state| state.disabled).map(|state| state.key.name));
-            next = page.next;
-        }
-        Ok(names)
+        let route = format!("{}?tenant={}&after={}", routes::KEYS, encode_query(tenant), encode_query(after));
+        self.json(Method::GET, &route).await
     }
 
     /// Disables a key, or enables it again.
@@ -154,7 +129,7 @@ impl Client {
         policy: Option<&str>,
     ) -> Result<api::CreatedKey, ApiError> {
         let Some(policy) = policy else { return self.create_key(key).await };
-        let request = api::CreateKeyWithPolicyRequest::new(key.clone(), policy.to_owned());
+        let request = api::CreateKeyWithPolicyRequest { key: key.clone(), policy: policy.to_owned() };
         self.mutate_with(Method::POST, POLICY_KEYS, &request).await
     }
 
@@ -165,7 +140,7 @@ impl Client {
         policy: Option<&str>,
     ) -> Result<api::ImportedKey, ApiError> {
         let Some(policy) = policy else { return self.import_key(key).await };
-        let request = api::ImportKeyWithPolicyRequest::new(key.clone(), policy.to_owned());
+        let request = api::ImportKeyWithPolicyRequest { key: key.clone(), policy: policy.to_owned() };
         self.mutate_with(Method::POST, &format!("{POLICY_KEYS}/import"), &request).await
     }
 

@@ -32,15 +32,6 @@ impl Client {
         self.json(Method::GET, &routes::page_at(routes::TRASH, path, after)).await
     }
 
-    /// Like [`Client::trash`], with who deleted each item.
-    pub async fn attributed_trash(
-        &self,
-        path: &RemotePath,
-        after: &str,
-    ) -> Result<api::AttributedTrashPage, ApiError> {
-        self.json(Method::GET, &routes::page_at(routes::TRASH, path, after)).await
-    }
-
     /// Returns a page of the grants that the entries at and below an `address` in the trash had when they were deleted.
     pub async fn former_grants(
         &self,

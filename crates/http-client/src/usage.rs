@@ -63,7 +63,7 @@ impl Client {
         path: &RemotePath,
         limit_bytes: Option<u64>,
     ) -> Result<(), ApiError> {
-        let request = api::SetDirectoryQuotaRequest::new(limit_bytes);
+        let request = api::SetDirectoryQuotaRequest { limit_bytes };
         self.mutate_with(Method::PUT, &routes::directory_quota(path), &request).await
     }
 
@@ -76,9 +76,9 @@ impl Client {
         let route = format!("{}&enclosing=true", routes::directory_quota(path));
         match self.json::<api::DirectoryQuotaStatus>(Method::GET, &route).await {
             Ok(status) => Ok(status.quota.map_or(tree, |quota| space_within(quota, tree))),
-            Err(error) if error.is_transient() => Err(error),
-            // An older gateway lacks the route, and a snapshot has no quota.
-            Err(_) => Ok(tree),
+            // A snapshot has no quota, and the caller may not be able to open the directory's tree.
+Err(error) if matches!(error.code(), Some(ErrorCode::InvalidPath | ErrorCode::NotFound | ErrorCode::Forbidden)) => Ok(tree),
+Err(error) => Err(error),
         }
     }
 
@@ -102,13 +102,8 @@ impl Client {
                 namespace => return Ok(space_of(&namespace?.usage, None)),
             }
         }
-        let counted = self.counted_usage().await?;
-        Ok(space_of(&counted.tenant.usage, counted.distinct_bytes))
-    }
-
-    /// Like [`Client::usage`], with the distinct bytes if the quota counts them.
-    pub async fn counted_usage(&self) -> Result<api::CountedUsage, ApiError> {
-        self.json(Method::GET, routes::USAGE).await
+        let tenant = self.usage().await?;
+        Ok(space_of(&tenant.usage, tenant.distinct_bytes))
     }
 
     /// Returns the usage and quota of the caller's tenant.

@@ -28,11 +28,6 @@ impl Client {
         self.json(Method::GET, &page(routes::USERS, tenant, after)).await
     }
 
-    /// Like [`Client::users`], and reports which users are disabled.
-    pub async fn user_states(&self, tenant: &str, after: &str) -> Result<api::UserStatePage, ApiError> {
-        self.json(Method::GET, &page(routes::USERS, tenant, after)).await
-    }
-
     /// Disables a user, or enables it again.
     pub async fn set_user_disabled(
         &self,

@@ -99,8 +99,6 @@ function urlOf(template, { params = {}, query = {} }) {
  */
 export function proxyErrorOf(status, header, isUpload) {
   if (header('X-Haystore-Gateway')) return null;
-  // Older gateways always send both of these headers. The IDs that proxies generate are longer.
-  if (header('Cache-Control') && /(^|, )[0-9a-f]{16}(,|$)/.test(header('X-Request-Id') ?? '')) return null;
   if (status === 413) return PROXY_SIZE_LIMIT;
   if (isUpload && [408, 499, 504].includes(status)) return PROXY_TIME_LIMIT;
   // A gateway's HTTP parser also sends these, without any header.

@@ -38,7 +38,7 @@ pub(super) fn caller_operations() -> Vec<Operation> {
             .summary("Returns the caller's identity."),
         Operation::get("/api/nfs/usage", "getUsage", AccessLevel::Tenant)
             .handler(handler!(call => usage(call.app, &call.caller)))
-            .json_response::<api::CountedUsage>(200)
+            .json_response::<api::TenantUsage>(200)
             .summary("Returns the usage and quota of the caller's tenant."),
     ]
 }
@@ -110,7 +110,8 @@ pub(super) async fn whoami(app: &Arc<App>, caller: &Authenticated) -> Result<Rep
 /// Returns the usage of the caller's tenant.
 pub(super) async fn usage(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
     let usage = own_tenant(app, caller).await?.usage;
-    Ok(reply::json(StatusCode::OK, &api::CountedUsage::new(tenant_usage_json(&usage), usage.distinct_bytes)))
+    let body = api::TenantUsage { distinct_bytes: usage.distinct_bytes, ..tenant_usage_json(&usage) };
+    Ok(reply::json(StatusCode::OK, &body))
 }
 
 /// Lists volumes by ID. `lacking=true` selects sealed volumes that are under-replicated or divergent.

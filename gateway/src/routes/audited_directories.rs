@@ -43,8 +43,10 @@ async fn list(call: Call<'_>) -> Result<Reply, HttpError> {
     let mut body = api::AuditedDirectories::default();
     for directory in call.app.deps.filer.call(token(&caller), AuditedDirectories {}).await? {
         let since = api::Timestamp::from_unix_ms(directory.set_ms);
-        body.directories
-            .push(api::AuditedDirectory::new(format!("/{}{}", path.tree_prefix(), directory.path), since));
+        body.directories.push(api::AuditedDirectory {
+            path: format!("/{}{}", path.tree_prefix(), directory.path),
+            since,
+        });
     }
     Ok(reply::json(StatusCode::OK, &body))
 }

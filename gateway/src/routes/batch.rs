@@ -151,7 +151,7 @@ struct Batch {
 }
 
 struct Record {
-    header: api::BatchRecord<api::BatchEntry>,
+    header: api::BatchRecord,
     data: Option<FileData>,
 }
 
@@ -263,13 +263,11 @@ impl Batch {
     async fn open_version(&self, found: FoundEntry) -> Result<Record, Failure> {
         let FoundEntry { entry, chunks, .. } = &found;
         let size = entry.size;
-        let file = api::BatchEntry {
-            file: api::BatchFile {
-                size,
-                etag: entry.content_hash.map(entity_tag),
-                modified: api::Timestamp::from_unix_ms(entry.modified_ms),
-                chunks: chunks.iter().map(file_chunk_json).collect(),
-            },
+        let file = api::BatchFile {
+            size,
+            etag: entry.content_hash.map(entity_tag),
+            modified: api::Timestamp::from_unix_ms(entry.modified_ms),
+            chunks: chunks.iter().map(file_chunk_json).collect(),
             id: Some(entry.id.to_string()),
             content_type: entry.content_type.clone().filter(|text| is_specified(text)),
             metadata: entry.user_metadata.iter().cloned().collect(),

@@ -134,7 +134,7 @@ impl Batch<'_> {
         record: &api::BatchWriteRecord,
         data: &[u8],
         is_first: bool,
-    ) -> Result<(StatusCode, api::IdentifiedEntry), Failure> {
+    ) -> Result<(StatusCode, api::Entry), Failure> {
         let app = self.app;
         if let Some(outage) = self.outage.get() {
             return Err(outage.clone());

@@ -37,7 +37,7 @@ async fn list(call: Call<'_>) -> Result<Reply, HttpError> {
     let wanted = BucketsQuery { name: None, after, limit };
     let page = fetch(call.app, call.caller, query.text("tenant"), wanted).await?;
     let buckets = page.buckets.into_iter().map(to_json).collect();
-    Ok(reply::json(StatusCode::OK, &api::BucketPage::new(buckets, page.next)))
+    Ok(reply::json(StatusCode::OK, &api::BucketPage { buckets, next: page.next }))
 }
 
 async fn show(call: Call<'_>) -> Result<Reply, HttpError> {
@@ -70,12 +70,14 @@ async fn fetch(
 }
 
 fn to_json(summary: BucketSummary) -> api::Bucket {
-    let created = api::Timestamp::from_unix_ms(summary.created_ms);
-    let mut bucket = api::Bucket::new(summary.name, created, versioning_json(summary.versioning));
-    bucket.public = summary.is_public;
-    bucket.size = summary.size.map(size_json);
-    bucket.quota = summary.quota.map(directory_quota::to_json);
-    bucket
+    api::Bucket {
+        name: summary.name,
+        created: api::Timestamp::from_unix_ms(summary.created_ms),
+        versioning: versioning_json(summary.versioning),
+        public: summary.is_public,
+        size: summary.size.map(size_json),
+        quota: summary.quota.map(directory_quota::to_json),
+    }
 }
 
 pub(super) fn versioning_json(versioning: Versioning) -> api::Versioning {
@@ -87,10 +89,11 @@ pub(super) fn versioning_json(versioning: Versioning) -> api::Versioning {
 }
 
 fn size_json(scanned: BucketSize) -> api::BucketSize {
-    let bytes = scanned.bytes.saturating_add(scanned.noncurrent_bytes);
-    let measured = api::Timestamp::from_unix_ms(scanned.measured_ms);
-    let mut size = api::BucketSize::new(bytes, scanned.objects, measured);
-    size.noncurrent_bytes = scanned.noncurrent_bytes;
-    size.noncurrent_versions = scanned.noncurrent_versions;
-    size
+    api::BucketSize {
+        bytes: scanned.bytes.saturating_add(scanned.noncurrent_bytes),
+        objects: scanned.objects,
+        noncurrent_bytes: scanned.noncurrent_bytes,
+        noncurrent_versions: scanned.noncurrent_versions,
+        measured: api::Timestamp::from_unix_ms(scanned.measured_ms),
+    }
 }

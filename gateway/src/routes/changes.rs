@@ -41,7 +41,7 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/changes", "listChanges", AccessLevel::Viewer)
             .handler(handler!(call => changes(call.app, call.caller, &call.request.head)))
-            .json_response::<api::ChangePageWithGaps>(200)
+            .json_response::<api::ChangePage>(200)
             .summary("Returns the changes to the files that the caller may read, in commit order.")
             .query([
                 Parameter::text(
@@ -72,9 +72,9 @@ pub(super) fn actor_json(NamedActor { kind, tenant, principal, name }: NamedActo
     }
 }
 
-fn change_json(change: FeedChange, cursor: String, tree_prefix: &str) -> api::AttributedChange {
+fn change_json(change: FeedChange, cursor: String, tree_prefix: &str) -> api::ChangeEvent {
     let prefixed = |path: String| format!("{tree_prefix}{path}");
-    let event = api::ChangeEvent {
+    api::ChangeEvent {
         change: change.kind.name().to_owned(),
         kind: match change.kind {
             _ if change.path.ends_with('/') => EntryKind::Directory,
@@ -91,8 +91,8 @@ fn change_json(change: FeedChange, cursor: String, tree_prefix: &str) -> api::At
         time: api::Timestamp::from_unix_ms(change.ms),
         cursor,
         path: prefixed(change.path),
-    };
-    api::AttributedChange { event, actor: change.actor.map(actor_json) }
+        actor: change.actor.map(actor_json),
+    }
 }
 
 pub(super) async fn changes(app: &Arc<App>, caller: Authenticated, head: &Parts) -> Result<Reply, HttpError> {
@@ -110,16 +110,18 @@ pub(super) async fn changes(app: &Arc<App>, caller: Authenticated, head: &Parts)
         next_page(app, &Admission::current(), &caller, feed_query, Duration::from_secs(wait as u64)).await?;
     let tree_prefix = prefix.tree_prefix();
     let withheld = page.withheld.clone().into_path().map(|path| format!("{tree_prefix}{path}"));
-    let page = encode_page(app, page, |change, cursor| change_json(change, cursor, &tree_prefix));
-    Ok(reply::json(StatusCode::OK, &api::ChangePageWithGaps::new(page, withheld)))
+    let more = page.more;
+    let (changes, next) = encode_page(app, page, |change, cursor| change_json(change, cursor, &tree_prefix));
+    Ok(reply::json(StatusCode::OK, &api::ChangePage { changes, next, more, withheld }))
 }
 
-/// Encodes a page's cursors for the client, and passes each change with its cursor to `convert`.
+/// Encodes a page's cursors for the client, and passes each change with its cursor to `convert`. Returns the
+/// changes and the next page's cursor.
 pub(crate) fn encode_page<C>(
     app: &App,
     page: FeedPage,
     convert: impl Fn(FeedChange, String) -> C,
-) -> api::ChangePage<C> {
+) -> (Vec<C>, String) {
     let private = page.private_ttl_ms.map(|ttl_ms| (app.deps.key.cipher(CURSOR_KEY), ttl_ms));
     // No change after the cursor is older than `ms`, so the cursor expires before any of them.
     let encode = |cursor: ChangeCursor, ms: u64| match &private {
@@ -134,7 +136,7 @@ pub(crate) fn encode_page<C>(
         let cursor = encode(change.cursor, change.ms);
         convert(change, cursor)
     });
-    api::ChangePage { changes: changes.collect(), next: encode(page.next, next_ms), more: page.more }
+    (changes.collect(), encode(page.next, next_ms))
 }
 
 async fn decrypt_cursor(

@@ -27,7 +27,7 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/chunks/{*path}", "listFileChunks", AccessLevel::Viewer)
             .handler(handler!(call => chunks(call.app, call.caller, call.params.0, call.query())))
-            .json_response::<api::BaseChunkPage>(200)
+            .json_response::<api::FileChunkPage>(200)
             .summary("Lists a file's chunks in order. The ETag of a multi-chunk file is computed from them.")
             .query([AFTER, LIMIT, CIPHERTEXT])
             .errors([
@@ -59,13 +59,16 @@ async fn chunks(
     let accepts_ciphertext = query.flag(CIPHERTEXT.name)?;
     let (entry, chunks) = list_chunks(app, location, offset, limit, accepts_ciphertext).await?;
     let next = Some(chunks.last().map_or(offset, end_of)).filter(|end| *end < entry.size);
-    let chunks = chunks.iter().map(file_chunk_json).collect();
-    let etag = entry.content_hash.map(entity_tag);
-    let mut page = api::BaseChunkPage::from(api::FileChunkPage { etag, size: entry.size, chunks, next });
-    page.reusable = can_be_base(&entry);
-    page.wants_md5 = app.config.computes_md5;
-    page.md5 = entry.md5.filter(|_| !entry.is_ciphertext).map(hex::encode);
-    page.content_type = entry.content_type.filter(|text| is_specified(text));
-    page.metadata = Some(entry.user_metadata.into_iter().collect());
+    let page = api::FileChunkPage {
+        etag: entry.content_hash.map(entity_tag),
+        size: entry.size,
+        chunks: chunks.iter().map(file_chunk_json).collect(),
+        next,
+        reusable: can_be_base(&entry),
+        wants_md5: app.config.computes_md5,
+        md5: entry.md5.filter(|_| !entry.is_ciphertext).map(hex::encode),
+        content_type: entry.content_type.filter(|text| is_specified(text)),
+        metadata: Some(entry.user_metadata.into_iter().collect()),
+    };
     Ok(reply::json(StatusCode::OK, &page))
 }

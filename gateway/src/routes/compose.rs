@@ -49,8 +49,8 @@ pub(super) const COPY_HEADERS: [Parameter; 3] = [
 /// Adds the responses, headers and errors common to operations that build a file from other files.
 pub(super) fn with_write_responses(operation: Operation) -> Operation {
     operation
-        .json_response::<api::IdentifiedEntry>(200)
-        .json_response::<api::IdentifiedEntry>(201)
+        .json_response::<api::Entry>(200)
+        .json_response::<api::Entry>(201)
         .headers([
             Parameter::text("If-Match", "A list of ETags, or `*`. The existing file must match."),
             Parameter::text("If-None-Match", "`*` prevents overwriting an existing file."),
@@ -79,7 +79,7 @@ pub(super) fn operations() -> Vec<Operation> {
         with_write_responses(
             Operation::post("/api/nfs/concat", "joinFiles", AccessLevel::Editor)
                 .handler(handler!(call => concat(call.app, call.caller, call.request)))
-                .json_body::<api::ConcatRequest<api::ConcatSource>>(),
+                .json_body::<api::ConcatRequest>(),
         )
         .errors([ErrorCode::UploadConflict])
         .summary("Creates a file from ranges of files and uploads, and zeros. The sources are unchanged."),
@@ -169,7 +169,7 @@ pub(super) async fn copy(
 async fn concat(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
     let headers = &request.head.headers;
-    let api::ConcatRequest::<api::ConcatSource> { path, parts, content_type, metadata } =
+    let api::ConcatRequest { path, parts, content_type, metadata } =
         json::read_up_to(request.body, CONCAT_JSON_BYTES_MAX).await?;
     if !(1..=COMPOSED_PARTS_MAX).contains(&parts.len()) {
         return Err(invalid_argument(format!("`parts` must list 1 to {COMPOSED_PARTS_MAX} sources")).into());
@@ -192,7 +192,7 @@ async fn concat(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> 
     Ok(written_entry(Box::pin(concatenate_files(app, sources, target)).await?, &path))
 }
 
-async fn parse_part(app: &App, caller: Authenticated, part: &api::ConcatSource) -> Result<Part, Failure> {
+async fn parse_part(app: &App, caller: Authenticated, part: &api::ConcatPart) -> Result<Part, Failure> {
     let range = part.range.as_deref().map(parse_source_range).transpose()?;
     let if_match = part.if_match.as_deref().map(parse_etag).transpose()?;
     match (&part.path, &part.upload, part.zeros) {

@@ -118,7 +118,7 @@ pub(super) async fn volume(
     let result = api::VolumeCheck {
         volume: id,
         needles: checked.needles,
-        orphans: api::OrphanCount(checked.orphans),
+        orphans: checked.orphans,
         orphan_bytes: checked.orphan_bytes,
         recent: checked.too_recent,
         removed: checked.removed,

@@ -40,7 +40,7 @@ pub(super) fn operations() -> Vec<Operation> {
 }
 
 pub(super) fn to_json(quota: DirectoryQuota) -> api::DirectoryQuota {
-    api::DirectoryQuota::new(quota.limit_bytes, quota.used_bytes)
+    api::DirectoryQuota { limit_bytes: quota.limit_bytes, used_bytes: quota.used_bytes }
 }
 
 fn directory(query: &Query) -> Result<TreePath, Failure> {
@@ -59,7 +59,7 @@ async fn show(call: Call<'_>) -> Result<Reply, HttpError> {
     let filer = &call.app.deps.filer;
     let with_parents = query.flag("enclosing")?;
     let quota = filer.call(token(&caller), QuotaAt { path: path.into_string(), with_parents }).await?;
-    Ok(reply::json(StatusCode::OK, &api::DirectoryQuotaStatus::new(quota.map(to_json))))
+    Ok(reply::json(StatusCode::OK, &api::DirectoryQuotaStatus { quota: quota.map(to_json) }))
 }
 
 async fn set(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {

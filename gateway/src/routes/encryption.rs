@@ -138,11 +138,15 @@ async fn apply(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> R
         let Unreadable { chunk, cause } = unreadable;
         let in_tree = format!("{}{}", path.tree_prefix(), chunk.path);
         let address = chunk.source.map(|source| source.address(&in_tree)).unwrap_or(in_tree);
-        api::EncryptionFailure::new(format!("/{address}"), chunk.located.chunk.size.into(), cause.message)
+        api::EncryptionFailure {
+            path: format!("/{address}"),
+            bytes: chunk.located.chunk.size.into(),
+            message: cause.message,
+        }
     };
     let failures = unreadable.into_iter().map(to_json).collect();
     let next = page.next.map(|next| URL_SAFE_NO_PAD.encode(to_postcard(&next)));
-    Ok(reply::json(StatusCode::OK, &api::EncryptionBatch::new(found, failures, next)))
+    Ok(reply::json(StatusCode::OK, &api::EncryptionBatch { found, failures, next }))
 }
 
 fn parse_cursor(text: &str) -> Result<ConversionCursor, Failure> {
@@ -187,7 +191,7 @@ async fn status(app: &App, caller: &Authenticated) -> Result<Reply, HttpError> {
             .into_iter()
             .map(|(name, secrets)| api::MasterKey {
                 problem: unusable.remove(&name),
-                lost: Some(app.config.lost_master_keys.contains(&name)),
+                lost: app.config.lost_master_keys.contains(&name),
                 name,
                 secrets,
             })
@@ -195,7 +199,7 @@ async fn status(app: &App, caller: &Authenticated) -> Result<Reply, HttpError> {
                 name: source.name,
                 secrets: 0,
                 problem: source.problem,
-                lost: Some(false),
+                lost: false,
             }))
             .collect(),
         has_master_key: app.secrets.has_master_key(),

@@ -149,8 +149,7 @@ async fn find(app: &App, lookup: Lookup) -> Result<Option<FoundEntry>, Failure> 
 /// Builds the response. The entry has the requested path, even if a link was followed.
 fn describe(found: Option<FoundEntry>, mut path: String, with_chunks: bool) -> api::EntryDetails {
     let Some(FoundEntry { mut entry, chunks, .. }) = found else {
-        let entry = api::IdentifiedEntry { entry: root_json(path), id: None };
-        return api::EntryDetails { entry, chunks: None, quota_bytes: None };
+        return api::EntryDetails { entry: root_json(path), chunks: None, quota_bytes: None };
     };
     if entry.kind == EntryKind::Directory && !path.ends_with('/') {
         path.push('/');
@@ -159,8 +158,8 @@ fn describe(found: Option<FoundEntry>, mut path: String, with_chunks: bool) -> a
     let metadata = std::mem::take(&mut entry.user_metadata).into_iter().collect();
     let revocable = is_revocable(&entry);
     let mut json = entry_json(entry, "");
-    json.entry.revocable = revocable;
-    json.entry.metadata = Some(metadata);
+    json.revocable = revocable;
+    json.metadata = Some(metadata);
     let chunks = with_chunks.then(|| chunks.iter().map(file_chunk_json).collect());
     api::EntryDetails { entry: json, chunks, quota_bytes: None }
 }
@@ -178,6 +177,7 @@ fn root_json(path: String) -> api::Entry {
         target: None,
         metadata: Some(Default::default()),
         revocable: false,
+        id: None,
     }
 }
 

@@ -99,11 +99,12 @@ async fn history(call: Call<'_>) -> Result<Reply, HttpError> {
 }
 
 fn change_json(change: HistoryChange, tree_prefix: &str) -> api::HistoryChange {
-    let time = api::Timestamp::from_unix_ms(change.ms);
-    let mut json =
-        api::HistoryChange::new(time, change.kind.name().to_owned(), public_path(tree_prefix, &change.path));
-    json.from = change.from.map(|from| public_path(tree_prefix, &from));
-    json.size = change.size;
-    json.actor = change.actor.map(actor_json);
-    json
+    api::HistoryChange {
+        time: api::Timestamp::from_unix_ms(change.ms),
+        change: change.kind.name().to_owned(),
+        path: public_path(tree_prefix, &change.path),
+        from: change.from.map(|from| public_path(tree_prefix, &from)),
+        size: change.size,
+        actor: change.actor.map(actor_json),
+    }
 }

@@ -118,7 +118,7 @@ async fn check(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) -> 
     caller.require_api_key()?;
     let request = json::read(request.body).await?;
     let state = import_state(app, caller, &identity, &request).await?;
-    Ok(reply::json(StatusCode::OK, &api::ImportCheck::from(state)))
+    Ok(reply::json(StatusCode::OK, &api::ImportCheck { state }))
 }
 
 /// Reads the id's reservation, its secret and its key. In this order, an import between two of the reads is not

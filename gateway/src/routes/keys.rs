@@ -8,8 +8,8 @@ use std::time::Duration;
 use hay_api as api;
 use hay_client::filer::requests::{KeyPolicyText, KeyStates, KeysWithPolicies};
 use hay_client::filer::{
-    Access, Change, EncryptedSecret, Idempotency, KeyInfo, KeyPolicy, KeyQuery, NewKey, NewSecret, TokenHash,
-    Whoami,
+    Access, Change, EncryptedSecret, Idempotency, KeyInfo, KeyPolicy, KeyQuery, KeyState, NewKey, NewSecret,
+    TokenHash, Whoami,
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{KeyId, PrincipalId};
@@ -49,7 +49,7 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/keys", "listKeys", AccessLevel::Manager)
             .handler(handler!(call => list(call.app, &call.caller, call.query())))
-            .json_response::<api::KeyStatePage>(200)
+            .json_response::<api::KeyPage>(200)
             .summary("Lists a tenant's keys, without their secrets.")
             .query([TENANT, AFTER, LIMIT])
             .errors([ErrorCode::NotFound]),
@@ -138,17 +138,9 @@ pub(super) async fn list(
     let states: HashMap<_, _> = states.iter().map(|state| (state.name.as_str(), state)).collect();
     let with_policies = app.deps.filer.call(token(caller), KeysWithPolicies { tenant }).await?;
     let with_policies: HashSet<_> = with_policies.into_iter().collect();
-    let with_state = |key: &KeyInfo| {
-        let mut json = api::KeyState::from(key_json(key));
-        json.has_policy = with_policies.contains(&key.name);
-        if let Some(state) = states.get(key.name.as_str()) {
-            json.disabled = state.is_disabled;
-            json.last_used = state.last_used_ms.map(api::Timestamp::from_unix_ms);
-        }
-        json
-    };
-    let keys = keys.iter().map(with_state).collect();
-    Ok(reply::json(StatusCode::OK, &api::KeyStatePage::new(tenant, keys, next)))
+    let to_json = |key: &KeyInfo| key_json(key, states.get(key.name.as_str()).copied(), &with_policies);
+    let keys = keys.iter().map(to_json).collect();
+    Ok(reply::json(StatusCode::OK, &api::KeyPage { tenant, keys, next }))
 }
 
 async fn get_policy(call: Call<'_>) -> Result<Reply, HttpError> {
@@ -159,14 +151,14 @@ async fn get_policy(call: Call<'_>) -> Result<Reply, HttpError> {
     let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
     let query = KeyPolicyText { tenant, name };
     let policy = app.deps.filer.call(token(&caller), query).await?;
-    Ok(reply::json(StatusCode::OK, &api::KeyPolicy::new(policy)))
+    Ok(reply::json(StatusCode::OK, &api::KeyPolicy { policy }))
 }
 
 pub(super) fn parse_policy(text: String) -> Result<Box<KeyPolicy>, Failure> {
     Ok(Box::new(KeyPolicy { policy: parse_for_key(&text)?, text }))
 }
 
-fn key_json(key: &KeyInfo) -> api::Key {
+fn key_json(key: &KeyInfo, state: Option<&KeyState>, with_policies: &HashSet<String>) -> api::Key {
     let id_text =
         |id| key.imported_id.clone().filter(|text| key_id(text) == id).unwrap_or_else(|| format_key_id(id));
     let replaced = |(id, until_ms): &(Option<KeyId>, u64)| api::ReplacedSecret {
@@ -183,6 +175,9 @@ fn key_json(key: &KeyInfo) -> api::Key {
         access_key_id: key.id.map(id_text),
         expires_at: key.ends_ms.map(api::Timestamp::from_unix_ms),
         replaced: key.previous.iter().map(replaced).collect(),
+        disabled: state.is_some_and(|state| state.is_disabled),
+        last_used: state.and_then(|state| state.last_used_ms).map(api::Timestamp::from_unix_ms),
+        has_policy: with_policies.contains(&key.name),
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/list/{*path}", "listDirectory", AccessLevel::Viewer)
             .handler(handler!(call => list(call.app, call.caller, call.params.0, &call.request.head)))
-            .json_response::<api::EntryPage<api::IdentifiedEntry>>(200)
+            .json_response::<api::EntryPage>(200)
             .summary("Lists a directory, sorted bytewise by path.")
             .query([
                 Parameter::flag("recursive", "Includes all descendants."),
@@ -84,8 +84,8 @@ pub(super) async fn list(
         let metadata = if with_metadata { take_readable_metadata(&mut entry) } else { None };
         let revocable = is_revocable(&entry);
         let mut json = entry_json(entry, &tree_prefix);
-        json.entry.revocable = revocable;
-        json.entry.metadata = metadata;
+        json.revocable = revocable;
+        json.metadata = metadata;
         json
     });
     Ok(reply::json(StatusCode::OK, &api::EntryPage { entries: entries.collect(), next }))

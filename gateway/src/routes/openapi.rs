@@ -4,7 +4,7 @@ mod constraints;
 
 use std::sync::LazyLock;
 
-use hay_api::{BatchEntry, BatchRecord, BatchWriteRecord, ErrorBody};
+use hay_api::{BatchRecord, BatchWriteRecord, ErrorBody};
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 use schemars::SchemaGenerator;
@@ -50,7 +50,7 @@ fn document() -> Value {
     let mut responses = settings.clone().for_serialize().into_generator();
     let error = responses.subschema_for::<ErrorBody>().to_value();
     // It is part of a binary response, so no operation refers to it.
-    responses.subschema_for::<BatchRecord<BatchEntry>>();
+    responses.subschema_for::<BatchRecord>();
     let mut requests = settings.for_deserialize().into_generator();
     requests.subschema_for::<BatchWriteRecord>();
     let mut schemas = Schemas { requests, responses };

@@ -56,8 +56,8 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::put("/api/nfs/files/{*path}", "writeFile", AccessLevel::Editor)
             .handler(handler!(call => put(call.app, call.caller, call.params.0, call.request)))
             .binary_body("application/octet-stream")
-            .json_response::<api::IdentifiedEntry>(200)
-            .json_response::<api::IdentifiedEntry>(201)
+            .json_response::<api::Entry>(200)
+            .json_response::<api::Entry>(201)
             .summary(
                 "Creates or replaces a file. A path with a trailing slash creates a directory and takes \
                  no body.",

@@ -39,7 +39,7 @@ pub(super) fn operations() -> Vec<Operation> {
 }
 
 fn status(app: &App) -> Reply {
-    reply::json(StatusCode::OK, &api::RootSignInStatus::new(app.config.s3.root_key.is_some()))
+    reply::json(StatusCode::OK, &api::RootSignInStatus { enabled: app.config.s3.root_key.is_some() })
 }
 
 async fn sign_in(app: &App, head: &Parts) -> Result<Reply, HttpError> {
@@ -68,6 +68,6 @@ async fn sign_in(app: &App, head: &Parts) -> Result<Reply, HttpError> {
     let expires_at = api::Timestamp::from_unix_ms(expires_ms);
     Ok(reply::json(
         StatusCode::OK,
-        &api::RootToken::new(token, expires_at, root.warning().map(str::to_owned)),
+        &api::RootToken { token, expires_at, warning: root.warning().map(str::to_owned) },
     ))
 }

@@ -41,7 +41,7 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/cluster/status", "getClusterStatus", AccessLevel::Administrator)
             .handler(handler!(call => cluster_status(call.app, &call.caller)))
-            .json_response::<api::ClusterOverview>(200)
+            .json_response::<api::ClusterStatus>(200)
             .summary(
                 "Returns an overview of the cluster. An unreachable role appears in `not_ready`, and its \
                  fields are null.",
@@ -204,6 +204,8 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         .map(|volumes| volumes.with_queued_bytes(queued_bytes.ok()))
         .zip(filer)
         .map(|(volumes, filer)| app.space.measure(app, volumes, filer, abandoned, offsite.as_ref()));
+    let servers = cluster.into_iter().flat_map(|status| &status.nodes);
+    let server_usage = servers.filter_map(|server| Some((server.node.to_string(), server.usage?))).collect();
     let mut status = api::ClusterStatus {
         health: None,
         health_reasons: Vec::new(),
@@ -231,6 +233,8 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
             buffer_bytes: app.buffers.held(),
             buffer_peak_bytes: app.buffers.peak(),
         },
+        server_usage,
+        survival,
     };
     if filer.is_some_and(|filer| is_metadata_unprotected(&status, filer)) {
         status.warnings.get_or_insert_default().push(UNPROTECTED_METADATA_WARNING.to_owned());
@@ -258,10 +262,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     }
     let full = [cluster.map(|status| &status.storage_full), filer.map(|status| &status.storage_full)];
     full.into_iter().flatten().flatten().for_each(|cause| status.report_refused_writes(cause));
-    let servers = cluster.into_iter().flat_map(|status| &status.nodes);
-    let server_usage = servers.filter_map(|server| Some((server.node.to_string(), server.usage?))).collect();
-    let report = api::ClusterReport { status, server_usage };
-    Ok(reply::json(StatusCode::OK, &api::ClusterOverview::new(report, survival)))
+    Ok(reply::json(StatusCode::OK, &status))
 }
 
 fn collection_warning(filer: &FilerStatus) -> Option<String> {

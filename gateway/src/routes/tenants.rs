@@ -25,14 +25,14 @@ pub(super) fn operations() -> Vec<Operation> {
     let change_operation = |path, id, run| {
         Operation::post(path, id, AccessLevel::Administrator)
             .handler(run)
-            .json_response::<api::CountedTenant>(200)
+            .json_response::<api::Tenant>(200)
             .idempotent()
             .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed])
     };
     vec![
         Operation::get("/api/nfs/tenants", "listTenants", AccessLevel::Administrator)
             .handler(handler!(call => list(call.app, &call.caller, call.query())))
-            .json_response::<api::CountedTenantPage>(200)
+            .json_response::<api::TenantPage>(200)
             .summary("Lists tenants, sorted by name.")
             .query([
                 AFTER,
@@ -42,19 +42,19 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::post("/api/nfs/tenants", "createTenant", AccessLevel::Administrator)
             .handler(handler!(call => create(call.app, &call.caller, call.request)))
             .json_body::<api::CreateTenantRequest>()
-            .json_response::<api::CountedTenant>(201)
+            .json_response::<api::Tenant>(201)
             .summary("Creates a tenant.")
             .idempotent()
             .errors([ErrorCode::AlreadyExists]),
         Operation::get("/api/nfs/tenants/{tenant}", "getTenant", AccessLevel::Administrator)
             .handler(handler!(call => show(call.app, &call.caller, call.params.0)))
-            .json_response::<api::CountedTenant>(200)
+            .json_response::<api::Tenant>(200)
             .summary("Returns a tenant.")
             .errors([ErrorCode::NotFound]),
         Operation::delete("/api/nfs/tenants/{tenant}", "deleteTenant", AccessLevel::Administrator)
             .handler(handler!(call => delete(call.app, &call.caller, call.params.0, &call.request.head)))
             .json_response::<api::DeletedTenant>(202)
-            .json_response::<api::CountedTenant>(200)
+            .json_response::<api::Tenant>(200)
             .summary("Deletes a tenant. Its files are removed in the background.")
             .query([DRY_RUN])
             .idempotent()
@@ -62,13 +62,13 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::put("/api/nfs/tenants/{tenant}/quota", "setQuota", AccessLevel::Administrator)
             .handler(handler!(call => set_quota(call.app, &call.caller, call.params.0, call.request)))
             .json_body::<api::SetQuotaRequest>()
-            .json_response::<api::CountedTenant>(200)
+            .json_response::<api::Tenant>(200)
             .summary("Replaces a tenant's quota. Omitted or null fields mean unlimited.")
             .errors([ErrorCode::NotFound]),
         Operation::put("/api/nfs/tenants/{tenant}/quota/count", "setQuotaCount", AccessLevel::Administrator)
             .handler(handler!(call => set_quota_count(call.app, &call.caller, call.params.0, call.request)))
             .json_body::<api::SetQuotaCountRequest>()
-            .json_response::<api::CountedTenant>(200)
+            .json_response::<api::Tenant>(200)
             .summary("Sets how a tenant's quota counts bytes. Repeating an interrupted request continues it.")
             .errors([ErrorCode::NotFound]),
         Operation::get("/api/nfs/tenants/{tenant}/limits", "getRateLimits", AccessLevel::Administrator)
@@ -121,9 +121,8 @@ pub(super) async fn list(
         }
     };
     let (tenants, more) = app.deps.filer.call(token(caller), selector).await?;
-    let mut page = api::CountedTenantPage::default();
-    page.next = tenants.last().filter(|_| more).map(|last| last.usage.name.clone());
-    page.tenants = tenants.iter().map(tenant_json).collect();
+    let next = tenants.last().filter(|_| more).map(|last| last.usage.name.clone());
+    let page = api::TenantPage { tenants: tenants.iter().map(tenant_json).collect(), next };
     Ok(reply::json(StatusCode::OK, &page))
 }
 

@@ -47,7 +47,7 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/trash", "listTrash", AccessLevel::Authenticated)
             .handler(handler!(call => list_trash(call)))
-            .json_response::<api::AttributedTrashPage>(200)
+            .json_response::<api::TrashPage>(200)
             .summary("Returns the trash period, and the items whose original path the caller may read.")
             .query([FILTER, AFTER, LIMIT]),
         Operation::get("/api/nfs/permissions/former", "listFormerGrants", AccessLevel::Owner)
@@ -180,14 +180,13 @@ async fn list_trash(call: Call<'_>) -> Result<Reply, HttpError> {
         trashed: api::Timestamp::from_unix_ms(item.created_ms),
         expires: api::Timestamp::from_unix_ms(item.expires_ms.unwrap_or_default()),
         totals: totals_json(item.totals),
+        actor: actors.remove(&item.id).map(actor_json),
     };
-    let mut body = api::AttributedTrashPage::default();
-    for item in page.items {
-        let actor = actors.remove(&item.id).map(actor_json);
-        body.items.push(api::AttributedTrashItem::new(to_json(item), actor));
-    }
-    body.next = page.next.map(|next| next.to_string());
-    body.period_s = page.trash_keep_ms.unwrap_or_default() / 1000;
+    let body = api::TrashPage {
+        items: page.items.into_iter().map(to_json).collect(),
+        next: page.next.map(|next| next.to_string()),
+        period_s: page.trash_keep_ms.unwrap_or_default() / 1000,
+    };
     Ok(reply::json(StatusCode::OK, &body))
 }
 

@@ -106,8 +106,8 @@ pub(super) fn operations() -> Vec<Operation> {
             .errors([ErrorCode::NotFound, ErrorCode::UploadConflict]),
         Operation::post("/api/nfs/upload/{id}/complete", "completeUpload", AccessLevel::Editor)
             .handler(handler!(call => finish(call.app, call.caller, call.params.0, call.query())))
-            .json_response::<api::IdentifiedEntry>(200)
-            .json_response::<api::IdentifiedEntry>(201)
+            .json_response::<api::Entry>(200)
+            .json_response::<api::Entry>(201)
             .summary("Completes an upload and publishes the file. A retry returns the same response.")
             .query([Parameter::text("etag", "The expected ETag. On a mismatch, the file is not published."),
                 Parameter::text("md5", "The file's hexadecimal MD5, which becomes its ETag in S3. Requires `etag`."),

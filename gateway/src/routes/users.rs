@@ -27,14 +27,14 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/users", "listUsers", AccessLevel::Manager)
             .handler(handler!(call => users(call.app, &call.caller, call.query())))
-            .json_response::<api::UserStatePage>(200)
+            .json_response::<api::UserPage>(200)
             .summary("Lists a tenant's users, sorted by name.")
             .query([TENANT, AFTER, LIMIT])
             .errors([ErrorCode::NotFound]),
         Operation::post("/api/nfs/users", "createUser", AccessLevel::Manager)
             .handler(handler!(call => create_user(call.app, &call.caller, call.request)))
             .json_body::<api::CreateUserRequest>()
-            .json_response::<api::UserState>(201)
+            .json_response::<api::User>(201)
             .summary("Creates a user. A user who is not a manager has no access until it is granted.")
             .idempotent()
             .errors([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
@@ -144,14 +144,14 @@ fn principal_name(principal: &PrincipalRef) -> &str {
     name
 }
 
-fn user_json(principal: &PrincipalSummary) -> api::UserState {
-    let user = api::User {
+fn user_json(principal: &PrincipalSummary) -> api::User {
+    api::User {
         id: principal.id,
         name: principal_name(&principal.name).to_owned(),
         role: if principal.is_manager { api::Role::Manager } else { api::Role::Member },
         created: Some(api::Timestamp::from_unix_ms(principal.created_ms)),
-    };
-    api::UserState { user, disabled: principal.is_disabled }
+        disabled: principal.is_disabled,
+    }
 }
 
 fn group_json(principal: &PrincipalSummary) -> api::Group {
@@ -186,7 +186,7 @@ pub(super) async fn users(
 ) -> Result<Reply, HttpError> {
     let (users, next) = page(app, caller, query, PrincipalSelector::Users).await?;
     let users = users.iter().map(user_json).collect();
-    Ok(reply::json(StatusCode::OK, &api::UserStatePage { users, next }))
+    Ok(reply::json(StatusCode::OK, &api::UserPage { users, next }))
 }
 
 pub(super) async fn groups(
@@ -257,8 +257,8 @@ pub(super) async fn create_user(
         kind: PrincipalKind::User(filer_role(role == api::Role::Manager)),
     };
     let assigned_id = change(app, caller, &request.head, tenant, update, fingerprint).await?;
-    let user = api::User { id: assigned_id.unwrap_or(id), name, role, created: None };
-    Ok(reply::json(StatusCode::CREATED, &api::UserState { user, disabled: false }))
+    let user = api::User { id: assigned_id.unwrap_or(id), name, role, created: None, disabled: false };
+    Ok(reply::json(StatusCode::CREATED, &user))
 }
 
 pub(super) async fn create_group(

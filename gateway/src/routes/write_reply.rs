@@ -13,7 +13,7 @@ pub(super) const UPLOAD_OFFSET: HeaderName = HeaderName::from_static("upload-off
 pub(super) const UPLOAD_LENGTH: HeaderName = HeaderName::from_static("upload-length");
 
 /// Returns the status and entry of a write. The entry has the requested path, even if a link was followed.
-pub(super) fn describe_write(mut put: Put, path: &TreePath) -> (StatusCode, hay_api::IdentifiedEntry) {
+pub(super) fn describe_write(mut put: Put, path: &TreePath) -> (StatusCode, hay_api::Entry) {
     if put.entry.path != path.as_str() {
         path.as_str().clone_into(&mut put.entry.path);
     }

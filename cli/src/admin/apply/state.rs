@@ -172,7 +172,7 @@ async fn unknown_tenants(client: &Client, document: &Document) -> Result<BTreeSe
     names.retain(|name| !document.tenants.contains_key(*name));
     let mut unknown = BTreeSet::new();
     for name in names {
-        let found = if_found(client.counted_tenant(name).await);
+        let found = if_found(client.tenant(name).await);
         if found.map_err(|error| about(error, &format!("tenant {name}")))?.is_none() {
             unknown.insert(name.to_owned());
         }
@@ -215,12 +215,12 @@ impl Reader<'_> {
         let is_own = caller.tenant_name == tenant;
         state.caller = caller.user.clone().filter(|_| is_own);
         if !is_own {
-            let Some(found) = if_found(client.counted_tenant(tenant).await)? else { return Ok(None) };
-            state.quota = found.tenant.usage.quota;
+            let Some(found) = if_found(client.tenant(tenant).await)? else { return Ok(None) };
+            state.quota = found.usage.quota;
             state.counts_distinct = found.distinct_bytes.is_some();
         } else if wanted.quota.is_some() {
-            let found = client.counted_usage().await?;
-            state.quota = found.tenant.usage.quota;
+            let found = client.usage().await?;
+            state.quota = found.usage.quota;
             state.counts_distinct = found.distinct_bytes.is_some();
         }
         let root = directory(tenant, None)?;
@@ -253,24 +253,22 @@ impl Reader<'_> {
 
     async fn principals(&self, wanted: &Tenant, state: &mut TenantState) -> Result<(), ApiError> {
         let Self { client, tenant } = *self;
-        let users = all_pages(async |after| {
-            client.user_states(tenant, after).await.map(|page| (page.users, page.next))
-        });
-        for api::UserState { user, disabled } in users.await? {
-            if disabled {
+        let users =
+            all_pages(async |after| client.users(tenant, after).await.map(|page| (page.users, page.next)));
+        for user in users.await? {
+            if user.disabled {
                 state.disabled_users.insert(user.name.clone());
             }
             state.users.insert(user.name, user.role);
         }
-        let keys = all_pages(async |after| {
-            client.key_states(tenant, after).await.map(|page| (page.keys, page.next))
-        });
-        for api::KeyState { key, disabled, has_policy, .. } in keys.await? {
-            if disabled {
+        let keys =
+            all_pages(async |after| client.keys(tenant, after).await.map(|page| (page.keys, page.next)));
+        for key in keys.await? {
+            if key.disabled {
                 state.disabled_keys.insert(key.name.clone());
             }
             let listed = wanted.keys.as_ref().and_then(|keys| keys.get(&key.name));
-            if has_policy && listed.is_some_and(|listed| listed.policy.is_some()) {
+            if key.has_policy && listed.is_some_and(|listed| listed.policy.is_some()) {
                 let policy = client.key_policy(tenant, &key.name).await?.policy;
                 state.key_policies.extend(policy.map(|text| (key.name.clone(), text)));
             }

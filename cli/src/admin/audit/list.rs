@@ -71,7 +71,7 @@ pub async fn audit_list(args: AuditListArgs, context: Context) -> Result<Exit, C
             result => result?,
         };
         if page.order != filter.order {
-            let problem = "the server cannot sort these records by time, because it runs an older release or has too many tenants";
+            let problem = "the server cannot sort these records by time, because it has too many tenants";
             if order.is_some() {
                 return Err(CommandError::local(format!("{problem}; use --order chain")));
             }

@@ -147,10 +147,4 @@ mod tests {
             assert_eq!((error.exit, error.code.as_str()), (Exit::Failed, "cancelled"));
         }
     }
-
-    #[tokio::test]
-    async fn older_gateway_is_not_taken_for_an_unknown_server() {
-        let error = run(&[error_body(ErrorCode::NotFound, "no such route; see docs/http-api.md")]).await;
-        assert!(error.is_err_and(|error| error.exit == Exit::Failed && error.message.contains("upgrade it")));
-    }
 }

@@ -33,8 +33,8 @@ pub async fn status_or_readiness(context: Context) -> Result<Exit, CommandError>
 
 /// Prints an overview of the masters, volume servers and metadata. Fails if the cluster is critical.
 pub async fn cluster_status(context: Context) -> Result<Exit, CommandError> {
-    let mut overview = tokio::select! {
-        status = context.client.cluster_overview() => match status {
+    let status = tokio::select! {
+        status = context.client.cluster_status() => match status {
             // An overloaded gateway says nothing about the filers.
             Err(error @ ApiError::Server { status: 503 | 504, .. }) if error.code() != Some(ErrorCode::Overloaded) => {
                 let reason = context.client.ready().await.err().unwrap_or(error);
@@ -44,12 +44,7 @@ pub async fn cluster_status(context: Context) -> Result<Exit, CommandError> {
         },
         reason = lasting_outage(&context) => return report_outage(&reason, &context),
     };
-    let status = &mut overview.report.status;
-    // An older gateway does not sum up the status.
-    if status.health.is_none() {
-        status.assess();
-    }
-    // An older server cannot measure savings, and the status must not wait long for them.
+    // The status must not wait long for the savings, or fail without them.
     let savings = match status.filer.is_some() && !context.out.json() {
         true => tokio::time::timeout(STATUS_SAVINGS_WAIT, context.client.savings())
             .await
@@ -57,8 +52,8 @@ pub async fn cluster_status(context: Context) -> Result<Exit, CommandError> {
             .and_then(Result::ok),
         false => None,
     };
-    print(context.out, &overview, |overview| status_text(overview, savings))?;
-    Ok(if overview.report.status.health == Some(api::Health::Critical) { Exit::Failed } else { Exit::Ok })
+    print(context.out, &status, |status| status_text(status, savings))?;
+    Ok(if status.health == Some(api::Health::Critical) { Exit::Failed } else { Exit::Ok })
 }
 
 /// Resolves with the gateway's public readiness report if that still shows a problem after an election would
@@ -88,14 +83,12 @@ fn report_outage(reason: &str, context: &Context) -> Result<Exit, CommandError> 
     Ok(Exit::Failed)
 }
 
-fn status_text(overview: &api::ClusterOverview, savings: Option<api::Savings>) -> String {
-    let report = &overview.report;
-    let status = &report.status;
+fn status_text(status: &api::ClusterStatus, savings: Option<api::Savings>) -> String {
     let servers = status.nodes.as_deref().unwrap_or_default();
-    let mut server_lines = vec![server_table(report)];
+    let mut server_lines = vec![server_table(status)];
     server_lines.extend(excluded_servers(servers));
     let mut sections = vec![
-        summary(status, overview.survival.as_ref()).join("\n"),
+        summary(status).join("\n"),
         member_table("MASTER", status.masters.as_deref().unwrap_or_default()),
         member_table("FILER", status.filers.as_deref().unwrap_or_default()),
         server_lines.join("\n"),
@@ -121,7 +114,8 @@ fn status_text(overview: &api::ClusterOverview, savings: Option<api::Savings>) -
     sections.join("\n\n")
 }
 
-fn summary(status: &api::ClusterStatus, survival: Option<&api::Survival>) -> Vec<String> {
+fn summary(status: &api::ClusterStatus) -> Vec<String> {
+    let survival = status.survival.as_ref();
     let counts = status.volumes.as_ref();
     let states = counts.map(|counts| {
         format!("{} writable, {} sealed, {} being created", counts.writable, counts.sealed, counts.creating)
@@ -179,7 +173,7 @@ fn member_table(kind: &str, members: &[api::RaftMember]) -> String {
     })
 }
 
-fn server_table(report: &api::ClusterReport) -> String {
+fn server_table(status: &api::ClusterStatus) -> String {
     table_of(
         [
             "VOLUME SERVER",
@@ -193,10 +187,10 @@ fn server_table(report: &api::ClusterReport) -> String {
             "SHARDS",
             "HOST",
         ],
-        report.status.nodes.as_deref().unwrap_or_default(),
+        status.nodes.as_deref().unwrap_or_default(),
         |server| {
-            let usage = report.server_usage.get(&server.node.to_string());
-            // Older masters report only the disk.
+            let usage = status.server_usage.get(&server.node.to_string());
+            // A silent server has no usage, but its last report has the size of its disk.
             let capacity_bytes = usage.map_or(server.total_bytes, |usage| usage.capacity_bytes);
             let is_bucket = usage.is_some() && capacity_bytes.is_none() && server.tier == "cold";
             [
@@ -314,8 +308,7 @@ fn merger_lines(filer: &api::FilerStatus) -> Vec<String> {
 
 /// Status line for the consistency check between volumes and metadata.
 fn reconciler_lines(filer: &api::FilerStatus) -> Vec<String> {
-    let api::ReconcilerStatus { needles, orphans: api::OrphanCount(orphans), removed, copies, lost, last_ms } =
-        filer.reconciler;
+    let api::ReconcilerStatus { needles, orphans, removed, copies, lost, last_ms } = filer.reconciler;
     vec![match last_ms {
         None => "reconciler  has not run since this filer started (run `hay fsck --cluster`)".to_owned(),
         Some(last_ms) => format!(
@@ -347,7 +340,6 @@ mod tests {
                 "no_new_volumes": reason,
             })
         };
-        // `degraded` is missing, as in the response of an older server.
         let mut status: api::ClusterStatus = parse(json!({
             "cluster": uuid(9), "ready": true, "not_ready": [], "durability": "sync", "replicas": 2,
             "volumes": { "writable": 4, "sealed": 9, "creating": 0, "lacking_copies": 3, "lacking_copies_first": [4, 9] },
@@ -361,7 +353,7 @@ mod tests {
             "gateway": { "version": "0.1.0", "buffer_bytes": 0, "buffer_peak_bytes": 0 },
         }));
         status.assess();
-        let lines = summary(&status, None);
+        let lines = summary(&status);
         assert_eq!(lines[0], "state       degraded: 3 volumes are under-replicated");
         assert_eq!(lines[4], "replicas    2");
         assert_eq!(lines[6], "            3 under-replicated: 4, 9, …");
@@ -385,11 +377,11 @@ mod tests {
 
     #[test]
     fn merger_and_reconciler_lines_show_progress() {
-        // Released JSON names: `looked` means scanned, `joined` merged, and `strays` orphans.
+        // Released JSON names: `looked` means scanned, and `joined` merged.
         let mut filer = filer(json!({
             "copies": 90,
             "merger": { "running": true, "looked": 40, "joined": 2, "joined_bytes": 2048, "problem": "no masters" },
-            "reconciler": { "needles": 9, "strays": 3, "removed": 2, "copies": 6, "lost": 1, "last_ms": null },
+            "reconciler": { "needles": 9, "orphans": 3, "removed": 2, "copies": 6, "lost": 1, "last_ms": null },
         }));
         let running = "merger      examined 40 queued copies; 2 duplicate copies (2.0 KiB) merged";
         assert_eq!(merger_lines(&filer), [running, "            the last pass failed: no masters"]);

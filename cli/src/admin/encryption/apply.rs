@@ -32,7 +32,7 @@ struct Report {
 }
 
 pub(super) async fn run(context: &Context, path: &RemotePath, dry_run: bool) -> Result<Exit, CommandError> {
-    let mut request = ApplyEncryptionRequest::new(path.absolute());
+    let mut request = ApplyEncryptionRequest { path: path.absolute(), ..Default::default() };
     let work = if dry_run { Pass::default() } else { pass(context, request.clone(), "encrypting").await? };
     // A file that is renamed or restored during a pass can escape it, so a second pass provides the result.
     request.dry_run = true;

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use hay_common::clock::ManualClock;
-use hay_http_client::api::IdentifiedEntry;
+use hay_http_client::api::Entry;
 use hay_http_client::mock::{RequestLog, Step, response, start_mock};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -47,7 +47,7 @@ fn file_json(content: &[u8]) -> Value {
 }
 
 fn node(content: &[u8]) -> Node {
-    serde_json::from_value::<IdentifiedEntry>(file_json(content)).unwrap().into()
+    serde_json::from_value::<Entry>(file_json(content)).unwrap().into()
 }
 
 fn entry(content: &[u8]) -> Step {

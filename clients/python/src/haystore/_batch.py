@@ -20,8 +20,7 @@ Result = bytes | errors.HaystoreError
 
 class SmallFile(NamedTuple):
     data: bytes
-    # None if the gateway is too old to report it.
-    metadata: dict[str, str] | None
+    metadata: dict[str, str]
 
 
 # None stands for a file that needs its own request.
@@ -78,10 +77,8 @@ def _read_batch(http: Transport, paths: list[str]) -> Iterator[Record]:
                     yield _read_record(reader, path, request_id)
                     done, failures = done + 1, 0
                 response.drain_conn()
-        except (errors.NotFound, errors.TooLarge):
-            # The gateway predates the route, or the paths are too long for one request.
-            # This call fails if instead the address is wrong, which would make every file look absent.
-            http.call("GET", "whoami")
+        except errors.TooLarge:
+            # The paths are too long for one request.
             yield from [None] * (len(paths) - done)
             return
         except errors.HaystoreError as error:
@@ -119,7 +116,7 @@ def _verified(path: str, data: bytes, file: Any) -> Record:
         offset += chunk["size"]
     if offset != len(data) or etag_of(chunks) != file["etag"]:
         return corrupt(path)
-    return SmallFile(data, file.get("metadata"))
+    return SmallFile(data, file["metadata"])
 
 
 def _truncated(path: str) -> errors.ConnectionFailed:

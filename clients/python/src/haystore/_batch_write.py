@@ -19,7 +19,7 @@ from .models import Entry, WriteOptions
 FILE_BYTES_MAX = 1 << 20
 # The server's limit for a request, including the lines of JSON.
 BODY_BYTES_MAX = 4 << 20
-# After a batch has failed, this many files are written singly. The server may be older, or limit the rate.
+# After a batch has failed, this many files are written singly. The server may be overloaded, or limit the rate.
 PAUSE_FILES = 2048
 
 Data = bytes | bytearray | memoryview

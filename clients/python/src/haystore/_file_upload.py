@@ -48,7 +48,7 @@ class FileUpload:
 
     @contextmanager
     def _tolerating_refusal(self) -> Iterator[None]:
-        """Leaves the block if the base is unusable, the quota has no space, or the gateway is older."""
+        """Leaves the block if the base is unusable, or the quota has no space."""
         try:
             yield
         except (errors.ApiError, errors.CorruptDownload) as error:

@@ -1,6 +1,5 @@
 """Distinguishes a gateway's responses from a proxy's own, which say nothing about stored files."""
 
-import re
 from urllib.parse import urljoin, urlsplit
 
 from urllib3 import BaseHTTPResponse
@@ -13,14 +12,7 @@ LIMITS_ADVICE = f"a proxy may limit the size ({SIZE_SETTINGS}) or duration ({TIM
 
 
 def is_from_gateway(response: BaseHTTPResponse) -> bool:
-    headers = response.headers
-    # Gateways before 0.4.0 lack the first header. The IDs that proxies generate are longer.
-    return "X-Haystore-Gateway" in headers or (
-        "Cache-Control" in headers
-        and any(
-            re.fullmatch("[0-9a-f]{16}", text.strip()) for text in headers.get("X-Request-Id", "").split(",")
-        )
-    )
+    return "X-Haystore-Gateway" in response.headers
 
 
 def foreign_error(method: str, url: str, response: BaseHTTPResponse, is_upload: bool) -> errors.HaystoreError:
@@ -52,7 +44,10 @@ def foreign_error(method: str, url: str, response: BaseHTTPResponse, is_upload: 
 
 def _outage_advice(status: int, is_upload: bool) -> str:
     if status < 300:
-        return "check the server's address, and for a sign-in or maintenance page"
+        return (
+            "check the server's address, that the proxy passes the header X-Haystore-Gateway, and for a sign-in "
+            "or maintenance page"
+        )
     if status in (401, 403, 407):
         return "check the proxy's own sign-in and access rules"
     if status == 404:

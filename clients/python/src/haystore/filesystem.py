@@ -379,7 +379,7 @@ class HayFileSystem(AbstractFileSystem):
                     with targets.writing(source):
                         os.makedirs(target, exist_ok=True)
                     _report_file(callback, source, target, 0)
-                case _batch.SmallFile(data, metadata) if metadata is not None and not _is_symlink(metadata):
+                case _batch.SmallFile(data, metadata) if not _is_symlink(metadata):
                     with targets.writing(source):
                         os.makedirs(os.path.dirname(target) or ".", exist_ok=True)
                         save([data], target)

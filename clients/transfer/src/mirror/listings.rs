@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use hay_api::IdentifiedEntry;
 use hay_common::error::ErrorCode;
 use hay_common::model::EntryKind;
 use hay_transfer_types::Error;
@@ -99,7 +98,7 @@ async fn list(site: &Site, directory: &str, filter: &Filter, tree: &mut Tree) ->
             let relative = relative_to(&site.root, &entry).map(str::to_owned).ok_or_else(|| {
                 Error::local(format!("the server listed {:?}, which is outside {}", entry.path, site.label))
             })?;
-            let node = node_of(&IdentifiedEntry { entry, id: None }.into());
+            let node = node_of(&entry.into());
             let parent = name(&relative).rsplit_once('/').map(|(parent, _)| parent);
             if !parent.is_some_and(|parent| filter.excludes(parent, true)) {
                 let key = if node == Node::Directory { relative } else { name(&relative).to_owned() };
@@ -123,7 +122,7 @@ pub async fn look_up(site: &Site, path: &str) -> Result<Option<Node>, Error> {
     let first =
         site.found(site.client.first_entry(&site.path(parent)?.as_directory(), last).await)?.flatten();
     let file = first.filter(|entry| entry.name == last && entry.kind == EntryKind::File);
-    Ok(file.map(|entry| node_of(&IdentifiedEntry { entry, id: None }.into())).or(found))
+    Ok(file.map(|entry| node_of(&entry.into())).or(found))
 }
 
 /// Like [`look_up`], but prefers the directory.

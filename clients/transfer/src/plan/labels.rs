@@ -17,8 +17,6 @@ pub enum Reported {
     File(FileLabels),
     /// The path is not a file that the caller may read.
     Absent,
-    /// The gateway or its filer is too old to know labels.
-    Unsupported,
 }
 
 impl Reported {
@@ -82,13 +80,10 @@ impl Gap {
 impl fmt::Display for Gap {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            Self::Headers => {
-                "the copy is served without the source's stored headers, or in a sandbox; upgrade all of the target's \
-                 gateways and filers, and copy it again"
-            }
+            Self::Headers => "the copy is served without the source's stored headers, or in a sandbox; copy it again",
             Self::Tags => {
-                "the tags were not copied; that needs s3:GetObjectTagging on the source, s3:PutObjectTagging on the \
-                 target, and upgraded servers"
+                "the tags were not copied; that needs s3:GetObjectTagging on the source, and s3:PutObjectTagging on \
+                 the target"
             }
             Self::Acl => "the source has an ACL, or a policy hides it; ACLs are not copied, so grant access to the copy",
             Self::Lock => {
@@ -101,11 +96,11 @@ impl fmt::Display for Gap {
             }
             Self::SourceUnknown => {
                 "the source does not report headers, tags, ACLs, locks or encryption, so the copy may lack them; \
-                 upgrade the source's servers"
+                 allow reading the source, and copy it again"
             }
             Self::TargetUnknown => {
                 "the target does not confirm the source's headers, tags or encryption, so the copy may lack them; \
-                 upgrade the target's servers, and allow reading the copy"
+                 allow reading the copy"
             }
         })
     }
@@ -245,10 +240,9 @@ mod tests {
             (plain(), plain(), false, vec![]),
             (plain(), tagged(), true, vec![]),
             (plain(), hidden_tags(), true, vec![]),
-            (plain(), Reported::Unsupported, false, vec![]),
+            (plain(), Reported::Absent, false, vec![]),
             (tagged(), plain(), true, vec![Gap::Tags]),
             (tagged(), hidden_tags(), false, vec![]),
-            (tagged(), Reported::Unsupported, false, vec![Gap::TargetUnknown]),
             (hidden_tags(), plain(), false, vec![Gap::Tags]),
             (file(|file| file.headers = pair()), plain(), true, vec![Gap::Headers]),
             (file(|file| file.runs_scripts = true), plain(), true, vec![Gap::Headers]),
@@ -263,10 +257,11 @@ mod tests {
                 false,
                 vec![Gap::Encryption],
             ),
-            (Reported::Unsupported, tagged(), false, vec![Gap::SourceUnknown]),
         ] {
             let expected = Comparison { differ, gaps: gaps.into_iter().collect() };
             assert_eq!(Comparison::of(&source, &copy), expected, "{source:?} {copy:?}");
         }
+        assert_eq!(Gaps::between(&tagged(), &Reported::Absent), Gaps::from_iter([Gap::TargetUnknown]));
+        assert_eq!(Gaps::between(&Reported::Absent, &tagged()), Gaps::from_iter([Gap::SourceUnknown]));
     }
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use hay_api::{BaseChunkPage, FileChunk};
+use hay_api::{FileChunk, FileChunkPage};
 use hay_common::ids::ContentHash;
 use hay_common::limits::{CHUNK_BYTES_MAX, FILE_CHUNKS_MAX};
 use hay_common::manifest;
@@ -32,8 +32,7 @@ pub struct ChunkList {
     pub is_reusable: bool,
     pub wants_md5: bool,
     pub md5: Option<String>,
-    /// Older gateways do not list them.
-    pub attributes: Option<Attributes>,
+    pub attributes: Attributes,
 }
 
 impl ChunkList {
@@ -42,26 +41,26 @@ impl ChunkList {
     /// The version is that of the last page, so an append between two pages does no harm.
     pub async fn fetch(client: &Client, path: &RemotePath) -> Result<Arc<Self>, DownloadError> {
         let mut last = client.base_chunks_page(path, None).await?;
-        let first_etag = last.page.etag.clone();
+        let first_etag = last.etag.clone();
         let mut listed = Vec::new();
         let mut has_changed = false;
-        while last.page.next.is_some() {
-            if last.page.chunks.is_empty() || listed.len() > FILE_CHUNKS_MAX as usize {
+        while last.next.is_some() {
+            if last.chunks.is_empty() || listed.len() > FILE_CHUNKS_MAX as usize {
                 return Err(invalid(path, "the chunk list does not end").into());
             }
-            listed.append(&mut last.page.chunks);
-            last = client.base_chunks_page(path, last.page.next).await?;
-            has_changed |= last.page.etag != first_etag;
+            listed.append(&mut last.chunks);
+            last = client.base_chunks_page(path, last.next).await?;
+            has_changed |= last.etag != first_etag;
         }
-        listed.append(&mut last.page.chunks);
+        listed.append(&mut last.chunks);
         match Self::verify(path, &listed, last) {
             Err(_) if has_changed => Err(ApiError::Changed { path: path.display() }.into()),
             verified => verified.map(Arc::new),
         }
     }
 
-    fn verify(path: &RemotePath, listed: &[FileChunk], last: BaseChunkPage) -> Result<Self, DownloadError> {
-        let etag = last.page.etag.and_then(|etag| etag.trim_matches('"').parse::<ContentHash>().ok());
+    fn verify(path: &RemotePath, listed: &[FileChunk], last: FileChunkPage) -> Result<Self, DownloadError> {
+        let etag = last.etag.and_then(|etag| etag.trim_matches('"').parse::<ContentHash>().ok());
         let etag = etag.ok_or_else(|| invalid(path, "the ETag is missing or is not a content hash"))?;
         let mut chunks = Vec::new();
         let mut size = 0;
@@ -81,9 +80,10 @@ impl ChunkList {
             is_reusable: last.reusable,
             wants_md5: last.wants_md5,
             md5: last.md5,
-            attributes: last
-                .metadata
-                .map(|metadata| Attributes { content_type: last.content_type, metadata }),
+            attributes: Attributes {
+                content_type: last.content_type,
+                metadata: last.metadata.unwrap_or_default(),
+            },
         })
     }
 

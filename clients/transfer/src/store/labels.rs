@@ -30,10 +30,6 @@ pub async fn read(client: &Client, paths: &[RemotePath]) -> Result<Vec<Reported>
 }
 
 async fn read_once(client: &Client, paths: &[RemotePath]) -> Result<Vec<Reported>, ApiError> {
-    Ok(match client.labels_once(paths).await? {
-        Some(list) => {
-            list.files.into_iter().map(|file| file.map_or(Reported::Absent, Reported::File)).collect()
-        }
-        None => vec![Reported::Unsupported; paths.len()],
-    })
+    let list = client.labels_once(paths).await?;
+    Ok(list.files.into_iter().map(|file| file.map_or(Reported::Absent, Reported::File)).collect())
 }

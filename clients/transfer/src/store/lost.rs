@@ -35,7 +35,7 @@ pub async fn for_each(
 /// Returns the paths, relative to `path`, of the current files there that cannot be read, or are in doubt.
 ///
 /// # Errors
-/// An older server, or a caller who may only write, gets an empty set.
+/// A missing path, or a caller who may only write, gives an empty set.
 pub async fn relative_paths(client: &Client, path: &RemotePath) -> Result<BTreeSet<String>, Error> {
     let mut paths = BTreeSet::new();
     let filter = LostFilter { path: Some(path), volume: None, doubtful: true };
@@ -44,7 +44,7 @@ pub async fn relative_paths(client: &Client, path: &RemotePath) -> Result<BTreeS
         paths.extend(relative.map(str::to_owned));
         Ok(())
     });
-    let tolerated = [ErrorCode::NotFound, ErrorCode::Forbidden, ErrorCode::PreconditionFailed];
+    let tolerated = [ErrorCode::NotFound, ErrorCode::Forbidden];
     match listed.await {
         Err(error) if !tolerated.iter().any(|code| error.is(*code)) => Err(error),
         _ => Ok(paths),

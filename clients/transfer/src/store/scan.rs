@@ -46,6 +46,7 @@ async fn describe_file(client: &Client, path: &RemotePath) -> Result<Entry, Erro
         target: None,
         metadata: None,
         revocable: stat.revocable,
+        id: None,
     })
 }
 

@@ -197,12 +197,8 @@ impl<R: FnMut(Event)> Run<'_, R> {
 
     fn fetch(&mut self, path: RemotePath, relative: String, mut root: LocalRoot, entry: &Entry) {
         let expected = expected_content(entry.etag.as_deref(), Some(entry.size));
-        let attributes = match (self.get.preserve, &entry.metadata) {
-            (false, _) => Some(FileAttributes::default()),
-            (true, Some(_)) => Some(FileAttributes::of_entry(entry)),
-            // An older server lists no metadata.
-            (true, None) => None,
-        };
+        let attributes =
+            if self.get.preserve { FileAttributes::of_entry(entry) } else { FileAttributes::default() };
         // Writing through the link would overwrite another file, which the link's author chose.
         if root.may_be_restored_symlink(&relative) {
             if !self.get.restores_symlinks {
@@ -213,14 +209,8 @@ impl<R: FnMut(Event)> Run<'_, R> {
         }
         let downloader = self.get.downloader.clone();
         let progress = self.get.progress.child();
-        self.running.spawn(attributes.and(Some(entry.size)), async move {
-            let fetched = async {
-                let attributes = match attributes {
-                    Some(attributes) => attributes,
-                    None => FileAttributes::of_stat(&downloader.link.client.stat(&path).await?),
-                };
-                download_one(&downloader, &path, &root, &relative, expected, attributes, &progress).await
-            };
+        self.running.spawn(Some(entry.size), async move {
+            let fetched = download_one(&downloader, &path, &root, &relative, expected, attributes, &progress);
             (path.display(), fetched.await)
         });
     }

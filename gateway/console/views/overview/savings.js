@@ -2,16 +2,15 @@
 
 import { Card } from '../../components/layout.js';
 import { Empty, loaded } from '../../components/states.js';
-import { ApiError, call } from '../../lib/api.js';
+import { call } from '../../lib/api.js';
 import { formatBytes, formatPercent } from '../../lib/format.js';
 import { html } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
 
 const REFRESH_MS = 120_000;
 
-/** @type {(savings: Api.Savings | null) => View} */
+/** @type {(savings: Api.Savings) => View} */
 function content(savings) {
-  if (!savings) return html`<${Empty} icon="info" title="Not available">This server does not report its savings.<//>`;
   const {
     logical_bytes: logical,
     deduplication_saved_bytes: deduplicated,
@@ -43,13 +42,8 @@ function content(savings) {
   `;
 }
 
-/** @type {(signal: AbortSignal) => Promise<Api.Savings | null>} */
-const load = (signal) =>
-  call('GET cluster/savings', { signal }).catch((error) => {
-    // An older gateway lacks the route, and older filers cannot compute the figures.
-    if (error instanceof ApiError && [404, 412].includes(error.status)) return null;
-    throw error;
-  });
+/** @type {(signal: AbortSignal) => Promise<Api.Savings>} */
+const load = (signal) => call('GET cluster/savings', { signal });
 
 /** @type {() => View} */
 export const Savings = () => html`<${Card} title="Space saved">${loaded(useQuery(load, [], REFRESH_MS), content)}<//>`;

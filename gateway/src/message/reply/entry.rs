@@ -50,9 +50,9 @@ fn link_path(link: &LinkTarget) -> String {
 
 /// Converts an entry. `tree_prefix` is how the request addressed another tenant or a shared namespace, such
 /// as `tenant:NAME/`, and is prepended to the path.
-pub(crate) fn entry_json(entry: EntryInfo, tree_prefix: &str) -> api::IdentifiedEntry {
+pub(crate) fn entry_json(entry: EntryInfo, tree_prefix: &str) -> api::Entry {
     let trimmed = entry.path.strip_suffix('/').unwrap_or(&entry.path);
-    let json = api::Entry {
+    api::Entry {
         name: trimmed.rsplit('/').next().unwrap_or(trimmed).to_owned(),
         path: public_path(tree_prefix, &entry.path),
         kind: entry.kind,
@@ -63,8 +63,8 @@ pub(crate) fn entry_json(entry: EntryInfo, tree_prefix: &str) -> api::Identified
         target: entry.link.as_deref().map(link_path),
         metadata: None,
         revocable: false,
-    };
-    api::IdentifiedEntry { entry: json, id: Some(entry.id.to_string()) }
+        id: Some(entry.id.to_string()),
+    }
 }
 
 /// Whether a listed or looked-up entry is a file that comes from a revocable share.

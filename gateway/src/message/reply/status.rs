@@ -130,7 +130,7 @@ fn merger_status_json(merger: &MergerStatus) -> api::MergerStatus {
 fn reconciler_status_json(status: ReconcilerTotals) -> api::ReconcilerStatus {
     api::ReconcilerStatus {
         needles: status.needles,
-        orphans: api::OrphanCount(status.orphans),
+        orphans: status.orphans,
         removed: status.removed,
         copies: status.copies,
         lost: status.lost,

@@ -39,8 +39,12 @@ pub(crate) fn survival_json(
     }
     risks.extend_from_slice(&volumes.risks);
     warnings.extend(volumes.risks.iter().filter(|_| !is_single).cloned());
-    let mut survival = api::Survival::new(risks, is_single);
-    survival.exposed_volumes = volumes.exposed_volumes;
+    let survival = api::Survival {
+        any_one_machine: risks.is_empty(),
+        single_machine: is_single,
+        risks,
+        exposed_volumes: volumes.exposed_volumes,
+    };
     (survival, warnings)
 }
 

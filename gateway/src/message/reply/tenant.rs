@@ -20,19 +20,20 @@ pub(crate) fn tree_usage_json(usage: &Usage) -> api::TreeUsage {
     }
 }
 
+/// Omits the distinct bytes, which the cluster's status does not show.
 pub(crate) fn tenant_usage_json(usage: &Usage) -> api::TenantUsage {
-    api::TenantUsage { tenant: usage.tenant, usage: tree_usage_json(usage) }
+    api::TenantUsage { tenant: usage.tenant, usage: tree_usage_json(usage), distinct_bytes: None }
 }
 
-pub(crate) fn tenant_json(tenant: &Tenant) -> api::CountedTenant {
-    let json = api::Tenant {
+pub(crate) fn tenant_json(tenant: &Tenant) -> api::Tenant {
+    api::Tenant {
         id: tenant.usage.tenant,
         usage: tree_usage_json(&tenant.usage),
         created: api::Timestamp::from_unix_ms(tenant.created_ms),
         deleted: tenant.deleted_ms.map(api::Timestamp::from_unix_ms),
         suspended: tenant.suspended_ms.map(api::Timestamp::from_unix_ms),
-    };
-    api::CountedTenant::new(json, tenant.usage.distinct_bytes)
+        distinct_bytes: tenant.usage.distinct_bytes,
+    }
 }
 
 pub(crate) fn rate_limits_json(limits: RateLimits) -> api::RateLimits {

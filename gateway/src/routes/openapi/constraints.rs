@@ -44,7 +44,7 @@ fn name() -> Value {
 }
 
 /// Returns each constraint with the fields that it applies to, as `Schema.field`. The schema names are the
-/// released ones: `Joining` is `ConcatRequest`, `JoinedPart` is `ConcatSource`, and `NewName` renames a tenant.
+/// released ones: `Joining` is `ConcatRequest`, `JoinedPart` is `ConcatPart`, and `NewName` renames a tenant.
 fn fields() -> Vec<(&'static str, Value)> {
     let paths = "Archiving.path Joining.path JoinedPart.path NewChunking.path NewEncryption.path NewGrant.path \
                  NewImport.target_path NewLink.source NewLink.target NewShare.path NewUpload.path \

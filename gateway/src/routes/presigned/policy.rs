@@ -66,7 +66,11 @@ async fn set(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpE
 async fn describe(app: &App, caller: &Authenticated, path: &str) -> Result<Reply, HttpError> {
     let allowed = app.deps.filer.call(token(caller), LinkAllowanceAt { path: path.to_owned() }).await?;
     let max_lifetime = allowed.policy.lifetime_s_max.unwrap_or(PUBLIC_LINK_TTL_MAX.as_secs());
-    let body = api::LinkPolicy::new(creators_json(allowed.policy.creators), max_lifetime, allowed.may_create);
+    let body = api::LinkPolicy {
+        creators: creators_json(allowed.policy.creators),
+        max_lifetime,
+        may_create: allowed.may_create,
+    };
     Ok(reply::json(StatusCode::OK, &body))
 }
 

@@ -44,8 +44,8 @@ pub(super) fn operations() -> [Operation; 4] {
     [
         Operation::post("/api/nfs/public-links", "createPublicLink", AccessLevel::Editor)
             .handler(handler!(call => create(call)))
-            .json_body::<api::NewPublicLink>()
-            .json_response::<api::IssuedPublicLink>(201)
+            .json_body::<api::PublicLinkRequest>()
+            .json_response::<api::CreatedPublicLink>(201)
             .summary(
                 "Creates a presigned URL that can be listed and revoked. Uploads require `editor` access. An \
                  upload link for a directory accepts any number of files. A new path names a directory if it ends \
@@ -57,7 +57,7 @@ pub(super) fn operations() -> [Operation; 4] {
             .errors([ErrorCode::TooLarge, ErrorCode::AlreadyExists, ErrorCode::QuotaExceeded]),
         Operation::get("/api/nfs/public-links", "listPublicLinks", AccessLevel::Authenticated)
             .handler(handler!(call => list(call)))
-            .json_response::<api::BoundPublicLinkPage>(200)
+            .json_response::<api::PublicLinkPage>(200)
             .summary("Lists unexpired public links, newest first. Ordinary users see only their own.")
             .query([FILTER, AFTER])
             .errors([ErrorCode::NotFound, ErrorCode::InvalidPath]),
@@ -83,7 +83,7 @@ async fn create(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Ht
     let key = idempotency::key(&request.head.headers)?;
     let follows_name = Query::parse(request.head.uri.query())?.flag(FOLLOW_NAME.name)?;
     let (caller, end_ms) = creator(app, caller, &request.head.headers).await?;
-    let api::NewPublicLink { path, method, expires_in, inline, label, password, .. } =
+    let api::PublicLinkRequest { path, method, expires_in, inline, label, password } =
         json::read(request.body).await?;
     let lifetime_s = expires_in.unwrap_or(PUBLIC_LINK_TTL_DEFAULT.as_secs());
     let expires_ms = expiry(lifetime_s, PUBLIC_LINK_TTL_MAX, app.deps.clock.wall_ms(), end_ms)?;
@@ -139,10 +139,8 @@ async fn create(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Ht
         review::commit(app, &caller, ReviewChange::FollowName { id: grant.id() }).await?;
     }
     grant.expires_ms = link.url.expires_ms;
-    Ok(reply::json(
-        StatusCode::CREATED,
-        &api::IssuedPublicLink::new(url_of(app, &grant), link_json(link, &terms)),
-    ))
+    let created = api::CreatedPublicLink { url: url_of(app, &grant), details: link_json(link, &terms) };
+    Ok(reply::json(StatusCode::CREATED, &created))
 }
 
 async fn list(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
@@ -154,15 +152,14 @@ async fn list(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Http
     };
     let (selector, caller) = select(app, caller, &query).await?;
     let (links, next) = find(app, &caller, selector, after).await?;
-    let mut page = api::BoundPublicLinkPage::default();
-    page.next = next.map(|next| next.to_string());
+    let mut page = api::PublicLinkPage { links: Vec::new(), next: next.map(|next| next.to_string()) };
     for (link, (terms, binding)) in links {
         let binding = match binding {
             LinkBinding::Name => api::LinkBinding::Name,
             _ if is_file_download(&link) => api::LinkBinding::File,
             _ => api::LinkBinding::Folder,
         };
-        page.links.push(api::BoundPublicLink::new(link_json(link, &terms), binding));
+        page.links.push(api::PublicLink { details: link_json(link, &terms), binding });
     }
     Ok(reply::json(StatusCode::OK, &page))
 }
@@ -223,8 +220,8 @@ async fn find(
     Ok((page.links.into_iter().zip(terms).collect(), page.next))
 }
 
-fn link_json(link: PublicLinkInfo, terms: &LinkTerms) -> api::ListedPublicLink {
-    let link = api::PublicLink {
+fn link_json(link: PublicLinkInfo, terms: &LinkTerms) -> api::PublicLinkDetails {
+    api::PublicLinkDetails {
         id: format!("{:016x}", link.url.id),
         path: public_path(&link.tree_prefix, &link.url.path),
         method: match link.url.method {
@@ -241,6 +238,6 @@ fn link_json(link: PublicLinkInfo, terms: &LinkTerms) -> api::ListedPublicLink {
         creator: actor_json(link.creator),
         created_at: api::Timestamp::from_unix_ms(link.created_ms),
         expires_at: api::Timestamp::from_unix_ms(terms.expires_ms),
-    };
-    api::ListedPublicLink::new(link, terms.password.is_some())
+        password: terms.password.is_some(),
+    }
 }

@@ -141,8 +141,7 @@ fn check_machines(status: &ClusterStatus) -> Result<(), Obstacle> {
 async fn spread(replicas: u8, context: &Context) -> Result<Progress<Vec<String>>, ApiError> {
     let client = &context.client;
     let pending = client.set_replicas(None, replicas, true).await?;
-    let overview = client.cluster_overview().await?;
-    let status = overview.report.status;
+    let status = client.cluster_status().await?;
     // An unreadable volume does not count as exposed.
     if status.degraded {
         let text = "some data is unreadable; bring back the machines that `hay cluster status` names";
@@ -157,7 +156,7 @@ async fn spread(replicas: u8, context: &Context) -> Result<Progress<Vec<String>>
             }
         });
     }
-    let Some(survival) = overview.survival else {
+    let Some(survival) = status.survival else {
         let summary = "the masters are checking all volumes".to_owned();
         return Ok(Progress::Advancing(Remaining { summary, ..Remaining::default() }));
     };

@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use hay_api::DeltaRequest;
 use hay_common::error::{ErrorCode, Remedy};
-use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{ApiError, Attributes, Client, Part, Precondition};
+use hay_http_client::{ApiError, Client, Part, Precondition};
 use hay_transfer_types::{Error, ErrorKind};
 
 use super::fill::{Fill, Sent};
 use super::labels::{self, SourceLabels};
 use super::stores::{Attempt, Copied, CopyError};
-use super::upload::{Upload, check_room, explain_refusal, find_interrupted};
+use super::upload::{Upload, find_interrupted, has_room};
 use crate::plan::parts::Plan;
 use crate::store::chunk_list::ChunkList;
 use crate::store::download::DownloadError;
@@ -31,11 +30,9 @@ pub(super) async fn copy(attempt: Attempt<'_>) -> Result<Copied, CopyError> {
     if file.unless_equal && is_equal(target, &file.to, &source, base.as_deref()).await? {
         return Ok(Copied::Equal);
     }
-    let attributes = attributes_of(&stores.source.client, &source).await.map_err(CopyError::of_source)?;
     let labels = SourceLabels::new(attempt, reported?, source.content.etag).await?;
     let bytes = source.content.size;
-    let mut transfer =
-        Transfer { attempt, target, source, attributes, labels, upload: None, sent: Sent::default() };
+    let mut transfer = Transfer { attempt, target, source, labels, upload: None, sent: Sent::default() };
     let stored = Box::pin(transfer.store(base.as_deref())).await;
     if let Some(upload) = transfer.upload.filter(|_| !stored.as_ref().is_err_and(is_resumable)) {
         // If this fails, the upload expires.
@@ -80,23 +77,11 @@ async fn is_equal(
     }
 }
 
-async fn attributes_of(client: &Client, source: &ChunkList) -> Result<Attributes, ApiError> {
-    if let Some(attributes) = &source.attributes {
-        return Ok(attributes.clone());
-    }
-    let node = client.node(&source.path).await?;
-    if node.etag != Some(source.content.etag) {
-        return Err(ApiError::Changed { path: source.path.display() });
-    }
-    Ok(node.attributes)
-}
-
 /// One version on its way to the target.
 struct Transfer<'a> {
     attempt: Attempt<'a>,
     target: &'a Client,
     source: Arc<ChunkList>,
-    attributes: Attributes,
     labels: SourceLabels,
     upload: Option<Upload>,
     sent: Sent,
@@ -104,65 +89,13 @@ struct Transfer<'a> {
 
 impl Transfer<'_> {
     async fn store(&mut self, base: Option<&ChunkList>) -> Result<(), CopyError> {
-        let Attempt { file, progress, .. } = self.attempt;
+        let file = self.attempt.file;
         if self.source.content.size == 0 {
             // A delta cannot be empty.
             let write =
-                self.target.compose(&file.to, &[Part::Zeros(0)], &self.attributes, Precondition::None);
+                self.target.compose(&file.to, &[Part::Zeros(0)], &self.source.attributes, Precondition::None);
             return self.attempt.publish(write).await.map(drop).map_err(CopyError::of_target);
         }
-        match self.store_as_delta(base).await {
-            Err(CopyError::Target(error))
-                if error.is(ErrorCode::QuotaExceeded)
-                    && self.sent.plain_bytes == 0
-                    && self.has_fixed_chunks() =>
-            {
-                progress.rewind();
-                self.store_as_upload().await
-            }
-            stored => stored,
-        }
-    }
-
-    /// Whether an upload of all chunks has no gaps, so that it can be completed.
-    fn has_fixed_chunks(&self) -> bool {
-        self.source.chunks.iter().rev().skip(1).all(|placed| placed.size() == CHUNK_BYTES_MAX as u64)
-    }
-
-    /// Sends every chunk and completes the upload. Older servers count the chunks of a delta twice against the quota.
-    async fn store_as_upload(&mut self) -> Result<(), CopyError> {
-        let Self { attempt, target, .. } = *self;
-        let to = &attempt.file.to;
-        let content = &self.source.content;
-        // An earlier upload may have the attributes and further chunks of another version.
-        if let Some(earlier) = self.upload.take() {
-            target.abort_upload(&earlier.id).await.map_err(CopyError::of_target)?;
-        }
-        check_room(target, to, content.size).await?;
-        let upload = Upload::begin(target, to, &self.attributes).await.map_err(CopyError::of_target)?;
-        let upload = self.upload.insert(upload);
-        let plan = Plan::new(&self.source.chunks, &[]);
-        self.sent += Fill { attempt, upload, source: &self.source, base: None }.run(plan).await?;
-        let md5 = self.source.md5.as_ref().and_then(|text| u128::from_str_radix(text, 16).ok());
-        let complete = target.complete_upload_with_md5(
-            &upload.id,
-            content.etag,
-            content.size,
-            md5.map(u128::to_be_bytes),
-        );
-        attempt.publish(complete).await.map_err(CopyError::of_target)?;
-        self.upload = None;
-        if self.labels.are_stated() {
-            // An upload has no labels, so the file becomes its own base. If that fails, they are reported as gaps.
-            let plan = Plan::new(&self.source.chunks, &self.source.chunks);
-            let mut request = self.request(&plan, Some(&self.source));
-            request.base = to.absolute();
-            let _ = self.publish(&request).await;
-        }
-        Ok(())
-    }
-
-    async fn store_as_delta(&mut self, base: Option<&ChunkList>) -> Result<(), CopyError> {
         let request = self.send(base).await?;
         let written = match self.publish(&request).await {
             Err(error) if !request.base.is_empty() && may_concern_base(&error) => {
@@ -172,7 +105,7 @@ impl Transfer<'_> {
             }
             written => written,
         };
-        written.map_err(explain_refusal)
+        written.map_err(CopyError::of_target)
     }
 
     async fn publish(&self, request: &DeltaRequest) -> Result<(), ApiError> {
@@ -196,19 +129,16 @@ impl Transfer<'_> {
                 needed_bytes += placed.size();
             }
         }
-        // Older servers need room for both the chunks and the file, and refuse the second check.
-        if let Err(refusal) = check_room(target, to, needed_bytes).await {
-            match target.check_delta(request).await {
-                Ok(()) => {}
-                Err(error) if error.code() == Some(ErrorCode::QuotaExceeded) => {
-                    return Err(CopyError::of_target(error));
-                }
-                Err(_) => return Err(refusal),
-            }
+        // With room for both the chunks and the file, the exact check is unnecessary. The write reports other errors.
+        if !has_room(target, to, needed_bytes).await
+            && let Err(error) = target.check_delta(request).await
+            && error.code() == Some(ErrorCode::QuotaExceeded)
+        {
+            return Err(CopyError::of_target(error));
         }
         match self.upload.take() {
             Some(upload) => Ok(upload),
-            None => Upload::begin(target, to, &Attributes::default()).await.map_err(CopyError::of_target),
+            None => Upload::begin(target, to).await.map_err(CopyError::of_target),
         }
     }
 
@@ -238,8 +168,8 @@ impl Transfer<'_> {
         request.parts.clone_from(&plan.parts);
         request.etag = self.source.content.etag.to_string();
         request.md5.clone_from(&self.source.md5);
-        request.content_type.clone_from(&self.attributes.content_type);
-        request.metadata.clone_from(&self.attributes.metadata);
+        request.content_type.clone_from(&self.source.attributes.content_type);
+        request.metadata.clone_from(&self.source.attributes.metadata);
         request
     }
 }

@@ -12,7 +12,7 @@ use hay_http_client::{ApiError, Recipe};
 
 use super::blocks::BlockSearch;
 use super::stores::{Attempt, CopyError};
-use super::upload::{Upload, explain_refusal};
+use super::upload::Upload;
 use crate::limits::COPY_CHUNKS_IN_FLIGHT;
 use crate::local::disk::disk_task;
 use crate::plan::matcher::PlacedChunk;
@@ -87,7 +87,7 @@ impl Fill<'_> {
         Ok(sent)
     }
 
-    /// Returns `None` if the chunk must be sent whole: a gateway is older, or the source or the base has changed.
+    /// Returns `None` if the chunk must be sent whole: a gateway declines, or the source or the base has changed.
     async fn send_recipe(
         &self,
         number: usize,
@@ -114,7 +114,8 @@ impl Fill<'_> {
         let chunk = (bytes, placed.chunk.hash);
         let sent =
             target.client.send_chunk_compressed(&self.upload.id, number, chunk, &target.compression).await;
-        Ok(Sent { plain_bytes: placed.size(), wire_bytes: sent.map_err(explain_refusal)?.min(placed.size()) })
+        let wire_bytes = sent.map_err(CopyError::of_target)?;
+        Ok(Sent { plain_bytes: placed.size(), wire_bytes: wire_bytes.min(placed.size()) })
     }
 
     /// Reads from the current version. The bytes are not verified.

@@ -50,8 +50,8 @@ impl SourceLabels {
         mut reported: Reported,
         etag: ContentHash,
     ) -> Result<Self, CopyError> {
-        let Attempt { stores, file, .. } = attempt;
-        if reported != Reported::Unsupported && reported.etag() != Some(etag) {
+        let file = attempt.file;
+        if reported.etag() != Some(etag) {
             let later = read(attempt).await?;
             // A file that has gone does not show whether it was encrypted.
             if later == Reported::Absent || later.etag() != Some(etag) && later.labels() != reported.labels()
@@ -65,20 +65,11 @@ impl SourceLabels {
         }
         // A file that is written again with the same data can keep its old labels, unless the write states none.
         let may_keep_old = !file.unless_equal && file.base.as_ref() == Some(&file.to);
-        let mut stated = reported.labels().filter(|_| reported.has_labels() || may_keep_old);
-        if stated.is_some() {
-            // An older gateway would refuse the whole batch that has this file.
-            let old = stores.target.labels(&file.to, file.size).await.map_err(CopyError::of_target)?;
-            stated.take_if(|_| old == Reported::Unsupported);
-        }
+        let stated = reported.labels().filter(|_| reported.has_labels() || may_keep_old);
         Ok(Self { reported, stated })
     }
 
-    pub fn are_stated(&self) -> bool {
-        self.stated.as_ref().is_some_and(|labels| *labels != Labels::default())
-    }
-
-    /// Publishes the file with `write`, and leaves out the labels that the target refuses.
+    /// Publishes the file with `write`, and leaves out the tags if the target refuses them.
     pub async fn publish<T, F>(
         &self,
         attempt: Attempt<'_>,
@@ -92,14 +83,12 @@ impl SourceLabels {
             let written = attempt.publish(write(stated.clone())).await;
             match (written.as_ref().err().and_then(ApiError::code), &mut stated) {
                 (Some(ErrorCode::Forbidden), Some(labels)) if !labels.tags.is_empty() => labels.tags.clear(),
-                // This request has reached an older gateway.
-                (Some(ErrorCode::InvalidArgument), Some(_)) => stated = None,
                 _ => return written,
             }
         }
     }
 
-    /// Checks the published copy, because an older filer ignores labels.
+    /// Checks the published copy, because a policy of the target can refuse its tags or require less encryption.
     pub async fn gaps(&self, attempt: Attempt<'_>) -> Gaps {
         let Attempt { stores, file, .. } = attempt;
         let mut copy = Reported::Absent;

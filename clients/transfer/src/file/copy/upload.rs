@@ -6,10 +6,8 @@ use hay_api::WriteCheckRequest;
 use hay_common::error::ErrorCode;
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{ApiError, Attributes, Client};
-use hay_transfer_types::Error;
+use hay_http_client::{ApiError, Client};
 
-use super::stores::CopyError;
 use crate::limits::STREAM_UPLOAD_TTL;
 use crate::plan::matcher::PlacedChunk;
 
@@ -20,12 +18,8 @@ pub struct Upload {
 }
 
 impl Upload {
-    pub async fn begin(
-        target: &Client,
-        path: &RemotePath,
-        attributes: &Attributes,
-    ) -> Result<Self, ApiError> {
-        let id = target.begin_chunks_upload(path, STREAM_UPLOAD_TTL, attributes).await?;
+    pub async fn begin(target: &Client, path: &RemotePath) -> Result<Self, ApiError> {
+        let id = target.begin_chunks_upload(path, STREAM_UPLOAD_TTL).await?;
         Ok(Self { id, received: BTreeMap::new() })
     }
 
@@ -42,21 +36,15 @@ impl Upload {
     }
 }
 
-/// Fails if the target's quota has no room for `bytes` more. Reserves nothing.
-pub async fn check_room(target: &Client, path: &RemotePath, bytes: u64) -> Result<(), CopyError> {
+/// Whether the target's quota has room for `bytes` more. Reserves nothing.
+pub async fn has_room(target: &Client, path: &RemotePath, bytes: u64) -> bool {
     // A size of at most one chunk would get credit for the replaced file, which an upload does not.
     let uploaded_bytes = CHUNK_BYTES_MAX as u64;
     let size = bytes + uploaded_bytes;
     let request = WriteCheckRequest { path: path.absolute(), size, uploaded_bytes, ..Default::default() };
-    match target.check_write(&request).await {
-        Err(error) if error.code() == Some(ErrorCode::QuotaExceeded) => {
-            let mut error = Error::from(error);
-            error.message = format!("the copy needs room for {bytes} bytes in the target: {}", error.message);
-            Err(CopyError::Target(error))
-        }
-        // The write itself reports any other error.
-        _ => Ok(()),
-    }
+    // The write itself reports any other error.
+    let checked = target.check_write(&request).await;
+    !checked.is_err_and(|error| error.code() == Some(ErrorCode::QuotaExceeded))
 }
 
 /// Finds the upload of the caller's interrupted copy to `path`.
@@ -80,16 +68,4 @@ pub async fn find_interrupted(target: &Client, path: &RemotePath) -> Result<Opti
         next = page.next;
     }
     Ok(None)
-}
-
-/// Older servers regard short chunks, and the parts that name them, as invalid.
-pub fn explain_refusal(error: ApiError) -> CopyError {
-    let mut error = Error::from(error);
-    if error.is(ErrorCode::InvalidArgument) {
-        error.message = format!(
-            "the target refused the source's chunks ({}); if its servers are older than this program, upgrade them",
-            error.message
-        );
-    }
-    CopyError::Target(error)
 }

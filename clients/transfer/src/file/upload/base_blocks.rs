@@ -85,7 +85,7 @@ impl BaseBlocks {
         Ok(())
     }
 
-    /// An older gateway lists no blocks.
+    /// The list is empty if the gateway declines it.
     async fn list(&self, client: &Client, segment: Range<u64>) -> Result<Vec<Block>, UploadError> {
         let listed = client.blocks(&self.path, Some(self.etag), segment).await?;
         Ok(listed.map(|listed| listed.value).unwrap_or_default())

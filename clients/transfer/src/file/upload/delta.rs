@@ -141,7 +141,7 @@ impl Delta {
         }
         match sent {
             Ok(()) => Ok(Some(self.file.len())),
-            // The base has changed or is damaged, the quota has no space for the upload, or the gateway is older.
+            // The base has changed or is damaged, or the quota has no space for the upload.
             Err(UploadError::Api(ApiError::Server { .. })) if !is_resumable => Ok(None),
             Err(error) => Err(error),
         }

@@ -73,7 +73,7 @@ pub async fn is_unchanged(
             expected_content(entry.etag.as_deref(), Some(entry.size)),
             Attributes { content_type: entry.content_type, metadata: entry.metadata.unwrap_or_default() },
         ),
-        // A listing describes a link instead of its target, and an older server lists no metadata.
+        // A listing describes a link instead of its target, and has no metadata of an unreadable file.
         Existing::Listed(_) | Existing::Unknown => match client.stat(path).await {
             Ok(stat) if stat.revocable => return Ok(false),
             Ok(stat) => (

@@ -21,7 +21,7 @@ impl<O: Observer> Follower<'_, O> {
         let mut cursor = self.file.state.cursor.clone();
         loop {
             let requested_ms = clock.wall_ms();
-            let read = source.client.changes_with_gaps(&source.root, cursor.as_deref(), wait_s).await;
+            let read = source.client.changes(&source.root, cursor.as_deref(), wait_s).await;
             wait_s = 0;
             let read = match read {
                 Err(error) if error.is_expired_cursor() && cursor.take().is_some() => {
@@ -35,16 +35,16 @@ impl<O: Observer> Follower<'_, O> {
                 }
                 read => source.found(read)?.ok_or_else(|| source.missing())?,
             };
-            for change in &read.page.changes {
-                self.backlog.add_change(source.root.as_str(), &change.event, clock.wall_ms());
+            for change in &read.changes {
+                self.backlog.add_change(source.root.as_str(), change, clock.wall_ms());
             }
             if let Some(path) = &read.withheld {
                 self.backlog.add_withheld(source.root.as_str(), path, &options.filter, self.read_until_ms);
             }
-            self.position.is_outdated |= !read.page.changes.is_empty() || read.withheld.is_some();
-            cursor = Some(read.page.next);
+            self.position.is_outdated |= !read.changes.is_empty() || read.withheld.is_some();
+            cursor = Some(read.next);
             self.file.state.cursor.clone_from(&cursor);
-            if !read.page.more {
+            if !read.more {
                 self.read_until_ms = requested_ms;
                 return Ok(self.file.save()?);
             }

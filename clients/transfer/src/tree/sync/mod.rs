@@ -68,7 +68,7 @@ impl DirectorySync {
             let mut unreadable = Unreadable::new();
             scan::local(&root, &filter, &mut unreadable).map(|tree| (tree, unreadable))
         });
-        let stored = scan::stored(&self.client, &self.stored, &self.options.filter, self.jobs).await;
+        let stored = scan::stored(&self.client, &self.stored, &self.options.filter).await;
         let (local, unreadable) = local.await.map_err(|panicked| Error::local(panicked.to_string()))??;
         let stored = stored.map_err(|error| error.about(&self.stored.display()))?;
 

@@ -7,7 +7,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::SystemTime;
 
-use futures::{StreamExt, TryStreamExt, stream};
 use hay_api::Entry;
 use hay_common::error::ErrorCode;
 use hay_common::model::EntryKind;
@@ -111,12 +110,7 @@ pub fn is_as_listed(listed: FileState, current: &Metadata) -> bool {
 
 /// Lists a stored directory, without the contents of excluded directories. Returns `None` if it does not
 /// exist.
-pub async fn stored(
-    client: &Client,
-    root: &RemotePath,
-    filter: &Filter,
-    jobs: usize,
-) -> Result<Option<Tree>, Error> {
+pub async fn stored(client: &Client, root: &RemotePath, filter: &Filter) -> Result<Option<Tree>, Error> {
     let (mut tree, mut after) = (Tree::new(), None);
     loop {
         let page = match client.list_with_metadata(root, true, after.as_deref()).await {
@@ -127,9 +121,8 @@ pub async fn stored(
                 _ => return Err(error.into()),
             },
         };
-        let entries = stream::iter(page.entries).map(|entry| stored_node(client, root, filter, entry));
-        let mut entries = entries.buffer_unordered(jobs);
-        while let Some((relative, node)) = entries.try_next().await? {
+        for entry in &page.entries {
+            let (relative, node) = stored_node(root, entry)?;
             let parent = name(&relative).rsplit_once('/').map(|(parent, _)| parent);
             if !parent.is_some_and(|parent| filter.excludes(parent, true)) {
                 insert(&mut tree, relative, node)?;
@@ -142,13 +135,8 @@ pub async fn stored(
     }
 }
 
-async fn stored_node(
-    client: &Client,
-    root: &RemotePath,
-    filter: &Filter,
-    mut entry: Entry,
-) -> Result<(String, Node), Error> {
-    let relative = relative_to(root, &entry).map(str::to_owned).ok_or_else(|| {
+fn stored_node(root: &RemotePath, entry: &Entry) -> Result<(String, Node), Error> {
+    let relative = relative_to(root, entry).map(str::to_owned).ok_or_else(|| {
         Error::local(format!("the server listed {:?}, which is outside this directory", entry.path))
     })?;
     let node = match entry.kind {
@@ -156,22 +144,12 @@ async fn stored_node(
         EntryKind::Symlink => Node::Skipped(SkippedKind::Link),
         EntryKind::Mount => Node::Skipped(SkippedKind::Namespace),
         EntryKind::File if is_partial_download(&entry.name) => Node::Skipped(SkippedKind::PartialDownload),
+        EntryKind::File if is_symlink(entry) => Node::Skipped(SkippedKind::Link),
         EntryKind::File => {
             let etag = entry.etag.as_deref().and_then(|etag| etag.parse().ok());
-            // An older server lists no metadata.
-            if entry.metadata.is_none()
-                && etag.is_some()
-                && filter.selects(&relative, false)
-                && let Ok(path) = root.join(&relative)
-            {
-                entry.metadata = Some(client.stat(&path).await?.metadata);
-            }
-            if is_symlink(&entry) {
-                return Ok((relative, Node::Skipped(SkippedKind::Link)));
-            }
             Node::File(FileState {
                 size: entry.size,
-                attributes: FileAttributes::of_entry(&entry),
+                attributes: FileAttributes::of_entry(entry),
                 etag,
                 is_revocable: entry.revocable,
                 ..FileState::default()

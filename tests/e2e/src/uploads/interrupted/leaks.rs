@@ -45,9 +45,9 @@ pub async fn assert_no_leaks(server: &Server, files: &[(String, usize)], chunk_s
     })
     .await;
     let orphans = orphans(server);
-    // In the report, `strays` counts orphan needles, `young` unreferenced needles that are too recent to
+    // In the report, `young` counts unreferenced needles that are too recent to
     // count as orphans, and `unread_copies` the stored contents that could not be read.
-    assert_eq!(orphans["strays"], 0, "{orphans}");
+    assert_eq!(orphans["orphans"], 0, "{orphans}");
     // A hedged append may leave its needle in two volumes.
     let hedges = server.metrics().sum("hay_gateway_hedges_total") as u64;
     assert!(orphans["young"].as_u64().is_some_and(|young| young <= hedges), "{orphans}, {hedges} hedges");

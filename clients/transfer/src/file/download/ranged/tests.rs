@@ -197,9 +197,9 @@ async fn whole_chunk_is_fetched_if_its_blocks_do_not_make_it() {
     let (stored, local) = versions();
     let list_of = |data| Step::Respond(response("200 OK", "", &encode_blocks(&cut(data))));
     let cases = [
-        ("an older gateway", vec![error_response("not_found")]),
+        ("a declined list", vec![error_response("not_found")]),
         ("a refused list", vec![error_response("forbidden")]),
-        ("an older gateway for the ranges", vec![list_of(&stored), error_response("not_found")]),
+        ("declined ranges", vec![list_of(&stored), error_response("not_found")]),
         ("blocks that give other bytes", vec![list_of(&local)]),
     ];
     for (case, responses) in cases {
