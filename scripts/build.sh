@@ -2,7 +2,8 @@
 # Checks the tools, and builds `hay`.
 #
 #   build.sh quick|release    builds target/PROFILE/hay, and points target/hay at it
-#   build.sh static           also links the quick build with jemalloc and our own RocksDB, as target/quick/static/hay
+#   build.sh static           also links the quick build with jemalloc and our own RocksDB, as target/quick/static/hay,
+#                             and builds target/quick/hay-component-bench
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/common.sh
@@ -14,7 +15,7 @@ if [ "$mode" = release ]; then
     profile=release
     build=(cargo build --locked --release -p hay-cli)
 elif [ "$mode" = static ]; then
-    build+=(-p hay-jemalloc --features hay-features/jemalloc)
+    build+=(-p hay-jemalloc -p hay-component-bench --features hay-features/jemalloc)
 fi
 
 sh scripts/setup.sh packages

@@ -232,16 +232,10 @@ fn run(mut cli: Cli, matches: &ArgMatches, out: Output) -> Result<Exit, CommandE
 
 #[cfg(feature = "servers")]
 fn bench(args: BenchArgs, global: &Global) -> Result<Exit, CommandError> {
-    let (out, clock) = (global.output(), SystemClock::shared());
     if let Some(warning) = build_profile::warning() {
-        out.note(format_args!("hay: {warning}"));
+        global.output().note(format_args!("hay: {warning}"));
     }
     match &args.part {
-        Some(BenchPart::Store(args)) => hay_bench::run_store(args, out, &clock, &random()?),
-        Some(BenchPart::Paths(args)) => hay_bench::run_paths(args, out, &clock, &random()?),
-        Some(BenchPart::Auth(args)) => hay_bench::run_auth(args, out, &clock, &random()?),
-        Some(BenchPart::Tiers(args)) => hay_bench::tiers::run(args, out, &clock),
-        Some(BenchPart::Sharing(args)) => hay_bench::run_sharing(args, &global.context()?),
         Some(BenchPart::Large(args)) => hay_bench::run_large(args, &global.context()?),
         None => hay_bench::run(args, global.context()?),
     }

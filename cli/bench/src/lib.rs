@@ -1,5 +1,5 @@
-//! `hay bench`: benchmarks a server or one of its components. Each run alternates between the workload and
-//! baselines that show what the machine can do without a store.
+//! `hay bench`: benchmarks a running server. Each run alternates between the workload and baselines that show
+//! what the machine can do without a store. The public modules also serve the benchmarks in `bench/components`.
 //!
 //! The store's terms, such as needle, copy and session, are in `docs/ARCHITECTURE.md`. This crate adds:
 //!
@@ -10,40 +10,30 @@
 //! - A *role* is another cluster process, named with `--role`, whose CPU time is included.
 //! - The *peer* is another storage system, named with `--peer`, that is measured for comparison.
 //! - *CPU steal* is time that the hypervisor gave to other virtual machines.
-//! - A `Machine` is the filer's Raft state machine, used here without a log.
 
-mod alternate;
-mod auth;
+pub mod alternate;
 mod baseline;
 mod baseline_child;
-mod connection;
-mod content;
-mod counters;
+pub mod connection;
+pub mod content;
+pub mod counters;
 mod directory;
 pub mod flags;
 mod grpc;
-mod http;
-mod interrupt;
+pub mod http;
+pub mod interrupt;
 mod large;
 mod limits;
-mod load;
-mod metrics;
-mod paths;
+pub mod load;
+pub mod metrics;
 mod peer;
-mod render;
-mod report;
+pub mod render;
+pub mod report;
 mod run;
-mod schedule;
-mod sharing;
-mod stats;
-mod store;
-mod sync;
-mod target;
-pub mod tiers;
+pub mod schedule;
+pub mod stats;
+pub mod sync;
+pub mod target;
 
-pub use auth::run as run_auth;
 pub use large::run as run_large;
-pub use paths::run as run_paths;
 pub use run::{run, run_baseline};
-pub use sharing::run as run_sharing;
-pub use store::run as run_store;

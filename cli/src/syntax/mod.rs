@@ -304,7 +304,7 @@ fn connects_to_gateway(path: &[&str]) -> bool {
         ["encryption", "new-master-key"] | ["logout" | "profile", ..] => false,
         ["filer", "convert" | "restore" | "restored" | "find-backup" | "shared-content"] => false,
         ["filer", "check-database"] => false,
-        ["bench", "store" | "paths" | "auth" | "tiers"] | ["csi", "node"] => false,
+        ["csi", "node"] => false,
         _ => !is_server(path),
     }
 }
@@ -474,7 +474,7 @@ mod tests {
         for path in [&["server"][..], &["master"], &["volume-server"], &["filer"], &["gateway"]] {
             assert_eq!(shown(path), [false; 3], "{path:?}");
         }
-        for path in [&["inspect"][..], &["cluster", "new-key"], &["filer", "convert"], &["bench", "paths"]] {
+        for path in [&["inspect"][..], &["cluster", "new-key"], &["filer", "convert"]] {
             assert_eq!(shown(path), [false, false, true], "{path:?}");
         }
         for path in [&["ls"][..], &["cluster", "status"], &["filer", "backup"], &["bench"], &["fsck"]] {
@@ -492,12 +492,10 @@ mod tests {
     fn offline_commands_accept_only_embedded_engines() {
         let parsed =
             |call: &str| Cli::try_parse_from(call.split(' ')).map(drop).map_err(|error| error.to_string());
-        for call in ["hay filer restore --from a --dir b --path-index-mode", "hay bench paths --dir a --mode"]
-        {
-            parsed(&format!("{call} leveldb")).unwrap();
-            let error = parsed(&format!("{call} postgres")).unwrap_err();
-            assert!(error.contains("[possible values: memory, leveldb, rocksdb]"), "{error}");
-        }
+        let call = "hay filer restore --from a --dir b --path-index-mode";
+        parsed(&format!("{call} leveldb")).unwrap();
+        let error = parsed(&format!("{call} postgres")).unwrap_err();
+        assert!(error.contains("[possible values: memory, leveldb, rocksdb]"), "{error}");
         parsed("hay server --path-index-mode postgres").unwrap();
     }
 

@@ -1,11 +1,11 @@
-//! Small runs of `hay bench`. The reported memory and disk use must be within the documented bounds. Speeds
-//! are only checked for presence. In the JSON reports, a `floor` is a baseline: the same work done without
-//! Haystore.
+//! Small runs of `hay bench` and `hay-component-bench`. The reported memory and disk use must be within the
+//! documented bounds. Speeds are only checked for presence. In the JSON reports, a `floor` is a baseline: the same
+//! work done without Haystore.
 
 use std::fs;
 use std::time::Duration;
 
-use crate::harness::{hay, hay_with_timeout, shared_server, test_size};
+use crate::harness::{component_bench, hay, hay_binary, shared_server, test_size};
 
 /// Memory held by appends in flight while a volume is filled.
 const BATCH_BYTES: f64 = 8e6;
@@ -19,8 +19,8 @@ fn bench_store_meets_documented_bounds() {
     // The benchmark reports the peak only from two million needles on.
     let needles = test_size("HAY_NEEDLES", 2_400_000, 20_000_000).to_string();
     let args = ["--needles", &needles, "--size", "40", "--slice", "20ms", "--json"];
-    let args = [&["bench", "store", "--dir", dir.to_str().unwrap()], &args[..]].concat();
-    let report = hay_with_timeout(Duration::from_secs(900), &args).ok().json();
+    let args = [&["store", "--dir", dir.to_str().unwrap()], &args[..]].concat();
+    let report = component_bench(Duration::from_secs(900), &args).ok().json();
     assert!(!dir.exists(), "the benchmark must clean up");
     println!("{report:#}");
 
@@ -65,7 +65,8 @@ fn bench_store_meets_documented_bounds() {
 fn bench_store_rejects_nonempty_directory_and_oversized_run() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
-    let bench = |args: &[&str]| hay(&[&["bench", "store", "--dir", path], args].concat(), &[]);
+    let bench =
+        |args: &[&str]| component_bench(Duration::from_secs(60), &[&["store", "--dir", path], args].concat());
     assert_eq!(
         bench(&["--needles", "1000000000000", "--size", "1MiB"]).assert_fails_with(&["free"]).code,
         Some(1)
@@ -80,9 +81,8 @@ fn bench_store_rejects_nonempty_directory_and_oversized_run() {
 fn bench_paths_reports_metadata_costs() {
     let temp_dir = tempfile::tempdir().unwrap();
     let dir = temp_dir.path().join("bench");
-    let args =
-        ["bench", "paths", "--dir", dir.to_str().unwrap(), "--count", "20000", "--slice", "50ms", "--json"];
-    let report = hay_with_timeout(Duration::from_secs(300), &args).ok().json();
+    let args = ["paths", "--dir", dir.to_str().unwrap(), "--count", "20000", "--slice", "50ms", "--json"];
+    let report = component_bench(Duration::from_secs(300), &args).ok().json();
     assert!(!dir.exists(), "the benchmark must clean up");
     println!("{report:#}");
     let figure = |path: &str| report.pointer(path).and_then(serde_json::Value::as_f64).expect(path);
@@ -107,8 +107,8 @@ fn bench_auth_reports_check_latency() {
     let temp_dir = tempfile::tempdir().unwrap();
     let dir = temp_dir.path().join("bench");
     let args = ["--tuples", "40000", "--count", "2000", "--json"];
-    let args = [&["bench", "auth", "--dir", dir.to_str().unwrap()], &args[..]].concat();
-    let report = hay_with_timeout(Duration::from_secs(300), &args).ok().json();
+    let args = [&["auth", "--dir", dir.to_str().unwrap()], &args[..]].concat();
+    let report = component_bench(Duration::from_secs(300), &args).ok().json();
     assert!(!dir.exists(), "the benchmark must clean up");
     println!("{report:#}");
     assert!(report["tuples"].as_u64() >= Some(40_000));
@@ -130,10 +130,9 @@ fn bench_sharing_reports_permission_overhead() {
     let server = shared_server();
     let credentials = server.credentials();
     let args = [
+        "sharing",
         "--credentials",
         credentials.to_str().unwrap(),
-        "bench",
-        "sharing",
         "--count",
         "200",
         "--entries",
@@ -144,7 +143,7 @@ fn bench_sharing_reports_permission_overhead() {
         "20ms",
         "--json",
     ];
-    let report = hay_with_timeout(Duration::from_secs(300), &args).ok().json();
+    let report = component_bench(Duration::from_secs(300), &args).ok().json();
     println!("{report:#}");
     // The report's readers: a user with a grant, another tenant, and another tenant whose every read
     // writes an audit record.
@@ -214,9 +213,10 @@ fn bench_tiers_reports_consistent_figures() {
     let dir = temp_dir.path().join("bench");
     let flags = "--files 300 --warm-up-reads 900 --static-reads 400 --phases 1 --phase-reads 500 --clients 4 \
                  --migration-time 100ms --json";
-    let mut args = vec!["bench", "tiers", "--dir", dir.to_str().unwrap()];
+    let server_binary = hay_binary();
+    let mut args = vec!["tiers", "--hay", server_binary.to_str().unwrap(), "--dir", dir.to_str().unwrap()];
     args.extend(flags.split_whitespace());
-    let report = hay_with_timeout(Duration::from_secs(300), &args).ok().json();
+    let report = component_bench(Duration::from_secs(300), &args).ok().json();
     assert!(!dir.exists(), "the benchmark must clean up");
     println!("{report:#}");
     let figure =

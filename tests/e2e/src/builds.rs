@@ -47,9 +47,10 @@ fn compression_settings(dir: &Path) -> BTreeSet<String> {
 fn builds_without_optimisation_name_make_install() {
     let server = start(profile_binary(), &StartOptions::default());
     assert!(server.log().contains("`make install`"), "{}", server.log());
-    // The benchmark warns first, and then refuses a directory that has files.
+    // The benchmark warns first, and then refuses the missing credentials file.
+    let missing = server.dir().join("missing.toml");
     let bench =
-        Command::new(profile_binary()).args(["bench", "store", "--dir"]).arg(server.dir()).output().unwrap();
+        Command::new(profile_binary()).args(["bench", "--credentials"]).arg(missing).output().unwrap();
     assert!(String::from_utf8_lossy(&bench.stderr).contains("`make install`"), "{bench:?}");
 }
 

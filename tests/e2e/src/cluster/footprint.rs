@@ -1,4 +1,4 @@
-//! A running volume server's memory and disk use per needle match the figures of `hay bench store`.
+//! A running volume server's memory and disk use per needle match the figures of `hay-component-bench store`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,7 +11,7 @@ use hay_proto::v1;
 
 use super::members::admin;
 use crate::harness::{
-    Api, Cluster, Metrics, START_TIMEOUT, Topology, eventually_async, hay_with_timeout, is_soak_run,
+    Api, Cluster, Metrics, START_TIMEOUT, Topology, component_bench, eventually_async, is_soak_run,
     load_permit, test_size,
 };
 
@@ -93,9 +93,7 @@ async fn cluster_volume_server_memory_and_disk_match_benchmark() {
         (temp_dir.path().join("bench"), needles.to_string(), NEEDLE_BYTES_MAX.to_string());
     let args = ["--dir", dir.to_str().unwrap(), "--needles", &count, "--size", &size, "--slice", "1ms"];
     let report =
-        hay_with_timeout(Duration::from_secs(900), &[&["--json", "bench", "store"], &args[..]].concat())
-            .ok()
-            .json();
+        component_bench(Duration::from_secs(900), &[&["--json", "store"], &args[..]].concat()).ok().json();
     let expected = |path: &str| report.pointer(path).and_then(serde_json::Value::as_f64).expect(path);
 
     let mut cluster = Cluster::start(Topology { filers: 1, gateways: 1, ..Topology::FILERS }).await;

@@ -1,7 +1,7 @@
 //! Runs `hay` commands as a user would.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -18,13 +18,17 @@ pub fn hay_binary() -> PathBuf {
 
 /// The `hay` that was built with the tests' profile. Under `make`, it is the binary of `make run`.
 pub fn profile_binary() -> PathBuf {
+    built_binary("hay-cli", "hay")
+}
+
+fn built_binary(package: &str, name: &str) -> PathBuf {
     let test_binary = std::env::current_exe().unwrap();
     let profile =
         test_binary.parent().and_then(|deps| deps.parent()).expect("the tests are in target/PROFILE/deps");
-    let binary = profile.join("hay");
+    let binary = profile.join(name);
     assert!(
         binary.is_file(),
-        "{} is missing: run `make check P=e2e`, or `cargo build -p hay-cli` with the profile of the tests",
+        "{} is missing: run `make check P=e2e`, or `cargo build -p {package}` with the profile of the tests",
         binary.display()
     );
     binary
@@ -101,9 +105,19 @@ impl CommandOutput {
 /// Runs `hay` with a timeout. If it expires, kills the command and fails the test.
 #[track_caller]
 pub fn hay_with_timeout(timeout: Duration, args: &[&str]) -> CommandOutput {
+    run_with_timeout(&hay_binary(), timeout, args)
+}
+
+/// Like [`hay_with_timeout`], for the benchmarks in `bench/components`.
+#[track_caller]
+pub fn component_bench(timeout: Duration, args: &[&str]) -> CommandOutput {
+    run_with_timeout(&built_binary("hay-component-bench", "hay-component-bench"), timeout, args)
+}
+
+#[track_caller]
+fn run_with_timeout(binary: &Path, timeout: Duration, args: &[&str]) -> CommandOutput {
     let limit = format!("{}s", timeout.as_secs());
     let mut timeout_args = vec!["-s", "KILL", limit.as_str()];
-    let binary = hay_binary();
     timeout_args.push(binary.to_str().expect("the binary's path is UTF-8"));
     timeout_args.extend(args);
     let output = Command::new("timeout")
@@ -115,7 +129,7 @@ pub fn hay_with_timeout(timeout: Duration, args: &[&str]) -> CommandOutput {
         .output()
         .unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    let command = format!("hay {}", args.join(" "));
+    let command = format!("{} {}", binary.display(), args.join(" "));
     let result = CommandOutput { command, code: output.status.code(), stdout: output.stdout, stderr };
     // On expiry, `timeout` is either killed along with the command or exits with 137.
     assert!(

@@ -31,7 +31,7 @@ pub use cluster::{
     Cluster, Condition, DATABASE_PASSWORD, Link, Process, START_TIMEOUT, Topology, skewed_clock_env,
 };
 pub use command::{
-    ChildGuard, CommandOutput, NO_PROFILE_ENV, OFFLINE_ENV, hay, hay_binary, hay_with_input,
+    ChildGuard, CommandOutput, NO_PROFILE_ENV, OFFLINE_ENV, component_bench, hay, hay_binary, hay_with_input,
     hay_with_timeout, profile_binary, system_command,
 };
 pub use content::{Pattern, etag_of, pattern_bytes, pattern_stream, seed, sha256_hex};

@@ -55,7 +55,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("real-postgres", ""),
     ("fuzz", "api blocks common metadata needle offsite s3 settings"),
 ];
-const UNRESTRICTED: &[&str] = &["hay-cli", "hay-bench", "hay-simulation", "hay-e2e", "hay-features"];
+const UNRESTRICTED: &[&str] =
+    &["hay-cli", "hay-bench", "hay-component-bench", "hay-simulation", "hay-e2e", "hay-features"];
 /// Any crate may use these, but only as dev-dependencies.
 const TEST_TOOLS: &[&str] = &["hay-simulated-disk", "hay-real-postgres", "hay-bucket-mock", "hay-pattern"];
 const SERVICES: &[&str] = &["hay-master", "hay-volume-server", "hay-filer", "hay-gateway"];

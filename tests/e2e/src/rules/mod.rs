@@ -62,7 +62,8 @@ impl Source {
 /// The code of the product, without tests.
 pub fn product_code() -> String {
     // The benchmarks only read metrics, so a name that appears there proves nothing.
-    let is_product = |source: &&Source| !source.is_below("tests") && !source.is_below("cli/bench");
+    let is_product =
+        |source: &&Source| !["tests", "bench", "cli/bench"].iter().any(|dir| source.is_below(dir));
     sources().iter().filter(is_product).map(Source::code).collect()
 }
 
