@@ -41,7 +41,7 @@ OLD_NUMBER, NEW_NUMBER = "no protocol number", "protocol number 1"
 
 
 def newest_version_activated():
-    source = (ROOT / "crates/namespace/src/schema/state_version.rs").read_text()
+    source = (ROOT / "filer/namespace/src/schema/state_version.rs").read_text()
     version = re.search(r"const STATE_VERSION: u8 = (\d+)", source)[1]
     return f"state-machine version activated version={version} "
 

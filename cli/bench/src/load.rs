@@ -48,7 +48,10 @@ impl LoadError {
 }
 
 /// An operation that the workers repeat.
-#[expect(async_fn_in_trait, reason = "a load runs on the thread that creates its futures, so they need no `Send`")]
+#[expect(
+    async_fn_in_trait,
+    reason = "a load runs on the thread that creates its futures, so they need no `Send`"
+)]
 pub trait Load: Sync {
     /// A worker's state between operations, such as a connection.
     type Session;

@@ -77,8 +77,15 @@ impl Client {
         match self.json::<api::DirectoryQuotaStatus>(Method::GET, &route).await {
             Ok(status) => Ok(status.quota.map_or(tree, |quota| space_within(quota, tree))),
             // A snapshot has no quota, and the caller may not be able to open the directory's tree.
-Err(error) if matches!(error.code(), Some(ErrorCode::InvalidPath | ErrorCode::NotFound | ErrorCode::Forbidden)) => Ok(tree),
-Err(error) => Err(error),
+            Err(error)
+                if matches!(
+                    error.code(),
+                    Some(ErrorCode::InvalidPath | ErrorCode::NotFound | ErrorCode::Forbidden)
+                ) =>
+            {
+                Ok(tree)
+            }
+            Err(error) => Err(error),
         }
     }
 

@@ -206,8 +206,7 @@ impl FilerClient {
         let request = Request::new(v1::ScrubMembersRequest { start: true, compact: true });
         let reply = self.0.filer.scrub_filers(request).await;
         if reply.as_ref().is_ok_and(|reply| !reply.get_ref().compact) {
-            let text =
-                "the filers cannot compact metadata that is in PostgreSQL; run VACUUM FULL there";
+            let text = "the filers cannot compact metadata that is in PostgreSQL; run VACUUM FULL there";
             return Err(Failure::new(ErrorCode::PreconditionFailed, text));
         }
         members::scrubs(reply)

@@ -13,10 +13,7 @@ use crate::store::Effort;
 
 impl Core {
     /// The caller has checked that an administrator asks.
-    pub(crate) async fn request_offsite(
-        &self,
-        request: OffsiteRequest,
-    ) -> Result<OffsiteReply, Failure> {
+    pub(crate) async fn request_offsite(&self, request: OffsiteRequest) -> Result<OffsiteReply, Failure> {
         self.backend.check_leader()?;
         if self.offsite.config.target.is_none() && request != OffsiteRequest::End {
             let text = "the store makes no off-site copy; set offsite.url on every filer";

@@ -1,13 +1,13 @@
 //! Tests that a light tenant overtakes the backlog of one or two heavy ones. The backlog consists of real calls that
 //! are no longer polled, so one that was served first would keep its permit forever.
 
-use hay_metadata::requests::ChargingStatus;
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
 use hay_client::FilerClient;
 use hay_common::ids::ShareId;
 use hay_fair::{Owner, Permit};
 use hay_metadata::lookup::{ChunkRange, ListQuery};
+use hay_metadata::requests::ChargingStatus;
 use hay_metadata::s3::{ANONYMOUS, Acl, AclGrant, AclGrantee, AclPermission, S3Command, S3Write, Setting};
 use hay_metadata::shares::SharingChange;
 use hay_metadata::tenants::TenantSelector;

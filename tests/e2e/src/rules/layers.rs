@@ -15,7 +15,7 @@ const LAYERED: &[&str] = &[
     "clients/mount/src",
     "clients/transfer/src",
     "crates/consensus/src",
-    "crates/namespace/src",
+    "filer/namespace/src",
     "filer/src",
     "filer/src/postgres",
     "filer/src/server",

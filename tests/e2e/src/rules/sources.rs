@@ -117,7 +117,6 @@ fn rules_wire_types_stay_in_grpc_modules() {
         "crates/consensus",
         "crates/needle",
         "crates/common",
-        "crates/namespace",
     ];
     let mut found = Vec::new();
     for source in sources() {
