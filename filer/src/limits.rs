@@ -8,7 +8,7 @@ use hay_common::limits::{
     PROPOSALS_QUEUED_MAX,
 };
 use hay_common::retry::RetryPolicy;
-use hay_proto::RPC_FILER_CALLS_MAX;
+use hay_rpc::RPC_FILER_CALLS_MAX;
 
 // ---- filer ----
 

@@ -19,7 +19,7 @@ use hay_common::limits::{
 };
 use hay_common::random::SharedRandom;
 use hay_common::resources::MemoryLimit;
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 use hay_tls::ReloadingCertificate;
 
 use crate::admission::Capacities;

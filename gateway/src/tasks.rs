@@ -2,7 +2,7 @@
 
 use futures::FutureExt;
 use hay_common::error::{ErrorCode, Failure};
-use hay_proto::rpc::RequestContext;
+use hay_rpc::RequestContext;
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument;

@@ -11,7 +11,7 @@ use hay_common::random::SharedRandom;
 use hay_common::tiers::TieringPolicy;
 use hay_consensus::IntegrityConfig;
 use hay_consensus::transport::SharedTransport;
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 
 use crate::plan::Policy;
 

@@ -9,7 +9,7 @@ use hay_common::ids::NodeId;
 use hay_common::model::Durability;
 use hay_consensus::Group;
 use hay_jobs::JobBoard;
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

@@ -9,10 +9,10 @@ use std::time::Duration;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::maintenance::AdoptionMode;
-use hay_consensus::grpc::scrub_members;
-use hay_proto::convert::{WireId, job_action, replica_count, size_class};
-use hay_proto::rpc::{self, BoxStream, to_status, with_leader};
-use hay_proto::v1::{self, master_server};
+use hay_consensus::ghay_rpc::scrub_members;
+use hay_rpc::convert::{WireId, job_action, replica_count, size_class};
+use hay_rpc::v1::{self, master_server};
+use hay_rpc::{BoxStream, to_status, with_leader};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -39,7 +39,7 @@ impl master_server::Master for MasterCore {
             let text = "this master is not the leader; only the leader accepts heartbeats";
             return Err(self.to_error_status(Failure::new(ErrorCode::NotLeader, text)));
         }
-        let peer = request.extensions().get::<rpc::Peer>().copied();
+        let peer = request.extensions().get::<hay_rpc::Peer>().copied();
         let core = self.shared_self()?;
         let (session, commands) = Session::new(core.clone(), peer);
         let (failures, failed) = mpsc::channel(1);

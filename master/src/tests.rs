@@ -22,11 +22,11 @@ use hay_common::limits::GIB;
 use hay_common::model::{SizeClass, VolumeState, volumes_digest};
 use hay_common::random::SeededRandom;
 use hay_consensus::transport::{Acks, CallKind, Envelope, Parts, Transport, TransportError};
-use hay_proto::convert::{WireId, volume_state};
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::lease::LeaseVerifier;
-use hay_proto::rpc::{BoxStream, DynMaster, Guard, Peer, Role, direct_master, in_process, to_failure};
-use hay_proto::v1::{self, heartbeat_command::Command};
+use hay_rpc::convert::{WireId, volume_state};
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::lease::LeaseVerifier;
+use hay_rpc::v1::{self, heartbeat_command::Command};
+use hay_rpc::{BoxStream, DynMaster, Guard, Peer, Role, direct_master, in_process, to_failure};
 use tokio::sync::mpsc;
 use tonic::{Request, Status};
 

@@ -14,7 +14,7 @@ use hay_common::model::VolumeState;
 use hay_common::random::SharedRandom;
 use hay_consensus::{BootstrapCheck, Verdict};
 use hay_filer::PostgresAddress;
-use hay_proto::rpc::DynMaster;
+use hay_rpc::DynMaster;
 use parking_lot::Mutex;
 
 use crate::directory::DataDirectory;

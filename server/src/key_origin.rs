@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use anyhow::Context;
 use hay_common::disk::{Disk, atomic_publish};
 use hay_filer::OwnKey;
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 
 use crate::directory::DataDirectory;
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
-use hay_proto::rpc::transport::check_address;
+use hay_rpc::transport::check_address;
 
 use crate::limits::{DIRECTORY_PORT_STEP, TIER_DIRECTORIES_MAX};
 

@@ -9,7 +9,7 @@ use hay_common::limits::OPEN_FILES_TARGET;
 use hay_common::resources::MemoryLimit;
 use hay_common::telemetry::{self, LogFormat};
 use hay_filer::server::default_cache_size_mb;
-use hay_proto::rpc::RequestContext;
+use hay_rpc::RequestContext;
 use hay_volume_server::INDEX_CACHE_BYTES;
 
 use crate::flags::LogFormatFlag;

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use hay_common::disk::{Disk, atomic_publish, is_full};
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::rotation::Step;
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::rotation::Step;
 
 use crate::directory::{Credentials, DataDirectory, DirectoryError, read_small_file};
 

@@ -72,7 +72,7 @@ class Rollouts(unittest.TestCase):
         self.assertIn("StatefulSet/server", render_in_cluster(without_protocol(running(SINGLE)), SINGLE))
 
     def test_the_chart_has_the_protocol_number_of_the_servers(self) -> None:
-        source = (DEPLOY.parent / "proto/src/rpc/protocol.rs").read_text()
+        source = (DEPLOY.parent / "crates/rpc/src/protocol.rs").read_text()
         (number,) = re.findall(r"const NUMBER: \w+ = (\d+);", source)
         annotations = render(MACHINES)["StatefulSet/server"]["spec"]["template"]["metadata"]["annotations"]
         self.assertEqual(annotations["haystore/protocol"], number)

@@ -21,7 +21,7 @@ use hay_common::limits::{
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use hay_common::tiers::{ServerTiering, ShardId, ShardReport};
-use hay_proto::rpc::DynMaster;
+use hay_rpc::DynMaster;
 use tokio::sync::{mpsc, watch};
 
 use crate::command_queue::{CommandQueue, QueuedCommand};

@@ -12,7 +12,7 @@ use hay_common::units::{format_bytes, pluralize};
 use hay_filer::server::Move;
 use hay_filer::store::{self, RowsSummary, Step};
 use hay_filer::{FilerConfig, FilerDeps, PathIndexMode};
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 use hay_server::directory::DataDirectory;
 use hay_server::roles::PostgresFlags;
 use indicatif::{ProgressBar, ProgressStyle};

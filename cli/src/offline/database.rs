@@ -4,7 +4,7 @@ use hay_command::CommandError;
 use hay_common::disk::RealDisk;
 use hay_common::ids::ClusterId;
 use hay_filer::PostgresAddress;
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 
 use super::errors::local_error;
 use crate::flags::DatabaseArgs;

@@ -8,7 +8,7 @@ use hay_common::disk::RealDisk;
 use hay_common::ids::{BackupId, ClusterId};
 use hay_common::random::SharedRandom;
 use hay_filer::store::{self, PathIndexMode, Restore};
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 use hay_server::directory::DataDirectory;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;

@@ -12,7 +12,7 @@ use hay_common::disk::RealDisk;
 use hay_common::units::{format_duration, pluralize};
 use hay_filer::store::{Detached, Standby};
 use hay_offsite::{Catalog, OffsiteError, Patience, Point, Repository};
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 use tempfile::TempDir;
 
 use super::flags::{Retries, Selection, Source};

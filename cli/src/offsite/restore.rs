@@ -11,7 +11,7 @@ use hay_filer::PathIndexMode;
 use hay_filer::store::{Detached, RestoredContents};
 use hay_offsite::limits::HOLD_TIME;
 use hay_offsite::{Catalog, OffsiteError, Point, Repository};
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 use hay_server::directory::{DataDirectory, STANDBY_SUBDIR};
 use serde_json::json;
 

@@ -11,7 +11,7 @@ use hay_common::disk::RealDisk;
 use hay_common::random::SystemRandom;
 use hay_http_client::Client;
 use hay_http_client::config::{Sources, Token, resolve};
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 use hay_server::directory::{Credentials, DataDirectory, GatewayAddress};
 use hay_server::standalone::{Args, Environment, Roles};
 use tokio::net::TcpListener;

@@ -1,8 +1,8 @@
 //! The masters' record of the filers' latest commits to PostgreSQL, which reveals a failover that lost some.
 
 use hay_common::error::Failure;
-use hay_proto::rpc::DynMaster;
-use hay_proto::v1;
+use hay_rpc::DynMaster;
+use hay_rpc::v1;
 use tonic::Request;
 
 use crate::grpc::into_reply;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::NeedleKey;
-use hay_proto::rpc::Role;
-use hay_proto::rpc::{Credentials, DynVolume, remote_volume};
+use hay_rpc::Role;
+use hay_rpc::{Credentials, DynVolume, remote_volume};
 use metrics::{Counter, counter};
 use parking_lot::Mutex;
 
@@ -231,7 +231,7 @@ impl Inner {
 mod tests {
     use hay_common::clock::ManualClock;
     use hay_common::ids::ClusterId;
-    use hay_proto::rpc::credential::ClusterKey;
+    use hay_rpc::credential::ClusterKey;
 
     use super::*;
     use crate::testing::{FakeVolume, gateway};

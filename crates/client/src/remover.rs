@@ -6,7 +6,7 @@
 use futures::future::join_all;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
-use hay_proto::rpc::DynMaster;
+use hay_rpc::DynMaster;
 
 use crate::grpc;
 use crate::master::VolumeInfo;
@@ -109,8 +109,8 @@ mod tests {
 
     use bytes::Bytes;
     use hay_common::ids::NodeId;
-    use hay_proto::convert::WireId;
-    use hay_proto::rpc::{Peer, Role};
+    use hay_rpc::convert::WireId;
+    use hay_rpc::{Peer, Role};
 
     use super::*;
     use crate::testing::{FakeMaster, FakeVolume};

@@ -7,7 +7,7 @@ use futures::StreamExt;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, Incarnation, NeedleKey, VolumeId};
 use hay_common::limits::VOLUME_MAP_PAGE_MAX;
-use hay_proto::rpc::DynMaster;
+use hay_rpc::DynMaster;
 
 use crate::addresses::ReplicaAddresses;
 use crate::grpc;

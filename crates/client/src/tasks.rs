@@ -2,7 +2,7 @@
 
 use futures::FutureExt;
 use hay_common::error::{ErrorCode, Failure};
-use hay_proto::rpc::RequestContext;
+use hay_rpc::RequestContext;
 use tokio::task::JoinSet;
 
 /// Runs `work` in its own task, in the current request's context.

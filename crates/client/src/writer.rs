@@ -20,7 +20,7 @@ use hay_common::limits::SMALL_CONTENT_BYTES_MAX;
 use hay_common::model::{Codec, SizeClass};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
-use hay_proto::rpc::Phase;
+use hay_rpc::Phase;
 use tokio::time::Sleep;
 
 use crate::grpc::volume::Needle;

@@ -17,8 +17,8 @@ use hay_namespace::command::{ClientCommand, Details};
 use hay_namespace::limits::IMPORT_BATCH_MAX;
 use hay_namespace::schema::shares::SharingAnswer;
 use hay_namespace::schema::values::{Answer, Content, EntryRow};
-use hay_proto::convert::required;
-use hay_proto::v1;
+use hay_rpc::convert::required;
+use hay_rpc::v1;
 
 use crate::limits::{ENCRYPTED_SECRET_BYTES_MAX, IMPORT_STEP_ITEMS_MAX, STAGED_BYTES_MAX};
 use crate::server::core::AddressedCommand;

@@ -27,7 +27,7 @@ use hay_namespace::tenants::{declarations, key_policy, key_state, was_created};
 use hay_namespace::undo::query::{attributed_saved, deleted, former_grants, versions};
 use hay_namespace::uploads::query as uploads;
 use hay_namespace::{audited, conversion, offsite, review};
-use hay_proto::convert::encode_named;
+use hay_rpc::convert::encode_named;
 
 use super::replies;
 use crate::server::Filer;

@@ -14,10 +14,10 @@ use hay_metadata::losses::LossRequest;
 use hay_namespace::limits::TENANTS_REPORTED_MAX;
 use hay_namespace::query::ClusterTotals;
 use hay_namespace::schema::values::Answer;
-use hay_proto::convert::{WireId, decode_caller, decode_request, from_postcard, optional, to_postcard};
-use hay_proto::rpc::permissions::authorize_request;
-use hay_proto::rpc::{Peer, Role, to_status, with_leader};
-use hay_proto::v1;
+use hay_rpc::convert::{WireId, decode_caller, decode_request, from_postcard, optional, to_postcard};
+use hay_rpc::permissions::authorize_request;
+use hay_rpc::v1;
+use hay_rpc::{Peer, Role, to_status, with_leader};
 use tonic::{Request, Response, Status};
 
 use super::commands::{ReplyContext, decode_command};

@@ -23,9 +23,9 @@ use hay_metadata::requests::{Identify, NextChanges};
 use hay_metadata::tenants::{Administer, Change};
 use hay_namespace::model;
 use hay_namespace::model::{with_copy, without_copy};
-use hay_proto::convert::{WireId, decode_reply, to_postcard};
-use hay_proto::v1::filer_server::Filer as _;
-use hay_proto::{rpc, v1};
+use hay_rpc::convert::{WireId, decode_reply, to_postcard};
+use hay_rpc::v1;
+use hay_rpc::v1::filer_server::Filer as _;
 use tonic::{Request, Status};
 
 use super::*;
@@ -150,7 +150,7 @@ async fn call_as<R: call::Request>(filer: &Filer, caller: Caller, request: R) ->
 }
 
 async fn call<R: call::Request>(filer: &Filer, request: R) -> Result<R::Reply, ErrorCode> {
-    call_as(filer, Caller::from(&TOKEN), request).await.map_err(|status| rpc::to_failure(&status).code)
+    call_as(filer, Caller::from(&TOKEN), request).await.map_err(|status| hay_rpc::to_failure(&status).code)
 }
 
 fn command(sequence: u64, action: Action) -> v1::Command {
@@ -282,14 +282,14 @@ async fn begin_commits_only_an_empty_file() {
     assert!(first.is_some());
     assert_eq!(begin(only_new.clone(), 7).await.unwrap(), first);
     let refused = begin(only_new, 8).await.unwrap_err();
-    assert_eq!(rpc::to_failure(&refused).code, ErrorCode::PreconditionFailed);
+    assert_eq!(hay_rpc::to_failure(&refused).code, ErrorCode::PreconditionFailed);
     let refused = begin(put("a/b", without_copy(1)), 4).await.unwrap_err();
-    assert_eq!(rpc::to_failure(&refused).code, ErrorCode::NotDirectory);
+    assert_eq!(hay_rpc::to_failure(&refused).code, ErrorCode::NotDirectory);
     let mut unknown = begin_request(put("d", without_copy(9)));
     unknown.caller =
         Some(v1::Caller { token_hash: Bytes::from_static(&[1; 32]), group: 0, ..Default::default() });
     let refused = filer.begin(Request::new(unknown)).await.unwrap_err();
-    assert_eq!(rpc::to_failure(&refused).code, ErrorCode::Unauthenticated);
+    assert_eq!(hay_rpc::to_failure(&refused).code, ErrorCode::Unauthenticated);
     let owned =
         OwnedQuery { hashes: vec![model::chunk(1).hash, model::chunk(2).hash], path: None, incoming: None };
     assert_eq!(call(&filer, owned).await.unwrap().owned, [true, false]);
@@ -405,7 +405,7 @@ async fn only_deletes_succeed_below_the_reserve() {
     assert_eq!(outcomes.iter().map(|o| code(&o.failure)).collect::<Vec<_>>(), [Some("storage_full"), None]);
     let begin = begin_request(put("b", without_copy(2)));
     let refused = filer.begin(Request::new(begin)).await.unwrap_err();
-    assert_eq!(rpc::to_failure(&refused).code, ErrorCode::StorageFull);
+    assert_eq!(hay_rpc::to_failure(&refused).code, ErrorCode::StorageFull);
     // A gateway that has just started needs a session to delete files.
     open_session(&filer).await;
     filer.shutdown().await.unwrap();
@@ -449,7 +449,7 @@ async fn malformed_messages_are_refused_item_by_item() {
     let long = vec![item(b"", caller()); RPC_BATCH_ITEMS_MAX + 1];
     let refused =
         filer.resolve_batch(Request::new(v1::ResolveBatchRequest { items: long })).await.unwrap_err();
-    assert_eq!(rpc::to_failure(&refused).code, ErrorCode::InvalidArgument);
+    assert_eq!(hay_rpc::to_failure(&refused).code, ErrorCode::InvalidArgument);
     let valid = command(1, Action::PutFile(put("a", without_copy(1))));
     let truncated = v1::Command { action: valid.action.slice(..valid.action.len() - 1), ..valid.clone() };
     let empty = v1::Command { action: Bytes::new(), ..valid };

@@ -6,7 +6,7 @@ use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
 use hay_fair::{FairPool, Owner, Permit};
-use hay_proto::rpc::Phase;
+use hay_rpc::Phase;
 use metrics::{Counter, counter};
 use parking_lot::Mutex;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use hay_proto::rpc::{Phase, PhaseGuard};
+use hay_rpc::{Phase, PhaseGuard};
 use http_body::{Frame, SizeHint};
 use tokio::time::Sleep;
 

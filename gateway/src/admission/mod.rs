@@ -24,7 +24,7 @@ use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_LONG_POLLS_MAX;
 use hay_fair::{Owner, Permit};
-use hay_proto::rpc::Phase;
+use hay_rpc::Phase;
 
 use crate::activity::Tallies;
 use crate::activity::reports::Reports;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use hay_common::clock::{ManualClock, SharedClock};
 use hay_common::error::Failure;
 use hay_fair::{Owner, Permit};
-use hay_proto::rpc::{Phase, RequestContext, Stopwatch};
+use hay_rpc::{Phase, RequestContext, Stopwatch};
 use parking_lot::Mutex;
 
 use super::accounts::{Account, Direction};

@@ -9,7 +9,7 @@ use futures::stream::FuturesUnordered;
 use hay_common::clock::{Clock, SharedClock};
 use hay_common::ids::TenantId;
 use hay_fair::Owner;
-use hay_proto::rpc::{RequestContext, RequestId};
+use hay_rpc::{RequestContext, RequestId};
 
 use super::{Admission, RequestKind};
 

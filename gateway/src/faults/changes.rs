@@ -87,8 +87,8 @@ async fn watchers_do_not_exhaust_request_permits() {
 
 #[tokio::test]
 async fn grpc_streams_changes_until_shutdown() {
-    use hay_proto::api::v1::changes_client::ChangesClient;
-    use hay_proto::api::v1::{WatchRequest, change::Kind};
+    use hay_rpc::api::v1::changes_client::ChangesClient;
+    use hay_rpc::api::v1::{WatchRequest, change::Kind};
 
     let server = sockets::server(GatewayConfig::default()).await;
     server.services.0.lock().changes.extend([(1, None), (2, Some("a/file"))]);

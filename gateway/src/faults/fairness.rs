@@ -7,8 +7,8 @@ use hay_client::filer::activity::Sender;
 use hay_client::filer::call::AnyRequest;
 use hay_client::filer::{Caller, CallerTenant, KeyState, RateLimits, TenantState};
 use hay_common::ids::TenantId;
-use hay_proto::convert::encode_named;
-use hay_proto::v1;
+use hay_rpc::convert::encode_named;
+use hay_rpc::v1;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -6,7 +6,7 @@ use hay_client::filer::{HintUse, Resolved};
 use hay_common::ids::EntryId;
 use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_common::model::{EntryInfo, EntryKind};
-use hay_proto::v1;
+use hay_rpc::v1;
 use tonic::Response;
 
 use super::services::FakeState;

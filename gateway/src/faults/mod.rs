@@ -31,7 +31,7 @@ use hay_common::ids::{ClusterId, ContentHash, Cookie, CopyId, ManifestId, Volume
 use hay_common::manifest::content_hash;
 use hay_common::model::{Chunk, Codec, Copy, CopyState, LocatedChunk, Location};
 use hay_common::random::SeededRandom;
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 use http::HeaderMap;
 use http_body_util::StreamBody;
 use sha2::{Digest, Sha256};

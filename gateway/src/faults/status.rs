@@ -15,7 +15,7 @@ async fn status_reports_unreachable_roles_and_the_rest() {
         Box::pin(cluster_status(&app, &caller())).await.is_err(),
         "both the masters and the filer are unreachable"
     );
-    services.0.lock().filer_status = Some(hay_proto::v1::FilerStatusReply {
+    services.0.lock().filer_status = Some(hay_rpc::v1::FilerStatusReply {
         cluster: Bytes::from_static(&[1; 16]),
         ready: true,
         ..Default::default()
@@ -35,7 +35,7 @@ async fn status_reports_unreachable_roles_and_the_rest() {
 #[tokio::test]
 async fn savings_ask_for_an_upgrade_of_older_filers() {
     let services = FakeServices::default();
-    services.0.lock().filer_status = Some(hay_proto::v1::FilerStatusReply::default());
+    services.0.lock().filer_status = Some(hay_rpc::v1::FilerStatusReply::default());
     let failure = app(&services).deps.filer.storage_sizes().await.unwrap_err();
     assert_eq!(failure.code, hay_common::error::ErrorCode::PreconditionFailed);
     assert!(failure.message.ends_with("upgrade all filers"), "{}", failure.message);

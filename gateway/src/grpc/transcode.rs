@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use hay_common::error::{ErrorCode, Failure};
-use hay_proto::api::{DESCRIPTORS, RawCodec};
+use hay_rpc::api::{DESCRIPTORS, RawCodec};
 use http::{HeaderName, Request};
 use http_body_util::{BodyExt, Full};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

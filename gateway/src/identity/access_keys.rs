@@ -6,8 +6,8 @@ use hay_client::filer::{EncryptedSecret, NewSecret, TokenHash};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::KeyId;
 use hay_common::random::Random;
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::secrets::imported_owner;
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::secrets::imported_owner;
 use hay_s3::access_key::AccessKey;
 use sha2::{Digest, Sha256};
 

@@ -299,7 +299,7 @@ mod tests {
     use hay_common::clock::{ManualClock, SharedClock};
     use hay_common::ids::ClusterId;
     use hay_common::random::SeededRandom;
-    use hay_proto::rpc::credential::ClusterKey;
+    use hay_rpc::credential::ClusterKey;
     use http::HeaderValue;
     use sha2::{Digest, Sha256};
 

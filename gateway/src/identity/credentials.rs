@@ -5,8 +5,8 @@ use std::sync::Arc;
 use hay_common::clock::SharedClock;
 use hay_common::ids::{KeyId, TenantId};
 use hay_common::random::SharedRandom;
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::secrets::SecretCipher;
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::secrets::SecretCipher;
 use hay_s3::signature::SigningKey;
 
 use super::access_keys::StoredSecret;

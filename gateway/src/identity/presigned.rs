@@ -27,7 +27,7 @@ use hay_client::filer::{Idempotency, PresignedEvent, PresignedMethod};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, EntryId, TenantId};
 use hay_common::random::Random;
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 use parking_lot::Mutex;
 use ring::hmac;
 use tokio::sync::OnceCell;

@@ -9,8 +9,8 @@ use hay_client::filer::TokenHash;
 use hay_client::filer::s3::{S3Code, SessionPolicy};
 use hay_common::error::Failure;
 use hay_common::random::Random;
-use hay_proto::convert::{from_postcard, to_postcard};
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::convert::{from_postcard, to_postcard};
+use hay_rpc::credential::ClusterKey;
 use ring::hmac::{self, HMAC_SHA256};
 use sha2::{Digest, Sha256};
 

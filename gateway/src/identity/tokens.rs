@@ -21,8 +21,8 @@ use hay_common::clock::Clock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ClusterId;
 use hay_common::random::Random;
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::rotation::{FirstTokens, Seed};
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::rotation::{FirstTokens, Seed};
 use ring::hmac::{self, HMAC_SHA256};
 use sha2::{Digest, Sha256};
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hay_common::clock::SharedClock;
 use hay_common::limits::{KIB, RPC_BULK_PART_BYTES};
 use hay_fair::{FairPool, Permit};
-use hay_proto::rpc::Phase;
+use hay_rpc::Phase;
 
 use super::gauge::{BufferGauge, GaugeGuard};
 use crate::admission::current_owner;

@@ -10,7 +10,7 @@ use hay_common::buffers::Buffers;
 use hay_common::clock::SharedClock;
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_fair::{FairPool, Permit, PoolMeters};
-use hay_proto::rpc::Phase;
+use hay_rpc::Phase;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

@@ -78,7 +78,7 @@ mod tests {
             (true, Some(500), Probe::SmallOnly, Some("large messages with volume server v:1")),
         ] {
             let status =
-                hay_proto::v1::NodeStatus { node: node.as_bytes().to_vec().into(), ..Default::default() };
+                hay_rpc::v1::NodeStatus { node: node.as_bytes().to_vec().into(), ..Default::default() };
             let status = NodeStatus {
                 address: "v:1".to_owned(),
                 alive,

@@ -13,7 +13,7 @@ use hay_client::filer::activity::Sender;
 use hay_common::clock::SharedClock;
 use hay_common::ids::TenantId;
 use hay_common::random::SharedRandom;
-use hay_proto::rpc::traces::{self, Span, TRACEPARENT, TraceParent};
+use hay_rpc::traces::{self, Span, TRACEPARENT, TraceParent};
 use http::HeaderMap;
 use metrics::{Counter, counter};
 use parking_lot::Mutex;

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use hay_common::ids::TenantId;
-use hay_proto::rpc::PhaseTimes;
-use hay_proto::rpc::traces::Span;
+use hay_rpc::PhaseTimes;
+use hay_rpc::traces::Span;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 

@@ -8,8 +8,8 @@ use hay_client::filer::Connection;
 use hay_client::filer::activity::Counts;
 use hay_common::date::rfc3339;
 use hay_common::error::Failure;
-use hay_proto::rpc::traces::Span;
-use hay_proto::rpc::{Phase, PhaseGuard, RequestContext, RequestId};
+use hay_rpc::traces::Span;
+use hay_rpc::{Phase, PhaseGuard, RequestContext, RequestId};
 use http::{HeaderMap, Method, StatusCode, Uri};
 
 use super::Records;

@@ -8,7 +8,7 @@ use hay_common::cluster::{MembersChange, MembersChanged};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
-use hay_proto::convert::ConvertError;
+use hay_rpc::convert::ConvertError;
 use http::StatusCode;
 
 use super::table::{AFTER, AccessLevel, DRY_RUN, LIMIT, Operation, Parameter, handler};

@@ -12,7 +12,7 @@ use hay_common::audit::{Action, CLUSTER, Chain, ChainPage, ChainedRecord, Event,
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_common::limits::{AUDIT_PAGE_DEFAULT, LIST_PAGE_MAX};
-use hay_proto::rpc::RequestId;
+use hay_rpc::RequestId;
 use http::StatusCode;
 use serde::Serialize;
 

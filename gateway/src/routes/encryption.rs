@@ -10,7 +10,7 @@ use hay_client::filer::requests::{EncryptionAt, EncryptionStatus};
 use hay_client::filer::{Change, DirectoryPolicy, SetEncryption, TreeEncryption};
 use hay_common::encryption::Encryption;
 use hay_common::error::{ErrorCode, Failure};
-use hay_proto::convert::{from_postcard, to_postcard};
+use hay_rpc::convert::{from_postcard, to_postcard};
 use http::StatusCode;
 
 use super::policy_path::open_for_policy;

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use hay_client::filer::s3::{S3Code, VersionId};
 use hay_common::error::{ErrorCode, Failure, Remedy};
-use hay_proto::rpc::request_id;
+use hay_rpc::request_id;
 use hay_s3::xml::XmlWriter;
 use http::header::{CONNECTION, RETRY_AFTER};
 use http::{HeaderName, HeaderValue, StatusCode};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hay_client::filer::s3::S3Code;
 use hay_client::filer::{Action, Connection, IssuedSession, Signer, TokenHash};
 use hay_common::error::{ErrorCode, Failure};
-use hay_proto::rpc::request_id;
+use hay_rpc::request_id;
 use hay_s3::address::Address;
 use hay_s3::limits::FORM_FIELDS_MS_MAX;
 use hay_s3::params::Params;

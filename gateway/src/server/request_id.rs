@@ -1,7 +1,7 @@
 //! The ID that identifies a request in logs and internal calls.
 
 use hay_common::random::Random;
-use hay_proto::rpc::RequestId;
+use hay_rpc::RequestId;
 use http::{HeaderMap, HeaderName};
 
 /// The header that carries the ID, in both requests and responses.

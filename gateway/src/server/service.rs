@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use hay_client::filer::Connection;
-use hay_proto::rpc::protocol::GATEWAY_MARK_VALUE;
+use hay_rpc::protocol::GATEWAY_MARK_VALUE;
 use hay_s3::minio::HealthCheck;
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, TRAILER};
 use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Version};

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use hay_common::ids::{ClusterId, Epoch, Incarnation, NodeId, VolumeId};
 use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, NODE_TEXT_BYTES_MAX};
 use hay_common::tiers::{StripeId, VolumeTiering};
-use hay_proto::convert::{ConvertError, WireId, optional, size_class, volume_state};
-use hay_proto::v1::{self, heartbeat_command};
+use hay_rpc::convert::{ConvertError, WireId, optional, size_class, volume_state};
+use hay_rpc::v1::{self, heartbeat_command};
 
 use crate::info::{MapPage, VolumeInfo, WriteLease};
 use crate::live::{Confirmed, Report, ServerCommand, ShardChanges, VolumeReport};

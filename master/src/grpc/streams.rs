@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
-use hay_proto::convert::WireId;
-use hay_proto::v1;
+use hay_rpc::convert::WireId;
+use hay_rpc::v1;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 

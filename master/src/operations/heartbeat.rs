@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hay_common::ids::{ClusterId, NodeId, VolumeId};
 use hay_common::limits::{HEARTBEAT_COMMANDS_QUEUED_MAX, HEARTBEAT_INTERVAL, HEARTBEAT_VOLUMES_MAX};
-use hay_proto::rpc::Peer;
+use hay_rpc::Peer;
 use tokio::sync::{MutexGuard, mpsc};
 
 use crate::core::MasterCore;

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use hay_common::ids::VolumeId;
 use hay_common::limits::VOLUMES_AVOIDED_MAX;
-use hay_proto::rpc::lease::LeaseToken;
+use hay_rpc::lease::LeaseToken;
 
 use crate::core::MasterCore;
 use crate::error::LeaseError;

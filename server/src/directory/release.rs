@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use hay_common::disk::{DirLock, Disk, atomic_publish, is_full};
-use hay_proto::rpc::protocol;
+use hay_rpc::protocol;
 
 use super::{DirectoryError, Format, read_format};
 

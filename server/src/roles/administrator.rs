@@ -11,7 +11,7 @@ use std::time::Duration;
 use hay_client::FilerClient;
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_filer::{Filer, TokenHash};
-use hay_proto::rpc::{Credentials as Signer, Role, remote_filer};
+use hay_rpc::{Credentials as Signer, Role, remote_filer};
 use tokio::task::JoinHandle;
 
 use super::start::Environment;
@@ -159,8 +159,8 @@ mod tests {
     use hay_common::ids::{ClusterId, NodeId};
     use hay_common::random::SeededRandom;
     use hay_filer::{FilerConfig, FilerDeps};
-    use hay_proto::rpc::Peer;
-    use hay_proto::rpc::credential::ClusterKey;
+    use hay_rpc::Peer;
+    use hay_rpc::credential::ClusterKey;
 
     use super::*;
 

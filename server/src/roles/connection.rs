@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::Stream;
-use hay_proto::rpc::tls::{Accepted, CertifiedRoles, InternalTls};
+use hay_rpc::tls::{Accepted, CertifiedRoles, InternalTls};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};

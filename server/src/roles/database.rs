@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use anyhow::Context;
 use hay_client::CommitMarkClient;
 use hay_filer::{FailoverConfig, OnLostCommits, PostgresAddress};
-use hay_proto::rpc::DynMaster;
+use hay_rpc::DynMaster;
 
 use crate::limits::POSTGRES_URL_FILE_BYTES_MAX;
 use crate::secret_file::check_private;

@@ -13,8 +13,8 @@ use hay_consensus::{GrpcTransport, RaftEndpoint};
 use hay_filer::{
     CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PackerConfig, PostgresAddress, StartError,
 };
-use hay_proto::rpc::tls::HttpsIssuer;
-use hay_proto::rpc::{Role, serve_filer, serve_raft, transport};
+use hay_rpc::tls::HttpsIssuer;
+use hay_rpc::{Role, serve_filer, serve_raft, transport};
 
 use super::administrator::{Administrator, RegistrationDeps};
 use super::flags::{ClusterKeyFlag, ServiceFlags};

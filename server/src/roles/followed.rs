@@ -9,7 +9,7 @@ use hay_common::disk::SharedDisk;
 use hay_common::error::Failure;
 use hay_common::ids::ClusterId;
 use hay_consensus::{FollowedGroup, GrpcTransport, MemberCheck};
-use hay_proto::rpc::{Credentials, Role};
+use hay_rpc::{Credentials, Role};
 
 /// The groups that all roles of a process follow.
 #[derive(Clone)]

@@ -14,7 +14,7 @@ use hay_common::error::Remedy;
 use hay_common::units::parse_size;
 use hay_filer::TokenHash;
 use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners, READ_CACHE_BYTES};
-use hay_proto::rpc::{Peer, Role, direct_volume};
+use hay_rpc::{Peer, Role, direct_volume};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 

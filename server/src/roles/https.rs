@@ -8,8 +8,8 @@ use anyhow::Context;
 use hay_common::address::parse_listen_address;
 use hay_common::clock::SharedClock;
 use hay_gateway::HttpsListener;
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::tls::HttpsIssuer;
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::tls::HttpsIssuer;
 use hay_tls::{CertificateFiles, ReloadingCertificate};
 use tokio::net::TcpListener;
 

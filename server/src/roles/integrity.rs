@@ -10,7 +10,7 @@ use hay_consensus::transport::SharedTransport;
 use hay_consensus::{
     DamagedMember, GroupConfig, GroupDeps, IntegrityConfig, RecoveryCopy, SupersededMember, finish_quarantine,
 };
-use hay_proto::rpc::Unavailable;
+use hay_rpc::Unavailable;
 use parking_lot::Mutex;
 use tonic::service::Routes;
 

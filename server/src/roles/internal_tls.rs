@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::bail;
-use hay_proto::rpc::tls::{Authority, CertificateFiles, TlsMode, TlsSettings};
+use hay_rpc::tls::{Authority, CertificateFiles, TlsMode, TlsSettings};
 
 const HEADING: &str = "Internal TLS";
 

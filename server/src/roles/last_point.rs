@@ -7,7 +7,7 @@ use hay_client::FilerClient;
 use hay_client::filer::{LastPoint, LastPointStep, NO_CALLER};
 use hay_client::group::{Members, filers};
 use hay_filer::OFFSITE_LAST_POINT_TIMEOUT;
-use hay_proto::rpc::Role;
+use hay_rpc::Role;
 use tokio::time::timeout;
 
 use super::start::Environment;

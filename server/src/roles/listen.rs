@@ -5,9 +5,9 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use anyhow::Context;
-use hay_proto::rpc::Unavailable;
-use hay_proto::rpc::tls::{InternalTls, TlsMode};
-use hay_proto::rpc::transport::{self, check_address};
+use hay_rpc::Unavailable;
+use hay_rpc::tls::{InternalTls, TlsMode};
+use hay_rpc::transport::{self, check_address};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use hay_common::address::parse_listen_address;
 use hay_consensus::{GrpcTransport, RaftEndpoint};
 use hay_master::{Master, MasterConfig, MasterCore, MasterDeps, MasterNetwork, StartError};
-use hay_proto::rpc::{Role, serve_master, serve_raft, transport};
+use hay_rpc::{Role, serve_master, serve_raft, transport};
 
 use super::flags::{ClusterKeyFlag, ServiceFlags};
 use super::integrity::{IntegrityFlags, Membership, Startup};

@@ -7,7 +7,7 @@ use hay_common::random::SharedRandom;
 use hay_common::units::{parse_duration, parse_size};
 use hay_filer::{OffsiteConfig, OffsiteTarget};
 use hay_offsite::{Addressing, BucketConfig, OffsiteError, OffsiteKey, Patience, Repository};
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 
 use crate::tiers::BucketAccessFlag;
 

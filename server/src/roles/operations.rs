@@ -9,7 +9,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use hay_common::limits::HTTP_HEADER_TIMEOUT;
 use hay_gateway::RenderMetrics;
-use hay_proto::rpc::protocol::GATEWAY_MARK_VALUE;
+use hay_rpc::protocol::GATEWAY_MARK_VALUE;
 use http::{Method, Request, Response, StatusCode, Uri};
 use http_body_util::Full;
 use hyper::body::Incoming;

@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_proto::rpc::dial;
+use hay_rpc::dial;
 use tokio::net::TcpStream;
 
 use super::operations::Ready;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use hay_client::FilerClient;
 use hay_filer::{Filer, FilerConfig, FilerDeps, OffsiteConfig};
-use hay_proto::rpc::{Peer, ReadOnly, Role, direct_filer};
+use hay_rpc::{Peer, ReadOnly, Role, direct_filer};
 
 use super::offsite::offsite_key;
 use super::start::Environment;

@@ -4,7 +4,7 @@ use futures::future::{LocalBoxFuture, Shared, join, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, Stream, StreamExt};
 use hay_consensus::Group;
-use hay_proto::rpc::Role;
+use hay_rpc::Role;
 
 use crate::restart::{execute_again, restart, wait_damaged, wait_superseded};
 use crate::signals::ShutdownSignals;

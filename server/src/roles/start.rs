@@ -11,9 +11,9 @@ use hay_common::ids::NodeId;
 use hay_common::random::{SharedRandom, SystemRandom};
 use hay_common::shell;
 use hay_gateway::RenderMetrics;
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::tls::InternalTls;
-use hay_proto::rpc::{Credentials, Guard, Peer, Role};
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::tls::InternalTls;
+use hay_rpc::{Credentials, Guard, Peer, Role};
 
 use super::flags::ClusterKeyFlag;
 use super::followed::Followed;

@@ -11,7 +11,7 @@ use hay_client::group::{Members, masters};
 use hay_common::address::parse_listen_address;
 use hay_common::limits::COMPACT_GARBAGE_PERCENT;
 use hay_common::tiers::{Erasure, Tier};
-use hay_proto::rpc::{Credentials, Peer, Role, direct_volume, serve_volume, transport};
+use hay_rpc::{Credentials, Peer, Role, direct_volume, serve_volume, transport};
 use hay_volume_server::store::StoreConfig;
 
 use super::flags::{ClusterKeyFlag, ServiceFlags};

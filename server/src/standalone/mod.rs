@@ -20,7 +20,7 @@ use anyhow::Context;
 use hay_common::clock::{SharedClock, SystemClock};
 use hay_common::disk::{RealDisk, SharedDisk};
 use hay_common::random::SystemRandom;
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 use tokio::net::TcpListener;
 
 use crate::directory::{Credentials, DataDirectory, GatewayAddress};

@@ -12,8 +12,8 @@ use hay_common::disk::{RealDisk, SharedDisk};
 use hay_common::ids::NodeId;
 use hay_common::random::SharedRandom;
 use hay_master::MasterCore;
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::{Guard, Peer, Role, direct_master};
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::{Guard, Peer, Role, direct_master};
 
 use super::args::Args;
 use super::read_ports::ReadPorts;

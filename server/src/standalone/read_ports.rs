@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use hay_master::MasterCore;
-use hay_proto::rpc::tls::InternalTls;
-use hay_proto::rpc::{Guard, ReadOnly, Role, serve_master, serve_volume, transport};
+use hay_rpc::tls::InternalTls;
+use hay_rpc::{Guard, ReadOnly, Role, serve_master, serve_volume, transport};
 
 use super::roles::Environment;
 use crate::roles::InternalTlsFlags;

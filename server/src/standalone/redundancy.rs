@@ -7,7 +7,7 @@ use hay_common::random::Random;
 use hay_common::tiers::Tier;
 use hay_gateway::BackupSchedule;
 use hay_master::MasterCore;
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 
 use super::args::Args;
 use crate::directory::DataDirectory;

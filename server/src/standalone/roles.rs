@@ -13,8 +13,8 @@ use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, PackerConfig, To
 use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners, ReadyCheck, S3Config};
 use hay_master::plan::Policy;
 use hay_master::{Master, MasterConfig, MasterCore, MasterDeps};
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::{Guard, Peer, ReadOnly, Role, direct_filer, direct_master};
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::{Guard, Peer, ReadOnly, Role, direct_filer, direct_master};
 use tokio_util::sync::CancellationToken;
 
 use super::args::Args;

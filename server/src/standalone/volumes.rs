@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hay_client::Peers;
 use hay_master::MasterCore;
-use hay_proto::rpc::{Guard, Peer, Role, direct_master, direct_volume};
+use hay_rpc::{Guard, Peer, Role, direct_master, direct_volume};
 use sha2::{Digest, Sha256};
 
 use super::args::Args;

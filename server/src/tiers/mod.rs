@@ -24,7 +24,7 @@ use std::sync::Arc;
 use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
 use hay_common::random::SharedRandom;
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 use hay_volume_server::store::StoreConfig;
 
 pub use config::Tiers;

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use hay_client::Peers;
 use hay_common::ids::NodeId;
 use hay_common::tiers::Tier;
-use hay_proto::rpc::DynMaster;
+use hay_rpc::DynMaster;
 use hay_volume_server::store::is_read_only;
 use hay_volume_server::{Promoted, TierRole, VolumeServer};
 use parking_lot::Mutex;

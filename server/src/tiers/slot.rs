@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use hay_proto::rpc::BoxStream;
-use hay_proto::v1;
-use hay_proto::v1::volume_server::Volume;
+use hay_rpc::BoxStream;
+use hay_rpc::v1;
+use hay_rpc::v1::volume_server::Volume;
 use hay_volume_server::VolumeServer;
 use parking_lot::RwLock;
 use tonic::{Request, Response, Status, Streaming};

@@ -100,7 +100,7 @@ impl TraceFlags {
             .with_resource(resource.build())
             .with_batch_exporter(exporter)
             .build();
-        hay_proto::rpc::traces::install(
+        hay_rpc::traces::install(
             BoxedTracer::new(Box::new(provider.tracer("haystore"))),
             collector.disclosure,
         );

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
-use hay_proto::rpc::traces::Disclosure;
+use hay_rpc::traces::Disclosure;
 use opentelemetry::KeyValue;
 use percent_encoding::percent_decode_str;
 use reqwest::Url;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::Stream;
-use hay_proto::rpc::UnaryChannel;
-use hay_proto::rpc::transport::{self, AddressError, Channels};
+use hay_rpc::UnaryChannel;
+use hay_rpc::transport::{self, AddressError, Channels};
 use hay_simulated_disk::SimulatedDisk;
 use http::Uri;
 use hyper_util::rt::TokioIo;

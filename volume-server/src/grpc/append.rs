@@ -6,10 +6,10 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, Epoch, NeedleKey, VolumeId};
 use hay_common::limits::{NEEDLE_BYTES_MAX, RPC_BATCH_ITEMS_MAX};
 use hay_needle::BlockChecksums;
-use hay_proto::convert::WireId;
-use hay_proto::rpc::lease::{LeaseError, LeaseToken};
-use hay_proto::rpc::to_failure;
-use hay_proto::v1::{self, append_part::Part};
+use hay_rpc::convert::WireId;
+use hay_rpc::lease::{LeaseError, LeaseToken};
+use hay_rpc::to_failure;
+use hay_rpc::v1::{self, append_part::Part};
 use tonic::Streaming;
 
 use crate::failure;

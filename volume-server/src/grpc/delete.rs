@@ -3,8 +3,8 @@
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 use hay_common::limits::RPC_BATCH_ITEMS_MAX;
-use hay_proto::convert::WireId;
-use hay_proto::v1;
+use hay_rpc::convert::WireId;
+use hay_rpc::v1;
 
 use crate::failure;
 use crate::replicate::Replication;

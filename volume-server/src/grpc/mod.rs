@@ -10,10 +10,10 @@ mod stub_read;
 
 use bytes::Bytes;
 use hay_common::model::Durability;
-use hay_proto::convert::WireId;
-use hay_proto::rpc::{BoxStream, Peer, Role, to_status};
-use hay_proto::v1::volume_server::Volume;
-use hay_proto::v1::{self, ReadPart};
+use hay_rpc::convert::WireId;
+use hay_rpc::v1::volume_server::Volume;
+use hay_rpc::v1::{self, ReadPart};
+use hay_rpc::{BoxStream, Peer, Role, to_status};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::server::VolumeServer;

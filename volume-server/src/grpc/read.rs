@@ -9,9 +9,9 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 use hay_common::limits::{RPC_BATCH_ITEMS_MAX, RPC_BULK_PART_BYTES, RPC_MESSAGE_BYTES_MAX};
 use hay_common::tiers::Tier;
-use hay_proto::convert::WireId;
-use hay_proto::rpc::{BoxStream, Role, to_status};
-use hay_proto::v1;
+use hay_rpc::convert::WireId;
+use hay_rpc::v1;
+use hay_rpc::{BoxStream, Role, to_status};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use crate::failure;

@@ -4,10 +4,10 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, Epoch, NeedleKey, NodeId, VolumeId};
 use hay_common::limits::{LIST_NEEDLES_PAGE_MAX, NEEDLE_BYTES_MAX, RPC_BATCH_ITEMS_MAX};
 use hay_needle::BlockChecksums;
-use hay_proto::convert::{WireId, required};
-use hay_proto::rpc::Peer;
-use hay_proto::rpc::credential::CredentialError;
-use hay_proto::v1::{self, append_part::Part};
+use hay_rpc::Peer;
+use hay_rpc::convert::{WireId, required};
+use hay_rpc::credential::CredentialError;
+use hay_rpc::v1::{self, append_part::Part};
 use tonic::{Request, Streaming};
 
 use super::append::{AppendsByVolume, next, receive};

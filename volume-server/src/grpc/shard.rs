@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use hay_common::error::Failure;
 use hay_common::tiers::ShardId;
-use hay_proto::convert::required;
-use hay_proto::v1::{self, shard_request::Operation};
+use hay_rpc::convert::required;
+use hay_rpc::v1::{self, shard_request::Operation};
 
 use crate::failure::invalid;
 use crate::limits::SHARD_ROW_BYTES;

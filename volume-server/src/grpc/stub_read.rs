@@ -9,8 +9,8 @@ use hay_common::ids::VolumeId;
 use hay_common::limits::RPC_MESSAGE_BYTES_MAX;
 use hay_needle::erasure::CodedStub;
 use hay_needle::{BLOCK_BYTES, STUB_CODEC, Stub};
-use hay_proto::rpc::Role;
-use hay_proto::v1;
+use hay_rpc::Role;
+use hay_rpc::v1;
 use tokio::sync::Semaphore;
 
 use super::read::{ReadRequest, reply_too_large, with_permit};

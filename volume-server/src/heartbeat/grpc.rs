@@ -11,9 +11,9 @@ use hay_common::model::SizeClass;
 use hay_common::tiers::{
     Cleanup, CleanupKind, Heat, HeatSettings, ServerTiering, ShardCommand, ShardId, ShardReport, StripeLayout,
 };
-use hay_proto::convert::{ConvertError, WireId, size_class, volume_state};
-use hay_proto::rpc::{DynMaster, in_process, to_failure};
-use hay_proto::v1::{self, heartbeat_command::Command as Wire};
+use hay_rpc::convert::{ConvertError, WireId, size_class, volume_state};
+use hay_rpc::v1::{self, heartbeat_command::Command as Wire};
+use hay_rpc::{DynMaster, in_process, to_failure};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;

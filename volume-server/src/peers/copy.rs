@@ -6,9 +6,9 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 use hay_common::limits::{APPEND_UNARY_BYTES_MAX, LIST_NEEDLES_PAGE_MAX};
 use hay_needle::{BlockChecksums, STUB_CODEC};
-use hay_proto::convert::WireId;
-use hay_proto::rpc::{DynVolume, to_failure, use_own_stream};
-use hay_proto::v1;
+use hay_rpc::convert::WireId;
+use hay_rpc::v1;
+use hay_rpc::{DynVolume, to_failure, use_own_stream};
 use tonic::Request;
 
 use crate::store::Name;

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use futures::stream;
 use hay_common::error::Failure;
 use hay_common::ids::VolumeId;
-use hay_proto::convert::WireId;
-use hay_proto::rpc::{DynVolume, in_process, set_timeout, to_failure};
-use hay_proto::v1::{self, append_part::Part};
+use hay_rpc::convert::WireId;
+use hay_rpc::v1::{self, append_part::Part};
+use hay_rpc::{DynVolume, in_process, set_timeout, to_failure};
 use tonic::Request;
 
 use crate::store::NewNeedle;

@@ -7,9 +7,9 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{RPC_MULTIPLEXED_BYTES_MAX, RPC_TIMEOUT};
 use hay_common::tiers::ShardId;
 use hay_needle::erasure::ShardHeader;
-use hay_proto::rpc::{DynVolume, to_failure, use_own_stream};
-use hay_proto::v1;
-use hay_proto::v1::shard_request::Operation;
+use hay_rpc::v1;
+use hay_rpc::v1::shard_request::Operation;
+use hay_rpc::{DynVolume, to_failure, use_own_stream};
 use tonic::Request;
 
 pub(crate) fn decode_header(bytes: &[u8], id: ShardId) -> Result<ShardHeader, Failure> {

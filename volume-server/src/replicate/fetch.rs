@@ -1,7 +1,7 @@
 //! Fetches locally unreadable needles from the volume's other replicas.
 
 use hay_common::ids::VolumeId;
-use hay_proto::rpc::DynVolume;
+use hay_rpc::DynVolume;
 
 use super::Replication;
 use crate::peers::copy;

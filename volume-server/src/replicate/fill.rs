@@ -17,7 +17,7 @@ use hay_common::limits::{
 };
 use hay_common::model::SizeClass;
 use hay_common::tiers::{Cleanup, CleanupKind, IndexSource, MoveOptions, SalvageSource, StripeLayout};
-use hay_proto::rpc::DynVolume;
+use hay_rpc::DynVolume;
 use tokio::sync::watch;
 
 use super::fill_progress::{FillError, FillProgress};

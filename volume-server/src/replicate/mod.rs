@@ -29,7 +29,7 @@ use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::VolumeState;
 use hay_common::tiers::Cleanup;
 use hay_needle::State;
-use hay_proto::rpc::DynVolume;
+use hay_rpc::DynVolume;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 

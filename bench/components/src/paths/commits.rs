@@ -21,8 +21,8 @@ use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
 use hay_common::random::SharedRandom;
 use hay_consensus::GroupCounters;
 use hay_filer::{Filer, FilerConfig, FilerDeps};
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::{Guard, Peer, Role, direct_filer};
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::{Guard, Peer, Role, direct_filer};
 use rocksdb::{DB, WriteBatch, WriteOptions};
 
 use super::report::Commits;

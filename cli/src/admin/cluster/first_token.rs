@@ -4,7 +4,7 @@ use std::path::Path;
 
 use hay_command::{CommandError, Exit, Output};
 use hay_common::disk::RealDisk;
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 
 /// Prints the administrator's token that the filers derive from the cluster key at their first start.
 pub fn first_token(file: &Path, out: Output) -> Result<Exit, CommandError> {

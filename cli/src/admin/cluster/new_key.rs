@@ -5,7 +5,7 @@ use std::path::Path;
 use hay_command::{CommandError, Exit, Output};
 use hay_common::disk::RealDisk;
 use hay_common::random::SystemRandom;
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 
 /// Generates a cluster key. Never overwrites a file, which may be the only copy of an existing key.
 pub fn new_cluster_key(file: &Path, out: Output) -> Result<Exit, CommandError> {

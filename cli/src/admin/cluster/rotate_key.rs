@@ -9,8 +9,8 @@ use clap::{Args, ValueEnum};
 use hay_command::{CommandError, Exit, Output};
 use hay_common::disk::RealDisk;
 use hay_common::random::Random;
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::rotation::Step;
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::rotation::Step;
 
 use crate::support::environment::random;
 

@@ -21,8 +21,8 @@ use hay_metadata::tenants::{Administer, Change};
 use hay_metadata::uploads::{
     AddChunks, BeginUpload, CompleteRechunked, CompleteUpload, JoinUploads, Upload, UploadOp, UploadProgress,
 };
-use hay_proto::convert::required;
-use hay_proto::v1;
+use hay_rpc::convert::required;
+use hay_rpc::v1;
 use tonic::Request;
 
 use super::{FilerClient, Session, Ticket, is_unanswered};

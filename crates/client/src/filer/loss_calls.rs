@@ -4,8 +4,8 @@ use bytes::Bytes;
 use hay_common::error::Failure;
 use hay_common::ids::VolumeId;
 use hay_metadata::losses::{LossReport, LossRequest, LostFiles, LostFilesQuery};
-use hay_proto::convert::{from_postcard, to_postcard};
-use hay_proto::v1;
+use hay_rpc::convert::{from_postcard, to_postcard};
+use hay_rpc::v1;
 use tonic::Request;
 
 use super::FilerClient;

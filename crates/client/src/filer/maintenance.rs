@@ -11,8 +11,8 @@ use hay_metadata::status::{
     ContentsCheck, GarbageStatus, MergerStatus, ReconcilerTotals, StagingStatus, StorageSizes, VolumeCheck,
 };
 use hay_metadata::tenants::Usage;
-use hay_proto::convert::{ConvertError, WireId, encode_optional, required};
-use hay_proto::v1;
+use hay_rpc::convert::{ConvertError, WireId, encode_optional, required};
+use hay_rpc::v1;
 use tonic::Request;
 
 use super::{FilerClient, NO_CALLER};

@@ -24,9 +24,9 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use hay_metadata::call::{AnyRequest, Method, Request};
-use hay_proto::convert::decode_reply;
-use hay_proto::rpc::{DynFiler, Phase};
-use hay_proto::v1;
+use hay_rpc::convert::decode_reply;
+use hay_rpc::v1;
+use hay_rpc::{DynFiler, Phase};
 
 use crate::grpc::into_reply;
 use session::SessionPool;

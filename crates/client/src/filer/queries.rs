@@ -4,7 +4,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, TenantId};
 use hay_metadata::caller::Caller;
 use hay_metadata::lookup::{ChunkRange, IncomingBytes, OwnedContents, OwnedQuery, ResolveItem, Resolved};
-use hay_proto::v1;
+use hay_rpc::v1;
 use tonic::Request;
 
 use super::FilerClient;

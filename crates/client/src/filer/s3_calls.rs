@@ -4,8 +4,8 @@ use hay_common::error::Failure;
 use hay_metadata::action::{Action, Outcome};
 use hay_metadata::caller::{Caller, TokenHash};
 use hay_metadata::s3::{S3Command, S3Query, S3Reply, Written};
-use hay_proto::convert::required;
-use hay_proto::v1;
+use hay_rpc::convert::required;
+use hay_rpc::v1;
 use tonic::Request;
 
 use super::{FilerClient, Ticket};

@@ -19,9 +19,9 @@ use hay_common::ids::SessionId;
 use hay_common::limits::SESSION_WINDOW;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
-use hay_proto::convert::WireId;
-use hay_proto::rpc::DynFiler;
-use hay_proto::v1;
+use hay_rpc::DynFiler;
+use hay_rpc::convert::WireId;
+use hay_rpc::v1;
 use tokio::sync::Mutex;
 use tonic::Request;
 

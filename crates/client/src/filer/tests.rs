@@ -4,7 +4,7 @@ use hay_common::clock::ManualClock;
 use hay_common::ids::{ContentHash, CopyId, EntryId, SessionId};
 use hay_common::model::Chunk;
 use hay_common::random::SeededRandom;
-use hay_proto::convert::WireId;
+use hay_rpc::convert::WireId;
 
 use super::*;
 use crate::limits::SESSIONS_PER_CLIENT;
@@ -254,9 +254,9 @@ async fn staging_limit_follows_every_reply() {
 #[tokio::test]
 async fn oversized_commands_and_queries_are_refused() {
     let (filer, _, client) = fixture();
-    let huge = "x".repeat(hay_proto::rpc::MESSAGE_BYTES_MAX);
-    let action = hay_proto::convert::to_postcard(&Action::Delete(delete(&huge)));
-    let command = hay_proto::v1::Command { action, ..Default::default() };
+    let huge = "x".repeat(hay_rpc::MESSAGE_BYTES_MAX);
+    let action = hay_rpc::convert::to_postcard(&Action::Delete(delete(&huge)));
+    let command = hay_rpc::v1::Command { action, ..Default::default() };
     assert_eq!(client.send(command).await.unwrap_err().code, ErrorCode::TooLarge);
     assert_eq!(filer.calls.load(Ordering::SeqCst), 0);
 

@@ -5,7 +5,7 @@ use hay_common::hashing::content_hash;
 use hay_metadata::action::Action;
 use hay_metadata::caller::{Caller, Idempotency};
 use hay_metadata::undo::{Undo, UndoOp, UndoProgress};
-use hay_proto::convert::required;
+use hay_rpc::convert::required;
 
 use super::FilerClient;
 

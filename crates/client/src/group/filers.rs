@@ -11,9 +11,9 @@ use std::sync::Arc;
 use hay_common::clock::SharedClock;
 use hay_common::limits::{RAFT_CHANGE_TIMEOUT, RPC_TIMEOUT};
 use hay_common::random::SharedRandom;
-use hay_proto::rpc::{Credentials, DynFiler, Role, remote_filer};
-use hay_proto::v1;
-use hay_proto::v1::filer_server::Filer;
+use hay_rpc::v1;
+use hay_rpc::v1::filer_server::Filer;
+use hay_rpc::{Credentials, DynFiler, Role, remote_filer};
 use tonic::{Request, Response, Status};
 
 use self::split::check_one_group;

@@ -6,8 +6,8 @@
 use std::sync::atomic::Ordering;
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use hay_proto::rpc::{CODE_KEY, leader_of, to_failure};
-use hay_proto::v1;
+use hay_rpc::v1;
+use hay_rpc::{CODE_KEY, leader_of, to_failure};
 use tonic::{Response, Status};
 
 use super::{Call, Group, Reply, should_fail_over, unavailable};
@@ -159,7 +159,7 @@ mod tests {
     use hay_common::clock::ManualClock;
     use hay_common::error::{ErrorCode, Failure};
     use hay_common::random::SeededRandom;
-    use hay_proto::rpc::{to_status, with_leader};
+    use hay_rpc::{to_status, with_leader};
 
     use super::super::Member;
     use super::*;

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use hay_common::clock::SharedClock;
 use hay_common::limits::{RAFT_CHANGE_TIMEOUT, RPC_TIMEOUT, VOLUME_CHANGE_WAIT};
 use hay_common::random::SharedRandom;
-use hay_proto::rpc::{BoxStream, Credentials, DynMaster, Role, remote_master};
-use hay_proto::v1::master_server::Master;
-use hay_proto::v1::{
+use hay_rpc::v1::master_server::Master;
+use hay_rpc::v1::{
     AbandonVolumeReply, AbandonVolumeRequest, AdoptVolumesReply, AdoptVolumesRequest, Balance,
     BalanceVolumesRequest, ChangeJobRequest, ChangeMembersReply, ChangeMembersRequest, ClusterStatusReply,
     ClusterStatusRequest, CreateVolumesReply, CreateVolumesRequest, Drain, DrainServerRequest,
@@ -17,6 +16,7 @@ use hay_proto::v1::{
     ReplicaChange, SealVolumeReply, SealVolumeRequest, SetMaintenanceWindowRequest, SetReplicasRequest,
     TierStatusReply, TierStatusRequest, VolumeMapReply, VolumeMapRequest, WatchVolumeMapRequest, WriteLease,
 };
+use hay_rpc::{BoxStream, Credentials, DynMaster, Role, remote_master};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Group, Members, request_factory};
@@ -100,8 +100,8 @@ impl Master for Masters {
 
     async fn scrub_masters(
         &self,
-        request: Request<hay_proto::v1::ScrubMembersRequest>,
-    ) -> Result<Response<hay_proto::v1::ScrubMembersReply>, Status> {
+        request: Request<hay_rpc::v1::ScrubMembersRequest>,
+    ) -> Result<Response<hay_rpc::v1::ScrubMembersReply>, Status> {
         let next_request = request_factory(request);
         self.0.call_round_within(RPC_TIMEOUT, |master| master.scrub_masters(next_request())).await
     }
@@ -214,8 +214,8 @@ impl Master for Masters {
 
     async fn exchange_commit_marks(
         &self,
-        request: Request<hay_proto::v1::CommitMarks>,
-    ) -> Result<Response<hay_proto::v1::CommitMarks>, Status> {
+        request: Request<hay_rpc::v1::CommitMarks>,
+    ) -> Result<Response<hay_rpc::v1::CommitMarks>, Status> {
         let next_request = request_factory(request);
         self.0.call_round(|master| master.exchange_commit_marks(next_request())).await
     }

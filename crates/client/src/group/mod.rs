@@ -23,8 +23,8 @@ use hay_common::error::ErrorCode;
 use hay_common::limits::{GROUP_ATTEMPT_TIMEOUT, GROUP_CALL_TIMEOUT};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
-use hay_proto::rpc::transport::{AddressError, Channels, check_address};
-use hay_proto::rpc::{Credentials, Phase, Role, dial, leader_of, to_failure, to_status};
+use hay_rpc::transport::{AddressError, Channels, check_address};
+use hay_rpc::{Credentials, Phase, Role, dial, leader_of, to_failure, to_status};
 use tonic::{Request, Response, Status};
 
 use crate::limits::{GROUP_LEARNED_MAX, GROUP_NEWER_WAIT};

@@ -3,9 +3,9 @@ use std::sync::atomic::Ordering;
 use hay_common::clock::ManualClock;
 use hay_common::ids::NodeId;
 use hay_common::random::SeededRandom;
-use hay_proto::rpc::{Peer, Role, in_process};
-use hay_proto::v1;
-use hay_proto::v1::master_server::Master;
+use hay_rpc::v1;
+use hay_rpc::v1::master_server::Master;
+use hay_rpc::{Peer, Role, in_process};
 
 use super::masters::Masters;
 use super::*;
@@ -124,7 +124,7 @@ async fn malformed_addresses_are_rejected() {
 
 fn not_leader(leader: &str) -> Status {
     let failure = hay_common::error::Failure::new(ErrorCode::NotLeader, "not the leader");
-    hay_proto::rpc::with_leader(hay_proto::rpc::to_status(failure), leader)
+    hay_rpc::with_leader(hay_rpc::to_status(failure), leader)
 }
 
 #[tokio::test]

@@ -2,8 +2,8 @@
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_proto::rpc::DynMaster;
-use hay_proto::v1;
+use hay_rpc::DynMaster;
+use hay_rpc::v1;
 use tonic::Request;
 
 use super::into_reply;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use hay_common::error::Failure;
 use hay_common::ids::VolumeId;
 use hay_common::maintenance::{Balance, Drain, MaintenanceStatus, MaintenanceWindow, ReplicaChange};
-use hay_proto::rpc::DynMaster;
-use hay_proto::v1;
+use hay_rpc::DynMaster;
+use hay_rpc::v1;
 use tonic::Request;
 
 use super::into_reply;

@@ -7,9 +7,9 @@ use hay_common::error::Failure;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::maintenance::AdoptionMode;
 use hay_common::model::SizeClass;
-use hay_proto::convert::{ConvertError, WireId, optional, size_class, volume_state};
-use hay_proto::rpc::{DynMaster, to_failure};
-use hay_proto::v1;
+use hay_rpc::convert::{ConvertError, WireId, optional, size_class, volume_state};
+use hay_rpc::v1;
+use hay_rpc::{DynMaster, to_failure};
 use tonic::Request;
 
 use super::members;

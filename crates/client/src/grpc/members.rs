@@ -2,7 +2,7 @@
 
 use hay_common::cluster::{MemberScrub, MembersChange};
 use hay_common::error::Failure;
-use hay_proto::v1;
+use hay_rpc::v1;
 use tonic::{Response, Status};
 
 pub(crate) fn change(name: &str, change: MembersChange, dry_run: bool) -> v1::ChangeMembersRequest {

@@ -1,5 +1,5 @@
 //! Calls to the masters and volume servers, with the conversions of their messages. The filer's messages and the
-//! cluster's status are converted in `hay_proto::convert`.
+//! cluster's status are converted in `hay_rpc::convert`.
 
 pub(crate) mod losses;
 pub(crate) mod maintenance;
@@ -10,7 +10,7 @@ pub(crate) mod volume;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::PROBE_PADDING_BYTES;
-use hay_proto::rpc::to_failure;
+use hay_rpc::to_failure;
 use tonic::{Response, Status};
 
 /// Extracts the reply of a call, or converts its status.

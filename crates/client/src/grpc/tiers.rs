@@ -3,8 +3,8 @@
 use hay_common::error::Failure;
 use hay_common::ids::VolumeId;
 use hay_common::tiers::{Job, JobAction, JobList, TierStatus};
-use hay_proto::rpc::{DynMaster, to_failure};
-use hay_proto::v1;
+use hay_rpc::v1;
+use hay_rpc::{DynMaster, to_failure};
 use tonic::Request;
 
 pub(crate) async fn move_volume(

@@ -10,9 +10,9 @@ use hay_common::limits::{
 };
 use hay_common::model::{Codec, LeasedVolume};
 use hay_common::tiers::Tier;
-use hay_proto::convert::{ConvertError, WireId, size_class, volume_state};
-use hay_proto::rpc::{BoxStream, DynVolume, in_process, set_timeout, to_failure};
-use hay_proto::v1::{self, append_part::Part};
+use hay_rpc::convert::{ConvertError, WireId, size_class, volume_state};
+use hay_rpc::v1::{self, append_part::Part};
+use hay_rpc::{BoxStream, DynVolume, in_process, set_timeout, to_failure};
 use tonic::Request;
 
 use super::single_result;

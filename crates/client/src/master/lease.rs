@@ -21,7 +21,7 @@ use hay_common::limits::{VOLUME_AVOID_PERIOD, VOLUMES_AVOIDED_MAX};
 use hay_common::model::{LeasedVolume, SizeClass};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
-use hay_proto::rpc::DynMaster;
+use hay_rpc::DynMaster;
 use tokio::sync::{Notify, watch};
 
 use super::locations::Locations;

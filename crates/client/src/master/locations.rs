@@ -17,7 +17,7 @@ use hay_common::model::LeasedVolume;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use hay_common::tiers::Tier;
-use hay_proto::rpc::{DynMaster, Phase};
+use hay_rpc::{DynMaster, Phase};
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
 

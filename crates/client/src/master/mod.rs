@@ -16,7 +16,7 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::maintenance::AdoptionMode;
 use hay_common::model::{LeasedVolume, SizeClass};
 use hay_common::random::SharedRandom;
-use hay_proto::rpc::DynMaster;
+use hay_rpc::DynMaster;
 use tokio::task::JoinSet;
 
 use crate::addresses::ReplicaAddresses;

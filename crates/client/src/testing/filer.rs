@@ -11,14 +11,14 @@ use hay_metadata::action::Action;
 use hay_metadata::call::AnyRequest;
 use hay_metadata::caller::Whoami;
 use hay_metadata::lookup::{OwnedContents, Page};
-use hay_proto::convert::{WireId, decode_request, encode_named, from_postcard};
-use hay_proto::rpc::{DynFiler, direct_filer, to_status};
-use hay_proto::v1::filer_server::Filer;
-use hay_proto::v1::{
+use hay_rpc::convert::{WireId, decode_request, encode_named, from_postcard};
+use hay_rpc::v1::filer_server::Filer;
+use hay_rpc::v1::{
     BeginReply, BeginRequest, ChangeMembersReply, ChangeMembersRequest, Command, CommitBatchReply,
     CommitBatchRequest, Entry, EntryKind, FilerStatusReply, FilerStatusRequest, OpenSessionsReply,
     OpenSessionsRequest, Outcome, QueryReply, QueryRequest, ResolveBatchReply, ResolveBatchRequest,
 };
+use hay_rpc::{DynFiler, direct_filer, to_status};
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
 
@@ -187,15 +187,15 @@ impl Filer for FakeFiler {
 
     async fn check_volume(
         &self,
-        _: Request<hay_proto::v1::CheckVolumeRequest>,
-    ) -> Result<Response<hay_proto::v1::CheckVolumeReply>, Status> {
+        _: Request<hay_rpc::v1::CheckVolumeRequest>,
+    ) -> Result<Response<hay_rpc::v1::CheckVolumeReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn check_contents(
         &self,
-        _: Request<hay_proto::v1::CheckContentsRequest>,
-    ) -> Result<Response<hay_proto::v1::CheckContentsReply>, Status> {
+        _: Request<hay_rpc::v1::CheckContentsRequest>,
+    ) -> Result<Response<hay_rpc::v1::CheckContentsReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
@@ -221,22 +221,22 @@ impl Filer for FakeFiler {
 
     async fn query_s3(
         &self,
-        _: Request<hay_proto::v1::QueryS3Request>,
-    ) -> Result<Response<hay_proto::v1::QueryS3Reply>, Status> {
+        _: Request<hay_rpc::v1::QueryS3Request>,
+    ) -> Result<Response<hay_rpc::v1::QueryS3Reply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn losses(
         &self,
-        _: Request<hay_proto::v1::LossesRequest>,
-    ) -> Result<Response<hay_proto::v1::LossesReply>, Status> {
+        _: Request<hay_rpc::v1::LossesRequest>,
+    ) -> Result<Response<hay_rpc::v1::LossesReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn scrub_filers(
         &self,
-        _: Request<hay_proto::v1::ScrubMembersRequest>,
-    ) -> Result<Response<hay_proto::v1::ScrubMembersReply>, Status> {
+        _: Request<hay_rpc::v1::ScrubMembersRequest>,
+    ) -> Result<Response<hay_rpc::v1::ScrubMembersReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 

@@ -7,13 +7,13 @@ use futures::stream;
 use hay_common::clock::ManualClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::VOLUMES_AVOIDED_MAX;
-use hay_proto::rpc::{BoxStream, DynMaster, Peer, direct_master, to_status, with_leader};
-use hay_proto::v1::master_server::Master;
-use hay_proto::v1::{
+use hay_rpc::v1::master_server::Master;
+use hay_rpc::v1::{
     ClusterStatusReply, ClusterStatusRequest, HeartbeatCommand, HeartbeatReport, LeaseWriteRequest,
     LeasedVolume, SizeClass, VolumeMapReply, VolumeMapRequest, VolumeMember, VolumeRecord, VolumeState,
     WatchVolumeMapRequest, WriteLease,
 };
+use hay_rpc::{BoxStream, DynMaster, Peer, direct_master, to_status, with_leader};
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use tonic::{Request, Response, Status, Streaming};
@@ -243,134 +243,134 @@ impl Master for FakeMaster {
 
     async fn repair_volume(
         &self,
-        _: Request<hay_proto::v1::RepairVolumeRequest>,
-    ) -> Result<Response<hay_proto::v1::RepairVolumeReply>, Status> {
+        _: Request<hay_rpc::v1::RepairVolumeRequest>,
+    ) -> Result<Response<hay_rpc::v1::RepairVolumeReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn scrub_masters(
         &self,
-        _: Request<hay_proto::v1::ScrubMembersRequest>,
-    ) -> Result<Response<hay_proto::v1::ScrubMembersReply>, Status> {
+        _: Request<hay_rpc::v1::ScrubMembersRequest>,
+    ) -> Result<Response<hay_rpc::v1::ScrubMembersReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn change_masters(
         &self,
-        _: Request<hay_proto::v1::ChangeMembersRequest>,
-    ) -> Result<Response<hay_proto::v1::ChangeMembersReply>, Status> {
+        _: Request<hay_rpc::v1::ChangeMembersRequest>,
+    ) -> Result<Response<hay_rpc::v1::ChangeMembersReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn forget_server(
         &self,
-        _: Request<hay_proto::v1::ForgetServerRequest>,
-    ) -> Result<Response<hay_proto::v1::ForgetServerReply>, Status> {
+        _: Request<hay_rpc::v1::ForgetServerRequest>,
+    ) -> Result<Response<hay_rpc::v1::ForgetServerReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn adopt_volumes(
         &self,
-        _: Request<hay_proto::v1::AdoptVolumesRequest>,
-    ) -> Result<Response<hay_proto::v1::AdoptVolumesReply>, Status> {
+        _: Request<hay_rpc::v1::AdoptVolumesRequest>,
+    ) -> Result<Response<hay_rpc::v1::AdoptVolumesReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn create_volumes(
         &self,
-        _: Request<hay_proto::v1::CreateVolumesRequest>,
-    ) -> Result<Response<hay_proto::v1::CreateVolumesReply>, Status> {
+        _: Request<hay_rpc::v1::CreateVolumesRequest>,
+    ) -> Result<Response<hay_rpc::v1::CreateVolumesReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn seal_volume(
         &self,
-        _: Request<hay_proto::v1::SealVolumeRequest>,
-    ) -> Result<Response<hay_proto::v1::SealVolumeReply>, Status> {
+        _: Request<hay_rpc::v1::SealVolumeRequest>,
+    ) -> Result<Response<hay_rpc::v1::SealVolumeReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn move_volume(
         &self,
-        _: Request<hay_proto::v1::MoveVolumeRequest>,
-    ) -> Result<Response<hay_proto::v1::Job>, Status> {
+        _: Request<hay_rpc::v1::MoveVolumeRequest>,
+    ) -> Result<Response<hay_rpc::v1::Job>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn list_jobs(
         &self,
-        _: Request<hay_proto::v1::ListJobsRequest>,
-    ) -> Result<Response<hay_proto::v1::JobList>, Status> {
+        _: Request<hay_rpc::v1::ListJobsRequest>,
+    ) -> Result<Response<hay_rpc::v1::JobList>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn change_job(
         &self,
-        _: Request<hay_proto::v1::ChangeJobRequest>,
-    ) -> Result<Response<hay_proto::v1::Job>, Status> {
+        _: Request<hay_rpc::v1::ChangeJobRequest>,
+    ) -> Result<Response<hay_rpc::v1::Job>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn tier_status(
         &self,
-        _: Request<hay_proto::v1::TierStatusRequest>,
-    ) -> Result<Response<hay_proto::v1::TierStatusReply>, Status> {
+        _: Request<hay_rpc::v1::TierStatusRequest>,
+    ) -> Result<Response<hay_rpc::v1::TierStatusReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn drain_server(
         &self,
-        _: Request<hay_proto::v1::DrainServerRequest>,
-    ) -> Result<Response<hay_proto::v1::Drain>, Status> {
+        _: Request<hay_rpc::v1::DrainServerRequest>,
+    ) -> Result<Response<hay_rpc::v1::Drain>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn set_maintenance_window(
         &self,
-        _: Request<hay_proto::v1::SetMaintenanceWindowRequest>,
-    ) -> Result<Response<hay_proto::v1::MaintenanceWindow>, Status> {
+        _: Request<hay_rpc::v1::SetMaintenanceWindowRequest>,
+    ) -> Result<Response<hay_rpc::v1::MaintenanceWindow>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn balance_volumes(
         &self,
-        _: Request<hay_proto::v1::BalanceVolumesRequest>,
-    ) -> Result<Response<hay_proto::v1::Balance>, Status> {
+        _: Request<hay_rpc::v1::BalanceVolumesRequest>,
+    ) -> Result<Response<hay_rpc::v1::Balance>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn set_replicas(
         &self,
-        _: Request<hay_proto::v1::SetReplicasRequest>,
-    ) -> Result<Response<hay_proto::v1::ReplicaChange>, Status> {
+        _: Request<hay_rpc::v1::SetReplicasRequest>,
+    ) -> Result<Response<hay_rpc::v1::ReplicaChange>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn list_volume_faults(
         &self,
-        _: Request<hay_proto::v1::ListVolumeFaultsRequest>,
-    ) -> Result<Response<hay_proto::v1::ListVolumeFaultsReply>, Status> {
+        _: Request<hay_rpc::v1::ListVolumeFaultsRequest>,
+    ) -> Result<Response<hay_rpc::v1::ListVolumeFaultsReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn exchange_commit_marks(
         &self,
-        _: Request<hay_proto::v1::CommitMarks>,
-    ) -> Result<Response<hay_proto::v1::CommitMarks>, Status> {
+        _: Request<hay_rpc::v1::CommitMarks>,
+    ) -> Result<Response<hay_rpc::v1::CommitMarks>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn abandon_volume(
         &self,
-        _: Request<hay_proto::v1::AbandonVolumeRequest>,
-    ) -> Result<Response<hay_proto::v1::AbandonVolumeReply>, Status> {
+        _: Request<hay_rpc::v1::AbandonVolumeRequest>,
+    ) -> Result<Response<hay_rpc::v1::AbandonVolumeReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn get_maintenance_status(
         &self,
-        _: Request<hay_proto::v1::MaintenanceStatusRequest>,
-    ) -> Result<Response<hay_proto::v1::MaintenanceStatus>, Status> {
+        _: Request<hay_rpc::v1::MaintenanceStatusRequest>,
+    ) -> Result<Response<hay_rpc::v1::MaintenanceStatus>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use hay_common::clock::ManualClock;
 use hay_common::ids::{ClusterId, NodeId};
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::{Guard, Peer, Role};
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::{Guard, Peer, Role};
 
 pub(crate) use filer::{FakeFiler, Fault};
 pub(crate) use master::{FakeMaster, LAST_ASSIGNED};

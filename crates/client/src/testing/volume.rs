@@ -8,14 +8,14 @@ use futures::StreamExt;
 use hay_common::clock::ManualClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::RPC_BULK_PART_BYTES;
-use hay_proto::rpc::{BoxStream, DynVolume, Peer, direct_volume, to_status};
-use hay_proto::v1::append_part::Part;
-use hay_proto::v1::volume_server::Volume;
-use hay_proto::v1::{
+use hay_rpc::v1::append_part::Part;
+use hay_rpc::v1::volume_server::Volume;
+use hay_rpc::v1::{
     AppendBatchReply, AppendBatchRequest, AppendPart, AppendReply, AppendResult, DeleteBatchReply,
     DeleteBatchRequest, DeleteResult, NeedleName, ReadBatchReply, ReadBatchRequest, ReadItem, ReadPart,
     ReadResult, VolumeJobState, VolumeStatusReply, VolumeStatusRequest,
 };
+use hay_rpc::{BoxStream, DynVolume, Peer, direct_volume, to_status};
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -183,29 +183,29 @@ impl Volume for FakeVolume {
 
     async fn replicate_batch(
         &self,
-        _: Request<hay_proto::v1::ReplicateBatchRequest>,
-    ) -> Result<Response<hay_proto::v1::ReplicateBatchReply>, Status> {
+        _: Request<hay_rpc::v1::ReplicateBatchRequest>,
+    ) -> Result<Response<hay_rpc::v1::ReplicateBatchReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn replicate(
         &self,
-        _: Request<Streaming<hay_proto::v1::AppendPart>>,
-    ) -> Result<Response<hay_proto::v1::ReplicateReply>, Status> {
+        _: Request<Streaming<hay_rpc::v1::AppendPart>>,
+    ) -> Result<Response<hay_rpc::v1::ReplicateReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn list_needles(
         &self,
-        _: Request<hay_proto::v1::ListNeedlesRequest>,
-    ) -> Result<Response<hay_proto::v1::ListNeedlesReply>, Status> {
+        _: Request<hay_rpc::v1::ListNeedlesRequest>,
+    ) -> Result<Response<hay_rpc::v1::ListNeedlesReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn shard(
         &self,
-        _: Request<hay_proto::v1::ShardRequest>,
-    ) -> Result<Response<hay_proto::v1::ShardReply>, Status> {
+        _: Request<hay_rpc::v1::ShardRequest>,
+    ) -> Result<Response<hay_rpc::v1::ShardReply>, Status> {
         Err(Status::unimplemented("this server has no shards"))
     }
 
@@ -228,12 +228,12 @@ impl Volume for FakeVolume {
 
     async fn chore(
         &self,
-        request: Request<hay_proto::v1::VolumeJobRequest>,
-    ) -> Result<Response<hay_proto::v1::VolumeJobReply>, Status> {
+        request: Request<hay_rpc::v1::VolumeJobRequest>,
+    ) -> Result<Response<hay_rpc::v1::VolumeJobReply>, Status> {
         self.wait_while_hanging().await;
         let request = request.get_ref();
         let state = if request.status_only { VolumeJobState::Running } else { VolumeJobState::Waiting };
-        Ok(Response::new(hay_proto::v1::VolumeJobReply {
+        Ok(Response::new(hay_rpc::v1::VolumeJobReply {
             state: state.into(),
             total_bytes: 7,
             ..Default::default()

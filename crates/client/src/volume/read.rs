@@ -11,7 +11,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_common::tiers::Tier;
-use hay_proto::rpc::Phase;
+use hay_rpc::Phase;
 
 use super::{Data, NeedleRange, Parts, VolumeClient, timed_out};
 use crate::addresses::ReplicaAddresses;

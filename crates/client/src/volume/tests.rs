@@ -3,7 +3,7 @@ use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, TryStreamExt};
 use hay_common::tiers::Tier;
-use hay_proto::rpc::{RequestContext, RequestId};
+use hay_rpc::{RequestContext, RequestId};
 
 use super::*;
 use crate::addresses::ReplicaAddresses;

@@ -3,7 +3,7 @@
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hay_common::error::Failure;
-use hay_proto::rpc::Phase;
+use hay_rpc::Phase;
 
 use super::{NeedleRange, VolumeClient};
 use crate::addresses::ReplicaAddresses;

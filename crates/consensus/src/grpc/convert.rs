@@ -2,9 +2,9 @@
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, MemberId};
-use hay_proto::rpc::{to_failure, to_status};
-use hay_proto::v1;
-use hay_proto::v1::raft_snapshot_part::Part;
+use hay_rpc::v1;
+use hay_rpc::v1::raft_snapshot_part::Part;
+use hay_rpc::{to_failure, to_status};
 use tonic::Status;
 
 use crate::storage::group_id::GroupId;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::StreamExt;
 use hay_common::error::{ErrorCode, Failure};
-use hay_proto::rpc::{BoxStream, Peer, Role, to_status};
-use hay_proto::v1;
-use hay_proto::v1::raft_server::Raft;
+use hay_rpc::v1;
+use hay_rpc::v1::raft_server::Raft;
+use hay_rpc::{BoxStream, Peer, Role, to_status};
 use parking_lot::RwLock;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -18,7 +18,7 @@ use crate::group::newcomer::{NEWCOMERS, Newcomer};
 use crate::network::wire::{self, LINEAGE_PREFIX};
 use crate::transport::CallKind;
 
-/// Routes incoming Raft calls to the groups of this process. Serve it with `hay_proto::rpc::serve_raft`,
+/// Routes incoming Raft calls to the groups of this process. Serve it with `hay_rpc::serve_raft`,
 /// which authenticates the callers.
 #[derive(Default)]
 pub struct RaftEndpoint {

@@ -1,4 +1,4 @@
-//! gRPC client and server for the `Raft` service of `hay_proto`.
+//! gRPC client and server for the `Raft` service of `hay_rpc`.
 
 mod convert;
 mod endpoint;

@@ -1,7 +1,7 @@
 //! Serves the call that scrubs every member of a group.
 
 use hay_common::error::Failure;
-use hay_proto::v1;
+use hay_rpc::v1;
 
 use crate::error::ReadError;
 use crate::group::Group;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
-use hay_proto::rpc::transport::{AddressError, Channels};
-use hay_proto::rpc::{Credentials, DynRaft, Role, in_process, remote_raft, set_timeout};
+use hay_rpc::transport::{AddressError, Channels};
+use hay_rpc::{Credentials, DynRaft, Role, in_process, remote_raft, set_timeout};
 use parking_lot::Mutex;
 use tonic::{Request, Status};
 

@@ -10,9 +10,9 @@ use hay_common::ids::KeyId;
 use hay_jobs::{Job, Next, Progress};
 use hay_namespace::command::Op;
 use hay_namespace::tenants::stored_secrets;
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::rotation::Step;
-use hay_proto::rpc::secrets::{SecretCipher, imported_owner};
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::rotation::Step;
+use hay_rpc::secrets::{SecretCipher, imported_owner};
 
 use super::leadership::{Leadership, RETRY_DELAY, STANDBY, standby_if_deposed};
 use crate::server::Filer;

@@ -9,7 +9,7 @@ use hay_namespace::audit::query::{AuditPage, AuditQuery, audit, heads};
 use hay_namespace::command::{Audited, AuditedRead, CrossTenantRead, Op, TokenHash};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
-use hay_proto::rpc::request_id;
+use hay_rpc::request_id;
 
 use crate::limits::{
     AUDIT_CHAINS_PAGE_MAX, AUDIT_DENIALS_SHUTDOWN_TIMEOUT, AUDIT_EXPIRE_BATCH_MAX, AUDIT_HEADS_INTERVAL,

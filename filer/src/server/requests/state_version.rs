@@ -14,7 +14,7 @@ use crate::limits::{VERSION_POLL_INTERVAL, VERSION_WAIT};
 use crate::server::core::Core;
 use crate::store::Effort;
 
-/// The version that every release with this [protocol number](hay_proto::rpc::protocol) supports. Other filers cannot
+/// The version that every release with this [protocol number](hay_rpc::protocol) supports. Other filers cannot
 /// take part, so it is activated without asking. Uploads would otherwise rely on unverified copies while a filer is down.
 pub(crate) const PROTOCOL_STATE_VERSION: u8 = 29;
 

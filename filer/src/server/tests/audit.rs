@@ -12,7 +12,7 @@ use hay_namespace::command::{AuditedRead, Caller, Change};
 use hay_namespace::feed::query::{ChangesQuery, Since};
 use hay_namespace::schema::charging::Side;
 use hay_namespace::schema::values::Access;
-use hay_proto::rpc::{RequestId, to_failure, with_request_id};
+use hay_rpc::{RequestId, to_failure, with_request_id};
 
 use super::feed::administer;
 use super::group::eventually;

@@ -6,7 +6,7 @@ use hay_metadata::keys::{EncryptedSecret, NewSecret};
 use hay_metadata::offsite::LastPointStep;
 use hay_metadata::requests::{Backups, Bootstrap};
 use hay_metadata::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
-use hay_proto::rpc::{Peer, Role};
+use hay_rpc::{Peer, Role};
 
 use super::*;
 use crate::limits::ENCRYPTED_SECRET_BYTES_MAX;

@@ -3,7 +3,7 @@
 use hay_common::cluster::MembersChange;
 use hay_common::random::SharedRandom;
 use hay_consensus::memory_network::MemoryNetwork;
-use hay_proto::rpc::{leader_of, to_failure};
+use hay_rpc::{leader_of, to_failure};
 
 use super::*;
 use crate::FilerNetwork;

@@ -14,7 +14,7 @@ use hay_common::error::Failure;
 use hay_common::ids::TenantId;
 use hay_jobs::{Job, Next, Progress};
 use hay_namespace::events::query::{TargetState, target_states};
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 use tokio::task::JoinHandle;
 
 use self::sender::Sender;

@@ -12,7 +12,7 @@ use hay_common::hashing::content_hash;
 use hay_metadata::events::secret_purpose;
 use hay_namespace::events::pending::Notification;
 use hay_namespace::schema::events::TargetRow;
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, Url, redirect};
 use ring::hmac;

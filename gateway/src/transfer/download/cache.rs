@@ -12,7 +12,7 @@ use futures::StreamExt;
 use hay_client::volume::{NeedleRange, Parts};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 use hay_common::limits::{RPC_BULK_PART_BYTES, TENANT_WEIGHT_MAX};
-use hay_proto::rpc::Phase;
+use hay_rpc::Phase;
 use lru::LruCache;
 use metrics::{Counter, counter};
 use parking_lot::Mutex;

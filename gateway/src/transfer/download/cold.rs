@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use hay_client::ReplicaAddresses;
 use hay_common::clock::SharedClock;
 use hay_fair::{FairPool, Permit};
-use hay_proto::rpc::Phase;
+use hay_rpc::Phase;
 use parking_lot::Mutex;
 
 use crate::admission::current_owner;

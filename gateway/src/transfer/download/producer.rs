@@ -75,7 +75,7 @@ where
 pub(super) fn spawn_in_request<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> AbortOnDropHandle<T> {
-    AbortOnDropHandle::new(match hay_proto::rpc::RequestContext::current() {
+    AbortOnDropHandle::new(match hay_rpc::RequestContext::current() {
         Some(context) => tokio::spawn(context.scope(work)),
         None => tokio::spawn(work),
     })

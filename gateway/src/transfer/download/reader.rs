@@ -21,7 +21,7 @@ use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_common::model::{Codec, CopyState, LocatedChunk, Location};
 use hay_common::offsite::LossSite;
 use hay_common::retry::RetryPolicy;
-use hay_proto::rpc::Phase;
+use hay_rpc::Phase;
 use tokio::sync::mpsc::{Permit, Sender};
 
 use super::cache::CachedNeedle;

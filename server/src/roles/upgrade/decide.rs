@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hay_proto::rpc::protocol::Protocol;
+use hay_rpc::protocol::Protocol;
 
 /// What a master's address has answered.
 #[derive(Debug, Clone, PartialEq, Eq)]

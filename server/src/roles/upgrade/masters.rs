@@ -7,9 +7,9 @@ use hay_common::disk::SharedDisk;
 use hay_common::error::ErrorCode;
 use hay_common::ids::MemberId;
 use hay_consensus::check::MemberDirectory;
-use hay_proto::rpc::protocol::Protocol;
-use hay_proto::rpc::{Credentials, Role, remote_master, to_failure};
-use hay_proto::v1::ClusterStatusRequest;
+use hay_rpc::protocol::Protocol;
+use hay_rpc::v1::ClusterStatusRequest;
+use hay_rpc::{Credentials, Role, remote_master, to_failure};
 use tonic::{Request, Status};
 
 use super::decide::{Answer, Answers, Masters};

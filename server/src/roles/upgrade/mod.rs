@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use hay_filer::{DatabaseRelease, PostgresAddress};
-use hay_proto::rpc::protocol::{Protocol, UPGRADE_STEP};
-use hay_proto::rpc::{Role, Unavailable};
+use hay_rpc::protocol::{Protocol, UPGRADE_STEP};
+use hay_rpc::{Role, Unavailable};
 use parking_lot::Mutex;
 use tonic::service::Routes;
 

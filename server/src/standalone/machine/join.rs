@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_consensus::{Group, GrpcTransport, Newcomer, RaftEndpoint};
-use hay_proto::rpc::{Role, Unavailable, serve_raft};
+use hay_rpc::{Role, Unavailable, serve_raft};
 use tonic::service::Routes;
 
 use super::readiness::Readiness;

@@ -17,7 +17,7 @@ use futures::channel::mpsc;
 use futures::{FutureExt, StreamExt, stream};
 use hay_common::clock::SystemClock;
 use hay_filer::TokenHash;
-use hay_proto::rpc::Role;
+use hay_rpc::Role;
 use tokio::net::TcpSocket;
 
 use self::readiness::Readiness;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hay_common::clock::SystemClock;
 use hay_common::disk::RealDisk;
 use hay_common::random::SystemRandom;
-use hay_proto::rpc::credential::ClusterKey;
+use hay_rpc::credential::ClusterKey;
 use tokio::net::TcpListener;
 
 use super::parsed;

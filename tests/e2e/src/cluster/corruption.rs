@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use hay_common::clock::SystemClock;
 use hay_common::error::ErrorCode;
 use hay_common::ids::NodeId;
-use hay_proto::rpc::tls::{InternalTls, TlsSettings};
-use hay_proto::rpc::{Credentials, Peer, Role, remote_raft, to_failure};
+use hay_rpc::tls::{InternalTls, TlsSettings};
+use hay_rpc::{Credentials, Peer, Role, remote_raft, to_failure};
 use serde_json::Value;
 use tokio::task::JoinHandle;
 

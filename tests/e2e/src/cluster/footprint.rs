@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use hay_common::model::SizeClass;
-use hay_proto::v1;
+use hay_rpc::v1;
 
 use super::members::admin;
 use crate::harness::{

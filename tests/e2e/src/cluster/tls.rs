@@ -9,10 +9,10 @@ use std::sync::Arc;
 use hay_common::clock::SystemClock;
 use hay_common::error::Failure;
 use hay_common::ids::NodeId;
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::tls::{InternalTls, TlsSettings};
-use hay_proto::rpc::{Credentials, Peer, Role, remote_master, to_failure};
-use hay_proto::v1::ClusterStatusRequest;
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::tls::{InternalTls, TlsSettings};
+use hay_rpc::v1::ClusterStatusRequest;
+use hay_rpc::{Credentials, Peer, Role, remote_master, to_failure};
 use tonic::Request;
 
 use crate::harness::{Api, Cluster, Metrics, Process, Topology};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use hay_proto::api::{DESCRIPTORS, RawCodec};
-use hay_proto::rpc::to_failure;
+use hay_rpc::api::{DESCRIPTORS, RawCodec};
+use hay_rpc::to_failure;
 use prost_reflect::prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
 use serde_json::{Map, Value};

@@ -27,17 +27,17 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("namespace", "common permissions metadata"),
     ("offsite", "common bucket metadata namespace"),
     ("s3", "common permissions metadata"),
-    ("proto", "common metadata tls"),
-    ("consensus", "common blocking proto"),
-    ("client", "common metadata proto"),
-    ("master", "common jobs proto consensus"),
-    ("volume-server", "common jobs blocking bucket kv needle proto client"),
+    ("rpc", "common metadata tls"),
+    ("consensus", "common blocking rpc"),
+    ("client", "common metadata rpc"),
+    ("master", "common jobs rpc consensus"),
+    ("volume-server", "common jobs blocking bucket kv needle rpc client"),
     (
         "filer",
-        "common dns fair jobs blocking kv permissions metadata namespace offsite tls proto client consensus",
+        "common dns fair jobs blocking kv permissions metadata namespace offsite tls rpc client consensus",
     ),
     ("api", "common"),
-    ("gateway", "common api blocks dns fair jobs proto client s3 tls"),
+    ("gateway", "common api blocks dns fair jobs rpc client s3 tls"),
     ("http-client", "common api blocks dns tls"),
     ("transfer-types", "common http-client"),
     ("command", "common http-client transfer-types"),
@@ -47,7 +47,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("migrate", "common http-client metadata s3 tls"),
     (
         "server",
-        "common blocking bucket dns offsite settings tls proto client consensus master volume-server filer gateway",
+        "common blocking bucket dns offsite settings tls rpc client consensus master volume-server filer gateway",
     ),
     ("simulated-disk", "common"),
     ("bucket-mock", "common"),
@@ -119,8 +119,7 @@ fn rules_crates_folder_is_below_the_services() {
         |name: &str| root().join("crates").join(name.trim_start_matches("hay-")).join("Cargo.toml").exists();
     let mut violations = Vec::new();
     for (name, others) in dependencies().iter().filter(|(name, _)| is_library(name)) {
-        let is_allowed =
-            |other: &str| is_library(other) || other == "hay-proto" || TEST_TOOLS.contains(&other);
+        let is_allowed = |other: &str| is_library(other) || TEST_TOOLS.contains(&other);
         violations.extend(
             others.keys().filter(|other| !is_allowed(other)).map(|other| format!("{name} → {other}")),
         );
@@ -142,7 +141,7 @@ fn rules_client_build_needs_no_server_and_the_transfer_library_no_terminal() {
     let cases: [(&str, &[&str]); 2] = [
         (
             "hay-cli",
-            &["hay-proto", "librocksdb-sys", "leveldb-rs-binding", "tikv-jemalloc-sys", "fuser", "procfs"],
+            &["hay-rpc", "librocksdb-sys", "leveldb-rs-binding", "tikv-jemalloc-sys", "fuser", "procfs"],
         ),
         ("hay-transfer", &["hay-command", "clap", "console", "indicatif"]),
     ];
@@ -220,8 +219,8 @@ fn rules_e2e_tests_do_not_link_the_services() {
             "hay-client",
             "hay-common",
             "hay-pattern",
-            "hay-proto",
-            "hay-real-postgres"
+            "hay-real-postgres",
+            "hay-rpc"
         ]
     );
 }

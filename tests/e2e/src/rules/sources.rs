@@ -129,7 +129,7 @@ fn rules_wire_types_stay_in_grpc_modules() {
         }
         for (number, line) in source.code().lines().enumerate() {
             let code = line.split("//").next().unwrap_or("");
-            if code.contains("hay_proto::v1") || code.contains(" v1::") || code.contains("{v1") {
+            if code.contains("hay_rpc::v1") || code.contains(" v1::") || code.contains("{v1") {
                 found.push(format!("{}:{}: {}", path.display(), number + 1, line.trim()));
             }
         }

@@ -12,7 +12,7 @@ use hay_common::error::Failure;
 use hay_common::ids::{Epoch, NeedleKey, NodeId};
 use hay_common::model::Codec;
 use hay_common::random::SharedRandom;
-use hay_proto::rpc::{Credentials, Peer, Role};
+use hay_rpc::{Credentials, Peer, Role};
 
 use super::World;
 use super::history::{Needle, data};

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use hay_common::ids::{Epoch, VolumeId};
 use hay_master::MasterCore;
-use hay_proto::rpc::{BoxStream, in_process};
-use hay_proto::v1::master_server::Master;
-use hay_proto::v1::{
+use hay_rpc::v1::master_server::Master;
+use hay_rpc::v1::{
     AbandonVolumeReply, AbandonVolumeRequest, AdoptVolumesReply, AdoptVolumesRequest, Balance,
     BalanceVolumesRequest, ChangeJobRequest, ChangeMembersReply, ChangeMembersRequest, ClusterStatusReply,
     ClusterStatusRequest, CreateVolumesReply, CreateVolumesRequest, Drain, DrainServerRequest,
@@ -18,6 +17,7 @@ use hay_proto::v1::{
     ReplicaChange, SealVolumeReply, SealVolumeRequest, SetMaintenanceWindowRequest, SetReplicasRequest,
     TierStatusReply, TierStatusRequest, VolumeMapReply, VolumeMapRequest, WatchVolumeMapRequest, WriteLease,
 };
+use hay_rpc::{BoxStream, in_process};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::World;
@@ -110,8 +110,8 @@ impl Master for RecordingMaster {
 
     async fn scrub_masters(
         &self,
-        request: Request<hay_proto::v1::ScrubMembersRequest>,
-    ) -> Result<Response<hay_proto::v1::ScrubMembersReply>, Status> {
+        request: Request<hay_rpc::v1::ScrubMembersRequest>,
+    ) -> Result<Response<hay_rpc::v1::ScrubMembersReply>, Status> {
         Master::scrub_masters(self.inner.as_ref(), request).await
     }
 
@@ -203,8 +203,8 @@ impl Master for RecordingMaster {
 
     async fn exchange_commit_marks(
         &self,
-        request: Request<hay_proto::v1::CommitMarks>,
-    ) -> Result<Response<hay_proto::v1::CommitMarks>, Status> {
+        request: Request<hay_rpc::v1::CommitMarks>,
+    ) -> Result<Response<hay_rpc::v1::CommitMarks>, Status> {
         Master::exchange_commit_marks(self.inner.as_ref(), request).await
     }
 

@@ -8,7 +8,7 @@ use hay_client::group::{Members, masters};
 use hay_common::ids::NodeId;
 use hay_consensus::{GrpcTransport, RaftEndpoint};
 use hay_master::{Master, MasterConfig, MasterDeps, MasterNetwork};
-use hay_proto::rpc::{
+use hay_rpc::{
     Credentials, Guard, Peer, Role, remote_volume, serve_master, serve_raft, serve_volume, transport,
 };
 use hay_volume_server::store::StoreConfig;

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use hay_common::error::ErrorCode;
-use hay_proto::rpc::{BoxStream, in_process};
-use hay_proto::v1::shard_request::Operation;
-use hay_proto::v1::volume_server::Volume;
-use hay_proto::v1::{
+use hay_rpc::v1::shard_request::Operation;
+use hay_rpc::v1::volume_server::Volume;
+use hay_rpc::v1::{
     AppendBatchReply, AppendBatchRequest, AppendPart, AppendReply, AppendResult, DeleteBatchReply,
     DeleteBatchRequest, Failure, ListNeedlesReply, ListNeedlesRequest, ReadBatchReply, ReadBatchRequest,
     ReadItem, ReadPart, ReplicateBatchReply, ReplicateBatchRequest, ReplicateReply, ShardReply, ShardRequest,
     VolumeJobReply, VolumeJobRequest, VolumeStatusReply, VolumeStatusRequest,
 };
+use hay_rpc::{BoxStream, in_process};
 use hay_volume_server::VolumeServer;
 use tonic::{Request, Response, Status, Streaming};
 

@@ -4,7 +4,7 @@
 
 use futures::FutureExt;
 use hay_common::model::{VolumeState, volumes_digest};
-use hay_proto::v1::heartbeat_command::Command;
+use hay_rpc::v1::heartbeat_command::Command;
 
 use super::master::{Session, TestMaster};
 use super::*;

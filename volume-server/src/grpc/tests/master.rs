@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use hay_common::error::{ErrorCode, Failure};
-use hay_proto::rpc::{BoxStream, to_status};
-use hay_proto::v1::master_server::Master;
-use hay_proto::v1::{self, heartbeat_command::Command};
+use hay_rpc::v1::master_server::Master;
+use hay_rpc::v1::{self, heartbeat_command::Command};
+use hay_rpc::{BoxStream, to_status};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

@@ -17,11 +17,11 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, Epoch, NeedleKey, NodeId, VolumeId};
 use hay_common::model::SizeClass;
 use hay_common::random::SeededRandom;
-use hay_proto::convert::WireId;
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::lease::LeaseToken;
-use hay_proto::rpc::{DynVolume, Guard, Peer, Role, direct_volume, in_process, to_failure};
-use hay_proto::v1::{self, append_part::Part};
+use hay_rpc::convert::WireId;
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::lease::LeaseToken;
+use hay_rpc::v1::{self, append_part::Part};
+use hay_rpc::{DynVolume, Guard, Peer, Role, direct_volume, in_process, to_failure};
 use tonic::Request;
 
 use super::*;

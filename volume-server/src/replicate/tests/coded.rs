@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hay_common::tiers::{CODED_LABEL, Heat, IndexSource, MoveOptions, Scheme, StripeId, StripeLayout};
-use hay_proto::convert::WireId;
+use hay_rpc::convert::WireId;
 use hay_simulated_disk::{Choices, CrashKind, SimulatedDisk};
 
 use super::super::Fill;

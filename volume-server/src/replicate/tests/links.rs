@@ -8,9 +8,9 @@ use std::time::Duration;
 use hay_client::Peers;
 use hay_common::clock::SystemClock;
 use hay_common::ids::NodeId;
-use hay_proto::rpc::{BoxStream, DynVolume, Guard, Peer, Role, direct_volume};
-use hay_proto::v1::volume_server::Volume;
-use hay_proto::v1::{self, ReadPart};
+use hay_rpc::v1::volume_server::Volume;
+use hay_rpc::v1::{self, ReadPart};
+use hay_rpc::{BoxStream, DynVolume, Guard, Peer, Role, direct_volume};
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status, Streaming};
 

@@ -28,9 +28,9 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, Epoch, NeedleKey, NodeId, VolumeId};
 use hay_common::model::{Codec, LeasedVolume, SizeClass, VolumeState};
 use hay_common::random::SeededRandom;
-use hay_proto::rpc::lease::LeaseToken;
-use hay_proto::rpc::{Guard, Peer, Role, direct_volume};
-use hay_proto::v1;
+use hay_rpc::lease::LeaseToken;
+use hay_rpc::v1;
+use hay_rpc::{Guard, Peer, Role, direct_volume};
 use hay_simulated_disk::is_soak_run;
 
 use super::status::Membership;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use hay_bucket::{Bucket, IndexName, Owner};
 use hay_common::tiers::{BUCKET_LABEL, Cleanup, CleanupKind, Heat, MoveOptions};
-use hay_proto::convert::WireId;
-use hay_proto::rpc::DynVolume;
+use hay_rpc::DynVolume;
+use hay_rpc::convert::WireId;
 use hay_simulated_disk::{Choices, CrashKind, SimulatedDisk};
 
 use super::super::Fill;
@@ -263,7 +263,7 @@ impl Cluster {
         let reply = server.read_batch(tonic::Request::new(v1::ReadBatchRequest { items: vec![item] })).await;
         let failure =
             reply.unwrap().into_inner().results.remove(0).failure.map(|failure| Failure::from(failure).code);
-        assert_eq!(streamed.map(|status| hay_proto::rpc::to_failure(&status).code), failure);
+        assert_eq!(streamed.map(|status| hay_rpc::to_failure(&status).code), failure);
         failure
     }
 

@@ -1,7 +1,7 @@
 //! Replication over real connections, including credentials, encoding and changing addresses.
 
 use hay_common::disk::RealDisk;
-use hay_proto::rpc::{Credentials, serve_volume, transport};
+use hay_rpc::{Credentials, serve_volume, transport};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::TcpListenerStream;

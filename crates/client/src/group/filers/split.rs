@@ -3,9 +3,9 @@
 
 use futures::future::join_all;
 use hay_common::error::{ErrorCode, Failure};
-use hay_proto::rpc::{leader_of, to_status};
-use hay_proto::v1;
-use hay_proto::v1::filer_server::Filer;
+use hay_rpc::v1;
+use hay_rpc::v1::filer_server::Filer;
+use hay_rpc::{leader_of, to_status};
 use tonic::{Request, Status};
 
 use crate::group::{Group, Member};

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use hay_common::error::ErrorCode;
-use hay_proto::rpc::Role;
+use hay_rpc::Role;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 
 use super::{SMALLEST, call_master, certified_as, metrics, plaintext, set};

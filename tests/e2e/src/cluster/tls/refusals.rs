@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ClusterId;
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::{Credentials, Role, remote_master, remote_volume, to_failure};
-use hay_proto::v1::{VolumeStatusRequest, WatchVolumeMapRequest};
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::v1::{VolumeStatusRequest, WatchVolumeMapRequest};
+use hay_rpc::{Credentials, Role, remote_master, remote_volume, to_failure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::Request;

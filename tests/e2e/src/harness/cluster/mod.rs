@@ -19,10 +19,10 @@ use hay_common::clock::{SharedClock, SystemClock};
 use hay_common::disk::RealDisk;
 use hay_common::ids::NodeId;
 use hay_common::random::{SharedRandom, SystemRandom};
-use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::tls::{InternalTls, TlsSettings};
-use hay_proto::rpc::{Credentials, Peer, Role};
 use hay_real_postgres::Postgres;
+use hay_rpc::credential::ClusterKey;
+use hay_rpc::tls::{InternalTls, TlsSettings};
+use hay_rpc::{Credentials, Peer, Role};
 use serde_json::Value;
 
 use super::{Api, Endpoint, eventually, eventually_async, failure, free_address, hay};
