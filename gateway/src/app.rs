@@ -14,7 +14,7 @@ pub(crate) use authentication::Lifetime;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::Writer;
+use hay_cluster_client::Writer;
 use hay_common::limits::KIB;
 use hay_fair::FairPool;
 use hay_jobs::JobBoard;

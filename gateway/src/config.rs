@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::{FilerClient, MasterClient, VolumeClient};
+use hay_cluster_client::{FilerClient, MasterClient, VolumeClient};
 use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
 use hay_common::limits::{

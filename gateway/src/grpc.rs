@@ -6,7 +6,7 @@ mod transcode;
 use std::sync::Arc;
 
 use futures::stream;
-use hay_client::filer::{ChangeKind, ChangesQuery, Connection, FeedChange, Since};
+use hay_cluster_client::filer::{ChangeKind, ChangesQuery, Connection, FeedChange, Since};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_PAGE_DEFAULT;
 use hay_rpc::api::v1;

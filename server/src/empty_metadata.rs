@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use hay_client::MasterClient;
-use hay_client::master::VolumeInfo;
+use hay_cluster_client::MasterClient;
+use hay_cluster_client::master::VolumeInfo;
 use hay_common::clock::SharedClock;
 use hay_common::disk::Disk;
 use hay_common::error::Failure;

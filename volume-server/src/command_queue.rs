@@ -217,7 +217,7 @@ fn log_failure(volume: VolumeId, command_name: &'static str, error: &StoreError)
 
 #[cfg(test)]
 mod tests {
-    use hay_client::Peers;
+    use hay_cluster_client::Peers;
     use hay_common::clock::SystemClock;
     use hay_common::model::VolumeState;
 
@@ -237,7 +237,7 @@ mod tests {
             Default::default(),
             "hot",
             store.clone(),
-            hay_client::Peers::new(None),
+            hay_cluster_client::Peers::new(None),
             SystemClock::shared(),
             random,
         );

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use hay_client::Peers;
+use hay_cluster_client::Peers;
 use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
 use hay_common::ids::{NodeId, VolumeId};

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use hay_client::master::VolumeInfo;
-use hay_client::replicas::{ListCursor, ListedNeedle};
-use hay_client::{ReplicaReader, Writer};
+use hay_cluster_client::master::VolumeInfo;
+use hay_cluster_client::replicas::{ListCursor, ListedNeedle};
+use hay_cluster_client::{ReplicaReader, Writer};
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, VolumeId};
 use hay_common::model::{Copy, CopyState, VolumeState};

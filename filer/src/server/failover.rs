@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use hay_client::CommitMarkClient;
+use hay_cluster_client::CommitMarkClient;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::Durability;
 use tokio::sync::watch;

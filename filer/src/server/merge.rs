@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use bytes::Bytes;
-use hay_client::master::{VolumeInfo, VolumeMember};
-use hay_client::volume::NeedleRange;
+use hay_cluster_client::master::{VolumeInfo, VolumeMember};
+use hay_cluster_client::volume::NeedleRange;
 use hay_common::codec::Decoder;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::hashing::Sha256;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeSet, HashMap};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use hay_client::master::VolumeInfo;
-use hay_client::volume::NeedleRange;
+use hay_cluster_client::master::VolumeInfo;
+use hay_cluster_client::volume::NeedleRange;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::model::{Copy, CopyState, Location};

@@ -6,12 +6,12 @@ mod series;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use hay_client::FilerClient;
-use hay_client::filer::NO_CALLER;
-use hay_client::filer::activity::{
+use hay_cluster_client::FilerClient;
+use hay_cluster_client::filer::NO_CALLER;
+use hay_cluster_client::filer::activity::{
     ActivityRow, Counts, REPORT_INTERVAL, Sender, WINDOW, by_tenant, summarize,
 };
-use hay_client::filer::requests::ReportActivity;
+use hay_cluster_client::filer::requests::ReportActivity;
 use hay_common::metric_catalog::set_changing_series;
 use parking_lot::Mutex;
 use tokio::time::MissedTickBehavior;

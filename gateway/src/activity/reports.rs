@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use hay_client::FilerClient;
-use hay_client::filer::activity::REPORT_INTERVAL;
-use hay_client::filer::requests::{ReportForwarding, ReportKeyUses};
-use hay_client::filer::{KEY_USES_PER_REPORT_MAX, KeyUse, NO_CALLER, TokenHash};
+use hay_cluster_client::FilerClient;
+use hay_cluster_client::filer::activity::REPORT_INTERVAL;
+use hay_cluster_client::filer::requests::{ReportForwarding, ReportKeyUses};
+use hay_cluster_client::filer::{KEY_USES_PER_REPORT_MAX, KeyUse, NO_CALLER, TokenHash};
 use hay_common::error::Failure;
 use parking_lot::Mutex;
 

@@ -1,6 +1,6 @@
 //! The metric series of the busiest tenants. All others share one set.
 
-use hay_client::filer::activity::{ActivityRow, Counts, Sender};
+use hay_cluster_client::filer::activity::{ActivityRow, Counts, Sender};
 use metrics::counter;
 use metrics_exporter_prometheus::PrometheusBuilder;
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use hay_client::filer::TenantState;
+use hay_cluster_client::filer::TenantState;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
@@ -182,7 +182,7 @@ fn refusal(label: &'static str, limit: std::fmt::Arguments<'_>) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use hay_client::filer::RateLimits;
+    use hay_cluster_client::filer::RateLimits;
     use hay_common::clock::ManualClock;
 
     use super::*;

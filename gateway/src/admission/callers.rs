@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::FilerClient;
-use hay_client::filer::activity::{Sender, link_holder};
-use hay_client::filer::requests::{DescribeCaller, TenantOfCaller};
-use hay_client::filer::s3::ANONYMOUS;
-use hay_client::filer::{
+use hay_cluster_client::FilerClient;
+use hay_cluster_client::filer::activity::{Sender, link_holder};
+use hay_cluster_client::filer::requests::{DescribeCaller, TenantOfCaller};
+use hay_cluster_client::filer::s3::ANONYMOUS;
+use hay_cluster_client::filer::{
     Caller, CallerTenant, KeyState, KeyUse, TENANT_STATES_MAX, TokenHash, is_key_use_due,
 };
 use hay_common::clock::SharedClock;

@@ -19,7 +19,7 @@ pub(crate) mod testing;
 
 use std::sync::Arc;
 
-use hay_client::FilerClient;
+use hay_cluster_client::FilerClient;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_LONG_POLLS_MAX;

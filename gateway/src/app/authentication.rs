@@ -1,7 +1,7 @@
 //! Identifies and authorises callers, with the help of the filer.
 
-use hay_client::filer::requests::SignInUser;
-use hay_client::filer::{NO_CALLER, RuleMatch, SignIn, SignedIn, TokenSignIn, Whoami};
+use hay_cluster_client::filer::requests::SignInUser;
+use hay_cluster_client::filer::{NO_CALLER, RuleMatch, SignIn, SignedIn, TokenSignIn, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use http::HeaderMap;
 

@@ -8,7 +8,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::filer::SecretHash;
+use hay_cluster_client::filer::SecretHash;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use lru::LruCache;

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use hay_api::{OffsiteStatus, SpaceUse};
-use hay_client::filer::FilerStatus;
-use hay_client::master::VolumeInfo;
+use hay_cluster_client::filer::FilerStatus;
+use hay_cluster_client::master::VolumeInfo;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use parking_lot::Mutex;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use hay_client::FilerClient;
+use hay_cluster_client::FilerClient;
 use hay_common::clock::SharedClock;
 use metrics::gauge;
 use parking_lot::Mutex;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hay_client::filer::Backup;
+use hay_cluster_client::filer::Backup;
 
 use crate::limits::{
     BACKUP_EVERY_MIN, BACKUP_YIELD_MAX, BACKUP_YIELD_MIN, BACKUPS_KEPT_DEFAULT, BACKUPS_KEPT_MAX,

@@ -1,6 +1,6 @@
 //! Tests of change feed long polling, which polls the filer repeatedly.
 
-use hay_client::filer::{ChangeCursor, ChangeKind, ChangesQuery, FeedChange, FeedPage, Since};
+use hay_cluster_client::filer::{ChangeCursor, ChangeKind, ChangesQuery, FeedChange, FeedPage, Since};
 use hay_common::ids::EntryId;
 
 use super::services::FakeState;

@@ -3,9 +3,9 @@
 //! The fake filer knows the token `t`, and the tokens `t1` to `t9` of nine further tenants.
 
 use futures::stream::FuturesUnordered;
-use hay_client::filer::activity::Sender;
-use hay_client::filer::call::AnyRequest;
-use hay_client::filer::{Caller, CallerTenant, KeyState, RateLimits, TenantState};
+use hay_cluster_client::filer::activity::Sender;
+use hay_cluster_client::filer::call::AnyRequest;
+use hay_cluster_client::filer::{Caller, CallerTenant, KeyState, RateLimits, TenantState};
 use hay_common::ids::TenantId;
 use hay_rpc::convert::encode_named;
 use hay_rpc::v1;

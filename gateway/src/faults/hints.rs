@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use hay_client::filer::{HintUse, Resolved};
+use hay_cluster_client::filer::{HintUse, Resolved};
 use hay_common::ids::EntryId;
 use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_common::model::{EntryInfo, EntryKind};

@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
-use hay_client::filer::{Attributes, ChunkRef, Condition, NewContent};
-use hay_client::{FilerClient, MasterClient, Peers, VolumeClient};
+use hay_cluster_client::filer::{Attributes, ChunkRef, Condition, NewContent};
+use hay_cluster_client::{FilerClient, MasterClient, Peers, VolumeClient};
 use hay_common::clock::{ManualClock, SystemClock};
 use hay_common::disk::RealDisk;
 use hay_common::error::ErrorCode;
@@ -131,7 +131,7 @@ fn small_body(bytes: &Bytes) -> BufferedChunk {
 async fn put_small(
     app: &Arc<App>,
     buffered: BufferedChunk,
-) -> Result<hay_client::filer::Put, hay_common::error::Failure> {
+) -> Result<hay_cluster_client::filer::Put, hay_common::error::Failure> {
     crate::transfer::ingest::small::store_small(&app.writes, put_params(app), buffered, None, ())
         .await
         .map(|(put, _)| put)
@@ -147,7 +147,7 @@ async fn upload(
     sent: &[u8],
     declared_length: usize,
     digest: Option<[u8; 32]>,
-) -> Result<hay_client::filer::Put, hay_common::error::Failure> {
+) -> Result<hay_cluster_client::filer::Put, hay_common::error::Failure> {
     let steps = sent.chunks(50_000).map(|c| (Duration::ZERO, data(c))).collect();
     let clock = ManualClock::at(0);
     let reader =

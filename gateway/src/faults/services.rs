@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use hay_client::filer::call::AnyRequest;
-use hay_client::filer::{Action, ChunkRef, NewContent, OwnedContents, PutFile, PutStaged, UploadOp, Whoami};
+use hay_cluster_client::filer::call::AnyRequest;
+use hay_cluster_client::filer::{
+    Action, ChunkRef, NewContent, OwnedContents, PutFile, PutStaged, UploadOp, Whoami,
+};
 use hay_common::encryption::{RequiredEncryption, WrappedKey};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, CopyId, EntryId, ManifestId, PrincipalId, TenantId};
@@ -90,7 +92,7 @@ pub(super) struct FakeState {
     pub(super) required_encryption: Option<RequiredEncryption>,
     /// The secret of all the tenant's existing copies.
     pub(super) existing_copy_secret: Option<WrappedKey>,
-    pub(super) tenant_states: BTreeMap<hay_common::ids::TenantId, hay_client::filer::TenantState>,
+    pub(super) tenant_states: BTreeMap<hay_common::ids::TenantId, hay_cluster_client::filer::TenantState>,
     /// The filer's status. With `None`, the call fails.
     pub(super) filer_status: Option<v1::FilerStatusReply>,
 }

@@ -1,6 +1,6 @@
 //! Tests of sequential uploads with arbitrarily truncated bodies and disappearing copies.
 
-use hay_client::filer::{AddChunks, Attributes, ChunkSource, Upload, UploadProgress};
+use hay_cluster_client::filer::{AddChunks, Attributes, ChunkSource, Upload, UploadProgress};
 use hay_common::ids::{PrincipalId, UploadId};
 use hay_common::limits::CHUNK_BYTES_MAX;
 

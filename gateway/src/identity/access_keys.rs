@@ -1,8 +1,8 @@
 //! Access key ids and their stored secrets, generated or imported (docs/design/access-control.md).
 
-use hay_client::FilerClient;
-use hay_client::filer::s3::{ANONYMOUS, BucketRequest, RequestContext, S3Read};
-use hay_client::filer::{EncryptedSecret, NewSecret, TokenHash};
+use hay_cluster_client::FilerClient;
+use hay_cluster_client::filer::s3::{ANONYMOUS, BucketRequest, RequestContext, S3Read};
+use hay_cluster_client::filer::{EncryptedSecret, NewSecret, TokenHash};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::KeyId;
 use hay_common::random::Random;

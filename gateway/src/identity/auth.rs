@@ -8,8 +8,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hay_client::filer::leases::WriteOptions;
-use hay_client::filer::{Caller, Connection, SignedIn, TokenHash};
+use hay_cluster_client::filer::leases::WriteOptions;
+use hay_cluster_client::filer::{Caller, Connection, SignedIn, TokenHash};
 use hay_common::clock::Clock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, TenantId};
@@ -235,7 +235,7 @@ impl Authenticated {
 
     /// Whether this is the caller of an unsigned S3 request. It has no tenant.
     pub(crate) fn is_anonymous(&self) -> bool {
-        self.token_hash == hay_client::filer::s3::ANONYMOUS.0
+        self.token_hash == hay_cluster_client::filer::s3::ANONYMOUS.0
     }
 
     /// Whether the token comes from an external issuer. The user it maps to can change.

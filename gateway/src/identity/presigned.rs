@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hay_client::filer::{Idempotency, PresignedEvent, PresignedMethod};
+use hay_cluster_client::filer::{Idempotency, PresignedEvent, PresignedMethod};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, EntryId, TenantId};
 use hay_common::random::Random;

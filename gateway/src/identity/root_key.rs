@@ -3,7 +3,7 @@
 //! The user and password exist only in the server's configuration. They stand for a stored key, whose own secret is
 //! random and never shown. A weak password therefore stops working with the mode, and both values can change freely.
 
-use hay_client::filer::TokenHash;
+use hay_cluster_client::filer::TokenHash;
 use hay_s3::access_key::AccessKey;
 use sha2::{Digest, Sha256};
 

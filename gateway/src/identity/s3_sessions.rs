@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::TokenHash;
-use hay_client::filer::s3::{S3Code, SessionPolicy};
+use hay_cluster_client::filer::TokenHash;
+use hay_cluster_client::filer::s3::{S3Code, SessionPolicy};
 use hay_common::error::Failure;
 use hay_common::random::Random;
 use hay_rpc::convert::{from_postcard, to_postcard};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
-use hay_client::filer::{Backup, BackupsChange};
+use hay_cluster_client::filer::{Backup, BackupsChange};
 use hay_common::backup::BackupPart;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::BackupId;

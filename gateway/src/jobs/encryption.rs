@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::filer::conversion::{ConversionCursor, ConversionStep, Pending};
+use hay_cluster_client::filer::conversion::{ConversionCursor, ConversionStep, Pending};
 use hay_common::error::Failure;
 use hay_common::ids::TenantId;
 use hay_jobs::{Job, Next, Progress};

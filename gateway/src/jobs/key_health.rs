@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use hay_client::filer::requests::MaintainKeys;
-use hay_client::filer::{KeyMaintenance, KeysQuery, NO_CALLER};
+use hay_cluster_client::filer::requests::MaintainKeys;
+use hay_cluster_client::filer::{KeyMaintenance, KeysQuery, NO_CALLER};
 use hay_common::encryption::WrappedKey;
 use hay_common::error::Failure;
 use metrics::gauge;

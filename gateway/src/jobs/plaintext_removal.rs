@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::filer::conversion::{ConversionStep, Residue, ResidueSite};
-use hay_client::master::VolumeInfo;
-use hay_client::volume::{VolumeJob, VolumeJobState};
+use hay_cluster_client::filer::conversion::{ConversionStep, Residue, ResidueSite};
+use hay_cluster_client::master::VolumeInfo;
+use hay_cluster_client::volume::{VolumeJob, VolumeJobState};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::model::VolumeState;

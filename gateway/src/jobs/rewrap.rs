@@ -10,8 +10,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use hay_client::filer::requests::MaintainKeys;
-use hay_client::filer::{
+use hay_cluster_client::filer::requests::MaintainKeys;
+use hay_cluster_client::filer::{
     KeyMaintenance, KeysPage, KeysQuery, NO_CALLER, RewrappedContentKey, RewrappedSecret, SecretDependency,
 };
 use hay_common::encryption::WrappedKey;

@@ -2,8 +2,8 @@
 //! link also causes. The gateway therefore asks the servers itself first.
 
 use futures::future::try_join_all;
-use hay_client::master::VolumeInfo;
-use hay_client::volume::{Probe, VolumeReport, VolumeServerStatus};
+use hay_cluster_client::master::VolumeInfo;
+use hay_cluster_client::volume::{Probe, VolumeReport, VolumeServerStatus};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::offsite::LossSite;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use futures::{FutureExt, Stream, StreamExt};
 use hay_api::ArchiveFormat;
-use hay_client::filer::{ListQuery, Page, Resolved};
-use hay_client::run_in_task;
+use hay_cluster_client::filer::{ListQuery, Page, Resolved};
+use hay_cluster_client::run_in_task;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{ARCHIVE_SKIPPED_REPORT_BYTES_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_INLINE_MAX};
 use hay_common::model::{EntryInfo, EntryKind};

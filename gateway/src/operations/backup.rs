@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use hay_api as api;
-use hay_client::filer::requests::MaintainKeys;
-use hay_client::filer::{Backup, BackupsChange, Caller, KeyMaintenance, KeysQuery, NO_CALLER};
-use hay_client::writer::APPEND_RETRY;
+use hay_cluster_client::filer::requests::MaintainKeys;
+use hay_cluster_client::filer::{Backup, BackupsChange, Caller, KeyMaintenance, KeysQuery, NO_CALLER};
+use hay_cluster_client::writer::APPEND_RETRY;
 use hay_common::backup::BackupPart;
 use hay_common::date::rfc3339;
 use hay_common::encryption::WrappedKey;

@@ -1,6 +1,6 @@
 //! Compacts the volumes that their servers cannot rewrite in place.
 
-use hay_client::master::VolumeInfo;
+use hay_cluster_client::master::VolumeInfo;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::tiers::COMPACTION_TARGET;
 

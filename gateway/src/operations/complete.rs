@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::requests::UploadChunks;
-use hay_client::filer::{ConcatPart, JoinUploads, Put, Upload, UploadResult, UploadStatus};
+use hay_cluster_client::filer::requests::UploadChunks;
+use hay_cluster_client::filer::{ConcatPart, JoinUploads, Put, Upload, UploadResult, UploadStatus};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_common::manifest::{RootBuilder, content_hash};

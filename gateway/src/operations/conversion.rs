@@ -2,8 +2,8 @@
 //! (docs/design/encryption.md).
 
 use futures::future::join_all;
-use hay_client::filer::conversion::{ConversionStep, WeakChunk};
-use hay_client::filer::{Action, ChunkRange};
+use hay_cluster_client::filer::conversion::{ConversionStep, WeakChunk};
+use hay_cluster_client::filer::{Action, ChunkRange};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, CopyId, ManifestId, TenantId};
 use hay_common::model::LocatedChunk;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::labels::NewLabels;
-use hay_client::filer::requests::UploadChunks;
-use hay_client::filer::{Attributes, Condition, Idempotency, NewIds, Put, PutFile, SourceFile};
+use hay_cluster_client::filer::labels::NewLabels;
+use hay_cluster_client::filer::requests::UploadChunks;
+use hay_cluster_client::filer::{Attributes, Condition, Idempotency, NewIds, Put, PutFile, SourceFile};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_common::model::{EntryInfo, EntryKind};

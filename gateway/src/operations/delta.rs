@@ -9,8 +9,8 @@
 use std::sync::Arc;
 
 use hay_api::{DeltaPart, DeltaSource};
-use hay_client::filer::Put;
-use hay_client::filer::leases::DeltaCheck;
+use hay_cluster_client::filer::Put;
+use hay_cluster_client::filer::leases::DeltaCheck;
 use hay_common::error::{ErrorCode, Failure};
 
 use super::compose::{

@@ -1,6 +1,6 @@
 //! Operations that involve only metadata: list, make directory, update, rename and delete.
 
-use hay_client::filer::{
+use hay_cluster_client::filer::{
     Action, Attributes, Condition, Delete, Deleted, Idempotency, ListQuery, MakeDirectory, NewIds, Put,
     Rename, UpdateMetadata,
 };

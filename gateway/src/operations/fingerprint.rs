@@ -1,8 +1,8 @@
 //! Request fingerprints for idempotency keys. The filer stores them, so their inputs must not change between
 //! releases.
 
-use hay_client::filer::labels::NewLabels;
-use hay_client::filer::{Attributes, Condition};
+use hay_cluster_client::filer::labels::NewLabels;
+use hay_cluster_client::filer::{Attributes, Condition};
 use hay_common::ids::TenantId;
 use sha2::{Digest, Sha256};
 

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::filer::leases::WriteOptions;
-use hay_client::filer::{
+use hay_cluster_client::filer::leases::WriteOptions;
+use hay_cluster_client::filer::{
     Attributes, BeginResult, BeginUpload, ChunkRange, Condition, NewIds, Put, PutFile, Upload, UploadMode,
 };
 use hay_common::error::{ErrorCode, Failure};

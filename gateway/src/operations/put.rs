@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::labels::NewLabels;
-use hay_client::filer::s3::{ANONYMOUS, ObjectData, StagedChunk};
-use hay_client::filer::{
+use hay_cluster_client::filer::labels::NewLabels;
+use hay_cluster_client::filer::s3::{ANONYMOUS, ObjectData, StagedChunk};
+use hay_cluster_client::filer::{
     Attributes, BeginResult, ChunkRef, Condition, Idempotency, NewContent, NewIds, Put, PutFile, PutStaged,
     Session, Ticket,
 };

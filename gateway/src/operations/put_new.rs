@@ -6,8 +6,10 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use hay_client::filer::s3::ObjectData;
-use hay_client::filer::{Action, Attributes, Condition, NewContent, PresignedEvent, Put, Session, Ticket};
+use hay_cluster_client::filer::s3::ObjectData;
+use hay_cluster_client::filer::{
+    Action, Attributes, Condition, NewContent, PresignedEvent, Put, Session, Ticket,
+};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId};
 use hay_common::limits::{FILE_BYTES_MAX, PATH_BYTES_MAX, SEGMENT_BYTES_MAX};

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_client::filer::{ChunkRange, HintUse, ManifestQuery, ResolveItem, Resolved};
+use hay_cluster_client::filer::{ChunkRange, HintUse, ManifestQuery, ResolveItem, Resolved};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::EntryId;
 use hay_common::limits::{KIB, REFS_PER_ROW_MAX, RPC_BULK_PART_BYTES};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_client::filer::{ChunkRange, SourceFile};
+use hay_cluster_client::filer::{ChunkRange, SourceFile};
 use hay_common::ids::ContentHash;
 use hay_common::model::EntryInfo;
 

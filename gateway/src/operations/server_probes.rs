@@ -1,8 +1,8 @@
 //! Compares the masters' view of the volume servers with this gateway's own.
 
 use futures::future::join_all;
-use hay_client::VolumeClient;
-use hay_client::volume::Probe;
+use hay_cluster_client::VolumeClient;
+use hay_cluster_client::volume::Probe;
 use hay_common::cluster::{ClusterStatus, NodeStatus};
 use hay_common::limits::HEARTBEAT_DISCONNECT_GRACE;
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::{
+use hay_cluster_client::filer::{
     Attributes, BeginUpload, Condition, JoinUploads, NewIds, PutFile, Upload, UploadMode, UploadResult,
     UploadStatus,
 };

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use hay_client::filer::activity::Sender;
+use hay_cluster_client::filer::activity::Sender;
 use hay_common::clock::SharedClock;
 use hay_common::ids::TenantId;
 use hay_common::random::SharedRandom;

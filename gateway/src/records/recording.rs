@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::filer::Connection;
-use hay_client::filer::activity::Counts;
+use hay_cluster_client::filer::Connection;
+use hay_cluster_client::filer::activity::Counts;
 use hay_common::date::rfc3339;
 use hay_common::error::Failure;
 use hay_rpc::traces::Span;

@@ -1,8 +1,8 @@
 //! The busiest tenants and callers of all gateways.
 
 use hay_api as api;
-use hay_client::filer::activity::{ActivityRow, CALLERS_MAX, WINDOW, by_tenant};
-use hay_client::filer::requests::GetActivity;
+use hay_cluster_client::filer::activity::{ActivityRow, CALLERS_MAX, WINDOW, by_tenant};
+use hay_cluster_client::filer::requests::GetActivity;
 use http::StatusCode;
 
 use super::table::{AccessLevel, Call, Operation, Parameter, handler};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::master::{RepairCancelled, RepairStep, VolumeInfo};
+use hay_cluster_client::master::{RepairCancelled, RepairStep, VolumeInfo};
 use hay_common::cluster::{MembersChange, MembersChanged};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;

@@ -4,8 +4,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::activity::link_holder;
-use hay_client::filer::{
+use hay_cluster_client::filer::activity::link_holder;
+use hay_cluster_client::filer::{
     AuditNames, AuditQuery, TimeOrder, chain_owner, decode_audit_cursor, encode_audit_cursor,
 };
 use hay_common::audit::{Action, CLUSTER, Chain, ChainPage, ChainedRecord, Event, Record};

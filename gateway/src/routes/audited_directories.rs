@@ -1,8 +1,8 @@
 //! Routes for the directories in which a tenant audits its own reads and deletes.
 
 use hay_api as api;
-use hay_client::filer::Change;
-use hay_client::filer::requests::AuditedDirectories;
+use hay_cluster_client::filer::Change;
+use hay_cluster_client::filer::requests::AuditedDirectories;
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use hay_api as api;
-use hay_client::filer::HintUse;
-use hay_client::filer::leases::WriteOptions;
-use hay_client::run_in_task;
+use hay_cluster_client::filer::HintUse;
+use hay_cluster_client::filer::leases::WriteOptions;
+use hay_cluster_client::run_in_task;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_common::limits::REFS_PER_ROW_MAX;

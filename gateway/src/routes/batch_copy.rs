@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::undo::{CopyFiles, UndoOp};
-use hay_client::filer::{Idempotency, Intent};
+use hay_cluster_client::filer::undo::{CopyFiles, UndoOp};
+use hay_cluster_client::filer::{Idempotency, Intent};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::BATCH_COPY_FILES_MAX;
 use http::StatusCode;

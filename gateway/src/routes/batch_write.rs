@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use hay_api as api;
-use hay_client::filer::Intent;
+use hay_cluster_client::filer::Intent;
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 

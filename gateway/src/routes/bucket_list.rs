@@ -1,8 +1,8 @@
 //! Routes that list buckets with their sizes.
 
 use hay_api as api;
-use hay_client::filer::buckets::{BucketSize, BucketSummaries, BucketSummary, BucketsQuery};
-use hay_client::filer::s3::Versioning;
+use hay_cluster_client::filer::buckets::{BucketSize, BucketSummaries, BucketSummary, BucketsQuery};
+use hay_cluster_client::filer::s3::Versioning;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use http::StatusCode;

@@ -2,8 +2,8 @@
 //! and the filer's S3 commands, so both APIs validate, authorise and audit them alike.
 
 use hay_api as api;
-use hay_client::filer::Connection;
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::Connection;
+use hay_cluster_client::filer::s3::{
     BucketRequest, BucketSetting, ConditionKey, EntryTraits, RequestContext, S3Code, S3Read, S3Write,
     SettingKind, TraitsQuery,
 };

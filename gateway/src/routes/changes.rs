@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
-use hay_client::filer::requests::NextChanges;
-use hay_client::filer::{
+use hay_cluster_client::filer::requests::NextChanges;
+use hay_cluster_client::filer::{
     ChangeCursor, ChangeKind, ChangesQuery, FeedChange, FeedPage, NamedActor, Since, Withheld,
     cursor_expired, foreign_cursor,
 };

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::requests::ChunkingAt;
-use hay_client::filer::{Change, DirectoryPolicy, SetChunking};
+use hay_cluster_client::filer::requests::ChunkingAt;
+use hay_cluster_client::filer::{Change, DirectoryPolicy, SetChunking};
 use hay_common::chunking::Chunking;
 use hay_common::error::ErrorCode;
 use http::StatusCode;

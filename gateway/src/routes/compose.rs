@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{Attributes, Intent};
+use hay_cluster_client::filer::{Attributes, Intent};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_common::limits::COMPOSED_PARTS_MAX;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::OrphanRemoval;
-use hay_client::filer::UnreadableCopy;
+use hay_cluster_client::filer::OrphanRemoval;
+use hay_cluster_client::filer::UnreadableCopy;
 use hay_common::cluster::MemberScrub;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;

@@ -1,9 +1,9 @@
 //! Routes for what the documents of `hay apply` list in a tenant.
 
 use hay_api as api;
-use hay_client::filer::Change;
-use hay_client::filer::declarations::{Declaration, Declare, DeclareOp, Item};
-use hay_client::filer::requests::Declarations;
+use hay_cluster_client::filer::Change;
+use hay_cluster_client::filer::declarations::{Declaration, Declare, DeclareOp, Item};
+use hay_cluster_client::filer::requests::Declarations;
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{Attributes, Intent};
+use hay_cluster_client::filer::{Attributes, Intent};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::DELTA_PARTS_MAX;
 use http::StatusCode;

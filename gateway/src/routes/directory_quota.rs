@@ -1,9 +1,9 @@
 //! Routes for the quota of a bucket or another directory.
 
 use hay_api as api;
-use hay_client::filer::Change;
-use hay_client::filer::buckets::DirectoryQuota;
-use hay_client::filer::requests::QuotaAt;
+use hay_cluster_client::filer::Change;
+use hay_cluster_client::filer::buckets::DirectoryQuota;
+use hay_cluster_client::filer::requests::QuotaAt;
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::requests::TreeQuota;
-use hay_client::filer::{HintUse, UpdateMetadata};
+use hay_cluster_client::filer::requests::TreeQuota;
+use hay_cluster_client::filer::{HintUse, UpdateMetadata};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::EntryKind;
 use http::StatusCode;

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use hay_api as api;
-use hay_client::filer::{HistoryChange, HistoryQuery};
+use hay_cluster_client::filer::{HistoryChange, HistoryQuery};
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 

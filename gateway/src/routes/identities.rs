@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{PrincipalChange, PrincipalSelector, PrincipalsQuery};
+use hay_cluster_client::filer::{PrincipalChange, PrincipalSelector, PrincipalsQuery};
 use hay_common::error::ErrorCode;
 use hay_common::identity::Identity;
 use http::StatusCode;

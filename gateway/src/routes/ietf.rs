@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::{Upload, UploadResult, UploadStatus};
+use hay_cluster_client::filer::{Upload, UploadResult, UploadStatus};
 use hay_common::error::{ErrorCode, Remedy};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode};

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use hay_api::{self as api, ImportState};
-use hay_client::filer::requests::WasCreated;
-use hay_client::filer::{Change, Idempotency, InitialItem, KeyInfo, KeyQuery, Whoami};
+use hay_cluster_client::filer::requests::WasCreated;
+use hay_cluster_client::filer::{Change, Idempotency, InitialItem, KeyInfo, KeyQuery, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::KEYS_PER_TENANT_MAX;
 use hay_s3::access_key::AccessKey;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
-use hay_client::filer::requests::{KeyPolicyText, KeyStates, KeysWithPolicies};
-use hay_client::filer::{
+use hay_cluster_client::filer::requests::{KeyPolicyText, KeyStates, KeysWithPolicies};
+use hay_cluster_client::filer::{
     Access, Change, EncryptedSecret, Idempotency, KeyInfo, KeyPolicy, KeyQuery, KeyState, NewKey, NewSecret,
     TokenHash, Whoami,
 };

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::labels::{FileLabels, LABELS_QUERY_PATHS_MAX, Labels, NewLabels};
-use hay_client::filer::requests::LabelsAt;
-use hay_client::filer::s3::S3Code;
+use hay_cluster_client::filer::labels::{FileLabels, LABELS_QUERY_PATHS_MAX, Labels, NewLabels};
+use hay_cluster_client::filer::requests::LabelsAt;
+use hay_cluster_client::filer::s3::S3Code;
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_s3::documents::tags;
 use hay_s3::headers::{name_of, object_settings};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{CreateLink, Idempotency, Intent, NewIds, SharingChange, parse_relation};
+use hay_cluster_client::filer::{CreateLink, Idempotency, Intent, NewIds, SharingChange, parse_relation};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::EntryKind;
 use http::StatusCode;

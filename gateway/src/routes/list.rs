@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::SearchQuery;
+use hay_cluster_client::filer::SearchQuery;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, STORED_PATH_BYTES_MAX};
 use hay_common::model::{EntryInfo, EntryKind};

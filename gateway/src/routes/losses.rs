@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hay_api as api;
-use hay_client::filer::losses::{LossCursor, LossScope, LostFile, LostFilesQuery};
+use hay_cluster_client::filer::losses::{LossCursor, LossScope, LostFile, LostFilesQuery};
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 

@@ -1,9 +1,9 @@
 //! Routes for the fence of a mirror's target.
 
 use hay_api as api;
-use hay_client::filer::Action;
-use hay_client::filer::mirror_fences::{ChangeFence, FenceOp, FenceRole, FenceSettings, MirrorFence};
-use hay_client::filer::requests::MirrorFenceAt;
+use hay_cluster_client::filer::Action;
+use hay_cluster_client::filer::mirror_fences::{ChangeFence, FenceOp, FenceRole, FenceSettings, MirrorFence};
+use hay_cluster_client::filer::requests::MirrorFenceAt;
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 

@@ -90,7 +90,7 @@ use crate::message::reply::{HttpError, Reply};
 use crate::message::request::write_options;
 use crate::message::unread::RequestBody;
 use crate::routes::table::{BodyType, Call, Handler, HttpRequest, Operation, Route, RouteMatch, Table};
-use hay_client::filer::Connection;
+use hay_cluster_client::filer::Connection;
 use hay_common::error::{ErrorCode, Failure};
 
 /// Every operation of the HTTP API. Routing, `Allow` headers, documented access levels, the accepted

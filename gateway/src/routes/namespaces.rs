@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{
+use hay_cluster_client::filer::{
     Change, ChangeNamespace, Idempotency, Member, Namespace, NamespaceOp, NamespaceSelector, NewMember,
     NewNamespace, parse_optional_relation, parse_relation,
 };
@@ -338,8 +338,8 @@ fn with_members(namespace: &Namespace) -> api::Namespace {
 
 #[cfg(test)]
 mod tests {
-    use hay_client::filer::Quota;
-    use hay_client::filer::Usage;
+    use hay_cluster_client::filer::Quota;
+    use hay_cluster_client::filer::Usage;
     use serde_json::json;
 
     use super::*;
@@ -364,7 +364,7 @@ mod tests {
             serde_json::from_str::<api::InitialMember>(text).map(|member| initial_member(&member).unwrap())
         };
         let expected =
-            NewMember { tenant: "a".to_owned(), relation: Some(hay_client::filer::Relation::EDITOR) };
+            NewMember { tenant: "a".to_owned(), relation: Some(hay_cluster_client::filer::Relation::EDITOR) };
         assert_eq!(member(r#"{"tenant":"tenant:a","permission":"editor"}"#).unwrap(), expected);
         assert!(member("7").unwrap_err().to_string().contains("a member must be"));
         for (path, expected) in [

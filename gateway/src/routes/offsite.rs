@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{OffsiteReply, OffsiteRequest};
+use hay_cluster_client::filer::{OffsiteReply, OffsiteRequest};
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 

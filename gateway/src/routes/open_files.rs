@@ -1,9 +1,9 @@
 //! The routes of locks, handles, write checks and the outcomes of writes. None of them follows a link.
 
 use hay_api as api;
-use hay_client::filer::leases::{LeaseAnswer, LeaseOp, LockRange, SetLocks, WriteCheck};
-use hay_client::filer::undo::Source;
-use hay_client::filer::{Action, Intent};
+use hay_cluster_client::filer::leases::{LeaseAnswer, LeaseOp, LockRange, SetLocks, WriteCheck};
+use hay_cluster_client::filer::undo::Source;
+use hay_cluster_client::filer::{Action, Intent};
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 

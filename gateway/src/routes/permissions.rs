@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::requests::CheckPermission;
-use hay_client::filer::{
+use hay_cluster_client::filer::requests::CheckPermission;
+use hay_cluster_client::filer::{
     GrantInfo, GrantSelector, Grantee, Idempotency, Intent, PermissionChange, SetPermission, parse_relation,
 };
 use hay_common::error::{ErrorCode, Failure};
@@ -259,7 +259,7 @@ pub(super) async fn check(
 
 #[cfg(test)]
 mod tests {
-    use hay_client::filer::PrincipalRef;
+    use hay_cluster_client::filer::PrincipalRef;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Determines the tree of a path whose directory policy is queried or set.
 
-use hay_client::filer::{ChunkRange, Intent, Member};
+use hay_cluster_client::filer::{ChunkRange, Intent, Member};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::shell;
 

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use hay_client::filer::HintUse;
+use hay_cluster_client::filer::HintUse;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::{EntryInfo, EntryKind};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::Intent;
+use hay_cluster_client::filer::Intent;
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 use http::request::Parts;

@@ -1,10 +1,10 @@
 //! The routes of the access review: who can open what, open files, and the acceptance of links.
 
 use hay_api as api;
-use hay_client::filer::review::{
+use hay_cluster_client::filer::review::{
     AccessItem, OpenFile, OpenKind, Reason, ReviewChange, ReviewQuery, ReviewReply,
 };
-use hay_client::filer::{Action, Intent};
+use hay_cluster_client::filer::{Action, Intent};
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 

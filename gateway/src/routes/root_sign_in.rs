@@ -1,7 +1,7 @@
 //! Exchanges MinIO's root credentials for a temporary token, in the drop-in mode.
 
 use hay_api as api;
-use hay_client::filer::SecretHash;
+use hay_cluster_client::filer::SecretHash;
 use hay_common::error::ErrorCode;
 use hay_common::limits::ISSUED_TOKEN_TTL_MAX;
 use hay_s3::access_key::AccessKey;

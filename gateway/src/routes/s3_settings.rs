@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::s3::{
     AccessRule, AccessRules, AclGrantee, AclPermission, BucketRequest, ChangeStoreSettings, Effect, Member,
     Pattern, Principal, RequestContext, S3Action, S3Read, S3Write, Selection, StoreSettings,
 };

@@ -1,7 +1,7 @@
 //! Checks the recipients of an administrator's share. Other callers must not learn which tenants exist, so
 //! their recipients are not checked (docs/design/sharing.md).
 
-use hay_client::filer::TenantSelector;
+use hay_cluster_client::filer::TenantSelector;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{LIST_PAGE_DEFAULT, SEGMENT_BYTES_MAX};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{GrantedVia, SharedItem, SharedKind, SharedWithMeQuery};
+use hay_cluster_client::filer::{GrantedVia, SharedItem, SharedKind, SharedWithMeQuery};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_common::model::EntryKind;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
-use hay_client::filer::requests::{BucketBehindProxy, GetOffsiteStatus, QueuedBytes};
-use hay_client::filer::{FilerStatus, NO_CALLER, Usage};
+use hay_cluster_client::filer::requests::{BucketBehindProxy, GetOffsiteStatus, QueuedBytes};
+use hay_cluster_client::filer::{FilerStatus, NO_CALLER, Usage};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::units::format_duration;
 use http::StatusCode;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{Change, Idempotency, KeyQuery, Quota, RateLimits, TenantSelector, Whoami};
+use hay_cluster_client::filer::{Change, Idempotency, KeyQuery, Quota, RateLimits, TenantSelector, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, TenantId};
 use hay_common::limits::{KEYS_PER_TENANT_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX};

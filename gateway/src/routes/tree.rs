@@ -1,7 +1,7 @@
 //! Determines which tree a path refers to: the caller's own, another tenant's or a shared namespace.
 
-use hay_client::filer::requests::{FollowMount, OpenTree};
-use hay_client::filer::{Intent, Tenant, TenantSelector};
+use hay_cluster_client::filer::requests::{FollowMount, OpenTree};
+use hay_cluster_client::filer::{Intent, Tenant, TenantSelector};
 use hay_common::error::{ErrorCode, Failure};
 
 use crate::app::App;

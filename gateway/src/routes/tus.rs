@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hay_client::filer::{Intent, Upload, UploadResult, UploadStatus};
+use hay_cluster_client::filer::{Intent, Upload, UploadResult, UploadStatus};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::FILE_BYTES_MAX;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, LOCATION};

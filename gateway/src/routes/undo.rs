@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use hay_api as api;
-use hay_client::filer::undo::{
+use hay_cluster_client::filer::undo::{
     DeletedQuery, Existing, FileVersion, FormerGrantsQuery, Restore, SavedItem, SavedKind, SavedList,
     SavedPage, SavedQuery, Source, Totals, Undo, UndoOp, VersionsQuery,
 };
-use hay_client::filer::{Idempotency, Intent, NamedActor};
+use hay_cluster_client::filer::{Idempotency, Intent, NamedActor};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use http::StatusCode;

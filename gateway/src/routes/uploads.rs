@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
-use hay_client::filer::requests::{AllUploads, OwnUploads, UploadChunks};
-use hay_client::filer::{
+use hay_cluster_client::filer::requests::{AllUploads, OwnUploads, UploadChunks};
+use hay_cluster_client::filer::{
     Attributes, BeginUpload, Idempotency, Intent, NewIds, PutFile, Upload, UploadMode, UploadResult,
     UploadStatus,
 };

@@ -4,8 +4,8 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::requests::{ChargingStatus, ContentUsage};
-use hay_client::filer::{
+use hay_cluster_client::filer::requests::{ChargingStatus, ContentUsage};
+use hay_cluster_client::filer::{
     Change, ChunkRange, ContentReport, DailyUsage, Period, SharedContent, SharedQuery, Side, UsageReport,
 };
 use hay_common::date::rfc3339;
@@ -336,7 +336,7 @@ async fn shared_contents(
 
 #[cfg(test)]
 mod tests {
-    use hay_client::filer::ReferencingTenant;
+    use hay_cluster_client::filer::ReferencingTenant;
     use hay_common::charging::Charging;
     use hay_common::ids::Cookie;
     use hay_common::ids::CopyId;

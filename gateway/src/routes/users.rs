@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{
+use hay_cluster_client::filer::{
     Change, Idempotency, PrincipalChange, PrincipalKind, PrincipalRef, PrincipalSelector, PrincipalSummary,
     PrincipalsQuery, Role,
 };

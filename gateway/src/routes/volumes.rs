@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use hay_api as api;
-use hay_client::master::{VolumeInfo, VolumeMember};
-use hay_client::volume::{VolumeJob, VolumeJobState};
+use hay_cluster_client::master::{VolumeInfo, VolumeMember};
+use hay_cluster_client::volume::{VolumeJob, VolumeJobState};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::limits::VOLUMES_PER_CREATE_MAX;

@@ -3,11 +3,11 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use hay_api as api;
-use hay_client::filer::Change;
-use hay_client::filer::events::{
+use hay_cluster_client::filer::Change;
+use hay_cluster_client::filer::events::{
     Audience, EventChange, EventRule, RuleInfo, SetTarget, TargetInfo, secret_purpose,
 };
-use hay_client::filer::requests::{self, WebhookTargets};
+use hay_cluster_client::filer::requests::{self, WebhookTargets};
 use hay_common::error::{ErrorCode, Failure};
 use http::header::CACHE_CONTROL;
 use http::{HeaderValue, StatusCode};

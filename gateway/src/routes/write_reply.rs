@@ -1,6 +1,6 @@
 //! The responses common to all routes that write a file.
 
-use hay_client::filer::Put;
+use hay_cluster_client::filer::Put;
 use http::{HeaderName, HeaderValue, StatusCode};
 
 use crate::message::reply;

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::s3::{ANONYMOUS, ErrorFields, S3Code, SessionPolicy};
+use hay_cluster_client::filer::s3::{ANONYMOUS, ErrorFields, S3Code, SessionPolicy};
 use hay_common::error::{ErrorCode, Failure};
 use hay_s3::address::Address;
 use hay_s3::signature::{ChunkSigner, Claim};

@@ -11,7 +11,7 @@
 //!
 //! In the drop-in mode, a bucket without rules has MinIO's default rule.
 
-use hay_client::filer::s3::{CorsRule, ErrorFields, S3Code, S3Read};
+use hay_cluster_client::filer::s3::{CorsRule, ErrorFields, S3Code, S3Read};
 use hay_common::error::{ErrorCode, Failure};
 use hay_s3::documents::cors::{default_rule, find_rule};
 use hay_s3::limits::CORS_REQUEST_HEADERS_MAX;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
-use hay_client::filer::s3::S3Code;
+use hay_cluster_client::filer::s3::S3Code;
 use hay_common::error::Failure;
 use hay_s3::limits::{DOCUMENT_BYTES_MAX, LIST_DOCUMENT_BYTES_MAX};
 use hay_s3::operation::Operation;

@@ -1,7 +1,7 @@
 //! Adds the elements of an error document that repeat a part of the request.
 
-use hay_client::filer::s3::{ConditionKey, ErrorFields, S3Code, is_bucket_name};
-use hay_client::filer::undo::split_bucket;
+use hay_cluster_client::filer::s3::{ConditionKey, ErrorFields, S3Code, is_bucket_name};
+use hay_cluster_client::filer::undo::split_bucket;
 use hay_common::error::Failure;
 use hay_s3::address::invalid_bucket_name;
 

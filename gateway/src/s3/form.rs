@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hay_client::filer::s3::{ETag, ErrorFields, S3Code};
+use hay_cluster_client::filer::s3::{ETag, ErrorFields, S3Code};
 use hay_common::error::Failure;
 use hay_s3::address::ESCAPED;
 use hay_s3::checksum::Declared;

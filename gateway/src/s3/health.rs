@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::s3::S3Code;
+use hay_cluster_client::filer::s3::S3Code;
 use hay_common::error::Failure;
 use hay_s3::address::Address;
 use hay_s3::minio::HealthCheck;

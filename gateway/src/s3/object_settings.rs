@@ -1,7 +1,7 @@
 //! Reads and sets the tags, ACL, retention and legal hold of an object.
 
-use hay_client::filer::ChunkRange;
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::ChunkRange;
+use hay_cluster_client::filer::s3::{
     Acl, ObjectAspect, ObjectLookup, ObjectQuery, ObjectUpdate, S3Code, S3Read, S3Write,
 };
 use hay_common::error::Failure;

@@ -1,6 +1,6 @@
 //! The headers with which `hay migrate` gives a new version the time that it had in another store.
 
-use hay_client::filer::s3::{ConditionKey, S3Code};
+use hay_cluster_client::filer::s3::{ConditionKey, S3Code};
 use hay_common::error::{ErrorCode, Failure};
 use hay_s3::operation::Operation;
 use http::header::AUTHORIZATION;

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
-use hay_client::filer::s3::{ChecksumAlgorithm, Digests, S3Code};
+use hay_cluster_client::filer::s3::{ChecksumAlgorithm, Digests, S3Code};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_common::model::Chunk;

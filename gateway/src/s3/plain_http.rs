@@ -1,7 +1,7 @@
 //! Keeps secrets off plain HTTP. A signature reveals none, so other S3 requests need no TLS.
 
-use hay_client::filer::Connection;
-use hay_client::filer::s3::S3Code;
+use hay_cluster_client::filer::Connection;
+use hay_cluster_client::filer::s3::S3Code;
 use hay_common::error::Failure;
 
 use crate::admission::current_sender;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::s3::{
     BucketRequest, ConditionKey, ObjectRef, RequestContext, S3Code, S3Read, S3Reply, S3Write, SessionPolicy,
     SettingKind, VersionId, Written,
 };
-use hay_client::filer::{Connection, Ticket, TokenHash};
+use hay_cluster_client::filer::{Connection, Ticket, TokenHash};
 use hay_common::error::{ErrorCode, Failure};
 use hay_s3::address::ESCAPED_IN_PATH;
 use hay_s3::documents::acl;

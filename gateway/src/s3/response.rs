@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use hay_client::filer::s3::{S3Code, VersionId};
+use hay_cluster_client::filer::s3::{S3Code, VersionId};
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_rpc::request_id;
 use hay_s3::xml::XmlWriter;
@@ -38,7 +38,8 @@ pub(super) fn error(failure: &Failure) -> Reply {
     let document = XmlWriter::with_attributes("Error", "", |xml| {
         xml.field("Code", code.as_str());
         xml.field("Message", message);
-        hay_client::filer::s3::ErrorFields::fields(failure).for_each(|(name, value)| xml.field(name, value));
+        hay_cluster_client::filer::s3::ErrorFields::fields(failure)
+            .for_each(|(name, value)| xml.field(name, value));
         xml.optional("RequestId", request_id());
     });
     let mut reply = xml(document);

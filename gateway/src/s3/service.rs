@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::Connection;
-use hay_client::filer::s3::{RequestContext, S3Code};
+use hay_cluster_client::filer::Connection;
+use hay_cluster_client::filer::s3::{RequestContext, S3Code};
 use hay_common::error::Failure;
 use hay_s3::address::Address;
 use hay_s3::minio;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::filer::s3::S3Code;
-use hay_client::filer::{Action, Connection, IssuedSession, Signer, TokenHash};
+use hay_cluster_client::filer::s3::S3Code;
+use hay_cluster_client::filer::{Action, Connection, IssuedSession, Signer, TokenHash};
 use hay_common::error::{ErrorCode, Failure};
 use hay_rpc::request_id;
 use hay_s3::address::Address;

@@ -9,11 +9,11 @@
 
 use std::time::Duration;
 
-use hay_client::filer::declarations::{Declare, DeclareOp, INITIAL_KEY_PREFIX, InitialKey, Item};
-use hay_client::filer::requests::InitialKeys;
-use hay_client::filer::requests::WasCreated;
-use hay_client::filer::s3::{BucketRequest, RequestContext, S3Code, S3Read, S3Write, Setting};
-use hay_client::filer::{Access, Caller, Change, InitialItem, NewKey, TokenHash};
+use hay_cluster_client::filer::declarations::{Declare, DeclareOp, INITIAL_KEY_PREFIX, InitialKey, Item};
+use hay_cluster_client::filer::requests::InitialKeys;
+use hay_cluster_client::filer::requests::WasCreated;
+use hay_cluster_client::filer::s3::{BucketRequest, RequestContext, S3Code, S3Read, S3Write, Setting};
+use hay_cluster_client::filer::{Access, Caller, Change, InitialItem, NewKey, TokenHash};
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
 use hay_common::shell;

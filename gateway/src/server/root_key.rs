@@ -1,6 +1,6 @@
 //! Provides the stored key of the root credentials, before the gateway serves its first request.
 
-use hay_client::filer::{Access, Caller, Change, KeyQuery, NewKey, TokenHash};
+use hay_cluster_client::filer::{Access, Caller, Change, KeyQuery, NewKey, TokenHash};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{KeyId, PrincipalId, TenantId};
 use hay_common::limits::KEYS_PER_TENANT_MAX;

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use hay_client::filer::Connection;
+use hay_cluster_client::filer::Connection;
 use hay_rpc::protocol::GATEWAY_MARK_VALUE;
 use hay_s3::minio::HealthCheck;
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, TRAILER};

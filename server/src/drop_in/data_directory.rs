@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use hay_client::filer::s3::is_bucket_name;
+use hay_cluster_client::filer::s3::is_bucket_name;
 use hay_common::shell;
 
 use crate::directory::{DirectoryError, MINIO_SUBDIR};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
-use hay_client::filer::s3::S3Code;
+use hay_cluster_client::filer::s3::S3Code;
 use hay_gateway::{AccessKey, InitialBucket};
 
 use super::command_line::CommandLine;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::FilerClient;
+use hay_cluster_client::FilerClient;
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_filer::{Filer, TokenHash};
 use hay_rpc::{Credentials as Signer, Role, remote_filer};

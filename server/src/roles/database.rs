@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
-use hay_client::CommitMarkClient;
+use hay_cluster_client::CommitMarkClient;
 use hay_filer::{FailoverConfig, OnLostCommits, PostgresAddress};
 use hay_rpc::DynMaster;
 

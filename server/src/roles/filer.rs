@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use futures::FutureExt;
-use hay_client::group::{Members, masters};
-use hay_client::{MasterClient, Peers, Remover, ReplicaReader, VolumeClient, Writer};
+use hay_cluster_client::group::{Members, masters};
+use hay_cluster_client::{MasterClient, Peers, Remover, ReplicaReader, VolumeClient, Writer};
 use hay_common::address::parse_listen_address;
 use hay_consensus::{GrpcTransport, RaftEndpoint};
 use hay_filer::{

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use hay_client::group::Admission;
+use hay_cluster_client::group::Admission;
 use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
 use hay_common::error::Failure;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use futures::FutureExt;
-use hay_client::group::{Members, filers, masters};
-use hay_client::{FilerClient, MasterClient, Peers, VolumeClient};
+use hay_cluster_client::group::{Members, filers, masters};
+use hay_cluster_client::{FilerClient, MasterClient, Peers, VolumeClient};
 use hay_common::disk::{DirLock, Disk};
 use hay_common::error::Remedy;
 use hay_common::units::parse_size;

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use hay_client::filer::s3::is_bucket_name;
+use hay_cluster_client::filer::s3::is_bucket_name;
 use hay_gateway::{AccessKey, Ambiguous, InitialBucket, InitialSetup};
 
 use crate::directory::FIRST_TENANT;

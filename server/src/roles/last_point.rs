@@ -3,9 +3,9 @@
 //! The leading filer ships the point, and needs a quorum and the volumes for it. A process cannot know whether the others
 //! are about to stop too, so each asks for a point and waits.
 
-use hay_client::FilerClient;
-use hay_client::filer::{LastPoint, LastPointStep, NO_CALLER};
-use hay_client::group::{Members, filers};
+use hay_cluster_client::FilerClient;
+use hay_cluster_client::filer::{LastPoint, LastPointStep, NO_CALLER};
+use hay_cluster_client::group::{Members, filers};
 use hay_filer::OFFSITE_LAST_POINT_TIMEOUT;
 use hay_rpc::Role;
 use tokio::time::timeout;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
-use hay_client::FilerClient;
+use hay_cluster_client::FilerClient;
 use hay_filer::{Filer, FilerConfig, FilerDeps, OffsiteConfig};
 use hay_rpc::{Peer, ReadOnly, Role, direct_filer};
 

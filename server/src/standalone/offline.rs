@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::FromArgMatches;
-use hay_client::ReplicaReader;
+use hay_cluster_client::ReplicaReader;
 use hay_common::clock::SystemClock;
 use hay_common::disk::{RealDisk, SharedDisk};
 use hay_common::ids::NodeId;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use hay_client::{FilerClient, MasterClient, Remover, ReplicaReader, VolumeClient, Writer};
+use hay_cluster_client::{FilerClient, MasterClient, Remover, ReplicaReader, VolumeClient, Writer};
 use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
 use hay_common::ids::NodeId;

@@ -3,7 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
-use hay_client::Peers;
+use hay_cluster_client::Peers;
 use hay_master::MasterCore;
 use hay_rpc::{Guard, Peer, Role, direct_master, direct_volume};
 use sha2::{Digest, Sha256};

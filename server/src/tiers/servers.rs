@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use hay_client::Peers;
+use hay_cluster_client::Peers;
 use hay_common::ids::NodeId;
 use hay_common::tiers::Tier;
 use hay_rpc::DynMaster;

@@ -81,8 +81,8 @@ mod limits {
     pub(crate) use crate::gateway_limits::{BATCH_FILE_BYTES_MAX, BATCH_PATHS_MAX, HTTP_JSON_BYTES_MAX};
 }
 
-// The parser of forwarding headers imports one type through hay-client.
-extern crate self as hay_client;
+// The parser of forwarding headers imports one type through hay-cluster-client.
+extern crate self as hay_cluster_client;
 mod filer {
     pub(crate) use hay_metadata::caller::Connection;
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use futures::StreamExt;
-use hay_client::MasterClient;
+use hay_cluster_client::MasterClient;
 use hay_common::clock::{Clock, ManualClock};
 use hay_common::disk::RealDisk;
 use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};

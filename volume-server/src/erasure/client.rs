@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::future::select_ok;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use hay_client::Peers;
+use hay_cluster_client::Peers;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::tiers::{Scheme, StripeLayout};

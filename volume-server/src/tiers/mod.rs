@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 use hay_bucket::Bucket;
-use hay_client::Peers;
+use hay_cluster_client::Peers;
 use hay_common::clock::SharedClock;
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 use hay_common::limits::{TENANT_WEIGHT_MAX, VOLUME_HEADROOM_BYTES};

@@ -1,4 +1,4 @@
-"""Finds the servers and the token by the rules of `hay` (crates/http-client/src/config.rs)."""
+"""Finds the servers and the token by the rules of `hay` (clients/http/src/config.rs)."""
 
 import os
 import re

@@ -1,6 +1,6 @@
 """Keeps a saved token current: rereads its file, and renews a single sign-on.
 
-Renewal shares its lock and its file format with `hay` (crates/http-client/src/sso.rs).
+Renewal shares its lock and its file format with `hay` (clients/http/src/sso.rs).
 """
 
 import json

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use hay_client::CommitMark;
+use hay_cluster_client::CommitMark;
 use parking_lot::Mutex;
 
 use crate::postgres::sql::statements::Statement;

@@ -10,9 +10,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use hay_client::filer::OrphanRemoval;
-use hay_client::master::VolumeInfo;
-use hay_client::replicas::{ListCursor, ListedNeedle};
+use hay_cluster_client::filer::OrphanRemoval;
+use hay_cluster_client::master::VolumeInfo;
+use hay_cluster_client::replicas::{ListCursor, ListedNeedle};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, CopyId, Incarnation, VolumeId};
 use hay_common::model::{CopyState, Location, VolumeState};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hay_client::writer::{APPEND_RETRY, BatchItem};
+use hay_cluster_client::writer::{APPEND_RETRY, BatchItem};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::CopyId;
 use hay_common::limits::{RPC_BATCH_ITEMS_MAX, STAGE_BYTES_MAX};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use hay_client::master::VolumeInfo;
+use hay_cluster_client::master::VolumeInfo;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, Epoch, VolumeId};
 use hay_common::model::{Copy, CopyState};

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use hay_client::master::VolumeFault;
+use hay_cluster_client::master::VolumeFault;
 use hay_metadata::losses::{Abandonment, Extent, LossReport, VolumeLoss};
 use hay_namespace::losses::Record;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use hay_client::Writer;
+use hay_cluster_client::Writer;
 use hay_common::ids::ContentHash;
 use hay_jobs::{Job, Next, Progress};
 use hay_metadata::offsite::Healing;

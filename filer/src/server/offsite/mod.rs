@@ -24,7 +24,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_client::Writer;
+use hay_cluster_client::Writer;
 use hay_common::error::Failure;
 use hay_metadata::offsite::{OffsiteStatus, PlacedContent};
 use hay_namespace::command::Op;

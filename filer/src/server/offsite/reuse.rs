@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use hay_client::master::VolumeInfo;
-use hay_client::volume::NeedleRange;
+use hay_cluster_client::master::VolumeInfo;
+use hay_cluster_client::volume::NeedleRange;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, VolumeId};
 use hay_common::model::{Copy, Location};

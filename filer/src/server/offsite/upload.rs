@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use hay_client::master::VolumeInfo;
+use hay_cluster_client::master::VolumeInfo;
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, VolumeId};
 use hay_common::model::{Copy, CopyState, Location};

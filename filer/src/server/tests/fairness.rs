@@ -3,7 +3,7 @@
 
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
-use hay_client::FilerClient;
+use hay_cluster_client::FilerClient;
 use hay_common::ids::ShareId;
 use hay_fair::{Owner, Permit};
 use hay_metadata::lookup::{ChunkRange, ListQuery};

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
-use hay_client::master::{VolumeInfo, VolumeMember};
-use hay_client::replicas::{ListCursor, ListedPage};
-use hay_client::volume::NeedleRange;
+use hay_cluster_client::master::{VolumeInfo, VolumeMember};
+use hay_cluster_client::replicas::{ListCursor, ListedPage};
+use hay_cluster_client::volume::NeedleRange;
 use hay_common::codec::Encoder;
 use hay_common::ids::{ContentHash, Cookie, CopyId, Epoch, NodeId, VolumeId};
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location, SizeClass, VolumeState};
@@ -77,7 +77,7 @@ impl ReadReplicas for Servers {
         Box::pin(std::future::ready(Ok(false)))
     }
 
-    fn faults(&self) -> BoxFuture<'_, Result<Vec<hay_client::master::VolumeFault>, Failure>> {
+    fn faults(&self) -> BoxFuture<'_, Result<Vec<hay_cluster_client::master::VolumeFault>, Failure>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 

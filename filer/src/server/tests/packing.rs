@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
-use hay_client::writer::{BatchItem, Stored};
+use hay_cluster_client::writer::{BatchItem, Stored};
 use hay_common::ids::{Cookie, CopyId, Epoch, VolumeId};
 use hay_common::staged::StagedData;
 use hay_metadata::files::PutStaged;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::BoxFuture;
-use hay_client::master::{VolumeInfo, VolumeMember};
-use hay_client::replicas::{ListCursor, ListedNeedle, ListedPage};
-use hay_client::volume::NeedleRange;
+use hay_cluster_client::master::{VolumeInfo, VolumeMember};
+use hay_cluster_client::replicas::{ListCursor, ListedNeedle, ListedPage};
+use hay_cluster_client::volume::NeedleRange;
 use hay_common::backup::BackupPart;
 use hay_common::ids::{BackupId, Cookie, Epoch, Incarnation, NeedleKey, NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
@@ -37,7 +37,7 @@ impl ReadReplicas for Server {
         Box::pin(std::future::ready(Ok(false)))
     }
 
-    fn faults(&self) -> BoxFuture<'_, Result<Vec<hay_client::master::VolumeFault>, Failure>> {
+    fn faults(&self) -> BoxFuture<'_, Result<Vec<hay_cluster_client::master::VolumeFault>, Failure>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 

@@ -1,7 +1,7 @@
 //! Tests of what the filer does around S3 queries and commands.
 
 use futures::future::join_all;
-use hay_client::FilerClient;
+use hay_cluster_client::FilerClient;
 use hay_common::ids::{CopyId, EntryId};
 use hay_common::model::Codec;
 use hay_metadata::s3::*;

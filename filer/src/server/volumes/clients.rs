@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use hay_client::Remover;
-use hay_client::master::{VolumeFault, VolumeInfo};
-use hay_client::replicas::{ListCursor, ListedPage};
-use hay_client::volume::NeedleRange;
-use hay_client::writer::{BatchItem, Stored};
+use hay_cluster_client::Remover;
+use hay_cluster_client::master::{VolumeFault, VolumeInfo};
+use hay_cluster_client::replicas::{ListCursor, ListedPage};
+use hay_cluster_client::volume::NeedleRange;
+use hay_cluster_client::writer::{BatchItem, Stored};
 use hay_common::error::Failure;
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 
@@ -76,25 +76,25 @@ pub trait ReadReplicas: Send + Sync {
     ) -> BoxFuture<'a, Result<ListedPage, Failure>>;
 }
 
-impl ReadReplicas for hay_client::ReplicaReader {
+impl ReadReplicas for hay_cluster_client::ReplicaReader {
     fn volume(&self, id: VolumeId) -> BoxFuture<'_, Result<VolumeInfo, Failure>> {
-        Box::pin(hay_client::ReplicaReader::volume(self, id))
+        Box::pin(hay_cluster_client::ReplicaReader::volume(self, id))
     }
 
     fn mapped(&self, ids: Vec<VolumeId>) -> BoxFuture<'_, Result<BTreeSet<VolumeId>, Failure>> {
-        Box::pin(hay_client::ReplicaReader::mapped(self, ids))
+        Box::pin(hay_cluster_client::ReplicaReader::mapped(self, ids))
     }
 
     fn faults(&self) -> BoxFuture<'_, Result<Vec<VolumeFault>, Failure>> {
-        Box::pin(hay_client::ReplicaReader::faults(self))
+        Box::pin(hay_cluster_client::ReplicaReader::faults(self))
     }
 
     fn has_unmapped_data(&self) -> BoxFuture<'_, Result<bool, Failure>> {
-        Box::pin(hay_client::ReplicaReader::has_unmapped_data(self))
+        Box::pin(hay_cluster_client::ReplicaReader::has_unmapped_data(self))
     }
 
     fn read<'a>(&'a self, address: &'a str, needle: NeedleRange) -> BoxFuture<'a, Result<Bytes, Failure>> {
-        Box::pin(hay_client::ReplicaReader::read(self, address, needle))
+        Box::pin(hay_cluster_client::ReplicaReader::read(self, address, needle))
     }
 
     fn list<'a>(
@@ -103,7 +103,7 @@ impl ReadReplicas for hay_client::ReplicaReader {
         volume: VolumeId,
         from: Option<ListCursor>,
     ) -> BoxFuture<'a, Result<ListedPage, Failure>> {
-        Box::pin(hay_client::ReplicaReader::list(self, address, volume, from))
+        Box::pin(hay_cluster_client::ReplicaReader::list(self, address, volume, from))
     }
 }
 
@@ -126,9 +126,9 @@ pub trait StoreNeedles: Send + Sync {
     fn avoid(&self, volume: VolumeId);
 }
 
-impl StoreNeedles for hay_client::Writer {
+impl StoreNeedles for hay_cluster_client::Writer {
     fn replicas(&self) -> BoxFuture<'_, Result<usize, Failure>> {
-        Box::pin(hay_client::Writer::replicas(self))
+        Box::pin(hay_cluster_client::Writer::replicas(self))
     }
 
     fn store(
@@ -139,6 +139,6 @@ impl StoreNeedles for hay_client::Writer {
     }
 
     fn avoid(&self, volume: VolumeId) {
-        hay_client::Writer::avoid(self, volume);
+        hay_cluster_client::Writer::avoid(self, volume);
     }
 }

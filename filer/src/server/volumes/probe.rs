@@ -1,9 +1,9 @@
 //! Lists and reads needles on the first replica that answers, for consistency checks and background jobs.
 
 use bytes::Bytes;
-use hay_client::master::VolumeInfo;
-use hay_client::replicas::{ListCursor, ListedPage};
-use hay_client::volume::NeedleRange;
+use hay_cluster_client::master::VolumeInfo;
+use hay_cluster_client::replicas::{ListCursor, ListedPage};
+use hay_cluster_client::volume::NeedleRange;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_common::model::{Copy, CopyState, Location};

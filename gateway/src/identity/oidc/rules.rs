@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hay_client::filer::RuleMatch;
+use hay_cluster_client::filer::RuleMatch;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
 use hay_common::limits::SEGMENT_BYTES_MAX;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use hay_api as api;
-use hay_client::filer::RuleMatch;
+use hay_cluster_client::filer::RuleMatch;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::random::SharedRandom;

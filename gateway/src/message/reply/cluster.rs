@@ -1,7 +1,7 @@
 //! Converts Raft group members and volumes to the API's types.
 
 use hay_api as api;
-use hay_client::master::{VolumeInfo, VolumeMember};
+use hay_cluster_client::master::{VolumeInfo, VolumeMember};
 use hay_common::cluster::GroupMember;
 
 pub(crate) fn raft_member_json(member: &GroupMember) -> api::RaftMember {

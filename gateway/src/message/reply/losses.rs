@@ -1,7 +1,7 @@
 //! Converts the filer's report of losses to the API's types and to warnings.
 
 use hay_api as api;
-use hay_client::filer::losses::{Abandonment, Extent, LossReport, VolumeLoss};
+use hay_cluster_client::filer::losses::{Abandonment, Extent, LossReport, VolumeLoss};
 use hay_common::ids::VolumeId;
 use hay_common::offsite::LossSite;
 use hay_common::units::pluralize;

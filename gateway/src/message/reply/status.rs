@@ -1,7 +1,7 @@
 //! Converts the status of the masters and filers to the API's types.
 
 use hay_api as api;
-use hay_client::filer::{
+use hay_cluster_client::filer::{
     FilerStatus, GarbageStatus, MergerStatus, OffsiteStatus, ReconcilerTotals, StagingStatus,
 };
 use hay_common::cluster::{ClusterStatus, NodeStatus};

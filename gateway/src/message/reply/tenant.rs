@@ -1,7 +1,7 @@
 //! Converts tenants and their usage to the API's types.
 
 use hay_api as api;
-use hay_client::filer::{RateLimits, Tenant, Usage};
+use hay_cluster_client::filer::{RateLimits, Tenant, Usage};
 
 pub(crate) fn tree_usage_json(usage: &Usage) -> api::TreeUsage {
     api::TreeUsage {

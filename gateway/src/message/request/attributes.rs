@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hay_client::filer::Attributes;
+use hay_cluster_client::filer::Attributes;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{CONTENT_TYPE_BYTES_MAX, USER_METADATA_BYTES_MAX, USER_METADATA_PAIRS_MAX};
 use http::header::CONTENT_TYPE;

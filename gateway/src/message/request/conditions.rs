@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::time::{Duration, UNIX_EPOCH};
 
-use hay_client::filer::Condition;
+use hay_cluster_client::filer::Condition;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use http::HeaderMap;

@@ -4,7 +4,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use hay_client::filer::Connection;
+use hay_cluster_client::filer::Connection;
 use http::{HeaderMap, HeaderName};
 
 use crate::config::proxies::TrustedProxy;

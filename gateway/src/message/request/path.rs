@@ -8,7 +8,7 @@
 use std::borrow::Cow;
 
 use hay_api::ADDRESS_PREFIX;
-use hay_client::filer::undo::Source;
+use hay_cluster_client::filer::undo::Source;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{SEGMENT_BYTES_MAX, STORED_PATH_BYTES_MAX};
 use percent_encoding::percent_decode_str;

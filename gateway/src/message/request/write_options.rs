@@ -1,7 +1,7 @@
 //! The header `X-Haystore-Write`.
 
 use hay_api::WRITE_OPTIONS_HEADER;
-use hay_client::filer::leases::WriteOptions;
+use hay_cluster_client::filer::leases::WriteOptions;
 use hay_common::error::{ErrorCode, Failure};
 use http::HeaderMap;
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use hay_client::volume::Verdict;
+use hay_cluster_client::volume::Verdict;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::{LocatedChunk, Location};
 

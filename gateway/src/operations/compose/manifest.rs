@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::future::join_all;
-use hay_client::filer::{
+use hay_cluster_client::filer::{
     Action, AddReferences, ChunkRef, Discard, NewContent, Put, PutFile, Session, SourceFile,
 };
 use hay_common::encryption::Encryption;

@@ -1,7 +1,7 @@
 //! The MD5 of a file that is made of stored data. It cannot be derived from those of its sources, so the data
 //! is read.
 
-use hay_client::filer::SourceFile;
+use hay_cluster_client::filer::SourceFile;
 use hay_common::error::Failure;
 use hay_common::model::Md5;
 

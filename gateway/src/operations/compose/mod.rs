@@ -14,7 +14,7 @@ mod terms;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::filer::{BeginResult, Put, SourceFile};
+use hay_cluster_client::filer::{BeginResult, Put, SourceFile};
 use hay_common::encryption::Encryption;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use hay_client::filer::{ManifestQuery, NewContent, SourceFile, Upload};
+use hay_cluster_client::filer::{ManifestQuery, NewContent, SourceFile, Upload};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{CHUNK_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
 use hay_common::model::{EntryInfo, LocatedChunk, Md5};
@@ -245,7 +245,7 @@ impl<'a> ChunkIterator<'a> {
             chunk_iter.next = u32::try_from(piece * piece_bytes.div_ceil(FULL_CHUNK_BYTES)).ok();
             chunk_iter.position = piece * piece_bytes;
         } else if source_range.start < source_range.end {
-            let range = hay_client::filer::ChunkRange {
+            let range = hay_cluster_client::filer::ChunkRange {
                 offset: source_range.start,
                 count: PAGE_CHUNKS,
                 ..Default::default()

@@ -1,6 +1,6 @@
 //! What the early check of a composed file has established, and how its upload makes space for it in the quota.
 
-use hay_client::filer::Put;
+use hay_cluster_client::filer::Put;
 use hay_common::encryption::Encryption;
 use hay_common::error::{ErrorCode, Failure};
 

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::{Session, Upload};
+use hay_cluster_client::filer::{Session, Upload};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::REFS_PER_ROW_MAX;
 

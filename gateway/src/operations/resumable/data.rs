@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_client::filer::{AddChunks, ChunkRef, ChunkSource, ManifestQuery, Session, Upload};
+use hay_cluster_client::filer::{AddChunks, ChunkRef, ChunkSource, ManifestQuery, Session, Upload};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::hashing::Sha256;
 use hay_common::ids::{ManifestId, UploadId};

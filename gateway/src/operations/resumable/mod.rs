@@ -11,8 +11,8 @@ pub(crate) mod piece;
 pub(crate) mod ranges;
 pub(crate) mod rechunk;
 
-use hay_client::filer::requests::FindUpload;
-use hay_client::filer::{BeginUpload, PutFile, Upload, UploadStatus};
+use hay_cluster_client::filer::requests::FindUpload;
+use hay_cluster_client::filer::{BeginUpload, PutFile, Upload, UploadStatus};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ManifestId, PrincipalId, TenantId, UploadId};
 use hay_common::limits::CHUNK_BYTES_MAX;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::{ChunkSource, Upload};
+use hay_cluster_client::filer::{ChunkSource, Upload};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ManifestId;
 use hay_common::limits::FILE_BYTES_MAX;

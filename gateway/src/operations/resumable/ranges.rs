@@ -3,8 +3,8 @@
 //! A piece is the numbered body that a client sends. The HTTP API and error messages call it a chunk, but it
 //! may be stored as several storage chunks.
 
-use hay_client::filer::requests::UploadChunks;
-use hay_client::filer::{Run, Upload};
+use hay_cluster_client::filer::requests::UploadChunks;
+use hay_cluster_client::filer::{Run, Upload};
 use hay_common::error::{ErrorCode, Failure};
 
 use super::UploadHandle;

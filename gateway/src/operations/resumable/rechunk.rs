@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_client::filer::{Attributes, BeginResult, NewIds, Put, PutFile, Session, Upload};
+use hay_cluster_client::filer::{Attributes, BeginResult, NewIds, Put, PutFile, Session, Upload};
 use hay_common::chunking::Chunking;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId};

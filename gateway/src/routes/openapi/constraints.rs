@@ -96,7 +96,10 @@ fn fields() -> Vec<(&'static str, Value)> {
         ("DeltaRequest.parts", json!({ "minItems": 1, "maxItems": DELTA_PARTS_MAX })),
         ("RangesRequest.ranges", json!({ "minItems": 1, "maxItems": hay_blocks::RANGES_MAX })),
         ("FileRange.length", json!({ "minimum": 1, "maximum": hay_blocks::RANGES_READ_BYTES_MAX })),
-        ("LabelsRequest.paths", json!({ "maxItems": hay_client::filer::labels::LABELS_QUERY_PATHS_MAX })),
+        (
+            "LabelsRequest.paths",
+            json!({ "maxItems": hay_cluster_client::filer::labels::LABELS_QUERY_PATHS_MAX }),
+        ),
         ("BatchReadRequest.paths", json!({ "minItems": 1, "maxItems": BATCH_PATHS_MAX })),
         (
             "BatchReadRequest.cached",

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api::{self as api, PresignMethod};
-use hay_client::filer::requests::LinkAllowanceAt;
-use hay_client::filer::{Action, Intent, PresignedEvent};
+use hay_cluster_client::filer::requests::LinkAllowanceAt;
+use hay_cluster_client::filer::{Action, Intent, PresignedEvent};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
 use hay_common::model::EntryKind;

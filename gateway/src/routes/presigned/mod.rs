@@ -11,8 +11,8 @@ mod upload;
 mod upload_path;
 
 use hay_api as api;
-use hay_client::filer::Action;
-use hay_client::filer::requests::CheckSignIn;
+use hay_cluster_client::filer::Action;
+use hay_cluster_client::filer::requests::CheckSignIn;
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 

@@ -1,7 +1,7 @@
 //! Admits the visitors of a public link that may have a password (docs/design/sharing.md).
 
-use hay_client::filer::requests::CheckPublicLink;
-use hay_client::filer::{LinkTerms, SecretHash};
+use hay_cluster_client::filer::requests::CheckPublicLink;
+use hay_cluster_client::filer::{LinkTerms, SecretHash};
 use hay_common::error::{ErrorCode, Failure};
 use hay_fair::Owner;
 use http::header::{ACCEPT_LANGUAGE, COOKIE, SET_COOKIE, USER_AGENT, WWW_AUTHENTICATE};

@@ -1,8 +1,8 @@
 //! Routes for the link policy of a tenant or a shared namespace.
 
 use hay_api as api;
-use hay_client::filer::requests::LinkAllowanceAt;
-use hay_client::filer::{Change, LinkCreators};
+use hay_cluster_client::filer::requests::LinkAllowanceAt;
+use hay_cluster_client::filer::{Change, LinkCreators};
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 

@@ -1,9 +1,9 @@
 //! Creates, lists and revokes public links. They are served like any presigned URL.
 
 use hay_api as api;
-use hay_client::filer::requests::{LinkAllowanceAt, ListPublicLinks};
-use hay_client::filer::review::ReviewChange;
-use hay_client::filer::{
+use hay_cluster_client::filer::requests::{LinkAllowanceAt, ListPublicLinks};
+use hay_cluster_client::filer::review::ReviewChange;
+use hay_cluster_client::filer::{
     Action, Idempotency, LinkBinding, LinkTerms, PresignedMethod, PublicLinkInfo, PublicLinkQuery,
     PublicLinkSelector, PublicLinkState,
 };

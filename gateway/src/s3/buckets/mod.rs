@@ -2,7 +2,7 @@
 
 mod settings;
 
-use hay_client::filer::s3::{BucketPage, S3Code, S3Read, S3Write};
+use hay_cluster_client::filer::s3::{BucketPage, S3Code, S3Read, S3Write};
 use hay_common::error::Failure;
 use hay_common::ids::EntryId;
 use hay_s3::documents::{acl, bucket};

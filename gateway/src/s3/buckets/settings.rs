@@ -1,6 +1,6 @@
 //! Reads, sets and removes the settings of a bucket.
 
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::s3::{
     Acl, AclGrant, AclGrantee, AclPermission, BucketSetting, S3Code, S3Read, S3Write, Setting, SettingKind,
     WriteTarget,
 };

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use hay_client::filer::s3::{KeyRange, Listed, ListedObject, ListingReply, ObjectSettings, S3Code};
+use hay_cluster_client::filer::s3::{KeyRange, Listed, ListedObject, ListingReply, ObjectSettings, S3Code};
 use hay_common::error::Failure;
 use hay_s3::address::ESCAPED_IN_PATH;
 use hay_s3::params::Params;

@@ -2,8 +2,8 @@
 //! --preserve` and `mc find --tags` depend on it.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use hay_client::filer::ChunkRange;
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::ChunkRange;
+use hay_cluster_client::filer::s3::{
     ConditionKey, KeyRange, Listed, ListingReply, ObjectAspect, ObjectEncryption, ObjectLookup, ObjectQuery,
     ObjectRef, ObjectSettings, S3Code, S3Read,
 };

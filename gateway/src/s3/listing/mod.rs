@@ -5,7 +5,7 @@ mod metadata;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hay_client::filer::s3::{KeyRange, Listed, ListingRead, ListingReply, S3Code, S3Read, VersionId};
+use hay_cluster_client::filer::s3::{KeyRange, Listed, ListingRead, ListingReply, S3Code, S3Read, VersionId};
 use hay_common::error::Failure;
 use hay_common::ids::UploadId;
 use hay_s3::params::Params;

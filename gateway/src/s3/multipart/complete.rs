@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::s3::{
     BATCH_CHUNKS_MAX, ChunkBatch, CompleteMultipart, CompletedUpload, CompletionPlan, Digests, MultipartRead,
     MultipartReply, MultipartWrite, ObjectEncryption, OpenUpload, S3Code, S3Write, UnexpectedReply,
     UploadRef, WriteCondition, WriteTarget, Written,
 };
-use hay_client::filer::{Discard, NewIds};
+use hay_cluster_client::filer::{Discard, NewIds};
 use hay_common::chunking::Chunking;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId};
@@ -230,7 +230,7 @@ pub(super) fn window(open: &OpenUpload, start: u32) -> (Vec<u16>, u32) {
 
 #[cfg(test)]
 mod tests {
-    use hay_client::filer::s3::{ETag, PartInfo, UploadedPart};
+    use hay_cluster_client::filer::s3::{ETag, PartInfo, UploadedPart};
 
     use super::*;
 

@@ -6,7 +6,7 @@ mod rechunk;
 
 use std::sync::Arc;
 
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::s3::{
     CreateUpload, MultipartRead, MultipartReply, MultipartWrite, PART_NUMBER_MAX, S3Code, S3Read, S3Write,
     STANDARD_CLASS, UnexpectedReply, UploadChecksum, UploadRef, UploadedPart,
 };

@@ -1,6 +1,6 @@
 //! Checks what a client states about an upload's parts, and derives the object's digests. No I/O.
 
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::s3::{
     Checksum, ChecksumAlgorithm, Digests, ETag, OpenUpload, PART_BYTES_MIN, PART_NUMBER_MAX, PartInfo,
     S3Code, UploadChecksum,
 };

@@ -4,11 +4,11 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::s3::{
     ChunkBatch, CompleteMultipart, MultipartRead, MultipartReply, MultipartWrite, ObjectEncryption,
     ObjectRef, OpenUpload, S3Code, S3Read, S3Write, UnexpectedReply, UploadRef, WriteTarget, Written,
 };
-use hay_client::filer::{AddReferences, ChunkRange, Discard, IncomingBytes, OwnedContents, Session};
+use hay_cluster_client::filer::{AddReferences, ChunkRange, Discard, IncomingBytes, OwnedContents, Session};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, CopyId, ManifestId};
 use hay_common::limits::CHUNK_BYTES_MAX;

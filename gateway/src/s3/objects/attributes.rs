@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::ChunkRange;
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::ChunkRange;
+use hay_cluster_client::filer::s3::{
     Checksum, ObjectAspect, ObjectLookup, PartInfo, S3Code, STANDARD_CLASS, storage_class,
 };
 use hay_common::error::Failure;

@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures::{TryStreamExt, stream};
-use hay_client::filer::HintUse;
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::HintUse;
+use hay_cluster_client::filer::s3::{
     ConditionKey, CopyObject, FoundObject, MultipartWrite, ObjectAspect, ObjectEncryption, ObjectLookup,
     ObjectSettings, PartSource, RequestContext, S3Code, S3Write, StoredHeader, UploadRef, VersionId,
 };

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use hay_client::filer::TokenHash;
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::TokenHash;
+use hay_cluster_client::filer::s3::{
     ConditionKey, DeleteObject, ObjectRef, RequestContext, S3Code, S3Read, S3Write, VersionId,
     WriteCondition, Written,
 };

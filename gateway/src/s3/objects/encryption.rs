@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures::StreamExt;
-use hay_client::filer::s3::{Digests, FoundObject, ObjectEncryption, S3Code, S3Write, WriteTarget};
+use hay_cluster_client::filer::s3::{Digests, FoundObject, ObjectEncryption, S3Code, S3Write, WriteTarget};
 use hay_common::error::{ErrorCode, Failure};
 use hay_s3::headers::{CustomerKey, ObjectCipher, RequestedEncryption};
 use http_body::{Body, Frame};

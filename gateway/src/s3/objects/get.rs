@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use hay_client::filer::HintUse;
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::HintUse;
+use hay_cluster_client::filer::s3::{
     Checksum, ETag, ErrorFields, FoundObject, ObjectAspect, ObjectLookup, ObjectRef, S3Code, is_markup,
 };
 use hay_common::error::{ErrorCode, Failure};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::NewIds;
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::NewIds;
+use hay_cluster_client::filer::s3::{
     NewObject, ObjectSettings, S3Code, S3Read, WriteCheck, WriteCondition, WriteTarget, Written,
 };
 use hay_common::error::Failure;

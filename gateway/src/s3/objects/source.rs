@@ -3,10 +3,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::s3::{
     FoundObject, ObjectAspect, ObjectLookup, ObjectQuery, ObjectRef, S3Read, S3Write, VersionId,
 };
-use hay_client::filer::{ChunkRange, HintUse, ManifestQuery};
+use hay_cluster_client::filer::{ChunkRange, HintUse, ManifestQuery};
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, CopyId, ManifestId};
 use hay_common::limits::RPC_BULK_PART_BYTES;

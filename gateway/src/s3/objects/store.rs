@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::s3::{
     ChecksumAlgorithm, Digests, ErrorFields, NewObject, S3Code, UploadRef, WriteCheck, Written,
 };
 use hay_common::error::Failure;

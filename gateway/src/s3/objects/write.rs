@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::s3::{
+use hay_cluster_client::filer::s3::{
     Digests, NewObject, ObjectData, ObjectEncryption, PutObject, PutPart, S3Read, S3Write, UploadRef,
     WriteCheck, WriteCondition, WriteTarget, Written,
 };
-use hay_client::filer::{AddReferences, ChunkRef, Discard, OwnedContents, Session, Ticket};
+use hay_cluster_client::filer::{AddReferences, ChunkRef, Discard, OwnedContents, Session, Ticket};
 use hay_common::chunking::Chunking;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;

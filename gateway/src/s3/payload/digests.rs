@@ -3,7 +3,7 @@
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use hay_client::filer::s3::{Checksum, ChecksumAlgorithm, Digests, ETag, S3Code};
+use hay_cluster_client::filer::s3::{Checksum, ChecksumAlgorithm, Digests, ETag, S3Code};
 use hay_common::error::Failure;
 use hay_s3::checksum::{self, Declared, Hasher};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use hay_client::volume::{NeedleRange, Parts};
+use hay_cluster_client::volume::{NeedleRange, Parts};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 use hay_common::limits::{RPC_BULK_PART_BYTES, TENANT_WEIGHT_MAX};
 use hay_rpc::Phase;

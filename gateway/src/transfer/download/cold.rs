@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use hay_client::ReplicaAddresses;
+use hay_cluster_client::ReplicaAddresses;
 use hay_common::clock::SharedClock;
 use hay_fair::{FairPool, Permit};
 use hay_rpc::Phase;

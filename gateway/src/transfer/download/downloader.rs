@@ -1,6 +1,6 @@
 //! The filer calls that a read makes after its first lookup.
 
-use hay_client::filer::{ChunkRange, ManifestQuery};
+use hay_cluster_client::filer::{ChunkRange, ManifestQuery};
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, CopyId, ManifestId};
 use hay_common::model::LocatedChunk;

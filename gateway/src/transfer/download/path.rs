@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::{Caller, TokenHash};
+use hay_cluster_client::filer::{Caller, TokenHash};
 
 use super::cache::ReadCache;
 use super::cold::ColdReads;

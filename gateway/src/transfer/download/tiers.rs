@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use hay_client::ReplicaAddresses;
-use hay_client::filer::ManifestQuery;
-use hay_client::volume::NeedleRange;
+use hay_cluster_client::ReplicaAddresses;
+use hay_cluster_client::filer::ManifestQuery;
+use hay_cluster_client::volume::NeedleRange;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ManifestId, VolumeId};
 use hay_common::limits::REFS_PER_ROW_MAX;

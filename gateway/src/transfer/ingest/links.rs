@@ -1,6 +1,6 @@
 //! Writes through links.
 
-use hay_client::filer::requests::FollowLink;
+use hay_cluster_client::filer::requests::FollowLink;
 use hay_common::error::{ErrorCode, Failure};
 
 use super::path::WritePath;

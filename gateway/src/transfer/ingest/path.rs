@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use hay_client::Writer;
-use hay_client::filer::requests::CheckPublicLink;
+use hay_cluster_client::Writer;
+use hay_cluster_client::filer::requests::CheckPublicLink;
 use hay_common::encryption::{Encryption, RequiredEncryption};
 use hay_common::error::Failure;
 use hay_common::limits::CHUNK_BYTES_MAX;

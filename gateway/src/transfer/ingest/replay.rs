@@ -1,7 +1,7 @@
 //! Handles a retry whose `Idempotency-Key` has already been answered. The body is only hashed, to verify that
 //! it is the same, since there may no longer be space or quota to store it.
 
-use hay_client::filer::{BeginResult, Put, PutFile};
+use hay_cluster_client::filer::{BeginResult, Put, PutFile};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_common::manifest::{RootBuilder, content_hash};

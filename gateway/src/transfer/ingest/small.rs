@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::s3::{ObjectData, StagedChunk};
-use hay_client::filer::{ChunkRef, NewContent, Ticket};
+use hay_cluster_client::filer::s3::{ObjectData, StagedChunk};
+use hay_cluster_client::filer::{ChunkRef, NewContent, Ticket};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::CopyId;
 use hay_common::model::Chunk;

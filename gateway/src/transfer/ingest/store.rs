@@ -1,8 +1,8 @@
 //! Hashes a single chunk and stores it in a volume.
 
 use bytes::Bytes;
-use hay_client::filer::{ChunkRef, IncomingBytes};
-use hay_client::writer::APPEND_RETRY;
+use hay_cluster_client::filer::{ChunkRef, IncomingBytes};
+use hay_cluster_client::writer::APPEND_RETRY;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::hashing::Sha256;
 use hay_common::ids::{ContentHash, CopyId};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::{AddReferences, Discard, OwnedContents, Session};
+use hay_cluster_client::filer::{AddReferences, Discard, OwnedContents, Session};
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, ManifestId};
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use hay_client::volume::{NeedleRange, Verdict};
+use hay_cluster_client::volume::{NeedleRange, Verdict};
 use hay_common::ids::ContentHash;
 use hay_common::model::{Copy, Location};
 

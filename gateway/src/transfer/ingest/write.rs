@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::s3::ObjectData;
-use hay_client::filer::{ChunkRef, NewContent, Session, Ticket};
-use hay_client::writer::APPEND_RETRY;
+use hay_cluster_client::filer::s3::ObjectData;
+use hay_cluster_client::filer::{ChunkRef, NewContent, Session, Ticket};
+use hay_cluster_client::writer::APPEND_RETRY;
 use hay_common::chunking::Chunking;
 use hay_common::encryption::RequiredEncryption;
 use hay_common::error::{ErrorCode, Failure};

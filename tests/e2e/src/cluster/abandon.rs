@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use hay_client::master::{MasterClient, VolumeFault};
+use hay_cluster_client::master::{MasterClient, VolumeFault};
 use hay_common::ids::VolumeId;
 
 use super::empty_start::store_file_in_volume;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hay_client::master::MasterClient;
+use hay_cluster_client::master::MasterClient;
 use hay_common::ids::VolumeId;
 use hay_common::model::{SizeClass, VolumeState};
 use rand::rngs::StdRng;

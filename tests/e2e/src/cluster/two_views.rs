@@ -1,6 +1,6 @@
 //! Commands that give up data do not trust the masters' view, or that of one group of filers, alone.
 
-use hay_client::filer::OrphanRemoval;
+use hay_cluster_client::filer::OrphanRemoval;
 use hay_common::ids::VolumeId;
 
 use super::members::admin;

@@ -80,7 +80,7 @@ fn rules_unsafe_code_is_only_in_allowed_files() {
 #[test]
 fn rules_simulated_code_starts_no_threads() {
     // Simulated code must not start its own threads; it must go through `hay-blocking`.
-    const SIMULATED: &[&str] = &["crates/consensus", "master", "volume-server", "crates/client"];
+    const SIMULATED: &[&str] = &["crates/consensus", "master", "volume-server", "crates/cluster-client"];
     // The appender checks the kind of disk itself. Snapshots use real files and are not simulated.
     const ALLOWED: &[&str] = &[
         "volume-server/src/store/appender.rs",

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use hay_client::FilerClient;
-use hay_client::filer::{AddChunks, Caller, ChunkRef, ChunkSource, TokenHash};
+use hay_cluster_client::FilerClient;
+use hay_cluster_client::filer::{AddChunks, Caller, ChunkRef, ChunkSource, TokenHash};
 use hay_common::hashing::Sha256;
 use hay_common::ids::{ContentHash, UploadId};
 use hay_common::limits::{CHUNK_BYTES_MAX, FILE_CHUNKS_MAX, MANIFEST_FANOUT};

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
-use hay_client::master::{VolumeInfo, VolumeMember};
+use hay_cluster_client::master::{VolumeInfo, VolumeMember};
 use hay_common::error::Failure;
 use hay_common::ids::{NeedleKey, VolumeId};
 use hay_common::model::VolumeState;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
-use hay_client::group::masters;
-use hay_client::volume::Data;
-use hay_client::writer::Stored;
-use hay_client::{MasterClient, ReplicaAddresses, VolumeClient, Writer};
+use hay_cluster_client::group::masters;
+use hay_cluster_client::volume::Data;
+use hay_cluster_client::writer::Stored;
+use hay_cluster_client::{MasterClient, ReplicaAddresses, VolumeClient, Writer};
 use hay_common::error::Failure;
 use hay_common::ids::{Epoch, NeedleKey, NodeId};
 use hay_common::model::Codec;

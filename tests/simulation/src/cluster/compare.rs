@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hay_client::master::{VolumeInfo, VolumeMember};
+use hay_cluster_client::master::{VolumeInfo, VolumeMember};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, NeedleKey, NodeId, VolumeId};
 use hay_common::tiers::CODED_LABEL;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use hay_client::volume::NeedleRange;
+use hay_cluster_client::volume::NeedleRange;
 use hay_common::ids::{Cookie, Epoch, NeedleKey, VolumeId};
 use parking_lot::Mutex;
 use rand::RngExt;

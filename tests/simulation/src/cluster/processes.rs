@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::Peers;
-use hay_client::group::{Members, masters};
+use hay_cluster_client::Peers;
+use hay_cluster_client::group::{Members, masters};
 use hay_common::ids::NodeId;
 use hay_consensus::{GrpcTransport, RaftEndpoint};
 use hay_master::{Master, MasterConfig, MasterDeps, MasterNetwork};

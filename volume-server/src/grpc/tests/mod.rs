@@ -57,7 +57,7 @@ async fn start_on(dir: &std::path::Path, disk: SharedDisk, master: Arc<TestMaste
         random: SeededRandom::shared(3),
         lease_key: key().public(),
         master: Box::new(move |_| master),
-        peers: Box::new(|_| hay_client::Peers::new(None)),
+        peers: Box::new(|_| hay_cluster_client::Peers::new(None)),
     };
     VolumeServer::start(config, deps).await.unwrap()
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
-use hay_client::volume::{Data, NeedleRange};
+use hay_cluster_client::volume::{Data, NeedleRange};
 use hay_common::limits::REPLICATE_TIMEOUT;
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Tests fills, which copy a replica from other servers or complete it in place.
 
-use hay_client::volume::NeedleRange;
+use hay_cluster_client::volume::NeedleRange;
 use hay_common::limits::LIST_NEEDLES_PAGE_MAX;
 
 use super::super::Fill;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use hay_client::Peers;
+use hay_cluster_client::Peers;
 use hay_common::clock::SystemClock;
 use hay_common::ids::NodeId;
 use hay_rpc::v1::volume_server::Volume;

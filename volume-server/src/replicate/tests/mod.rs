@@ -21,7 +21,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_client::{Peers, VolumeClient};
+use hay_cluster_client::{Peers, VolumeClient};
 use hay_common::clock::SystemClock;
 use hay_common::disk::RealDisk;
 use hay_common::error::{ErrorCode, Failure};

@@ -150,7 +150,7 @@ async fn replicas_reconnect_after_address_changes() {
     // Reads succeed whichever replica is tried first.
     for _ in 0..2 {
         addresses.reverse();
-        let range = hay_client::volume::NeedleRange {
+        let range = hay_cluster_client::volume::NeedleRange {
             volume: VOLUME,
             key: NeedleKey(1),
             cookie: COOKIE,

@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::FutureExt;
-use hay_client::volume::Parts;
+use hay_cluster_client::volume::Parts;
 use hay_common::codec::Frames;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::RPC_BULK_PART_BYTES;

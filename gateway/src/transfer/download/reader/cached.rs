@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use hay_client::volume::NeedleRange;
+use hay_cluster_client::volume::NeedleRange;
 
 use super::{Reader, read_stream};
 use crate::transfer::download::cache::{CachedNeedle, Key};

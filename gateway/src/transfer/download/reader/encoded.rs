@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use hay_client::ReplicaAddresses;
+use hay_cluster_client::ReplicaAddresses;
 use hay_common::codec::{Frames, table_bytes};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;

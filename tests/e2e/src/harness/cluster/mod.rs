@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_client::group::{Members, filers, masters};
-use hay_client::master::MasterClient;
-use hay_client::{FilerClient, Peers};
+use hay_cluster_client::group::{Members, filers, masters};
+use hay_cluster_client::master::MasterClient;
+use hay_cluster_client::{FilerClient, Peers};
 use hay_common::clock::{SharedClock, SystemClock};
 use hay_common::disk::RealDisk;
 use hay_common::ids::NodeId;
