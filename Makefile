@@ -90,7 +90,7 @@ test-faults: setup-tests $(if $(HAY_BINARY),,build-static) ## As root: test thre
 	@sh scripts/setup.sh faults
 	@$(if $(HAY_OLD_BINARY),,$(if $(filter server grow%,$(or $(T),server)),sh scripts/build-commit.sh '$(UPGRADE_FROM)'))
 	HAY_BINARY='$(or $(HAY_BINARY),$(TARGET_DIR)/quick/static/hay)' \
-		.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/s3/machine_faults.py -k '$(T)'
+		.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/system/machine_faults.py -k '$(T)'
 
 test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root: test the image and the chart on real nodes [T=SCENARIO]
 	@sh scripts/setup-kubernetes.sh
@@ -104,7 +104,7 @@ test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root
 test-upgrade: setup-tests setup-interop $(if $(HAY_BINARY),,build-static) ## Upgrade a cluster of the previous release [UPGRADE_FROM=COMMIT T=rocksdb|postgres|distributed|peers|access]
 	@$(if $(HAY_OLD_BINARY),,sh scripts/build-commit.sh '$(UPGRADE_FROM)')
 	HAY_BINARY='$(or $(HAY_BINARY),$(TARGET_DIR)/quick/static/hay)' \
-		.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/s3/upgrade.py tests/s3/upgrade_access.py tests/s3/upgrade_links.py -k '$(T)'
+		.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/system/upgrade.py tests/system/upgrade_access.py tests/system/upgrade_links.py -k '$(T)'
 
 release-check: $(if $(filter 0,$(MINUTES)),,setup-tests setup-interop) ## Build the packages and continue their checks [MINUTES=60 T='UNIT…']
 	@$(INTEROP) exec python3 -B -m scripts.release_check $(if $(MINUTES),--minutes '$(MINUTES)') --only '$(T)' \
@@ -150,7 +150,7 @@ lint-scripts: setup-tests
 	rustfmt --check scripts/*.rs
 	clippy-driver --edition 2024 -Dwarnings --emit=metadata --out-dir '$(TARGET_DIR)' scripts/can_listen.rs
 	.cache/python/bin/ruff check --no-cache --quiet tests bench scripts clients
-	.cache/python/bin/ruff format --no-cache --quiet --diff bench tests/s3 scripts clients
+	.cache/python/bin/ruff format --no-cache --quiet --diff bench tests/system scripts clients
 	.cache/python/bin/mypy --strict --no-error-summary --cache-dir target/mypy --exclude release_check/tests bench scripts
 	.cache/python/bin/mypy --strict --no-error-summary --cache-dir target/mypy \
 		--config-file clients/python/pyproject.toml clients/python/src

@@ -106,7 +106,7 @@ if [ "${1:-}" = soak ]; then
     provide_csi csi-sanity csi-test/v5@v5.6.0
     provide opentofu opentofu 1.11.5 terraform-provider-aws=6.46.0
     provide seaweedfs seaweedfs 4.18
-    pom=tests/s3/tools/pom.xml
+    pom=tests/system/tools/pom.xml
     provide_with hadoop "$(cat $pom)" install_jars $pom
     set -- fsx@0.3.2 pjdfstest@0.2.2
     provide_with fs-suites "$*" install_crates "$@"

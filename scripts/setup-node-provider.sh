@@ -4,7 +4,7 @@
 # `npm install --package-lock-only --omit-lockfile-registry-resolved` beside it.
 set -eu
 cd "$(dirname "$0")/.."
-sources=tests/s3/tools/node-provider
+sources=tests/system/tools/node-provider
 cache=${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}
 prefix=$cache/node-provider-$(sha256sum <$sources/package-lock.json | cut -c1-12)
 PATH=$PWD/.cache/javascript/bin:$PATH

@@ -49,7 +49,7 @@ rust_tests() {
     sh scripts/cargo-quick.sh test --config 'target."cfg(all())".runner = "scripts/test-runner.sh"' --no-fail-fast "$@"
 }
 python_tests() { .cache/python/bin/python -B -m pytest --quiet --tb=short --durations=10 "$@"; }
-s3_tests() { python_tests tests/s3 "$@"; }
+s3_tests() { python_tests tests/system "$@"; }
 
 # A renamed test must not drop out of `make test` unnoticed.
 check_short_list() {

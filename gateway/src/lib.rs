@@ -23,8 +23,6 @@ mod admission;
 mod app;
 mod config;
 mod encryption;
-#[cfg(test)]
-mod faults;
 mod grpc;
 mod identity;
 mod jobs;
@@ -39,6 +37,8 @@ mod routes;
 mod s3;
 mod server;
 mod tasks;
+#[cfg(test)]
+mod tests;
 mod transfer;
 
 pub use config::RecordConfig;

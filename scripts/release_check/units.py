@@ -114,14 +114,14 @@ def rust_soak() -> Iterator[Unit]:
 
 def client_soak() -> Iterator[Unit]:
     setup = "sh scripts/setup.sh soak && sh scripts/setup-interop.sh soak"
-    all_features = "tests/s3/test_all_features.py"
-    command = f"{setup} && {PYTEST} tests/s3 --ignore {all_features} -m 'soak or interop'"
+    all_features = "tests/system/test_all_features.py"
+    command = f"{setup} && {PYTEST} tests/system --ignore {all_features} -m 'soak or interop'"
     yield Unit("s3-mounts", f"{command} -k test_mount", 15, (BUILD,))
     yield Unit("s3-clients", f"{command} -k 'not test_mount'", 20, (BUILD,))
     command = f"HAY_SECONDS={ALL_FEATURES_SECONDS} {PYTEST} --capture=no {all_features}"
     yield Unit("s3-all-features", command, 13, (BUILD,))
     for backend in ["postgres", "distributed"]:
-        command = f"{PYTEST} tests/s3 --backend {backend} -m 'not interop and not soak'"
+        command = f"{PYTEST} tests/system --backend {backend} -m 'not interop and not soak'"
         yield Unit(f"s3-{backend}", command, 12, (BUILD,))
     yield Unit("python", f"{PYTEST} clients/python --backend postgres", 2, (BUILD,))
 

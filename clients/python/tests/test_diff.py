@@ -1,4 +1,4 @@
-"""Comparisons of stored directories. tests/s3/test_diff.py has those of `hay diff`."""
+"""Comparisons of stored directories. tests/system/test_diff.py has those of `hay diff`."""
 
 import pytest
 

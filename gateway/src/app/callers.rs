@@ -61,7 +61,7 @@ mod tests {
 
     #[tokio::test]
     async fn tenant_is_looked_up_once_per_token() {
-        let app = crate::faults::test_app();
+        let app = crate::tests::test_app();
         let caller = async |token| {
             let headers = HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::from_static(token))]);
             app.authenticate(&headers).await.unwrap()

@@ -382,7 +382,7 @@ mod tests {
 
     #[tokio::test]
     async fn expired_token_stops_the_archive() {
-        let app = crate::faults::test_app();
+        let app = crate::tests::test_app();
         let token = app.credentials.tokens.issue([1; 32], 1_001, app.deps.random.as_ref());
         let token = HeaderValue::try_from(format!("Bearer {token}")).unwrap();
         let headers = HeaderMap::from_iter([(http::header::AUTHORIZATION, token)]);

@@ -1,4 +1,4 @@
-//! Tests of the translation. `tests/s3/test_drop_in.py` runs the server.
+//! Tests of the translation. `tests/system/test_drop_in.py` runs the server.
 
 use std::ffi::OsString;
 use std::path::Path;

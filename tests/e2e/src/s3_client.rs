@@ -1,4 +1,4 @@
-//! S3's main operations, through Apache Arrow's client. The full suite is in `tests/s3`, and needs Python.
+//! S3's main operations, through Apache Arrow's client. The full suite is in `tests/system`, and needs Python.
 
 use futures::TryStreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder};

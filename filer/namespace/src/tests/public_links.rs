@@ -1,4 +1,4 @@
-//! The limits and the cleanup of public links. `tests/s3/test_public_links.py` tests their use.
+//! The limits and the cleanup of public links. `tests/system/test_public_links.py` tests their use.
 
 use hay_metadata::presigned::{
     LinkCreators, PresignedEvent, PresignedMethod, PublicLinkQuery, PublicLinkSelector,

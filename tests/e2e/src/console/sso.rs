@@ -46,7 +46,7 @@ const FAIL_LOGOUT: &str = "const original = fetch;
 async fn console_new_user_signs_in_restores_a_version_and_revokes_a_link() {
     let (_permit, dir, proxy) = (cluster_permit().await, tempfile::tempdir().unwrap(), free_address());
     let mut python = Command::new(root().join(".cache/python/bin/python"));
-    python.arg(root().join("tests/s3/tools/provider.py")).stdout(Stdio::piped());
+    python.arg(root().join("tests/system/tools/provider.py")).stdout(Stdio::piped());
     let mut process = ChildGuard(python.spawn().unwrap());
     let browser = Browser::start().await;
     let issuer = BufReader::new(process.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! Single S3 requests. The tests of the S3 API itself are in `tests/s3`.
+//! Single S3 requests. The tests of the S3 API itself are in `tests/system`.
 
 use std::io::Write;
 use std::process::{Command, Output};

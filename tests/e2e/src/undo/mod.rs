@@ -1,4 +1,4 @@
-//! The trash and snapshots, through `hay` and the native API. `tests/s3/test_undo.py` covers S3 and versions.
+//! The trash and snapshots, through `hay` and the native API. `tests/system/test_undo.py` covers S3 and versions.
 
 mod access;
 mod commands;

@@ -134,7 +134,7 @@ class Workload:
 def seeded(request):
     is_soak = request.node.get_closest_marker("soak")
     seed = int(os.environ.get("HAY_SEED", random.getrandbits(32) if is_soak else 1))
-    print(f"To repeat: HAY_SEED={seed} .cache/python/bin/pytest 'tests/s3/{request.node.nodeid}'")
+    print(f"To repeat: HAY_SEED={seed} .cache/python/bin/pytest 'tests/system/{request.node.nodeid}'")
     return random.Random(seed)
 
 

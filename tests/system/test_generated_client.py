@@ -27,7 +27,7 @@ def test_generated_python_client(new_server, tmp_path):
         }
         generate = "openapi-generator-cli generate -i openapi.json -g python -o client --global-property "
         generate += "apiDocs=false,modelDocs=false,apiTests=false,modelTests=false"
-        for command in (generate.split(), ["python", "-B", ROOT / "tests/s3/tools/generated_client.py"]):
+        for command in (generate.split(), ["python", "-B", ROOT / "tests/system/tools/generated_client.py"]):
             subprocess.run(command, cwd=tmp_path, env=environment, stdout=subprocess.DEVNULL, check=True)
 
 

@@ -243,7 +243,7 @@ def is_connected(mount):
 )
 def test_no_write_is_lost_or_applied_twice(new_server, new_mount, request, cycles, undo):
     seed = int(os.environ.get("HAY_SEED", 1 if cycles == 1 else random.getrandbits(32)))
-    print(f"To repeat: HAY_SEED={seed} .cache/python/bin/pytest 'tests/s3/{request.node.nodeid}'")
+    print(f"To repeat: HAY_SEED={seed} .cache/python/bin/pytest 'tests/system/{request.node.nodeid}'")
     with new_server() as server, ExitStack() as stack:
         tenant = Tenant(server)
         bucket = tenant.new_bucket()

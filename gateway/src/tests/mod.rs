@@ -1,4 +1,4 @@
-//! Fault injection tests: which failures the gateway retries, and how it cleans up after the others.
+//! Tests of the whole gateway on fake services, which can fail or stall at a chosen step.
 
 mod changes;
 mod compressed;

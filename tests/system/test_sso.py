@@ -29,7 +29,7 @@ def running(command, **options):
 
 @pytest.fixture(scope="module")
 def issuer():
-    with running([sys.executable, ROOT / "tests/s3/tools/provider.py"]) as provider:
+    with running([sys.executable, ROOT / "tests/system/tools/provider.py"]) as provider:
         yield provider.stdout.readline().strip()
 
 

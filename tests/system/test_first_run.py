@@ -134,4 +134,4 @@ def test_conda_that_delivers_nothing_is_no_error_and_is_asked_once(run, replace_
 def test_skipped_test_fails_only_in_ci(run, tmp_path, ci, outcome):
     (tmp_path / "test_skip.py").write_text("import pytest\ndef test_skip(): pytest.skip('no FUSE')\n")
     command = f"{sys.executable} -B -m pytest -p skips {tmp_path}/test_skip.py"
-    assert outcome in run(command, CI=ci, HAY_SOAK="", PYTHONPATH=ROOT / "tests/s3").stdout
+    assert outcome in run(command, CI=ci, HAY_SOAK="", PYTHONPATH=ROOT / "tests/system").stdout

@@ -27,7 +27,7 @@ pytestmark = pytest.mark.interop
 
 @pytest.fixture(scope="module")
 def provider():
-    command = [ROOT / ".cache/javascript/bin/node", ROOT / "tests/s3/tools/node-provider/provider.cjs"]
+    command = [ROOT / ".cache/javascript/bin/node", ROOT / "tests/system/tools/node-provider/provider.cjs"]
     environment = {"NODE_PATH": ROOT / ".cache/node-provider/node_modules"}
     with running(command, env=environment, stdin=subprocess.PIPE) as process:
         yield process

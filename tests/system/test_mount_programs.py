@@ -147,7 +147,7 @@ def test_pjdfstest_fails_only_on_what_the_guide_excludes(tenant, new_mount):
     assert all(f"| {row} |" in (ROOT / "docs/reference/mount.md").read_text() for row in UNSUPPORTED)
     mount, program = new_mount(tenant, "/", "--allow-other"), ROOT / ".cache/fs-suites/bin/pjdfstest"
     output = mount.shell(
-        '"$@" 2>&1 || true', program, "-c", ROOT / "tests/s3/tools/pjdfstest.toml", "-p", mount.root
+        '"$@" 2>&1 || true', program, "-c", ROOT / "tests/system/tools/pjdfstest.toml", "-p", mount.root
     )
     assert "Summary" in output, output[-4000:]
     assert len(re.findall(r" ok$", output, re.MULTILINE)) > 100

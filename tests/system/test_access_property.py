@@ -365,7 +365,7 @@ def test_credentials_have_the_access_of_their_token_and_the_present_grants(
     is_soak = request.node.get_closest_marker("soak")
     seed = int(os.environ.get("HAY_SEED", random.getrandbits(32) if is_soak else 1))
     flags = f"--backend {request.config.option.backend}{' -m soak' if is_soak else ''}"
-    print(f"To repeat: HAY_SEED={seed} .cache/python/bin/pytest 'tests/s3/{request.node.nodeid}' {flags}")
+    print(f"To repeat: HAY_SEED={seed} .cache/python/bin/pytest 'tests/system/{request.node.nodeid}' {flags}")
     choices, counts = random.Random(seed), Counter()
     with server_with_issuer(new_server, tmp_path) as server, requests.Session() as http:
         http.verify, http.trust_env = server.verify, False
