@@ -9,7 +9,7 @@ use std::time::Duration;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::maintenance::AdoptionMode;
-use hay_consensus::ghay_rpc::scrub_members;
+use hay_consensus::grpc::scrub_members;
 use hay_rpc::convert::{WireId, job_action, replica_count, size_class};
 use hay_rpc::v1::{self, master_server};
 use hay_rpc::{BoxStream, to_status, with_leader};

@@ -9,9 +9,9 @@ use std::time::Duration;
 use hay_common::disk::{DirLock, Disk, DiskFile, OpenMode, Space};
 
 use crate::error::{not_found, process_crashed};
+use crate::faults::{Failure, Outcome};
 use crate::file::{BLOCK_BYTES, File};
 use crate::image::FileId;
-use crate::tests::{Failure, Outcome};
 use crate::{FalseSync, SimulatedDisk, State};
 
 /// The size from which a file counts as large. Preallocated volumes and logs exceed it from the start.

@@ -47,11 +47,11 @@ async fn requests_are_answered_and_checked() {
     assert_eq!(call(&filer, list(None)).await, Ok(SharedWithMePage { items: Vec::new(), next: None }));
     assert_eq!(call(&filer, list(Some(vec![0xff]))).await, Err(ErrorCode::InvalidArgument));
     let refused = call_as(&filer, Caller::from(&TokenHash([0xee; 32])), list(None)).await.unwrap_err();
-    assert_eq!(rpc::to_failure(&refused).code, ErrorCode::Unauthenticated);
+    assert_eq!(hay_rpc::to_failure(&refused).code, ErrorCode::Unauthenticated);
     let anonymous =
         v1::QueryRequest { caller: None, ..v1::QueryRequest::new(Caller::from(&TOKEN), &WHOAMI.into()) };
     let refused = send(&filer, Method::Query, Request::new(anonymous)).await.unwrap_err();
-    assert_eq!(rpc::to_failure(&refused).code, ErrorCode::InvalidArgument);
+    assert_eq!(hay_rpc::to_failure(&refused).code, ErrorCode::InvalidArgument);
     filer.shutdown().await.unwrap();
 }
 
@@ -73,7 +73,7 @@ async fn request_is_refused_from_another_role_or_through_another_method() {
                 let mut message = Request::new(v1::QueryRequest::new(Caller::from(&TOKEN), &request));
                 message.extensions_mut().insert(Peer { role, node: NodeId::from_random(1) });
                 let refusal =
-                    send(&filer, method, message).await.err().map(|status| rpc::to_failure(&status).code);
+                    send(&filer, method, message).await.err().map(|status| hay_rpc::to_failure(&status).code);
                 let is_allowed = method == own_method && senders.contains(&role);
                 assert_eq!(
                     refusal,

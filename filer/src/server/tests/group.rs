@@ -115,8 +115,8 @@ async fn command_applies_once_across_failover_and_followers_redirect() {
 }
 
 fn to_status_of(result: Result<bool, Failure>, filer: &Filer) -> tonic::Status {
-    let status = rpc::to_status(result.unwrap_err());
-    rpc::with_leader(status, &filer.leader_address().unwrap())
+    let status = hay_rpc::to_status(result.unwrap_err());
+    hay_rpc::with_leader(status, &filer.leader_address().unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -177,12 +177,12 @@ async fn only_old_unreferenced_needles_are_orphans() {
     *server.state.lock() = VolumeState::Writable;
     let request = v1::CheckVolumeRequest { volume: 3, ..Default::default() };
     let refused = v1::filer_server::Filer::check_volume(&*filer, Request::new(request)).await.unwrap_err();
-    assert_eq!(rpc::to_failure(&refused).code, ErrorCode::PreconditionFailed);
+    assert_eq!(hay_rpc::to_failure(&refused).code, ErrorCode::PreconditionFailed);
     *server.state.lock() = VolumeState::Sealed;
     let request =
         v1::CheckVolumeRequest { volume: 3, from: "elsewhere".into(), remove: true, remove_older: false };
     let refused = v1::filer_server::Filer::check_volume(&*filer, Request::new(request)).await.unwrap_err();
-    assert_eq!(rpc::to_failure(&refused).code, ErrorCode::InvalidArgument);
+    assert_eq!(hay_rpc::to_failure(&refused).code, ErrorCode::InvalidArgument);
     filer.shutdown().await.unwrap();
 }
 

@@ -55,7 +55,6 @@ fn rules_unsafe_code_is_only_in_allowed_files() {
     const ALLOWED: &[&str] = &[
         "server/src/allocator.rs",
         "crates/jemalloc/src/lib.rs",
-        "crates/common/src/checksum/folded.rs",
         "crates/kv/src/leveldb/ffi.rs",
         "tests/simulation/src/entropy.rs",
     ];
