@@ -1,7 +1,7 @@
 # The Haystore image. The default target compiles the checkout; the target `prebuilt` packages the files `hay` and
 # THIRD-PARTY-NOTICES of the build context. scripts/image.sh runs either with podman, buildah or docker.
 
-ARG BUILDER=docker.io/library/rust:1.95-bookworm
+ARG BUILDER=docker.io/library/rust:1.100-bookworm
 ARG BASE=docker.io/library/debian:12-slim
 # `standard`, or `minio` for the drop-in mode (docs/minio.md).
 ARG VARIANT=standard

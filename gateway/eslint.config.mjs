@@ -4,7 +4,7 @@ import { createRequire } from 'node:module';
 
 // ESLint is installed outside the source tree (scripts/lint-console.sh).
 const { builtinRules } = createRequire(import.meta.url)(
-  `${process.env.CONDA_PREFIX}/lib/node_modules/eslint/lib/unsupported-api.js`,
+  `${process.env.HAY_LINTERS}/lib/node_modules/eslint/lib/unsupported-api.js`,
 );
 const recommended = [...builtinRules].filter(([, rule]) => rule.meta.docs.recommended);
 

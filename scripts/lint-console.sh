@@ -2,9 +2,9 @@
 # Checks the web console's formatting, lints and types. With `--write`, formats it first.
 set -eu
 cd "$(dirname "$0")/../gateway"
-CONDA_PREFIX=$(realpath ../.cache/javascript)
-PATH=$CONDA_PREFIX/bin:$PATH
-export CONDA_PREFIX PATH
+HAY_LINTERS=$(realpath ../.cache/linters)
+PATH=$HAY_LINTERS/bin:$(realpath ../.cache/javascript)/bin:$PATH
+export HAY_LINTERS PATH
 
 mkdir -p ../target/console
 python3 -B ../scripts/api_types.py >../target/console/api.d.ts

@@ -9,6 +9,7 @@ set -eu
 cd "$(dirname "$0")/.."
 . scripts/common.sh
 mkdir -p "$cache" .cache
+mode=${1:-}
 
 # provide NAME PACKAGE VERSION [PACKAGE=VERSION...]: installs the packages, and links their prefix as .cache/NAME.
 provide() {
@@ -53,6 +54,11 @@ install_python_packages() {
     "$prefix/bin/pip" install --quiet --disable-pip-version-check "$@"
 }
 
+install_node_packages() {
+    PATH=$PWD/.cache/javascript/bin:$PATH npm install --global --prefix "$prefix" --ignore-scripts --no-audit --no-fund \
+        --no-update-notifier --loglevel error "$@"
+}
+
 install_crates() {
     cargo install --quiet --locked --debug --root "$prefix" "$@"
 }
@@ -65,7 +71,7 @@ install_jars() {
 
 # `go install` refuses modules that replace dependencies. Without optimisation, the build is quicker.
 build_go_program() {
-    command -v go >/dev/null 2>&1 || { echo "go is missing: install Go 1.26 or later to build $name." >&2; exit 1; }
+    command -v go >/dev/null 2>&1 || { echo "go is missing: install Go 1.27 or later to build $name." >&2; exit 1; }
     go mod download "$1"
     CGO_ENABLED=0 go build -C "$(go env GOMODCACHE)/$1" -mod=readonly -buildvcs=false -gcflags='all=-N -l -dwarf=false' \
         -ldflags='-s -w' -o "$prefix/bin/$name" "./cmd/$name"
@@ -84,25 +90,25 @@ install_rust_source() {
     cp -a "$sysroot/bin" "$sysroot/lib" "$prefix/"
 }
 
-if [ "${1:-}" = rust-source ]; then
+if [ "$mode" = rust-source ]; then
     provide_with rust-source "$(rustc -vV)" install_rust_source
     exit
 fi
-if [ "${1:-}" = fuzz ]; then
+if [ "$mode" = fuzz ]; then
     provide_with cargo-fuzz 0.13.2 install_crates cargo-fuzz@0.13.2
     exit
 fi
-if [ "${1:-}" = book ]; then
+if [ "$mode" = book ]; then
     provide book mdbook 0.5.2 mdbook-mermaid=0.17.0 lychee=0.23.0
     exit
 fi
-if [ "${1:-}" = csi-sidecars ]; then
+if [ "$mode" = csi-sidecars ]; then
     provide_csi csi-provisioner external-provisioner/v6@v6.4.1
     # The module's path lacks /v2, so Go knows its 2.x releases only by commit.
     provide_csi csi-node-driver-registrar node-driver-registrar@v1.3.1-0.20261123145223-94d9281501c9
     exit
 fi
-if [ "${1:-}" = soak ]; then
+if [ "$mode" = soak ]; then
     provide_csi csi-sanity csi-test/v5@v5.6.0
     provide opentofu opentofu 1.11.5 terraform-provider-aws=6.46.0
     provide seaweedfs seaweedfs 4.18
@@ -112,36 +118,37 @@ if [ "${1:-}" = soak ]; then
     provide_with fs-suites "$*" install_crates "$@"
     exit
 fi
-if [ "${1:-}" != bench ]; then
-    # Debian's ESLint and TypeScript are too old for the console's JavaScript.
-    provide javascript eslint 10.1.0 typescript=5.9.3 prettier=3.8.1
+if [ "$mode" != bench ]; then
+    provide javascript nodejs 26.10.0
+    set -- eslint@10.17.0 typescript@7.1.2 prettier@3.10.3
+    provide_with linters "$*" install_node_packages "$@"
 fi
-[ "${1:-}" != console ] || exit 0
+[ "$mode" != console ] || exit 0
 provide rclone rclone 1.73.3
 provide minio minio-server 2025.01.20.14.49.07
 provide mc minio-client 2025.08.13.08.35.41
 provide duckdb duckdb-cli 1.5.1 duckdb-extension-httpfs=1.5.1
-if [ "${1:-}" = bench ]; then
+if [ "$mode" = bench ]; then
     provide seaweedfs seaweedfs 4.18
-    set -- boto3==1.45.8 botocore==1.45.8 urllib3==2.8.1 fsspec==2026.9.0
+    set -- boto3==1.45.15 botocore==1.45.15 urllib3==2.8.1 fsspec==2027.1.0
     provide_with python-bench "$*" install_python_packages "$@"
     exit
 fi
 # Some tests need conda's RocksDB, so the next build must try again to install it.
 rm -f "$cache"/rocksdb-*-conda.failed
 provide cockroach go-cockroach 19.2.7
-provide vault vault 1.21.4
+provide vault vault 2.0.1
 provide helm kubernetes-helm 4.2.0
 provide grpcurl grpcurl 1.9.3
 provide awscli awscli 2.36.47
 provide restic restic 0.18.1
 provide s5cmd s5cmd 2.3.0
 # s3fs needs an older botocore than the one in .cache/python.
-set -- s3fs==2026.9.0 fsspec==2026.9.0 aiobotocore==3.10.0 botocore==1.43.117 pyarrow==27.0.0 s3cmd==2.4.0
+set -- s3fs==2027.1.0 fsspec==2027.1.0 aiobotocore==3.12.0 botocore==1.45.11 pyarrow==27.0.0 s3cmd==2.4.0
 provide_with python-clients "$*" install_python_packages "$@"
 # The generator is a Java program. The other packages are those that its Python client needs.
-command -v java >/dev/null 2>&1 || provide java openjdk 17
-set -- openapi-generator-cli==7.26.0 pydantic==2.14.4 python-dateutil==4.0.0 urllib3==2.8.1
+command -v java >/dev/null 2>&1 || provide java openjdk 25
+set -- openapi-generator-cli==7.29.0 pydantic==2.14.4 python-dateutil==4.0.0 urllib3==2.8.1
 provide_with openapi-generator "$*" install_python_packages "$@"
 
 # conda-forge's Prometheus has no promtool. Debian's package is only unpacked: installing it would start a server.

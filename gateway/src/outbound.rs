@@ -83,7 +83,7 @@ pub(crate) fn trusted(address: &str) -> Option<Url> {
 
 fn builder() -> ClientBuilder {
     // ring is the only provider, so it is fine if one is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    hay_tls::install_provider();
     Client::builder().redirect(redirect::Policy::none()).dns_resolver(hay_dns::Resolver)
 }
 

@@ -3,6 +3,7 @@
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, NodeId, VolumeId};
 use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, RPC_BATCH_ITEMS_MAX, VOLUMES_AVOIDED_MAX};
+use hay_common::prefixed::EncodeError;
 use hay_common::space::describe_full;
 use hay_consensus::{ProposeError, ReadError};
 
@@ -42,7 +43,7 @@ pub enum ChangeError {
     Propose(#[from] ProposeError),
     /// The command could not be encoded.
     #[error("the command could not be encoded")]
-    Encode(#[from] postcard::Error),
+    Encode(#[from] EncodeError),
     /// The state machine's reply could not be decoded.
     #[error("cannot decode the reply of the masters' state machine")]
     DecodeReply(#[from] DecodeError),

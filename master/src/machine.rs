@@ -76,7 +76,7 @@ impl StateMachine for Machine {
     fn snapshot(&mut self, dir: &Path) -> Result<(), StateError> {
         let (mut body, format) = {
             let state = self.state.read();
-            let body = postcard::to_stdvec(&*state).map_err(|e| StateError::Engine(Box::new(e)))?;
+            let body = postcard::to_vec(&*state).map_err(|e| StateError::Engine(Box::new(e)))?;
             (body, oldest_format(&state))
         };
         body.truncate(body.len().saturating_sub(omitted_suffix(format).len()));

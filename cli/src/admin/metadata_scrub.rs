@@ -123,7 +123,7 @@ mod tests {
     #[tokio::test]
     async fn damage_is_remembered_while_other_members_finish() {
         let call = async |start| {
-            let damage = Some("bad block").filter(|_| start);
+            let damage = bool::then_some(start, "bad block");
             Ok(MetadataScrub { members: vec![member("a:1", false, damage), member("b:1", start, None)] })
         };
         let results = scrub_group("filer", call).await.unwrap();

@@ -28,7 +28,7 @@ pub(super) struct Pools {
 impl Pools {
     pub(super) fn new(target: &Target) -> Result<Self, ApiError> {
         // ring is the only provider, so it does not matter if it is already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        hay_tls::install_provider();
         Ok(Self { general: new_pool(target, SILENCE_TIMEOUT)?, uploads: OnceLock::new() })
     }
 

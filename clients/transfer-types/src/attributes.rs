@@ -55,7 +55,7 @@ impl FileAttributes {
     pub fn from_metadata_of(kind: FileKind, metadata: &BTreeMap<String, String>) -> Self {
         let mode = metadata.get(MODE_KEY).and_then(|mode| parse_mode(kind, mode));
         let modified = metadata.get(MTIME_KEY).and_then(|time| parse_time(time));
-        Self { mode: mode.map(|mode| mode & PERMISSION_BITS), modified: modified.map(SystemTime::from) }
+        Self { mode: mode.map(|mode| mode & PERMISSION_BITS), modified: modified.and_then(system_time) }
     }
 
     /// The attributes of a listed file. Without a stored `mtime`, the time is that of the upload.
@@ -72,7 +72,7 @@ impl FileAttributes {
     }
 
     fn or_modified(self, time: Option<Timestamp>) -> Self {
-        Self { modified: self.modified.or(time.map(SystemTime::from)), ..self }
+        Self { modified: self.modified.or(time.and_then(system_time)), ..self }
     }
 
     pub fn to_metadata(self) -> BTreeMap<String, String> {
@@ -154,6 +154,10 @@ fn parse_time(text: &str) -> Option<Timestamp> {
 /// Returns the content type for the extension of a file's name or path, in any letter case.
 pub fn guess_content_type(name: &str) -> Option<&'static str> {
     mime_guess::from_path(name).first_raw()
+}
+
+fn system_time(time: Timestamp) -> Option<SystemTime> {
+    time.try_into().ok()
 }
 
 #[cfg(test)]

@@ -108,7 +108,7 @@ fn kind(cause: &Cause) -> HttpErrorKind {
 
 fn client(url: &Url, use_proxy: bool) -> reqwest::Result<Client> {
     // ring is the only provider, so it is fine if one is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    hay_tls::install_provider();
     let mut builder = Client::builder()
         .user_agent(concat!("haystore/", env!("CARGO_PKG_VERSION")))
         .redirect(redirect::Policy::none())

@@ -44,14 +44,14 @@ impl HedgeBudget {
         if self.0.load(Ordering::Relaxed) < TOKENS_MAX {
             let add =
                 |tokens: u32| (tokens < TOKENS_MAX).then_some(tokens.saturating_add(earned).min(TOKENS_MAX));
-            let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+            let _ = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
         }
     }
 
     /// Pays for hedging a call of this size. Returns false if the budget is too low.
     pub(crate) fn spend(&self, bytes: usize) -> bool {
         let subtract = |tokens: u32| tokens.checked_sub(cost(bytes));
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract).is_ok()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, subtract).is_ok()
     }
 }
 

@@ -107,12 +107,21 @@ macro_rules! number_id {
     };
 }
 
-number_id!(/// A volume. The masters assign these ids and never reuse them.
-    VolumeId, u32);
-number_id!(/// A volume's epoch. Appends that carry a lower one are rejected.
-    Epoch, u64);
-number_id!(/// A member of a Raft group.
-    MemberId, u64);
+number_id!(
+    /// A volume. The masters assign these ids and never reuse them.
+    VolumeId,
+    u32
+);
+number_id!(
+    /// A volume's epoch. Appends that carry a lower one are rejected.
+    Epoch,
+    u64
+);
+number_id!(
+    /// A member of a Raft group.
+    MemberId,
+    u64
+);
 
 macro_rules! uuid_id {
     ($(#[$doc:meta])* $name:ident, $kind:literal) => {
@@ -160,36 +169,81 @@ macro_rules! uuid_id {
     };
 }
 
-uuid_id!(/// A billing and isolation domain.
-    TenantId, "tenant id");
-uuid_id!(/// A user, a service key or the administrator. Groups use these ids too.
-    PrincipalId, "principal id");
-uuid_id!(/// The access key id of one of a key's secrets, used in signatures. It is not secret.
-    KeyId, "access key id");
-uuid_id!(/// The metadata entry of one path. Never reused.
-    EntryId, "entry id");
-uuid_id!(/// A file's chunk list, before and after it has been published.
-    ManifestId, "manifest id");
-uuid_id!(/// The metadata's record of one stored copy of a content.
-    CopyId, "copy id");
-uuid_id!(/// An ingest session of a gateway.
-    SessionId, "session id");
-uuid_id!(/// The cluster that a directory, a credential or a volume belongs to.
-    ClusterId, "cluster id");
-uuid_id!(/// A server's identity, stored in a file in its directory.
-    NodeId, "node id");
-uuid_id!(/// A backup of a filer's metadata.
-    BackupId, "backup id");
-uuid_id!(/// A share, which other tenants can import with its reference.
-    ShareId, "share id");
-uuid_id!(/// One import of another tenant's share.
-    ImportId, "import id");
-uuid_id!(/// A resumable upload.
-    UploadId, "upload id");
-uuid_id!(/// A secret from which the keys of encrypted contents are derived.
-    DomainKeyId, "domain key id");
-uuid_id!(/// One generation of a volume's file. Compaction creates a new one.
-    Incarnation, "volume incarnation");
+uuid_id!(
+    /// A billing and isolation domain.
+    TenantId,
+    "tenant id"
+);
+uuid_id!(
+    /// A user, a service key or the administrator. Groups use these ids too.
+    PrincipalId,
+    "principal id"
+);
+uuid_id!(
+    /// The access key id of one of a key's secrets, used in signatures. It is not secret.
+    KeyId,
+    "access key id"
+);
+uuid_id!(
+    /// The metadata entry of one path. Never reused.
+    EntryId,
+    "entry id"
+);
+uuid_id!(
+    /// A file's chunk list, before and after it has been published.
+    ManifestId,
+    "manifest id"
+);
+uuid_id!(
+    /// The metadata's record of one stored copy of a content.
+    CopyId,
+    "copy id"
+);
+uuid_id!(
+    /// An ingest session of a gateway.
+    SessionId,
+    "session id"
+);
+uuid_id!(
+    /// The cluster that a directory, a credential or a volume belongs to.
+    ClusterId,
+    "cluster id"
+);
+uuid_id!(
+    /// A server's identity, stored in a file in its directory.
+    NodeId,
+    "node id"
+);
+uuid_id!(
+    /// A backup of a filer's metadata.
+    BackupId,
+    "backup id"
+);
+uuid_id!(
+    /// A share, which other tenants can import with its reference.
+    ShareId,
+    "share id"
+);
+uuid_id!(
+    /// One import of another tenant's share.
+    ImportId,
+    "import id"
+);
+uuid_id!(
+    /// A resumable upload.
+    UploadId,
+    "upload id"
+);
+uuid_id!(
+    /// A secret from which the keys of encrypted contents are derived.
+    DomainKeyId,
+    "domain key id"
+);
+uuid_id!(
+    /// One generation of a volume's file. Compaction creates a new one.
+    Incarnation,
+    "volume incarnation"
+);
 
 #[cfg(test)]
 mod tests {

@@ -29,6 +29,7 @@ pub mod metric_catalog;
 pub mod model;
 pub mod name_clashes;
 pub mod offsite;
+pub mod prefixed;
 pub mod process;
 pub mod random;
 pub mod resources;

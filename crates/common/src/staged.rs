@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn flipped_bit_fails_verification() {
         let staged = StagedData::new(Bytes::from_static(b"123456789"));
-        let stored = postcard::to_allocvec(&staged).unwrap();
+        let stored = postcard::to_vec(&staged).unwrap();
         assert_eq!(stored[..10], *b"\x09123456789");
         assert_eq!(postcard::from_bytes::<StagedData>(&stored), Ok(staged.clone()));
         assert_eq!(staged.verified().unwrap(), "123456789");

@@ -135,10 +135,7 @@ impl<'a> StoredChecksums<'a> {
     /// Recovers the plain block CRC32Cs. Data that moves to another record keeps its original checksums, so
     /// corruption during the move is detected. `length` is the needle's data length.
     pub fn plain(&self, length: u32) -> BlockChecksums {
-        let checksums = self
-            .checksums
-            .chunks_exact(CHECKSUM_BYTES)
-            .filter_map(|checksum| checksum.first_chunk::<CHECKSUM_BYTES>());
+        let checksums = self.checksums.as_chunks::<CHECKSUM_BYTES>().0.iter();
         let mut blocks: Vec<u32> = checksums
             .zip(0..)
             .map(|(checksum, n)| stored(self.header_checksum, n, u32::from_le_bytes(*checksum)))

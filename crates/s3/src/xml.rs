@@ -63,12 +63,12 @@ impl Element {
                     let child = std::mem::replace(&mut current, parent);
                     current.children.push(child);
                 }
-                Event::Text(text) => current.text += &text.xml10_content().map_err(malformed)?,
-                Event::CData(text) => current.text += &text.xml10_content().map_err(malformed)?,
+                Event::Text(text) => current.text += &text.xml10_content(),
+                Event::CData(text) => current.text += &text.xml10_content(),
                 Event::GeneralRef(reference) => match reference.resolve_char_ref().map_err(malformed)? {
                     Some(character) => current.text.push(character),
                     None => {
-                        let entity = resolve_xml_entity(&reference.decode().map_err(malformed)?);
+                        let entity = resolve_xml_entity(&reference);
                         current.text += entity.ok_or_else(|| malformed("it refers to an unknown entity"))?;
                     }
                 },
@@ -84,7 +84,7 @@ impl Element {
     }
 
     fn start(tag: &BytesStart<'_>) -> Self {
-        Self { name: String::from_utf8_lossy(tag.local_name().as_ref()).into_owned(), ..Self::default() }
+        Self { name: tag.local_name().as_ref().to_owned(), ..Self::default() }
     }
 
     /// The children with this name.

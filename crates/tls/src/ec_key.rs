@@ -8,7 +8,7 @@ use x509_cert::Certificate;
 use x509_cert::der::asn1::AnyRef;
 use x509_cert::der::{Decode, Encode, Tag, TagNumber, Tagged};
 
-const PUBLIC_KEY_TAG: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber::N1 };
+const PUBLIC_KEY_TAG: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber(1) };
 
 /// Returns `key` with the public key of the chain's first certificate, if it is an ECDSA key without one. The
 /// result loads only if the two match.
@@ -29,8 +29,8 @@ pub fn complete_ec_key(
         return None;
     }
     let leaf: &CertificateDer<'_> = chain.first()?;
-    let certificate = Certificate::from_der(leaf).ok()?.tbs_certificate;
-    let public = certificate.subject_public_key_info.subject_public_key.to_der().ok()?;
+    let certificate = Certificate::from_der(leaf).ok()?;
+    let public = certificate.tbs_certificate().subject_public_key_info().subject_public_key.to_der().ok()?;
     let completed = [version, private, AnyRef::new(PUBLIC_KEY_TAG, &public).ok()?].to_der().ok()?;
     Some(PrivateKeyDer::Sec1(completed.into()))
 }

@@ -13,7 +13,8 @@ use x509_cert::time::Time;
 
 /// The validity period, in Unix seconds. `None` if the certificate is malformed.
 pub(crate) fn validity_s(certificate: &CertificateDer<'_>) -> Option<RangeInclusive<u64>> {
-    let validity = Certificate::from_der(certificate).ok()?.tbs_certificate.validity;
+    let certificate = Certificate::from_der(certificate).ok()?;
+    let validity = certificate.tbs_certificate().validity();
     let seconds = |time: Time| time.to_unix_duration().as_secs();
     Some(seconds(validity.not_before)..=seconds(validity.not_after))
 }
@@ -29,7 +30,8 @@ pub fn is_valid_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
 /// The DNS names and IP addresses among the certificate's subject alternative names.
 pub fn host_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let parsed = Certificate::from_der(certificate).ok();
-    let extension = parsed.and_then(|parsed| parsed.tbs_certificate.get::<SubjectAltName>().ok().flatten());
+    let extension =
+        parsed.and_then(|parsed| parsed.tbs_certificate().get_extension::<SubjectAltName>().ok().flatten());
     let host = |name| match name {
         GeneralName::DnsName(name) => Some(name.to_string()),
         GeneralName::IpAddress(octets) => {

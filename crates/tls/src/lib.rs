@@ -25,8 +25,14 @@ pub use reloading::{CertificateFiles, ReloadingCertificate};
 pub const HTTPS_REQUIRED_HEADER: &str = "x-haystore-https-required";
 
 /// The cryptography that all TLS connections use.
+#[expect(deprecated, reason = "a provider with post-quantum algorithms is a second cryptography library")]
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> =
         LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
     Arc::clone(&PROVIDER)
+}
+
+/// Makes [`provider`] the default of the process, which `reqwest` needs. Later calls do nothing.
+pub fn install_provider() {
+    let _ = CryptoProvider::clone(&provider()).install_default();
 }

@@ -44,7 +44,7 @@ impl Repository {
     /// Keeps the points that start from `base` for [`HOLD_TIME`].
     pub async fn hold(&self, holder: u128, base: Base) -> Result<(), OffsiteError> {
         let name = format!("{}{}", prefix_of(holder), self.new_id(base.point()));
-        let plain = postcard::to_extend(&base, Vec::new()).map_err(OffsiteError::other)?;
+        let plain = postcard::to_vec(&base).map_err(OffsiteError::other)?;
         self.put(name, plain).await.map(drop)
     }
 

@@ -85,7 +85,7 @@ pub(crate) fn point_name(number: u32) -> String {
 impl Repository {
     /// Returns false if another point has the number.
     pub async fn publish(&self, point: &Point) -> Result<bool, OffsiteError> {
-        let plain = postcard::to_extend(point, Vec::new()).map_err(OffsiteError::other)?;
+        let plain = postcard::to_vec(point).map_err(OffsiteError::other)?;
         let is_new = self.put(point_name(point.number), plain).await?;
         // An earlier attempt at this very upload may have succeeded.
         Ok(is_new || self.point(point.number).await? == *point)

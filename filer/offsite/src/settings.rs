@@ -4,15 +4,16 @@
 //! default; releases without it ignore trailing bytes. The storage class is left out, because reads do not need it.
 
 use hay_bucket::{Addressing, BucketConfig};
+use hay_common::prefixed::encode_after;
 
 use crate::error::OffsiteError;
 
 pub fn encode_settings(config: &BucketConfig) -> Result<Vec<u8>, OffsiteError> {
     let BucketConfig { url, endpoint, region, credentials, addressing, .. } = config;
-    let bytes = postcard::to_extend(&(url, endpoint, region, credentials), Vec::new());
+    let bytes = postcard::to_vec(&(url, endpoint, region, credentials));
     match addressing {
         Addressing::Path => bytes,
-        Addressing::Virtual => bytes.and_then(|bytes| postcard::to_extend(addressing, bytes)),
+        Addressing::Virtual => bytes.and_then(|bytes| encode_after(bytes, addressing)),
     }
     .map_err(OffsiteError::other)
 }

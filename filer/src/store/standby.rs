@@ -42,7 +42,7 @@ struct Position {
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>, OffsiteError> {
-    postcard::to_extend(value, Vec::new()).map_err(OffsiteError::other)
+    postcard::to_vec(value).map_err(OffsiteError::other)
 }
 
 fn remove(dir: &Path) -> Result<(), OffsiteError> {

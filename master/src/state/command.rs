@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::SizeClass;
+use hay_common::prefixed::{EncodeError, encode_after};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -292,8 +293,8 @@ pub enum DecodeError {
     Malformed,
 }
 
-fn encode<T: Serialize>(format: u8, value: &T) -> Result<Bytes, postcard::Error> {
-    postcard::to_extend(value, vec![format]).map(Bytes::from)
+fn encode<T: Serialize>(format: u8, value: &T) -> Result<Bytes, EncodeError> {
+    encode_after(vec![format], value).map(Bytes::from)
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
@@ -341,7 +342,7 @@ impl Command {
     }
 
     /// Encodes the command for the log, in the format that introduced it.
-    pub fn encode(&self) -> Result<Bytes, postcard::Error> {
+    pub fn encode(&self) -> Result<Bytes, EncodeError> {
         encode(self.format(), self)
     }
 
@@ -353,7 +354,7 @@ impl Command {
 
 impl Outcome {
     /// Encodes the outcome as a state machine reply.
-    pub fn encode(&self) -> Result<Bytes, postcard::Error> {
+    pub fn encode(&self) -> Result<Bytes, EncodeError> {
         encode(FIRST_FORMAT, self)
     }
 

@@ -122,8 +122,8 @@ mod tests {
         let labels = texts.map(TierLabel::from);
         assert!(labels.is_sorted());
         for (text, label) in texts.iter().zip(labels) {
-            let stored = postcard::to_extend(text, Vec::new()).unwrap();
-            assert_eq!(postcard::to_extend(&label, Vec::new()).unwrap(), stored);
+            let stored = postcard::to_vec(text).unwrap();
+            assert_eq!(postcard::to_vec(&label).unwrap(), stored);
             assert_eq!(label.tier(), Tier::from_label(text));
             assert_eq!(postcard::from_bytes(&stored), Ok(label));
         }

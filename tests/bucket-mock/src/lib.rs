@@ -1,9 +1,6 @@
 //! Object stores for tests, on loopback: a mock of Google Cloud Storage, and a real MinIO.
 
-#![expect(
-    clippy::panic,
-    reason = "a test whose server cannot start must fail, and only tests use this crate"
-)]
+#![allow(clippy::panic, reason = "a test whose server cannot start must fail, and only tests use this crate")]
 
 mod gcs;
 mod minio;

@@ -98,7 +98,7 @@ impl HttpsServer {
     }
 
     fn client(&self, trusted: &str) -> ClientBuilder {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        hay_tls::install_provider();
         Client::builder()
             .no_proxy()
             .tls_certs_only([Certificate::from_pem(self.read(trusted).as_bytes()).unwrap()])
@@ -273,8 +273,10 @@ fn https_cli_explains_a_plain_port_and_an_expired_certificate() {
     // Haystore does not start with an expired certificate, so a bare TLS server presents it.
     let dir = tempfile::tempdir().unwrap();
     let (certificate, key) = valid_until(dir.path(), "old", 2020);
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = rustls::ServerConfig::builder_with_provider(hay_tls::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let config = config.with_single_cert(vec![certificate.der().clone()], key.into()).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());

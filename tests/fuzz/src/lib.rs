@@ -3,7 +3,7 @@
 //! Each has two functions. `seeds` returns valid inputs. `check` panics if a property does not hold for an
 //! input, and returns whether the parser accepted it.
 
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic reports a finding")]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic reports a finding")]
 
 pub mod apply;
 pub mod archive;

@@ -93,7 +93,7 @@ impl Site {
         let store = |plain: &[u8]| self.write(POINT, &seal(POINT, HEADER, 0, &[], &compress(plain)));
         store(plain);
         let Ok(point) = self.repository.point(1).await else { return false };
-        store(&postcard::to_stdvec(&point).unwrap());
+        store(&postcard::to_vec(&point).unwrap());
         assert_eq!(self.repository.catalog(0).await.unwrap().find(None).await, Ok(point));
         true
     }

@@ -28,7 +28,7 @@ pub fn check(input: &[u8]) -> bool {
     assert_eq!(parse(document.text.as_bytes(), "b").unwrap(), document);
     let mut policy = document.policy;
     policy.named_principals_mut().for_each(|named| named.id = Some(1));
-    assert_eq!(postcard::from_bytes::<Policy>(&postcard::to_stdvec(&policy).unwrap()).unwrap(), policy);
+    assert_eq!(postcard::from_bytes::<Policy>(&postcard::to_vec(&policy).unwrap()).unwrap(), policy);
     let values = [ConditionKey::SourceIp, ConditionKey::Prefix, ConditionKey::MaxKeys]
         .map(|name| (name, key.to_owned()));
     let anonymous = Requester::default();

@@ -26,7 +26,7 @@ pub fn check(input: &[u8]) -> bool {
         return false;
     };
     let Ok(policy) = parse(text) else { return false };
-    let encoded = postcard::to_stdvec(&policy).unwrap();
+    let encoded = postcard::to_vec(&policy).unwrap();
     assert_eq!(postcard::from_bytes::<SessionPolicy>(&encoded).unwrap(), policy);
     compare_with_bucket_policy(text);
     let values = [ConditionKey::SourceIp, ConditionKey::Prefix, ConditionKey::MaxKeys]

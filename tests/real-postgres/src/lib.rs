@@ -4,9 +4,9 @@
 //!
 //! `fsync` is off, so acknowledged commits survive a crash of the server but not of the machine.
 
-#![expect(clippy::panic, reason = "a test that has no database must fail, and only tests use this crate")]
+#![allow(clippy::panic, reason = "a test that has no database must fail, and only tests use this crate")]
 
-#[expect(clippy::indexing_slicing, reason = "a wrong node number is a bug in the test")]
+#[allow(clippy::indexing_slicing, reason = "a wrong node number is a bug in the test")]
 mod cockroach;
 
 pub use cockroach::Cockroach;

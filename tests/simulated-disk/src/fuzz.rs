@@ -41,7 +41,7 @@ pub fn each_seed(full: u64, mut run: impl FnMut(&mut Choices)) {
     }
 }
 
-#[expect(clippy::expect_used, reason = "an invalid test setting must fail instead of using the default")]
+#[allow(clippy::expect_used, reason = "an invalid test setting must fail instead of using the default")]
 fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("seeds must be numbers"))
 }
@@ -49,10 +49,7 @@ fn env_number(name: &str) -> Option<u64> {
 struct Seed(u64);
 
 impl Drop for Seed {
-    #[expect(
-        clippy::print_stderr,
-        reason = "only tests use this crate, and they print the output on failure"
-    )]
+    #[allow(clippy::print_stderr, reason = "only tests use this crate, and they print the output on failure")]
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("failed with seed {0}; run it alone with HAY_SEED={0}", self.0);

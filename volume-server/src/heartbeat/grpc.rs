@@ -164,7 +164,7 @@ fn command(message: v1::HeartbeatCommand) -> Result<Command, Failure> {
                 volume: VolumeId(release.volume),
                 epoch: Epoch(release.epoch),
             },
-            members: Some(members(release.members)?).filter(|_| !release.dropped),
+            members: (!release.dropped).then_some(members(release.members)?),
         }),
         Wire::Purge(purge) => Command::CleanUp(CleanupCommand {
             cleanup: Cleanup {

@@ -60,7 +60,7 @@ impl FreeSpace {
         // The closure always returns `Some`.
         let _ = self
             .free
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| Some(free.saturating_sub(bytes)));
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |free| Some(free.saturating_sub(bytes)));
     }
 
     /// Sets the free space to zero until the next refresh, after a write found the disk full.

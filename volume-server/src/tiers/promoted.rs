@@ -479,7 +479,7 @@ mod tests {
         let on_disk = |n: u8| {
             let files =
                 std::fs::read_dir(&path).unwrap().map(|file| std::fs::read(file.unwrap().path()).unwrap());
-            files.filter(|bytes| bytes.chunks_exact(64).any(|chunk| chunk == [n; 64])).count()
+            files.filter(|bytes| bytes.as_chunks().0.contains(&[n; 64])).count()
         };
         let cache = open();
         read(&cache, 1..4, 50).await;

@@ -113,7 +113,7 @@ pub async fn volume_maintenance(
     }
     if args.wait && job == Maintenance::Compact {
         let moved = volumes.iter().filter(|volume| volume.is_moved()).map(|volume| volume.id).collect();
-        let selected = Some(ids.as_slice()).filter(|_| !args.all);
+        let selected = (!args.all).then_some(ids.as_slice());
         let mut remaining = compaction_moves::wait(moved, selected, &context).await?;
         if !remaining.in_replicas.is_empty() {
             compact_new_replicas(&mut remaining, &mut volumes, &context).await?;

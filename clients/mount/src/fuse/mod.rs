@@ -21,7 +21,8 @@ use fuser::asynchronous::{
 };
 use fuser::{
     CopyFileRangeFlags, Errno, FileHandle, FileType, FopenFlags, Forget, INodeNo, InitFlags, IoctlFlags,
-    KernelConfig, LockOwner, LockType, Mode, OpenFlags, Owner, RenameFlags, TimeOrNow, WriteFlags,
+    KernelConfig, LockOwner, LockType, Mode, OpenFlags, Owner, RenameFlags, SecurityContext, TimeOrNow,
+    WriteFlags,
 };
 use hay_common::limits::SEGMENT_BYTES_MAX;
 use parking_lot::Mutex;
@@ -62,7 +63,7 @@ impl Fuse {
         }
     }
 
-    fn owner(&self, Owner { uid, gid }: Owner) -> Option<(u32, u32)> {
+    fn owner(&self, Owner { uid, gid, .. }: Owner) -> Option<(u32, u32)> {
         (self.has_owners && uid != 0 && uid != self.fs.options.uid).then_some((uid, gid))
     }
 
@@ -105,6 +106,8 @@ impl AsyncFilesystem for Fuse {
     async fn init(&self, config: &mut KernelConfig) -> io::Result<()> {
         // The default also works, with larger buffers.
         let _ = config.set_max_write(WRITE_BYTES_MAX);
+        // With this, the parts of one direct write would arrive in any order.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
         let mut needed =
             InitFlags::FUSE_ATOMIC_O_TRUNC | InitFlags::FUSE_DO_READDIRPLUS | InitFlags::FUSE_PARALLEL_DIROPS;
         // Nothing in a snapshot can change, so its locks stay in the kernel.
@@ -198,6 +201,7 @@ impl AsyncFilesystem for Fuse {
         _: Mode,
         _: u32,
         owner: Owner,
+        _: &[SecurityContext<'_>],
     ) -> Result<EntryResponse> {
         if kind != FileType::RegularFile {
             return Err(Errno::EPERM);
@@ -218,6 +222,7 @@ impl AsyncFilesystem for Fuse {
         mode: Mode,
         _: Mode,
         owner: Owner,
+        _: &[SecurityContext<'_>],
     ) -> Result<EntryResponse> {
         let name = parse_name(name)?;
         let call = self.call_in(context, parent, name);
@@ -232,6 +237,7 @@ impl AsyncFilesystem for Fuse {
         name: &OsStr,
         target: &Path,
         owner: Owner,
+        _: &[SecurityContext<'_>],
     ) -> Result<EntryResponse> {
         let target = Bytes::copy_from_slice(target.as_os_str().as_bytes());
         let name = parse_name(name)?;
@@ -250,6 +256,7 @@ impl AsyncFilesystem for Fuse {
         flags: OpenFlags,
         _: bool,
         owner: Owner,
+        _: &[SecurityContext<'_>],
     ) -> Result<(EntryResponse, OpenResponse)> {
         let name = parse_name(name)?;
         let call = self.call_in(context, parent, name);

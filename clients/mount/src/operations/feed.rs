@@ -172,7 +172,7 @@ impl FileSystem {
                 // An earlier change must not undo a time that this mount has set since, as `tar` does.
                 if names.peek().is_none()
                     && change.change != "replaced"
-                    && let Ok(time) = change.time.0.parse::<jiff::Timestamp>().map(SystemTime::from)
+                    && let Ok(time) = change.time.0.parse::<jiff::Timestamp>().and_then(SystemTime::try_from)
                     && time > directory.changed
                 {
                     directory.changed = time;

@@ -174,7 +174,7 @@ fn sorted_walker(root: &Path) -> walkdir::IntoIter {
 
 /// Classifies an entry that is not a directory.
 fn classify(entry: DirEntry, relative: String, follow: bool) -> Result<WalkEntry, WalkError> {
-    let metadata = if follow { fs::metadata(entry.path())? } else { entry.metadata()? };
+    let metadata = if follow { fs::metadata(entry.path())? } else { fs::symlink_metadata(entry.path())? };
     let kind = metadata.file_type();
     Ok(if kind.is_file() && entry.file_name().to_str().is_some_and(is_partial_download) {
         WalkEntry::PartialDownload

@@ -163,9 +163,7 @@ impl<I: Item> Batcher<I> {
     /// Returns the server's refusal of this file, or `Cancelled` after [`Batcher::stop`].
     pub async fn offer(&self, item: I, size: u64) -> Result<Batched<'_, I::Reply>, ApiError> {
         let is_paused = || {
-            self.pause
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |files| files.checked_sub(1))
-                .is_ok()
+            self.pause.try_update(Ordering::Relaxed, Ordering::Relaxed, |files| files.checked_sub(1)).is_ok()
         };
         let (reply, replied) = oneshot::channel();
         if is_batched(self.jobs, size)

@@ -165,7 +165,7 @@ impl Put<'_> {
                     // Without listed metadata, the comparison takes a request of its own.
                     let needs_request =
                         matches!(&existing, Existing::Listed(entry) if entry.metadata.is_none());
-                    self.send(local, path, existing, options, Some(size).filter(|_| !needs_request));
+                    self.send(local, path, existing, options, (!needs_request).then_some(size));
                 }
                 Err(error) => self.fail(&local.display().to_string(), &error.into()),
             },

@@ -28,6 +28,7 @@ use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 use crate::ids::{EntryId, PrincipalId, TenantId};
+use crate::prefixed::encode_after;
 
 pub use denials::Denied;
 pub use verify::{Fault, SavedHeads, Verifier};
@@ -252,7 +253,7 @@ impl Record {
     /// Returns the bytes that are hashed and stored.
     pub fn encode(&self) -> Vec<u8> {
         // Cannot fail: the output is a `Vec`, and postcard supports all of these types.
-        postcard::to_extend(self, vec![VERSION]).unwrap_or_default()
+        encode_after(vec![VERSION], self).unwrap_or_default()
     }
 
     /// Decodes the output of [`Record::encode`].

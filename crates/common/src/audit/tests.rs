@@ -120,14 +120,14 @@ fn enum_names_and_numbers_are_stable() {
         (Action::ConfigureEvents, "configure_events"),
     ];
     for (number, (action, _)) in actions.into_iter().enumerate() {
-        assert_eq!(postcard::to_allocvec(&action), Ok(vec![number as u8]));
+        assert_eq!(postcard::to_vec(&action), Ok(vec![number as u8]));
     }
     for (number, outcome) in [Outcome::Done, Outcome::Unauthenticated, Outcome::Forbidden].iter().enumerate()
     {
-        assert_eq!(postcard::to_allocvec(outcome), Ok(vec![number as u8]));
+        assert_eq!(postcard::to_vec(outcome), Ok(vec![number as u8]));
     }
     for stream in Stream::ALL {
-        assert_eq!(postcard::to_allocvec(&stream), Ok(vec![stream as u8]));
+        assert_eq!(postcard::to_vec(&stream), Ok(vec![stream as u8]));
         assert_eq!(Stream::of(stream as u8), Some(stream));
     }
     assert_eq!(Stream::of(6), None);

@@ -107,7 +107,12 @@ fn short_random_contents_are_not_compressed() {
     let mut program = Vec::new();
     let file = std::fs::File::open(std::env::current_exe().unwrap()).unwrap();
     file.take(4 << 20).read_to_end(&mut program).unwrap();
-    let pieces = program.chunks_exact(4096).filter(|piece| encoder.encode(piece).is_some());
+    let pieces = program
+        .as_chunks::<4096>()
+        .0
+        .iter()
+        .map(|piece| &piece[..])
+        .filter(|piece| encoder.encode(piece).is_some());
     let pieces: Vec<&[u8]> = pieces.collect();
     let skipped = pieces.iter().filter(|piece| !encoder.is_promising(piece)).count();
     assert!(

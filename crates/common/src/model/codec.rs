@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn golden_codecs() {
         let check = |codec: Codec, stored: &[u8]| {
-            assert_eq!(postcard::to_allocvec(&codec).unwrap(), stored);
+            assert_eq!(postcard::to_vec(&codec).unwrap(), stored);
             // Decoding must not consume the following bytes.
             let (read, rest) = postcard::take_from_bytes::<Codec>(&[stored, &[9]].concat())
                 .map(|(c, r)| (c, r.to_vec()))

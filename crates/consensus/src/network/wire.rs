@@ -66,7 +66,7 @@ pub(crate) struct JoinRequest {
 }
 
 pub(crate) fn encode<T: Serialize>(message: &T) -> Result<Bytes, Malformed> {
-    postcard::to_stdvec(message).map(Bytes::from).map_err(|_| Malformed)
+    postcard::to_vec(message).map(Bytes::from).map_err(|_| Malformed)
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malformed> {
@@ -91,7 +91,7 @@ pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>) -> Result<Byt
         committed: request.leader_commit,
         entries,
     };
-    let header = postcard::to_stdvec(&header).map_err(|_| Malformed)?;
+    let header = postcard::to_vec(&header).map_err(|_| Malformed)?;
     let bytes = 4 + header.len() + data.iter().map(Vec::len).sum::<usize>();
     let mut body = Vec::with_capacity(bytes);
     body.extend_from_slice(&u32::try_from(header.len()).map_err(|_| Malformed)?.to_le_bytes());

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hay_blocking::Actor;
 use hay_common::disk::is_full;
+use hay_common::prefixed::encode_after;
 use openraft::storage::{RaftStateMachine, Snapshot};
 use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
 use parking_lot::Mutex;
@@ -34,7 +35,7 @@ const APPLIED_FORMAT: u8 = 1;
 
 impl Applied {
     fn encode(&self) -> Result<Bytes, StateError> {
-        let encoded = postcard::to_extend(self, vec![APPLIED_FORMAT]);
+        let encoded = encode_after(vec![APPLIED_FORMAT], self);
         encoded.map(Bytes::from).map_err(|e| StateError::Engine(Box::new(e)))
     }
 

@@ -36,7 +36,7 @@ pub(crate) struct FileFormat {
 impl FileFormat {
     /// Encodes a complete file.
     pub(crate) fn encode<T: Serialize>(self, body: &T) -> io::Result<Vec<u8>> {
-        let body = postcard::to_stdvec(body).map_err(io::Error::other)?;
+        let body = postcard::to_vec(body).map_err(io::Error::other)?;
         with_copies(&frame(&[self.magic.as_slice(), &self.version.to_le_bytes()].concat(), &body)?)
     }
 
@@ -184,7 +184,7 @@ mod tests {
 
     /// The file as an older release wrote it.
     fn without_copies() -> Vec<u8> {
-        frame(b"hayTests\x03\0\0\0", &postcard::to_stdvec(&body()).unwrap()).unwrap()
+        frame(b"hayTests\x03\0\0\0", &postcard::to_vec(&body()).unwrap()).unwrap()
     }
 
     #[test]

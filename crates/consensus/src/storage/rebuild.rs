@@ -191,7 +191,7 @@ impl<'a> Rebuild<'a> {
             Source::Copy(_) => "the recovery copy and the log",
         };
         let repair = format!("recovered from {source} after damage: {}", self.findings.join("; "));
-        Ok((applied, Some(repair).filter(|_| !self.findings.is_empty())))
+        Ok((applied, (!self.findings.is_empty()).then_some(repair)))
     }
 
     /// Describes the problem if the source must be duplicated and does not fit.

@@ -254,7 +254,7 @@ async fn log_is_purged_up_to_received_snapshot() {
         let meta = SnapshotMeta { last_log_id: Some(received), ..SnapshotMeta::default() };
         let fill = |state: &Path| {
             let commands: Vec<Vec<u8>> = vec![command(7).to_vec()];
-            fs::write(state.join("commands"), postcard::to_stdvec(&commands).unwrap())
+            fs::write(state.join("commands"), postcard::to_vec(&commands).unwrap())
         };
         snapshots.publish(&meta, fill).unwrap();
         drop(snapshots);

@@ -65,7 +65,7 @@ impl StateMachine for Journal {
     fn snapshot(&mut self, dir: &Path) -> Result<(), StateError> {
         let lines: Vec<Vec<u8>> = self.0.lock().commands.iter().map(|c| c.to_vec()).collect();
         let io = |source| StateError::Io { what: "writing".to_owned(), source };
-        fs::write(dir.join("commands"), postcard::to_stdvec(&lines).unwrap()).map_err(io)?;
+        fs::write(dir.join("commands"), postcard::to_vec(&lines).unwrap()).map_err(io)?;
         fs::File::open(dir.join("commands")).and_then(|f| f.sync_all()).map_err(io)
     }
 

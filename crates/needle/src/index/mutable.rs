@@ -35,7 +35,7 @@ pub(crate) struct Mutable(Vec<List>);
 struct List {
     len: usize,
     /// All blocks but the last are full.
-    blocks: SmallVec<[Box<[Entry; BLOCK_ENTRIES]>; LIST_BLOCKS]>,
+    blocks: SmallVec<Box<[Entry; BLOCK_ENTRIES]>, LIST_BLOCKS>,
 }
 
 pub(crate) fn entry(hash: u32, class: u8, offset_units: u32) -> Entry {

@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::prefixed::encode_after;
 use hay_metadata::call::AnyRequest;
 use rmp_serde::config::BytesMode;
 use serde::Serialize;
@@ -18,7 +19,7 @@ const TYPICAL_BYTES: usize = 512;
 /// Encodes a value for a field that holds postcard.
 pub fn to_postcard(value: &impl Serialize) -> Bytes {
     // These types always serialize. If one did not, the receiver would reject the empty field.
-    postcard::to_extend(value, Vec::with_capacity(TYPICAL_BYTES)).unwrap_or_default().into()
+    encode_after(Vec::with_capacity(TYPICAL_BYTES), value).unwrap_or_default().into()
 }
 
 /// Decodes all of `bytes`. A value that its type rejects, such as an unknown variant, comes from a newer
@@ -26,7 +27,7 @@ pub fn to_postcard(value: &impl Serialize) -> Bytes {
 pub fn from_postcard<T: DeserializeOwned>(field: &str, bytes: &[u8]) -> Result<T, Failure> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
-        Err(postcard::Error::SerdeDeCustom) => Err(from_newer_release(field)),
+        Err(postcard::DeserializerError::Custom(_)) => Err(from_newer_release(field)),
         Ok(_) | Err(_) => Err(malformed(field)),
     }
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
+use hay_common::prefixed::encode_after;
 use hay_metadata::permissions::{GrantInfo, GrantSelector};
 use hay_permissions::{Subject, Tuple};
 use serde::{Deserialize, Serialize};
@@ -52,7 +53,7 @@ impl Position {
         match self {
             Self::Grants { after, moved: 0 } => after,
             // Growing a `Vec` cannot fail, and postcard supports all of these types.
-            position => postcard::to_extend(&position, vec![POSITION_TAG]).unwrap_or_default(),
+            position => encode_after(vec![POSITION_TAG], &position).unwrap_or_default(),
         }
     }
 }

@@ -126,7 +126,7 @@ fn append(
     detail.truncate(detail.floor_char_boundary(AUDIT_DETAIL_BYTES_MAX));
     let entry = (action == Action::ConfigureBucket).then_some(bucket.id);
     let event = Event { entry, detail, ..new_event(action, bucket.unchecked_path(key)) };
-    let caller = Some(&bucket.caller.1).filter(|_| !bucket.is_anonymous());
+    let caller = (!bucket.is_anonymous()).then_some(&bucket.caller.1);
     let (chain, event) = attribute_to(context, caller, bucket.tenant, event);
     // Frequent records and callers from outside must not displace the tenant's own changes of access.
     let (stream, kept_max) = match is_frequent || bucket.is_foreign() {

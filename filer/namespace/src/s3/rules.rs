@@ -33,7 +33,7 @@ pub(super) fn list(rows: &dyn Rows, caller: Caller, path: Option<&str>) -> OpRes
         for name in names {
             let rules =
                 open(&tree, auth, &name)?.map(|bucket| of_bucket(&bucket, "", false)).unwrap_or_default();
-            bytes += postcard::to_extend(&rules, Vec::new()).unwrap_or_default().len();
+            bytes += postcard::to_vec(&rules).unwrap_or_default().len();
             if bytes > ACCESS_RULES_BYTES_MAX {
                 return Ok(AccessRules { is_truncated: true, ..found });
             }

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use hay_common::charging::Charging;
 use hay_common::ids::{ContentHash, CopyId, ShareId, TenantId};
+use hay_common::prefixed::encode_after;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, HASH_BYTES, ID_BYTES, Key, key, under};
@@ -91,8 +92,8 @@ impl Row for ContentRefRow {
             bytes
         };
         let encoded = match (since_ms, from) {
-            (0, None) => postcard::to_extend(&(references, size, copy), start(1)),
-            _ => postcard::to_extend(self, start(Self::VERSION)),
+            (0, None) => encode_after(start(1), &(references, size, copy)),
+            _ => encode_after(start(Self::VERSION), self),
         };
         // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()
@@ -226,7 +227,7 @@ impl Row for ImportedRow {
             return self.first.encode();
         }
         // Growing a `Vec` cannot fail, and postcard supports all of these types.
-        postcard::to_extend(self, vec![Self::VERSION]).unwrap_or_default()
+        encode_after(vec![Self::VERSION], self).unwrap_or_default()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {

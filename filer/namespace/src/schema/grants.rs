@@ -353,6 +353,6 @@ mod tests {
         assert_eq!(hex(&command.encode()), expected);
         assert_eq!(Proposal::decode(&command.encode()), Ok(command));
         let change = PermissionChange::GrantWithEarlier { relation: Relation::VIEWER, expires_ms: Some(1) };
-        assert_eq!(hex(&postcard::to_extend(&change, Vec::new()).unwrap()), "02050101");
+        assert_eq!(hex(&postcard::to_vec(&change).unwrap()), "02050101");
     }
 }

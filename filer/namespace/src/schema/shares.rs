@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use hay_common::encryption::Encryption;
 use hay_common::ids::{EntryId, ImportId, ManifestId, ShareId, TenantId};
+use hay_common::prefixed::encode_after;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, ID_BYTES, Key, key, under};
@@ -182,9 +183,9 @@ impl Row for ManifestRow {
     /// are unused.
     fn encode(&self) -> Vec<u8> {
         let encoded = match (self.source_share, self.min_encryption) {
-            (None, Encryption::None) => postcard::to_extend(&self.state, vec![1]),
-            (source_share, Encryption::None) => postcard::to_extend(&(self.state, source_share), vec![2]),
-            _ => postcard::to_extend(self, vec![Self::VERSION]),
+            (None, Encryption::None) => encode_after(vec![1], &self.state),
+            (source_share, Encryption::None) => encode_after(vec![2], &(self.state, source_share)),
+            _ => encode_after(vec![Self::VERSION], self),
         };
         // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()

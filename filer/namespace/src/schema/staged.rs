@@ -3,6 +3,7 @@
 
 use hay_common::ids::{ContentHash, CopyId};
 use hay_common::model::Codec;
+use hay_common::prefixed::encode_after;
 use hay_common::staged::StagedData;
 use serde::{Deserialize, Serialize};
 
@@ -53,10 +54,10 @@ impl Row for StagedRow {
         let mut bytes = Vec::with_capacity(OTHER_FIELDS_BYTES_MAX + data.length() as usize + path_bytes);
         let encoded = if file.is_some() {
             bytes.push(Self::VERSION);
-            postcard::to_extend(self, bytes)
+            encode_after(bytes, self)
         } else {
             bytes.push(1);
-            postcard::to_extend(&(hash, copy, codec, data), bytes)
+            encode_after(bytes, &(hash, copy, codec, data))
         };
         // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()

@@ -2,6 +2,7 @@
 
 use hay_common::ids::{ContentHash, KeyId, PrincipalId};
 use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX};
+use hay_common::prefixed::encode_after;
 use hay_metadata::caller::TokenHash;
 use serde::{Deserialize, Serialize};
 
@@ -134,12 +135,12 @@ impl Row for TenantRow {
             _ if *limits != RateLimits::default() => return encode_fields(7, self, 0),
             _ if trash_keep_ms.is_some() || *is_capturing => {
                 let v5_fields = (v2_fields, suspended_ms, is_encrypted, has_bucket_settings);
-                postcard::to_extend(&(v5_fields, trash_keep_ms, is_capturing), vec![6])
+                encode_after(vec![6], &(v5_fields, trash_keep_ms, is_capturing))
             }
-            (None, false, false) => postcard::to_extend(&v2_fields, vec![2]),
-            (Some(_), false, false) => postcard::to_extend(&(v2_fields, suspended_ms), vec![3]),
-            (_, true, false) => postcard::to_extend(&(v2_fields, suspended_ms, is_encrypted), vec![4]),
-            (_, _, true) => postcard::to_extend(&(v2_fields, suspended_ms, is_encrypted, true), vec![5]),
+            (None, false, false) => encode_after(vec![2], &v2_fields),
+            (Some(_), false, false) => encode_after(vec![3], &(v2_fields, suspended_ms)),
+            (_, true, false) => encode_after(vec![4], &(v2_fields, suspended_ms, is_encrypted)),
+            (_, _, true) => encode_after(vec![5], &(v2_fields, suspended_ms, is_encrypted, true)),
         };
         // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()
@@ -424,8 +425,8 @@ impl Row for UsageRow {
             _ if self.exempt_bytes > 0 => return encode_fields(6, &(self, v5_fields, self.exempt_bytes), 0),
             _ if v5_fields != (None, 0) => return encode_fields(5, &(self, v5_fields), 0),
             _ if !open.is_zero() => return encode_fields(4, self, 0),
-            None => postcard::to_extend(&v2_fields, start(2)),
-            Some(_) => postcard::to_extend(&(v2_fields, meter), start(3)),
+            None => encode_after(start(2), &v2_fields),
+            Some(_) => encode_after(start(3), &(v2_fields, meter)),
         };
         // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()

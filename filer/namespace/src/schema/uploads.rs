@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use hay_common::ids::{ManifestId, PrincipalId, TenantId, UploadId};
+use hay_common::prefixed::encode_after;
 use hay_metadata::files::PutFile;
 use serde::{Deserialize, Serialize};
 
@@ -135,8 +136,8 @@ impl Row for UploadRow {
 
     fn encode(&self) -> Vec<u8> {
         let encoded = match self.counted.is_zero() {
-            true => postcard::to_extend(self, vec![1]),
-            false => postcard::to_extend(&(self, self.counted), vec![2]),
+            true => encode_after(vec![1], self),
+            false => encode_after(vec![2], &(self, self.counted)),
         };
         // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()

@@ -5,6 +5,7 @@
 use hay_common::encryption::Encryption;
 use hay_common::ids::{ContentHash, Cookie, EntryId, ManifestId, ShareId, TenantId};
 use hay_common::model::{Chunk, EntryInfo, EntryKind};
+use hay_common::prefixed::encode_after;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -109,7 +110,7 @@ pub(super) fn encode_fields(version: u8, fields: &impl Serialize, content_bytes:
     let mut bytes = Vec::with_capacity(2 * ENCODED_BYTES_TYPICAL + content_bytes);
     bytes.push(version);
     // Growing a `Vec` cannot fail, and postcard supports all types that rows contain.
-    postcard::to_extend(fields, bytes).unwrap_or_default()
+    encode_after(bytes, fields).unwrap_or_default()
 }
 
 /// Decodes what follows the version byte.

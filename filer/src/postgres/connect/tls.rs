@@ -94,7 +94,7 @@ pub(super) fn configure(options: &mut Options, ca: Option<&Path>) -> Result<Tls,
             return Err(AddressError::option("sslrootcert", problem));
         }
     };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = hay_tls::provider();
     let verifier = Verifier { roots, algorithms: provider.signature_verification_algorithms, checks_name };
     let versions =
         [(2, &TLS12), (3, &TLS13)].into_iter().filter(|(minor, _)| (oldest..=newest).contains(minor));

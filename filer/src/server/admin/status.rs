@@ -36,9 +36,11 @@ impl Filer {
         if let Backend::Postgres(postgres) = &self.core.backend {
             let lease_status = postgres.lease_status();
             // The first tick activates the version. If it is known to be active, the filer need not wait.
-            let is_activating = status.leader == Some(status.member)
+            let is_raising = status.leader == Some(status.member)
                 && !self.core.ticked.load(Ordering::Acquire)
                 && !self.core.is_version_cached(lease_status.state_version);
+            // No filer serves writes until the base version is active, whichever of them activates it.
+            let is_activating = is_raising || !self.core.is_version_cached(self.core.base_version());
             return match lease_status.problem {
                 // A load balancer would otherwise stop the reads too.
                 Some(_) if lease_status.is_read_only => Ok(()),

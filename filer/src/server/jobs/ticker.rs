@@ -64,10 +64,12 @@ async fn tick(core: &Core, was_behind: &mut bool) -> Result<(), Failure> {
         core.gc_status.lock().catching_up_at = Some(core.clock.monotonic());
     }
     // Raise the version before reporting ready, because clients of a ready filer may rely on new features.
-    if let Err(failure) = core.raise_version().await
-        && failure.code != ErrorCode::NotLeader
-    {
-        tracing::info!(%failure, "new features stay disabled until all filers report their version");
+    match core.raise_version().await {
+        Err(failure) if !core.is_version_cached(core.base_version()) => return Err(failure),
+        Err(failure) if failure.code != ErrorCode::NotLeader => {
+            tracing::info!(%failure, "new features stay disabled until all filers report their version");
+        }
+        _ => {}
     }
     core.ticked.store(true, Ordering::Release);
     metrics::gauge!("hay_filer_log_time_behind_ms").set(behind_ms as f64);

@@ -47,7 +47,7 @@ impl Uploader<'_> {
             let (copies, rest) =
                 query(self.core, Effort::Large, move |rows| queued(rows, &range, PAGE_COPIES)).await?;
             for shipped in self.ship(&copies).await? {
-                part.push(&postcard::to_extend(&shipped, Vec::new()).map_err(OffsiteError::other)?);
+                part.push(&postcard::to_vec(&shipped).map_err(OffsiteError::other)?);
             }
             self.repository.append(&mut placements, part.take_if_full()).await?;
             next = rest;

@@ -9,7 +9,7 @@ use hay_common::error::{ErrorCode, Failure};
 pub(crate) fn parse_expiry(text: &str) -> Result<u64, Failure> {
     let day_after = |text: &str| {
         let day = text.parse::<jiff::civil::Date>().ok()?.tomorrow().ok()?;
-        Some(day.to_zoned(jiff::tz::TimeZone::UTC).ok()?.timestamp())
+        Some(day.to_zoned_datetime(jiff::tz::TimeZone::UTC).ok()?.timestamp())
     };
     // Anything longer than a date must be a timestamp.
     let end = if text.len() > "2026-12-31".len() { text.parse().ok() } else { day_after(text) };

@@ -256,7 +256,7 @@ fn block_header(length: u16, is_last: bool) -> Vec<u8> {
 /// Returns the DOS time and date in UTC (4.4.6), clamped to the years 1980 to 2107.
 fn dos_time(seconds: u64) -> (u16, u16) {
     let timestamp = i64::try_from(seconds).ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
-    let datetime = timestamp.unwrap_or(Timestamp::MAX).to_zoned(TimeZone::UTC).datetime();
+    let datetime = timestamp.unwrap_or(Timestamp::MAX).to_zoned_datetime(TimeZone::UTC).datetime();
     // These components are never negative.
     let unsigned = |number: i8| u16::from(number.unsigned_abs());
     match datetime.year() {

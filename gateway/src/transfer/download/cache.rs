@@ -109,7 +109,7 @@ impl ReadCache {
     ) -> Option<Arc<CachedNeedle>> {
         let needle = self.find_or_admit(key, may_fill, now)?;
         let add = |sum: u32| Some(sum.saturating_add(weight).min(TENANT_WEIGHT_MAX));
-        let _ = needle.uncounted_weight.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        let _ = needle.uncounted_weight.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
         let mut counter = &self.hits;
         let fill = || {
             counter = &self.fills;

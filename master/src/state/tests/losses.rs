@@ -30,7 +30,7 @@ fn golden_bytes_of_abandonments() {
     let highest_epoch = [&[0xff; 9][..], &[1]].concat();
     let partial = Abandonment::Partial { complete_from: Epoch(3) };
     for (abandonment, bytes) in [(Abandonment::Total, highest_epoch), (partial, vec![3])] {
-        assert_eq!(postcard::to_stdvec(&abandonment).unwrap(), bytes);
+        assert_eq!(postcard::to_vec(&abandonment).unwrap(), bytes);
         assert_eq!(postcard::from_bytes::<Abandonment>(&bytes).unwrap(), abandonment);
     }
 }

@@ -86,7 +86,7 @@ impl Api {
         static PROVIDER: Once = Once::new();
         PROVIDER.call_once(|| {
             // Another test may already have installed the same provider.
-            let _ = rustls::crypto::ring::default_provider().install_default();
+            hay_tls::install_provider();
         });
         let client = builder().build().unwrap();
         Self { client, base: base.to_owned(), token: token.map(str::to_owned) }

@@ -13,7 +13,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("common", ""),
     ("blocking", "common"),
     ("blocks", "common"),
-    ("bucket", "common dns"),
+    ("bucket", "common dns tls"),
     ("dns", "common"),
     ("fair", "common"),
     ("jemalloc", ""),
@@ -220,7 +220,8 @@ fn rules_e2e_tests_do_not_link_the_services() {
             "hay-common",
             "hay-pattern",
             "hay-real-postgres",
-            "hay-rpc"
+            "hay-rpc",
+            "hay-tls"
         ]
     );
 }

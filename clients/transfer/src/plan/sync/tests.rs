@@ -4,7 +4,7 @@ use super::*;
 const SECOND_NS: i128 = 1_000_000_000;
 
 fn at(ns: i128) -> SystemTime {
-    Timestamp::from_nanosecond(ns).unwrap().into()
+    Timestamp::from_nanosecond(ns).unwrap().try_into().unwrap()
 }
 
 fn file(size: u64, modified_ns: i128, mode: u32) -> FileState {

@@ -92,13 +92,14 @@ fn local_node(entry: &DirEntry) -> Result<Node, WalkError> {
     } else if entry.file_name().to_str().is_some_and(is_partial_download) {
         Node::Skipped(SkippedKind::PartialDownload)
     } else {
-        Node::File(local_state(&entry.metadata()?))
+        Node::File(local_state(&std::fs::symlink_metadata(entry.path())?))
     })
 }
 
 fn local_state(metadata: &Metadata) -> FileState {
     let attributes = FileAttributes::of_local(metadata);
-    let changed = Timestamp::new(metadata.ctime(), metadata.ctime_nsec() as i32).ok().map(SystemTime::from);
+    let changed =
+        Timestamp::new(metadata.ctime(), metadata.ctime_nsec() as i32).and_then(SystemTime::try_from).ok();
     FileState { size: metadata.len(), attributes, inode: metadata.ino(), changed, ..FileState::default() }
 }
 

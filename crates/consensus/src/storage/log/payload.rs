@@ -7,6 +7,7 @@
 //! ```
 
 use bytes::{Buf, Bytes};
+use hay_common::prefixed::{EncodeError, encode_after};
 use openraft::EntryPayload;
 
 use crate::storage::types::{Batch, Types};
@@ -20,11 +21,11 @@ const MEMBERSHIP: u8 = 2;
 #[error("invalid entry payload: {0}")]
 pub(crate) struct DecodeError(&'static str);
 
-pub(crate) fn encode(payload: &EntryPayload<Types>) -> Result<Vec<u8>, postcard::Error> {
+pub(crate) fn encode(payload: &EntryPayload<Types>) -> Result<Vec<u8>, EncodeError> {
     match payload {
         EntryPayload::Blank => Ok(vec![BLANK]),
         EntryPayload::Normal(batch) => Ok(encode_batch(batch)),
-        EntryPayload::Membership(membership) => postcard::to_extend(membership, vec![MEMBERSHIP]),
+        EntryPayload::Membership(membership) => encode_after(vec![MEMBERSHIP], membership),
     }
 }
 

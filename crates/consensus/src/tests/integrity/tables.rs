@@ -101,7 +101,7 @@ impl StateMachine for Tables {
     }
 
     fn snapshot(&mut self, dir: &Path) -> Result<(), StateError> {
-        let body = postcard::to_stdvec(&std::mem::take(&mut self.unflushed)).unwrap();
+        let body = postcard::to_vec(&std::mem::take(&mut self.unflushed)).unwrap();
         let path = self.state().join(format!("{:06}.table", table_files(&self.state()).len()));
         fs::write(path, [&crc32c::crc32c(&body).to_le_bytes()[..], &body].concat()).unwrap();
         fs::write(self.state().join("applied"), self.applied.as_ref().unwrap()).unwrap();

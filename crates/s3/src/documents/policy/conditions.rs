@@ -137,7 +137,7 @@ fn number(text: &str) -> Result<i64, Failure> {
 fn seconds(text: &str) -> Result<i64, Failure> {
     let day = || {
         let date = text.parse::<Date>().ok().filter(|_| text.len() == "YYYY-MM-DD".len())?;
-        Some(date.to_zoned(TimeZone::UTC).ok()?.timestamp())
+        Some(date.to_zoned_datetime(TimeZone::UTC).ok()?.timestamp())
     };
     let time = || text.parse::<Timestamp>().ok().or_else(day).map(Timestamp::as_second);
     text.parse().ok().or_else(time).ok_or_else(|| invalid_value(text, "a time such as 2030-01-01T00:00:00Z"))

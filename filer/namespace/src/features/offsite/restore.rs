@@ -127,7 +127,7 @@ fn detach_copies(
         // A copy whose object is missing may still be in a volume that has survived.
         let may_survive = is_lacking && row.copy.state == CopyState::Live;
         if let Some(content) = placed.filter(|_| is_in_bucket || may_survive) {
-            let origin = Some(row.copy.location).filter(|_| row.copy.state == CopyState::Live);
+            let origin = (row.copy.state == CopyState::Live).then_some(row.copy.location);
             let queued = QueuedFetchRow { fetch: FetchRow { content, copy: id }, origin };
             write(fetch_queue(&content.placement), Some(queued.encode()))?;
             // The bucket may have a copy that the volumes had lost.

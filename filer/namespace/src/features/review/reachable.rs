@@ -54,7 +54,7 @@ pub(super) fn page(
         Some(Err(_)) => return refuse(ErrorCode::InvalidArgument, "invalid cursor; restart the listing"),
     };
     // Growing a `Vec` cannot fail, and postcard supports all of these types.
-    let next = next.map(|position| postcard::to_extend(&position, Vec::new()).unwrap_or_default());
+    let next = next.map(|position| postcard::to_vec(&position).unwrap_or_default());
     Ok(ReviewReply::Access { items: within_key_policy(page.items, &auth), next })
 }
 

@@ -132,7 +132,7 @@ pub(crate) fn list_for(
 /// Encodes a position. Padding hides the exact length of the path in it, and decoding ignores the padding.
 fn encode_cursor(position: &Position, search: Search) -> Vec<u8> {
     // Growing a `Vec` cannot fail, and postcard supports all of these types.
-    let mut cursor = postcard::to_extend(&(position, search), Vec::new()).unwrap_or_default();
+    let mut cursor = postcard::to_vec(&(position, search)).unwrap_or_default();
     cursor.resize(cursor.len().next_multiple_of(CURSOR_BLOCK_BYTES), 0);
     cursor
 }

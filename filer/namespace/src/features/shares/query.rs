@@ -6,6 +6,7 @@ use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use crate::access::authentication::require_write;
 use crate::access::permissions::authorize_full;
 use crate::command::Caller;
+use crate::limits::LIST_PAGE_BYTES_MAX;
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk};
 use crate::schema::keys::Family;
 use crate::schema::shares::{self, ShareRow};
@@ -30,12 +31,13 @@ pub fn list(
     if let Some(after) = after {
         range.start = [shares::share(tenant, after).as_slice(), &[0]].concat();
     }
-    let (mut found, mut more) = (Vec::new(), false);
+    let (mut found, mut bytes, mut more) = (Vec::new(), 0, false);
     rows.walk(&range, Order::Forward, &mut |key, value| {
-        if found.len() == limit {
+        if found.len() == limit || bytes >= LIST_PAGE_BYTES_MAX {
             more = true;
             return Ok(Walk::Stop);
         }
+        bytes += key.len() + value.len();
         let id = shares::share_in(key).ok_or_else(|| RowsError::truncated_key(Family::Share))?;
         found.push((id, ShareRow::decode(value)?));
         Ok(Walk::Continue)

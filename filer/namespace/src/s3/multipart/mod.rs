@@ -238,8 +238,7 @@ fn create(context: &mut Context<'_, '_>, bucket: &Bucket, request: &CreateUpload
         return S3Code::InvalidArgument.fail(format_args!("id {} has already been used", request.upload.id));
     }
     let conditions: Vec<_> = bucket.values.iter().filter(|(key, _)| describes_object(key)).cloned().collect();
-    if postcard::to_extend(&conditions, Vec::new()).unwrap_or_default().len() > MULTIPART_CONDITION_BYTES_MAX
-    {
+    if postcard::to_vec(&conditions).unwrap_or_default().len() > MULTIPART_CONDITION_BYTES_MAX {
         return S3Code::RequestHeaderSectionTooLarge.fail(format_args!(
             "the grant and tagging headers of an upload are limited to {MULTIPART_CONDITION_BYTES_MAX} bytes"
         ));

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use hay_common::ids::{EntryId, ManifestId, ShareId, TenantId, UploadId};
+use hay_common::prefixed::encode_after;
 use hay_metadata::s3::{
     CompletedUpload, ConditionKey, Digests, ObjectSettings, PartInfo, UploadChecksum, UploadRef,
 };
@@ -162,9 +163,9 @@ impl Row for MultipartRow {
 
     fn encode(&self) -> Vec<u8> {
         let encoded = match self.source_share {
-            share if !self.counted.is_zero() => postcard::to_extend(&(self, share, self.counted), vec![3]),
-            None => postcard::to_extend(self, vec![1]),
-            Some(share) => postcard::to_extend(&(self, share), vec![2]),
+            share if !self.counted.is_zero() => encode_after(vec![3], &(self, share, self.counted)),
+            None => encode_after(vec![1], self),
+            Some(share) => encode_after(vec![2], &(self, share)),
         };
         // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()

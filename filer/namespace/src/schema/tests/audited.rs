@@ -28,7 +28,7 @@ fn golden_audited_directory_chain() {
 #[test]
 fn golden_audited_directory_commands() {
     let change = Change::AuditDirectory { tenant: tenant(), path: "a/".into(), is_on: true };
-    assert_eq!(hex(&postcard::to_allocvec(&change).unwrap()), format!("1310{T}02612f01"));
+    assert_eq!(hex(&postcard::to_vec(&change).unwrap()), format!("1310{T}02612f01"));
     let op = Op::RecordLinkReads { tree: tenant(), reads: Vec::new() };
     check_spaced(Proposal { wall_ms: 5, op }, &format!("01 05 2d 10{T} 00"));
     check_spaced(

@@ -16,7 +16,7 @@ fn rule() -> EventRule {
 }
 
 pub(super) fn check_bytes(value: &impl serde::Serialize, expected: &str) {
-    assert_eq!(hex(&postcard::to_allocvec(value).unwrap()), expected.replace(' ', ""));
+    assert_eq!(hex(&postcard::to_vec(value).unwrap()), expected.replace(' ', ""));
 }
 
 #[test]

@@ -492,7 +492,7 @@ fn golden_fences() {
     let changes = vec![LossChange::Fence { volume }, LossChange::Unfence { volume }];
     check(Proposal { wall_ms: 5, op: Op::RecordLosses(changes) }, "0105210204070507");
     let requests = [LossRequest::Fence(volume), LossRequest::Fenced(vec![volume])];
-    assert_eq!(requests.map(|request| hex(&postcard::to_allocvec(&request).unwrap())), ["0307", "040107"]);
+    assert_eq!(requests.map(|request| hex(&postcard::to_vec(&request).unwrap())), ["0307", "040107"]);
 }
 
 #[test]

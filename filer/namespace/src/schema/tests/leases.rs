@@ -21,7 +21,7 @@ fn held() -> HeldFile {
 }
 
 fn check_encoding(value: &impl serde::Serialize, expected: &str) {
-    assert_eq!(hex(&postcard::to_allocvec(value).unwrap()), expected.replace(' ', ""));
+    assert_eq!(hex(&postcard::to_vec(value).unwrap()), expected.replace(' ', ""));
 }
 
 #[test]

@@ -38,7 +38,7 @@ fn offsite_encodings_are_stable() {
     let row = FetchRow { content: PlacedContent { hash, placement, stored_bytes: 5 }, copy: copy.id };
     let fetch = format!("{h}{p}0510{M}");
     check(QueuedFetchRow { fetch: row, origin: Some(copy.location) }, &format!("02{fetch}010003effdb6f50d"));
-    let first_version = [&[1][..], &postcard::to_extend(&row, Vec::new()).unwrap()].concat();
+    let first_version = [&[1][..], &postcard::to_vec(&row).unwrap()].concat();
     assert_eq!(QueuedFetchRow::decode(&first_version).unwrap(), QueuedFetchRow { fetch: row, origin: None });
     let saved = SavedKeyRow { fingerprint: "f".into(), is_saved: true };
     check(saved.clone(), "01016601");

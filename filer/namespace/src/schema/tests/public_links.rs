@@ -55,12 +55,12 @@ fn golden_public_link_rows_and_commands() {
     );
     let protected =
         Action::CreateProtectedLink { event: event.clone(), label: "b".into(), password, idempotency: None };
-    assert_eq!(hex(&postcard::to_allocvec(&protected).unwrap()), format!("1703016101ac02000162{hash}00"));
+    assert_eq!(hex(&postcard::to_vec(&protected).unwrap()), format!("1703016101ac02000162{hash}00"));
     for (action, expected) in [
         (Action::CreatePublicLink { event, label: "b".into(), idempotency: None }, "1303016101ac0200016200"),
         (Action::RevokePublicLink { id: 3, idempotency: None }, "140300"),
     ] {
-        assert_eq!(hex(&postcard::to_allocvec(&action).unwrap()), expected);
+        assert_eq!(hex(&postcard::to_vec(&action).unwrap()), expected);
     }
 }
 
@@ -73,5 +73,5 @@ fn golden_link_policy() {
         creators: Some(LinkCreators::Editors),
         lifetime_s_max: None,
     };
-    assert_eq!(hex(&postcard::to_allocvec(&change).unwrap()), format!("1610{T}010100"));
+    assert_eq!(hex(&postcard::to_vec(&change).unwrap()), format!("1610{T}010100"));
 }

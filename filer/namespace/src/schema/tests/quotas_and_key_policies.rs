@@ -8,7 +8,7 @@ use crate::schema::directory_quotas::{QuotaRow, in_family, quota};
 use crate::schema::key_policies;
 
 fn encoded(value: &impl serde::Serialize) -> String {
-    hex(&postcard::to_stdvec(value).unwrap())
+    hex(&postcard::to_vec(value).unwrap())
 }
 
 #[test]

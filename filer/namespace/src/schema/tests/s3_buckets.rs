@@ -107,7 +107,7 @@ fn golden_bucket_commands() {
     let encoded = |op| {
         let values = vec![(ConditionKey::SourceIp, "a".to_owned())];
         let context = RequestContext { values, expected_owner: Some("o".into()) };
-        hex(&postcard::to_allocvec(&Action::S3(Box::new(BucketRequest { bucket: "b".into(), context, op })))
+        hex(&postcard::to_vec(&Action::S3(Box::new(BucketRequest { bucket: "b".into(), context, op })))
             .unwrap())
     };
     let create = CreateBucket { has_lock: true, ..CreateBucket::plain(sample_id(EntryId::from_random)) };
@@ -174,7 +174,7 @@ fn golden_rows_and_commands_of_version_11() {
             format!("08 06 016b10{M} 0162 016f00 00 {} 05", "cd".repeat(32)),
         ),
     ] {
-        assert_eq!(hex(&postcard::to_allocvec(&op).unwrap()), expected.replace(' ', ""));
+        assert_eq!(hex(&postcard::to_vec(&op).unwrap()), expected.replace(' ', ""));
     }
-    assert_eq!(postcard::to_allocvec(&StoredHeader::StorageClass).unwrap(), [5]);
+    assert_eq!(postcard::to_vec(&StoredHeader::StorageClass).unwrap(), [5]);
 }

@@ -92,7 +92,7 @@ fn golden_undo_commands() {
             "050101610162010109",
         ),
     ] {
-        let bytes = postcard::to_extend(&step(op, Some(7), 8), Vec::new()).unwrap();
+        let bytes = postcard::to_vec(&step(op, Some(7), 8)).unwrap();
         assert_eq!(hex(&bytes), format!("11{expected}01070800"));
     }
     let op = Op::SweepSaved { tenant: tenant(), tasks: vec![Task { due_ms: 2, id: 3 }], entries: 4 };
