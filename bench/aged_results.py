@@ -46,7 +46,7 @@ class AgedResult:
     aged: State
 
     @staticmethod
-    def from_dict(data: dict[str, Any]) -> "AgedResult":
+    def from_dict(data: dict[str, Any]) -> AgedResult:
         young, aged = State(**data["young"]), State(**data["aged"])
         return AgedResult(data["label"], data["version"], LiveSet(**data["live"]), young, aged)
 

@@ -26,7 +26,7 @@ class Endpoint:
     other_addresses: tuple[str, ...] = ()
 
     @property
-    def machines(self) -> list["Endpoint"]:
+    def machines(self) -> list[Endpoint]:
         addresses = self.address, *self.other_addresses
         return [replace(self, address=address, other_addresses=()) for address in addresses]
 

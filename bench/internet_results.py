@@ -87,11 +87,11 @@ class InternetResult:
     load: Load
     systems: list[SystemResult]
 
-    def without(self, label: str) -> "InternetResult":
+    def without(self, label: str) -> InternetResult:
         return InternetResult(self.load, [system for system in self.systems if system.label != label])
 
     @staticmethod
-    def from_dict(data: dict[str, Any]) -> "InternetResult":
+    def from_dict(data: dict[str, Any]) -> InternetResult:
         def system(fields: dict[str, Any]) -> SystemResult:
             parsed: dict[str, Any] = {
                 phase: {title: Samples(**samples) for title, samples in fields[phase].items()}

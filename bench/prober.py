@@ -88,7 +88,7 @@ class Prober:
             failure = "" if response.status == 200 else f"status {response.status}"
         except TimeoutError:
             failure = "timeout"
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             failure = "connection lost"
         if failure:
             samples.failures[failure] = samples.failures.get(failure, 0) + 1

@@ -14,12 +14,9 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from . import memory_limit
 from .errors import BenchError
-
-T = TypeVar("T")
 
 START_SECONDS_MAX = 90
 STOP_SECONDS_MAX = 10
@@ -134,7 +131,7 @@ class Group:
             os.chown(directory, user.pw_uid, user.pw_gid)
         return directory
 
-    def wait_for(self, attempt: Callable[[], T]) -> T:
+    def wait_for[T](self, attempt: Callable[[], T]) -> T:
         """Repeats `attempt` until it raises no error."""
         deadline = time.monotonic() + START_SECONDS_MAX
         while True:

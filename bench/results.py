@@ -56,13 +56,13 @@ class Tail:
     latency_us: float
 
     @staticmethod
-    def of(slices: list[Slice]) -> "Tail":
+    def of(slices: list[Slice]) -> Tail:
         if all(each.latency_samples >= P99_SAMPLES_MIN for each in slices):
             return Tail("p99", median(each.p99_us for each in slices))
         return Tail.maximum(slices)
 
     @staticmethod
-    def maximum(slices: list[Slice]) -> "Tail":
+    def maximum(slices: list[Slice]) -> Tail:
         return Tail("max", max(each.max_us for each in slices))
 
     def __str__(self) -> str:
@@ -160,7 +160,7 @@ class RowResult:
         ratio = round(self.ratio(peer), 2)
         return ratio > 1 if self.metric in ("cpu", "p99", "time") else ratio < 1
 
-    def without(self, label: str) -> "RowResult":
+    def without(self, label: str) -> RowResult:
         return replace(self, sides=[side for side in self.sides if side.label != label])
 
 
@@ -190,7 +190,7 @@ class Results:
         return json.dumps(asdict(self), indent=1) + "\n"
 
     @staticmethod
-    def from_json(text: str) -> "Results":
+    def from_json(text: str) -> Results:
         try:
             data = json.loads(text)
             for row in data["rows"]:

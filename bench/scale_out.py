@@ -55,7 +55,7 @@ class Slice:
     def retries(self) -> str:
         return f"{sum(self.meters['conflicts']):.0f} of {sum(self.meters['transactions']):,.0f}"
 
-    def without(self, idle: "Slice") -> "Slice":
+    def without(self, idle: Slice) -> Slice:
         scale = self.seconds / idle.seconds
         meters = {
             name: [used - scale * base for used, base in zip(values, idle.meters[name], strict=True)]

@@ -32,7 +32,7 @@ export HAY_CLIPPY=""
 if [ "$(clippy-driver --rustc --version 2>/dev/null)" = "$(rustc --version)" ]; then
     HAY_CLIPPY=clippy-driver
     # Cargo does not know that the tests must be compiled again once clippy has been installed.
-    [ ! -e "$target/unlinted" ] || rm -f "$target"/quick/.fingerprint/hay-*/test-* "$target/unlinted"
+    [ ! -e "$target/unlinted" ] || rm -f "$target"/quick/build/hay-*/*/fingerprint/test-* "$target/unlinted"
 else
     mkdir -p "$target" && touch "$target/unlinted"
 fi

@@ -21,7 +21,7 @@ dir=$target/$profile
 
 # The number of third-party build units in the target directory. It only grows after a restore.
 units() {
-    find "$dir/.fingerprint" -mindepth 1 -maxdepth 1 ! -name 'hay-*' | wc -l
+    find "$dir/build" -mindepth 2 -maxdepth 2 ! -path "$dir/build/hay-*" | wc -l
 }
 
 restore() {
@@ -45,7 +45,7 @@ save() {
     fi
     mkdir -p "$cache"
     # The POSIX format keeps fractions of seconds in modification times, which cargo compares.
-    set -- --exclude='hay[-_]*' --exclude='libhay_*' .fingerprint build deps
+    set -- --exclude='hay-*' build
     if [ "$(cd "$dir" && du -cm "$@" | tail -n 1 | cut -f1)" -gt "$archive_mib_max" ]; then
         rm -f "$archive"
     elif tar -cf "$archive.$$" --format=posix -C "$dir" "$@"; then

@@ -86,7 +86,7 @@ released=released_stores_open_and_accept_writes
 # Each of these keeps a core busy, so more threads would only starve the other tests.
 released_tests() { step "released stores" rust_tests "${others[@]}" -- --test-threads "$(nproc)" $released; }
 remaining_tests() {
-    step "other unit tests" rust_tests "${others[@]}" -- --skip interop --skip $released "${stores[@]/#/--skip=}"
+    step "other unit tests" rust_tests "${others[@]}" -- --skip interop --skip _in_soak --skip $released "${stores[@]/#/--skip=}"
 }
 other_tests() { run_beside released_tests remaining_tests; }
 # Only the HTTP client has an example in its documentation.

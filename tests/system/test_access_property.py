@@ -37,7 +37,7 @@ CHECKS_PER_STEP = 12
 class Directory:
     """Holds the file `f`. A deleted directory loses its grants, and keeps its last parent."""
 
-    parent: "Directory | None"
+    parent: Directory | None
     name: str
     content: str
     grants: dict = field(default_factory=dict)

@@ -65,7 +65,7 @@ def rest_of(connection):
     try:
         while part := connection.recv(MIB):
             parts.append(part)
-    except (ConnectionResetError, ssl.SSLEOFError):
+    except ConnectionResetError, ssl.SSLEOFError:
         pass
     return b"".join(parts)
 

@@ -399,7 +399,7 @@ def test_acknowledged_parts_survive_sigkill(new_server):
             for number in range(first, 200, 3):
                 try:
                     acknowledged[number] = upload.part(number, body(number))
-                except (BotoCoreError, ClientError):
+                except BotoCoreError, ClientError:
                     break
                 if len(acknowledged) >= 5:
                     enough.set()

@@ -83,12 +83,11 @@ async fn open_on_all_engines(set: &str) {
     }
 }
 
-/// Defines a test for each set of fixtures, so that they run side by side.
+/// Defines a module with a test for each set of fixtures, so that they run side by side.
 macro_rules! test_sets {
-    ($($set:ident),*) => {
-        const SETS: &[&str] = &[$(stringify!($set)),*];
-
-        mod released_stores_open_and_accept_writes {
+    ($module:ident: $($set:ident),*) => {
+        mod $module {
+            pub const SETS: &[&str] = &[$(stringify!($set)),*];
             $(
                 #[test]
                 fn $set() {
@@ -99,10 +98,13 @@ macro_rules! test_sets {
     };
 }
 
+// The newest set of each release.
+test_sets!(released_stores_open_and_accept_writes: stores_1, stores_6, stores_12, stores_19, stores_25, stores_27);
+// The sets between them, which only the release check opens.
 test_sets!(
-    stores_1, stores_2, stores_3, stores_4, stores_5, stores_6, stores_7, stores_8, stores_9, stores_10,
-    stores_11, stores_12, stores_13, stores_14, stores_15, stores_16, stores_17, stores_18, stores_19,
-    stores_20, stores_21, stores_22, stores_23, stores_24, stores_25, stores_26, stores_27
+    other_stores_open_in_soak: stores_2, stores_3, stores_4, stores_5, stores_7, stores_8, stores_9, stores_10,
+    stores_11, stores_13, stores_14, stores_15, stores_16, stores_17, stores_18, stores_20, stores_21, stores_22,
+    stores_23, stores_24, stores_26
 );
 
 #[test]
@@ -110,8 +112,9 @@ fn every_released_store_has_a_test() {
     let names =
         fs::read_dir(fixtures()).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
     let found: BTreeSet<String> = names.filter(|name| name.ends_with(".tar.zst")).collect();
+    let sets = [released_stores_open_and_accept_writes::SETS, other_stores_open_in_soak::SETS].concat();
     let tested: BTreeSet<String> =
-        SETS.iter().flat_map(|set| ENGINES.map(|engine| file_name(set, engine))).collect();
+        sets.iter().flat_map(|set| ENGINES.map(|engine| file_name(set, engine))).collect();
     assert_eq!(found, tested, "add the new set to `test_sets!`");
 }
 

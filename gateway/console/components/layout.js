@@ -20,14 +20,16 @@ export const Page = ({ title, description, actions, children }) => html`
  */
 export const Card = ({ title, description, actions, flush, children }) => html`
   <section class="card">
-    ${title &&
-    html`<header>
-      <div>
-        <h2>${title}</h2>
-        ${description && html`<p class="muted">${description}</p>`}
-      </div>
-      ${actions && html`<div class="row">${actions}</div>`}
-    </header>`}
+    ${
+      title &&
+      html`<header>
+        <div>
+          <h2>${title}</h2>
+          ${description && html`<p class="muted">${description}</p>`}
+        </div>
+        ${actions && html`<div class="row">${actions}</div>`}
+      </header>`
+    }
     <div class=${flush ? 'card-flush' : 'card-body'}>${children}</div>
   </section>
 `;

@@ -122,11 +122,13 @@ const FilterBar = ({ filters, onChange }) => {
       ${select('action', 'Action', 'All actions', actions)} ${select('outcome', 'Outcome', 'All outcomes', OUTCOMES)}
       ${select('stream', 'Category', 'All categories', CATEGORIES)}
       ${select('period', 'Time range', 'All time', PERIODS)}
-      ${filters.period === 'custom' &&
-      html`<div class="date-range">
-        <label class="line">From<input type="date" max=${filters.to} ...${bind('from')} /></label>
-        <label class="line">To<input type="date" min=${filters.from} ...${bind('to')} /></label>
-      </div>`}
+      ${
+        filters.period === 'custom' &&
+        html`<div class="date-range">
+          <label class="line">From<input type="date" max=${filters.to} ...${bind('from')} /></label>
+          <label class="line">To<input type="date" min=${filters.from} ...${bind('to')} /></label>
+        </div>`
+      }
     </div>
   `;
 };

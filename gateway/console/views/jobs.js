@@ -35,9 +35,11 @@ export const Jobs = () => {
   <//>`;
   return html`
     <${Page} title="Jobs" description="What the cluster is working on." actions=${canChange() && actions}>
-      ${status.data
-        ? html`<${RepairStatus} status=${status.data} />`
-        : html`<${Card} title="Repair" flush>${loaded(status, () => null)}<//>`}
+      ${
+        status.data
+          ? html`<${RepairStatus} status=${status.data} />`
+          : html`<${Card} title="Repair" flush>${loaded(status, () => null)}<//>`
+      }
       <${Compactions} servers=${background.data?.servers ?? []} />
       <${Drains} drains=${status.data?.maintenance?.drains ?? []} />
       <${Card} title="Moves" description=${moves.data?.more && 'More moves are in progress than are listed.'} flush>

@@ -26,8 +26,9 @@ const isInUse = (key) => key.user === null && isOwn(key);
 /** @type {(key: Api.Key) => View} */
 const nameCell = (key) => html`
   <div class="line">
-    <strong class="line"><${Name} text=${key.name} /></strong>${isInUse(key) &&
-    html`<${Badge} tone="info">This session<//>`}
+    <strong class="line"><${Name} text=${key.name} /></strong>${
+      isInUse(key) && html`<${Badge} tone="info">This session<//>`
+    }
     ${key.disabled && html`<${Badge} tone="warn">Disabled<//>`}
   </div>
   ${key.access_key_id && html`<div class="mono muted key-id" title="S3 access key ID">${key.access_key_id}</div>`}

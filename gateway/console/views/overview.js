@@ -71,10 +71,12 @@ function summaryOf({ gateway, replicas, backups, offsite }) {
 const content = ({ status, findings }) => html`
   <${Health} health=${status ? status.health : 'critical'} findings=${findings} />
   <${Figures} status=${status} />
-  ${status &&
-  html`<${Traffic} />
-    <div class="columns"><${Savings} /><${LargestTenants} tenants=${status.filer?.tenants} /></div>
-    <${DeletedSpace} status=${status} />`}
+  ${
+    status &&
+    html`<${Traffic} />
+      <div class="columns"><${Savings} /><${LargestTenants} tenants=${status.filer?.tenants} /></div>
+      <${DeletedSpace} status=${status} />`
+  }
 `;
 
 /** @type {() => View} */

@@ -98,9 +98,11 @@ const Attributes = ({ path, details: { size, content_type: type, modified, etag,
     <aside class="stack" tabindex="0" aria-label="Details">
       <h3>Details</h3>
       <${Facts} items=${items.filter(Boolean)} />
-      ${metadata.length > 0 &&
-      html`<h3>Metadata</h3>
-        <${Facts} items=${metadata.map((pair) => pair.map(name))} />`}
+      ${
+        metadata.length > 0 &&
+        html`<h3>Metadata</h3>
+          <${Facts} items=${metadata.map((pair) => pair.map(name))} />`
+      }
     </aside>
   `;
 };

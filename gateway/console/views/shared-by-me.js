@@ -42,8 +42,9 @@ const Permissions = () => {
   const grantee = (grant) => {
     const { icon, name, kind } = granteeOf(grant);
     return html`<div class="line">
-      <${IconLabel} icon=${icon} text=${name} />${grant.to !== 'everybody' &&
-      html`<small class="grantee-kind">${kind}</small>`}
+      <${IconLabel} icon=${icon} text=${name} />${
+        grant.to !== 'everybody' && html`<small class="grantee-kind">${kind}</small>`
+      }
     </div>`;
   };
   const list = pagedTable(pages, {

@@ -157,12 +157,14 @@ export const SharedWithMe = () => {
   >`;
   return html`
     <${Page} title="Shared with me" actions=${canAccept() && importButton}>
-      ${invitations.length > 0 &&
-      html`<${Card} flush title="Invitations"
-        ><ul class="access-list padded">
-          ${invitations.map(invitation)}
-        </ul><//
-      >`}
+      ${
+        invitations.length > 0 &&
+        html`<${Card} flush title="Invitations"
+          ><ul class="access-list padded">
+            ${invitations.map(invitation)}
+          </ul><//
+        >`
+      }
       <${Section}
         title="Files and folders"
         description="Originals and shared namespaces that you can open."
@@ -172,22 +174,26 @@ export const SharedWithMe = () => {
           >They appear here when their owner grants you access.<//
         >`}
       />
-      ${canAccept() &&
-      html`<${Section}
-        title="Shares"
-        description="Files and folders that you can import with a reference from their owner."
-        items=${shares}
-        columns=${[name, owner, password, expiry, actions]}
-        empty=${html`<p class="empty muted">No shares are addressed to your tenant.</p>`}
-      />`}
-      ${(managesTenant() || Boolean(links.data?.length)) &&
-      html`<${Section}
-        title="Links"
-        description="Paths in your files that point to other tenants’ files."
-        items=${links}
-        columns=${[name, owner, target, { ...access, width: '7rem' }]}
-        empty=${html`<p class="empty muted">Your files contain no links.</p>`}
-      />`}
+      ${
+        canAccept() &&
+        html`<${Section}
+          title="Shares"
+          description="Files and folders that you can import with a reference from their owner."
+          items=${shares}
+          columns=${[name, owner, password, expiry, actions]}
+          empty=${html`<p class="empty muted">No shares are addressed to your tenant.</p>`}
+        />`
+      }
+      ${
+        (managesTenant() || Boolean(links.data?.length)) &&
+        html`<${Section}
+          title="Links"
+          description="Paths in your files that point to other tenants’ files."
+          items=${links}
+          columns=${[name, owner, target, { ...access, width: '7rem' }]}
+          empty=${html`<p class="empty muted">Your files contain no links.</p>`}
+        />`
+      }
     <//>
   `;
 };

@@ -123,13 +123,15 @@ export const Tenants = () => {
   return html`
     <${Page} title="Tenants" description="Each tenant has its own files, keys and quota." actions=${actions}>
       <div class="corner-actions"><${Card} flush>${list}<//></div>
-      ${weights.length > 0 &&
-      html`<small>
-        A higher tier weight keeps more of a tenant's data on the hot tier. To change it, restart the gateways
-        with${' '}
-        <code>--tenant-weight NAME=WEIGHT</code> (0 to 64), or with <code>tiering.tenant_weights</code> in their
-        configuration.
-      </small>`}
+      ${
+        weights.length > 0 &&
+        html`<small>
+          A higher tier weight keeps more of a tenant's data on the hot tier. To change it, restart the gateways
+          with${' '}
+          <code>--tenant-weight NAME=WEIGHT</code> (0 to 64), or with <code>tiering.tenant_weights</code> in their
+          configuration.
+        </small>`
+      }
     <//>
   `;
 };

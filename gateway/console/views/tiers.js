@@ -59,14 +59,16 @@ const TierCard = ({ usage, hasReads }) => {
         <strong>${formatBytes(servers > 0 ? used : null)}</strong>
         <span class="muted">${servers > 0 ? limit : 'no server is up'}</span>
       </p>
-      ${capacity
-        ? html`<${Meter}
-            label="Fill of the ${tier} tier"
-            value=${used}
-            max=${capacity}
-            tone=${share < 0.95 ? tier : 'bad'}
-          />`
-        : html`<div class="meter unlimited" />`}
+      ${
+        capacity
+          ? html`<${Meter}
+              label="Fill of the ${tier} tier"
+              value=${used}
+              max=${capacity}
+              tone=${share < 0.95 ? tier : 'bad'}
+            />`
+          : html`<div class="meter unlimited" />`
+      }
     </div>
     <div class="stack tight">
       <p class="line spread">
@@ -93,10 +95,12 @@ const TierCard = ({ usage, hasReads }) => {
 /** @type {(job: Api.Job) => View} */
 function reasonOf({ exact_reason: exact, reason, problem }) {
   const known = exact ?? reason;
-  return html`${known && REASONS[known]}${problem &&
-  html`<p>
-    <small><${Message} text=${messageOf(problem)} /></small>
-  </p>`}`;
+  return html`${known && REASONS[known]}${
+    problem &&
+    html`<p>
+      <small><${Message} text=${messageOf(problem)} /></small>
+    </p>`
+  }`;
 }
 
 /** @type {import('../components/table.js').Column<Api.Job>[]} */
@@ -184,10 +188,12 @@ function content(status) {
   return html`
     ${problems.map((problem) => html`<${Notice} tone="warn"><${Message} text=${messageOf(problem)} /><//>`)}
     ${!automatic && off}
-    ${hasTiers &&
-    html`<div class="columns tiers">
-      ${tiers.map((usage) => html`<${TierCard} usage=${usage} hasReads=${hasReads} />`)}
-    </div>`}
+    ${
+      hasTiers &&
+      html`<div class="columns tiers">
+        ${tiers.map((usage) => html`<${TierCard} usage=${usage} hasReads=${hasReads} />`)}
+      </div>`
+    }
     ${status.erasure && html`<${CodingTotals} status=${status.erasure} />`}
     ${(hasTiers || jobs > 0) && html`<${Moves} movedBytes=${status.moved_bytes} />`}
     ${automatic && html`<${Plan} /><${Weights} status=${status} />`}

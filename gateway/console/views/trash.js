@@ -146,11 +146,14 @@ export const Trash = () => {
   });
   return html`
     <${Page} title="Trash" description=${description} actions=${[picker, canManage() && buttons]}>
-      ${period === 0 &&
-      html`<${Notice} tone="warn"
-        >The trash is off. Files that are deleted now are not kept, except those that another tenant deletes in a mount,
-        such as through a link. You can restore these for up to a day, and they do not count against the quota.<//
-      >`}
+      ${
+        period === 0 &&
+        html`<${Notice} tone="warn"
+          >The trash is off. Files that are deleted now are not kept, except those that another tenant deletes in a
+          mount, such as through a link. You can restore these for up to a day, and they do not count against the
+          quota.<//
+        >`
+      }
       <div class="corner-actions trash"><${Card} flush>${list}<//></div>
     <//>
   `;

@@ -185,21 +185,25 @@ const Panel = ({ all }) => {
           label=${isPending ? 'Stop all uploads' : 'Close uploads'}
           onClick=${close}
         />
-        ${isPending &&
-        html`<${Meter}
-          value=${sentBytes}
-          max=${totalBytes}
-          label="All uploads"
-          tone=${active.length > 0 ? 'info' : 'neutral'}
-        />`}
+        ${
+          isPending &&
+          html`<${Meter}
+            value=${sentBytes}
+            max=${totalBytes}
+            label="All uploads"
+            tone=${active.length > 0 ? 'info' : 'neutral'}
+          />`
+        }
       </header>
       ${bulk(plural(conflicts.length, 'file exists', 'files exist'), conflicts, STATES.conflict.actions)}
       ${bulk(`${formatCount(failed.length)} failed`, failed, [['resume', 'Retry']])}
-      ${isOpen &&
-      html`<ul>
-        ${shown.map(row)}
-        ${all.length > ROWS_MAX && html`<li class="muted">and ${plural(all.length - ROWS_MAX, 'more file')}</li>`}
-      </ul>`}
+      ${
+        isOpen &&
+        html`<ul>
+          ${shown.map(row)}
+          ${all.length > ROWS_MAX && html`<li class="muted">and ${plural(all.length - ROWS_MAX, 'more file')}</li>`}
+        </ul>`
+      }
     </section>
   `;
 };

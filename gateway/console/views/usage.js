@@ -37,8 +37,10 @@ const Allowance = ({ label, used, hard, soft, format, detail }) => {
   ];
   return html`
     <${Stat} label=${label} value=${value}>
-      ${limit !== null &&
-      html`<${Meter} label=${label} value=${used} max=${limit} tone=${isOverSoft ? 'warn' : undefined} />`}
+      ${
+        limit !== null &&
+        html`<${Meter} label=${label} value=${used} max=${limit} tone=${isOverSoft ? 'warn' : undefined} />`
+      }
       <div class="row spread"><small>${limits.filter(Boolean).join(', ')}</small><small>${detail}</small></div>
     <//>
   `;
@@ -55,8 +57,10 @@ function summary(usage) {
       `The number of objects is over its soft limit of ${formatCount(quota.soft_objects)}.`,
   ].filter(Boolean);
   return html`
-    ${isAtHardLimit(usage) &&
-    html`<${Notice} tone="bad">A hard limit is reached. Delete files or raise the quota to store more.<//>`}
+    ${
+      isAtHardLimit(usage) &&
+      html`<${Notice} tone="bad">A hard limit is reached. Delete files or raise the quota to store more.<//>`
+    }
     ${warnings.map((text) => html`<${Notice} tone="warn">${text}<//>`)}
     <div class="columns">
       <${Allowance}

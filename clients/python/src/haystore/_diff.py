@@ -143,7 +143,7 @@ def _merge(old: Side, new: Side, totals: DiffTotals) -> Iterator[Difference]:
 def _compare(old: Side, before: Item, new: Side, after: Item, totals: DiffTotals) -> Iterator[Difference]:
     try:
         is_identical = _have_same_bytes(old, before, new, after)
-    except (errors.ConnectionFailed, errors.Unauthenticated):
+    except errors.ConnectionFailed, errors.Unauthenticated:
         raise
     except errors.HaystoreError as error:
         yield {"difference": "unreadable", "path": after.path, "size": after.size, "message": str(error)}

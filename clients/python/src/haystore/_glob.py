@@ -28,7 +28,7 @@ class NameFilter:
     patterns: Sequence[str] = ()
 
     @classmethod
-    def for_glob(cls, pattern: str) -> "NameFilter":
+    def for_glob(cls, pattern: str) -> NameFilter:
         """Starts at the first segment with a wildcard, whose directory fsspec passes to `find`."""
         levels = cls(tuple(dropwhile(lambda segment: not has_magic(segment), pattern.split("/"))))
         # "**" takes one recursive listing instead of one for each directory, and that has a single prefix.
@@ -42,5 +42,5 @@ class NameFilter:
     def accepts(self, name: str) -> bool:
         return not self.patterns or fnmatchcase(name, self.patterns[0])
 
-    def below(self) -> "NameFilter":
+    def below(self) -> NameFilter:
         return NameFilter(self.patterns[1:])

@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote, urlencode
 
 import urllib3
@@ -23,7 +23,6 @@ from ._gateway import LIMITS_ADVICE, foreign_error, is_from_gateway
 from ._proxies import new_pool, proxy_for
 from ._tokens import SavedToken
 
-T = TypeVar("T")
 Fields = Mapping[str, Any]
 
 CONNECT_TIMEOUT_S = 5
@@ -185,7 +184,7 @@ class Transport:
         jitter = random.SystemRandom().uniform(0.5, 1)
         time.sleep(min(BACKOFF_FIRST_S * 2 ** min(failures - 1, 16), BACKOFF_S_MAX) * jitter)
 
-    def retry(self, attempt: Callable[[], T]) -> T:
+    def retry[T](self, attempt: Callable[[], T]) -> T:
         deadline, failures = time.monotonic() + RETRY_S_MAX, 0
         while True:
             try:
@@ -296,7 +295,7 @@ def _failure(
     try:
         error = json.loads(body)["error"]
         code, message = error["code"], error["message"]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         if body and response.status == 404:
             return foreign_error(method, url, response, is_upload)
         code, message = None, f"{method} {url} returned {response.status} {response.reason}"

@@ -14,7 +14,7 @@ class Chunk(NamedTuple):
     size: int
 
     @staticmethod
-    def of(data: bytes | memoryview) -> "Chunk":
+    def of(data: bytes | memoryview) -> Chunk:
         return Chunk(sha256(data).digest(), len(data))
 
 

@@ -2,13 +2,11 @@
 
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import TypeVar, TypeVarTuple
-
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
 
 
-def submit(threads: ThreadPoolExecutor, work: Callable[[*Arguments], T], *arguments: *Arguments) -> Future[T]:
+def submit[*Arguments, T](
+    threads: ThreadPoolExecutor, work: Callable[[*Arguments], T], *arguments: *Arguments
+) -> Future[T]:
     try:
         return threads.submit(work, *arguments)
     except RuntimeError:

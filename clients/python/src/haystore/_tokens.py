@@ -139,7 +139,7 @@ def _parse_issued(response: bytes) -> tuple[str, Renewal]:
         expires_ms = now_ms + int(issued["expires_in"]) * 1000
         due_ms = (now_ms + expires_ms) // 2
         return issued["token"], Renewal(issued["subject"], issued.get("ticket"), due_ms, expires_ms)
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise errors.InvalidResponse("the server's response contains no token") from None
 
 

@@ -161,7 +161,7 @@ class Upload:
             with creating(self._to.path, self._to.overwrite):
                 # The server may read the data again, for which each chunk is allowed a second.
                 entry: Entry = self._http.call("POST", route, query=query, extra_time_s=len(chunks))
-        except (errors.AlreadyExists, errors.PreconditionFailed, errors.UploadIncomplete):
+        except errors.AlreadyExists, errors.PreconditionFailed, errors.UploadIncomplete:
             self.forget()  # Resuming would fail in the same way.
             raise
         self.id = None

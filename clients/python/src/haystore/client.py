@@ -134,7 +134,7 @@ class Client:
     def exists(self, path: str) -> bool:
         try:
             self.stat(path)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return False
         return True
 
@@ -150,7 +150,7 @@ class Client:
         old: str,
         new: str,
         *,
-        new_client: "Client | None" = None,
+        new_client: Client | None = None,
         totals: models.DiffTotals | None = None,
     ) -> Iterator[models.Difference]:
         """Yields what changed between two stored directories, snapshots or files, from their metadata.

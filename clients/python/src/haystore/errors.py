@@ -1,6 +1,6 @@
 """An exception for each error code of the HTTP API, and for the failures that the client detects."""
 
-_BY_CODE: dict[str, type["ApiError"]] = {}
+_BY_CODE: dict[str, type[ApiError]] = {}
 
 
 class HaystoreError(OSError):
@@ -44,7 +44,7 @@ class ApiError(HaystoreError):
             _BY_CODE[code] = cls
 
     @staticmethod
-    def from_code(code: str | None, message: str, status: int, request_id: str | None) -> "ApiError":
+    def from_code(code: str | None, message: str, status: int, request_id: str | None) -> ApiError:
         error = _BY_CODE.get(code or "", ApiError)(message)
         error.code, error.status, error.request_id = code, status, request_id
         return error

@@ -171,7 +171,7 @@ class HayFileSystem(AbstractFileSystem):
             if is_link:
                 try:
                     info = self.info(info["name"])
-                except (FileNotFoundError, errors.Forbidden, errors.LinkRevoked, errors.IsLink):
+                except FileNotFoundError, errors.Forbidden, errors.LinkRevoked, errors.IsLink:
                     info["type"] = "other"
             yield info
             # A recursive listing stops at links. The server follows only one in a path, so no cycle arises.
@@ -420,7 +420,7 @@ class HayFileSystem(AbstractFileSystem):
             os.makedirs(os.path.dirname(lpath) or ".", exist_ok=True)
             save(reported(piece.data for piece in read_changed(self.client._http, path, lpath)), lpath)
 
-    def _open(self, path: str, mode: str = "rb", **kwargs: Any) -> "HayFile":
+    def _open(self, path: str, mode: str = "rb", **kwargs: Any) -> HayFile:
         # This only reports the conflict early. The commit checks it atomically.
         if mode == "xb" and self.exists(path):
             raise errors.AlreadyExists(f"{path} already exists")

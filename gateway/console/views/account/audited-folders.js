@@ -83,8 +83,10 @@ export const AuditedFolders = ({ tenant }) => {
     const name = path.replace(root, '/');
     const turnOff = () => openDialog(html`<${AuditingDialog} path=${path} />`);
     return html`<${AccessRow} key=${path} icon="folder" name=${name} details=${[`Since ${formatTime(since)}`]}>
-      ${canChange &&
-      html`<${Button} small label="Turn off auditing of ${visible(name)}" onClick=${turnOff}>Turn off<//>`}
+      ${
+        canChange &&
+        html`<${Button} small label="Turn off auditing of ${visible(name)}" onClick=${turnOff}>Turn off<//>`
+      }
     <//>`;
   };
   /** @type {(audited: Api.AuditedDirectories) => View} */

@@ -49,10 +49,12 @@ export const RotateKeyDialog = ({ tenant, item }) => {
   return html`
     <${Dialog} title=${html`Rotate <${Name} text=${item.name} />`} submit="Rotate key" danger onSubmit=${rotate}>
       <p>The key gets a new token and a new S3 access key ID. Its permissions do not change.</p>
-      ${mayBeInUse &&
-      html`<${Notice} tone="warn"
-        >You may be signed in with this key. If so, you will need the new token to sign in.<//
-      >`}
+      ${
+        mayBeInUse &&
+        html`<${Notice} tone="warn"
+          >You may be signed in with this key. If so, you will need the new token to sign in.<//
+        >`
+      }
       <${Field} label="The old token stops working" hint="So do its public links. After a leak, choose “Immediately”.">
         <select name="overlap" autofocus>
           <option value="0">Immediately</option>
@@ -74,8 +76,10 @@ export const RevokeKeyDialog = ({ tenant, item }) => {
   return html`
     <${Dialog} title=${html`Revoke <${Name} text=${item.name} />`} submit="Revoke key" danger onSubmit=${revoke}>
       <p>Programs and people that use this key lose access immediately. This cannot be undone.</p>
-      ${isOwn(item) &&
-      html`<${Notice} tone="warn">This is one of your keys. You cannot revoke the one you are signed in with.<//>`}
+      ${
+        isOwn(item) &&
+        html`<${Notice} tone="warn">This is one of your keys. You cannot revoke the one you are signed in with.<//>`
+      }
     <//>
   `;
 };

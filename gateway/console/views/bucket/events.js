@@ -59,11 +59,13 @@ const RuleDialog = ({ list, targets }) => {
     <${Dialog} title="New event rule" submit="Save rule" onSubmit=${submit}>
       <${Field} label="Name"><input name="name" placeholder="Optional" autofocus autocomplete="off" /><//>
       <${Field} label="Webhook target">
-        ${targets
-          ? html`<select name="target">
-              ${targets.map((target) => html`<option>${target}</option>`)}
-            </select>`
-          : html`<input name="target" required autocomplete="off" autocapitalize="off" />`}
+        ${
+          targets
+            ? html`<select name="target">
+                ${targets.map((target) => html`<option>${target}</option>`)}
+              </select>`
+            : html`<input name="target" required autocomplete="off" autocapitalize="off" />`
+        }
       <//>
       <div class="field" role="group" aria-label="When a file is">
         <span>When a file is</span>

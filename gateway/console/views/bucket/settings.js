@@ -51,10 +51,12 @@ const LockDialog = ({ bucket, xml }) => {
   };
   return html`
     <${Dialog} title="Object lock" submit=${xml ? 'Save' : 'Turn on permanently'} danger=${!xml} onSubmit=${submit}>
-      ${!xml &&
-      html`<${Notice} tone="warn"
-        >Object lock and versioning then stay on, and the tenant cannot be deleted while it has this bucket.<//
-      >`}
+      ${
+        !xml &&
+        html`<${Notice} tone="warn"
+          >Object lock and versioning then stay on, and the tenant cannot be deleted while it has this bucket.<//
+        >`
+      }
       <${Field} label="Default retention" hint=${LOCK_MODES[mode]}>
         <select
           value=${mode}
@@ -66,17 +68,19 @@ const LockDialog = ({ bucket, xml }) => {
           <option value="COMPLIANCE">Compliance</option>
         </select>
       <//>
-      ${mode &&
-      html`<div class="fields">
-        <${Field} label="Period"
-          ><input name="period" type="number" min="1" required defaultValue=${textOf(xml, current)}
-        /><//>
-        <${Field} label="Unit">
-          <select name="unit">
-            ${['Days', 'Years'].map((unit) => html`<option defaultSelected=${unit === current}>${unit}</option>`)}
-          </select>
-        <//>
-      </div>`}
+      ${
+        mode &&
+        html`<div class="fields">
+          <${Field} label="Period"
+            ><input name="period" type="number" min="1" required defaultValue=${textOf(xml, current)}
+          /><//>
+          <${Field} label="Unit">
+            <select name="unit">
+              ${['Days', 'Years'].map((unit) => html`<option defaultSelected=${unit === current}>${unit}</option>`)}
+            </select>
+          <//>
+        </div>`
+      }
     <//>
   `;
 };

@@ -61,10 +61,12 @@ function show({ items, next }) {
       Rewriting ${plural(items.length, 'volume')} reclaims about${' '}
       <strong>${formatBytes(onDisk)}</strong>${onDisk > garbage && ' over all replicas'}. Files stay readable meanwhile.
     </p>
-    ${writable > 0 &&
-    html`<${Notice} tone="warn">
-      This first seals ${plural(writable, 'writable volume')}. A sealed volume never accepts writes again.
-    <//>`}
+    ${
+      writable > 0 &&
+      html`<${Notice} tone="warn">
+        This first seals ${plural(writable, 'writable volume')}. A sealed volume never accepts writes again.
+      <//>`
+    }
     ${degraded > 0 && html`<${Notice} tone="warn">Offline replicas of ${plural(degraded, 'volume')} are skipped.<//>`}
     <div class="card">
       ${table(

@@ -23,9 +23,11 @@ export const DrainDialog = ({ server: { node, address }, cancel }) => {
   /** @type {(drain: Api.Drain) => View} */
   const show = ({ volumes, bytes, problem }) => html`
     <p>
-      ${cancel
-        ? 'The server keeps the volumes that it still holds, and gets new ones again. Moved volumes stay where they are.'
-        : 'The server gets no new volumes, and its writable ones are sealed. Each replica is copied to another server before it is deleted here.'}
+      ${
+        cancel
+          ? 'The server keeps the volumes that it still holds, and gets new ones again. Moved volumes stay where they are.'
+          : 'The server gets no new volumes, and its writable ones are sealed. Each replica is copied to another server before it is deleted here.'
+      }
     </p>
     <${Facts}
       items=${[

@@ -34,8 +34,10 @@ const CancelDialog = ({ job, params }) => {
   return html`
     <${Dialog} title="Cancel the move of volume ${job.volume}?" danger submit="Stop moving" onSubmit=${cancel}>
       <p>The volume stays where it is, and the partial copy is deleted.</p>
-      ${job.exact_reason !== 'operator' &&
-      html`<p class="muted">The masters started this move, and may start it again later.</p>`}
+      ${
+        job.exact_reason !== 'operator' &&
+        html`<p class="muted">The masters started this move, and may start it again later.</p>`
+      }
     <//>
   `;
 };
@@ -72,11 +74,13 @@ function destination(job) {
   const changesTier = job.from !== job.to || job.from_coded !== job.to_coded;
   return html`
     ${changesTier && html`<${TierChange} job=${job} />`}
-    ${server &&
-    (!changesTier || !isLocal(server)) &&
-    html`<div class="line">
-      <span class="muted">${state === 'releasing' ? 'From' : 'To'}</span><${ServerName} address=${server} />
-    </div>`}
+    ${
+      server &&
+      (!changesTier || !isLocal(server)) &&
+      html`<div class="line">
+        <span class="muted">${state === 'releasing' ? 'From' : 'To'}</span><${ServerName} address=${server} />
+      </div>`
+    }
   `;
 }
 

@@ -38,14 +38,16 @@ export const RepairStatus = ({ status, actions }) => {
   return html`
     <${Card} title=${html`<span class="line">Repair<${Badge} tone=${tone}>${state}<//></span>`} actions=${actions}>
       <p>${summary} <span class="muted">${schedule(maintenance)}</span></p>
-      ${running + waiting > 0 &&
-      html`<div class="stack tight">
-        <${Meter} label="Repair" value=${done} max=${done + remaining} tone="info" />
-        <div class="row spread">
-          <small>${formatCount(running)} running, ${formatCount(waiting)} waiting</small>
-          <small>${formatBytes(done)} copied, ${formatBytes(remaining)} to go</small>
-        </div>
-      </div>`}
+      ${
+        running + waiting > 0 &&
+        html`<div class="stack tight">
+          <${Meter} label="Repair" value=${done} max=${done + remaining} tone="info" />
+          <div class="row spread">
+            <small>${formatCount(running)} running, ${formatCount(waiting)} waiting</small>
+            <small>${formatBytes(done)} copied, ${formatBytes(remaining)} to go</small>
+          </div>
+        </div>`
+      }
       ${problem && html`<${Notice} tone="warn"><${Name} text=${messageOf(problem)} wrap /><//>`}
     <//>
   `;

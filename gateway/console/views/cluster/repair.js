@@ -67,11 +67,13 @@ function show({ plans, hasMore }) {
   const unsure = plans.filter(({ reply }) => reply?.unsure).length;
   return html`
     ${plans.some(hasWork) && html`<p class="muted">This is the plan. Nothing changes until you start it.</p>`}
-    ${unsure > 0 &&
-    html`<${Notice} tone="warn">
-      No available replica of ${plural(unsure, 'volume')} is known to be complete. The replicas fetch missing data from
-      each other, one at a time, so repair again when this step ends.
-    <//>`}
+    ${
+      unsure > 0 &&
+      html`<${Notice} tone="warn">
+        No available replica of ${plural(unsure, 'volume')} is known to be complete. The replicas fetch missing data
+        from each other, one at a time, so repair again when this step ends.
+      <//>`
+    }
     <div class="card">
       ${table(plans, {
         label: 'Repair plan',

@@ -69,14 +69,16 @@ const Server = ({ node, usage, drain, showVolumes }) => {
         <${Badge} tone=${tone}>${state}<//>
         <${Menu} label="Actions for ${name}" items=${items} />
       </div>
-      ${capacity === null
-        ? html`<div class="meter unlimited" />`
-        : html`<${Meter}
-            label="Space used on ${name}"
-            value=${usage?.used_bytes ?? 0}
-            max=${capacity ?? 0}
-            tone=${isFull ? 'bad' : undefined}
-          />`}
+      ${
+        capacity === null
+          ? html`<div class="meter unlimited" />`
+          : html`<${Meter}
+              label="Space used on ${name}"
+              value=${usage?.used_bytes ?? 0}
+              max=${capacity ?? 0}
+              tone=${isFull ? 'bad' : undefined}
+            />`
+      }
       <div class="row spread">
         <small>${usage ? usageText(node, usage) : absence}</small>
         <span class="line">

@@ -39,8 +39,9 @@ const replicas = ({ members, coding, read_only_reason: readOnly }) => html`
     ${members.map((replica) => {
       const condition = conditionOf(replica);
       return html`<span class="line">
-        <${ServerName} address=${replica.address} />${condition &&
-        html`<${Badge} tone=${condition[0]}>${condition[1]}<//>`}
+        <${ServerName} address=${replica.address} />${
+          condition && html`<${Badge} tone=${condition[0]}>${condition[1]}<//>`
+        }
       </span>`;
     })}
   </div>

@@ -86,14 +86,18 @@ export const BatchDialog = ({ entries, elsewhere = 0, onDone, action, children }
           .map(
             (entry) => html`<li class="line"><${Icon} name=${iconOf(entry)} /><${Name} text=${labelOf(entry)} /></li>`,
           )}
-        ${entries.length > NAMES_SHOWN_MAX &&
-        html`<li class="muted">and ${formatCount(entries.length - NAMES_SHOWN_MAX)} more</li>`}
+        ${
+          entries.length > NAMES_SHOWN_MAX &&
+          html`<li class="muted">and ${formatCount(entries.length - NAMES_SHOWN_MAX)} more</li>`
+        }
       </ul>
       ${children}
-      ${progress > 0 &&
-      html`<p class="muted">
-        ${action.done} ${formatCount(progress)} of ${items}. Closing this dialog stops the rest.
-      </p>`}
+      ${
+        progress > 0 &&
+        html`<p class="muted">
+          ${action.done} ${formatCount(progress)} of ${items}. Closing this dialog stops the rest.
+        </p>`
+      }
     <//>
   `;
 };

@@ -91,10 +91,12 @@ export const nameCell = (entry, { shown, isSearch, accessOf }) => {
           ${entry.type === 'mount' && html`<${Badge} tone="info">Shared namespace<//>`}
           ${isFile && entry.etag === null && html`<${Badge} tone="warn">Unavailable<//>`}
         </div>
-        ${isSearch &&
-        html`<small
-          ><a href=${linkTo('files', parent)}><${Name} text=${parent} /></a
-        ></small>`}
+        ${
+          isSearch &&
+          html`<small
+            ><a href=${linkTo('files', parent)}><${Name} text=${parent} /></a
+          ></small>`
+        }
         ${entry.target && html`<small><${Name} text=${`/${entry.target}`} /></small>`} ${detailsLine(entry)}
         ${summary && html`<small>${summary}</small>`}
       </div>

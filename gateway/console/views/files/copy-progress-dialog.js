@@ -81,8 +81,10 @@ export const CopyProgressDialog = ({ from, to }) => {
     <${Dialog} title=${html`Copy <${Name} text=${nameOf(from)} />`} footer=${footer}>
       <${Facts} items=${facts.filter(Boolean)} />
       ${status()}
-      ${failures.count > 0 &&
-      html`<${FailureList} title="${plural(failures.count, 'item')} could not be copied" failures=${failures} />`}
+      ${
+        failures.count > 0 &&
+        html`<${FailureList} title="${plural(failures.count, 'item')} could not be copied" failures=${failures} />`
+      }
     <//>
   `;
 };

@@ -74,8 +74,10 @@ export const Folder = ({ path }) => {
     <${Button} icon="clock" onClick=${() => showHistory(target ?? path)}>History<//>
     <${Button} icon="archive" href=${linkTo('snapshots', target ?? path)}>Snapshots<//>
     ${!isTreeRoot && html`<${Button} icon="share-2" onClick=${share}>Share<//>`}
-    ${canWrite &&
-    html`<${Button} icon="folder-plus" onClick=${newFolder}>New folder<//><${UploadButton} folder=${path} />`}
+    ${
+      canWrite &&
+      html`<${Button} icon="folder-plus" onClick=${newFolder}>New folder<//><${UploadButton} folder=${path} />`
+    }
   `;
   const clearSearch = html`<${Button} onClick=${() => setFilter('')}>Clear the search<//>`;
   const empty = name
@@ -106,12 +108,14 @@ export const Folder = ({ path }) => {
       description=${bucketSummary(path, ownBucket)}
       actions=${known && actions}
     >
-      ${target &&
-      html`<${Notice}>
-        A link leads to this folder, which is stored at${' '}
-        <a href=${linkTo('files', target)}><${Name} text=${target} wrap /></a>.
-        ${canWrite && ' Open it there to rename or delete its contents.'}
-      <//>`}
+      ${
+        target &&
+        html`<${Notice}>
+          A link leads to this folder, which is stored at${' '}
+          <a href=${linkTo('files', target)}><${Name} text=${target} wrap /></a>.
+          ${canWrite && ' Open it there to rename or delete its contents.'}
+        <//>`
+      }
       <div class="files">
         <${Card} flush>
           <div class="toolbar">
@@ -122,8 +126,10 @@ export const Folder = ({ path }) => {
           </div>
           ${(isClosed || listing.error) && !name ? substitute : html`${note}${list}`}
         <//>
-        ${selection.entries.length > 0 &&
-        html`<${SelectionBar} selection=${selection} folder=${path} access=${access} />`}
+        ${
+          selection.entries.length > 0 &&
+          html`<${SelectionBar} selection=${selection} folder=${path} access=${access} />`
+        }
       </div>
       <${DropZone} folder=${path} canWrite=${canWrite} />
     <//>

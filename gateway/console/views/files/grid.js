@@ -69,10 +69,12 @@ export const Grid = ({ entries, list, selection }) => {
     <ul class="tiles" aria-label="Files">
       ${entries.map(tile)}
     </ul>
-    ${isPaused &&
-    html`<div class="list-note tiles-paused">
-      <span role="status">Loading has paused to save data.</span>
-      <${Button} small onClick=${() => loader.resume()}>Load more photos<//>
-    </div>`}
+    ${
+      isPaused &&
+      html`<div class="list-note tiles-paused">
+        <span role="status">Loading has paused to save data.</span>
+        <${Button} small onClick=${() => loader.resume()}>Load more photos<//>
+      </div>`
+    }
   `;
 };

@@ -24,10 +24,12 @@ const labelOf = ({ change, from, path }) =>
 /** @type {(change: Api.HistoryChange) => View} */
 const pathCell = ({ path, from }) => html`
   <${Name} text=${`/${path}`} wrap />
-  ${from &&
-  html`<p>
-    <small>from <${Name} text=${`/${from}`} wrap /></small>
-  </p>`}
+  ${
+    from &&
+    html`<p>
+      <small>from <${Name} text=${`/${from}`} wrap /></small>
+    </p>`
+  }
 `;
 
 /** @type {(props: { path: string }) => View} */
@@ -55,8 +57,10 @@ const HistoryDialog = ({ path }) => {
   });
   return html`
     <${Dialog} title=${html`History of <${Name} text=${nameOf(path) || 'all files'} />`} size="full">
-      ${retentionS > 0 &&
-      html`<p class="muted">Changes are kept for ${formatDuration(retentionS * 1000)}. Reads are not listed.</p>`}
+      ${
+        retentionS > 0 &&
+        html`<p class="muted">Changes are kept for ${formatDuration(retentionS * 1000)}. Reads are not listed.</p>`
+      }
       <div><${Card} flush>${list}<//></div>
     <//>
   `;

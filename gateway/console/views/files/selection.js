@@ -137,9 +137,11 @@ export const SelectionBar = ({ selection: { entries, isOnPage, deselect }, folde
       </div>
       <div class="line">
         <${Button} small icon="download" onClick=${save}>Download<//>
-        ${canRemove &&
-        html`<${Button} small icon="arrow-right" onClick=${() => show(MoveDialog, outermost(entries))}>Move<//>
-          <${Button} small icon="trash" onClick=${() => show(DeleteDialog, outermost(entries))}>Delete<//>`}
+        ${
+          canRemove &&
+          html`<${Button} small icon="arrow-right" onClick=${() => show(MoveDialog, outermost(entries))}>Move<//>
+            <${Button} small icon="trash" onClick=${() => show(DeleteDialog, outermost(entries))}>Delete<//>`
+        }
       </div>
     </div>
   `;

@@ -54,22 +54,28 @@ export const Versions = ({ path, canWrite }) => {
     ];
     return html`<${AccessRow} key=${id} icon=${address ? 'file' : 'trash'} name=${time} details=${details}>
       ${latest && html`<${Badge} tone=${address ? 'good' : 'neutral'}>Current<//>`}
-      ${address &&
-      !latest &&
-      canRestore &&
-      html`<${Button} small label="Restore ${label}" onClick=${() => restore(address, time)}>Restore<//>`}
-      ${address &&
-      html`<${Button} small icon="download" label="Download ${label}" onClick=${() => download(address)} />`}
+      ${
+        address &&
+        !latest &&
+        canRestore &&
+        html`<${Button} small label="Restore ${label}" onClick=${() => restore(address, time)}>Restore<//>`
+      }
+      ${
+        address &&
+        html`<${Button} small icon="download" label="Download ${label}" onClick=${() => download(address)} />`
+      }
     <//>`;
   };
   return html`
     <${Dialog} title=${html`Versions of <${Name} text=${nameOf(path)} />`}>
-      ${canRestore &&
-      (versioning === 'suspended'
-        ? html`<${Notice} tone="warn"
-            >Versioning is suspended, so restoring overwrites any version marked Unversioned.<//
-          >`
-        : html`<p class="muted">Restoring adds a new version and keeps all others.</p>`)}
+      ${
+        canRestore &&
+        (versioning === 'suspended'
+          ? html`<${Notice} tone="warn"
+              >Versioning is suspended, so restoring overwrites any version marked Unversioned.<//
+            >`
+          : html`<p class="muted">Restoring adds a new version and keeps all others.</p>`)
+      }
       ${state.error && html`<${Notice} tone="bad"><${Name} text=${state.error} wrap /><//>`}
       <div>
         ${loaded(

@@ -63,8 +63,10 @@ export const Figures = ({ status }) => {
         value=${capacity ? `${formatPercent(1 - capacity.free / capacity.total)} used` : formatPercent(null)}
         detail=${capacity?.isShared ? `${space}; a shared disk counts once` : space}
       >
-        ${capacity &&
-        html`<${Meter} label="Disk space in use" value=${capacity.total - capacity.free} max=${capacity.total} />`}
+        ${
+          capacity &&
+          html`<${Meter} label="Disk space in use" value=${capacity.total - capacity.free} max=${capacity.total} />`
+        }
       <//>
       <${Stat}
         label="Tenant data"
@@ -95,9 +97,11 @@ export const LargestTenants = ({ tenants }) => {
   const title = isPartial ? `Largest of the first ${plural(tenants.length, 'tenant')}` : 'Largest tenants';
   return html`
     <${Card} title=${title} actions=${html`<a href=${linkTo('tenants')}>All tenants</a>`}>
-      ${largest
-        ? html`<div class="ranking">${largest.map(row)}</div>`
-        : html`<${Empty} icon="building" title="Not available">The filers do not respond.<//>`}
+      ${
+        largest
+          ? html`<div class="ranking">${largest.map(row)}</div>`
+          : html`<${Empty} icon="building" title="Not available">The filers do not respond.<//>`
+      }
     <//>
   `;
 };

@@ -95,10 +95,12 @@ const GrantForm = ({ who }) => {
         <${LevelField} />
       </div>
       <datalist id=${listId}>${folders?.map(({ name }) => html`<option value="${parent}${name}/" />`)}</datalist>
-      ${isMissing &&
-      html`<div role="alert">
-        <${Notice} tone="warn"><${Name} text=${folder} wrap /> does not exist yet.<//>
-      </div>`}
+      ${
+        isMissing &&
+        html`<div role="alert">
+          <${Notice} tone="warn"><${Name} text=${folder} wrap /> does not exist yet.<//>
+        </div>`
+      }
     <//>
   `;
 };
@@ -132,11 +134,13 @@ const Grants = ({ who }) => {
       <ul class="access-list">
         ${grants.map(row)}
       </ul>
-      ${isComplete
-        ? grants.length === 0 && html`<small>Nothing yet.</small>`
-        : html`<${Notice}
-            >This tenant has too many permissions to list all. Choose Share on a folder to see its own.<//
-          >`}
+      ${
+        isComplete
+          ? grants.length === 0 && html`<small>Nothing yet.</small>`
+          : html`<${Notice}
+              >This tenant has too many permissions to list all. Choose Share on a folder to see its own.<//
+            >`
+      }
     `,
   );
 };

@@ -29,13 +29,15 @@ export const IdentityFields = ({ issuers, required }) => {
   const hint =
     "The person's ID at the provider, which is rarely their name or email. They are shown it when they try to sign in.";
   return html`
-    ${issuers.length === 1
-      ? html`<input type="hidden" name="issuer" value=${issuers[0]} />`
-      : html`<${Field} label="Provider">
-          <select name="issuer">
-            <${Options} options=${issuers.map((issuer) => [issuer, issuer])} />
-          </select>
-        <//>`}
+    ${
+      issuers.length === 1
+        ? html`<input type="hidden" name="issuer" value=${issuers[0]} />`
+        : html`<${Field} label="Provider">
+            <select name="issuer">
+              <${Options} options=${issuers.map((issuer) => [issuer, issuer])} />
+            </select>
+          <//>`
+    }
     <${Field} label="Single sign-on subject" hint=${hint}>
       <input
         name="subject"

@@ -60,16 +60,18 @@ export const ImportDialog = ({ share }) => {
       <${Field} label="Reference" hint=${source}>
         <input name="reference" class="mono" required autofocus autocomplete="off" spellcheck=${false} />
       <//>
-      ${(!share || share.password) &&
-      html` <${Field} label="Password">
-        <input
-          name="password"
-          type="password"
-          autocomplete="new-password"
-          required=${Boolean(share)}
-          placeholder=${share ? '' : 'If the share has one'}
-        />
-      <//>`}
+      ${
+        (!share || share.password) &&
+        html` <${Field} label="Password">
+          <input
+            name="password"
+            type="password"
+            autocomplete="new-password"
+            required=${Boolean(share)}
+            placeholder=${share ? '' : 'If the share has one'}
+          />
+        <//>`
+      }
       <${Field} label="Destination" hint="A new path in your files. The import counts against your quota.">
         <input
           name="destination"

@@ -212,8 +212,10 @@ export const PermissionTab = ({ path, namespace }) => {
           <ul class="access-list">
             ${owner}${permissions.map(row)}${s3?.rules.map(s3Row)}
           </ul>
-          ${s3?.complete === false &&
-          html`<${Notice}>Some bucket policies or ACLs are not listed. An owner of the bucket sees all.<//>`}
+          ${
+            s3?.complete === false &&
+            html`<${Notice}>Some bucket policies or ACLs are not listed. An owner of the bucket sees all.<//>`
+          }
         `,
       )}
     </section>

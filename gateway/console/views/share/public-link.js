@@ -162,14 +162,16 @@ const LinkForm = ({ path, onCreated }) => {
           </select>
         <//>
       </div>
-      ${method === 'upload' &&
-      isFolder &&
-      html` <${Field}
-        label="File name"
-        hint="Without a name, visitors add any number of files and replace none. With one, such as scan.pdf, each upload replaces that file."
-      >
-        <input name="file" placeholder="Optional" autocapitalize="off" />
-      <//>`}
+      ${
+        method === 'upload' &&
+        isFolder &&
+        html` <${Field}
+          label="File name"
+          hint="Without a name, visitors add any number of files and replace none. With one, such as scan.pdf, each upload replaces that file."
+        >
+          <input name="file" placeholder="Optional" autocapitalize="off" />
+        <//>`
+      }
       <div class="columns">
         <${Field} label="Label" hint="Visitors see this as the title.">
           <input name="label" maxlength="100" placeholder="Optional" />

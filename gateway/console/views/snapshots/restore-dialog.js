@@ -54,9 +54,11 @@ export const RestoreDialog = ({ snapshot, address }) => {
       <${Facts} items=${facts} />
       <${RestoreFields} original=${original} onChange=${choose} />
       <div role="status">
-        ${replaces
-          ? html`<${ReplaceWarning} original=${original} to=${choice.to} />`
-          : html`<${Notice}>Nothing is replaced or deleted. For an exact copy, enter a new path.<//>`}
+        ${
+          replaces
+            ? html`<${ReplaceWarning} original=${original} to=${choice.to} />`
+            : html`<${Notice}>Nothing is replaced or deleted. For an exact copy, enter a new path.<//>`
+        }
       </div>
     <//>
   `;

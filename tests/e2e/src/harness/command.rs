@@ -24,7 +24,7 @@ pub fn profile_binary() -> PathBuf {
 fn built_binary(package: &str, name: &str) -> PathBuf {
     let test_binary = std::env::current_exe().unwrap();
     let profile =
-        test_binary.parent().and_then(|deps| deps.parent()).expect("the tests are in target/PROFILE/deps");
+        test_binary.ancestors().nth(5).expect("the tests are in target/PROFILE/build/PACKAGE/HASH/out");
     let binary = profile.join(name);
     assert!(
         binary.is_file(),
