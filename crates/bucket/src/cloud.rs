@@ -219,6 +219,8 @@ pub(crate) fn gcs_builder(
     }
     let endpoint = endpoint(location, "https://storage.googleapis.com")?;
     Ok(builder
+        // A batch would go to the JSON API, whose errors the transport cannot see.
+        .with_disable_bulk_delete(true)
         .with_bucket_name(&location.bucket)
         .with_base_url(endpoint.as_str().trim_end_matches('/'))
         .with_retry(retries())
