@@ -258,8 +258,9 @@ async fn composed_files_are_withdrawn_with_source_share() {
     copy(&partner, "imported", "copy", &[]).await.ok();
     concat(&partner, "joined", json!([{ "path": "own" }, { "path": "imported" }])).await.ok();
     copy(&partner, "imported", "start", &[("x-haystore-copy-source-range", "bytes=0-99")]).await.ok();
-    append(&partner, "copy", &[], "more").await.ok();
-    assert!(partner.get("copy").await.ok().body == [&large[..], b"more"].concat());
+    // The partner's own bytes would be withdrawn with the share.
+    append(&partner, "copy", &[], "more").await.refused(403, "forbidden");
+    assert!(partner.get("copy").await.ok().body == large);
     assert!(partner.get("joined").await.ok().body == [b"own", &large[..]].concat());
 
     let share = format!("/api/nfs/shares/{}", created_share["id"].as_str().unwrap());
