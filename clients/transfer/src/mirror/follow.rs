@@ -3,6 +3,7 @@
 mod feed;
 mod hold;
 mod jobs;
+mod renaming;
 mod rounds;
 
 use std::convert::Infallible;

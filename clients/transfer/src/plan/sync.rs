@@ -307,7 +307,7 @@ pub fn has_overlong_name(path: &str) -> bool {
 }
 
 /// The directories in a path, each with its trailing slash. A directory's own path is the last of them.
-fn directories(path: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn directories(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').filter_map(|(slash, _)| path.get(..=slash))
 }
 

@@ -1,28 +1,31 @@
-//! Keeps renames and rounds from changing a path that a large copy is writing, and takes the copies' results.
+//! Coordinates the rounds of a following mirror with its large copies.
+//!
+//! A *job* is the copy of a large file. It runs in the background, and can outlive the round that planned it.
+//! Later rounds must neither write the path of a started job, nor delete a file that a job still needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::future::join_all;
 use hay_common::ids::ContentHash;
 use hay_transfer_types::Error;
 
 use super::{Follower, hold};
 use crate::limits::MIRROR_SMALL_FILE_BYTES_MAX;
-use crate::mirror::events::{Event, Observer, Stop};
+use crate::mirror::events::{Observer, Stop};
 use crate::mirror::listings::Listings;
-use crate::mirror::pair::Mirror;
-use crate::mirror::renames::{self, Renamed};
 use crate::mirror::round::{Round, etag_at};
-use crate::plan::backlog::{Failure, Hints, Rename, covering};
-use crate::plan::sync::{Action, Outcome, Plan, file, has_overlong_name, name};
+use crate::plan::backlog::{Failure, Hints, covering};
+use crate::plan::copy_queue::{CopyQueue, Job};
+use crate::plan::sync::{Action, Plan, Tree, directories, file, has_overlong_name, name};
 
 impl<O: Observer> Follower<'_, O> {
-    /// Records the large copies that have ended.
+    /// Records the jobs that have ended, and returns the hints that waited for them to the backlog.
     pub(super) async fn take_results(&mut self) -> Result<(), Stop<O::Error>> {
-        let mut interruption = None;
-        let mut has_failed = false;
         let results = self.background.take_results();
-        let has_results = !results.is_empty();
+        if results.is_empty() {
+            return Ok(());
+        }
+        let mut fatal_error = None;
+        let mut has_failed = false;
         for (path, result) in results {
             let Some((job, mut deferred)) = self.background.queue().remove(&path) else { continue };
             self.is_report_due = true;
@@ -31,32 +34,38 @@ impl<O: Observer> Follower<'_, O> {
                     self.backlog.remove_failure(&path);
                     self.record_copy(&job, &applied);
                 }
+                // The job was cancelled.
                 Ok(None) => self.backlog.add(&path, job.hint.recheck()),
                 Err(error) if error.is_fatal() => {
                     self.backlog.add(&path, job.hint.recheck());
-                    interruption = Some(error);
+                    fatal_error = Some(error);
                 }
                 Err(error) => {
                     // The retry of the failure covers later changes too, and has a backoff.
                     deferred.remove(&path);
-                    self.report_failure(&path, job.hint, &error);
-                    let contents = job.step.file.etag.into_iter().collect();
-                    self.backlog.add_failure(path, Failure { since_ms: job.hint.since_ms, contents });
+                    self.record_failed_job(path, &job, &error);
                     has_failed = true;
                 }
             }
             self.backlog.put_back(deferred);
         }
-        match interruption {
-            Some(error) => Err(error.into()),
-            None if has_failed => self.check_target().await,
-            // The waiting jobs need no further round.
-            None if has_results => hold::check(&self.mirror.target).await,
-            None => Ok(()),
+        if let Some(error) = fatal_error {
+            return Err(error.into());
         }
+        if has_failed {
+            return self.check_target().await;
+        }
+        // Waiting jobs start without another round, so the fence is checked here.
+        hold::check(&self.mirror.target).await
     }
 
-    /// Gives the waiting jobs within a round's hints back to that round.
+    fn record_failed_job(&mut self, path: String, job: &Job, error: &Error) {
+        self.report_failure(&path, job.hint, error);
+        let contents = Vec::from_iter(job.step.file.etag);
+        self.backlog.add_failure(path, Failure { since_ms: job.hint.since_ms, contents });
+    }
+
+    /// Removes the waiting jobs at and below the paths of `hints`, so that the round plans them again.
     pub(super) fn withdraw_jobs(&mut self, hints: &mut Hints) {
         for (path, hint) in hints {
             let withdrawn = self.background.queue().withdraw(path);
@@ -67,121 +76,101 @@ impl<O: Observer> Follower<'_, O> {
         }
     }
 
-    /// Removes the steps at the paths of started jobs. A copy continues while the source has a file there, or one
-    /// that is often rewritten would never arrive. Its path is compared again when it has ended.
+    /// Removes the plan's transfers to the paths of started jobs. Each such path is compared again when its job
+    /// has ended.
     pub(super) async fn yield_to_jobs(&self, hints: &Hints, listings: &Listings, plan: &mut Plan<'_>) {
-        let mut busy = BTreeSet::new();
-        for (outer, hint) in hints {
-            let started = self.background.queue().started_within(outer);
+        let mut busy_paths = BTreeSet::new();
+        for (hinted_path, hint) in hints {
+            let started = self.background.queue().started_within(hinted_path);
             for path in started {
                 self.background.queue().defer(&path, &path, hint.since_ms);
-                if file(&listings.source, &path).is_none() {
+                // A job whose file has only changed continues, or a file that is often rewritten would never arrive.
+                let is_gone_from_source = file(&listings.source, &path).is_none();
+                if is_gone_from_source {
                     self.background.cancel_within(&path).await;
                 }
-                busy.insert(path);
+                busy_paths.insert(path);
             }
         }
-        for steps in [&mut plan.transfers, &mut plan.replacements] {
-            steps.retain(|step| !busy.contains(step.0));
-        }
+        plan.transfers.retain(|&(path, _)| !busy_paths.contains(path));
+        plan.replacements.retain(|&(path, _)| !busy_paths.contains(path));
     }
 
-    /// Moves the plan's large copies to the queue. Those of renamed files stay, because they send no data.
+    /// Turns the plan's large copies into jobs, as far as the queue has space, and lets them start.
     pub(super) fn hand_over_jobs(&self, hints: &Hints, round: &Round<'_>, plan: &mut Plan<'_>) {
-        plan.transfers.retain(|&(path, action)| {
+        for (path, action) in std::mem::take(&mut plan.transfers) {
             let mut queue = self.background.queue();
-            let size = file(&round.listings.source, path).map_or(0, |file| file.size);
-            let is_job = action == Action::Copy
-                && size > MIRROR_SMALL_FILE_BYTES_MAX
-                && round.old_path(path).is_none()
-                && !has_overlong_name(path)
-                && !queue.is_full();
-            let Some(job) = is_job.then(|| round.job(hints, path)).flatten() else { return true };
-            queue.push(job);
-            false
-        });
-        self.defer_needed_deletions(hints, round.listings, plan);
+            if is_large_copy(round, path, action)
+                && !queue.is_full()
+                && let Some(job) = round.job(hints, path)
+            {
+                queue.push(job);
+            } else {
+                plan.transfers.push((path, action));
+            }
+        }
+        self.defer_needed_deletions(hints, &round.listings.target, plan);
         self.background.resume();
     }
 
-    /// Defers the deletion of a file that a job needs: as its base, or as the only copy of its content. The
-    /// directories above that file must wait too.
-    fn defer_needed_deletions(&self, hints: &Hints, listings: &Listings, plan: &mut Plan<'_>) {
+    /// Removes from the plan the deletions of the files that jobs need, and of the directories above them. Those
+    /// paths are compared again when the job has ended.
+    fn defer_needed_deletions(&self, hints: &Hints, target: &Tree, plan: &mut Plan<'_>) {
         if plan.deletions.is_empty() {
             return;
         }
         let mut queue = self.background.queue();
-        let deleted: BTreeSet<&str> = plan.deletions.iter().map(|step| step.0).collect();
-        let mut by_content: BTreeMap<ContentHash, Vec<&str>> = BTreeMap::new();
-        for &path in &deleted {
-            if let Some(etag) = etag_at(&listings.target, path) {
-                by_content.entry(etag).or_default().push(path);
-            }
-        }
-        // A job at a deleted path has been cancelled.
-        let mut needed = BTreeMap::new();
-        for step in queue.steps().filter(|step| !deleted.contains(step.path.as_str())) {
-            let equal = step.file.etag.and_then(|etag| by_content.remove(&etag)).unwrap_or_default();
-            let base = step.base.as_deref().and_then(|base| deleted.get(base)).copied();
-            needed.extend(equal.into_iter().chain(base).map(|path| (path, step.path.clone())));
-        }
+        let to_delete: BTreeSet<&str> = plan.deletions.iter().map(|&(path, _)| path).collect();
         let mut deferred = BTreeSet::new();
-        for (path, job_path) in needed {
+        for (path, job_path) in needed_by_jobs(&to_delete, target, &queue) {
             let Some((_, hint)) = covering(hints, path) else { continue };
-            let directories = path.match_indices('/').filter_map(|(slash, _)| path.get(..=slash));
-            let waiting: Vec<&str> =
-                directories.filter(|above| deleted.contains(above)).chain([path]).collect();
-            queue.defer(&job_path, name(waiting.first().unwrap_or(&path)), hint.since_ms);
-            deferred.extend(waiting);
+            let above: Vec<&str> = directories(path).filter(|parent| to_delete.contains(parent)).collect();
+            let outermost = above.first().copied().unwrap_or(path);
+            queue.defer(&job_path, name(outermost), hint.since_ms);
+            deferred.extend(above);
+            deferred.insert(path);
         }
-        plan.deletions.retain(|step| !deferred.contains(step.0));
+        plan.deletions.retain(|&(path, _)| !deferred.contains(path));
     }
+}
 
-    /// Independent renames run concurrently.
-    pub(super) async fn repeat_renames(&mut self) -> Result<(), Stop<O::Error>> {
-        let Mirror { options, jobs, .. } = self.mirror;
-        let background = self.background;
-        self.backlog.backdate_renames(|path| background.queue().oldest_within_ms(path));
-        self.backlog.renames.retain(|rename| options.delete && rename.is_selected(&options.filter));
-        while !self.backlog.renames.is_empty() {
-            self.prepare_changes().await?;
-            let group = self.backlog.take_independent_renames(*jobs);
-            let results = join_all(group.iter().map(|rename| self.repeat_rename(rename))).await;
-            let mut interrupted = Ok(());
-            for (rename, result) in group.into_iter().zip(results) {
-                match result {
-                    Ok(Some(renamed)) => self.record_rename(&rename, renamed),
-                    Ok(None) => {}
-                    Err(error) => {
-                        self.backlog.renames.push_front(rename);
-                        interrupted = Err(error);
-                    }
-                }
-            }
-            interrupted?;
-        }
-        Ok(())
-    }
+/// The copy of a renamed file does not count, because it sends no data.
+fn is_large_copy(round: &Round<'_>, path: &str, action: Action) -> bool {
+    let source = file(&round.listings.source, path);
+    action == Action::Copy
+        && source.is_some_and(|file| file.size > MIRROR_SMALL_FILE_BYTES_MAX)
+        && round.old_path(path).is_none()
+        && !has_overlong_name(path)
+}
 
-    async fn repeat_rename(&self, rename: &Rename) -> Result<Option<Renamed>, Error> {
-        let target = &self.mirror.target;
-        let is_busy = !self.background.queue().started_within(name(&rename.to)).is_empty();
-        self.background.cancel_within(name(&rename.from)).await;
-        // A file that is replaced by renaming can be replaced again and again. Its copy gives way only to a rename
-        // that will succeed.
-        if is_busy && !renames::is_possible(rename, target).await? {
-            return Ok(None);
+/// Returns the files in `to_delete` that a job needs, each with the path of that job. A job needs its base, and
+/// the files that have its content, since the target may have that content nowhere else.
+fn needed_by_jobs<'a>(
+    to_delete: &BTreeSet<&'a str>,
+    target: &Tree,
+    queue: &CopyQueue,
+) -> BTreeMap<&'a str, String> {
+    let mut by_content: BTreeMap<ContentHash, Vec<&str>> = BTreeMap::new();
+    for &path in to_delete {
+        if let Some(etag) = etag_at(target, path) {
+            by_content.entry(etag).or_default().push(path);
         }
-        self.background.cancel_within(name(&rename.to)).await;
-        renames::repeat(rename, target).await
     }
-
-    fn record_rename(&mut self, rename: &Rename, renamed: Renamed) {
-        let replaces_old_file = renamed == Renamed::OverFile && self.young.created_at(&rename.to).is_none();
-        self.young.rename(name(&rename.from), name(&rename.to));
-        if replaces_old_file {
-            self.young.remove(&rename.to);
+    let mut needed = BTreeMap::new();
+    for step in queue.steps() {
+        if to_delete.contains(step.path.as_str()) {
+            // This job has been cancelled.
+            continue;
         }
-        self.observer.observe(Event::Applied { path: &rename.to, applied: &Outcome::Moved.into() });
+        let with_same_content = step.file.etag.and_then(|etag| by_content.remove(&etag));
+        for path in with_same_content.unwrap_or_default() {
+            needed.insert(path, step.path.clone());
+        }
+        if let Some(base) = step.base.as_deref()
+            && let Some(&path) = to_delete.get(base)
+        {
+            needed.insert(path, step.path.clone());
+        }
     }
+    needed
 }
