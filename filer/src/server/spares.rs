@@ -62,7 +62,7 @@ async fn reinstate_if_better(
         None => return Ok(()),
         // Its move has read it, and requests to a bucket cost money.
         Some(volume) if Tier::from_label(&volume.tier) == Some(Tier::Cold) => redundancy(volume) + 1,
-        Some(volume) => match probe(replicas, volume, &hash, &current, false).await {
+        Some(volume) => match probe(replicas, volume, &hash, &current).await {
             Ok(()) => redundancy(volume) + 1,
             Err(failure) if is_lost(&failure) => 1,
             Err(_) => redundancy(volume),

@@ -200,7 +200,7 @@ impl Filer {
         let reads = copies.into_iter().zip(key_problems).map(|((hash, copy), key_problem)| async move {
             let (volume, read) = match copy.location {
                 Location::Volume { volume, .. } => match volumes.get(&volume)? {
-                    Ok(info) => (volume, probe(replicas, info, &hash, &copy, false).await),
+                    Ok(info) => (volume, probe(replicas, info, &hash, &copy).await),
                     Err(failure) => (volume, Err(failure.clone())),
                 },
                 Location::Offsite(placement) => {

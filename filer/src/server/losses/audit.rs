@@ -23,7 +23,7 @@ use crate::limits::{CHECK_READS_MAX, LOSS_AUDIT_COPIES_MAX, LOSS_AUDIT_LOCATION_
 use crate::server::core::Core;
 use crate::server::merge::merge_content;
 use crate::server::volumes::clients::ReadReplicas;
-use crate::server::volumes::probe::{is_lost, probe};
+use crate::server::volumes::probe::{is_lost, probe, read_copy};
 use crate::store::Effort;
 
 /// A copy in a volume.
@@ -194,7 +194,7 @@ impl<'a> Audit<'a> {
                 Some(_) if is_marked(&copy) => true,
                 // The cold tier's servers audit their bucket themselves, and its requests cost money.
                 Some(info) if Tier::from_label(&info.tier) == Some(Tier::Cold) => false,
-                Some(info) => probe(replicas, info, &hash, &copy, false).await.is_err_and(|e| is_lost(&e)),
+                Some(info) => probe(replicas, info, &hash, &copy).await.is_err_and(|e| is_lost(&e)),
             };
             if is_suspected {
                 let after =
@@ -230,7 +230,12 @@ impl<'a> Audit<'a> {
         // Corruption that one read has met may also affect other needles. The masters may know that an object
         // or a shard is bad, but not which needles that affects.
         let is_unlocated_fault = row.fault.is_some() && info.is_cold_or_coded();
-        match probe(self.replicas, info, hash, copy, is_unlocated_fault || row.unreadable > 0).await {
+        let read = if is_unlocated_fault || row.unreadable > 0 {
+            read_copy(self.replicas, info, hash, copy).await.map(drop)
+        } else {
+            probe(self.replicas, info, hash, copy).await
+        };
+        match read {
             Err(failure) if failure.code == ErrorCode::Overloaded => Err(failure),
             result => verdict(result.err()),
         }

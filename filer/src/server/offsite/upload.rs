@@ -111,7 +111,7 @@ impl Uploader<'_> {
         let read = match copy.location {
             Location::Volume { volume, .. } if copy.state != CopyState::Abandoned => {
                 match volumes.get(&volume) {
-                    Some(Ok(info)) => read_copy(self.replicas, info, &hash, &copy, true).await,
+                    Some(Ok(info)) => read_copy(self.replicas, info, &hash, &copy).await,
                     Some(Err(failure)) => Err(failure.clone()),
                     None => return Ok(None),
                 }

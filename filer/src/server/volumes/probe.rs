@@ -15,34 +15,45 @@ pub(crate) fn is_lost(failure: &Failure) -> bool {
     matches!(failure.code, ErrorCode::NotFound | ErrorCode::Corrupt | ErrorCode::VolumeNotFound)
 }
 
-/// Reads a copy from the first replica that serves it. Scrubbing verifies the data, so one byte is enough,
-/// unless `in_full` is set or the copy or its volume is known to be damaged.
+/// Checks that a replica serves a copy. Scrubbing verifies the data, so reading one byte is enough, unless the
+/// copy or its volume is known to be damaged.
 ///
 /// # Errors
-/// `corrupt` or `not_found` only if every replica reported one of those.
+/// As for [`read_copy`].
 pub(crate) async fn probe(
     replicas: &dyn ReadReplicas,
     info: &VolumeInfo,
     hash: &ContentHash,
     copy: &Copy,
-    in_full: bool,
 ) -> Result<(), Failure> {
-    read_copy(replicas, info, hash, copy, in_full).await.map(drop)
+    let is_damaged = copy.state != CopyState::Live
+        || info.read_only_reason.is_some()
+        || info.members.iter().any(|member| member.damaged > 0);
+    let length = if is_damaged { copy.stored_bytes } else { 1 };
+    read_start(replicas, info, hash, copy, length).await.map(drop)
 }
 
-/// Like [`probe`], and returns the bytes.
+/// Reads a whole copy from the first replica that serves it.
+///
+/// # Errors
+/// `corrupt` or `not_found` only if every replica reported one of those.
 pub(crate) async fn read_copy(
     replicas: &dyn ReadReplicas,
     info: &VolumeInfo,
     hash: &ContentHash,
     copy: &Copy,
-    in_full: bool,
+) -> Result<Bytes, Failure> {
+    read_start(replicas, info, hash, copy, copy.stored_bytes).await
+}
+
+async fn read_start(
+    replicas: &dyn ReadReplicas,
+    info: &VolumeInfo,
+    hash: &ContentHash,
+    copy: &Copy,
+    length: u32,
 ) -> Result<Bytes, Failure> {
     let Location::Volume { volume, cookie } = copy.location else { return Ok(Bytes::new()) };
-    let is_damaged = copy.state != CopyState::Live
-        || info.read_only_reason.is_some()
-        || info.members.iter().any(|member| member.damaged > 0);
-    let length = if in_full || is_damaged { copy.stored_bytes } else { 1 };
     let range = NeedleRange { volume, key: copy.codec.needle_key(hash), cookie, offset: 0, length };
     let mut reported: Option<Failure> = None;
     for member in &info.members {
