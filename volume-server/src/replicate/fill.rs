@@ -29,7 +29,7 @@ use crate::peers::copy;
 use crate::peers::copy::{ColdNeedleForm, Copied};
 use crate::shutdown::stopping;
 use crate::store::{AppendError, FillStart, Name, NewNeedle, StoreError};
-use crate::tiers::Depth;
+use crate::tiers::{Depth, Flush};
 
 /// Listing attempts for a source that has not yet learned the repair's epoch.
 const LIST_ATTEMPTS: u32 = 5;
@@ -172,10 +172,10 @@ impl Replication {
             // The source that did not answer may hold needles that the others lost or never had.
             return Err(FillError::SourceFailed(failed_sources.join("; ")));
         }
-        if let Some(reason) =
-            progress.unreadable.values().flatten().next().filter(|_| attempts < FILL_FAILURES_MAX)
+        if attempts < FILL_FAILURES_MAX
+            && let Some(reason) = progress.first_transient_error()
         {
-            return Err(FillError::Unreadable(progress.unreadable.len(), reason.clone()));
+            return Err(FillError::Unreadable(progress.unreadable.len(), reason));
         }
         // Appends in place are durable already, but a rebuild can still be discarded.
         if Box::pin(self.salvage(fill)).await && start == FillStart::Filling {
@@ -249,15 +249,8 @@ impl Replication {
         let unreadable = self.missing_locally(volume, progress.unreadable.keys().copied().collect()).await?;
         progress.unreadable.retain(|name, _| unreadable.binary_search(name).is_ok());
         if !progress.unreadable.is_empty() || progress.has_overflowed {
-            return Err(FillError::Incomplete(
-                progress
-                    .unreadable
-                    .values()
-                    .flatten()
-                    .next()
-                    .cloned()
-                    .unwrap_or_else(|| progress.describe_missing()),
-            ));
+            let reason = progress.first_transient_error().unwrap_or_else(|| progress.describe_missing());
+            return Err(FillError::Incomplete(reason));
         }
         Box::pin(self.finish_coding(fill, progress)).await?;
         self.verify_copy(fill).await?;
@@ -298,7 +291,7 @@ impl Replication {
         let (mut best_listing, mut failed_sources) = (local, Vec::new());
         for source in fill.sources.iter().filter(|source| source.node != self.node) {
             let listing = self.fill_from(source, progress).await?;
-            self.store_needles(progress, Vec::new(), true).await?;
+            self.flush_needles(progress).await?;
             match listing {
                 Ok(Listing::Complete) if !needs_local_listing => best_listing = Some(Listing::Complete),
                 Ok(Listing::Complete) => {}
@@ -466,7 +459,7 @@ impl Replication {
         self.check_not_cancelled(progress.volume, progress.epoch)?;
         let bytes: u64 = needles.iter().map(|needle| needle.length() as u64).sum();
         progress.copied += needles.len() as u64;
-        self.store_needles(progress, needles, false).await?;
+        self.store_needles(progress, needles, Flush::WhenFull).await?;
         if progress.move_options.is_some() {
             self.tiers.count_moved(bytes);
         }
@@ -477,13 +470,17 @@ impl Replication {
         Ok(())
     }
 
+    /// Uploads the needles that a cold-tier server has collected, even if they make only a small object.
+    pub(super) async fn flush_needles(&self, progress: &mut FillProgress) -> Result<(), FillError> {
+        self.store_needles(progress, Vec::new(), Flush::Now).await
+    }
+
     /// Appends needles. A cold-tier server collects them into bucket objects and appends only their stubs.
-    /// `flush` uploads the object that is being collected, even if it is small.
-    pub(super) async fn store_needles(
+    async fn store_needles(
         &self,
         progress: &mut FillProgress,
         needles: Vec<NewNeedle>,
-        flush: bool,
+        flush: Flush,
     ) -> Result<(), FillError> {
         let mut needles = match (&self.tiers.cold, &mut progress.encoding) {
             (Some(cold), _) => {

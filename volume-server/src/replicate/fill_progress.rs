@@ -190,6 +190,11 @@ impl FillProgress {
         }
     }
 
+    /// The error of the first unreadable needle that may be readable later.
+    pub fn first_transient_error(&self) -> Option<String> {
+        self.unreadable.values().flatten().next().cloned()
+    }
+
     /// Describes the needles that are still missing.
     pub fn describe_missing(&self) -> String {
         if self.is_full {

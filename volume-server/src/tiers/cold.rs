@@ -77,6 +77,13 @@ pub(crate) struct Packer {
     bytes: usize,
 }
 
+/// When the needles in a [`Packer`] are uploaded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Flush {
+    WhenFull,
+    Now,
+}
+
 /// The bucket of a server whose volumes hold stubs.
 pub(crate) struct Cold {
     pub(super) bucket: Arc<Bucket>,
@@ -131,7 +138,7 @@ impl Cold {
         }
     }
 
-    /// Adds copied needles to `packer`, and uploads an object if enough are collected or `flush` is set.
+    /// Adds copied needles to `packer`, and uploads them as one object when `flush` says so.
     /// Returns the stubs to store now: those among `needles`, and one for each needle that was uploaded.
     pub async fn pack(
         &self,
@@ -139,13 +146,14 @@ impl Cold {
         epoch: Epoch,
         packer: &mut Packer,
         needles: Vec<NewNeedle>,
-        flush: bool,
+        flush: Flush,
     ) -> Result<Vec<NewNeedle>, ColdError> {
         let (mut stubs, data): (Vec<_>, Vec<_>) =
             needles.into_iter().partition(|needle| needle.codec == STUB_CODEC);
         packer.bytes += data.iter().map(NewNeedle::length).sum::<usize>();
         packer.needles.extend(data);
-        let is_due = flush || packer.bytes >= OBJECT_BYTES || packer.needles.len() >= OBJECT_NEEDLES_MAX;
+        let is_full = packer.bytes >= OBJECT_BYTES || packer.needles.len() >= OBJECT_NEEDLES_MAX;
+        let is_due = is_full || flush == Flush::Now;
         if !is_due || packer.needles.is_empty() {
             return Ok(stubs);
         }

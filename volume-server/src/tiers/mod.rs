@@ -44,7 +44,7 @@ use crate::store::{Needle, Span, Store, StubTotals, VolumeInfo};
 pub(crate) use audit::{Depth, Verification};
 use claim::Claimer;
 pub use claim::{DirectoryFacts, take_over_claim};
-pub(crate) use cold::{Cold, ColdError, Packer, decode_stub};
+pub(crate) use cold::{Cold, ColdError, Flush, Packer, decode_stub};
 use heat::VolumeHeat;
 pub use promoted::Promoted;
 
