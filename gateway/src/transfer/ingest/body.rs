@@ -1,71 +1,32 @@
 //! Reads a request body while enforcing a minimum rate.
+//!
+//! A write is committed only after [`BodyReader::next`] has returned `None`, so a body that was cut short must end
+//! in an error. While the reader waits for the client, other uploads can reclaim the memory of its buffer.
+
+mod error;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hay_common::clock::SharedClock;
-use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::FILE_BYTES_MAX;
 use http_body::{Body, Frame};
 use http_body_util::BodyExt;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::error::BodyError;
+use crate::admission::Admission;
 use crate::admission::pace::{ClientPace, Speed};
-use crate::admission::{Admission, Suspended};
 use crate::limits::UPLOAD_FAST_BYTES_PER_S;
 use crate::memory::buffer::{BufferError, ChunkBuffer};
 use crate::memory::rate::{PressureFloor, RateFloor, RateLimits};
 use crate::memory::uploads::Reclaim;
 
-/// Why a body could not be read to its end.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum BodyError {
-    /// The body fell below the minimum rate, or was idle under memory pressure.
-    #[error("the body arrived too slowly; send it again at more than {0} bytes per second")]
-    TooSlow(u64),
-    /// The connection closed or violated HTTP.
-    #[error("the body ended after {received} bytes{length_suffix}; nothing was stored")]
-    Incomplete {
-        /// Bytes received.
-        received: u64,
-        /// " of N" if the length N is known, otherwise empty.
-        length_suffix: String,
-    },
-    /// The body exceeds the maximum file size.
-    #[error("the file exceeds the limit of {FILE_BYTES_MAX} bytes")]
-    TooLarge,
-    /// No buffer became free within the maximum wait.
-    #[error("no buffer memory became available for the body; nothing was stored, try again later")]
-    OutOfMemory,
-    /// Spilled data could not be read back intact.
-    #[error("cannot read the spilled body back from disk; nothing was stored, send it again")]
-    SpillLost,
-    /// The body stalled during shutdown.
-    #[error("the server is shutting down; nothing was stored, send the request again")]
-    Stopping,
-    #[error("{}", Suspended)]
-    Suspended,
-}
-
-impl From<BodyError> for Failure {
-    fn from(error: BodyError) -> Self {
-        let code = match error {
-            BodyError::TooSlow(_) => ErrorCode::TooSlow,
-            BodyError::Incomplete { .. } => ErrorCode::IncompleteBody,
-            BodyError::TooLarge => ErrorCode::TooLarge,
-            BodyError::Suspended => ErrorCode::Forbidden,
-            BodyError::OutOfMemory => ErrorCode::Overloaded,
-            BodyError::SpillLost | BodyError::Stopping => ErrorCode::Unavailable,
-        };
-        Failure::new(code, error.to_string())
-    }
-}
-
 /// How long a body may stall during shutdown.
 pub(crate) const SHUTDOWN_STALL_TIMEOUT: Duration = Duration::from_secs(2);
-
-type NextFrame<B> = Option<Result<Frame<Bytes>, <B as Body>::Error>>;
 
 /// How the end of a body is detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,17 +57,47 @@ pub(crate) trait ByteStream: Body<Data = Bytes, Error: Send> + Send + Unpin + 's
 
 impl<B: Body<Data = Bytes, Error: Send> + Send + Unpin + 'static> ByteStream for B {}
 
+/// What the connection delivers next.
+enum Delivery {
+    Data(Bytes),
+    Trailers,
+    End,
+    /// The connection closed or violated HTTP.
+    Broken,
+}
+
+impl Delivery {
+    fn of<E>(next_frame: Option<Result<Frame<Bytes>, E>>) -> Self {
+        match next_frame {
+            Some(Ok(frame)) => frame.into_data().map_or(Self::Trailers, Self::Data),
+            Some(Err(_)) => Self::Broken,
+            None => Self::End,
+        }
+    }
+}
+
+/// What ends a wait for the client.
+enum Wakeup {
+    Delivered(Delivery),
+    TimedOut,
+    /// Other uploads need the buffer's memory.
+    Reclaimed(Reclaim),
+}
+
 /// A request body with its progress and rate accounting.
 pub(crate) struct BodyReader<B> {
     body: B,
+    /// Below this rate, the request fails.
     floor: RateFloor,
+    /// Below this rate, the buffer counts as slow when other uploads need memory.
     pressure: PressureFloor,
+    /// Whether the client is fast enough to fill a chunk soon.
     pace: ClientPace,
     rules: BodyRules,
     clock: SharedClock,
     declared_length: Option<u64>,
     received: u64,
-    ended: bool,
+    has_ended: bool,
 }
 
 impl<B> BodyReader<B>
@@ -115,9 +106,17 @@ where
 {
     /// `declared_length` is the `Content-Length`, if any.
     pub(crate) fn new(body: B, declared_length: Option<u64>, rules: BodyRules, clock: SharedClock) -> Self {
-        let (floor, pressure) = (RateFloor::new(rules.rate), PressureFloor::new(rules.pressure));
-        let pace = ClientPace::new(UPLOAD_FAST_BYTES_PER_S);
-        Self { body, floor, pressure, pace, rules, clock, declared_length, received: 0, ended: false }
+        Self {
+            body,
+            floor: RateFloor::new(rules.rate),
+            pressure: PressureFloor::new(rules.pressure),
+            pace: ClientPace::new(UPLOAD_FAST_BYTES_PER_S),
+            rules,
+            clock,
+            declared_length,
+            received: 0,
+            has_ended: false,
+        }
     }
 
     /// Bytes remaining, if the length is known.
@@ -127,7 +126,11 @@ where
 
     /// Whether the body is known to be complete.
     pub(crate) fn is_finished(&self) -> bool {
-        self.body.is_end_stream() && self.declared_length.is_none_or(|length| length == self.received)
+        self.body.is_end_stream() && self.matches_declared_length()
+    }
+
+    fn matches_declared_length(&self) -> bool {
+        self.declared_length.is_none_or(|length| length == self.received)
     }
 
     /// Returns the next bytes, or `None` at the end of a complete body. `buffer` is the memory that this
@@ -140,264 +143,146 @@ where
         &mut self,
         mut buffer: Option<&mut ChunkBuffer>,
     ) -> Result<Option<Bytes>, BodyError> {
-        while !self.ended {
-            let ready = futures::poll!(self.body.frame());
-            let frame = match ready {
-                Poll::Ready(ready) => {
+        while !self.has_ended {
+            let polled = futures::poll!(self.body.frame()).map(Delivery::of);
+            let delivery = match polled {
+                Poll::Ready(delivery) => {
                     // The buffer is still marked idle if the data arrived during a spill.
-                    let is_slow = self.pressure.is_exhausted();
-                    let outcome = buffer.as_deref_mut().map_or(Ok(()), |buffer| buffer.mark_active(is_slow));
-                    outcome.map_err(|_| self.buffer_error(BufferError::Evicted))?;
-                    ready
+                    if let Some(buffer) = buffer.as_deref_mut() {
+                        let is_slow = self.pressure.is_exhausted();
+                        buffer.mark_active(is_slow).map_err(|_| self.too_slow())?;
+                    }
+                    delivery
                 }
                 Poll::Pending => match self.wait(buffer.as_deref_mut()).await? {
-                    Some(ready) => ready,
+                    Some(delivery) => delivery,
                     None => continue,
                 },
             };
-            match frame {
-                None if self.rules.end == EndDetection::EndStreamFlag && !self.body.is_end_stream() => {
-                    return Err(self.incomplete());
-                }
-                None => self.ended = true,
-                Some(Err(_)) => return Err(self.incomplete()),
-                Some(Ok(frame)) => {
-                    // Trailers are ignored.
-                    let Ok(data) = frame.into_data() else { continue };
-                    self.received += data.len() as u64;
-                    if self.received > FILE_BYTES_MAX {
-                        return Err(BodyError::TooLarge);
-                    }
-                    self.pace.record(data.len(), Duration::ZERO);
-                    if let Some(buffer) = buffer.as_deref_mut() {
-                        buffer.set_lagging(self.pace.speed() == Speed::Slow);
-                    }
+            match delivery {
+                Delivery::Data(data) => {
+                    self.count_received(data.len(), buffer.as_deref_mut())?;
                     if !data.is_empty() {
                         return Ok(Some(data));
                     }
                 }
+                Delivery::Trailers => {}
+                Delivery::End if self.lacks_end_stream_flag() => return Err(self.incomplete()),
+                Delivery::End => self.has_ended = true,
+                Delivery::Broken => return Err(self.incomplete()),
             }
         }
-        self.end()
+        if self.matches_declared_length() { Ok(None) } else { Err(self.incomplete()) }
     }
 
-    /// Waits for the client. Returns `None` if nothing arrived but the body is still within its rate limit.
-    async fn wait(
-        &mut self,
-        mut buffer: Option<&mut ChunkBuffer>,
-    ) -> Result<Option<NextFrame<B>>, BodyError> {
-        let started = self.clock.monotonic();
+    fn lacks_end_stream_flag(&self) -> bool {
+        self.rules.end == EndDetection::EndStreamFlag && !self.body.is_end_stream()
+    }
+
+    fn count_received(&mut self, bytes: usize, buffer: Option<&mut ChunkBuffer>) -> Result<(), BodyError> {
+        self.received += bytes as u64;
+        if self.received > FILE_BYTES_MAX {
+            return Err(BodyError::TooLarge);
+        }
+        // `wait` has recorded the time.
+        self.pace.record(bytes, Duration::ZERO);
+        if let Some(buffer) = buffer {
+            buffer.set_lagging(self.pace.speed() == Speed::Slow);
+        }
+        Ok(())
+    }
+
+    /// Waits for the client, and counts that time against the minimum rates. Returns `None` if nothing arrived,
+    /// but the body is not yet too slow.
+    async fn wait(&mut self, mut buffer: Option<&mut ChunkBuffer>) -> Result<Option<Delivery>, BodyError> {
+        let started_at = self.clock.monotonic();
+        // The tenant's bandwidth limit holds the data back for this long, which is not the client's fault.
         let pacing_delay = Admission::current().pacing_delay();
-        let time_left = self.floor.time_left() + pacing_delay;
+        let timeout = self.floor.time_left() + pacing_delay;
         if let Some(buffer) = buffer.as_deref_mut() {
             buffer.mark_idle();
         }
+        let wakeup = self.next_wakeup(timeout, buffer.as_deref()).await?;
+
+        // This is measured before a spill, whose time does not count against the client.
+        let elapsed = self.clock.monotonic().saturating_sub(started_at);
+        let (bytes, waited) = match &wakeup {
+            Wakeup::Delivered(Delivery::Data(data)) => (data.len(), elapsed),
+            Wakeup::Delivered(_) | Wakeup::Reclaimed(_) => (0, elapsed),
+            // Trust the timeout, even if the injected clock disagrees.
+            Wakeup::TimedOut => (0, elapsed.max(timeout)),
+        };
+        // `count_received` records the bytes.
+        self.pace.record(0, waited);
+        let client_delay = waited.saturating_sub(pacing_delay);
+        let is_slow = self.pressure.record(bytes, client_delay);
+        if let Some(buffer) = buffer {
+            let kept = match wakeup {
+                Wakeup::Reclaimed(Reclaim::Evicted) => Err(BufferError::Evicted),
+                Wakeup::Reclaimed(Reclaim::Spill) => buffer.spill().await,
+                Wakeup::Delivered(_) | Wakeup::TimedOut => {
+                    buffer.mark_active(is_slow).map_err(|_| BufferError::Evicted)
+                }
+            };
+            match kept {
+                Ok(()) => {}
+                // A client that was held back must not be told that it was too slow.
+                Err(BufferError::Evicted) if !pacing_delay.is_zero() => return Err(BodyError::OutOfMemory),
+                Err(cause) => return Err(self.buffer_error(cause)),
+            }
+        }
+        self.floor.record(bytes, client_delay).map_err(|_| self.too_slow())?;
+        match wakeup {
+            Wakeup::Delivered(delivery) => Ok(Some(delivery)),
+            Wakeup::TimedOut | Wakeup::Reclaimed(_) => Ok(None),
+        }
+    }
+
+    /// Fails if the body stalls during a shutdown.
+    async fn next_wakeup(
+        &mut self,
+        timeout: Duration,
+        buffer: Option<&ChunkBuffer>,
+    ) -> Result<Wakeup, BodyError> {
         let reclaim_request = async {
-            match buffer.as_deref() {
+            match buffer {
                 Some(buffer) => buffer.reclaim_request().await,
                 None => std::future::pending().await,
             }
         };
-        let stopping = async {
+        let stalled_in_shutdown = async {
             self.rules.stopping.cancelled().await;
             tokio::time::sleep(self.rules.shutdown_stall_timeout).await;
         };
-        let (mut next_frame, mut reclaim, mut in_time) = (None, None, true);
         tokio::select! {
-            next = tokio::time::timeout(time_left, self.body.frame()) => match next {
-                Ok(next) => next_frame = Some(next),
-                Err(_) => in_time = false,
+            timed = tokio::time::timeout(timeout, self.body.frame()) => match timed {
+                Ok(next_frame) => Ok(Wakeup::Delivered(Delivery::of(next_frame))),
+                Err(_) => Ok(Wakeup::TimedOut),
             },
-            request = reclaim_request => reclaim = Some(request),
-            () = stopping => return Err(BodyError::Stopping),
+            reclaim = reclaim_request => Ok(Wakeup::Reclaimed(reclaim)),
+            () = stalled_in_shutdown => Err(BodyError::Stopping),
         }
-        let bytes = match &next_frame {
-            Some(Some(Ok(frame))) => frame.data_ref().map_or(0, Bytes::len),
-            _ => 0,
-        };
-        let mut waited = self.clock.monotonic().saturating_sub(started);
-        if !in_time {
-            // Trust the timeout, even if the injected clock disagrees.
-            waited = waited.max(time_left);
-        }
-        self.pace.record(0, waited);
-        // The tenant's bandwidth limit is not the client's fault.
-        let waited = waited.saturating_sub(pacing_delay);
-        let is_slow = self.pressure.record(bytes, waited);
-        if let Some(buffer) = buffer {
-            let outcome = match reclaim {
-                Some(Reclaim::Evicted) => Err(BufferError::Evicted),
-                // Time spent spilling does not count against the client.
-                Some(Reclaim::Spill) => buffer.spill().await,
-                None => buffer.mark_active(is_slow).map_err(|_| BufferError::Evicted),
-            };
-            // A client that was held back must not be told that it was too slow.
-            let is_paced = |cause| cause == BufferError::Evicted && !pacing_delay.is_zero();
-            outcome.map_err(|cause| {
-                if is_paced(cause) { BodyError::OutOfMemory } else { self.buffer_error(cause) }
-            })?;
-        }
-        self.floor.record(bytes, waited).map_err(|_| self.buffer_error(BufferError::Evicted))?;
-        Ok(next_frame)
     }
 
     /// Converts the loss of a buffer into the client's error.
     pub(crate) fn buffer_error(&self, cause: BufferError) -> BodyError {
         match cause {
-            BufferError::Evicted => BodyError::TooSlow(self.rules.rate.bytes_per_s_min),
+            BufferError::Evicted => self.too_slow(),
             BufferError::OutOfMemory => BodyError::OutOfMemory,
             BufferError::SpillLost => BodyError::SpillLost,
         }
     }
 
-    fn end(&self) -> Result<Option<Bytes>, BodyError> {
-        match self.declared_length {
-            Some(declared_length) if declared_length != self.received => Err(self.incomplete()),
-            _ => Ok(None),
-        }
+    fn too_slow(&self) -> BodyError {
+        BodyError::TooSlow(self.rules.rate.bytes_per_s_min)
     }
 
+    /// The error for a body that has not arrived whole.
     fn incomplete(&self) -> BodyError {
+        // The suspension of a tenant cuts off its transfers.
         if Admission::current().is_suspended() {
             return BodyError::Suspended;
         }
-        let length_suffix = self.declared_length.map(|length| format!(" of {length}")).unwrap_or_default();
-        BodyError::Incomplete { received: self.received, length_suffix }
-    }
-}
-
-#[cfg(test)]
-pub(crate) mod tests {
-    use super::*;
-    use hay_common::clock::ManualClock;
-    use http_body_util::StreamBody;
-    use std::sync::Arc;
-
-    type Step = Result<Frame<Bytes>, &'static str>;
-
-    /// Builds a body from (pause, step) pairs.
-    pub(crate) fn scripted(
-        steps: Vec<(Duration, Step)>,
-        clock: Arc<ManualClock>,
-    ) -> impl Body<Data = Bytes, Error = &'static str> + Unpin {
-        let stream = futures::stream::unfold(steps.into_iter(), move |mut steps| {
-            let clock = clock.clone();
-            async move {
-                let (pause, step) = steps.next()?;
-                if !pause.is_zero() {
-                    tokio::task::yield_now().await;
-                    clock.advance(pause);
-                }
-                Some((step, steps))
-            }
-        });
-        StreamBody::new(Box::pin(stream))
-    }
-
-    pub(crate) fn data(bytes: &[u8]) -> Step {
-        Ok(Frame::data(Bytes::copy_from_slice(bytes)))
-    }
-
-    pub(crate) const LIMITS: RateLimits =
-        RateLimits { bytes_per_s_min: 4096, window: Duration::from_secs(30) };
-
-    pub(crate) fn rules() -> BodyRules {
-        let stopping = CancellationToken::new();
-        let shutdown_stall_timeout = Duration::from_millis(20);
-        BodyRules {
-            rate: LIMITS,
-            pressure: LIMITS,
-            end: EndDetection::Framing,
-            stopping,
-            shutdown_stall_timeout,
-        }
-    }
-
-    async fn read_all(
-        steps: Vec<(Duration, Step)>,
-        declared_length: Option<u64>,
-    ) -> Result<Vec<u8>, BodyError> {
-        let clock = ManualClock::at(0);
-        let mut reader = BodyReader::new(scripted(steps, clock.clone()), declared_length, rules(), clock);
-        let mut all = Vec::new();
-        while let Some(bytes) = reader.next(None).await? {
-            all.extend_from_slice(&bytes);
-        }
-        Ok(all)
-    }
-
-    #[tokio::test]
-    async fn complete_body_is_read() {
-        let second = Duration::from_secs(1);
-        let steps = || vec![(second, data(b"ab")), (second, data(b"")), (second, data(b"c"))];
-        assert_eq!(read_all(steps(), None).await.unwrap(), b"abc");
-        assert_eq!(read_all(steps(), Some(3)).await.unwrap(), b"abc");
-    }
-
-    #[tokio::test]
-    async fn truncated_body_is_an_error() {
-        let truncated = || vec![(Duration::ZERO, data(b"ab"))];
-        let error = read_all(truncated(), Some(3)).await.unwrap_err();
-        assert_eq!(error, BodyError::Incomplete { received: 2, length_suffix: " of 3".into() });
-        let mut broken = truncated();
-        broken.push((Duration::ZERO, Err("reset")));
-        assert!(matches!(read_all(broken, None).await, Err(BodyError::Incomplete { received: 2, .. })));
-        assert!(
-            matches!(read_all(truncated(), Some(1)).await, Err(BodyError::Incomplete { .. })),
-            "longer than declared"
-        );
-    }
-
-    #[tokio::test]
-    async fn slow_body_is_rejected() {
-        let steps = (0..100).map(|_| (Duration::from_secs(1), data(&[0; 100]))).collect();
-        assert_eq!(read_all(steps, None).await, Err(BodyError::TooSlow(4096)));
-        let stalled = vec![(Duration::ZERO, data(b"ab")), (Duration::from_secs(3600), data(b"c"))];
-        assert_eq!(read_all(stalled, None).await, Err(BodyError::TooSlow(4096)));
-        let steady = (0..100).map(|_| (Duration::from_secs(1), data(&[0; 4096]))).collect();
-        assert_eq!(read_all(steady, None).await.unwrap().len(), 409_600);
-    }
-
-    #[tokio::test]
-    async fn silent_body_times_out() {
-        let limits = RateLimits { bytes_per_s_min: 4096, window: Duration::from_millis(20) };
-        let body = StreamBody::new(futures::stream::pending::<Step>());
-        let mut reader =
-            BodyReader::new(body, None, BodyRules { rate: limits, ..rules() }, ManualClock::at(0));
-        assert_eq!(reader.next(None).await, Err(BodyError::TooSlow(4096)));
-    }
-
-    #[tokio::test]
-    async fn single_frame_body_is_finished() {
-        let clock = ManualClock::at(0);
-        let body = http_body_util::Full::<Bytes>::new(Bytes::from_static(b"abc"));
-        let mut reader = BodyReader::new(body, Some(3), rules(), clock);
-        assert!(!reader.is_finished());
-        reader.next(None).await.unwrap().unwrap();
-        assert!(reader.is_finished());
-    }
-
-    #[tokio::test]
-    async fn http2_body_needs_end_stream() {
-        let http2_rules = || BodyRules { end: EndDetection::EndStreamFlag, ..rules() };
-        for declared_length in [None, Some(3)] {
-            let clock = ManualClock::at(0);
-            let reset = scripted(vec![(Duration::ZERO, data(b"abc"))], clock.clone());
-            let mut reader = BodyReader::new(reset, declared_length, http2_rules(), clock.clone());
-            reader.next(None).await.unwrap().unwrap();
-            assert!(matches!(reader.next(None).await, Err(BodyError::Incomplete { received: 3, .. })));
-            let whole = http_body_util::Full::<Bytes>::new(Bytes::from_static(b"abc"));
-            let mut reader = BodyReader::new(whole, declared_length, http2_rules(), clock);
-            reader.next(None).await.unwrap().unwrap();
-            assert_eq!(reader.next(None).await, Ok(None));
-        }
-    }
-
-    #[tokio::test]
-    async fn stalled_body_does_not_delay_shutdown() {
-        let body = StreamBody::new(futures::stream::pending::<Step>());
-        let mut reader = BodyReader::new(body, None, rules(), ManualClock::at(0));
-        reader.rules.stopping.cancel();
-        assert_eq!(reader.next(None).await, Err(BodyError::Stopping));
+        BodyError::Incomplete { received: self.received, declared_length: self.declared_length }
     }
 }
