@@ -1,4 +1,8 @@
-//! Lists what a user or key can read: what its role or the buckets' rules allow, and what is shared with it.
+//! Lists what a user or key can read, in pages. The items come in this order:
+//!
+//! 1. The whole tree of its tenant, if its role needs no grants.
+//! 2. The tenant's buckets whose rules give it access, or limit that access to the whole tree.
+//! 3. What is shared with it.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
@@ -23,6 +27,10 @@ use crate::schema::s3::buckets::{BucketSettings, buckets};
 use crate::schema::values::{KeyRow, TokenRow};
 use crate::tree::saved::scan;
 
+/// The path of a tree's root directory.
+const ROOT: &str = "";
+
+/// Where the next page starts. The client holds it in encoded form, as its cursor.
 #[derive(Serialize, Deserialize)]
 enum Position {
     Buckets { from: Key },
@@ -39,27 +47,38 @@ pub(super) fn page(
 ) -> OpResult<ReviewReply> {
     authorize_full(rows, Caller::new(*token, Some(tenant)))?;
     let home = existing_tenant(rows, tenant)?;
-    let Some(auth) = find(rows, tenant, name)?.filter(|_| home.suspended_ms.is_none()) else {
+    let active = find_active(rows, tenant, name)?;
+    let Some(auth) = active.filter(|_| home.suspended_ms.is_none()) else {
         return Ok(ReviewReply::Access { items: Vec::new(), next: None });
     };
     let reader = Reader { name: name.to_owned(), tenant: Some(home.name), id: Some(auth.principal) };
     let mut page = Page { rows, auth, reader, items: Vec::new() };
-    if after.is_none() && !auth.is_ordinary_user() {
-        page.items.push(with_role(page.item(Reason::Role, ""), &auth));
-    }
-    let next = match after.as_deref().map(postcard::from_bytes) {
-        None => page.add_buckets(token, Key::new())?,
-        Some(Ok(Position::Buckets { from })) => page.add_buckets(token, from)?,
-        Some(Ok(Position::Shared { after })) => page.add_shared(after)?,
-        Some(Err(_)) => return refuse(ErrorCode::InvalidArgument, "invalid cursor; restart the listing"),
+    let start = match after {
+        Some(cursor) => decode(&cursor)?,
+        None => {
+            page.add_role();
+            Position::Buckets { from: buckets(auth.tenant).start }
+        }
+    };
+    let next = match start {
+        Position::Buckets { from } => page.add_buckets(token, from)?,
+        Position::Shared { after } => page.add_shared(after)?,
     };
     // Growing a `Vec` cannot fail, and postcard supports all of these types.
     let next = next.map(|position| postcard::to_vec(&position).unwrap_or_default());
     Ok(ReviewReply::Access { items: within_key_policy(page.items, &auth), next })
 }
 
-/// Returns `None` for a principal that is disabled or has expired.
-fn find(rows: &dyn Rows, tenant: TenantId, name: &str) -> OpResult<Option<TokenRow>> {
+fn decode(cursor: &[u8]) -> OpResult<Position> {
+    match postcard::from_bytes(cursor) {
+        Ok(position) => Ok(position),
+        Err(_) => refuse(ErrorCode::InvalidArgument, "invalid cursor; restart the listing"),
+    }
+}
+
+/// Returns the token row with which the principal's requests would be checked, or `None` if the principal is
+/// disabled or has expired.
+fn find_active(rows: &dyn Rows, tenant: TenantId, name: &str) -> OpResult<Option<TokenRow>> {
     match name.split_once(':') {
         Some(("user", user)) => {
             let (id, row) = find_principal(&PrincipalRef::User(user.to_owned()), rows, tenant)?;
@@ -78,6 +97,7 @@ fn find(rows: &dyn Rows, tenant: TenantId, name: &str) -> OpResult<Option<TokenR
 
 struct Page<'r> {
     rows: &'r dyn Rows,
+    /// The principal under review, not the caller.
     auth: TokenRow,
     reader: Reader,
     items: Vec<AccessItem>,
@@ -88,29 +108,42 @@ impl Page<'_> {
         AccessItem::new(self.reader.clone(), reason, path.trim_start_matches('/').to_owned())
     }
 
-    /// Adds the tenant's buckets whose rules give access, or limit the access that the principal has to the whole tree.
+    fn add_role(&mut self) {
+        if !self.auth.is_ordinary_user() {
+            self.items.push(with_role(self.item(Reason::Role, ROOT), &self.auth));
+        }
+    }
+
+    /// After the last bucket, continues with what is shared. Returns the start of the next page.
     fn add_buckets(&mut self, token: &TokenHash, from: Key) -> OpResult<Option<Position>> {
+        let rows = self.rows;
         let tenant = self.auth.tenant;
         let requester = Requester::in_tree(self.auth, tenant);
-        let rows = self.rows;
-        let reads = |path: &str| {
-            unless_refused(requester.authorize_now(rows, RequiredAccess::Read(path))).map(|ok| ok.is_some())
+        let may_read = |path: &str| {
+            let authorized = requester.authorize_now(rows, RequiredAccess::Read(path));
+            unless_refused(authorized).map(|granted| granted.is_some())
         };
-        let reads_root = reads("")?;
-        let all = buckets(tenant);
-        let found = scan::<BucketSettings>(rows, b"", &(all.start.max(from)..all.end), REVIEW_PAGE_MAX)?;
+        let may_read_whole_tree = may_read(ROOT)?;
+        // The client's cursor must not lead to the rows before this tenant's buckets.
+        let mut range = buckets(tenant);
+        range.start = range.start.max(from);
+        let found = scan::<BucketSettings>(rows, b"", &range, REVIEW_PAGE_MAX)?;
         for (_, settings) in found.rows {
             let path = format!("{}/", settings.name);
-            let prospect = if reads_root {
-                native_prospect(&TreeView::new(rows, tenant)?, &requester, Known::Principal, &path)?
-            } else if reads(&path)? {
+            let prospect = if may_read_whole_tree {
+                // The bucket's rules can only take access away.
+                let tree = TreeView::new(rows, tenant)?;
+                native_prospect(&tree, &requester, Known::Principal, &path)?
+            } else if may_read(&path)? {
+                // The bucket is listed with what is shared.
                 continue;
             } else {
+                // The bucket's rules can give access through S3.
                 s3_prospect(rows, (*token, self.auth), tenant, &path)?
             };
             if prospect == Prospect::Conditional {
-                self.items
-                    .push(AccessItem { condition: prospect.condition(), ..self.item(Reason::Policy, &path) });
+                let item = self.item(Reason::Policy, &path);
+                self.items.push(AccessItem { condition: prospect.condition(), ..item });
             }
         }
         match found.next {
@@ -119,52 +152,70 @@ impl Page<'_> {
         }
     }
 
+    /// Returns the start of the next page.
     fn add_shared(&mut self, after: Option<Vec<u8>>) -> OpResult<Option<Position>> {
-        let query = SharedWithMeQuery { kinds: Vec::new(), after, limit: REVIEW_PAGE_MAX };
-        let page = list_for(self.rows, self.auth, &query, SHARED_WITH_ME_PAGE_COST_MAX)?;
-        for shared in page.items {
+        let every_kind = Vec::new();
+        let query = SharedWithMeQuery { kinds: every_kind, after, limit: REVIEW_PAGE_MAX };
+        let listed = list_for(self.rows, self.auth, &query, SHARED_WITH_ME_PAGE_COST_MAX)?;
+        for shared in listed.items {
             let prospect = self.prospect(&shared)?;
-            let (reason, via) = match (shared.kind, shared.via) {
-                _ if prospect == Prospect::Denied => continue,
-                (SharedKind::Invitation, _) => continue,
-                (SharedKind::Namespace, _) => (Reason::Namespace, None),
-                (SharedKind::Link, _) => (Reason::Link, shared.target),
-                (SharedKind::Share, _) => (Reason::Share, shared.share.map(|id| format!("share {id}"))),
-                (SharedKind::Grant, Some(GrantedVia::Group(name))) => {
-                    (Reason::Group, Some(format!("group:{name}")))
-                }
-                (SharedKind::Grant, Some(GrantedVia::Everybody)) => {
-                    (Reason::Grant, Some("everybody".to_owned()))
-                }
-                (SharedKind::Grant, Some(GrantedVia::Tenant)) => {
-                    (Reason::Grant, self.reader.tenant.as_ref().map(|name| format!("tenant:{name}")))
-                }
-                (SharedKind::Grant, _) => (Reason::Grant, None),
-            };
+            if prospect == Prospect::Denied {
+                continue;
+            }
+            let Some((reason, via)) = self.reason_for(&shared) else { continue };
+            let path = shared.path.as_ref().unwrap_or(&shared.name);
+            let share_condition = shared.share.map(|_| SHARE_CONDITION.to_owned());
             self.items.push(AccessItem {
                 via,
                 relation: shared.relation,
                 expires_ms: shared.expires_ms,
-                condition: prospect.condition().or(shared.share.map(|_| SHARE_CONDITION.to_owned())),
-                ..self.item(reason, shared.path.as_ref().unwrap_or(&shared.name))
+                condition: prospect.condition().or(share_condition),
+                ..self.item(reason, path)
             });
         }
-        Ok(page.next.map(|after| Position::Shared { after: Some(after) }))
+        Ok(listed.next.map(|after| Position::Shared { after: Some(after) }))
     }
 
-    /// Applies the denials of the bucket that has the shared entry.
+    /// Returns the `reason` and `via` of a shared entry's item, or `None` if the entry gives no access yet.
+    fn reason_for(&self, shared: &SharedItem) -> Option<(Reason, Option<String>)> {
+        match shared.kind {
+            SharedKind::Invitation => None,
+            SharedKind::Namespace => Some((Reason::Namespace, None)),
+            SharedKind::Link => Some((Reason::Link, shared.target.clone())),
+            SharedKind::Share => Some((Reason::Share, shared.share.map(|id| format!("share {id}")))),
+            SharedKind::Grant => Some(self.reason_for_grant(shared.via.as_ref())),
+        }
+    }
+
+    fn reason_for_grant(&self, grantee: Option<&GrantedVia>) -> (Reason, Option<String>) {
+        match grantee {
+            Some(GrantedVia::Group(name)) => (Reason::Group, Some(format!("group:{name}"))),
+            Some(GrantedVia::Everybody) => (Reason::Grant, Some("everybody".to_owned())),
+            Some(GrantedVia::Tenant) => {
+                (Reason::Grant, self.reader.tenant.as_ref().map(|name| format!("tenant:{name}")))
+            }
+            Some(GrantedVia::Direct) | None => (Reason::Grant, None),
+        }
+    }
+
+    /// Whether the shared entry can be read despite the denials of the bucket that it is in.
     fn prospect(&self, shared: &SharedItem) -> OpResult<Prospect> {
-        let (Some(owner), Some(path)) = (&shared.owner, shared.target.as_ref().or(shared.path.as_ref()))
-        else {
+        // A shared namespace has no owner, and a share has no path.
+        let Some(owner) = &shared.owner else { return Ok(Prospect::Allowed) };
+        let Some(address) = shared.target.as_ref().or(shared.path.as_ref()) else {
             return Ok(Prospect::Allowed);
         };
-        let Some(tree) = find_tenant(self.rows, owner)? else { return Ok(Prospect::Denied) };
-        let path = path.strip_prefix(&format!("/tenant:{owner}/")).unwrap_or(path.trim_start_matches('/'));
-        native_prospect(
-            &TreeView::new(self.rows, tree)?,
-            &Requester::in_tree(self.auth, tree),
-            Known::Principal,
-            path,
-        )
+        let Some(tenant) = find_tenant(self.rows, owner)? else { return Ok(Prospect::Denied) };
+        let tree = TreeView::new(self.rows, tenant)?;
+        let requester = Requester::in_tree(self.auth, tenant);
+        native_prospect(&tree, &requester, Known::Principal, path_in_tree(address, owner))
+    }
+}
+
+/// Converts the path by which a principal addresses an entry of `owner` to its path from the root of that tree.
+fn path_in_tree<'a>(address: &'a str, owner: &str) -> &'a str {
+    match address.strip_prefix(&format!("/tenant:{owner}/")) {
+        Some(path) => path,
+        None => address.trim_start_matches('/'),
     }
 }
