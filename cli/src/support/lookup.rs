@@ -32,6 +32,15 @@ pub async fn with_directory_slash(context: &Context, path: &RemotePath) -> Remot
     if is_directory { directory } else { path.clone() }
 }
 
+/// Whether there is an entry at `path`, even one that cannot be read.
+pub async fn exists(path: &RemotePath, context: &Context) -> Result<bool, CommandError> {
+    match context.client.stat(path).await {
+        Err(error) if error.is_transient() => Err(error.into()),
+        Err(error) => Ok(CommandError::from(error).exit != Exit::NotFound),
+        Ok(_) => Ok(true),
+    }
+}
+
 pub fn not_found(message: String) -> CommandError {
     CommandError { exit: Exit::NotFound, code: ErrorCode::NotFound.as_str().into(), message }
 }

@@ -9,8 +9,8 @@ use hay_http_client::Grantee;
 use hay_http_client::remote::RemotePath;
 use serde::Serialize;
 
-use super::restore::exists;
 use crate::support::display::text;
+use crate::support::lookup::exists;
 
 /// What a restore does about former grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use serde_json::json;
 use super::grants::{FormerGrants, GrantMode};
 use super::steps::{describe, run_steps};
 use crate::support::display::{print, text};
-use crate::support::lookup::not_found;
+use crate::support::lookup::{exists, not_found};
 
 #[derive(Debug, Clone, Args)]
 pub struct RestoreFlags {
@@ -120,15 +120,6 @@ async fn dry_run(
     print(context.out, &json!({ "dry_run": true, "would_restore": requests, "grants": grants }), |_| {
         lines.join("\n")
     })
-}
-
-/// Whether there is an entry at `path`, even one that cannot be read.
-pub async fn exists(path: &RemotePath, context: &Context) -> Result<bool, CommandError> {
-    match context.client.stat(path).await {
-        Err(error) if error.is_transient() => Err(error.into()),
-        Err(error) => Ok(CommandError::from(error).exit != Exit::NotFound),
-        Ok(_) => Ok(true),
-    }
 }
 
 fn target_exists(target: &RemotePath) -> CommandError {

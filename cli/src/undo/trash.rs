@@ -11,12 +11,12 @@ use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
 use super::grants::GrantMode;
-use super::restore::{RestoreFlags, exists, restore};
+use super::restore::{RestoreFlags, restore};
 use super::steps::{describe, run_steps};
 use crate::admin::tenants::parse_trash_period;
 use crate::flags::{TimeBound, parse_time_bound};
 use crate::support::display::{describe_actor, optional, print, table_of, text};
-use crate::support::lookup::{is_within, not_found};
+use crate::support::lookup::{exists, is_within, not_found};
 use crate::support::paging::all_pages;
 use crate::support::prompt::{Confirmation, confirm};
 

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::{COMMAND_RESEND_INTERVAL, NODE_SUSPICION_PERIOD};
+use hay_common::tiers::ShardCommand;
 
-use super::{Confirmed, LiveState, ServerCommand, shards};
+use super::{Confirmed, LiveState, ServerCommand};
 use crate::limits::VOLUME_CREATE_TIMEOUT;
 
 /// Confirmations of coded volumes in one message. Each lists up to 25 addresses.
@@ -47,8 +48,17 @@ fn tracking_key(command: &ServerCommand) -> Option<(VolumeId, CommandKind)> {
         | ServerCommand::Backfill { volume, epoch, .. } => Some((*volume, CommandKind::Replica(*epoch))),
         ServerCommand::Purge { volume, .. } => Some((*volume, CommandKind::Purge)),
         ServerCommand::Scrub { volume } => Some((*volume, CommandKind::Scrub)),
-        ServerCommand::Shard(command) => Some(shards::tracking_key(command)),
+        ServerCommand::Shard(command) => Some(shard_tracking_key(command)),
         ServerCommand::Confirm(_) | ServerCommand::FullReport | ServerCommand::Acknowledge { .. } => None,
+    }
+}
+
+fn shard_tracking_key(command: &ShardCommand) -> (VolumeId, CommandKind) {
+    match command {
+        ShardCommand::Delete { id, .. } => (id.volume, CommandKind::DeleteShard),
+        ShardCommand::Rebuild { layout, generation, .. } => {
+            (layout.volume, CommandKind::RebuildShard { generation: *generation })
+        }
     }
 }
 
@@ -73,6 +83,11 @@ impl LiveState {
     /// Whether a scrub command may be sent, or resent, to a server.
     pub fn is_scrub_due(&self, node: NodeId, volume: VolumeId, now: Duration) -> bool {
         self.is_due(node, (volume, CommandKind::Scrub), now)
+    }
+
+    /// Whether a command about a shard may be sent, or resent, to a server.
+    pub fn is_shard_command_due(&self, node: NodeId, command: &ShardCommand, now: Duration) -> bool {
+        self.is_due(node, shard_tracking_key(command), now)
     }
 
     /// The last confirmation of a volume on a server's current stream.

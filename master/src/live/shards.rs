@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::tiers::{ShardCommand, ShardId, ShardReport, StripeId};
+use hay_common::tiers::{ShardId, ShardReport, StripeId};
 
 use super::LiveState;
 use super::backoff::{BackoffPolicy, Backoffs};
-use super::commands::CommandKind;
 use crate::limits::{HEAL_RETRY_MAX, MOVE_RETRY};
 
 const REBUILD_BACKOFF: BackoffPolicy =
@@ -85,25 +84,10 @@ impl ShardHistory {
     }
 }
 
-/// The key under which a sent command is remembered.
-pub(super) fn tracking_key(command: &ShardCommand) -> (VolumeId, CommandKind) {
-    match command {
-        ShardCommand::Delete { id, .. } => (id.volume, CommandKind::DeleteShard),
-        ShardCommand::Rebuild { layout, generation, .. } => {
-            (layout.volume, CommandKind::RebuildShard { generation: *generation })
-        }
-    }
-}
-
 impl LiveState {
     /// A server's report of a shard, if the server is alive and has sent a full report.
     pub fn shard(&self, node: NodeId, id: ShardId, now: Duration) -> Option<&ShardReport> {
         self.nodes.get(&node).filter(|_| self.is_reporting(node, now))?.shards.files.get(&id)
-    }
-
-    /// Whether a command may be sent, or resent, to a server.
-    pub fn is_shard_command_due(&self, node: NodeId, command: &ShardCommand, now: Duration) -> bool {
-        self.is_due(node, tracking_key(command), now)
     }
 
     /// The lowest id for this term's stripes. It derives from the time, so that masters which are new or have lost
