@@ -19,8 +19,7 @@ use super::engine::{
     read_rows,
 };
 use super::error::OpenStoreError;
-use super::layout::{LayoutError, sync_tree};
-use super::machine::snapshot_subdir;
+use super::layout::{LayoutError, snapshot_subdir, sync_tree};
 use super::open::open;
 use super::verify::snapshot_database;
 

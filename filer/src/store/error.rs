@@ -1,10 +1,11 @@
-//! The errors of opening the embedded store.
+//! The errors of the embedded store.
 
 use std::path::PathBuf;
 
+use hay_consensus::StateError;
 use hay_namespace::rows::RowsError;
 
-use super::engine::{EngineError, PathIndexMode};
+use super::engine::{EngineError, PathIndexMode, corruption};
 use super::layout::LayoutError;
 
 /// Why the metadata cannot be opened.
@@ -72,4 +73,9 @@ pub enum OpenStoreError {
         #[source]
         source: RowsError,
     },
+}
+
+/// Converts an engine's error. Only this function decides that the state is corrupt.
+pub(super) fn engine_error(error: EngineError) -> StateError {
+    corruption(&error).map_or(StateError::Engine(error), StateError::Corrupt)
 }

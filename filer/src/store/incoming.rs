@@ -12,8 +12,7 @@ use hay_namespace::schema::values::{FORMAT_VERSION, FormatRow, Row};
 
 use super::backup::{CACHE_BYTES, create_directory};
 use super::engine::{BlockCache, Changes, Database, EngineError, PathIndexMode};
-use super::layout::{Layout, copy_database, sync_tree};
-use super::machine::snapshot_subdir;
+use super::layout::{Layout, copy_database, snapshot_subdir, sync_tree};
 
 pub(crate) struct Incoming {
     db: Database,

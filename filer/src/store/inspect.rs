@@ -12,8 +12,9 @@ use hay_namespace::schema::keys::{self, Family, ID_BYTES, Key};
 use hay_namespace::schema::values::TenantRow;
 
 use super::engine::{Database, EngineError, PathIndexMode, Tail, all_keys, check_files};
+use super::error::engine_error;
 use super::layout::{Layout, LayoutError};
-use super::machine::{engine_error, layout_error};
+use super::machine::layout_error;
 use super::verify::{cause_of, snapshot_database, verify};
 use crate::limits::{INSPECT_PREFIX_BYTES_MAX, INSPECT_RANGES_MAX};
 

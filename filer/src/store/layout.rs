@@ -36,6 +36,17 @@ const IN_POSTGRES: &str = "in-postgres";
 /// File with the id of the last move to or from PostgreSQL.
 const MOVED: &str = "moved";
 
+/// Returns the subdirectory of a snapshot that holds its database. The name identifies the engine, which may
+/// differ between members.
+pub(super) fn snapshot_subdir(mode: PathIndexMode) -> &'static str {
+    match mode {
+        PathIndexMode::Memory => "memory",
+        PathIndexMode::LevelDb => "leveldb",
+        PathIndexMode::RocksDb => "db",
+        PathIndexMode::RocksDbPerTenant => "db-per-tenant",
+    }
+}
+
 /// Why the directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LayoutError {

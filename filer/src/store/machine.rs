@@ -16,25 +16,13 @@ use hay_namespace::schema::values::{DecodeRowError, Row, STATE_VERSION, SessionR
 
 use super::cached_rows::{HotRows, WriterRows};
 use super::engine::bulk_load::{SortedRows, bulk_load, copy_rows};
-use super::engine::{Changes, Database, EngineError, PathIndexMode, Unopened, corruption};
-use super::error::OpenStoreError;
-use super::format::check_format;
-use super::layout::{LayoutError, copy_database, sync_tree};
-use super::open::create_database;
+use super::engine::{Changes, Database, EngineError, PathIndexMode, Unopened};
+use super::error::{OpenStoreError, engine_error};
+use super::format::{check_format, create_database};
+use super::layout::{LayoutError, copy_database, snapshot_subdir, sync_tree};
 use super::shared::Shared;
 use super::verify::{SnapshotVerifier, snapshot_database};
 use crate::limits::CACHE_BYTES_PER_KEY_FILTER_BYTE;
-
-/// Returns the subdirectory of a snapshot that holds its database. The name identifies the engine, which may
-/// differ between members.
-pub(super) fn snapshot_subdir(mode: PathIndexMode) -> &'static str {
-    match mode {
-        PathIndexMode::Memory => "memory",
-        PathIndexMode::LevelDb => "leveldb",
-        PathIndexMode::RocksDb => "db",
-        PathIndexMode::RocksDbPerTenant => "db-per-tenant",
-    }
-}
 
 /// Returns the time at which an encoded command was proposed.
 pub fn command_time(command: &[u8]) -> Option<u64> {
@@ -69,11 +57,6 @@ impl Machine {
     pub(crate) fn with_supported_version(self, supported_version: u8) -> Self {
         Self { supported_version, ..self }
     }
-}
-
-/// Converts an engine's error. Only this function decides that the state is corrupt.
-pub(super) fn engine_error(error: EngineError) -> StateError {
-    corruption(&error).map_or(StateError::Engine(error), StateError::Corrupt)
 }
 
 fn rows_error(error: RowsError) -> StateError {

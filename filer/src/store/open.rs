@@ -6,13 +6,12 @@ use std::sync::Arc;
 use hay_common::disk::{Disk, SharedDisk};
 use hay_namespace::rows::Rows;
 use hay_namespace::schema::keys;
-use hay_namespace::schema::values::{FORMAT_VERSION, FormatRow, Row};
 use parking_lot::{Mutex, RwLock};
 
-use super::engine::{BlockCache, Changes, Database, EngineError, PathIndexMode, Tail, Unopened, check_files};
+use super::engine::{BlockCache, Database, EngineError, PathIndexMode, Tail, Unopened, check_files};
 use super::entry_cache::EntryCache;
 use super::error::OpenStoreError;
-use super::format::check_format;
+use super::format::{check_format, create_database};
 use super::layout::{Layout, LayoutError};
 use super::machine::Machine;
 use super::read_cache::ReadCache;
@@ -165,26 +164,6 @@ fn open_current(
             .and_then(|()| Ok((Database::open(mode, &path, blocks)?, None))),
     };
     opened.map_err(|source| OpenStoreError::Engine { dir: path, source })
-}
-
-/// Creates an empty database and makes it the current one.
-pub(super) fn create_database(
-    layout: &Layout,
-    disk: &dyn Disk,
-    number: u64,
-    mode: PathIndexMode,
-    blocks: &BlockCache,
-) -> Result<Database, OpenStoreError> {
-    let path = layout.state(number);
-    let row = FormatRow { version: FORMAT_VERSION };
-    let created = Database::open(mode, &path, blocks).and_then(|db| {
-        db.write(&Changes::from([(keys::format(), Some(row.encode()))]))?;
-        db.flush()?;
-        Ok(db)
-    });
-    let db = created.map_err(|source| OpenStoreError::Engine { dir: path, source })?;
-    layout.publish(disk, number, mode)?;
-    Ok(db)
 }
 
 /// Fails if a directory without `current` has lost that file instead of being new. In a new directory a crash

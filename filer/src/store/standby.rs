@@ -25,8 +25,8 @@ use sha2::{Digest, Sha256};
 
 use super::backup::create_directory;
 use super::engine::{BlockCache, Changes, Database, PathIndexMode, all_keys};
-use super::layout::sync_tree;
-use super::machine::{Machine, layout_error, snapshot_subdir};
+use super::layout::{snapshot_subdir, sync_tree};
+use super::machine::{Machine, layout_error};
 use super::open::open;
 
 /// A filer with another engine converts the rows at its first start.

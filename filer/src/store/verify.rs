@@ -11,7 +11,8 @@ use super::engine::{
     BlockCache, Database, EngineError, PathIndexMode, ROWS_FILE, Tail, Unopened, all_keys, check_files,
     corrupt_file, corruption, read_error, read_rows,
 };
-use super::machine::{engine_error, snapshot_subdir};
+use super::error::engine_error;
+use super::layout::snapshot_subdir;
 use crate::limits::{VERIFY_AT_OPEN_BYTES_MAX, VERIFY_PACE_BYTES};
 
 /// Verifies the snapshots of any engine. It has its own small cache, and writes nothing to the snapshot.

@@ -37,7 +37,7 @@ impl Stopped {
     }
 
     fn snapshot_database(&self) -> PathBuf {
-        self.path("snapshot").join(machine::snapshot_subdir(self.mode))
+        self.path("snapshot").join(layout::snapshot_subdir(self.mode))
     }
 
     fn open(&self) -> (Machine, Reader) {

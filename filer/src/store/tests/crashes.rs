@@ -70,10 +70,7 @@ impl CrashingMember {
     fn copy(&mut self, fault: Option<Fault>) -> (usize, PathBuf) {
         let to = self.engine.dir.with_extension(format!("snapshot-{}", self.engine.log.len()));
         if fault == Some(Fault::Unsynced) {
-            crash_copy(
-                &self.engine.dir.join("state-1"),
-                &to.join(machine::snapshot_subdir(self.engine.mode)),
-            );
+            crash_copy(&self.engine.dir.join("state-1"), &to.join(layout::snapshot_subdir(self.engine.mode)));
         } else {
             self.engine.shared().db().flush().unwrap();
             self.step();
