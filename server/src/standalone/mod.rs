@@ -5,6 +5,7 @@
 mod args;
 mod cluster_flags;
 mod drop_in_settings;
+mod environment;
 mod machine;
 mod offline;
 mod read_ports;
@@ -34,8 +35,9 @@ use crate::{key_origin, process, signals};
 pub use args::Args;
 pub(crate) use args::DEFAULT_DIR;
 pub use drop_in_settings::DropInSettings;
+pub use environment::Environment;
 pub use offline::OfflineStore;
-pub use roles::{Environment, Roles};
+pub use roles::Roles;
 
 /// Runs all roles until the process receives a stop signal.
 pub fn run(args: Args) -> anyhow::Result<()> {

@@ -16,8 +16,9 @@ use hay_rpc::credential::ClusterKey;
 use hay_rpc::{Guard, Peer, Role, direct_master};
 
 use super::args::Args;
+use super::environment::Environment;
 use super::read_ports::ReadPorts;
-use super::roles::{Environment, start_master};
+use super::roles::start_master;
 use super::volumes;
 use crate::directory::DataDirectory;
 use crate::tiers::{Layout, VolumeServers};

@@ -8,7 +8,7 @@ use hay_master::MasterCore;
 use hay_rpc::tls::InternalTls;
 use hay_rpc::{Guard, ReadOnly, Role, serve_master, serve_volume, transport};
 
-use super::roles::Environment;
+use super::environment::Environment;
 use crate::roles::InternalTlsFlags;
 use crate::roles::listen::{Port, Serving};
 use crate::tiers::VolumeServers;

@@ -4,40 +4,23 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use hay_cluster_client::{FilerClient, MasterClient, Remover, ReplicaReader, VolumeClient, Writer};
-use hay_common::clock::SharedClock;
-use hay_common::disk::SharedDisk;
 use hay_common::ids::NodeId;
-use hay_common::random::SharedRandom;
 use hay_common::tiers::{Tier, TieringPolicy};
 use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, PackerConfig, TokenHash};
 use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners, ReadyCheck, S3Config};
 use hay_master::plan::Policy;
 use hay_master::{Master, MasterConfig, MasterCore, MasterDeps};
-use hay_rpc::credential::ClusterKey;
 use hay_rpc::{Guard, Peer, ReadOnly, Role, direct_filer, direct_master};
 use tokio_util::sync::CancellationToken;
 
 use super::args::Args;
+use super::environment::Environment;
 use super::read_ports::ReadPorts;
 use super::{redundancy, volumes};
 use crate::directory::{DataDirectory, FIRST_TENANT, SPILL_SUBDIR, free_space_reserve};
 use crate::empty_metadata::{EmptyMetadataGuard, MetadataLocation};
 use crate::roles::listen::Serving;
 use crate::tiers::{Layout, Tiers, VolumeServers};
-
-/// Placeholder address of the filer and the first volume server. Nothing listens on it.
-pub(super) const IN_PROCESS: &str = "in-process";
-
-/// Dependencies shared by all roles.
-pub struct Environment {
-    pub disk: SharedDisk,
-    pub clock: SharedClock,
-    pub random: SharedRandom,
-    /// Identifies the cluster and signs leases and credentials.
-    pub key: Arc<ClusterKey>,
-    /// Renders the metrics of all roles.
-    pub metrics: hay_gateway::RenderMetrics,
-}
 
 /// The running roles.
 pub struct Roles {
@@ -109,7 +92,7 @@ impl Roles {
         let dir = empty_metadata_guard.check_directory(directory, disk, args.filer.begin_empty).await?;
         let reserve_bytes = free_space_reserve(disk, &dir, args.storage.free_space_reserve)?;
         let filer_config = FilerConfig {
-            address: IN_PROCESS.to_owned(),
+            address: volumes::IN_PROCESS.to_owned(),
             bootstrap_check: empty_metadata_guard.bootstrap_check(),
             durability: args.data.durability.into(),
             free_space_reserve_bytes: reserve_bytes,

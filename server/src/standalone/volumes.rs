@@ -9,12 +9,15 @@ use hay_rpc::{Guard, Peer, Role, direct_master, direct_volume};
 use sha2::{Digest, Sha256};
 
 use super::args::Args;
+use super::environment::Environment;
 use super::read_ports::ReadPorts;
-use super::roles::{Environment, IN_PROCESS};
 use crate::tiers::{
     FailureDomain, Layout, PlannedDirectory, Purpose, ServerConnections, ServerSlot, SharedConfig,
     VolumeServers,
 };
+
+/// Placeholder address of the filer and the first volume server. Nothing listens on it.
+pub(super) const IN_PROCESS: &str = "in-process";
 
 pub(super) fn shared_config(args: &Args, env: &Environment) -> SharedConfig {
     SharedConfig {

@@ -35,8 +35,8 @@ pub(crate) use host::{machine_name, parse_host};
 pub(crate) use layout::Layout;
 pub use layout::recorded_directories;
 pub use plan::{PlannedDirectory, Purpose};
-pub(crate) use servers::{ServerConnections, VolumeServers};
-pub(crate) use slot::ServerSlot;
+pub(crate) use servers::VolumeServers;
+pub(crate) use slot::{ServerConnections, ServerSlot};
 
 /// The subdirectory of a tier directory that holds its volumes.
 const VOLUME: &str = "volume";

@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use hay_cluster_client::Peers;
-use hay_common::ids::NodeId;
 use hay_common::tiers::Tier;
-use hay_rpc::DynMaster;
 use hay_volume_server::store::is_read_only;
 use hay_volume_server::{Promoted, TierRole, VolumeServer};
 use parking_lot::Mutex;
@@ -16,22 +13,12 @@ use tokio_util::sync::CancellationToken;
 use super::layout::{Layout, delete_cache};
 use super::plan::{PlannedDirectory, Purpose};
 use super::probe::Probe;
-use super::slot::ServerSlot;
+use super::slot::{ServerConnections, ServerSlot};
 use super::stores::{limited_disk, open_cache};
 use super::supervisor::{Process, Supervisor, wait_until_reported};
 use super::{SharedConfig, blocking};
 use crate::limited_disk::LimitedDisk;
 use crate::limits::RESTORE_REPORT_TIMEOUT;
-
-/// How one volume server is reached, and how it reaches the others.
-#[derive(Clone)]
-pub struct ServerConnections {
-    pub slot: Arc<ServerSlot>,
-    /// Creates its master client, given its id.
-    pub master: Arc<dyn Fn(NodeId) -> DynMaster + Send + Sync>,
-    /// Creates its clients for other volume servers, given its id.
-    pub peers: Arc<dyn Fn(NodeId) -> Peers + Send + Sync>,
-}
 
 /// The volume servers of a process.
 #[derive(Clone)]

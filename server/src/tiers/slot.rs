@@ -3,12 +3,24 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use hay_rpc::BoxStream;
+use hay_cluster_client::Peers;
+use hay_common::ids::NodeId;
 use hay_rpc::v1;
 use hay_rpc::v1::volume_server::Volume;
+use hay_rpc::{BoxStream, DynMaster};
 use hay_volume_server::VolumeServer;
 use parking_lot::RwLock;
 use tonic::{Request, Response, Status, Streaming};
+
+/// How one volume server is reached, and how it reaches the others.
+#[derive(Clone)]
+pub struct ServerConnections {
+    pub slot: Arc<ServerSlot>,
+    /// Creates its master client, given its id.
+    pub master: Arc<dyn Fn(NodeId) -> DynMaster + Send + Sync>,
+    /// Creates its clients for other volume servers, given its id.
+    pub peers: Arc<dyn Fn(NodeId) -> Peers + Send + Sync>,
+}
 
 /// Forwards calls to the directory's current server, and refuses them while it has none.
 pub struct ServerSlot {
