@@ -13,7 +13,6 @@ use metrics::counter;
 use parking_lot::Mutex;
 
 use super::rate::RateSchedule;
-use super::request::Api;
 use crate::limits::{ADMISSION_WAIT_MAX, CHARGED_WORK_TIME_MAX};
 
 const REQUEST_BURST: Duration = Duration::from_secs(1);
@@ -25,6 +24,13 @@ const BANDWIDTH_BURST: Duration = Duration::from_millis(250);
 /// Limited data flows in this many slices a second, so that a tenant's transfers take turns.
 const SLICES_PER_S: u64 = 64;
 const SLICE_BYTES_MAX: usize = 256 * KIB;
+
+/// Determines how long a request may wait for a rate limit, because the APIs' clients differ in patience.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Api {
+    Native,
+    S3,
+}
 
 /// The direction of a transfer, as the client sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -31,11 +31,11 @@ use crate::activity::reports::Reports;
 use crate::limits::{ADMINISTRATOR_LOOKUP_TIMEOUT, RESERVE_FACTOR, UNCOUNTED_RESPONSE_BYTES_MAX};
 use callers::{Callers, KnownCaller};
 
-pub(crate) use accounts::Direction;
+pub(crate) use accounts::{Api, Direction};
 pub(crate) use callers::Subject;
 pub(crate) use limit::{Limit, Overload};
 pub(crate) use meter::{Meter, Suspended};
-pub(crate) use request::{Admission, Api, RequestKind, current_owner, current_sender};
+pub(crate) use request::{Admission, RequestKind, current_owner, current_sender};
 
 /// How many of each a gateway serves at once.
 #[derive(Clone, Copy)]

@@ -17,13 +17,6 @@ use super::notes::Notes;
 use crate::admission::pace::{ClientPace, Speed};
 use crate::limits::DOWNLOAD_FAST_BYTES_PER_S;
 
-/// Determines how long a request may wait for a rate limit, because the APIs' clients differ in patience.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Api {
-    Native,
-    S3,
-}
-
 /// Determines which limits apply to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequestKind {

@@ -20,7 +20,8 @@ use crate::identity::auth::token;
 use crate::limits::{UPLOAD_COMPLETION_ATTEMPTS_MAX, UPLOAD_MD5_BYTES_MAX};
 use crate::memory::chunk::BufferedChunk;
 use crate::operations::compose::{ByteSource, StatedDigests, read_md5};
-use crate::transfer::ingest::store::{Destination, chunk_of, hash_of, reuse_or_append};
+use crate::transfer::ingest::store::{chunk_of, hash_of, reuse_or_append};
+use crate::transfer::ingest::uploader::Destination;
 
 /// The file that an upload became.
 pub(crate) struct Completed {

@@ -13,10 +13,10 @@ use crate::identity::auth::{Authenticated, token};
 use crate::memory::buffer::ChunkBuffer;
 use crate::memory::chunk::BufferedChunk;
 use crate::operations::resumable::data::{buffer_failure, next_part};
-use crate::transfer::download::downloader::Downloader;
+use crate::transfer::download::downloader::{Downloader, FileRef};
 use crate::transfer::download::path::ReadPath;
 use crate::transfer::download::plan::ChunkSlice;
-use crate::transfer::download::reader::{FileRef, Reader};
+use crate::transfer::download::reader::Reader;
 use crate::transfer::ingest::store::{append, commit_reference, hash_of};
 
 /// On whose behalf chunks are encrypted.

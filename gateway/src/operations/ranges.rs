@@ -21,9 +21,9 @@ use crate::app::App;
 use crate::identity::auth::Authenticated;
 use crate::limits::RANGE_CHARGE_BYTES_MIN;
 use crate::memory::downloads::attach_guard;
-use crate::transfer::download::downloader::Downloader;
+use crate::transfer::download::downloader::{Downloader, FileRef};
 use crate::transfer::download::plan::{ChunkSlice, end_of};
-use crate::transfer::download::reader::{FileRef, Reader};
+use crate::transfer::download::reader::Reader;
 
 /// A file that a request names, and the ETag that it must have.
 pub(crate) struct NamedFile {

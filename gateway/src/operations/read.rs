@@ -17,10 +17,10 @@ use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::limits::DOWNLOAD_PIECE_BYTES;
 use crate::memory::downloads::attach_guard;
-use crate::transfer::download::downloader::Downloader;
+use crate::transfer::download::downloader::{Downloader, FileRef};
 use crate::transfer::download::plan::{Plan, end_of};
 use crate::transfer::download::producer::PartStream;
-use crate::transfer::download::reader::{FileRef, check_not_abandoned, read_whole};
+use crate::transfer::download::reader::{check_not_abandoned, read_whole};
 use crate::transfer::download::stream::Download;
 
 /// Reads up to this size are not charged to the download memory budget.

@@ -24,7 +24,6 @@ use super::objects::{new_object, new_settings, store_object};
 use super::payload::{Payload, Verdict};
 use super::request::S3Request;
 use super::response::{self, set_header};
-use super::service::{check_anonymous, subject};
 use crate::admission::{Admission, Api, RequestKind};
 use crate::identity::auth::Authenticated;
 use crate::message::reply::Reply;
@@ -62,9 +61,9 @@ pub(super) async fn post_object(
         policy.check(&form, &request.bucket, app.deps.clock.wall_ms())?;
         reader.sizes = policy.sizes;
     }
-    check_anonymous(&request)?;
+    request.check_anonymous()?;
     // The request was admitted before its tenant was known.
-    app.admission.admit(&Admission::current(), Api::S3, subject(&request), RequestKind::Upload, true).await?;
+    app.admission.admit(&Admission::current(), Api::S3, request.subject(), RequestKind::Upload, true).await?;
 
     // The POST's own headers are not covered by the policy, so they must not describe the object.
     request.headers = form.to_headers()?;

@@ -18,6 +18,7 @@ use hay_s3::signature::url_lifetime_s;
 use http::{HeaderMap, Method};
 use percent_encoding::utf8_percent_encode;
 
+use crate::admission::Subject;
 use crate::app::App;
 use crate::identity::auth::Authenticated;
 
@@ -62,6 +63,22 @@ pub(crate) struct S3Request {
 }
 
 impl S3Request {
+    /// Returns what determines the request's tenant.
+    pub(super) fn subject(&self) -> Option<Subject<'_>> {
+        match self.is_anonymous {
+            true => self.app.config.s3.allow_anonymous.then_some(Subject::Bucket(&self.bucket)),
+            false => Some(Subject::Caller(&self.caller)),
+        }
+    }
+
+    /// Refuses an unsigned request, unless the operator has enabled anonymous access.
+    pub(super) fn check_anonymous(&self) -> Result<(), Failure> {
+        if self.is_anonymous && !self.app.config.s3.allow_anonymous {
+            return S3Code::AccessDenied.fail("the request is not signed, and anonymous access is disabled");
+        }
+        Ok(())
+    }
+
     /// Sets `context` from the connection, the headers and the parameters.
     pub(crate) fn derive_context(&mut self) -> Result<(), Failure> {
         let mut values = vec![

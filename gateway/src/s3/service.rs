@@ -18,7 +18,7 @@ use super::payload::Payload;
 use super::request::S3Request;
 use super::{buckets, cors, dispatch, form, health, original_time, plain_http, response, sts};
 use crate::admission::notes::OperationName;
-use crate::admission::{Admission, Api, RequestKind, Subject};
+use crate::admission::{Admission, Api, RequestKind};
 use crate::app::App;
 use crate::identity::auth::Authenticated;
 use crate::message::activity::InFlight;
@@ -121,7 +121,7 @@ async fn admit(
     // The sender of a form or a preflight request is not known yet.
     let is_unknown = matches!(operation, Ok(Operation::PostObject)) || request.method == Method::OPTIONS;
     app.admission
-        .admit(admission, Api::S3, subject(&request).filter(|_| !is_unknown), kind, has_body)
+        .admit(admission, Api::S3, request.subject().filter(|_| !is_unknown), kind, has_body)
         .await?;
     request.derive_context()?;
     if let Ok(operation) = operation {
@@ -173,25 +173,9 @@ async fn handle(
         // A form carries its signature in its body.
         return Box::pin(form::post_object(request, payload, form_signer)).await;
     }
-    check_anonymous(request)?;
+    request.check_anonymous()?;
     if request.headers.contains_key(ORIGIN) {
         Box::pin(cors::check_write(request)).await?;
     }
     dispatch::dispatch(request, operation, payload).await
-}
-
-/// Returns what determines the request's tenant.
-pub(super) fn subject(request: &S3Request) -> Option<Subject<'_>> {
-    match request.is_anonymous {
-        true => request.app.config.s3.allow_anonymous.then_some(Subject::Bucket(&request.bucket)),
-        false => Some(Subject::Caller(&request.caller)),
-    }
-}
-
-/// Refuses an unsigned request, unless the operator has enabled anonymous access.
-pub(super) fn check_anonymous(request: &S3Request) -> Result<(), Failure> {
-    if request.is_anonymous && !request.app.config.s3.allow_anonymous {
-        return S3Code::AccessDenied.fail("the request is not signed, and anonymous access is disabled");
-    }
-    Ok(())
 }

@@ -32,7 +32,8 @@ use crate::operations::resumable::data::buffer_failure;
 use crate::tasks::{spawn_detached, task_failed};
 use crate::transfer::download::plan::{ChunkSlice, end_of};
 use crate::transfer::ingest::large::rejected_bytes;
-use crate::transfer::ingest::store::{Destination, chunk_of, commit_reference, hash_of, reuse_or_append};
+use crate::transfer::ingest::store::{chunk_of, commit_reference, hash_of, reuse_or_append};
+use crate::transfer::ingest::uploader::Destination;
 
 /// Number of chunks referenced at once, in concurrent commands.
 const REFERENCE_BATCH: usize = REFS_PER_ROW_MAX * COMPOSE_PAGE_CONCURRENCY as usize;

@@ -16,8 +16,9 @@ use crate::limits::COMPOSE_PAGE_CONCURRENCY;
 use crate::memory::buffer::ChunkBuffer;
 use crate::operations::resumable::data::{buffer_failure, next_part, source_of};
 use crate::operations::resumable::{FULL_CHUNK_BYTES, UploadHandle};
+use crate::transfer::download::downloader::FileRef;
 use crate::transfer::download::plan::{ChunkSlice, end_of};
-use crate::transfer::download::reader::{FileRef, Reader};
+use crate::transfer::download::reader::Reader;
 
 /// Number of chunks in a manifest page. `PAGE_BYTES` is the most data that a page can cover.
 const PAGE_CHUNKS: u32 = REFS_PER_ROW_MAX as u32;

@@ -19,7 +19,8 @@ use crate::transfer::ingest::body::ByteStream;
 use crate::transfer::ingest::chunk::Chunker;
 use crate::transfer::ingest::digest::Digest;
 use crate::transfer::ingest::large::BodyIngest;
-use crate::transfer::ingest::store::{Destination, chunk_of, hash_of, reuse_or_append};
+use crate::transfer::ingest::store::{chunk_of, hash_of, reuse_or_append};
+use crate::transfer::ingest::uploader::Destination;
 
 /// Maximum fragments of a partial chunk. One more causes them to be merged.
 const FRAGMENTS_MAX: u64 = REFS_PER_ROW_MAX as u64 - 1;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use hay_cluster_client::filer::s3::{
-    BATCH_CHUNKS_MAX, ChunkBatch, CompleteMultipart, CompletedUpload, CompletionPlan, Digests, MultipartRead,
-    MultipartReply, MultipartWrite, ObjectEncryption, OpenUpload, S3Code, S3Write, UnexpectedReply,
-    UploadRef, WriteCondition, WriteTarget, Written,
+    ChunkBatch, CompleteMultipart, CompletedUpload, CompletionPlan, Digests, MultipartRead, MultipartReply,
+    MultipartWrite, ObjectEncryption, OpenUpload, S3Code, S3Write, UnexpectedReply, UploadRef,
+    WriteCondition, WriteTarget, Written,
 };
 use hay_cluster_client::filer::{Discard, NewIds};
 use hay_common::chunking::Chunking;
@@ -19,6 +19,7 @@ use hay_s3::{checksum, headers};
 
 use super::part_list::{ClaimedParts, write_digests};
 use super::rechunk::{self, Parts};
+use super::window::window;
 use super::{query, upload_ref};
 use crate::message::reply::Reply;
 use crate::operations::resumable::rechunk::is_out_of_space;
@@ -206,50 +207,5 @@ impl Completion {
 
     fn batch(&self, open: &OpenUpload, parts: Vec<u16>, skip: u32) -> ChunkBatch {
         ChunkBatch { upload: self.upload.clone(), revision: open.revision, parts, skip }
-    }
-}
-
-/// Returns the numbers of the parts that hold the batch starting at chunk `start`, and the number of chunks
-/// of the first that precede it.
-pub(super) fn window(open: &OpenUpload, start: u32) -> (Vec<u16>, u32) {
-    let (mut numbers, mut skip, mut position) = (Vec::new(), start, 0_u32);
-    let end = start.saturating_add(BATCH_CHUNKS_MAX as u32);
-    for part in &open.parts {
-        if position >= end {
-            break;
-        }
-        position = position.saturating_add(part.chunk_count);
-        if position > start {
-            numbers.push(part.info.number);
-        } else {
-            skip = start - position;
-        }
-    }
-    (numbers, skip)
-}
-
-#[cfg(test)]
-mod tests {
-    use hay_cluster_client::filer::s3::{ETag, PartInfo, UploadedPart};
-
-    use super::*;
-
-    #[test]
-    fn window_names_only_the_parts_that_overlap_a_batch() {
-        let digests = Digests { etag: ETag { digest: [0; 16], parts: 0 }, checksum: None, nonce: None };
-        let parts =
-            [(1, 1_000), (3, 24), (4, 2_000), (7, 48), (9, 1)].map(|(number, chunk_count)| UploadedPart {
-                info: PartInfo { number, size: 0, digests: digests.clone() },
-                chunk_count,
-                modified_ms: 0,
-            });
-        let open = OpenUpload {
-            revision: 5,
-            checksum: None,
-            encryption: ObjectEncryption::None,
-            parts: parts.into(),
-        };
-        let windows = [0, 1_024, 2_048, 3_072].map(|start| window(&open, start));
-        assert_eq!(windows, [(vec![1, 3], 0), (vec![4], 0), (vec![4, 7], 1_024), (vec![9], 0)]);
     }
 }

@@ -3,6 +3,7 @@
 mod complete;
 mod part_list;
 mod rechunk;
+mod window;
 
 use std::sync::Arc;
 

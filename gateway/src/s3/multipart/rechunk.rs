@@ -15,22 +15,20 @@ use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::model::LocatedChunk;
 use parking_lot::Mutex;
 
-use super::complete::window;
 use super::query;
+use super::window::window;
 use crate::identity::auth::Authenticated;
 use crate::limits::RECHUNK_BYTES_MAX;
 use crate::operations::resumable::data::UploadData;
 use crate::operations::resumable::rechunk::store_again;
 use crate::s3::request::S3Request;
-use crate::transfer::download::downloader::Downloader;
+use crate::transfer::download::downloader::{Downloader, FileRef};
 use crate::transfer::download::path::ReadPath;
-use crate::transfer::download::reader::FileRef;
 use crate::transfer::ingest::boundaries::BoundaryFinder;
 use crate::transfer::ingest::large::BodyIngest;
 use crate::transfer::ingest::md5::FileMd5;
 use crate::transfer::ingest::path::WritePath;
-use crate::transfer::ingest::store::Destination;
-use crate::transfer::ingest::uploader::Uploader;
+use crate::transfer::ingest::uploader::{Destination, Uploader};
 
 /// Whether rechunking can lead to deduplication. A single part was chunked like a PUT.
 pub(super) fn may_help(open: &OpenUpload) -> bool {

@@ -16,9 +16,8 @@ use hay_s3::headers::CustomerKey;
 use super::encryption::Decryptor;
 use crate::operations::read::{FileData, read_chunks};
 use crate::s3::request::S3Request;
-use crate::transfer::download::downloader::Downloader;
+use crate::transfer::download::downloader::{Downloader, FileRef};
 use crate::transfer::download::path::ReadPath;
-use crate::transfer::download::reader::FileRef;
 
 /// An object in the bucket of `request`, as the client named it.
 pub(super) struct Source {

@@ -19,8 +19,8 @@ use crate::memory::chunk::BufferedChunk;
 use crate::s3::payload::Verdict;
 use crate::s3::request::S3Request;
 use crate::transfer::ingest::path::WritePath;
-use crate::transfer::ingest::store::{Destination, reuse_or_append};
-use crate::transfer::ingest::uploader::Uploader;
+use crate::transfer::ingest::store::reuse_or_append;
+use crate::transfer::ingest::uploader::{Destination, Uploader};
 use crate::transfer::ingest::write::{ComputedDigests, FileWrite, LargePlan, Policy, SmallPlan};
 
 /// What the data becomes.

@@ -6,8 +6,18 @@ use hay_common::ids::{ContentHash, CopyId, ManifestId};
 use hay_common::model::LocatedChunk;
 
 use super::path::ReadPath;
-use super::reader::FileRef;
 use crate::identity::auth::{Authenticated, token};
+
+/// Identifies the file being downloaded, so that its chunks can be located again.
+#[derive(Debug, Clone)]
+pub(crate) struct FileRef {
+    pub(crate) path: String,
+    pub(crate) content_hash: Option<ContentHash>,
+    pub(crate) manifest: Option<ManifestId>,
+    /// Whether the chunk's location may come from a hint. A read then fails with `copy_gone`, before its first
+    /// byte, if the location is unreadable and the file has changed since the lookup.
+    pub(crate) is_hinted: bool,
+}
 
 /// The caller for whom chunks are read. The native API and the S3 API authorise each step differently.
 pub(crate) trait Downloader: Send + Sync + 'static {

@@ -16,7 +16,6 @@ use hay_cluster_client::volume::{Data, NeedleRange, Parts};
 use hay_cluster_client::{ReplicaAddresses, VolumeClient};
 use hay_common::codec::Frames;
 use hay_common::error::{ErrorCode, Failure, Remedy};
-use hay_common::ids::{ContentHash, ManifestId};
 use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_common::model::{Codec, CopyState, LocatedChunk, Location};
 use hay_common::offsite::LossSite;
@@ -25,7 +24,7 @@ use hay_rpc::Phase;
 use tokio::sync::mpsc::{Permit, Sender};
 
 use super::cache::CachedNeedle;
-use super::downloader::Downloader;
+use super::downloader::{Downloader, FileRef};
 use super::path::ReadPath;
 use super::plan::ChunkSlice;
 use crate::identity::auth::Authenticated;
@@ -50,17 +49,6 @@ const DAMAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a read stream stays open for a stalled receiver.
 const STALLED_READ_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// Identifies the file being downloaded, so that its chunks can be located again.
-#[derive(Debug, Clone)]
-pub(crate) struct FileRef {
-    pub(crate) path: String,
-    pub(crate) content_hash: Option<ContentHash>,
-    pub(crate) manifest: Option<ManifestId>,
-    /// Whether the chunk's location may come from a hint. A read then fails with `copy_gone`, before its first
-    /// byte, if the location is unreadable and the file has changed since the lookup.
-    pub(crate) is_hinted: bool,
-}
 
 /// Fails if an operator has abandoned the chunk's copy.
 pub(crate) fn check_not_abandoned(located: &LocatedChunk) -> Result<(), Failure> {

@@ -25,12 +25,12 @@ use hay_common::model::LocatedChunk;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{self, Permit};
 
-use super::downloader::Downloader;
+use super::downloader::{Downloader, FileRef};
 use super::path::ReadPath;
 use super::plan::Plan;
 use super::prefetch::PrefetchedPages;
 use super::producer::{PartStream, StreamItem, spawn_producer};
-use super::reader::{DownloadContext, FileRef, Reader};
+use super::reader::{DownloadContext, Reader};
 use crate::admission::Admission;
 use crate::admission::pace::Speed;
 use crate::identity::auth::Authenticated;

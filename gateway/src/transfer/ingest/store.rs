@@ -1,7 +1,7 @@
 //! Hashes a single chunk and stores it in a volume.
 
 use bytes::Bytes;
-use hay_cluster_client::filer::{ChunkRef, IncomingBytes};
+use hay_cluster_client::filer::ChunkRef;
 use hay_cluster_client::writer::APPEND_RETRY;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::hashing::Sha256;
@@ -10,9 +10,9 @@ use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::model::{Chunk, Copy, CopyState, Location};
 
 use super::path::WritePath;
+use super::uploader::{Destination, Uploader};
 use super::verify::may_reuse;
 use crate::memory::chunk::BufferedChunk;
-use crate::transfer::ingest::uploader::Uploader;
 
 /// Larger chunks are hashed on the blocking pool. Hashing 64 KiB takes about 40 µs, as does the handoff.
 const HASH_INLINE_BYTES_MAX: usize = 64 << 10;
@@ -42,27 +42,6 @@ pub(crate) fn chunk_of(hash: ContentHash, data: &Bytes) -> Result<Chunk, Failure
             ErrorCode::Internal,
             format!("a chunk of {} bytes exceeds the maximum chunk size", data.len()),
         )),
-    }
-}
-
-/// A chunk's destination and quota impact, for the filer's checks before it is stored.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Destination<'p> {
-    /// The destination path. Without one, the tree's strictest encryption policy applies.
-    pub(crate) path: Option<&'p str>,
-    /// How the chunk will count against the quota.
-    pub(crate) incoming: IncomingBytes,
-}
-
-impl<'p> Destination<'p> {
-    /// For a chunk that adds `bytes` to the tenant's usage.
-    pub(crate) fn adding(path: Option<&'p str>, bytes: u64) -> Self {
-        Self { path, incoming: IncomingBytes { bytes, replaces: false } }
-    }
-
-    /// For a chunk that is a whole file and replaces any existing one.
-    pub(crate) fn replacing(path: Option<&'p str>, chunk: &Chunk) -> Self {
-        Self { path, incoming: IncomingBytes { bytes: chunk.size.into(), replaces: true } }
     }
 }
 

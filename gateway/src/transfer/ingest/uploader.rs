@@ -2,13 +2,34 @@
 
 use std::sync::Arc;
 
-use hay_cluster_client::filer::{AddReferences, Discard, OwnedContents, Session};
+use hay_cluster_client::filer::{AddReferences, Discard, IncomingBytes, OwnedContents, Session};
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, ManifestId};
+use hay_common::model::Chunk;
 
 use super::path::WritePath;
-use super::store::Destination;
 use crate::identity::auth::{Authenticated, token};
+
+/// A chunk's destination and quota impact, for the filer's checks before it is stored.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Destination<'p> {
+    /// The destination path. Without one, the tree's strictest encryption policy applies.
+    pub(crate) path: Option<&'p str>,
+    /// How the chunk will count against the quota.
+    pub(crate) incoming: IncomingBytes,
+}
+
+impl<'p> Destination<'p> {
+    /// For a chunk that adds `bytes` to the tenant's usage.
+    pub(crate) fn adding(path: Option<&'p str>, bytes: u64) -> Self {
+        Self { path, incoming: IncomingBytes { bytes, replaces: false } }
+    }
+
+    /// For a chunk that is a whole file and replaces any existing one.
+    pub(crate) fn replacing(path: Option<&'p str>, chunk: &Chunk) -> Self {
+        Self { path, incoming: IncomingBytes { bytes: chunk.size.into(), replaces: true } }
+    }
+}
 
 /// The caller for whom chunks are stored. The native API and the S3 API authorise each step differently.
 pub(crate) trait Uploader: Sync {

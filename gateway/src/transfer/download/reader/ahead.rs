@@ -19,11 +19,11 @@ use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_common::model::Codec;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{FileRef, Reader, read_stream};
+use super::{Reader, read_stream};
 use crate::limits::{DOWNLOAD_EARLY_PARTS_MAX, DOWNLOAD_EARLY_STREAM_BYTES, DOWNLOAD_EARLY_TABLE_BYTES};
 use crate::memory::downloads::Reservation;
 use crate::transfer::download::cache::CachedNeedle;
-use crate::transfer::download::downloader::Downloader;
+use crate::transfer::download::downloader::{Downloader, FileRef};
 use crate::transfer::download::path::ReadPath;
 use crate::transfer::download::plan::ChunkSlice;
 use crate::transfer::download::producer::spawn_in_request;
