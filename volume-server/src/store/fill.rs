@@ -14,9 +14,9 @@ use hay_needle::State;
 use super::appender;
 use super::error::{AppendError, At, StoreError};
 use super::housekeeping;
-use super::layout::{VolumePaths, read_file};
+use super::layout::{STATE_BYTES_MAX, VolumePaths, read_file};
 use super::queue::{AppendResults, Control, NewNeedle};
-use super::recover::{self, Opened, STATE_BYTES_MAX};
+use super::recover::{self, Opened};
 use super::rules::{Rule, is_disabled};
 use super::{Store, volume::Volume};
 

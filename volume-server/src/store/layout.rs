@@ -22,6 +22,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use hay_common::disk::{Disk, DiskFile, OpenMode, atomic_publish, read_exact_at};
@@ -87,6 +88,9 @@ impl VolumePaths {
     }
 }
 
+/// The largest state or scrub file that is read.
+pub(super) const STATE_BYTES_MAX: u64 = 8 << 10;
+
 /// Reads a whole file. Returns `None` only if it does not exist.
 pub(crate) fn read_file(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
     let file = match disk.open(path, OpenMode::Read) {
@@ -109,6 +113,13 @@ pub(crate) fn read_all(file: &dyn DiskFile, bytes_max: u64) -> io::Result<Vec<u8
     let mut bytes = vec![0; len as usize];
     read_exact_at(file, &mut bytes, 0)?;
     Ok(bytes)
+}
+
+/// Reads a range of an open file.
+pub(super) fn read_window(file: &dyn DiskFile, range: &Range<u64>) -> io::Result<Vec<u8>> {
+    let mut window = vec![0; (range.end - range.start) as usize];
+    read_exact_at(file, &mut window, range.start)?;
+    Ok(window)
 }
 
 const CHECKSUM_PREFIX: &str = "crc32c ";

@@ -13,7 +13,8 @@ use hay_needle::State;
 
 use super::Store;
 use super::error::StoreError;
-use super::volume::{Shared, Volume};
+use super::shared::Shared;
+use super::volume::Volume;
 
 const REASON: &str = "the file system is read-only";
 

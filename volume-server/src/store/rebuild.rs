@@ -24,7 +24,7 @@ use hay_needle::{SUPERBLOCK_BYTES, State, Superblock};
 use super::appender;
 use super::error::{At, StoreError};
 use super::fill::seal_filled;
-use super::layout::{self, VolumePaths, read_file};
+use super::layout::{self, STATE_BYTES_MAX, VolumePaths, read_file};
 use super::queue::Control;
 use super::recover::{self, Opened};
 use super::rules::{Rule, is_disabled};
@@ -226,7 +226,7 @@ pub(super) fn finished_rewrite_state(
     id: VolumeId,
 ) -> Result<Option<State>, StoreError> {
     let path = VolumePaths::rewrite(dir, id).state;
-    let Some(bytes) = read_file(disk, &path, recover::STATE_BYTES_MAX).at(&path)? else { return Ok(None) };
+    let Some(bytes) = read_file(disk, &path, STATE_BYTES_MAX).at(&path)? else { return Ok(None) };
     let unusable = |reason: String| StoreError::Unusable { path: path.clone(), reason };
     let state = State::decode(&bytes).map_err(|error| unusable(error.to_string()))?;
     match state.volume == id {
@@ -250,7 +250,7 @@ fn is_foreign_state(disk: &dyn Disk, dir: &Path, state: &State) -> bool {
     };
     let old_state = || {
         let path = VolumePaths::new(dir, state.volume).state;
-        State::decode(&read_file(disk, &path, recover::STATE_BYTES_MAX).ok()??).ok()
+        State::decode(&read_file(disk, &path, STATE_BYTES_MAX).ok()??).ok()
     };
     new_superblock().is_some_and(|superblock| !recover::belongs_to(state, &superblock))
         || old_state().is_some_and(|old| old.incarnation == state.incarnation)

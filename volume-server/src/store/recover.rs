@@ -22,16 +22,17 @@ use parking_lot::{Mutex, RwLock};
 use super::error::{At, StoreError};
 use super::housekeeping;
 use super::index::{DiskIndex, NeedleIndex};
-use super::layout::{VolumePaths, read_file};
+use super::journal::Journal;
+use super::layout::{STATE_BYTES_MAX, VolumePaths, read_file};
 use super::queue::Queue;
+use super::resync::rewrite_and_sync;
 use super::rules::{Rule, is_disabled};
 use super::scrub;
-use super::tombstones::Journal;
-use super::volume::{Content, Shared, Volume};
+use super::shared::Shared;
+use super::volume::{Content, Volume};
 use super::zero::Preallocator;
 use crate::limits::{CHECKPOINT_PIECE_BYTES, TORN_FILES_MAX};
 
-pub(super) const STATE_BYTES_MAX: u64 = 8 << 10;
 /// The buffer size for scanning and copying a torn tail.
 const PIECE_BYTES: usize = 1 << 20;
 
@@ -486,30 +487,6 @@ fn handle_outcome(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<()
     }
     volume.preallocator.claim_up_to(len);
     Ok(())
-}
-
-/// Makes durable the records that a killed process may not have synced, before anything relies on them.
-/// `from` and `to` are record boundaries.
-///
-/// The bytes are rewritten first: after a failed sync the kernel treats such pages as clean, and another sync
-/// alone would falsely succeed. They are also verified again, so that a bad read is never written back.
-pub(super) fn rewrite_and_sync(data: &dyn DiskFile, seeds: Seeds, from: u64, to: u64) -> io::Result<()> {
-    if is_disabled(Rule::RecoveredTailSynced) {
-        return Ok(());
-    }
-    let mut replay = Replay::new(seeds, from, to, from);
-    let (mut window, mut index) = (Vec::new(), Index::new());
-    while let Some(range) = replay.next_range() {
-        window.resize((range.end - range.start) as usize, 0);
-        read_exact_at(data, &mut window, range.start)?;
-        replay.feed(&window, &mut index);
-        let intact = replay.intact_end().and_then(|to| window.get(..(to - range.start) as usize));
-        // The replay found these records valid, so a failure now means that two reads returned different
-        // bytes.
-        let intact = intact.ok_or_else(|| io::Error::other("it is read otherwise than a moment before"))?;
-        data.write_all_at(&[IoSlice::new(intact)], range.start)?;
-    }
-    data.sync_data()
 }
 
 /// Durably quarantines the bytes from `from` onward, without trailing zeros, in a file beside the volume.

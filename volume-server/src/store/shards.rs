@@ -20,7 +20,7 @@ use super::error::{At, StoreError};
 use super::layout::{publish_text, text_file};
 use super::rules::{Rule, is_disabled};
 use super::shard_file::{ShardFile, file_name, parse_name};
-use super::volume::Shared;
+use super::shared::Shared;
 use crate::limits::SHARD_SYNC_BYTES;
 
 const SCRUBS_FILE: &str = "shard-scrubs";

@@ -18,8 +18,8 @@ use hay_needle::{IndexEntry, STUB_CODEC, Stub};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::cold_state::ColdState;
 use super::findings::{Damage, Findings};
-use super::monitor::ColdState;
 use crate::limits::{
     BUCKET_REQUESTS_CONCURRENT_MAX, FETCH_BYTES_MAX, FETCH_GAP_BYTES_MAX, OBJECT_BYTES, OBJECT_NEEDLES_MAX,
     TIER_READS_BYTES_MAX,

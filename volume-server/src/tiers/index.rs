@@ -13,8 +13,8 @@ use hay_common::model::SizeClass;
 use hay_common::tiers::ObjectName;
 use hay_needle::{IndexEntry, ObjectIndex, ObjectIndexError};
 
-use super::audit::References;
 use super::cold::{Cold, ColdError};
+use super::references::References;
 use crate::limits::{BUCKET_REQUESTS_CONCURRENT_MAX, INDEX_BYTES_MAX, INDEXES_BUFFERED_BYTES_MAX};
 
 /// The volume files whose objects have an index of this owner.

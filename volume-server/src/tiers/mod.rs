@@ -14,6 +14,7 @@ mod audit;
 mod claim;
 mod claim_record;
 mod cold;
+mod cold_state;
 mod findings;
 mod heat;
 mod history;
@@ -21,6 +22,7 @@ mod index;
 pub(crate) mod jobs;
 mod monitor;
 mod promoted;
+mod references;
 mod restore;
 
 use std::sync::Arc;

@@ -5,50 +5,21 @@
 //! Only volumes of which the masters have confirmed this server as a member are examined. The objects of a
 //! former member's stubs may have been deleted, or belong to another store.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use hay_bucket::Owner;
 use hay_common::ids::VolumeId;
 use hay_common::model::VolumeState;
 use hay_common::tiers::{BucketUse, EMPTY_BUCKET_PROBLEM, TieringPolicy};
-use hay_needle::Stub;
 
-use super::audit::{Audited, Depth};
+use super::audit::Depth;
 use super::cold::{Cold, ColdError, all_blocks, first_block};
+use super::cold_state::{Audited, ColdState};
 use super::findings::Damage;
 use crate::limits::{
-    BUCKET_AUDIT_EVERY, BUCKET_AUDIT_POLL, BUCKET_FIRST_CHECK_TIME, BUCKET_PROBE_EVERY, RECHECK_FAILURES_MAX,
-    RECHECK_INTERVAL_MIN,
+    BUCKET_AUDIT_EVERY, BUCKET_AUDIT_POLL, BUCKET_PROBE_EVERY, RECHECK_FAILURES_MAX, RECHECK_INTERVAL_MIN,
 };
 use crate::store::{LiveStubs, StubTotals, VolumeInfo};
-
-/// What a cold-tier server has learnt since startup.
-#[derive(Default)]
-pub(super) struct ColdState {
-    /// The masters that this server is connected to.
-    pub owner: Owner,
-    /// Whether those masters have confirmed this server as a member of each volume.
-    is_member: HashMap<VolumeId, bool>,
-    pub audited: HashMap<VolumeId, Audited>,
-    /// The last read that met a failure of the bucket.
-    pub failed_read: Option<(VolumeId, Stub)>,
-    /// On the monotonic clock.
-    probed_at: Option<Duration>,
-    pub is_probe_due: bool,
-    /// When those masters first answered, on the monotonic clock.
-    connected_at: Option<Duration>,
-}
-
-impl ColdState {
-    fn is_starting(&self, now: Duration) -> bool {
-        self.connected_at.is_none_or(|at| now.saturating_sub(at) < BUCKET_FIRST_CHECK_TIME)
-    }
-
-    fn has_left(&self, volume: VolumeId) -> bool {
-        self.is_member.get(&volume) == Some(&false)
-    }
-}
 
 impl Cold {
     pub(super) fn owner(&self) -> Owner {

@@ -15,8 +15,8 @@ use crate::store::error::{At, StoreError};
 use crate::store::index_db::IndexDb;
 use crate::store::layout::{self, VolumePaths};
 use crate::store::recover::{self, Opened};
+use crate::store::shared::Shared;
 use crate::store::space::FreeSpace;
-use crate::store::volume::Shared;
 use crate::store::{housekeeping, rebuild};
 
 pub(super) fn repair(

@@ -20,9 +20,9 @@ use super::scan::Records;
 use crate::limits::CHECK_REPORTED_NEEDLES_MAX;
 use crate::store::index::NeedleIndex;
 use crate::store::index_db::IndexDb;
-use crate::store::layout::{VolumePaths, read_file};
-use crate::store::recover::{self, STATE_BYTES_MAX, UnusableCheckpoint};
-use crate::store::tombstones;
+use crate::store::journal;
+use crate::store::layout::{STATE_BYTES_MAX, VolumePaths, read_file};
+use crate::store::recover::{self, UnusableCheckpoint};
 
 /// Checks a volume. An error that ends the check early becomes its last finding.
 pub(super) fn check(
@@ -263,9 +263,9 @@ impl Check<'_> {
             opened => opened.map_err(unreadable(path))?,
         };
         if let Some(startup_index) = startup_index {
-            tombstones::replay(file.as_ref(), seeds, startup_index).map_err(unreadable(path))?;
+            journal::replay(file.as_ref(), seeds, startup_index).map_err(unreadable(path))?;
         }
-        let outcome = tombstones::replay(file.as_ref(), seeds, index).map_err(unreadable(path))?;
+        let outcome = journal::replay(file.as_ref(), seeds, index).map_err(unreadable(path))?;
         for damage in &outcome.corrupt {
             let message = "tombstones are corrupt, so their needles have reappeared; the volume is read-only until it is rewritten";
             report.findings.push(Finding::error(path, message).at(damage.range.start));

@@ -4,7 +4,8 @@ use hay_common::disk::read_exact_at;
 use hay_needle::{ALIGN_BYTES, HEADER_BYTES, Header, Index, Replay};
 
 use crate::limits::{COMPACT_SKIP_BYTES_MIN, COMPACT_TOMBSTONES_MAX};
-use crate::store::tombstones::JournalExtent;
+use crate::store::journal::JournalExtent;
+use crate::store::layout::read_window;
 use crate::store::volume::Volume;
 
 /// A range that starts with a record.
@@ -27,7 +28,7 @@ impl DeadOffsets {
         let (mut replay, mut offsets) = (Replay::new(old.seeds.for_journal(), 0, end, end), Vec::new());
         while offsets.len() < COMPACT_TOMBSTONES_MAX
             && let Some(range) = replay.next_range()
-            && let Ok(window) = super::source::read_window(file.as_ref(), &range)
+            && let Ok(window) = read_window(file.as_ref(), &range)
         {
             replay.feed_with_visitor(&window, &mut Index::new(), &mut |record| {
                 if let Header::Tombstone { offset, .. } = record.header {

@@ -26,7 +26,7 @@ use parking_lot::MutexGuard;
 
 use super::batch_builder::BatchBuilder;
 use super::error::{At, CompactError, StoreError};
-use super::layout::VolumePaths;
+use super::layout::{VolumePaths, read_window};
 use super::names::Name;
 use super::queue::NewNeedle;
 use super::rebuild::discard;
@@ -35,7 +35,7 @@ use super::rules::{Rule, is_disabled};
 use super::{Store, volume::Volume};
 use crate::limits::COMPACT_STEP_BYTES;
 use dead::DeadOffsets;
-use source::{Source, read_window};
+use source::Source;
 
 /// A running compaction. A server has at most one.
 pub(crate) struct Compaction {

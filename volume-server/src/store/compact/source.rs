@@ -292,10 +292,3 @@ fn hash_offset(offset: u64) -> u64 {
     let mix = (mix ^ mix >> 31).wrapping_mul(0xd6e8_feb8_6659_fd93);
     mix ^ mix >> 32
 }
-
-/// Reads a range of the newly written file, without tolerating errors.
-pub(super) fn read_window(file: &dyn DiskFile, range: &Range<u64>) -> std::io::Result<Vec<u8>> {
-    let mut window = vec![0; (range.end - range.start) as usize];
-    read_exact_at(file, &mut window, range.start)?;
-    Ok(window)
-}

@@ -11,10 +11,10 @@ use hay_needle::{HEADER_BYTES, Header, Index, Replay, State, Superblock};
 use super::{Compaction, MissingNeedles, Next};
 use crate::store::batch_builder::BatchBuilder;
 use crate::store::error::{At, CompactError, StoreError};
+use crate::store::journal::{Journal, JournalExtent, NeedleSlots};
 use crate::store::layout::VolumePaths;
 use crate::store::rebuild::{discard, rename_into_place, retire};
 use crate::store::rules::{Rule, is_disabled};
-use crate::store::tombstones::{Journal, JournalExtent, NeedleSlots};
 use crate::store::volume::{Content, Volume};
 use crate::store::{Store, housekeeping, recover};
 

@@ -21,10 +21,9 @@ use hay_needle::{SUPERBLOCK_BYTES, Scrub, ScrubError, Superblock};
 
 use super::Store;
 use super::error::ReadError;
-use super::layout::{VolumePaths, read_all, read_file};
-use super::recover::STATE_BYTES_MAX;
+use super::journal::NeedleSlots;
+use super::layout::{STATE_BYTES_MAX, VolumePaths, read_all, read_file};
 use super::rules::{Rule, is_disabled};
-use super::tombstones::NeedleSlots;
 use super::volume::Volume;
 use crate::limits::SCRUB_SAVE_BYTES;
 use reader::{Reader, VERIFY_ATTEMPTS, VerifiedWindow};
