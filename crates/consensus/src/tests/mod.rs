@@ -3,6 +3,7 @@
 mod cluster;
 mod crash;
 pub(crate) mod disk;
+mod encodings;
 mod group;
 mod integrity;
 mod suite;

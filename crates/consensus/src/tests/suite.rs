@@ -6,7 +6,8 @@ use hay_common::disk::RealDisk;
 use hay_common::ids::ClusterId;
 use hay_common::model::Durability;
 use hay_common::random::SystemRandom;
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
 use super::{CLUSTER, Journal};
@@ -15,7 +16,7 @@ use crate::storage::apply::{Applied, Applier};
 use crate::storage::health::Health;
 use crate::storage::log::{self, LogConfig, LogHandle, LogStore};
 use crate::storage::snapshot::Snapshots;
-use crate::storage::types::{StorageError, Types};
+use crate::storage::types::Types;
 
 struct Builder;
 
@@ -30,7 +31,7 @@ impl Drop for Guard {
 }
 
 impl StoreBuilder<Types, LogStore, Applier, Guard> for Builder {
-    async fn build(&self) -> Result<(Guard, LogStore, Applier), StorageError> {
+    async fn build(&self) -> Result<(Guard, LogStore, Applier), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
         let config = LogConfig {
             dir: dir.path().join("log"),
@@ -53,7 +54,7 @@ impl StoreBuilder<Types, LogStore, Applier, Guard> for Builder {
     }
 }
 
-#[test]
-fn openraft_conformance_suite_passes() {
-    Suite::<Types, LogStore, Applier, Builder, Guard>::test_all(Builder).unwrap();
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn openraft_conformance_suite_passes() {
+    Suite::<Types, LogStore, Applier, Builder, Guard>::test_all(Builder).await.unwrap();
 }

@@ -28,6 +28,7 @@ use bytes::Bytes;
 use hay_common::disk::{Disk, RealDisk};
 use hay_common::ids::{ClusterId, MemberId};
 use hay_common::random::{SeededRandom, SharedRandom};
+use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftLogStorage;
 use tempfile::TempDir;
 
@@ -86,7 +87,7 @@ impl Cluster {
     /// flight to another member are kept until the call ends.
     pub(super) fn has_purged(&self, n: usize, index: u64) -> bool {
         let metrics = self.group(n).inner.raft.metrics();
-        let purged = metrics.borrow().purged;
+        let purged = metrics.borrow_watched().purged;
         purged.is_some_and(|at| at.index > index)
     }
 
@@ -203,11 +204,11 @@ impl Cluster {
             command_time: |_| None,
         };
         let log = log::open(config, RealDisk::shared()).unwrap();
-        let first = {
+        let last_kept = {
             let index = log.shared.index.lock();
-            index.id(index.last().unwrap().index + 1 - count).unwrap()
+            index.id(index.last().unwrap().index - count)
         };
-        LogStore { log: log.clone(), progress: None }.truncate(first).await.unwrap();
+        LogStore { log: log.clone(), progress: None }.truncate_after(last_kept).await.unwrap();
         log.stop();
     }
 
