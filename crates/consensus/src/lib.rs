@@ -16,6 +16,8 @@
 //! 6. [`grpc`], [`memory_network`], `offline`, `followed`: the two transports, the tools for a stopped member, and
 //!    the clients' check of a member's group.
 
+#![expect(clippy::result_large_err, reason = "openraft's traits prescribe its error types")]
+
 mod config;
 mod error;
 mod followed;

@@ -14,9 +14,6 @@ pub const PROPOSALS_IN_FLIGHT: usize = 2;
 /// Maximum log entries applied in one write. A returning member has many entries to apply, and their changes
 /// stay in memory until the write.
 pub const APPLY_BATCH_ENTRIES_MAX: usize = 16;
-/// Maximum commits that wait for the apply thread, for example while it writes a snapshot. openraft handles no message
-/// while this queue is full. Each commit takes about 100 bytes, because its entries stay in the log.
-pub const APPLY_COMMITS_QUEUED_MAX: u64 = 1_000_000;
 /// Minimum interval at which background tasks read openraft's metrics while nothing that they wait for is due.
 /// The metrics change several times per entry, and waking a task for each change usually wakes a thread too.
 pub const METRICS_POLL_INTERVAL: Duration = Duration::from_millis(20);

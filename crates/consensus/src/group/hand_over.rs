@@ -1,12 +1,10 @@
-//! Leadership transfer before a planned stop.
+//! Leadership transfer before a planned stop, which openraft 0.9 lacks.
 //!
 //! The leader asks a follower that has its whole log to campaign immediately, and votes for it. The other
 //! followers refuse to vote until their leader lease ends, so this works only if two votes are a quorum.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-
-use openraft::async_runtime::WatchReceiver;
 
 use super::Group;
 use crate::limits::{RAFT_HAND_OVER_TIMEOUT, RAFT_TAKE_OVER_TIMEOUT};
@@ -48,7 +46,7 @@ impl Group {
 
     fn leads_other_voters(&self) -> bool {
         let metrics = self.inner.raft.server_metrics();
-        let current = metrics.borrow_watched();
+        let current = metrics.borrow();
         current.state.is_leader() && current.membership_config.voter_ids().any(|id| id != current.id)
     }
 
@@ -58,9 +56,9 @@ impl Group {
         drop(inner.proposals.lock().take());
         let _ = inner.proposer_running.clone().changed().await;
         let mut metrics = inner.raft.metrics();
-        let vote = metrics.borrow_watched().vote;
+        let vote = metrics.borrow().vote;
         for (id, address) in self.successors() {
-            let has_whole_log = metrics.wait_until(|current| {
+            let has_whole_log = metrics.wait_for(|current| {
                 let matched = current.replication.as_ref().and_then(|matched| *matched.get(&id)?);
                 matched.map(|log| log.index) == current.last_log_index
             });
@@ -71,7 +69,7 @@ impl Group {
             let accepted = inner.network.request(id, &address, CallKind::TakeOver, &vote, step_timeout);
             if accepted.await == Ok(true) {
                 let elected =
-                    metrics.wait_until(|current| current.current_leader.is_some_and(|id| id != current.id));
+                    metrics.wait_for(|current| current.current_leader.is_some_and(|id| id != current.id));
                 return elected.await.is_ok();
             }
         }
@@ -83,7 +81,7 @@ impl Group {
     /// space come last.
     fn successors(&self) -> Vec<(u64, String)> {
         let metrics = self.inner.raft.server_metrics();
-        let current = metrics.borrow_watched();
+        let current = metrics.borrow();
         let membership = current.membership_config.membership();
         let mut successors: Vec<(u64, String)> = membership
             .voter_ids()

@@ -17,26 +17,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::try_join_all;
 use hay_common::disk::DirLock;
 use hay_common::ids::MemberId;
-use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::task::coop::unconstrained;
 
 use self::receive::Receiver;
 use crate::error::{Leader, MembersError, ProposeError, ReadError, Rejection, ShutdownError};
 use crate::limits::{COMMAND_BYTES_MAX, LOG_ASYNC_SYNC_EVERY, SNAPSHOT_POLL_INTERVAL};
 use crate::network::Network;
-use crate::storage::apply::{Applier, Raft};
+use crate::storage::apply::Applier;
 use crate::storage::health::{Health, Part, Response};
 use crate::storage::log::{LogHandle, Request};
 use crate::storage::open::stop_threads;
 use crate::storage::snapshot::PinnedSnapshot;
-use crate::storage::types::ApplyProgress;
+use crate::storage::types::{ApplyProgress, Raft};
 use crate::tasks::barrier::WaitingRead;
 use crate::tasks::integrity::Guardian;
 use crate::tasks::members::Members;
@@ -112,7 +109,7 @@ impl Group {
         if self.inner.log.shared.disk_space.is_full() {
             return Err(ProposeError::Full(group()));
         }
-        let is_leader = self.inner.raft.server_metrics().borrow_watched().state.is_leader();
+        let is_leader = self.inner.raft.server_metrics().borrow().state.is_leader();
         if (!is_leader || self.inner.network.election.is_silent()) && self.stop_reason().is_none() {
             // Fail now instead of queuing after proposals that are still in flight from an earlier term.
             return Err(ProposeError::NotLeader { group: group(), leader: self.leader() });
@@ -174,10 +171,11 @@ impl Group {
     fn is_only_voter_and_leader(&self) -> bool {
         let ready = *self.inner.ready.borrow();
         let metrics = self.inner.raft.server_metrics();
-        let current = metrics.borrow_watched();
+        let current = metrics.borrow();
         let mut voters = current.membership_config.voter_ids();
-        // `ready` is cleared only some time after openraft has stopped, by another task.
-        unconstrained(self.wait_raft_stopped()).now_or_never().is_none()
+        // The channel closes when openraft stops. `ready` is cleared only later, by another task.
+        let is_running = metrics.has_changed().is_ok();
+        is_running
             && ready.is_some()
             && current.state.is_leader()
             && voters.next() == Some(self.inner.member.0)
@@ -200,7 +198,7 @@ impl Group {
     /// The current leader, unless it has been silent for an election timeout.
     pub fn leader(&self) -> Option<Leader> {
         let metrics = self.inner.raft.server_metrics();
-        let current = metrics.borrow_watched();
+        let current = metrics.borrow();
         let leader = self.inner.network.election.live_leader(self.inner.member, current.current_leader);
         Leader::of(leader, leader.and_then(|id| current.membership_config.membership().get_node(&id)))
     }
@@ -270,7 +268,7 @@ impl Group {
         let inner = &self.inner;
         let others: Vec<(MemberId, String)> = {
             let metrics = inner.raft.server_metrics();
-            let current = metrics.borrow_watched();
+            let current = metrics.borrow();
             let all = current.membership_config.nodes().map(|(id, node)| (MemberId(*id), node.addr.clone()));
             all.filter(|(id, _)| *id != inner.member).collect()
         };
@@ -331,21 +329,17 @@ impl Group {
     }
 
     pub(crate) fn stop_reason(&self) -> Option<String> {
-        self.inner.raft.metrics().borrow_watched().running_state.as_ref().err().map(ToString::to_string)
-    }
-
-    async fn wait_raft_stopped(&self) {
-        // This is the openraft channel that changes least often, so the waiter does not wake for every entry.
-        // It closes when openraft stops, even after a panic.
-        let mut votes = self.inner.raft.watch_vote_progress();
-        while votes.changed().await.is_ok() {}
+        self.inner.raft.metrics().borrow().running_state.as_ref().err().map(ToString::to_string)
     }
 
     /// Waits until the group has stopped, for any reason. A stopped group does nothing until the next start.
     /// If a restart can repair the damage that stopped it, only [`Group::wait_damaged`] resolves. A caller that
     /// polls both in turn therefore cannot miss the restart.
     pub async fn wait_stopped(&self) {
-        self.wait_raft_stopped().await;
+        // This is the openraft channel that changes least often, so the waiter does not wake for every entry.
+        // It closes when openraft stops, even after a panic.
+        let mut metrics = self.inner.raft.server_metrics();
+        while metrics.changed().await.is_ok() {}
         if self.inner.receiver.discoveries.is_superseded() {
             return std::future::pending().await;
         }

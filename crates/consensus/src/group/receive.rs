@@ -3,15 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use hay_common::ids::{ClusterId, MemberId};
 use hay_common::limits::RPC_STREAM_DEPTH;
-use openraft::async_runtime::WatchReceiver;
-use openraft::errors::RaftError;
-use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::raft::AppendEntriesResponse;
+use openraft::storage::Snapshot;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::Group;
@@ -21,14 +19,12 @@ use crate::limits::{
     RAFT_APPENDS_WAITING_MAX, RAFT_CALLS_WAITING_MAX, RAFT_SNAPSHOT_KEEPALIVE, RAFT_SNAPSHOT_STALL_TIMEOUT,
 };
 use crate::network::transfer::{self, ReceivedSnapshot};
-use crate::network::wire::{self, AppendReply, JoinRequest, PeerState, SnapshotHeader};
-use crate::storage::apply::Raft;
+use crate::network::wire::{self, JoinRequest, PeerState, SnapshotHeader};
 use crate::storage::group_id::{BootstrapRecord, GroupIdGuard, GroupIdStore};
 use crate::storage::health::Health;
-use crate::storage::snapshot::{SnapshotDir, Snapshots, pack};
-use crate::storage::types::{Types, Vote};
+use crate::storage::snapshot::{SnapshotDir, Snapshots};
+use crate::storage::types::{Raft, Vote};
 use crate::tasks::discovery::Discoveries;
-use crate::tasks::election::start_election;
 use crate::tasks::members::Members;
 use crate::tasks::pre_vote::VoterState;
 use crate::transport::{Acks, CallKind, Envelope, IncomingParts, SnapshotAck, SnapshotPart, TransportError};
@@ -54,7 +50,7 @@ pub(crate) struct Receiver {
     pub(crate) discoveries: Arc<Discoveries>,
 }
 
-/// Concurrency limits for incoming messages, needed because openraft queues thousands of any size. A message holds
+/// Concurrency limits for incoming messages, needed because openraft's queue is unbounded. A message holds
 /// its permit until openraft has answered, even if the sender stops waiting.
 pub(crate) struct Permits {
     /// Only one snapshot is received at a time.
@@ -92,20 +88,6 @@ async fn run_to_completion<T: Send + 'static>(
         done
     });
     task.await.map_err(|error| Rejection::Stopped(error.to_string()))
-}
-
-/// Answers a candidate. openraft's own leader lease never ends, so once `lease` has passed, the request is marked as
-/// one that the leader has authorised. That lifts only the lease, and only if this member's vote is still the same.
-async fn vote(
-    raft: Raft,
-    mut request: VoteRequest<Types>,
-    lease: Duration,
-) -> Result<VoteResponse<Types>, RaftError<Types>> {
-    let state = VoterState::read(&raft).await?;
-    if !state.is_within_lease(lease) {
-        request.leadership_transfer_from = Some(state.vote);
-    }
-    raft.vote(request).await
 }
 
 impl Receiver {
@@ -162,8 +144,8 @@ impl Receiver {
                 let (raft, committed) = (self.raft.clone(), request.leader_commit.map(|id| id.index));
                 let work = async move { raft.append_entries(request).await };
                 let response = run_to_completion((guard, permit), work).await?;
-                let response = AppendReply::of(&response.map_err(|e| Rejection::Stopped(e.to_string()))?);
-                if !matches!(response, AppendReply::HigherVote(_)) {
+                let response = response.map_err(|e| Rejection::Stopped(e.to_string()))?;
+                if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
                     self.members.election.hears_leader.store(true, Ordering::Relaxed);
                     *self.members.election.leader_commit.lock() = committed;
                 }
@@ -178,10 +160,11 @@ impl Receiver {
             CallKind::TakeOver => Ok(wire::encode(&self.take_over(&envelope).await?)?),
             CallKind::Vote => {
                 let guard = self.group_id_store.check_and_pin(envelope.group_id).await?;
-                let request = wire::decode_vote(&envelope.body)?;
+                let request = wire::decode(&envelope.body)?;
                 let permit = Permits::acquire(&self.permits.others, Rejection::Backlogged)?;
-                let work = vote(self.raft.clone(), request, self.members.election_max);
-                let response = run_to_completion((guard, permit), work).await?;
+                let raft = self.raft.clone();
+                let response =
+                    run_to_completion((guard, permit), async move { raft.vote(request).await }).await?;
                 Ok(wire::encode(&response.map_err(|e| Rejection::Stopped(e.to_string()))?)?)
             }
         }
@@ -206,13 +189,13 @@ impl Receiver {
             return Ok(false);
         }
         tracing::info!(group = self.group, from = %envelope.from, "taking over leadership");
-        start_election(&self.raft).await.map_err(|e| Rejection::Stopped(e.to_string()))?;
+        self.raft.trigger().elect().await.map_err(|e| Rejection::Stopped(e.to_string()))?;
         Ok(true)
     }
 
     fn describe(&self) -> PeerState {
         let metrics = self.raft.server_metrics();
-        let current = metrics.borrow_watched();
+        let current = metrics.borrow();
         let members = current.membership_config.nodes().map(|(id, node)| (*id, node.addr.clone()));
         let members: std::collections::BTreeMap<u64, String> = members.collect();
         let leader = self.members.election.live_leader(self.member, current.current_leader);
@@ -318,7 +301,8 @@ impl Receiver {
             |rejection: Rejection| TransportError::from(hay_common::error::Failure::from(rejection));
         let guard = self.group_id_store.check_and_pin(envelope.group_id).await.map_err(refused)?;
         tracing::info!(group = self.group, from = %envelope.from, snapshot = %header.meta.snapshot_id, "installing snapshot");
-        let snapshot = pack(header.meta, SnapshotDir::Incoming(received.dir));
+        let snapshot =
+            Snapshot { meta: header.meta, snapshot: Box::new(SnapshotDir::Incoming(received.dir)) };
         let raft = self.raft.clone();
         let work = async move { raft.install_full_snapshot(header.vote, snapshot).await };
         let installing = run_to_completion((guard, permit), work);

@@ -13,7 +13,7 @@ use hay_common::ids::MemberId;
 use hay_common::limits::PROPOSALS_QUEUED_MAX;
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
-use openraft::BasicNode;
+use openraft::{BasicNode, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
@@ -24,26 +24,26 @@ use super::{Group, Inner, sync_periodically};
 use crate::config::GroupConfig;
 use crate::error::{StartError, raft_failed};
 use crate::limits::{
-    APPLY_COMMITS_QUEUED_MAX, LOG_ENTRIES_KEPT, LOG_ENTRIES_PURGED_MIN, PROBE_INTERVAL_HEARTBEATS,
-    RAFT_PEERS_MAX, READS_WAITING_MAX,
+    LOG_ENTRIES_KEPT, LOG_ENTRIES_PURGED_MIN, PROBE_INTERVAL_HEARTBEATS, RAFT_PEERS_MAX, READS_WAITING_MAX,
 };
 use crate::machine::StateMachine;
 use crate::network::candidacy::ElectionFlags;
 use crate::network::probe::Probes;
 use crate::network::routes::Routes;
 use crate::network::{Contacts, Network};
-use crate::storage::apply::{Applier, Raft};
+use crate::storage::apply::Applier;
 use crate::storage::group_id::{BootstrapRecord, GroupId};
 use crate::storage::lineage::{Recoveries, read_successor, superseded_message};
 use crate::storage::log::{LogHandle, LogStore};
 use crate::storage::open::{Opened, open, stop_threads, system_random};
 use crate::storage::quarantine::{Marker, read_marker};
 use crate::storage::snapshot::Snapshots;
+use crate::storage::types::{Raft, StorageError};
 use crate::tasks::barrier::confirm_reads;
 use crate::tasks::bootstrap::Bootstrapper;
 use crate::tasks::compaction::LogCompactor;
 use crate::tasks::discovery::{Discoveries, Discovery};
-use crate::tasks::election::{ElectionTimer, connect_to_members, restart_blocked_elections, start_election};
+use crate::tasks::election::{ElectionTimer, connect_to_members, restart_blocked_elections};
 use crate::tasks::free_space::FreeSpaceWatch;
 use crate::tasks::integrity::{Guardian, GuardianState};
 use crate::tasks::leadership::{Leadership, Publisher};
@@ -51,10 +51,6 @@ use crate::tasks::members::Members;
 use crate::tasks::proposer::{BatchDelay, ProposalCounters, Proposer};
 use crate::tasks::stand_down::Monitor;
 use crate::transport::{Acks, CallKind, Envelope, Parts, SharedTransport, Transport, TransportError};
-
-/// The leader lease that openraft is given. A leader whose quorum answers later than that would refuse writes, as on a
-/// slow network, and until then it would refuse its vote to a successor. [`Receiver`] applies the real lease.
-const ENDLESS_LEASE: Duration = Duration::from_hours(10 * 365 * 24);
 
 /// External dependencies of a group member.
 #[derive(Clone)]
@@ -136,7 +132,11 @@ async fn start_raft(
         health: health.clone(),
     };
     let store = LogStore { log: log.clone(), progress: Some(applier.progress()) };
-    match Raft::new(member.0, raft_config, network.clone(), store, applier.clone()).await {
+    let raft = match snapshot_purged_entries(&log, &snapshots, &applier).await {
+        Ok(()) => Raft::new(member.0, raft_config, network.clone(), store, applier.clone()).await,
+        Err(error) => Err(error.into()),
+    };
+    match raft {
         Ok(raft) => Ok(Components {
             member,
             raft,
@@ -158,6 +158,21 @@ async fn start_raft(
             Err(error)
         }
     }
+}
+
+/// Builds a snapshot if the log starts after the newest one, because a joining member could not otherwise get
+/// the entries in between. openraft does this only if there is no snapshot at all. The gap arises if a
+/// snapshot is lost, or if a power loss under `async` leaves the log shorter than the state.
+async fn snapshot_purged_entries(
+    log: &LogHandle,
+    snapshots: &Snapshots,
+    applier: &Applier,
+) -> Result<(), StorageError> {
+    let purged = log.shared.index.lock().purged;
+    if purged > snapshots.current().and_then(|snapshot| snapshot.meta.last_log_id) {
+        applier.clone().build_snapshot().await?;
+    }
+    Ok(())
 }
 
 impl Group {
@@ -319,7 +334,7 @@ impl Group {
         let role = inner.raft.with_raft_state(|state| state.server_state).await;
         let role = role.map_err(|error| raft_failed(&inner.name, &error))?;
         if !role.is_leader() && !role.is_candidate() {
-            start_election(&inner.raft).await.map_err(|error| raft_failed(&inner.name, &error))?;
+            inner.raft.trigger().elect().await.map_err(|error| raft_failed(&inner.name, &error))?;
         }
         let mut ready = inner.ready.clone();
         if ready.wait_for(Option::is_some).await.is_err() || self.stop_reason().is_some() {
@@ -545,15 +560,9 @@ fn raft_config(config: &GroupConfig) -> Result<openraft::Config, StartError> {
         max_in_snapshot_log_to_keep: u64::MAX,
         // `ElectionTimer` starts the elections.
         enable_elect: false,
-        // Resend the entries that a follower's disk has lost.
-        allow_log_reversion: Some(true),
-        // Publish and commit a written entry before the next one's sync blocks openraft.
-        broadcast_submitted_on_append: Some(true),
-        state_machine_channel_size: Some(APPLY_COMMITS_QUEUED_MAX),
         ..openraft::Config::default()
     };
-    let raft = raft.validate().map_err(|e| StartError::Config(format!("group {}: {e}", config.name)))?;
-    Ok(openraft::Config { election_timeout_max: ms(ENDLESS_LEASE), ..raft })
+    raft.validate().map_err(|e| StartError::Config(format!("group {}: {e}", config.name)))
 }
 
 /// Transport for a single-member group. Every call fails.

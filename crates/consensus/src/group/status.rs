@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use hay_common::cluster::GroupMember;
 use hay_common::ids::MemberId;
 use hay_common::limits::{HEARTBEAT_DISCONNECT_GRACE, RAFT_PROMOTE_LAG_MAX};
-use openraft::async_runtime::WatchReceiver;
 
 use super::Group;
 use crate::machine::Position;
@@ -133,7 +132,7 @@ impl Group {
         let (stored, reports) = (membership(&inner.raft), inner.network.probes.reports());
         let faults = GroupView { membership: stored.membership(), reports: &reports }.faults(&inner.name);
         let metrics = inner.raft.metrics();
-        let current = metrics.borrow_watched();
+        let current = metrics.borrow();
         let log = &inner.log.shared;
         GroupStatus {
             member: inner.member,
@@ -192,7 +191,7 @@ impl Group {
         let monotonic_now = self.inner.members.clock.monotonic();
         let contacts = self.inner.network.contacts.lock().clone();
         let metrics = self.inner.raft.server_metrics();
-        let current = metrics.borrow_watched();
+        let current = metrics.borrow();
         let voters: Vec<u64> = current.membership_config.voter_ids().collect();
         let member = |(id, node): (&u64, &openraft::BasicNode)| {
             let contact = contacts.get(id);

@@ -101,7 +101,7 @@ impl GrpcTransport {
     }
 }
 
-/// Drop guard that counts a call as failed unless `succeeded` is set. It is needed because callers drop
+/// Drop guard that counts a call as failed unless `succeeded` is set. It is needed because openraft drops
 /// calls that take too long.
 struct CallGuard {
     peers: Arc<Peers>,

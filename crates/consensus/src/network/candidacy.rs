@@ -7,8 +7,6 @@ use hay_common::ids::MemberId;
 use openraft::raft::{VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 
-use crate::storage::types::Types;
-
 /// The part of the election state that openraft does not keep.
 #[derive(Default)]
 pub(crate) struct ElectionFlags {
@@ -72,7 +70,7 @@ impl ElectionFlags {
 /// Whether the vote was refused by another candidate with a shorter log, such as a member that has just
 /// returned. That candidate cannot win, because this member refuses it. It still blocks this member in every
 /// term in which it campaigned first or has the higher id.
-pub(crate) fn is_blocked(request: &VoteRequest<Types>, response: &VoteResponse<Types>, voter: u64) -> bool {
+pub(crate) fn is_blocked(request: &VoteRequest<u64>, response: &VoteResponse<u64>, voter: u64) -> bool {
     let voters_vote = &response.vote;
     !response.vote_granted
         // A committed vote means that the voter follows a leader.
@@ -83,19 +81,21 @@ pub(crate) fn is_blocked(request: &VoteRequest<Types>, response: &VoteResponse<T
 
 /// Hides the voter's log position in a refusal. Otherwise openraft waits two extra timeouts before its next
 /// campaign, even if by then it has the longest log and no other member can win.
-pub(crate) fn hide_log_position(response: VoteResponse<Types>) -> VoteResponse<Types> {
+pub(crate) fn hide_log_position(response: VoteResponse<u64>) -> VoteResponse<u64> {
     let last_log_id = response.last_log_id.filter(|_| response.vote_granted);
     VoteResponse { last_log_id, ..response }
 }
 
 #[cfg(test)]
 mod tests {
+    use openraft::CommittedLeaderId;
+
     use super::*;
-    use crate::storage::types::{LeaderId, LogId, Vote};
+    use crate::storage::types::{LogId, Vote};
 
     #[test]
     fn refused_vote_hides_log_position() {
-        let log = Some(LogId::new(LeaderId::new(3, 1), 20));
+        let log = Some(LogId::new(CommittedLeaderId::new(3, 1), 20));
         let log_id_after = |vote_granted| {
             hide_log_position(VoteResponse { vote: Vote::new(4, 2), vote_granted, last_log_id: log })
                 .last_log_id
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn only_candidate_with_shorter_log_blocks() {
-        let log = |index| Some(LogId::new(LeaderId::new(3, 1), index));
+        let log = |index| Some(LogId::new(CommittedLeaderId::new(3, 1), index));
         let request = VoteRequest::new(Vote::new(4, 1), log(20));
         let blocked = |vote, index, granted| {
             is_blocked(&request, &VoteResponse { vote, vote_granted: granted, last_log_id: log(index) }, 2)

@@ -12,43 +12,58 @@ use openraft::raft::AppendEntriesRequest;
 use crate::limits::COMMIT_ANNOUNCE_INTERVAL;
 use crate::storage::types::{Entry, LogId, Types};
 
-/// The state of one stream of requests, which has one follower and one term, and ends at its first failure.
+/// What to do with an `AppendEntries` request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Plan {
+    /// Send it with this commit index.
+    Send(Option<LogId>),
+    /// Report success without a call. The request has no entries, and the follower has just acknowledged the
+    /// position that it names.
+    Skip,
+}
+
+/// The state of one replication stream, which has one follower and one term.
 ///
-/// Heartbeats and a read's leadership confirmation are never dropped, because each is a stream of its own.
+/// A read's leadership confirmation is never skipped: openraft sends each through a new client, and a pacer
+/// skips nothing until entries that it sent have been acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct CommitPacer {
+    /// The commit index in openraft's previous request.
+    offered: Option<LogId>,
     /// The newest commit index that was sent, and when, on the monotonic clock.
     announced: Option<LogId>,
     announced_at: Duration,
     /// Whether the last entries that were sent held several commands.
     is_busy: bool,
-    /// The last entry of the previous call, if that call had entries.
-    last_sent: Option<LogId>,
+    /// The last entry of the previous call, if that call had entries and succeeded.
+    acknowledged: Option<LogId>,
 }
 
 impl CommitPacer {
-    /// Returns the request to send, or `None` if it would only announce a commit that can wait.
-    pub(crate) fn pace(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-        now: Duration,
-    ) -> Option<AppendEntriesRequest<Types>> {
+    pub(crate) fn plan(&mut self, request: &AppendEntriesRequest<Types>, now: Duration) -> Plan {
+        let committed = request.leader_commit;
+        let has_advanced = committed > std::mem::replace(&mut self.offered, committed);
         let has_entries = !request.entries.is_empty();
         if has_entries {
             self.is_busy = request.entries.iter().map(command_count).sum::<usize>() > 1;
         }
         let may_wait = self.is_busy
-            && self.last_sent.is_some()
-            && self.last_sent == request.prev_log_id
+            && self.acknowledged.is_some()
+            && self.acknowledged == request.prev_log_id
             && now.saturating_sub(self.announced_at) < COMMIT_ANNOUNCE_INTERVAL;
-        if may_wait && !has_entries {
-            return None;
+        if may_wait && has_advanced && !has_entries {
+            return Plan::Skip;
         }
-        if !may_wait {
-            (self.announced, self.announced_at) = (request.leader_commit, now);
+        if !(may_wait && has_entries) {
+            (self.announced, self.announced_at) = (committed, now);
         }
-        self.last_sent = request.entries.last().map(|entry| entry.log_id);
-        Some(AppendEntriesRequest { leader_commit: self.announced, ..request })
+        self.acknowledged = None;
+        Plan::Send(self.announced)
+    }
+
+    /// Records that the follower has stored the entries of the last call, up to `last`.
+    pub(crate) fn on_acknowledged(&mut self, last: Option<LogId>) {
+        self.acknowledged = last;
     }
 }
 
@@ -62,14 +77,15 @@ fn command_count(entry: &Entry) -> usize {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use openraft::CommittedLeaderId;
 
     use super::*;
-    use crate::storage::types::{Batch, LeaderId, Vote};
+    use crate::storage::types::{Batch, Vote};
 
     const START: Duration = Duration::from_secs(1);
 
     fn id(index: u64) -> LogId {
-        LogId::new(LeaderId::new(1, 1), index)
+        LogId::new(CommittedLeaderId::new(1, 1), index)
     }
 
     fn empty(previous: u64, committed: u64) -> AppendEntriesRequest<Types> {
@@ -90,15 +106,15 @@ mod tests {
         }
     }
 
-    /// The commit index that is sent for `request`, or `None` if the request is dropped.
-    fn sent(pacer: &mut CommitPacer, request: AppendEntriesRequest<Types>, now: Duration) -> Option<u64> {
-        pacer.pace(request, now).map(|request| request.leader_commit.unwrap().index)
+    fn send(index: u64) -> Plan {
+        Plan::Send(Some(id(index)))
     }
 
     /// A pacer whose follower has just acknowledged entry 2.
     fn after_entry(commands: usize) -> CommitPacer {
         let mut pacer = CommitPacer::default();
-        assert_eq!(sent(&mut pacer, append(2, commands), START), Some(1));
+        assert_eq!(pacer.plan(&append(2, commands), START), send(1));
+        pacer.on_acknowledged(Some(id(2)));
         pacer
     }
 
@@ -106,26 +122,33 @@ mod tests {
     fn concurrent_writes_share_one_announcement_per_interval() {
         let mut pacer = after_entry(8);
         for index in 3..10 {
-            assert_eq!(sent(&mut pacer, empty(index - 1, index - 1), START), None);
-            assert_eq!(sent(&mut pacer, append(index, 8), START), Some(1));
+            assert_eq!(pacer.plan(&empty(index - 1, index - 1), START), Plan::Skip);
+            assert_eq!(pacer.plan(&append(index, 8), START), send(1));
+            pacer.on_acknowledged(Some(id(index)));
         }
-        assert_eq!(sent(&mut pacer, append(10, 8), START + COMMIT_ANNOUNCE_INTERVAL), Some(9));
+        assert_eq!(pacer.plan(&append(10, 8), START + COMMIT_ANNOUNCE_INTERVAL), send(9));
     }
 
     #[test]
     fn lone_writer_is_not_delayed() {
-        assert_eq!(sent(&mut after_entry(1), empty(2, 2), START), Some(2));
-        assert_eq!(sent(&mut after_entry(8), append(3, 1), START), Some(2));
+        assert_eq!(after_entry(1).plan(&empty(2, 2), START), send(2));
+        assert_eq!(after_entry(8).plan(&append(3, 1), START), send(2));
     }
 
     #[test]
-    fn only_a_request_right_after_entries_is_dropped() {
-        assert_eq!(sent(&mut CommitPacer::default(), empty(2, 2), Duration::ZERO), Some(2), "a heartbeat");
-        assert_eq!(sent(&mut after_entry(8), empty(3, 3), START), Some(3), "another position");
-        assert_eq!(
-            sent(&mut after_entry(8), empty(2, 2), START + COMMIT_ANNOUNCE_INTERVAL),
-            Some(2),
-            "too old"
-        );
+    fn heartbeat_carries_withheld_commit_index() {
+        let mut pacer = after_entry(8);
+        assert_eq!(pacer.plan(&empty(2, 2), START), Plan::Skip);
+        assert_eq!(pacer.plan(&empty(2, 2), START), send(2));
+    }
+
+    #[test]
+    fn only_a_recent_acknowledgement_replaces_a_call() {
+        assert_eq!(CommitPacer::default().plan(&empty(2, 2), Duration::ZERO), send(2), "a read's client");
+        assert_eq!(after_entry(8).plan(&empty(3, 3), START), send(3), "another position");
+        assert_eq!(after_entry(8).plan(&empty(2, 2), START + COMMIT_ANNOUNCE_INTERVAL), send(2), "too old");
+        let mut pacer = after_entry(8);
+        assert_eq!(pacer.plan(&append(3, 8), START), send(1));
+        assert_eq!(pacer.plan(&empty(2, 3), START), send(3), "the last call failed");
     }
 }

@@ -10,12 +10,11 @@ pub(crate) mod transfer;
 pub(crate) mod wire;
 
 use std::collections::BTreeMap;
-use std::future::{Future, ready};
+use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt};
 use hay_common::clock::SharedClock;
 use hay_common::ids::{ClusterId, MemberId};
 use hay_common::limits::{PROBE_PADDING_BYTES, RPC_TIMEOUT};
@@ -23,31 +22,32 @@ use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use openraft::BasicNode;
 use openraft::OptionalSend;
-use openraft::base::{BoxFuture, BoxStream};
-use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
-use openraft::raft::{
-    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+use openraft::error::{
+    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
 };
+use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+};
+use openraft::storage::Snapshot;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
+use tokio::task::JoinHandle;
 
 use self::candidacy::{ElectionFlags, hide_log_position, is_blocked};
-use self::commit_pacer::CommitPacer;
+use self::commit_pacer::{CommitPacer, Plan};
 use self::probe::{Link, Probes};
-use self::wire::{AppendReply, PeerState, SnapshotHeader};
+use self::wire::{PeerState, SnapshotHeader};
 use crate::error::Malformed;
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, RAFT_BACKOFF_FIRST, RAFT_BACKOFF_MAX, RAFT_SNAPSHOT_KEEPALIVE};
 use crate::storage::group_id::GroupIdStore;
 use crate::storage::health::Health;
-use crate::storage::snapshot::{Snapshot, SnapshotData, SnapshotDir, unpack};
-use crate::storage::types::{SnapshotMeta, Types, Vote};
+use crate::storage::types::{LogId, Types, Vote};
 use crate::transport::{CallKind, Envelope, SharedTransport, TransportError};
 
-type CallError = RPCError<Types>;
+type CallError = RPCError<u64, BasicNode, RaftError<u64>>;
 
 /// The connection status of another member.
 #[derive(Debug, Clone)]
@@ -211,7 +211,7 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerClient {
-        PeerClient { network: self.clone(), target, address: node.addr.clone() }
+        PeerClient::new(self.clone(), target, node.addr.clone())
     }
 }
 
@@ -220,15 +220,47 @@ pub(crate) struct PeerClient {
     network: Network,
     target: u64,
     address: String,
+    pending: Option<PendingAppend>,
+    pacer: CommitPacer,
+}
+
+/// An `AppendEntries` call in flight. An attempt ends after about one heartbeat, so a large call over a
+/// slow link or to a slow disk would restart forever. Instead the call keeps running, and the retry waits for
+/// its response.
+struct PendingAppend {
+    vote: Vote,
+    previous: Option<LogId>,
+    last: Option<LogId>,
+    response: JoinHandle<Result<AppendEntriesResponse<u64>, CallError>>,
+}
+
+impl Drop for PendingAppend {
+    fn drop(&mut self) {
+        self.response.abort();
+    }
 }
 
 impl PeerClient {
+    fn new(network: Network, target: u64, address: String) -> Self {
+        Self { network, target, address, pending: None, pacer: CommitPacer::default() }
+    }
+
     /// Fails while this member is [silent](ElectionFlags::is_silent). To Raft, the message is simply lost.
-    fn check_not_silent(&self) -> Result<(), Unreachable<Types>> {
+    fn check_not_silent(&self) -> Result<(), Unreachable> {
         match self.network.election.is_silent() {
             true => Err(Unreachable::new(&std::io::Error::other("the leader is standing down"))),
             false => Ok(()),
         }
+    }
+
+    /// Waits for the call in flight. Returns its response and the id of the last entry that it sent.
+    async fn await_pending(&mut self) -> Result<(AppendEntriesResponse<u64>, Option<LogId>), CallError> {
+        let disconnected = || CallError::Unreachable(Unreachable::new(&Malformed));
+        let pending = self.pending.as_mut().ok_or_else(disconnected)?;
+        let response = (&mut pending.response).await;
+        let last = pending.last;
+        self.pending = None;
+        Ok((response.map_err(|_| disconnected())??, last))
     }
 
     async fn call<T: DeserializeOwned>(
@@ -268,9 +300,8 @@ impl PeerClient {
     async fn send_snapshot(
         &self,
         vote: Vote,
-        meta: SnapshotMeta,
-        dir: SnapshotDir,
-    ) -> Result<SnapshotResponse<Types>, TransportError> {
+        snapshot: Snapshot<Types>,
+    ) -> Result<SnapshotResponse<u64>, TransportError> {
         let malformed = |e: Malformed| TransportError::Unreachable(e.to_string());
         // Reading the whole snapshot is too expensive to repeat for a member that is down.
         let described = self.network.describe(&self.address, Some(MemberId(self.target))).await;
@@ -279,19 +310,20 @@ impl PeerClient {
         let Network { health, clock, .. } = &self.network;
         tokio::select! {
             biased;
-            verified = transfer::verify_outgoing(health, &dir, clock.as_ref()) => verified?,
+            verified = transfer::verify_outgoing(health, &snapshot.snapshot, clock.as_ref()) => verified?,
             () = self.keep_contact() => {}
         }
-        let header = wire::encode(&SnapshotHeader { vote, meta }).map_err(malformed)?;
+        let header =
+            wire::encode(&SnapshotHeader { vote, meta: snapshot.meta.clone() }).map_err(malformed)?;
         let begin = self.network.envelope(Some(MemberId(self.target)), header);
-        let parts = transfer::read_parts(begin, dir);
+        let parts = transfer::read_parts(begin, *snapshot.snapshot);
         let acks = self.network.transport.snapshot(&self.address, parts).await?;
         let response = transfer::await_done(acks, |_| self.record_result(None)).await?;
         wire::decode(&response).map_err(malformed)
     }
 }
 
-/// Ends a call, which openraft never does. Unlike an unreachable member, a few such failures cause no backoff.
+/// Replaces openraft's timeout; see [`crate::storage::runtime`]. As after that one, openraft retries without a backoff.
 async fn within<T>(
     timeout: Duration,
     call: impl Future<Output = Result<T, CallError>>,
@@ -300,46 +332,49 @@ async fn within<T>(
     result.map_err(|elapsed| CallError::Network(NetworkError::new(&elapsed)))?
 }
 
-impl RaftNetworkV2<Types> for PeerClient {
-    type SnapshotData = SnapshotData;
-
-    /// openraft takes a success as proof that the member followed this leader after the request was made, and
-    /// confirms reads with it. Each result must therefore come from a call of its own.
+impl RaftNetwork<Types> for PeerClient {
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<Types>,
+        mut rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendResult<Types>, CallError> {
+    ) -> Result<AppendEntriesResponse<u64>, CallError> {
         self.check_not_silent()?;
-        let body = wire::encode_append(&rpc);
-        let reply: AppendReply = if rpc.entries.is_empty() {
-            let timeout = self.network.timeout_for(self.target, option.hard_ttl());
-            within(timeout, self.call(CallKind::Append, body, timeout)).await?
-        } else {
-            // Entries may have to cross a slow link or wait for a slow disk. Heartbeats do not wait for them.
-            self.call(CallKind::Append, body, RPC_TIMEOUT).await?
-        };
-        reply.result_for(&rpc).map_err(|e| CallError::Unreachable(Unreachable::new(&e)))
-    }
-
-    fn stream_append<'s, S>(
-        &'s mut self,
-        requests: S,
-        option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, CallError>>, CallError>>
-    where
-        S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
-    {
-        let (mut pacer, clock) = (CommitPacer::default(), self.network.clock.clone());
-        let paced = requests.filter_map(move |request| ready(pacer.pace(request, clock.monotonic())));
-        stream_append_sequential(self, paced, option)
+        match self.pacer.plan(&rpc, self.network.clock.monotonic()) {
+            Plan::Send(committed) => rpc.leader_commit = committed,
+            Plan::Skip => return Ok(AppendEntriesResponse::Success),
+        }
+        let timeout = self.network.timeout_for(self.target, option.hard_ttl());
+        if rpc.entries.is_empty() {
+            return within(timeout, self.call(CallKind::Append, wire::encode_append(&rpc), timeout)).await;
+        }
+        let (vote, previous) = (rpc.vote, rpc.prev_log_id);
+        let last = rpc.entries.last().map(|entry| entry.log_id);
+        let is_retry_of = |pending: &PendingAppend| pending.vote == vote && pending.previous == previous;
+        if self.pending.as_ref().is_none_or(|pending| !is_retry_of(pending)) {
+            let client = Self::new(self.network.clone(), self.target, self.address.clone());
+            let body = wire::encode_append(&rpc);
+            let response =
+                tokio::spawn(async move { client.call(CallKind::Append, body, RPC_TIMEOUT).await });
+            self.pending = Some(PendingAppend { vote, previous, last, response });
+        }
+        match within(timeout, self.await_pending()).await? {
+            // The retry may contain more entries than the original call sent.
+            (AppendEntriesResponse::Success, sent) if sent < last => {
+                Ok(AppendEntriesResponse::PartialSuccess(sent))
+            }
+            (AppendEntriesResponse::Success, _) => {
+                self.pacer.on_acknowledged(last);
+                Ok(AppendEntriesResponse::Success)
+            }
+            (response, _) => Ok(response),
+        }
     }
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<Types>,
+        rpc: VoteRequest<u64>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types>, CallError> {
+    ) -> Result<VoteResponse<u64>, CallError> {
         let timeout = self.network.timeout_for(self.target, option.hard_ttl());
         let response = within(timeout, self.call(CallKind::Vote, wire::encode_vote(&rpc), timeout)).await?;
         if is_blocked(&rpc, &response, self.target) {
@@ -351,17 +386,16 @@ impl RaftNetworkV2<Types> for PeerClient {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot,
+        snapshot: Snapshot<Types>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+    ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
         self.check_not_silent()?;
         let (group, member) = (self.network.group.clone(), self.target);
-        let (meta, dir) = unpack(snapshot);
-        tracing::info!(group, member, snapshot = %meta.snapshot_id, "sending snapshot");
+        tracing::info!(group, member, snapshot = %snapshot.meta.snapshot_id, "sending snapshot");
         let sent = tokio::select! {
             closed = cancel => return Err(closed.into()),
-            sent = self.send_snapshot(vote, meta, dir) => sent,
+            sent = self.send_snapshot(vote, snapshot) => sent,
         };
         self.record_result(sent.as_ref().err());
         sent.map_err(|error| {
@@ -370,16 +404,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         })
     }
 
-    /// Called when a leader has removed itself. Sends nothing, so the others hold an ordinary election.
-    async fn transfer_leader(
-        &mut self,
-        _request: TransferLeaderRequest<Types>,
-        _option: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types>, CallError> {
-        Ok(Ok(()))
-    }
-
-    fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(self.network.backoff_delays()))
+    fn backoff(&self) -> Backoff {
+        Backoff::new(self.network.backoff_delays())
     }
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes};
-use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -29,47 +29,6 @@ struct AppendHeader {
     committed: Option<LogId>,
     /// Each entry's id and payload length.
     entries: Vec<(LogId, u32)>,
-}
-
-/// The reply to an append. Variants are encoded by position.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum AppendReply {
-    Success,
-    /// Never sent.
-    Reserved,
-    Conflict,
-    HigherVote(Vote),
-}
-
-impl AppendReply {
-    pub(crate) fn of(result: &AppendResult<Types>) -> Self {
-        match result {
-            Ok(_) => Self::Success,
-            Err(AppendError::Conflict { .. }) => Self::Conflict,
-            Err(AppendError::HigherVote(vote)) => Self::HigherVote(*vote),
-        }
-    }
-
-    /// What this reply says about `request`.
-    pub(crate) fn result_for(
-        self,
-        request: &AppendEntriesRequest<Types>,
-    ) -> Result<AppendResult<Types>, Malformed> {
-        match (self, request.prev_log_id) {
-            (Self::Success, _) => Ok(Ok(request.last_log_id())),
-            (Self::Conflict, Some(log_id)) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
-            (Self::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote))),
-            // Nothing conflicts with the start of a log.
-            (Self::Conflict, None) | (Self::Reserved, _) => Err(Malformed),
-        }
-    }
-}
-
-/// The body of a vote call.
-#[derive(Serialize, Deserialize)]
-struct VoteBody {
-    vote: Vote,
-    last_log: Option<LogId>,
 }
 
 /// The header that precedes a snapshot's files.
@@ -114,13 +73,8 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malformed> 
     postcard::from_bytes(bytes).map_err(|_| Malformed)
 }
 
-pub(crate) fn encode_vote(request: &VoteRequest<Types>) -> Result<Bytes, Malformed> {
-    encode(&VoteBody { vote: request.vote, last_log: request.last_log_id })
-}
-
-pub(crate) fn decode_vote(bytes: &[u8]) -> Result<VoteRequest<Types>, Malformed> {
-    let VoteBody { vote, last_log } = decode(bytes)?;
-    Ok(VoteRequest::new(vote, last_log))
+pub(crate) fn encode_vote(request: &VoteRequest<u64>) -> Result<Bytes, Malformed> {
+    encode(request)
 }
 
 pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>) -> Result<Bytes, Malformed> {
@@ -179,15 +133,15 @@ pub(crate) fn decode_append(mut body: Bytes) -> Result<AppendEntriesRequest<Type
 
 #[cfg(test)]
 mod tests {
-    use openraft::EntryPayload;
+    use openraft::{CommittedLeaderId, EntryPayload};
 
     use super::*;
-    use crate::storage::types::{Batch, LeaderId};
+    use crate::storage::types::Batch;
 
     fn request() -> AppendEntriesRequest<Types> {
-        let id = |index| LogId::new(LeaderId::new(3, 7), index);
+        let id = |index| LogId::new(CommittedLeaderId::new(3, 7), index);
         let batch = Batch::new(vec![Bytes::from_static(b"one"), Bytes::from_static(b"two")]);
-        let membership = openraft::Membership::new_with_defaults(vec![[1, u64::MAX].into()], []);
+        let membership = openraft::Membership::new(vec![[1, u64::MAX].into()], None);
         let payloads =
             [EntryPayload::Normal(batch), EntryPayload::Blank, EntryPayload::Membership(membership)];
         let entries = (10..).zip(payloads).map(|(index, payload)| Entry { log_id: id(index), payload });
@@ -210,26 +164,6 @@ mod tests {
         }
         let longer = [body.as_ref(), b"x"].concat();
         assert_eq!(decode_append(longer.into()).err(), Some(Malformed));
-    }
-
-    #[test]
-    fn golden_bytes_of_votes_and_replies() {
-        let (vote, last_log) = (Vote::new(4, 2), Some(LogId::new(LeaderId::new(3, 7), 9)));
-        let body = encode_vote(&VoteRequest::new(vote, last_log)).unwrap();
-        assert_eq!(*body, [4, 2, 0, 1, 3, 7, 9]);
-        assert_eq!(decode_vote(&body), Ok(VoteRequest::new(vote, last_log)));
-        let granted = openraft::raft::VoteResponse::<Types>::new(vote, last_log, true);
-        assert_eq!(*encode(&granted).unwrap(), [4, 2, 0, 1, 1, 3, 7, 9]);
-        assert_eq!(*encode(&openraft::raft::SnapshotResponse::<Types>::new(vote)).unwrap(), [4, 2, 0]);
-        assert_eq!(*encode(&AppendReply::Success).unwrap(), [0]);
-        assert_eq!(*encode(&AppendReply::Conflict).unwrap(), [2]);
-        assert_eq!(*encode(&AppendReply::HigherVote(vote)).unwrap(), [3, 4, 2, 0]);
-    }
-
-    #[test]
-    fn conflict_with_start_of_log_is_rejected() {
-        let from_start = AppendEntriesRequest { prev_log_id: None, ..request() };
-        assert_eq!(AppendReply::Conflict.result_for(&from_start), Err(Malformed));
     }
 
     #[test]

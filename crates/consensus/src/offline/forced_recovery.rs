@@ -13,8 +13,7 @@
 //! If the run is interrupted after step 1, the member waits for a quorum that rejects it until the run is
 //! repeated. It never leads alone while the former members could still accept it as a peer.
 
-use std::collections::BTreeMap;
-use std::io;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -24,7 +23,7 @@ use hay_common::ids::MemberId;
 use hay_common::model::Durability;
 use hay_common::random::Random;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, StorageHelper};
-use openraft::{BasicNode, EntryPayload};
+use openraft::{BasicNode, CommittedLeaderId, EntryPayload};
 
 use crate::config::GroupConfig;
 use crate::error::{StartError, io_failed, raft_failed};
@@ -36,7 +35,7 @@ use crate::storage::identity;
 use crate::storage::lineage::Recoveries;
 use crate::storage::log::LogStore;
 use crate::storage::open::{Opened, open, stop_threads, system_random};
-use crate::storage::types::{Batch, Entry, LeaderId, LogId, Vote};
+use crate::storage::types::{Batch, Entry, LogId, StorageError, Vote};
 
 /// The member that continues as a group of one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,9 +115,10 @@ async fn recover(
     let Opened { log, applier, member, group_id_store, health, .. } = opened;
     let mut recoveries = with_directory(health, Recoveries::read).await?;
     let former_id = group_id_store.id();
+    let failed = |error: StorageError| raft_failed(group, &error);
     let mut store = LogStore { log: log.clone(), progress: Some(applier.progress()) };
     let members = StorageHelper::new(&mut store, &mut applier.clone()).get_membership().await;
-    let members = members.map_err(|error| raft_failed(group, &error))?.effective().clone();
+    let members = members.map_err(failed)?.effective().clone();
     let others = members.nodes().filter(|(id, _)| **id != member.0);
     let survivor = Survivor {
         member: *member,
@@ -140,9 +140,7 @@ async fn recover(
     group_id_store.persist(&mut record, bootstrap).await.map_err(|error| raft_failed(group, &error))?;
     drop(record);
     let node = members.get_node(&member.0).cloned().unwrap_or_else(|| BasicNode::new(""));
-    append_recovery(&mut store, last, *member, node, commands)
-        .await
-        .map_err(|error| raft_failed(group, &error))?;
+    append_recovery(&mut store, last, *member, node, commands).await.map_err(failed)?;
     if !survivor.competitors.is_empty() {
         recoveries.supersede_competitors(id);
         store_recoveries(health, recoveries).await?;
@@ -172,20 +170,21 @@ pub(crate) async fn append_recovery(
     member: MemberId,
     node: BasicNode,
     commands: Vec<Bytes>,
-) -> io::Result<()> {
+) -> Result<(), StorageError> {
     let voted_term = store.log.shared.vote.lock().map_or(0, |vote| vote.leader_id.term);
     let term = voted_term.max(last.leader_id.term) + 1;
     store.save_vote(&Vote::new(term, member.0)).await?;
-    let single_member = openraft::Membership::from(BTreeMap::from([(member.0, node)]));
+    let single_member =
+        openraft::Membership::new(vec![BTreeSet::from([member.0])], BTreeMap::from([(member.0, node)]));
     let payloads = [EntryPayload::Normal(Batch::new(commands)), EntryPayload::Membership(single_member)];
     let entries = payloads.into_iter().zip(last.index + 1..).map(|(payload, index)| {
-        let log_id = LogId::new(LeaderId::new(term, member.0), index);
+        let log_id = LogId::new(CommittedLeaderId::new(term, member.0), index);
         Entry { log_id, payload }
     });
     // Sync each entry separately, so that a torn tail cannot contain the membership without the commands
     // before it.
     for entry in entries {
-        store.blocking_append([entry]).await.map_err(io::Error::other)?;
+        store.blocking_append([entry]).await?;
     }
     Ok(())
 }

@@ -1,19 +1,19 @@
 //! Creates a group from existing state, as if its only member had received a snapshot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
 use hay_common::disk::SharedDisk;
 use hay_common::ids::MemberId;
-use openraft::BasicNode;
+use openraft::{BasicNode, CommittedLeaderId};
 
 use crate::config::GroupConfig;
 use crate::error::{StartError, io_failed};
 use crate::machine::StateError;
 use crate::storage::identity;
 use crate::storage::snapshot::{PublishError, Snapshots};
-use crate::storage::types::{LeaderId, LogId, Membership, SnapshotMeta};
+use crate::storage::types::{LogId, Membership, SnapshotMeta};
 
 /// Initialises `config.dir` for a group whose state is supplied by `write_state`. Like
 /// [`StateMachine::snapshot`](crate::StateMachine::snapshot), `write_state` writes the state into an empty
@@ -38,9 +38,9 @@ pub fn create_from_state(
         .map_err(io("another process may be using the directory: cannot lock"))?;
     let member = identity::check(disk.as_ref(), config, || MemberId(1))?;
     let snapshots = Snapshots::open(dir.join("snapshots"), disk.clone())?;
-    let first = LogId::new(LeaderId::new(0, 0), 0);
+    let first = LogId::new(CommittedLeaderId::new(0, 0), 0);
     let nodes = BTreeMap::from([(member.0, BasicNode::new(&config.address))]);
-    let members = openraft::Membership::from(nodes);
+    let members = openraft::Membership::new(vec![BTreeSet::from([member.0])], nodes);
     let meta = SnapshotMeta {
         last_log_id: Some(first),
         last_membership: Membership::new(Some(first), members),

@@ -5,28 +5,23 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{Stream, TryStreamExt};
 use hay_blocking::Actor;
 use hay_common::disk::is_full;
 use hay_common::prefixed::encode_after;
-use openraft::storage::{EntryResponder, RaftStateMachine};
-use openraft::{AnyError, BasicNode, EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use openraft::storage::{RaftStateMachine, Snapshot};
+use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
 use super::disk_space::DiskSpace;
-use super::health::{Health, Response};
-use super::snapshot::{
-    IncomingDir, PublishError, Published, Snapshot, SnapshotData, SnapshotDir, Snapshots, pack, unpack,
-};
+use super::health::Health;
+use super::snapshot::{IncomingDir, PublishError, Published, SnapshotDir, Snapshots};
 use super::types::{
-    ApplyProgress, Batch, Entry, LeaderId, LogId, Membership, ProposerLink, Replies, SnapshotMeta, Types,
+    ApplyProgress, Batch, Entry, LogId, Membership, ProposerLink, Replies, SnapshotMeta, StorageError, Types,
 };
 use crate::limits::{APPLY_BATCH_ENTRIES_MAX, LOG_DISK_FULL_RETRY, SNAPSHOT_DISK_FULL_RETRY};
 use crate::machine::{Compactor, StateError, StateMachine, describe_chain};
-
-pub(crate) type Raft = openraft::Raft<Types, Applier>;
 
 /// The last applied log id and membership. The state machine stores the encoded value as `applied`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,11 +155,11 @@ impl Applier {
     }
 
     /// If `result` is an error, notifies waiting tasks that no more entries will be applied.
-    fn mark_failed_on_error<T>(&self, result: Result<T, AnyError>) -> io::Result<T> {
+    fn mark_failed_on_error<T>(&self, result: Result<T, AnyError>) -> Result<T, AnyError> {
         if result.is_err() {
             self.progress.send_replace(ApplyProgress::Failed);
         }
-        result.map_err(io::Error::other)
+        result
     }
 
     async fn call<T>(&self, work: impl FnOnce(oneshot::Sender<T>) -> Work) -> Result<T, AnyError> {
@@ -306,12 +301,6 @@ impl ApplyWorker {
     /// installs it again. [`LogStore`](crate::storage::log::LogStore) waits for the install before it purges the log
     /// below the snapshot.
     fn install(&mut self, meta: &SnapshotMeta, from: &SnapshotDir) -> Result<(), InstallError> {
-        // At startup, openraft installs any snapshot that is ahead of the state. Only a read-only state can have
-        // one, which has then failed its verification, and must not replace what is still readable.
-        if self.health.response() == Some(Response::ReadOnly) {
-            let what = "the state is damaged and older than its damaged snapshot; restore a backup";
-            return Err(StateError::Corrupt(what.to_owned()).into());
-        }
         // The snapshot is already stored if an earlier attempt failed on a full disk during the install.
         let stored = match self.snapshots.current() {
             Some(current) if current.meta == *meta => current,
@@ -331,46 +320,50 @@ fn log_error_chain(error: &(dyn std::error::Error + 'static)) -> AnyError {
 }
 
 impl RaftStateMachine<Types> for Applier {
-    type SnapshotData = SnapshotData;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
         let applied = self.applied.lock().clone();
         Ok((applied.last, applied.membership))
     }
 
-    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Replies>, StorageError>
     where
-        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
     {
-        let read = entries.try_collect::<(Vec<_>, Vec<_>)>().await;
-        let (entries, responders) = self.mark_failed_on_error(read.map_err(|e| AnyError::new(&e)))?;
+        let entries: Vec<Entry> = entries.into_iter().collect();
         let result = self.call(|reply| Work::Apply(entries, reply)).await;
-        let replies =
-            self.mark_failed_on_error(result.and_then(|applied| applied.map_err(|e| log_error_chain(&e))))?;
-        for (responder, replies) in responders.into_iter().zip(replies) {
-            if let Some(responder) = responder {
-                responder.send(replies);
-            }
-        }
-        Ok(())
+        let result =
+            self.mark_failed_on_error(result.and_then(|applied| applied.map_err(|e| log_error_chain(&e))));
+        result.map_err(|e| StorageIOError::write_state_machine(e).into())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotDir>, StorageError> {
+        let snapshots = self.snapshots.clone();
+        let disk = snapshots.disk().clone();
+        let created = hay_blocking::blocking(disk.as_ref(), move || snapshots.incoming()).await;
+        let created =
+            created.map_err(|e| AnyError::new(&e)).and_then(|created| created.map_err(|e| AnyError::new(&e)));
+        created
+            .map(|dir| Box::new(SnapshotDir::Incoming(Arc::new(dir))))
+            .map_err(|e| StorageIOError::write_snapshot(None, e).into())
+    }
+
     async fn install_snapshot(
         &mut self,
-        meta: &openraft::SnapshotMeta<LeaderId, openraft::Membership<u64, BasicNode>>,
-        snapshot: SnapshotData,
-    ) -> io::Result<()> {
-        let (meta, dir) = unpack(Snapshot { meta: meta.clone(), snapshot });
+        meta: &SnapshotMeta,
+        snapshot: Box<SnapshotDir>,
+    ) -> Result<(), StorageError> {
         // Wait while the disk is full. Raft waits too (see `LogStore::purge`), and the leader does not count
         // on this member meanwhile.
         let mut waiting = None;
         let result = loop {
-            match self.call(|reply| Work::Install(meta.clone(), dir.clone(), reply)).await {
+            match self.call(|reply| Work::Install(meta.clone(), (*snapshot).clone(), reply)).await {
                 Ok(Err(error)) if error.is_full() && !self.disk_space.is_closing() => {
                     waiting.get_or_insert_with(|| self.disk_space.wait(self.snapshots.dir()));
                     tokio::time::sleep(LOG_DISK_FULL_RETRY).await;
@@ -379,18 +372,18 @@ impl RaftStateMachine<Types> for Applier {
             }
         };
         drop(waiting);
-        self.mark_failed_on_error(result.and_then(|installed| installed.map_err(|e| log_error_chain(&e))))
+        let result = self
+            .mark_failed_on_error(result.and_then(|installed| installed.map_err(|e| log_error_chain(&e))));
+        result.map_err(|e| StorageIOError::write_snapshot(Some(meta.signature()), e).into())
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError> {
         Ok(self.snapshots.current().map(as_snapshot))
     }
 }
 
 impl RaftSnapshotBuilder<Types> for Applier {
-    type SnapshotData = SnapshotData;
-
-    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
         // Retry from here instead of waiting on the apply thread, which must keep applying committed entries.
         // Otherwise a leader whose log still has space would answer no requests.
         let mut logged = false;
@@ -407,36 +400,10 @@ impl RaftSnapshotBuilder<Types> for Applier {
             }
         };
         let result = result.and_then(|built| built.map_err(|e| log_error_chain(&e)));
-        result.map(as_snapshot).map_err(io::Error::other)
+        result.map(as_snapshot).map_err(|e| StorageIOError::write_snapshot(None, e).into())
     }
 }
 
-fn as_snapshot(published: Arc<Published>) -> Snapshot {
-    pack(published.meta.clone(), SnapshotDir::Published(published))
-}
-
-#[cfg(test)]
-mod tests {
-    use hay_common::disk::RealDisk;
-
-    use super::*;
-    use crate::storage::health::Part;
-    use crate::tests::{Journal, config};
-
-    #[tokio::test]
-    async fn read_only_state_is_not_replaced_by_a_snapshot() {
-        let dir = tempfile::tempdir().unwrap();
-        let journal = Box::new(Journal::default());
-        let health = Health::open(&config(dir.path()), RealDisk::shared(), journal.verifier());
-        let snapshots = Arc::new(Snapshots::open(dir.path().join("snapshots"), RealDisk::shared()).unwrap());
-        let mut applier =
-            Applier::start(health.clone(), journal, Applied::default(), snapshots, Arc::default()).unwrap();
-        let Snapshot { meta, snapshot } = applier.build_snapshot().await.unwrap();
-        applier.install_snapshot(&meta, snapshot.clone()).await.unwrap();
-        health.report(Part::State, "injected".to_owned());
-        health.decide(Response::ReadOnly, None);
-        let error = applier.install_snapshot(&meta, snapshot).await.unwrap_err();
-        assert!(error.to_string().contains("restore a backup"), "{error}");
-        applier.stop();
-    }
+fn as_snapshot(published: Arc<Published>) -> Snapshot<Types> {
+    Snapshot { meta: published.meta.clone(), snapshot: Box::new(SnapshotDir::Published(published)) }
 }

@@ -144,8 +144,9 @@ pub(crate) fn random_member_id(random: &dyn Random) -> MemberId {
     }
 }
 
-/// Forces a former leader to win a new election in a later term, after a pre-vote. openraft would campaign at once,
-/// and could depose its successor. The change is not persisted; every start repeats it.
+/// Forces a former leader to win a new election in a later term. openraft would let it resume its old term.
+/// If its log had lost entries that others hold, as was possible with `async` in older releases, it would
+/// reuse their ids. The change is not persisted; every start repeats it.
 fn clear_own_leadership(log: &LogHandle, member: MemberId) {
     let mut vote = log.shared.vote.lock();
     if let Some(own_vote) = vote.as_mut().filter(|vote| vote.leader_id.node_id == member.0) {

@@ -21,14 +21,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use hay_common::disk::{Disk, SharedDisk, is_full};
-use openraft::BasicNode;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::checked_file::FileFormat;
-use super::types::{LeaderId, SnapshotMeta};
 use crate::error::StartError;
 use crate::machine::StateError;
+
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, openraft::BasicNode>;
 
 const FILE_FORMAT: FileFormat = FileFormat { magic: *b"haySnapD", version: 1 };
 
@@ -114,31 +114,7 @@ impl Drop for Published {
     }
 }
 
-/// A snapshot as openraft passes it on.
-pub(crate) type Snapshot = openraft::Snapshot<LeaderId, openraft::Membership<u64, BasicNode>, SnapshotData>;
-
-/// The parts of a snapshot that openraft does not interpret.
-#[derive(Debug, Clone)]
-pub(crate) struct SnapshotData {
-    id: String,
-    dir: SnapshotDir,
-}
-
-pub(crate) fn pack(meta: SnapshotMeta, dir: SnapshotDir) -> Snapshot {
-    let SnapshotMeta { last_log_id, last_membership, snapshot_id } = meta;
-    Snapshot {
-        meta: openraft::SnapshotMeta { last_log_id, last_membership },
-        snapshot: SnapshotData { id: snapshot_id, dir },
-    }
-}
-
-pub(crate) fn unpack(snapshot: Snapshot) -> (SnapshotMeta, SnapshotDir) {
-    let openraft::SnapshotMeta { last_log_id, last_membership } = snapshot.meta;
-    let SnapshotData { id, dir } = snapshot.snapshot;
-    (SnapshotMeta { last_log_id, last_membership, snapshot_id: id }, dir)
-}
-
-/// The directory with a snapshot's files.
+/// The snapshot data type passed to openraft.
 #[derive(Debug, Clone)]
 pub(crate) enum SnapshotDir {
     /// A published local snapshot.
@@ -395,12 +371,13 @@ fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use hay_common::disk::RealDisk;
+    use openraft::CommittedLeaderId;
 
     use super::*;
     use crate::storage::types::LogId;
 
     fn meta(index: u64) -> SnapshotMeta {
-        let id = LogId::new(LeaderId::new(1, 1), index);
+        let id = LogId::new(CommittedLeaderId::new(1, 1), index);
         SnapshotMeta { last_log_id: Some(id), snapshot_id: index.to_string(), ..SnapshotMeta::default() }
     }
 

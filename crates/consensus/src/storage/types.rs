@@ -5,34 +5,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use openraft::BasicNode;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-pub(crate) use super::leader_id::LeaderId;
+use super::runtime::PatientRuntime;
+use super::snapshot::SnapshotDir;
+pub(crate) use super::snapshot::SnapshotMeta;
 
 openraft::declare_raft_types!(
     /// Each entry carries a batch of commands and produces a batch of replies.
     pub(crate) Types:
         D = Batch,
         R = Replies,
-        LeaderId = LeaderId,
+        SnapshotData = SnapshotDir,
+        AsyncRuntime = PatientRuntime,
 );
 
-pub(crate) type LogId = openraft::LogId<LeaderId>;
-pub(crate) type Vote = openraft::Vote<LeaderId>;
-pub(crate) type Payload = openraft::EntryPayload<Batch, openraft::Membership<u64, BasicNode>>;
-pub(crate) type Entry = openraft::Entry<LeaderId, Payload>;
-pub(crate) type Membership = openraft::StoredMembership<LeaderId, openraft::Membership<u64, BasicNode>>;
-
-/// The position and name of a snapshot, as stored and sent. openraft's own type drops the name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SnapshotMeta {
-    pub(crate) last_log_id: Option<LogId>,
-    pub(crate) last_membership: Membership,
-    pub(crate) snapshot_id: String,
-}
+pub(crate) type LogId = openraft::LogId<u64>;
+pub(crate) type Vote = openraft::Vote<u64>;
+pub(crate) type Entry = openraft::Entry<Types>;
+pub(crate) type Membership = openraft::StoredMembership<u64, openraft::BasicNode>;
+pub(crate) type StorageError = openraft::StorageError<u64>;
+pub(crate) type Raft = openraft::Raft<Types>;
 
 /// The commands of one log entry, in order.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -49,8 +44,9 @@ impl Batch {
 
 /// Links an entry to its proposer, if that is in this process. It has two uses:
 ///
-/// - It records whether the entry was appended to the log. Only an entry that was never written is a definite
-///   failure, because another member may still hold one that was overwritten here.
+/// - It records whether the entry was appended to the log. openraft returns the same error for an entry that
+///   was never written and for one that was overwritten. Only the first is a definite failure, because
+///   another member may still hold the second.
 /// - It delivers the replies as soon as they exist. openraft also delivers them, but not while it waits for a
 ///   sync, and the next sync has usually started by then (docs/design/metadata.md).
 #[derive(Clone, Default)]

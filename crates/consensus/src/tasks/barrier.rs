@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use openraft::errors::{LinearizableReadError, RaftError};
-use openraft::{LinearizerOption, ReadPolicy};
+use openraft::error::{CheckIsLeaderError, RaftError};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::error::{Leader, ReadError};
 use crate::limits::{READ_CONFIRM_TIMEOUT, READS_WAITING_MAX};
-use crate::storage::apply::Raft;
-use crate::storage::types::Types;
+use crate::storage::types::Raft;
 
 pub(crate) type WaitingRead = oneshot::Sender<Result<(), ReadError>>;
 
-/// Delay between attempts while a new leader catches up.
+/// Delay between attempts, for example while a follower is busy or a connection is being established.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Confirms leadership for queued reads until the queue closes. A read is only answered by a confirmation
@@ -45,27 +43,34 @@ pub(crate) async fn confirm_reads(
 }
 
 async fn confirm(group: &str, raft: &Raft, ready: &watch::Receiver<Option<u64>>) -> Result<(), ReadError> {
-    // openraft repeats the confirmation with every heartbeat, in case a follower was busy.
-    let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(READ_CONFIRM_TIMEOUT);
     loop {
         // openraft's commit index is only up to date once an entry of the current term has been applied.
         let caught_up = ready.borrow().is_some();
-        raft.ensure_linearizable(option.clone()).await.map_err(|error| convert_error(group, &error))?;
-        if caught_up {
-            return Ok(());
+        let failure = match raft.ensure_linearizable().await {
+            Ok(_) if caught_up => return Ok(()),
+            Ok(_) => None,
+            Err(error) => Some(convert_error(group, &error)),
+        };
+        match failure {
+            // A call times out after about one heartbeat, including the follower's sync, so retry in case the
+            // follower was busy.
+            None | Some(ReadError::NoQuorum(_)) => tokio::time::sleep(RETRY_DELAY).await,
+            Some(error) => return Err(error),
         }
-        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-fn convert_error(group: &str, error: &RaftError<Types, LinearizableReadError<Types>>) -> ReadError {
+fn convert_error(
+    group: &str,
+    error: &RaftError<u64, CheckIsLeaderError<u64, openraft::BasicNode>>,
+) -> ReadError {
     let group = group.to_owned();
     match error {
-        RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
+        RaftError::APIError(CheckIsLeaderError::ForwardToLeader(forward)) => {
             let leader = Leader::of(forward.leader_id, forward.leader_node.as_ref());
             ReadError::NotLeader { group, leader }
         }
-        RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => ReadError::NoQuorum(group),
+        RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)) => ReadError::NoQuorum(group),
         RaftError::Fatal(fatal) => ReadError::Stopped { group, reason: fatal.to_string() },
     }
 }

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use hay_common::limits::SNAPSHOT_EVERY_ENTRIES;
-use openraft::RaftMetrics;
-use openraft::async_runtime::WatchReceiver;
+use openraft::{BasicNode, RaftMetrics};
 
 use super::integrity::Guardian;
 use super::members::Members;
@@ -15,9 +14,8 @@ use crate::limits::{
     LOG_ENTRIES_PURGED_MIN, LOG_RETAINED_BYTES_MAX, LOG_RETAINED_ENTRIES_MAX, METRICS_POLL_INTERVAL,
     RAFT_SNAPSHOT_STALL_TIMEOUT,
 };
-use crate::storage::apply::Raft;
 use crate::storage::log::LogHandle;
-use crate::storage::types::Types;
+use crate::storage::types::Raft;
 
 /// The snapshot and purge task. It runs on every member, because a follower's log grows as fast as the
 /// leader's.
@@ -40,8 +38,7 @@ impl LogCompactor {
     /// Watches the log until the group stops.
     pub(crate) async fn watch(self) {
         let mut metrics = self.raft.metrics();
-        let (mut last_snapshot, mut bytes_at_snapshot) =
-            (metrics.borrow_watched().snapshot, self.log_bytes());
+        let (mut last_snapshot, mut bytes_at_snapshot) = (metrics.borrow().snapshot, self.log_bytes());
         let mut purged = None;
         loop {
             let (snapshot, last_index, upto) = {
@@ -81,7 +78,7 @@ impl LogCompactor {
     }
 
     /// The last index to purge, or `None` if too few entries can be purged.
-    fn purgeable(&self, current: &RaftMetrics<Types>) -> Option<u64> {
+    fn purgeable(&self, current: &RaftMetrics<u64, BasicNode>) -> Option<u64> {
         let first = current.purged.map_or(0, |purged| purged.index + 1);
         let is_worth_purging = |upto: u64, entries_min: u64| upto + 1 >= first + entries_min;
         let snapshot_bound = current.snapshot?.index.checked_sub(self.retained)?;

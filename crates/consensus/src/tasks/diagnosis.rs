@@ -187,7 +187,7 @@ mod tests {
                 ..Report::default()
             };
             let reports = (1..=count).map(|id| (id, report(id))).collect();
-            let group = Self(Membership::new(vec![(1..=count).collect()], nodes).unwrap(), reports);
+            let group = Self(Membership::new(vec![(1..=count).collect()], nodes), reports);
             (1..=count).fold(group, |group, id| group.syncs(id, 2))
         }
 

@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 
 use futures::future::join_all;
 use hay_common::ids::MemberId;
-use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -185,7 +184,7 @@ impl Discovery {
 
     /// On the leader, enters the addresses that the members now advertise into the membership.
     async fn record_moves(&self, recorded: &Addresses, peers: &[(&str, &PeerState)]) {
-        let is_leader = self.members.raft.server_metrics().borrow_watched().state.is_leader();
+        let is_leader = self.members.raft.server_metrics().borrow().state.is_leader();
         if !is_leader {
             return;
         }

@@ -6,14 +6,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use hay_common::ids::MemberId;
 use openraft::ServerState;
-use openraft::errors::Fatal;
+use openraft::error::Fatal;
 
 use super::pre_vote::{VoterState, quorum_would_elect};
 use crate::limits::SICK_ELECTION_DELAY_HEARTBEATS;
 use crate::network::Network;
 use crate::network::probe::sync_allowance;
-use crate::storage::apply::Raft;
-use crate::storage::types::Types;
+use crate::storage::types::Raft;
 
 /// State of the task that starts elections.
 pub(crate) struct ElectionTimer {
@@ -21,7 +20,7 @@ pub(crate) struct ElectionTimer {
     pub(crate) network: Network,
     pub(crate) heartbeat: Duration,
     pub(crate) election_min: Duration,
-    /// Also the length of the leader lease.
+    /// Also the length of openraft's leader lease.
     pub(crate) election_max: Duration,
 }
 
@@ -75,7 +74,7 @@ impl ElectionTimer {
         for_sickness + for_distance + sync_allowance(probes.syncs.pessimistic_latency())
     }
 
-    async fn campaign(&self, state: &VoterState, timeout: Duration) -> Result<(), Fatal<Types>> {
+    async fn campaign(&self, state: &VoterState, timeout: Duration) -> Result<(), Fatal<u64>> {
         let network = &self.network;
         let is_voter = state.membership.voter_ids().any(|id| id == network.member.0);
         if !is_voter || !network.election.may_campaign() || !quorum_would_elect(network, state).await {
@@ -85,16 +84,10 @@ impl ElectionTimer {
         let state = VoterState::read(&self.raft).await?;
         if self.time_left(&state, timeout).is_zero() && network.election.may_campaign() {
             tracing::info!(group = network.group, term = state.vote.leader_id.term + 1, "starting election");
-            start_election(&self.raft).await?;
+            self.raft.trigger().elect().await?;
         }
         Ok(())
     }
-}
-
-/// Campaigns in the next term, unless this member leads.
-pub(crate) async fn start_election(raft: &Raft) -> Result<(), Fatal<Types>> {
-    let with_pre_vote = false;
-    raft.trigger().elect(with_pre_vote).await
 }
 
 /// Calls every other member once at startup. A follower otherwise first resolves their names during an
@@ -117,7 +110,7 @@ pub(crate) async fn restart_blocked_elections(raft: Raft, network: Network) {
             group = network.group,
             "restarting election, blocked by a candidate with a shorter log"
         );
-        if start_election(&raft).await.is_err() {
+        if raft.trigger().elect().await.is_err() {
             return;
         }
     }

@@ -7,7 +7,7 @@ use hay_common::disk::SharedDisk;
 use super::stand_down::membership;
 use crate::network::Network;
 use crate::network::probe::FreeSpace;
-use crate::storage::apply::Raft;
+use crate::storage::types::Raft;
 
 /// State of the task that measures the free space.
 pub(crate) struct FreeSpaceWatch {

@@ -4,9 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
-use openraft::type_config::alias::WatchReceiverOf;
-use openraft::{Instant, RaftMetrics, ServerState};
+use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
 
 use super::members::Members;
@@ -14,9 +12,8 @@ use super::tenure::{Service, Tenure};
 use crate::error::MembersError;
 use crate::limits::{METRICS_POLL_INTERVAL, RAFT_BACKOFF_MAX};
 use crate::network::probe::{Probes, sync_allowance};
-use crate::storage::apply::Raft;
 use crate::storage::health::Health;
-use crate::storage::types::{Batch, Types, Vote};
+use crate::storage::types::{Batch, Raft, Vote};
 
 /// State of the task that tracks leadership.
 pub(crate) struct Leadership {
@@ -113,12 +110,11 @@ impl Leadership {
         // stale. Other voters may elect a new leader meanwhile.
         let mut is_blocked = false;
         loop {
-            let (role, term, is_acknowledged, alone, has_quorum, stopped) = {
+            let (role, term, alone, has_quorum, stopped) = {
                 let current = metrics.borrow_and_update();
                 (
                     (current.state, current.vote),
                     current.state.is_leader().then_some(current.current_term),
-                    current.last_quorum_acked.is_some(),
                     current.membership_config.voter_ids().all(|id| id == current.id),
                     !is_blocked && self.has_quorum_contact(&current),
                     current.running_state.is_err(),
@@ -127,8 +123,7 @@ impl Leadership {
             if stopped {
                 break;
             }
-            // openraft refuses writes until a quorum has answered the new leader.
-            if term.is_some() && term != caught_up && is_acknowledged {
+            if term.is_some() && term != caught_up {
                 publish(Service::Off);
                 caught_up = self.catch_up(&mut metrics, term).await;
                 if caught_up.is_some() {
@@ -159,14 +154,15 @@ impl Leadership {
     /// Waits for [`METRICS_POLL_INTERVAL`], unless this member's role or vote changes or the group stops.
     async fn pause_while(&self, role: (ServerState, Vote)) {
         let mut server = self.raft.server_metrics();
-        let has_changed = server.wait_until(|current| (current.state, current.vote) != role);
+        let has_changed = server.wait_for(|current| (current.state, current.vote) != role);
         let _ = tokio::time::timeout(METRICS_POLL_INTERVAL, has_changed).await;
     }
 
     /// Whether a quorum has answered recently. openraft does not make an isolated leader step down, although
     /// that leader can neither commit entries nor confirm reads.
-    fn has_quorum_contact(&self, current: &RaftMetrics<Types>) -> bool {
-        current.last_quorum_acked.is_some_and(|acked| acked.elapsed() <= self.current_quorum_timeout())
+    fn has_quorum_contact(&self, current: &RaftMetrics<u64, openraft::BasicNode>) -> bool {
+        let since_quorum_ack = current.millis_since_quorum_ack.map(Duration::from_millis);
+        since_quorum_ack.is_some_and(|since_quorum_ack| since_quorum_ack <= self.current_quorum_timeout())
     }
 
     /// If the voters are distant or all have slow disks, their answers come late, and so do their campaigns.
@@ -179,7 +175,7 @@ impl Leadership {
     /// applied. Returns the term, or `None` if leadership was lost meanwhile.
     async fn catch_up(
         &self,
-        metrics: &mut WatchReceiverOf<Types, RaftMetrics<Types>>,
+        metrics: &mut watch::Receiver<RaftMetrics<u64, openraft::BasicNode>>,
         term: Option<u64>,
     ) -> Option<u64> {
         let written = self.raft.client_write(Batch::default());
@@ -195,7 +191,7 @@ impl Leadership {
                     }
                 },
                 changed = metrics.changed() => {
-                    let current = metrics.borrow_watched();
+                    let current = metrics.borrow();
                     let leader_term = current.state.is_leader().then_some(current.current_term);
                     // A write from a term that has ended may never be answered.
                     if changed.is_err() || leader_term != term || current.running_state.is_err() {

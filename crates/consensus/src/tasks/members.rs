@@ -7,8 +7,7 @@ use std::time::Duration;
 use hay_common::clock::SharedClock;
 use hay_common::ids::MemberId;
 use hay_common::limits::{RAFT_CHANGE_TIMEOUT, RAFT_PROMOTE_LAG_MAX};
-use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
 
 use super::diagnosis::votes_too_slowly;
@@ -17,10 +16,9 @@ use crate::limits::RAFT_MEMBERS_MAX;
 use crate::network::Contacts;
 use crate::network::candidacy::ElectionFlags;
 use crate::network::probe::Reports;
-use crate::storage::apply::Raft;
-use crate::storage::types::Types;
+use crate::storage::types::Raft;
 
-type ChangeError = RaftError<Types, ClientWriteError<Types>>;
+type ChangeError = RaftError<u64, ClientWriteError<u64, BasicNode>>;
 
 /// A member counts as reachable if it answered within this many election timeouts.
 const REACHABLE_WITHIN_TIMEOUTS: u32 = 3;
@@ -46,7 +44,7 @@ struct CurrentMembership {
 impl Members {
     fn current(&self) -> Result<CurrentMembership, MembersError> {
         let metrics = self.raft.server_metrics();
-        let current = metrics.borrow_watched();
+        let current = metrics.borrow();
         let nodes: BTreeMap<u64, String> =
             current.membership_config.nodes().map(|(id, node)| (*id, node.addr.clone())).collect();
         if !current.state.is_leader() {
@@ -173,7 +171,7 @@ impl Members {
         let current = self.current()?;
         let unfinished = {
             let metrics = self.raft.server_metrics();
-            let configs = metrics.borrow_watched().membership_config.membership().get_joint_config().clone();
+            let configs = metrics.borrow().membership_config.membership().get_joint_config().clone();
             if configs.len() > 1 { configs.last().cloned() } else { None }
         };
         if let Some(voters) = unfinished {
@@ -194,7 +192,7 @@ impl Members {
     /// How many entries each other member is missing, as far as the leader knows.
     pub(crate) fn lags(&self) -> BTreeMap<u64, Option<u64>> {
         let metrics = self.raft.metrics();
-        let current = metrics.borrow_watched();
+        let current = metrics.borrow();
         let last = current.last_log_index.unwrap_or(0);
         let matching = current.replication.iter().flatten();
         matching.map(|(id, log)| (*id, log.as_ref().map(|log| last.saturating_sub(log.index)))).collect()
@@ -217,7 +215,7 @@ impl Members {
             // Later decisions read the metrics, which lag slightly, so wait until they show the change.
             let mut metrics = self.raft.server_metrics();
             let published = metrics
-                .wait_until(|current| current.membership_config.log_id().as_ref() >= Some(&changed.log_id));
+                .wait_for(|current| current.membership_config.log_id().as_ref() >= Some(&changed.log_id));
             // If this member has stopped, the next call reports it.
             let _ = published.await;
             Ok(())
@@ -231,24 +229,16 @@ impl Members {
     fn convert_error(&self, error: &ChangeError) -> MembersError {
         match error {
             RaftError::Fatal(fatal) => MembersError::Stopped(fatal.to_string()),
-            RaftError::APIError(
-                ClientWriteError::ForwardToLeader(forward) | ClientWriteError::LogEntryDiscarded(forward),
-            ) => MembersError::NotLeader {
+            RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => MembersError::NotLeader {
                 group: self.group.clone(),
                 leader: Leader::of(forward.leader_id, forward.leader_node.as_ref()),
             },
-            // Another change came between the two steps of this one.
-            RaftError::APIError(ClientWriteError::PreconditionFailed(_)) => MembersError::InProgress,
             RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
-                ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_) => {
-                    MembersError::InProgress
-                }
+                ChangeMembershipError::InProgress(_) => MembersError::InProgress,
                 ChangeMembershipError::EmptyMembership(_) => MembersError::LastVoter(self.member),
                 ChangeMembershipError::LearnerNotFound(missing) => {
                     MembersError::Unknown { group: self.group.clone(), member: MemberId(missing.node_id) }
                 }
-                // The other errors belong to kinds of membership that are not used here.
-                other => MembersError::Stopped(other.to_string()),
             },
         }
     }

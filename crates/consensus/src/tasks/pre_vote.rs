@@ -6,15 +6,13 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use openraft::async_runtime::WatchReceiver;
-use openraft::errors::Fatal;
-use openraft::{BasicNode, Instant, Membership};
+use openraft::error::Fatal;
+use openraft::{BasicNode, Membership};
 use serde::{Deserialize, Serialize};
 
 use crate::limits::RAFT_PRE_VOTE_TIMEOUT;
 use crate::network::Network;
-use crate::storage::apply::Raft;
-use crate::storage::types::{LogId, Types, Vote};
+use crate::storage::types::{LogId, Raft, Vote};
 use crate::transport::CallKind;
 
 /// The body of a pre-vote call. The reply is a `bool`. Terms are not compared: a candidate whose term is too
@@ -38,15 +36,15 @@ pub(crate) struct VoterState {
 }
 
 impl VoterState {
-    pub(crate) async fn read(raft: &Raft) -> Result<Self, Fatal<Types>> {
+    pub(crate) async fn read(raft: &Raft) -> Result<Self, Fatal<u64>> {
         let metrics = raft.data_metrics();
         raft.with_raft_state(move |state| {
-            let current = metrics.borrow_watched();
+            let current = metrics.borrow();
             Self {
                 vote: *state.vote_ref(),
                 vote_age: state.vote_last_modified().map_or(Duration::MAX, |at| at.elapsed()),
                 role: state.server_state,
-                since_quorum_ack: current.last_quorum_acked.map(|at| at.elapsed()),
+                since_quorum_ack: current.millis_since_quorum_ack.map(Duration::from_millis),
                 last_log: current.last_log,
                 membership: state.membership_state.effective().membership().clone(),
             }
@@ -54,17 +52,13 @@ impl VoterState {
         .await
     }
 
-    /// Whether this member refuses its vote, because it has heard its leader or was elected within `lease`.
-    pub(crate) fn is_within_lease(&self, lease: Duration) -> bool {
-        self.vote.committed && self.vote_age <= lease
-    }
-
-    /// Whether this member would vote for the sender. `lease` is the leader lease. A quorum's answers to a
+    /// Whether this member would vote for the sender. `lease` is openraft's leader lease. A quorum's answers to a
     /// leader may be older than that by `allowance`, on a slow network.
     pub(crate) fn grants(&self, request: PreVoteRequest, lease: Duration, allowance: Duration) -> bool {
-        // Heartbeats renew the lease only on followers.
+        let follows_leader = self.vote.committed && self.vote_age <= lease;
+        // openraft renews the lease only on followers.
         let leads_quorum = self.since_quorum_ack.is_some_and(|since| since <= lease + allowance);
-        !self.is_within_lease(lease) && !leads_quorum && request.last_log >= self.last_log
+        !follows_leader && !leads_quorum && request.last_log >= self.last_log
     }
 }
 
@@ -97,14 +91,13 @@ async fn ask(network: &Network, voter: u64, address: &str, request: PreVoteReque
 
 #[cfg(test)]
 mod tests {
-    use openraft::ServerState;
+    use openraft::{CommittedLeaderId, ServerState};
 
     use super::*;
-    use crate::storage::types::LeaderId;
 
     #[test]
     fn pre_vote_needs_silent_leader_and_complete_log() {
-        let log = |index| Some(LogId::new(LeaderId::new(3, 1), index));
+        let log = |index| Some(LogId::new(CommittedLeaderId::new(3, 1), index));
         let (lease, recent, old) = (Duration::from_secs(2), Duration::from_secs(1), Duration::from_secs(3));
         let grants = |vote, vote_age, since_quorum_ack, index| {
             let (role, membership) = (ServerState::Follower, Membership::default());
@@ -123,7 +116,7 @@ mod tests {
 
     #[test]
     fn membership_change_needs_both_majorities() {
-        let joint = Membership::new_with_defaults(vec![[1, 2, 3].into(), [1, 2, 3, 4].into()], []);
+        let joint = Membership::new(vec![[1, 2, 3].into(), [1, 2, 3, 4].into()], None);
         assert!(!is_quorum(&joint, &[1, 2].into()));
         assert!(!is_quorum(&joint, &[1, 2, 9].into()));
         assert!(is_quorum(&joint, &[1, 2, 4].into()));

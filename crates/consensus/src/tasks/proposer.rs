@@ -10,17 +10,15 @@ use futures::stream::FuturesUnordered;
 use hay_common::clock::SharedClock;
 use hay_common::limits::{PROPOSAL_COMMANDS_MAX, PROPOSAL_TIMEOUT};
 use metrics::{Counter, Histogram};
-use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::error::{Leader, ProposeError};
 use crate::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_LOST_GRACE, PROPOSALS_IN_FLIGHT};
-use crate::storage::apply::Raft;
-use crate::storage::types::{Batch, ProposerLink, Types};
+use crate::storage::types::{Batch, ProposerLink, Raft, Types};
 
-type WriteError = RaftError<Types, ClientWriteError<Types>>;
+type WriteError = RaftError<u64, ClientWriteError<u64, openraft::BasicNode>>;
 
 type Caller = oneshot::Sender<Result<Bytes, ProposeError>>;
 
@@ -200,7 +198,7 @@ impl Proposer {
         let leadership_lost = async {
             let mut current = self.raft.server_metrics();
             // A former leader's write may be completed under the next leader, or never.
-            if current.wait_until(|current| !current.state.is_leader()).await.is_ok() {
+            if current.wait_for(|current| !current.state.is_leader()).await.is_ok() {
                 tokio::time::sleep(PROPOSAL_LOST_GRACE).await;
             }
         };
@@ -214,13 +212,15 @@ impl Proposer {
     fn convert_error(&self, error: Option<&WriteError>, link: &ProposerLink) -> ProposeError {
         let group = self.group.clone();
         match error {
-            None => match &self.raft.metrics().borrow_watched().running_state {
+            None => match &self.raft.metrics().borrow().running_state {
                 Ok(()) => ProposeError::Unknown(group),
                 Err(fatal) => ProposeError::Stopped { group, reason: fatal.to_string() },
             },
             // The entry was appended here and then overwritten. Another member that has it may still become
             // leader and commit it.
-            Some(RaftError::APIError(_)) if link.is_appended() => ProposeError::Unknown(group),
+            Some(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) if link.is_appended() => {
+                ProposeError::Unknown(group)
+            }
             Some(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
                 let leader = Leader::of(forward.leader_id, forward.leader_node.as_ref());
                 ProposeError::NotLeader { group, leader }

@@ -10,8 +10,7 @@ use std::sync::atomic::Ordering;
 use futures::future::join_all;
 use hay_common::disk::{SYNC_SLOW, SharedDisk};
 use metrics::{Label, counter, gauge};
-use openraft::BasicNode;
-use openraft::async_runtime::WatchReceiver;
+use openraft::{BasicNode, StoredMembership};
 use tokio::time::MissedTickBehavior;
 
 use super::diagnosis::{GroupView, Sickness};
@@ -20,8 +19,7 @@ use crate::limits::{
 };
 use crate::network::Network;
 use crate::network::probe::Link;
-use crate::storage::apply::Raft;
-use crate::storage::types::Membership;
+use crate::storage::types::Raft;
 
 /// Why a leader stands down.
 #[derive(Debug, Clone, Copy)]
@@ -59,7 +57,7 @@ pub(crate) async fn stand_down(raft: &Raft, network: &Network, cause: Cause) -> 
     cause.counter(&network.group).increment(1);
     let _silence = network.election.silence();
     let mut metrics = raft.server_metrics();
-    let succeeded = metrics.wait_until(|current| current.current_leader.is_some_and(|id| id != current.id));
+    let succeeded = metrics.wait_for(|current| current.current_leader.is_some_and(|id| id != current.id));
     // On a slow network the others wait one allowance longer, and their election takes up to two more.
     let allowance = network.probes.round_trips.longest_allowance();
     let wait = network.probes.interval * STAND_DOWN_WAIT_ROUNDS + 3 * allowance;
@@ -119,7 +117,7 @@ impl Monitor {
         loop {
             rounds.tick().await;
             let sickness = self.round().await;
-            let is_leader = raft.server_metrics().borrow_watched().state.is_leader();
+            let is_leader = raft.server_metrics().borrow().state.is_leader();
             let sickness = sickness.filter(|_| is_leader && !network.election.is_silent());
             if schedule.is_due(sickness.is_some())
                 && let Some(sickness) = sickness
@@ -178,8 +176,8 @@ impl Monitor {
 }
 
 /// The membership as openraft last published it, which is available even while openraft waits for the disk.
-pub(crate) fn membership(raft: &Raft) -> Arc<Membership> {
-    raft.server_metrics().borrow_watched().membership_config.clone()
+pub(crate) fn membership(raft: &Raft) -> Arc<StoredMembership<u64, BasicNode>> {
+    raft.server_metrics().borrow().membership_config.clone()
 }
 
 #[cfg(test)]

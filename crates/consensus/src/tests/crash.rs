@@ -8,13 +8,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use hay_common::disk::RealDisk;
 use hay_common::random::SystemRandom;
+use openraft::CommittedLeaderId;
 use tokio::task::spawn_blocking;
 
 use super::disk::{DiskFaults, Event, FailingDisk};
 use super::{Journal, command, config, copy_dir, start};
 use crate::storage::open::open;
 use crate::storage::snapshot::Snapshots;
-use crate::storage::types::{LeaderId, LogId, SnapshotMeta};
+use crate::storage::types::{LogId, SnapshotMeta};
 use crate::{Group, GroupConfig, StartError};
 
 /// Copies the directory while commands are being written. A file-by-file copy is not atomic. To get a state
@@ -246,7 +247,7 @@ async fn log_is_purged_up_to_received_snapshot() {
         group.propose(command(n)).await.unwrap();
     }
     group.shutdown().await.unwrap();
-    let received = LogId::new(LeaderId::new(0, 0), 500);
+    let received = LogId::new(CommittedLeaderId::new(0, 0), 500);
     let path = dir.path().to_owned();
     let state = spawn_blocking(move || {
         let snapshots = Snapshots::open(path.join("snapshots"), RealDisk::shared()).unwrap();

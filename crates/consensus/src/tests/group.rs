@@ -13,7 +13,6 @@ use hay_common::disk::RealDisk;
 use hay_common::ids::{ClusterId, MemberId};
 use hay_common::limits::{LOG_SEGMENT_BYTES, PROPOSALS_QUEUED_MAX};
 use hay_common::model::Durability;
-use openraft::async_runtime::WatchReceiver;
 
 use super::disk::{DiskFaults, FailingDisk};
 use super::{Journal, command, config, start};
@@ -181,7 +180,7 @@ async fn snapshots_bound_log_and_restore_state() {
     }
     // The purge follows shortly after the snapshot.
     let raft = group.inner.raft.metrics();
-    while raft.borrow_watched().purged.is_none_or(|at| at.index < 800) {
+    while raft.borrow().purged.is_none_or(|at| at.index < 800) {
         tokio::task::yield_now().await;
     }
     group.shutdown().await.unwrap();

@@ -3,7 +3,6 @@
 mod cluster;
 mod crash;
 pub(crate) mod disk;
-mod encodings;
 mod group;
 mod integrity;
 mod suite;

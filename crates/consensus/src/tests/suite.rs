@@ -6,8 +6,7 @@ use hay_common::disk::RealDisk;
 use hay_common::ids::ClusterId;
 use hay_common::model::Durability;
 use hay_common::random::SystemRandom;
-use openraft::StorageError;
-use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::testing::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
 use super::{CLUSTER, Journal};
@@ -16,7 +15,7 @@ use crate::storage::apply::{Applied, Applier};
 use crate::storage::health::Health;
 use crate::storage::log::{self, LogConfig, LogHandle, LogStore};
 use crate::storage::snapshot::Snapshots;
-use crate::storage::types::Types;
+use crate::storage::types::{StorageError, Types};
 
 struct Builder;
 
@@ -31,7 +30,7 @@ impl Drop for Guard {
 }
 
 impl StoreBuilder<Types, LogStore, Applier, Guard> for Builder {
-    async fn build(&self) -> Result<(Guard, LogStore, Applier), StorageError<Types>> {
+    async fn build(&self) -> Result<(Guard, LogStore, Applier), StorageError> {
         let dir = tempfile::tempdir().unwrap();
         let config = LogConfig {
             dir: dir.path().join("log"),
@@ -54,7 +53,7 @@ impl StoreBuilder<Types, LogStore, Applier, Guard> for Builder {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openraft_conformance_suite_passes() {
-    Suite::<Types, LogStore, Applier, Builder, Guard>::test_all(Builder).await.unwrap();
+#[test]
+fn openraft_conformance_suite_passes() {
+    Suite::<Types, LogStore, Applier, Builder, Guard>::test_all(Builder).unwrap();
 }

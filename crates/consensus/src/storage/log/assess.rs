@@ -8,7 +8,7 @@ use super::hard_state::HardState;
 use super::record::Header;
 use super::scan::{Condition, Found};
 use super::segment::FIRST_RECORD;
-use crate::storage::types::{LeaderId, LogId};
+use crate::storage::types::LogId;
 
 /// What is known about the log apart from its segments.
 #[derive(Debug, Clone, Copy)]
@@ -117,7 +117,7 @@ fn index_after(id: Option<LogId>) -> u64 {
 }
 
 fn id_of(header: &Header) -> LogId {
-    LogId::new(LeaderId::new(header.term, header.leader), header.index)
+    LogId::new(openraft::CommittedLeaderId::new(header.term, header.leader), header.index)
 }
 
 fn intact_record(segment: usize, found: &Found) -> Option<Record> {

@@ -20,7 +20,7 @@ use super::store::read_entry;
 use super::writer::LogConfig;
 use crate::error::StartError;
 use crate::storage::finding::{Finding, Remedy};
-use crate::storage::types::{LogId, Payload};
+use crate::storage::types::LogId;
 
 /// Number of records that are searched for a command with a time.
 const TIME_SEARCH_RECORDS_MAX: usize = 16;
@@ -128,7 +128,7 @@ impl Examined {
         Some(Location { segment, offset: record.at.offset, length: record.length })
     }
 
-    fn payload(&self, record: &Record) -> Option<Payload> {
+    fn payload(&self, record: &Record) -> Option<EntryPayload<crate::storage::types::Types>> {
         read_entry(record.id, &self.location(record)?).ok().map(|entry| entry.payload)
     }
 

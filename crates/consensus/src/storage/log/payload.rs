@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 use hay_common::prefixed::{EncodeError, encode_after};
 use openraft::EntryPayload;
 
-use crate::storage::types::{Batch, Payload};
+use crate::storage::types::{Batch, Types};
 
 const BLANK: u8 = 0;
 const BATCH: u8 = 1;
@@ -21,7 +21,7 @@ const MEMBERSHIP: u8 = 2;
 #[error("invalid entry payload: {0}")]
 pub(crate) struct DecodeError(&'static str);
 
-pub(crate) fn encode(payload: &Payload) -> Result<Vec<u8>, EncodeError> {
+pub(crate) fn encode(payload: &EntryPayload<Types>) -> Result<Vec<u8>, EncodeError> {
     match payload {
         EntryPayload::Blank => Ok(vec![BLANK]),
         EntryPayload::Normal(batch) => Ok(encode_batch(batch)),
@@ -44,7 +44,7 @@ pub(crate) fn is_membership(data: &[u8]) -> bool {
     data.first() == Some(&MEMBERSHIP)
 }
 
-pub(crate) fn decode(mut data: Bytes) -> Result<Payload, DecodeError> {
+pub(crate) fn decode(mut data: Bytes) -> Result<EntryPayload<Types>, DecodeError> {
     let kind = data.try_get_u8().map_err(|_| DecodeError("no data"))?;
     match kind {
         BLANK if data.is_empty() => Ok(EntryPayload::Blank),
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn membership_round_trips() {
-        let membership = openraft::Membership::new_with_defaults(vec![[1, 2].into()], []);
+        let membership = openraft::Membership::new(vec![[1, 2].into()], None);
         let payload = EntryPayload::Membership(membership);
         assert_eq!(decode(encode(&payload).unwrap().into()).unwrap(), payload);
     }

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use hay_common::disk::read_exact_at;
-use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
-use openraft::{EntryPayload, LogIdOptionExt, OptionalSend, RaftLogReader};
+use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
+use openraft::{AnyError, EntryPayload, OptionalSend, RaftLogReader, StorageIOError};
 use tokio::sync::{oneshot, watch};
 
 use super::index::{Located, Location};
@@ -17,7 +17,7 @@ use super::record::{HEADER_BYTES, Header, ParsedHeader};
 use super::writer::{LogHandle, NewRecord, Request, stopped};
 use crate::limits::{LOG_RECORD_BYTES_MAX, REPLICATION_MESSAGE_BYTES_MAX};
 use crate::storage::health::Part;
-use crate::storage::types::{ApplyProgress, Entry, LogId, Types, Vote};
+use crate::storage::types::{ApplyProgress, Entry, LogId, StorageError, Types, Vote};
 
 /// openraft's log storage and log reader.
 #[derive(Clone)]
@@ -29,7 +29,7 @@ pub(crate) struct LogStore {
 }
 
 impl LogStore {
-    async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    async fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         let located = self.log.shared.index.lock().read(from, to, bytes_max);
         if located.iter().all(|l| matches!(l, Located::InMemory(_))) {
             let in_memory = |l| match l {
@@ -40,11 +40,14 @@ impl LogStore {
         }
         let log = self.log.clone();
         let read = hay_blocking::blocking(self.log.disk.as_ref(), move || read_blocking(&log, located)).await;
-        read.map_err(io::Error::other)?
+        match read.map_err(|e| StorageIOError::read_logs(AnyError::new(&e)))? {
+            Ok(entries) => Ok(entries),
+            Err((id, error)) => Err(StorageIOError::read_log_entry(id, AnyError::new(&error)).into()),
+        }
     }
 }
 
-fn read_blocking(log: &LogHandle, located: Vec<Located>) -> io::Result<Vec<Entry>> {
+fn read_blocking(log: &LogHandle, located: Vec<Located>) -> Result<Vec<Entry>, (LogId, io::Error)> {
     let mut entries = Vec::with_capacity(located.len());
     for located in located {
         match located {
@@ -60,10 +63,7 @@ fn read_blocking(log: &LogHandle, located: Vec<Located>) -> io::Result<Vec<Entry
                     {
                         health.report(Part::Log, error.to_string());
                     }
-                    return Err(io::Error::new(
-                        error.kind(),
-                        format!("cannot read entry {}: {error}", id.index),
-                    ));
+                    return Err((id, error));
                 }
             },
         }
@@ -105,7 +105,7 @@ impl RaftLogReader<Types> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> io::Result<Vec<Entry>> {
+    ) -> Result<Vec<Entry>, StorageError> {
         let from = match range.start_bound() {
             Bound::Included(index) => *index,
             Bound::Excluded(index) => index.saturating_add(1),
@@ -119,11 +119,7 @@ impl RaftLogReader<Types> for LogStore {
         self.read(from, to, usize::MAX).await
     }
 
-    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(*self.log.shared.vote.lock())
-    }
-
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
         self.read(start, end, REPLICATION_MESSAGE_BYTES_MAX).await
     }
 }
@@ -131,7 +127,7 @@ impl RaftLogReader<Types> for LogStore {
 impl RaftLogStorage<Types> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
+    async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError> {
         let index = self.log.shared.index.lock();
         Ok(LogState { last_purged_log_id: index.purged, last_log_id: index.last() })
     }
@@ -140,22 +136,27 @@ impl RaftLogStorage<Types> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.change(|done| Request::Vote(*vote, done)).await
+    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+        let failed = |e: io::Error| StorageError::from(StorageIOError::write_vote(AnyError::new(&e)));
+        let (done, response) = oneshot::channel();
+        self.log.send(Request::Vote(*vote, done)).map_err(failed)?;
+        response.await.map_err(|_| failed(stopped()))?.map_err(failed)
     }
 
-    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
+        Ok(*self.log.shared.vote.lock())
+    }
+
+    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         *self.log.shared.committed.lock() = committed;
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
         Ok(*self.log.shared.committed.lock())
     }
 
-    /// Returns only when the entries are written, which blocks openraft meanwhile. It would otherwise apply entries
-    /// that a crash can still take from the log, and a leader with a hung disk would keep sending heartbeats.
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
+    async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<(), StorageError>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -164,13 +165,13 @@ impl RaftLogStorage<Types> for LogStore {
         let mut entries_to_index = Vec::new();
         for entry in entries {
             let id = entry.log_id;
-            let data = payload::encode(&entry.payload).map_err(io::Error::other)?;
+            let failed = |e: AnyError| StorageError::from(StorageIOError::write_log_entry(id, e));
+            let data = payload::encode(&entry.payload).map_err(|e| failed(AnyError::new(&e)))?;
             if data.len() > LOG_RECORD_BYTES_MAX {
-                return Err(io::Error::other(format!(
-                    "entry {} is too large ({} bytes)",
-                    id.index,
+                return Err(failed(AnyError::error(format!(
+                    "the entry is too large ({} bytes)",
                     data.len()
-                )));
+                ))));
             }
             match &entry.payload {
                 EntryPayload::Normal(batch) => batch.1.mark_appended(),
@@ -183,23 +184,18 @@ impl RaftLogStorage<Types> for LogStore {
             entries_to_index.push((entry, data.len()));
             records.push(NewRecord { id, data });
         }
-        {
-            let mut index = self.log.shared.index.lock();
-            entries_to_index.into_iter().for_each(|(entry, bytes)| index.push(entry, bytes));
-        }
-        self.change(|done| Request::Append(records, done)).await?;
-        callback.io_completed(Ok(()));
-        // A task of openraft forwards the completion. If it runs first, these entries are committed and applied
-        // while the next ones are written.
-        tokio::task::yield_now().await;
-        Ok(())
+        let mut index = self.log.shared.index.lock();
+        entries_to_index.into_iter().for_each(|(entry, bytes)| index.push(entry, bytes));
+        drop(index);
+        let sent = self.log.send(Request::Append(records, callback));
+        sent.map_err(|e| StorageIOError::write_logs(AnyError::new(&e)).into())
     }
 
-    async fn truncate_after(&mut self, last_kept: Option<LogId>) -> io::Result<()> {
-        self.change(|done| Request::Truncate(last_kept.next_index(), done)).await
+    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
+        self.change(|done| Request::Truncate(log_id.index, done)).await
     }
 
-    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
+    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         self.wait_until_applied(log_id).await?;
         self.change(|done| Request::Purge(log_id, done)).await
     }
@@ -209,7 +205,7 @@ impl LogStore {
     /// Waits until the state machine has applied the entries up to `upto`. openraft requests the install of a
     /// received snapshot and the purge below it at the same time. A crash after the purge but before the
     /// snapshot's rename would lose both, and the member could never start again.
-    async fn wait_until_applied(&mut self, upto: LogId) -> io::Result<()> {
+    async fn wait_until_applied(&mut self, upto: LogId) -> Result<(), StorageError> {
         let Some(progress) = &mut self.progress else { return Ok(()) };
         let applied = progress.wait_for(|progress| match progress {
             ApplyProgress::At(last) => *last >= Some(upto),
@@ -220,7 +216,7 @@ impl LogStore {
             Ok(ApplyProgress::Failed) | Err(_) => {
                 let what =
                     format!("cannot purge the log up to {upto}: the state machine stopped before that entry");
-                Err(io::Error::other(what))
+                Err(StorageIOError::write_logs(AnyError::error(what)).into())
             }
         }
     }
@@ -228,9 +224,10 @@ impl LogStore {
     async fn change(
         &self,
         request: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Request,
-    ) -> io::Result<()> {
+    ) -> Result<(), StorageError> {
+        let failed = |e: io::Error| StorageError::from(StorageIOError::write_logs(AnyError::new(&e)));
         let (done, response) = oneshot::channel();
-        self.log.send(request(done))?;
-        response.await.map_err(|_| stopped())?
+        self.log.send(request(done)).map_err(failed)?;
+        response.await.map_err(|_| failed(stopped()))?.map_err(failed)
     }
 }

@@ -13,6 +13,7 @@ use hay_common::ids::ClusterId;
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
 use metrics::{Counter, Histogram};
+use openraft::storage::LogFlushed;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -26,7 +27,7 @@ use super::verify::Notices;
 use crate::limits::LOG_SEGMENTS_SPARE;
 use crate::machine::CommandTime;
 use crate::storage::disk_space::DiskSpace;
-use crate::storage::types::{LogId, Vote};
+use crate::storage::types::{LogId, Types, Vote};
 
 /// Configuration of the log.
 pub(crate) struct LogConfig {
@@ -92,7 +93,7 @@ pub(crate) struct NewRecord {
 }
 
 pub(crate) enum Request {
-    Append(Vec<NewRecord>, oneshot::Sender<io::Result<()>>),
+    Append(Vec<NewRecord>, LogFlushed<Types>),
     Vote(Vote, oneshot::Sender<io::Result<()>>),
     Truncate(u64, oneshot::Sender<io::Result<()>>),
     Purge(LogId, oneshot::Sender<io::Result<()>>),
@@ -221,8 +222,8 @@ struct Writer {
 impl Writer {
     fn handle(&mut self, request: Request) -> ControlFlow<()> {
         match request {
-            Request::Append(records, done) => {
-                respond(done, self.run_unless_failed(|writer| writer.append(&records)))
+            Request::Append(records, flushed) => {
+                flushed.log_io_completed(self.run_unless_failed(|writer| writer.append(&records)));
             }
             Request::Vote(vote, done) => {
                 respond(done, self.run_unless_failed(|writer| writer.save_vote(vote)))

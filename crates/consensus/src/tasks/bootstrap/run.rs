@@ -16,9 +16,9 @@ use crate::error::Rejection;
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, BOOTSTRAP_POLL_INTERVAL};
 use crate::network::Network;
 use crate::network::wire::{self, JoinRequest, PeerState};
-use crate::storage::apply::Raft;
 use crate::storage::group_id::{BootstrapRecord, GroupId, GroupIdStore};
 use crate::storage::quarantine::Marker;
+use crate::storage::types::Raft;
 use crate::transport::CallKind;
 
 /// State of the bootstrap task.

@@ -2,7 +2,6 @@
 
 use std::io;
 
-use openraft::async_runtime::WatchReceiver;
 use tokio::sync::oneshot;
 
 use super::recovery_copy::require_space;
@@ -37,7 +36,7 @@ impl Guardian {
             let _no_renewal = self.shared.copy_bytes.lock().await;
             self.remove_copy(self.copies.current()).await;
             self.wait_until("take a snapshot in", || {
-                self.raft.metrics().borrow_watched().snapshot.map(|id| id.index) >= upto
+                self.raft.metrics().borrow().snapshot.map(|id| id.index) >= upto
             })
             .await?;
             let requested = self.raft.trigger().purge_log(upto.unwrap_or_default()).await;

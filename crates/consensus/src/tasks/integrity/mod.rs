@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use hay_common::clock::SharedClock;
-use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::config::IntegrityConfig;
 use crate::machine::StateError;
-use crate::storage::apply::{Applier, Raft};
+use crate::storage::apply::Applier;
 use crate::storage::files::Speed;
 use crate::storage::health::{Damage, Health};
 use crate::storage::log::LogHandle;
 use crate::storage::snapshot::Snapshots;
+use crate::storage::types::Raft;
 
 /// The outcome of one member's scrub.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ impl Guardian {
     }
 
     pub(crate) fn voters(&self) -> Vec<u64> {
-        self.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect()
+        self.raft.server_metrics().borrow().membership_config.voter_ids().collect()
     }
 
     pub(crate) async fn write_marker(&self, damage: &Damage) -> Result<(), String> {

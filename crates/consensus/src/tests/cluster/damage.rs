@@ -3,7 +3,6 @@
 use std::fs;
 
 use futures::StreamExt;
-use openraft::async_runtime::WatchReceiver;
 
 use super::{Cluster, eventually};
 use crate::network::transfer::{await_done, read_parts};
@@ -82,7 +81,7 @@ async fn receiver_rejects_a_corrupt_snapshot_and_keeps_running() {
     fs::write(snapshot.state_dir().join("commands"), b"garbage").unwrap();
     let mut meta = snapshot.meta.clone();
     meta.last_log_id.as_mut().unwrap().index += 100;
-    let vote = sender.inner.raft.metrics().borrow_watched().vote;
+    let vote = sender.inner.raft.metrics().borrow().vote;
     let header = wire::encode(&SnapshotHeader { vote, meta }).unwrap();
     let begin = sender.inner.network.envelope(Some(receiver.member()), header);
     let parts = read_parts(begin, SnapshotDir::Published(snapshot));

@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use hay_common::ids::ClusterId;
 use openraft::EntryPayload;
-use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 
 use super::{CLUSTER, Cluster, eventually};
@@ -162,7 +161,7 @@ async fn snapshot_install_waits_for_free_space() {
     cluster.stop().await;
 }
 
-/// openraft queues thousands of messages, and a leader keeps resending unanswered entries.
+/// openraft's queue is unbounded, and a leader keeps resending unanswered entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_with_hung_disk_limits_queued_appends() {
     let cluster = Cluster::bootstrapped(3, 8).await;
@@ -175,7 +174,7 @@ async fn member_with_hung_disk_limits_queued_appends() {
     eventually("the disk blocks", || disk.is_blocked().then_some(())).await;
     let (vote, last) = {
         let metrics = cluster.group(leader).inner.raft.metrics();
-        let current = metrics.borrow_watched();
+        let current = metrics.borrow();
         (current.vote, current.last_applied.unwrap())
     };
     // These indexes are far past the end of its log, so the entry is never accepted.

@@ -11,7 +11,6 @@ use hay_common::limits::MIB;
 use hay_common::random::SystemRandom;
 use hay_rpc::credential::ClusterKey;
 use hay_rpc::{Credentials, Guard, Peer, Role, serve_raft, transport};
-use openraft::async_runtime::WatchReceiver;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -128,7 +127,7 @@ async fn bootstrap_failover_and_snapshots_work_over_grpc() {
         servers.iter().find(|s| s.group.member() == leader.member()).unwrap().journal.commands()
     };
     let has_purged = |group: &Group| {
-        let purged = group.inner.raft.metrics().borrow_watched().purged;
+        let purged = group.inner.raft.metrics().borrow().purged;
         purged.is_some_and(|at| at.index > 3)
     };
     // As in `Cluster::purge`.

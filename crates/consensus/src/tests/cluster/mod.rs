@@ -28,7 +28,6 @@ use bytes::Bytes;
 use hay_common::disk::{Disk, RealDisk};
 use hay_common::ids::{ClusterId, MemberId};
 use hay_common::random::{SeededRandom, SharedRandom};
-use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftLogStorage;
 use tempfile::TempDir;
 
@@ -87,7 +86,7 @@ impl Cluster {
     /// flight to another member are kept until the call ends.
     pub(super) fn has_purged(&self, n: usize, index: u64) -> bool {
         let metrics = self.group(n).inner.raft.metrics();
-        let purged = metrics.borrow_watched().purged;
+        let purged = metrics.borrow().purged;
         purged.is_some_and(|at| at.index > index)
     }
 
@@ -204,11 +203,11 @@ impl Cluster {
             command_time: |_| None,
         };
         let log = log::open(config, RealDisk::shared()).unwrap();
-        let last_kept = {
+        let first = {
             let index = log.shared.index.lock();
-            index.id(index.last().unwrap().index - count)
+            index.id(index.last().unwrap().index + 1 - count).unwrap()
         };
-        LogStore { log: log.clone(), progress: None }.truncate_after(last_kept).await.unwrap();
+        LogStore { log: log.clone(), progress: None }.truncate(first).await.unwrap();
         log.stop();
     }
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hay_common::cluster::MembersChange;
-use openraft::async_runtime::WatchReceiver;
 
 use super::{Cluster, TIMEOUT, eventually};
 use crate::limits::SICK_ROUNDS_MIN;
@@ -108,7 +107,7 @@ async fn leader_that_cannot_be_called_is_replaced() {
         format!("cannot reach test {}, although calls in the other direction work", cluster.address(old));
     cluster.wait_for_fault(&others, &fault).await;
     // It hears of its successor only when it resumes.
-    let is_follower = || !cluster.group(old).inner.raft.server_metrics().borrow_watched().state.is_leader();
+    let is_follower = || !cluster.group(old).inner.raft.server_metrics().borrow().state.is_leader();
     eventually("the old leader follows", || is_follower().then_some(())).await;
     cluster.stop().await;
 }

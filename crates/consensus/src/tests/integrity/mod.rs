@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use hay_common::disk::RealDisk;
-use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 

@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use openraft::StorageError;
-
 use super::super::writer::Request;
 use super::*;
-use crate::storage::types::Types;
 
 /// Appends an entry on a full disk, and calls `end_wait` once the log waits for space.
 async fn append_while_full(
@@ -14,7 +11,7 @@ async fn append_while_full(
     faults: &DiskFaults,
     index: u64,
     end_wait: impl FnOnce(),
-) -> Result<(), StorageError<Types>> {
+) -> Result<(), StorageError> {
     faults.is_copy_on_write.store(true, Ordering::SeqCst);
     faults.set_full(true);
     let disk_space = store.log.shared.disk_space.clone();

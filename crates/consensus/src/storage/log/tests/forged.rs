@@ -121,7 +121,7 @@ async fn unsalted_segments_are_read_but_not_appended_to() {
     // After a truncation within an old segment, appends also go to a new one.
     let mut log = store(dir.path(), RealDisk::shared());
     assert_eq!(log.try_get_log_entries(..).await.unwrap(), all);
-    log.truncate_after(Some(all[2].log_id)).await.unwrap();
+    log.truncate(all[3].log_id).await.unwrap();
     all.truncate(3);
     all.push(entry(2, 3, 10));
     log.blocking_append([all[3].clone()]).await.unwrap();

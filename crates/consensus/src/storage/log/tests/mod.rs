@@ -7,7 +7,6 @@ mod fuzz;
 mod power;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
@@ -17,12 +16,12 @@ use hay_common::ids::ClusterId;
 use hay_common::model::Durability;
 use hay_common::random::SystemRandom;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
-use openraft::{EntryPayload, RaftLogReader};
+use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{LogConfig, LogStore, open, payload};
-use crate::storage::types::{Batch, Entry, LeaderId, LogId, Vote};
+use crate::storage::types::{Batch, Entry, LogId, StorageError, Vote};
 use crate::tests::disk::{DiskFaults, Event, FailingDisk};
 
 fn log_config(dir: &Path) -> LogConfig {
@@ -45,7 +44,7 @@ fn store(dir: &Path, disk: SharedDisk) -> LogStore {
 fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     let command = Bytes::from(format!("{term}/{index}/{}", "x".repeat(bytes)));
     Entry {
-        log_id: LogId::new(LeaderId::new(term, 1), index),
+        log_id: LogId::new(CommittedLeaderId::new(term, 1), index),
         payload: EntryPayload::Normal(Batch::new(vec![command])),
     }
 }
@@ -99,8 +98,8 @@ async fn step(store: &mut LogStore, model: &mut Model, random: &mut StdRng) {
         14..17 if !model.entries.is_empty() => {
             let low = *model.entries.keys().next().unwrap();
             let at = random.random_range(low..model.next_index());
+            store.truncate(model.entries[&at].log_id).await.unwrap();
             model.entries.retain(|index, _| *index < at);
-            store.truncate_after(model.last()).await.unwrap();
             model.term += 1;
         }
         17..19 if !model.entries.is_empty() => {
@@ -113,8 +112,10 @@ async fn step(store: &mut LogStore, model: &mut Model, random: &mut StdRng) {
         }
         // Simulate a received snapshot, which purges past the end of the log.
         19 if random.random_bool(0.3) => {
-            let id =
-                LogId::new(LeaderId::new(model.term, 1), model.next_index() + random.random_range(0..50));
+            let id = LogId::new(
+                CommittedLeaderId::new(model.term, 1),
+                model.next_index() + random.random_range(0..50),
+            );
             store.purge(id).await.unwrap();
             model.entries.clear();
             model.purged = Some(id);
@@ -242,13 +243,14 @@ async fn run_rounds(log: &mut LogStore) -> ValidStates {
 const ROUNDS: u64 = 12;
 
 /// Runs one round. Returns the expected contents afterwards and the operation's result.
-async fn run_round(log: &mut LogStore, done: &Model, round: u64) -> (Model, io::Result<()>) {
+async fn run_round(log: &mut LogStore, done: &Model, round: u64) -> (Model, Result<(), StorageError>) {
     let mut next = done.clone();
     let result = match round {
         5 => {
+            let id = next.entries[&5].log_id;
             next.entries.retain(|index, _| *index < 5);
             next.term = 2;
-            log.truncate_after(next.last()).await
+            log.truncate(id).await
         }
         8 => {
             let id = next.entries[&3].log_id;
@@ -264,7 +266,7 @@ async fn run_round(log: &mut LogStore, done: &Model, round: u64) -> (Model, io::
             let first = next.next_index();
             let new: Vec<Entry> = (first..first + 3).map(|i| entry(next.term, i, 300)).collect();
             next.entries.extend(new.iter().cloned().map(|e| (e.log_id.index, e)));
-            log.blocking_append(new).await.map_err(io::Error::other)
+            log.blocking_append(new).await
         }
     };
     (next, result)
@@ -317,7 +319,7 @@ async fn async_log_skips_sync_only_for_single_member() {
     log.blocking_append([entry(2, 2, 10)]).await.unwrap();
     assert_eq!(syncs(), 2, "still a single member");
     let nodes = BTreeMap::from([1, 2].map(|id| (id, openraft::BasicNode::new("a:1"))));
-    let members = openraft::Membership::new(vec![std::collections::BTreeSet::from([1])], nodes).unwrap();
+    let members = openraft::Membership::new(vec![std::collections::BTreeSet::from([1])], nodes);
     let learner_entry = Entry { payload: EntryPayload::Membership(members), ..entry(2, 3, 0) };
     log.blocking_append([learner_entry]).await.unwrap();
     assert_eq!(syncs(), 3, "a learner joins");

@@ -78,7 +78,7 @@ fn power_loss_around_a_clean_stop_is_not_corruption() {
         disk.record();
         log.log.stop();
     });
-    run(&disk, async |log| log.truncate_after(Some(entries[1].log_id)).await.unwrap());
+    run(&disk, async |log| log.truncate(entries[2].log_id).await.unwrap());
     let mut lengths = BTreeSet::new();
     for moment in disk.take_snapshots() {
         explore(RECOVERY_CRASH_STATES_MAX, |choices| {
