@@ -1,10 +1,12 @@
 //! The changes that a caller can commit, and their result.
 
+use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, CopyId, EntryId, ManifestId, SessionId};
 use hay_common::model::{EntryInfo, Md5};
 use serde::{Deserialize, Serialize};
 
 use crate::caller::{Caller, Idempotency};
+use crate::checks::{check_upload, drop_copies_outside_volumes};
 use crate::files::{
     AddReferences, ChunkRef, Compose, Delete, Discard, MakeDirectory, NewContent, Put, PutFile, PutStaged,
     Rename, UpdateMetadata,
@@ -12,14 +14,14 @@ use crate::files::{
 use crate::labels::NewLabels;
 use crate::leases::{LeaseAnswer, LeaseOp};
 use crate::mirror_fences::ChangeFence;
-use crate::permissions::{PermissionChange, SetPermission};
-use crate::presigned::{PresignedEvent, PresignedMethod};
+use crate::permissions::SetPermission;
+use crate::presigned::PresignedEvent;
 use crate::principals::IssuedSession;
 use crate::review::ReviewChange;
-use crate::s3::{S3Command, S3Write, Written};
-use crate::shares::{ImportProgress, SecretHash, Sharing, SharingChange};
+use crate::s3::{S3Command, Written};
+use crate::shares::{ImportProgress, SecretHash, Sharing};
 use crate::tenants::Administer;
-use crate::undo::{Address, Undo, UndoOp, UndoProgress};
+use crate::undo::{Undo, UndoProgress};
 use crate::uploads::{AddChunks, ChunkSource, CompleteRechunked, UploadOp};
 
 /// An action and its caller. The session and sequence number ensure that it is applied at most once.
@@ -34,7 +36,8 @@ pub struct Command {
     pub md5: Option<Md5>,
 }
 
-/// The changes that a principal can request.
+/// The changes that a principal can request. `hay_namespace::command::description` states the paths, the required
+/// access and the audit records of each.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// Creates or replaces a file.
@@ -102,81 +105,40 @@ pub enum Action {
 }
 
 impl Action {
-    /// Whether the action may increase the space used.
-    pub fn grows(&self) -> bool {
+    /// Removes or refuses the values that must not reach the state machine.
+    pub fn check_received(&mut self) -> Result<(), Failure> {
         match self {
-            Self::PutFile(_)
-            | Self::PutStaged(_)
-            | Self::AddReferences(_)
-            | Self::AddCreditedReferences { .. }
-            | Self::MakeDirectory(_)
-            | Self::Compose(_)
-            | Self::UpdateMetadata(_)
-            | Self::CreatePublicLink { .. }
-            | Self::CreateProtectedLink { .. }
-            | Self::ReplaceCopy(_)
-            | Self::Rename(_) => true,
-            // Revocation must work even on a full disk.
-            Self::Sharing(request) => !matches!(request.change, SharingChange::Revoke(_)),
+            Self::PutFile(file)
+            | Self::PutStaged(PutStaged { file, .. })
+            | Self::Compose(Compose { file, .. }) => file.content.drop_copy_outside_volumes(),
+            Self::AddReferences(request) | Self::AddCreditedReferences { request, .. } => {
+                drop_copies_outside_volumes(&mut request.chunks);
+            }
+            Self::Discard(request) => drop_copies_outside_volumes(&mut request.chunks),
+            Self::Upload(op) => check_upload(op)?,
             Self::AbandonManifest { .. }
+            | Self::MakeDirectory(_)
             | Self::Delete(_)
             | Self::ContinueDelete(..)
             | Self::ReportDamaged { .. }
-            | Self::RevokePublicLink { .. }
-            | Self::RecordSession(_)
-            | Self::Review(_)
-            | Self::Discard(_) => false,
-            // A failover must work even on a full disk.
-            Self::MirrorFence(_) => false,
-            Self::Upload(request) => !matches!(request, UploadOp::Abort { .. } | UploadOp::Forget { .. }),
-            Self::SetPermission(set) => !matches!(set.change, PermissionChange::Revoke { .. }),
-            Self::Administer(request) => request.change.grows(),
-            Self::S3(command) => command.op.grows(),
-            // A full disk must not end the leases that exist.
-            Self::Lease(LeaseOp::SetLocks(set)) => set.sequence == 0,
-            Self::Lease(LeaseOp::Hold { path, .. }) => !Address::has_prefix(path),
-            Self::Lease(op) => !op.is_release(),
-            // Downloads must work even on a full disk.
-            Self::Presigned(event) => !event.is_use,
-            Self::Undo(step) => {
-                matches!(step.op, UndoOp::CreateSnapshot { .. } | UndoOp::Restore(_) | UndoOp::Copy(_))
-            }
-        }
-    }
-
-    /// Whether the action changes the tenant's tree. A damage report does not, so read-only callers may send
-    /// one.
-    pub fn changes_tree(&self) -> bool {
-        match self {
-            Self::ReportDamaged { .. }
             | Self::Administer(_)
+            | Self::Rename(_)
+            | Self::SetPermission(_)
+            | Self::Sharing(_)
+            | Self::S3(_)
+            | Self::Presigned(_)
+            | Self::Undo(_)
+            | Self::UpdateMetadata(_)
+            | Self::CreatePublicLink { .. }
+            | Self::CreateProtectedLink { .. }
+            | Self::RevokePublicLink { .. }
+            | Self::Lease(_)
             | Self::RecordSession(_)
             | Self::Review(_)
-            | Self::RevokePublicLink { .. } => false,
-            Self::Lease(op) => op.needs_write_access(),
-            Self::S3(command) => !matches!(command.op, S3Write::ReportDamaged(..)),
-            Self::Presigned(event)
-            | Self::CreatePublicLink { event, .. }
-            | Self::CreateProtectedLink { event, .. } => event.method == PresignedMethod::Upload,
-            _ => true,
+            | Self::ReplaceCopy(_)
+            | Self::MirrorFence(_) => {}
         }
-    }
-
-    /// The entry that the action writes, renames or removes, if write options apply to it.
-    pub fn edited_path(&self) -> Option<&str> {
-        Some(match self {
-            Self::PutFile(file)
-            | Self::PutStaged(PutStaged { file, .. })
-            | Self::Compose(Compose { file, .. }) => &file.path,
-            Self::Upload(UploadOp::Complete(complete)) => &complete.path,
-            Self::Upload(UploadOp::CompleteRechunked(complete)) => &complete.path,
-            Self::Upload(UploadOp::Join(join)) => &join.file.path,
-            Self::MakeDirectory(make) => &make.path,
-            Self::UpdateMetadata(update) => &update.path,
-            Self::Rename(rename) => &rename.from,
-            Self::Delete(delete) | Self::ContinueDelete(_, delete) => &delete.path,
-            _ => return None,
-        })
+        Ok(())
     }
 
     /// Removes and returns the labels of the file that the action writes.
@@ -213,36 +175,6 @@ impl Action {
             Self::Discard(request) => &request.chunks,
             Self::S3(command) => command.op.chunks(),
             _ => &[],
-        }
-    }
-
-    /// The action's idempotency key, if any.
-    pub fn idempotency(&self) -> Option<&Idempotency> {
-        match self {
-            Self::PutFile(put) | Self::PutStaged(PutStaged { file: put, .. }) => put.idempotency.as_ref(),
-            Self::Compose(compose) => compose.file.idempotency.as_ref(),
-            Self::MakeDirectory(mkdir) => mkdir.idempotency.as_ref(),
-            Self::Delete(delete) | Self::ContinueDelete(_, delete) => delete.idempotency.as_ref(),
-            Self::Administer(request) => request.idempotency.as_ref(),
-            Self::Rename(rename) => rename.idempotency.as_ref(),
-            Self::SetPermission(set) => set.idempotency.as_ref(),
-            Self::Sharing(request) => request.idempotency.as_ref(),
-            Self::Upload(UploadOp::Begin(begin)) => begin.file.idempotency.as_ref(),
-            Self::Undo(step) => step.idempotency.as_ref(),
-            Self::UpdateMetadata(update) => update.idempotency.as_ref(),
-            Self::CreatePublicLink { idempotency, .. }
-            | Self::CreateProtectedLink { idempotency, .. }
-            | Self::RevokePublicLink { idempotency, .. } => idempotency.as_ref(),
-            Self::Upload(_) | Self::Lease(_) | Self::RecordSession(_) | Self::Review(_) => None,
-            Self::AddReferences(_)
-            | Self::AddCreditedReferences { .. }
-            | Self::AbandonManifest { .. }
-            | Self::ReportDamaged { .. }
-            | Self::Discard(_)
-            | Self::Presigned(_)
-            | Self::MirrorFence(_)
-            | Self::ReplaceCopy(_)
-            | Self::S3(_) => None,
         }
     }
 }

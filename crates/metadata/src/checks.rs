@@ -5,9 +5,8 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::SEGMENT_BYTES_MAX;
 use hay_common::model::Location;
 
-use crate::action::Action;
 use crate::call::AnyRequest;
-use crate::files::{ChunkRef, Compose, NewContent, PutStaged};
+use crate::files::{ChunkRef, NewContent};
 use crate::keys::KeyQuery;
 use crate::namespaces::NamespaceSelector;
 use crate::tenants::TenantSelector;
@@ -32,25 +31,7 @@ impl AnyRequest {
     }
 }
 
-impl Action {
-    /// Removes or refuses the values that must not reach the state machine.
-    pub fn check_received(&mut self) -> Result<(), Failure> {
-        match self {
-            Self::PutFile(file)
-            | Self::PutStaged(PutStaged { file, .. })
-            | Self::Compose(Compose { file, .. }) => file.content.drop_copy_outside_volumes(),
-            Self::AddReferences(request) | Self::AddCreditedReferences { request, .. } => {
-                drop_copies_outside_volumes(&mut request.chunks);
-            }
-            Self::Discard(request) => drop_copies_outside_volumes(&mut request.chunks),
-            Self::Upload(op) => check_upload(op)?,
-            _ => {}
-        }
-        Ok(())
-    }
-}
-
-fn check_upload(op: &mut UploadOp) -> Result<(), Failure> {
+pub(crate) fn check_upload(op: &mut UploadOp) -> Result<(), Failure> {
     match op {
         // The content of an upload's file comes from its chunks.
         UploadOp::Begin(begin) => {
@@ -82,7 +63,7 @@ impl NewContent {
     }
 }
 
-fn drop_copies_outside_volumes(chunks: &mut [ChunkRef]) {
+pub(crate) fn drop_copies_outside_volumes(chunks: &mut [ChunkRef]) {
     for chunk in chunks {
         chunk.new_copy.take_if(|copy| !matches!(copy.location, Location::Volume { .. }));
     }

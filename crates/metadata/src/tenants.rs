@@ -8,7 +8,7 @@ use crate::caller::{Idempotency, TokenHash};
 use crate::declarations::{Declare, DeclareOp};
 use crate::events::EventChange;
 use crate::keys::{Access, KeyPolicy, NewKey, NewSecret};
-use crate::namespaces::ChangeNamespace;
+use crate::namespaces::{ChangeNamespace, NamespaceOp};
 use crate::policies::{SetChunking, SetEncryption};
 use crate::presigned::LinkCreators;
 use crate::principals::PrincipalChange;
@@ -109,27 +109,53 @@ pub enum Change {
     Declare(Box<Declare>),
 }
 
-impl Change {
+/// What the filer must know of a [`Change`] without applying it.
+#[derive(Debug, Clone, Copy)]
+pub struct ChangeEffect {
     /// Whether the change increases the space used.
-    pub fn grows(&self) -> bool {
+    pub grows: bool,
+    pub reply: ChangeReply,
+}
+
+/// The id that the reply to a [`Change`] has.
+#[derive(Debug, Clone, Copy)]
+pub enum ChangeReply {
+    /// No id.
+    Done,
+    /// That of a tenant or a shared namespace.
+    Tenant,
+    Principal,
+    Secret,
+}
+
+impl Change {
+    pub fn effect(&self) -> ChangeEffect {
+        use ChangeReply::{Done, Principal, Secret, Tenant};
         match self {
-            Self::CreateTenant { .. }
-            | Self::CreateKey { .. }
-            | Self::MakeKey(_)
-            | Self::MakeKeyWithPolicy { .. }
-            | Self::ImportKey { .. }
-            | Self::CreateInitialBucket { .. } => true,
-            Self::Principals { change, .. } => change.grows(),
-            Self::Declare(request) => request.op == DeclareOp::List,
-            Self::Namespace(request) => request.op.grows(),
-            // A leaked secret must be replaceable even on a full disk.
-            Self::RotateKey { .. }
-            | Self::ReplaceSecret { .. }
-            | Self::DeleteTenant { .. }
+            Self::CreateTenant { .. } => ChangeEffect { grows: true, reply: Tenant },
+            Self::DeleteTenant { .. }
             | Self::SuspendTenant { .. }
             | Self::ResumeTenant { .. }
-            | Self::RenameTenant { .. }
-            | Self::RevokeKey { .. }
+            | Self::RenameTenant { .. } => ChangeEffect { grows: false, reply: Tenant },
+            Self::CreateKey { .. } => ChangeEffect { grows: true, reply: Principal },
+            Self::MakeKey(_) | Self::MakeKeyWithPolicy { .. } | Self::ImportKey { .. } => {
+                ChangeEffect { grows: true, reply: Secret }
+            }
+            // A leaked secret must be replaceable even on a full disk.
+            Self::RotateKey { .. } | Self::ReplaceSecret { .. } => {
+                ChangeEffect { grows: false, reply: Secret }
+            }
+            Self::Principals { change, .. } => {
+                let has_id = matches!(change, PrincipalChange::Create { .. });
+                ChangeEffect { grows: change.grows(), reply: if has_id { Principal } else { Done } }
+            }
+            Self::Namespace(request) => {
+                let has_id = matches!(request.op, NamespaceOp::Create(_) | NamespaceOp::Delete);
+                ChangeEffect { grows: request.op.grows(), reply: if has_id { Tenant } else { Done } }
+            }
+            Self::CreateInitialBucket { .. } => ChangeEffect { grows: true, reply: Done },
+            Self::Declare(request) => ChangeEffect { grows: request.op == DeclareOp::List, reply: Done },
+            Self::RevokeKey { .. }
             | Self::SetKeyDisabled { .. }
             | Self::SetCharging { .. }
             | Self::Encryption(_)
@@ -140,7 +166,7 @@ impl Change {
             | Self::AuditDirectory { .. }
             | Self::SetLinkPolicy { .. }
             | Self::SetDirectoryQuota { .. }
-            | Self::SetQuota { .. } => false,
+            | Self::SetQuota { .. } => ChangeEffect { grows: false, reply: Done },
         }
     }
 }

@@ -8,7 +8,7 @@
 //! A module imports only from its own layer and those before it.
 //!
 //! 1. [`limits`], [`schema`]: the stored keys and values, and valid paths.
-//! 2. [`rows`], [`command`]: reads and write batches; the commands of the log, and their context.
+//! 2. [`rows`], [`command`]: reads and write batches; the commands of the log, their descriptions and context.
 //! 3. [`access`]: authentication, permissions, bucket policies and the audit log.
 //! 4. [`contents`], [`tree`]: references, manifests, garbage collection; put, delete, rename, versioning.
 //! 5. [`features`], [`s3`]: the commands and queries of the native API; those of S3.

@@ -1,18 +1,17 @@
 //! Prepares received commands for the Raft log, and builds their replies. An `Answer` is the compact result
 //! that the state machine stores for a command, so that a retry gets the same reply.
 
-use hay_common::audit::Action as AuditAction;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::RENAME_BATCH_ENTRIES_MAX;
 use hay_common::model::EntryInfo;
 use hay_metadata::action::{Action, Command, Outcome};
-use hay_metadata::files::{Attributes, Compose, Put, PutFile, PutStaged};
+use hay_metadata::files::{Attributes, Compose, Put, PutStaged};
 use hay_metadata::keys::NewKey;
-use hay_metadata::shares::{ImportProgress, Sharing, SharingChange};
+use hay_metadata::shares::{ImportProgress, SharingChange};
 use hay_metadata::tenants::Change;
-use hay_metadata::undo::{Restore, UndoOp};
-use hay_metadata::uploads::{BeginUpload, CompleteRechunked, CompleteUpload, JoinUploads, UploadOp};
+use hay_metadata::uploads::{BeginUpload, JoinUploads, UploadOp};
 use hay_namespace::command::denials::Attempt;
+use hay_namespace::command::description::describe;
 use hay_namespace::command::{ClientCommand, Details};
 use hay_namespace::limits::IMPORT_BATCH_MAX;
 use hay_namespace::schema::shares::SharingAnswer;
@@ -71,114 +70,63 @@ fn apply_limits(action: &mut Action) -> Result<(), Failure> {
 
 /// The request fields needed to build a command's reply and to audit its denial. The stored answer omits what
 /// the command itself contains.
-pub(super) enum ReplyContext {
-    Put {
-        path: String,
-        attributes: Attributes,
-    },
-    /// The creation of a directory.
-    Directory {
-        path: String,
-    },
-    /// Another command whose denial is audited, with its path if it has one.
-    Other {
-        attempt: Attempt,
-        path: String,
-    },
-    /// A command that cleans up after a failed upload. Its denial is not audited, because the upload's own
-    /// denial has been. Also an S3 command, whose denial is counted where its bucket is known.
-    Unaudited,
+pub(super) struct ReplyContext {
+    /// `None` if a denial is not audited.
+    attempt: Option<Attempt>,
+    /// The path in the record of a denial, and that of the reply's entry.
+    path: String,
+    entry: Option<ReplyEntry>,
+}
+
+/// The entry that a reply describes.
+enum ReplyEntry {
+    File(Attributes),
+    Directory,
 }
 
 impl ReplyContext {
     pub(super) fn new(action: &Action) -> Self {
-        let other = |attempt, path: &str| Self::Other { attempt, path: path.to_owned() };
-        match action {
+        let entry = match action {
             Action::PutFile(file)
             | Action::PutStaged(PutStaged { file, .. })
             | Action::Compose(Compose { file, .. })
             | Action::Upload(
                 UploadOp::Begin(BeginUpload { file, .. }) | UploadOp::Join(JoinUploads { file, .. }),
-            ) => Self::for_put(file),
+            ) => Some(ReplyEntry::File(file.attributes())),
             // The file's attributes were given when the upload began.
-            Action::Upload(
-                UploadOp::Complete(CompleteUpload { path, .. })
-                | UploadOp::CompleteRechunked(CompleteRechunked { path, .. }),
-            ) => Self::Put { path: path.clone(), attributes: Attributes::default() },
-            Action::MakeDirectory(mkdir) => Self::Directory { path: mkdir.path.clone() },
-            Action::Sharing(Sharing { change, .. }) => match change {
-                SharingChange::Import(import) => {
-                    other(Attempt::Action(AuditAction::ImportShare), &import.target)
-                }
-                SharingChange::Link(link) => other(Attempt::Action(AuditAction::CreateLink), &link.target),
-                SharingChange::Create(share) => other(Attempt::ADMINISTER, &share.path),
-                SharingChange::ContinueImport { .. } => other(Attempt::WRITE, ""),
-                _ => other(Attempt::ADMINISTER, ""),
-            },
-            Action::Delete(delete) | Action::ContinueDelete(_, delete) => {
-                other(Attempt::Delete, &delete.path)
+            Action::Upload(UploadOp::Complete(_) | UploadOp::CompleteRechunked(_)) => {
+                Some(ReplyEntry::File(Attributes::default()))
             }
-            Action::Lease(op) if op.needs_write_access() => other(Attempt::WRITE, op.path()),
-            Action::Lease(op) => other(Attempt::READ, op.path()),
-            Action::UpdateMetadata(update) => other(Attempt::WRITE, &update.path),
-            Action::Rename(rename) => other(Attempt::WRITE, &rename.from),
-            Action::MirrorFence(change) => other(Attempt::ADMINISTER, &change.path),
-            Action::SetPermission(set) => other(Attempt::ADMINISTER, &set.path),
-            Action::Presigned(event)
-            | Action::CreatePublicLink { event, .. }
-            | Action::CreateProtectedLink { event, .. }
-                if action.changes_tree() =>
-            {
-                other(Attempt::WRITE, &event.path)
-            }
-            Action::Presigned(event)
-            | Action::CreatePublicLink { event, .. }
-            | Action::CreateProtectedLink { event, .. } => other(Attempt::READ, &event.path),
-            Action::Undo(step) => match &step.op {
-                UndoOp::Restore(Restore { path, to, .. }) => {
-                    other(Attempt::WRITE, to.as_ref().or(path.as_ref()).map_or("", String::as_str))
-                }
-                // The refusal does not say which of the paths was denied.
-                UndoOp::Copy(_) => other(Attempt::WRITE, ""),
-                UndoOp::CreateSnapshot { path, .. } => other(Attempt::ADMINISTER, path),
-                _ => other(Attempt::ADMINISTER, ""),
-            },
-            Action::Administer(_)
-            | Action::RevokePublicLink { .. }
-            | Action::Review(_)
-            | Action::ReplaceCopy(_)
-            | Action::RecordSession(_) => other(Attempt::ADMINISTER, ""),
-            Action::AbandonManifest { .. } | Action::Discard(_) | Action::S3(_) => Self::Unaudited,
-            _ => other(Attempt::WRITE, ""),
-        }
+            Action::MakeDirectory(_) => Some(ReplyEntry::Directory),
+            _ => None,
+        };
+        let (attempt, path) = describe(action).denial.unzip();
+        Self { attempt, path: path.unwrap_or_default().to_owned(), entry }
     }
 
-    pub(super) fn for_put(put: &PutFile) -> Self {
-        Self::Put { path: put.path.clone(), attributes: put.attributes() }
+    /// Only for the reply to a put.
+    pub(super) fn for_put(path: String, attributes: Attributes) -> Self {
+        Self { attempt: None, path, entry: Some(ReplyEntry::File(attributes)) }
     }
 
     /// Returns the attempt and path to record in the audit log if the command is denied.
     pub(super) fn attempt(&self) -> Option<(Attempt, &str)> {
-        match self {
-            Self::Put { path, .. } | Self::Directory { path } => Some((Attempt::WRITE, path)),
-            Self::Other { attempt, path } => Some((*attempt, path)),
-            Self::Unaudited => None,
-        }
+        Some((self.attempt?, &self.path))
     }
 
     /// Builds the reply from the command's stored answer.
     pub(super) fn outcome(self, answer: Answer) -> Outcome {
         let with_id = |id: &[u8; 16]| Outcome { id: Some(*id), ..Outcome::default() };
-        match (answer, self) {
-            (Answer::Put { id, created, content, modified_ms }, Self::Put { path, attributes }) => {
+        match (answer, self.entry) {
+            (Answer::Put { id, created, content, modified_ms }, Some(ReplyEntry::File(attributes))) => {
                 let row = EntryRow { content, ..EntryRow::directory(id, modified_ms) };
                 let Attributes { content_type, user_metadata } = attributes;
-                let entry = EntryInfo { content_type, user_metadata, ..row.into_info(path) };
+                let entry = EntryInfo { content_type, user_metadata, ..row.into_info(self.path) };
                 Outcome { entry: Some(entry), created, ..Outcome::default() }
             }
-            (Answer::Directory { id, created, modified_ms }, Self::Directory { path }) => {
+            (Answer::Directory { id, created, modified_ms }, Some(ReplyEntry::Directory)) => {
                 let row = EntryRow { content: Content::Directory, ..EntryRow::directory(id, modified_ms) };
-                Outcome { entry: Some(row.into_info(path)), created, ..Outcome::default() }
+                Outcome { entry: Some(row.into_info(self.path)), created, ..Outcome::default() }
             }
             (Answer::Tenant { id }, _) => with_id(id.as_bytes()),
             (Answer::Key { id }, _) => with_id(id.as_bytes()),

@@ -147,7 +147,7 @@ pub(super) fn upload_status(state: UploadState) -> Result<UploadStatus, Failure>
         Answer::Upload { id } => UploadResult::Joined(id),
         answer => {
             let attributes = Attributes { content_type: row.content_type, user_metadata: Vec::new() };
-            UploadResult::Put(ReplyContext::Put { path: row.path, attributes }.put_result(answer)?)
+            UploadResult::Put(ReplyContext::for_put(row.path, attributes).put_result(answer)?)
         }
     };
     Ok(UploadStatus::Done { result, client_metadata: row.client_metadata, expires_ms: row.expires_ms })

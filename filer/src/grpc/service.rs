@@ -207,7 +207,7 @@ impl Filer {
     }
 
     async fn begin_put(&self, begin: BeginPut) -> Result<v1::BeginReply, Failure> {
-        let context = ReplyContext::for_put(&begin.put);
+        let context = ReplyContext::for_put(begin.put.path.clone(), begin.put.attributes());
         match self.core.begin(begin).await? {
             BeginOutcome::SendBytes(check) => Ok(v1::BeginReply::from(BeginResult::Proceed {
                 tenant: check.tenant,

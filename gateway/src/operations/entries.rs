@@ -138,16 +138,17 @@ pub(crate) async fn rename_entry(
         batch_size: 0,
         idempotency,
     };
-    let failure = match app.deps.filer.rename(token(caller), command.clone()).await {
+    let failure = match app.deps.filer.commit(token(caller), Action::Rename(command.clone())).await {
+        Ok(outcome) => return Ok(outcome.replaced),
         Err(failure) => failure,
-        renamed => return renamed,
     };
     let (from, from_caller) = behind_link(app, caller, from, failure.clone()).await?;
     let (to, to_caller) = behind_link(app, caller, to, failure.clone()).await?;
     if from_caller.tree() != to_caller.tree() {
         return Err(failure);
     }
-    app.deps.filer.rename(token(&from_caller), Rename { from, to, ..command }).await
+    let action = Action::Rename(Rename { from, to, ..command });
+    Ok(app.deps.filer.commit(token(&from_caller), action).await?.replaced)
 }
 
 /// With the option `edit`, follows the link above `path` that `failure` reports. A link at `path` itself is not

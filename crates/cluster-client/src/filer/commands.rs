@@ -13,7 +13,7 @@ use hay_metadata::action::{Action, Command, Outcome};
 use hay_metadata::caller::{Caller, Idempotency};
 use hay_metadata::files::{
     AddReferences, BeginPut, BeginResult, Compose, Delete, Deleted, Discard, MakeDirectory, NewContent, Put,
-    PutFile, PutStaged, Rename, SourceFile,
+    PutFile, PutStaged, SourceFile,
 };
 use hay_metadata::permissions::SetPermission;
 use hay_metadata::shares::{ImportProgress, ImportShared, Sharing, SharingChange};
@@ -265,11 +265,6 @@ impl FilerClient {
         };
         let Outcome { removed, more, directory, .. } = self.commit(caller, action).await?;
         Ok(Deleted { removed, more, directory })
-    }
-
-    /// Atomically renames a file or directory. Returns whether an entry at the destination was replaced.
-    pub async fn rename(&self, caller: Caller, rename: Rename) -> Result<bool, Failure> {
-        Ok(self.commit(caller, Action::Rename(rename)).await?.replaced)
     }
 
     /// Reports that `copy` was found corrupt or missing. Writes stop deduplicating against it, so the next

@@ -10,6 +10,7 @@ use hay_common::model::Principal;
 use hay_metadata::action::Action;
 use hay_metadata::call::AnyRequest;
 use hay_metadata::caller::Whoami;
+use hay_metadata::files::PutStaged;
 use hay_metadata::lookup::{OwnedContents, Page};
 use hay_rpc::convert::{WireId, decode_request, encode_named, from_postcard};
 use hay_rpc::v1::filer_server::Filer;
@@ -113,7 +114,9 @@ impl FakeFiler {
         }
         let path: Bytes = match from_postcard("action", &command.action).unwrap() {
             Action::ReportDamaged { hash, copy } => [hash.to_wire(), copy.to_wire()].concat().into(),
-            action => action.edited_path().unwrap_or_default().to_owned().into(),
+            Action::PutFile(file) | Action::PutStaged(PutStaged { file, .. }) => file.path.into(),
+            Action::Delete(delete) => delete.path.into(),
+            _ => Bytes::new(),
         };
         self.applied.lock().push(path.clone());
         // A damage report is recorded by its binary ids, but an entry's path must be text.

@@ -7,67 +7,15 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_common::shell;
-use hay_metadata::files::PutStaged;
-use hay_metadata::shares::{Sharing, SharingChange};
-use hay_metadata::uploads::UploadOp;
 
 use crate::access::membership::member_of;
 use crate::access::permissions::Requester;
-use crate::command::Action;
 use crate::rows::log_state::active_version;
 use crate::rows::{OpResult, Rows, RowsError, entry_at, read, refuse};
 use crate::schema::shared_namespaces::{MOUNT_DIRECTORY, SharedNamespaceRow, mount_path, namespace_key};
 
 /// First state-machine version in which an invitation reserves the mount path.
 pub const RESERVED_SINCE: u8 = 6;
-
-/// The path at which an action may create an entry.
-pub(crate) fn destination(action: &Action) -> Option<&str> {
-    match action {
-        Action::PutFile(put) | Action::PutStaged(PutStaged { file: put, .. }) => Some(&put.path),
-        Action::Compose(compose) => Some(&compose.file.path),
-        Action::MakeDirectory(make) => Some(&make.path),
-        Action::Rename(rename) => Some(&rename.to),
-        Action::Upload(upload) => match upload {
-            UploadOp::Begin(begin) => Some(&begin.file.path),
-            UploadOp::Complete(complete) => Some(&complete.path),
-            UploadOp::CompleteRechunked(complete) => Some(&complete.path),
-            UploadOp::Join(join) => Some(&join.file.path),
-            UploadOp::AddChunks(_)
-            | UploadOp::SetSize { .. }
-            | UploadOp::Abort { .. }
-            | UploadOp::Forget { .. } => None,
-        },
-        Action::Sharing(Sharing { change, .. }) => match change {
-            SharingChange::Import(import) => Some(&import.target),
-            SharingChange::Link(link) => Some(&link.target),
-            SharingChange::Create(_) | SharingChange::Revoke(_) | SharingChange::ContinueImport { .. } => {
-                None
-            }
-        },
-        Action::AddReferences(_)
-        | Action::AddCreditedReferences { .. }
-        | Action::AbandonManifest { .. }
-        | Action::Discard(_)
-        | Action::Delete(_)
-        | Action::ContinueDelete(..)
-        | Action::ReportDamaged { .. }
-        | Action::SetPermission(_)
-        | Action::Administer(_)
-        | Action::Undo(_)
-        | Action::Lease(_)
-        | Action::Presigned(_)
-        | Action::CreatePublicLink { .. }
-        | Action::CreateProtectedLink { .. }
-        | Action::RevokePublicLink { .. }
-        | Action::MirrorFence(_)
-        | Action::Review(_)
-        | Action::ReplaceCopy(_)
-        | Action::RecordSession(_)
-        | Action::UpdateMetadata(_)
-        | Action::S3(_) => None,
-    }
-}
 
 /// If `path` is at or below the mount path of a namespace to which `tenant` is invited, returns its name.
 pub(crate) fn invited_at<'p>(

@@ -8,9 +8,10 @@ use hay_common::ids::{PrincipalId, TenantId};
 
 use crate::access::authentication::{authenticate_signer, require_write};
 use crate::access::buckets::{self, Denials};
-use crate::access::invitation::{check_not_reserved, destination};
+use crate::access::invitation::check_not_reserved;
 use crate::access::link_policy;
 use crate::access::{audit, permissions};
+use crate::command::description::{Description, describe};
 use crate::command::{
     Action, Audited, Bootstrap, Bootstrapped, ClientCommand, Context, Details, Op, Proposal, Reply,
     client_command,
@@ -353,34 +354,37 @@ fn apply_client_command(
         }
         Admission::New(admitted) => admitted,
     };
-    // Use the wall clock if log time lags, so that an expired grant does not become valid again after
-    // downtime.
-    requester.authorize_action(context.batch, &command.action, context.wall_ms.max(context.log_ms))?;
-    if command.action.changes_tree() {
-        require_write(&auth)?;
-    }
-    match &command.action {
-        // Each file is checked when it is read, and a denied one is omitted.
-        Action::Presigned(event)
-            if event.is_use && event.path.ends_with('/') && context.version >= presigned::OMISSIONS_SINCE =>
-        {
-            Denials::new(context.batch, &requester).check_listing(&event.path, true)?;
-        }
-        action => Denials::new(context.batch, &requester).check_action(action)?,
-    }
-    if let Some(path) = destination(&command.action) {
-        check_not_reserved(context.batch, &requester, path)?;
-    }
-    leases::check_options(context, &auth, &command.action)?;
-    if let Some(path) = command.action.edited_path() {
-        labels::check_stated(context.batch, &requester, path, context.labels.as_ref())?;
-    }
+    let description = describe(&command.action);
+    check_action(context, &requester, &description)?;
     let answer = requester.redact(apply_action(context, command, &requester))?;
     if let Some(tree) = tree {
-        audit::record_write(context, tree, command, &answer)?;
+        audit::record_write(context, tree, command.token, description.record, &answer)?;
     }
     session::record(context, command, &auth, &mut admitted, answer)?;
     Ok(answer)
+}
+
+/// Runs the checks that an action's description asks for. Their order decides which error a caller gets.
+fn check_action(
+    context: &Context<'_, '_>,
+    requester: &permissions::Requester,
+    description: &Description<'_>,
+) -> OpResult<()> {
+    // Use the wall clock if log time lags, so that an expired grant does not become valid again after
+    // downtime.
+    requester.authorize_action(context.batch, description.needs, context.wall_ms.max(context.log_ms))?;
+    if description.changes_tree {
+        require_write(&requester.auth)?;
+    }
+    Denials::new(context.batch, requester).check_action(description.policy, context.version)?;
+    if let Some(path) = description.paths.destination() {
+        check_not_reserved(context.batch, requester, path)?;
+    }
+    if let Some(path) = description.paths.edited() {
+        leases::check_options(context, &requester.auth, path)?;
+        labels::check_stated(context.batch, requester, path, context.labels.as_ref())?;
+    }
+    Ok(())
 }
 
 fn apply_action(

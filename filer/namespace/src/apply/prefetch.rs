@@ -6,6 +6,7 @@ use hay_metadata::files::{Compose, PutStaged};
 use hay_metadata::s3::ObjectData;
 use hay_metadata::uploads::{ChunkSource, UploadOp};
 
+use crate::command::description::describe;
 use crate::command::{Action, ChunkRef, NewContent, Op, Packed, Proposal};
 use crate::contents::fences;
 use crate::rows::add_path_keys;
@@ -52,12 +53,16 @@ pub fn add_fence_keys(action: &Action, out: &mut Vec<Key>) {
 /// Adds the keys of the entries, content references and manifests that an action will read in the tree of
 /// `tenant`.
 pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
+    // These read their rows on demand.
+    if matches!(action, Action::Sharing(_) | Action::MirrorFence(_) | Action::Upload(UploadOp::Join(_))) {
+        return;
+    }
     let mut path = |path: &str| add_path_keys(path, tenant, out);
+    describe(action).paths.all().for_each(&mut path);
     match action {
         Action::PutFile(put)
         | Action::PutStaged(PutStaged { file: put, .. })
         | Action::Compose(Compose { file: put, .. }) => {
-            path(&put.path);
             if let Action::Compose(compose) = action {
                 compose
                     .sources
@@ -78,18 +83,6 @@ pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
             add.chunks.iter().for_each(|chunk| add_chunk_key(chunk, tenant, out));
         }
         Action::ReplaceCopy(chunk) => add_chunk_key(chunk, tenant, out),
-        Action::Lease(op) => path(op.path()),
-        Action::MakeDirectory(make) => path(&make.path),
-        Action::Delete(delete) | Action::ContinueDelete(_, delete) => path(&delete.path),
-        Action::SetPermission(permit) => path(&permit.path),
-        Action::UpdateMetadata(update) => path(&update.path),
-        Action::Presigned(event)
-        | Action::CreatePublicLink { event, .. }
-        | Action::CreateProtectedLink { event, .. } => path(&event.path),
-        Action::Rename(rename) => {
-            path(&rename.from);
-            path(&rename.to);
-        }
         Action::AbandonManifest { manifest } => {
             out.push(keys::manifest(tenant, *manifest));
         }
@@ -102,9 +95,6 @@ pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
                 chunks.iter().for_each(|chunk| add_chunk_key(chunk, tenant, out));
             }
         }
-        Action::Upload(UploadOp::Begin(begin)) => path(&begin.file.path),
-        Action::Upload(UploadOp::Complete(complete)) => path(&complete.path),
-        Action::Upload(UploadOp::CompleteRechunked(complete)) => path(&complete.path),
         Action::Discard(discard) => {
             if let Some(manifest) = discard.manifest {
                 out.push(keys::manifest(tenant, manifest));
@@ -114,14 +104,7 @@ pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
         Action::S3(command) => {
             s3::prefetch::add_command_keys(&command.op, tenant, &[&command.bucket, "/"].concat(), out);
         }
-        Action::Administer(_)
-        | Action::Sharing(_)
-        | Action::Upload(_)
-        | Action::Undo(_)
-        | Action::RevokePublicLink { .. }
-        | Action::MirrorFence(_)
-        | Action::Review(_)
-        | Action::RecordSession(_) => {}
+        _ => {}
     }
 }
 

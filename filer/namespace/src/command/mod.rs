@@ -5,6 +5,7 @@
 
 pub(crate) mod context;
 pub mod denials;
+pub mod description;
 pub mod metering;
 pub mod offsite;
 mod payloads;

@@ -19,7 +19,8 @@ use crate::access::permissions::path_tuples::entries_on_path;
 use crate::access::permissions::{
     RequiredAccess, apply_set_permission, identify, lookup_entry, tenant_has_access,
 };
-use crate::command::{Action, Caller, Condition, Context, NewContent, PutFile, TokenHash};
+use crate::command::description::Needs;
+use crate::command::{Caller, Condition, Context, NewContent, PutFile, TokenHash};
 use crate::contents::quota;
 use crate::rows::{OpResult, Refusal, RenameOverlay, entry_at, refuse};
 use crate::schema::keys;
@@ -195,7 +196,7 @@ fn resolve_target(
             change: PermissionChange::Grant { relation, expires_ms: None },
             idempotency: None,
         };
-        match requester.authorize_action(context.batch, &Action::SetPermission(permission.clone()), now_ms) {
+        match requester.authorize_action(context.batch, Needs::Delegation(&permission), now_ms) {
             Ok(()) => drop(apply_set_permission(context, &requester, &permission)?),
             Err(Refusal::Failure(_)) => {
                 let required_access = match relation {

@@ -17,12 +17,11 @@ use crate::tree::directory::missing_parents;
 use crate::tree::follow::check_no_link;
 use crate::tree::saved::addressed_entry;
 
+pub use crate::access::buckets::OMISSIONS_SINCE;
 pub use hay_metadata::presigned::{PresignedEvent, PresignedMethod};
 
 /// First state-machine version that audits presigned URLs.
 pub const SINCE: u8 = 9;
-/// First state-machine version in which a denied file does not prevent the use of its directory's URL.
-pub const OMISSIONS_SINCE: u8 = 21;
 
 /// Appends the event to the log of the tree that has the path. The caller is already authorised.
 ///

@@ -9,9 +9,8 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::SessionId;
 use hay_common::limits::{EDIT_KEY_TTL, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_KEY_TTL, SESSION_WINDOW};
-use hay_metadata::action;
-use hay_metadata::uploads::UploadOp;
 
+use crate::command::description::describe;
 use crate::command::{Action, ClientCommand, Context, Idempotency, SessionsOpened};
 use crate::limits::{SESSION_IDLE_MIN, SESSION_TTL, SESSIONS_MAX, SESSIONS_PER_GRANT_MAX};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, collect_keys, read, refuse};
@@ -135,7 +134,7 @@ pub(crate) fn admit(
     if let Some(answer) = stored_answer(context.batch, &session, command.session, command.sequence)? {
         return replay(&command.action, answer).map(Admission::Answered);
     }
-    let expired_row = match command.action.idempotency() {
+    let expired_row = match describe(&command.action).handling.idempotency {
         None => None,
         Some(idempotency) => match lookup_idempotency(context.batch, auth, idempotency, context.log_ms)? {
             IdempotencyState::Answered(answer) => {
@@ -190,7 +189,7 @@ fn sequence_reused<T>() -> OpResult<T> {
 fn replay(action: &Action, answer: Answer) -> OpResult<Answer> {
     match answer {
         Answer::Refused(code) => already_refused(code),
-        answer if is_valid_answer(action, &answer) => Ok(answer),
+        answer if (describe(action).handling.is_answer)(&answer) => Ok(answer),
         _ => sequence_reused(),
     }
 }
@@ -253,7 +252,7 @@ pub(crate) fn record(
     store_answer(context, command, &mut admitted.session, &answer)?;
     // The reply is stored under the `Idempotency-Key` even for one step of an unfinished recursive delete, as
     // the next step uses another key. Repeating a step would remove files stored under the path since then.
-    if let Some(idempotency) = command.action.idempotency() {
+    if let Some(idempotency) = describe(&command.action).handling.idempotency {
         let expires_ms = match answer {
             Answer::Put { .. } if context.options.is_edit => context.expiry_after(EDIT_KEY_TTL),
             _ => context.internal_expiry_after(IDEMPOTENCY_KEY_TTL),
@@ -352,48 +351,4 @@ fn trim_answers(
         context.batch.remove(key);
     }
     Ok(())
-}
-
-/// Whether `answer` is a possible reply to `action`.
-pub fn is_valid_answer(action: &action::Action, answer: &Answer) -> bool {
-    if let action::Action::Administer(request) = action {
-        return crate::features::tenants::is_valid_answer(&request.change, answer);
-    }
-    matches!(
-        (action, answer),
-        (
-            action::Action::PutFile(_) | action::Action::PutStaged(_) | action::Action::Compose(_),
-            Answer::Put { .. }
-        ) | (action::Action::AddReferences(_) | action::Action::AddCreditedReferences { .. }, Answer::Added)
-            | (action::Action::AbandonManifest { .. } | action::Action::Discard(_), Answer::Abandoned)
-            | (action::Action::MakeDirectory(_), Answer::Directory { .. })
-            | (
-                action::Action::Delete(_) | action::Action::ContinueDelete(..),
-                Answer::Deleted { .. } | Answer::PartlyDeleted(..)
-            )
-            | (action::Action::Rename(_), Answer::Renamed { .. })
-            | (action::Action::Sharing(_), Answer::Sharing(_))
-            | (action::Action::Undo(_), Answer::Undo(_))
-            | (action::Action::Lease(_), Answer::Lease(_))
-            | (action::Action::S3(_), Answer::S3(_))
-            | (action::Action::UpdateMetadata(_), Answer::Done)
-            | (action::Action::CreatePublicLink { .. }, Answer::Done)
-            | (action::Action::CreateProtectedLink { .. }, Answer::Done)
-            | (action::Action::RevokePublicLink { .. }, Answer::Done)
-            | (action::Action::RecordSession(_), Answer::Done)
-            | (action::Action::MirrorFence(_), Answer::Done)
-            | (action::Action::Review(_), Answer::Done)
-            | (action::Action::ReplaceCopy(_), Answer::Done)
-            | (action::Action::ReportDamaged { .. }, Answer::Reported)
-            | (action::Action::SetPermission(_) | action::Action::Presigned(_), Answer::Done)
-            | (action::Action::Upload(UploadOp::Begin(_) | UploadOp::SetSize { .. }), Answer::Upload { .. })
-            | (action::Action::Upload(UploadOp::AddChunks(_)), Answer::Added)
-            | (
-                action::Action::Upload(
-                    UploadOp::Complete(_) | UploadOp::CompleteRechunked(_) | UploadOp::Join(_)
-                ),
-                Answer::Put { .. }
-            )
-            | (action::Action::Upload(UploadOp::Abort { .. } | UploadOp::Forget { .. }), Answer::Abandoned)
-    )
 }

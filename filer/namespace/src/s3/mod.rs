@@ -12,6 +12,7 @@ use hay_metadata::s3::{
 use self::lookup::look_up;
 use crate::access::authentication::authenticate;
 use crate::access::buckets::{Bucket, scope};
+use crate::command::description::describe;
 use crate::command::{Caller, ClientCommand, Context, TokenHash};
 use crate::features::session::{self, Admission};
 use crate::limits::ORIGINAL_TIME_LEAD_MAX;
@@ -74,7 +75,7 @@ pub(crate) fn apply(
                 _ => Bucket::open(context.batch, &command.token, request)?,
             };
             let bucket = bucket.at_version(context.version);
-            if bucket.snapshot.is_some() && command.action.changes_tree() {
+            if bucket.snapshot.is_some() && describe(&command.action).changes_tree {
                 return S3Code::AccessDenied.fail("a snapshot is read-only");
             }
             let overlay = RenameOverlay::load(context.batch, bucket.tenant)?;

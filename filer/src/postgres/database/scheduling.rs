@@ -6,7 +6,7 @@ use hay_common::clock::SharedClock;
 use hay_common::error::Failure;
 use hay_common::ids::TenantId;
 use hay_fair::FairPool;
-use hay_metadata::shares::{Sharing, SharingChange};
+use hay_namespace::command::description::{Exclusion, describe};
 use hay_namespace::command::{Action, Op, Proposal, Reply, client_command};
 use parking_lot::Mutex;
 
@@ -35,12 +35,12 @@ impl Postgres {
         fair_queue(work, running, &self.lease_status, &self.clock)
     }
 
-    /// Whether a client's action needs the exclusive queue. No write that a revocation forbids may commit after it.
+    /// Whether a client's action needs the exclusive queue.
     pub fn is_exclusive(&self, action: &Action) -> bool {
-        match action {
-            Action::Administer(_) | Action::MirrorFence(_) => true,
-            Action::Sharing(Sharing { change: SharingChange::Revoke(_), .. }) => !self.is_distributed(),
-            _ => false,
+        match describe(action).exclusion {
+            Exclusion::Never => false,
+            Exclusion::UnlessDistributed => !self.is_distributed(),
+            Exclusion::Always => true,
         }
     }
 

@@ -8,12 +8,12 @@ use hay_fair::Permit;
 use hay_metadata::files::BeginPut;
 use hay_metadata::leases::WriteOptions;
 use hay_namespace::command::denials::Attempt;
+use hay_namespace::command::description::{Description, Record, describe};
 use hay_namespace::command::{Action, Change, ClientCommand, Details, NewContent, Op, PutFile, Reply};
 use hay_namespace::query::{self, ContentHint, PutCheck};
 use hay_namespace::rows::Rows;
 use hay_namespace::schema::shares::SharingAnswer;
 use hay_namespace::schema::values::Answer;
-use hay_namespace::uploads::UploadOp;
 
 use crate::server::core::{AddressedCommand, Core, unexpected_reply};
 use crate::server::requests::audit::audited;
@@ -34,13 +34,12 @@ fn with_options(mut options: WriteOptions, mut op: Op) -> Op {
         op = Op::FromMirror(run, Box::new(op));
     }
     let (Op::Client(command) | Op::ClientInTree { command, .. }) = op.inner() else { return op };
-    if command.action.edited_path().is_none() {
+    let paths = describe(&command.action).paths;
+    if paths.edited().is_none() {
         return op;
     }
-    let suggested_type = match &command.action {
-        Action::Rename(rename) => mime_guess::from_path(&rename.to).first_raw().map(str::to_owned),
-        _ => None,
-    };
+    let suggested_type =
+        paths.moved_to().and_then(|to| mime_guess::from_path(to).first_raw()).map(str::to_owned);
     Op::WithOptions { options, suggested_type, op: Box::new(op) }
 }
 
@@ -58,7 +57,7 @@ fn wrong_password_to_error(answer: Answer) -> Result<Answer, Failure> {
 impl Core {
     /// Applies a client command to the caller's own tree or to the one that it names.
     pub async fn commit(self: &Arc<Self>, addressed: AddressedCommand) -> Result<Answer, Failure> {
-        if addressed.command.action.grows() {
+        if describe(&addressed.command.action).handling.grows {
             self.reserve.check()?;
             self.await_first_faults().await?;
         }
@@ -100,35 +99,10 @@ impl Core {
         };
         let labels = command.action.take_labels();
         let is_staged = matches!(&command.action, Action::PutStaged(put) if put.data.length() > 0);
-        // A put, a delete or an abandoned upload may leave a manifest that no entry uses.
-        let may_leave_unused_manifest = !matches!(
-            command.action,
-            Action::AddReferences(_)
-                | Action::AddCreditedReferences { .. }
-                | Action::MakeDirectory(_)
-                | Action::ReportDamaged { .. }
-                | Action::ReplaceCopy(_)
-                | Action::RecordSession(_)
-                | Action::Presigned(_)
-                | Action::Lease(_)
-                | Action::Upload(UploadOp::Begin(_) | UploadOp::AddChunks(_))
-        );
-        let is_rename = matches!(command.action, Action::Rename(_));
-        let is_audited = matches!(
-            command.action,
-            Action::Sharing(_)
-                | Action::Administer(_)
-                | Action::SetPermission(_)
-                | Action::RecordSession(_)
-                | Action::Presigned(_)
-                | Action::Undo(_)
-                | Action::MirrorFence(_)
-                | Action::Review(_)
-                | Action::CreatePublicLink { .. }
-                | Action::CreateProtectedLink { .. }
-                | Action::RevokePublicLink { .. }
-        );
-        let audited_token = is_audited.then_some(command.token);
+        let Description { paths, record, handling, .. } = describe(&command.action);
+        let may_leave_manifest = handling.may_leave_manifest;
+        let is_move = paths.moved_to().is_some();
+        let audited_token = matches!(record, Record::ByOperation).then_some(command.token);
         let op = match tree {
             None => Op::Client(command),
             Some(tree) => Op::ClientInTree { tree, command },
@@ -153,10 +127,10 @@ impl Core {
             // Set the flag again: the packer may have cleared it after reading the old encryption policy.
             self.staging.set_encrypting(true);
         }
-        if is_rename {
+        if is_move {
             self.rename_wakeup.notify_one();
         }
-        if may_leave_unused_manifest {
+        if may_leave_manifest {
             self.drain_wakeup.notify_one();
         }
         match reply {

@@ -2,8 +2,7 @@
 
 use hay_common::error::Failure;
 use hay_fair::{Owner, Permit};
-use hay_metadata::shares::SharingChange;
-use hay_metadata::undo::UndoOp;
+use hay_namespace::command::description::describe;
 use hay_namespace::command::{Action, ClientCommand, TokenHash};
 
 use crate::fair_queue::too_many;
@@ -12,25 +11,12 @@ use crate::server::core::Core;
 use crate::server::reader::Requester;
 use crate::server::state::command_gate::CommandPermit;
 
-/// Whether the action can cost as much as a thousand ordinary commands.
-fn is_bulk_step(action: &Action) -> bool {
-    match action {
-        Action::Delete(delete) => delete.recursive && delete.path.ends_with('/'),
-        Action::ContinueDelete(..) => true,
-        Action::Rename(rename) => rename.from.ends_with('/'),
-        Action::Undo(step) => !matches!(step.op, UndoOp::SetTrash { .. }),
-        Action::Sharing(sharing) => {
-            matches!(sharing.change, SharingChange::Import(_) | SharingChange::ContinueImport { .. })
-        }
-        _ => false,
-    }
-}
-
 impl Core {
     /// # Errors
     /// Returns `overloaded` if the command's tenant has more than its share of commands in progress.
     pub(crate) async fn admit_command(&self, command: &ClientCommand) -> Result<CommandPermit<'_>, Failure> {
-        let is_ordinary = !is_bulk_step(&command.action) && !self.backend.is_exclusive(&command.action);
+        let is_bulk_step = describe(&command.action).handling.is_bulk_step;
+        let is_ordinary = !is_bulk_step && !self.backend.is_exclusive(&command.action);
         if is_ordinary && let Ok(permit) = self.command_gate.uncharged.try_acquire() {
             return Ok(CommandPermit::Uncharged(permit));
         }
@@ -45,7 +31,8 @@ impl Core {
         let bucket = if let Action::S3(command) = action { command.bucket.as_str() } else { "" };
         let owner = self.reader.owner(Requester { token: *token, bucket }).await?;
         let gate = &self.command_gate;
-        let permit = if is_bulk_step(action) {
+        let is_bulk_step = describe(action).handling.is_bulk_step;
+        let permit = if is_bulk_step {
             gate.bulk_steps.enter(owner).await?
         } else if self.backend.is_exclusive(action) {
             // A key of its own, so that a revocation does not wait for the caller's bulk steps.

@@ -3,16 +3,13 @@
 use hay_common::audit::{Action, CLUSTER, Chain, Denied, Event, Outcome, Stream};
 use hay_common::date::rfc3339;
 use hay_common::ids::{BackupId, EntryId, TenantId};
-use hay_metadata::files::PutStaged;
 use hay_metadata::permissions::{PermissionChange, SetPermission};
-use hay_metadata::uploads::{CompleteRechunked, CompleteUpload, UploadOp};
 use sha2::{Digest, Sha256};
 
 use super::{CROSS_TENANT_SINCE, CROSS_TENANT_WRITES_SINCE, SINCE, record_bounded};
 use crate::command::denials::{Attempt, Denial, DenialLog, Target};
-use crate::command::{
-    Action as ClientAction, AuditedRead, ClientCommand, Context, CrossTenantRead, Reply, TokenHash,
-};
+use crate::command::description::{Record, Written};
+use crate::command::{AuditedRead, Context, CrossTenantRead, Reply, TokenHash};
 use crate::limits::{AUDIT_CROSS_TENANT_KEPT_MAX, AUDIT_DETAIL_BYTES_MAX, AUDIT_SHARES_KEPT_MAX};
 use crate::rows::RowsError;
 use crate::schema::keys;
@@ -189,62 +186,27 @@ pub fn describe_write(context: &Context<'_, '_>, detail: String) -> String {
     if context.is_link { format!("presigned URL: {detail}") } else { detail }
 }
 
-/// Records a cross-tenant change to `tree`, based on the command and its reply.
+/// Records a cross-tenant change to `tree`, based on the action's description and its reply.
 pub fn record_write(
     context: &mut Context<'_, '_>,
     tree: TenantId,
-    command: &ClientCommand,
+    token: TokenHash,
+    record: Record<'_>,
     answer: &Answer,
 ) -> Result<(), RowsError> {
+    let Record::Write(path, written) = record else { return Ok(()) };
     if matches!(answer, Answer::Directory { created: false, .. })
         && context.version >= CROSS_TENANT_WRITES_SINCE
     {
         return Ok(());
     }
-    let (path, detail) = match &command.action {
-        ClientAction::PutFile(put) | ClientAction::PutStaged(PutStaged { file: put, .. }) => {
-            (&put.path, "stored".to_owned())
-        }
-        ClientAction::Upload(
-            UploadOp::Complete(CompleteUpload { path, .. })
-            | UploadOp::CompleteRechunked(CompleteRechunked { path, .. }),
-        ) => (path, "stored".to_owned()),
-        ClientAction::Upload(UploadOp::Join(join)) => (&join.file.path, "stored".to_owned()),
-        ClientAction::Compose(compose) => (&compose.file.path, "stored".to_owned()),
-        ClientAction::UpdateMetadata(update) => (&update.path, "metadata changed".to_owned()),
-        ClientAction::MakeDirectory(make) => (&make.path, "made".to_owned()),
-        // The directory has been renamed in the meantime.
-        ClientAction::ContinueDelete(..) if matches!(answer, Answer::Deleted { removed: 0, .. }) => {
-            return Ok(());
-        }
-        ClientAction::Delete(delete) | ClientAction::ContinueDelete(_, delete) => {
-            (&delete.path, "removed".to_owned())
-        }
-        ClientAction::Rename(rename) => (&rename.from, format!("renamed to {}", rename.to)),
-        // An upload is recorded only when it becomes a file. The other actions write their own records.
-        ClientAction::AddReferences(_)
-        | ClientAction::AddCreditedReferences { .. }
-        | ClientAction::AbandonManifest { .. }
-        | ClientAction::Discard(_)
-        | ClientAction::ReportDamaged { .. }
-        | ClientAction::Administer(_)
-        | ClientAction::SetPermission(_)
-        | ClientAction::Upload(_)
-        | ClientAction::S3(_)
-        | ClientAction::Undo(_)
-        | ClientAction::Lease(_)
-        | ClientAction::Presigned(_)
-        | ClientAction::CreatePublicLink { .. }
-        | ClientAction::CreateProtectedLink { .. }
-        | ClientAction::RevokePublicLink { .. }
-        | ClientAction::RecordSession(_)
-        | ClientAction::MirrorFence(_)
-        | ClientAction::Review(_)
-        | ClientAction::ReplaceCopy(_)
-        | ClientAction::Sharing(_) => return Ok(()),
-    };
-    let event = Event { detail: describe_write(context, detail), ..new_event(Action::Write, path.clone()) };
-    record_cross_tenant(context, command.token, tree, event).map(drop)
+    // The directory has been renamed in the meantime.
+    if written == Written::ContinuedRemoval && matches!(answer, Answer::Deleted { removed: 0, .. }) {
+        return Ok(());
+    }
+    let detail = describe_write(context, written.to_string());
+    let event = Event { detail, ..new_event(Action::Write, path.to_owned()) };
+    record_cross_tenant(context, token, tree, event).map(drop)
 }
 
 /// Records denials, each in the log of the token's tenant, or in the cluster's log if the token is unknown. A

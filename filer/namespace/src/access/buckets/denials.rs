@@ -6,18 +6,15 @@
 use std::borrow::Cow;
 
 use hay_common::error::ErrorCode;
-use hay_metadata::files::PutStaged;
-use hay_metadata::presigned::PresignedMethod;
 use hay_metadata::s3::{ANONYMOUS, ConditionKey, NativeDenials, S3Action};
-use hay_metadata::shares::{Sharing, SharingChange};
 use hay_metadata::undo::{Address, OriginalPath, Source};
-use hay_metadata::uploads::UploadOp;
 use hay_permissions::s3::{Case, Known};
 
 use super::scope::{Bucket, Route};
 use super::{settings_at, settings_in_force};
 use crate::access::permissions::Requester;
-use crate::command::{Action, Connection, Delete, Rename};
+use crate::command::description::PolicyCheck;
+use crate::command::{Connection, Delete};
 use crate::limits::{DELETE_BATCH_MAX, DENIAL_STEPS_MAX, DENIALS_CHECKED_MAX};
 use crate::rows::origin::Origin;
 use crate::rows::saved::{SavedView, has_lost_policy};
@@ -25,6 +22,9 @@ use crate::rows::{OpResult, Rows, RowsError, entry_at, has_marker, last_entries,
 use crate::schema::keys;
 use crate::schema::path::escape::unescape;
 use crate::schema::values::{Content, EntryRow, TenantRow, TokenRow};
+
+/// First state-machine version in which a denied file does not prevent the use of its directory's URL.
+pub const OMISSIONS_SINCE: u8 = 21;
 
 /// The denials for one caller in one tree.
 pub(crate) struct Denials<'r> {
@@ -257,48 +257,30 @@ impl<'r> Denials<'r> {
     }
 
     /// Checks a command before it is applied. The sources of copies and imports are checked as they are read.
-    pub fn check_action(&mut self, action: &Action) -> OpResult<()> {
-        let written = match action {
-            Action::PutFile(file) | Action::PutStaged(PutStaged { file, .. }) => &file.path,
-            Action::Compose(compose) => &compose.file.path,
-            Action::UpdateMetadata(update) => &update.path,
-            Action::Lease(op) if op.needs_write_access() => {
-                return self.check(S3Action::PutObject, op.path(), None);
+    pub fn check_action(&mut self, check: PolicyCheck<'_>, state_version: u8) -> OpResult<()> {
+        match check {
+            PolicyCheck::None => Ok(()),
+            PolicyCheck::Put(path) => self.check(S3Action::PutObject, path, None),
+            PolicyCheck::Read(path) => self.check_entries(S3Action::GetObject, path, None),
+            PolicyCheck::Share(path) => self.check_share(path),
+            PolicyCheck::UseOfDirectoryUrl(url) if state_version >= OMISSIONS_SINCE => {
+                self.check_listing(&url.path, true)
             }
-            Action::Lease(op) if !op.is_release() => {
-                return self.check_entries(S3Action::GetObject, op.path(), None);
+            PolicyCheck::UseOfDirectoryUrl(url) => {
+                self.check_action(PolicyCheck::for_url(url), state_version)
             }
-            Action::MakeDirectory(make) => &make.path,
-            Action::Upload(UploadOp::Begin(begin)) => &begin.file.path,
-            Action::Upload(UploadOp::Complete(complete)) => &complete.path,
-            Action::Upload(UploadOp::CompleteRechunked(complete)) => &complete.path,
-            Action::Upload(UploadOp::Join(join)) => &join.file.path,
-            Action::Presigned(event)
-            | Action::CreatePublicLink { event, .. }
-            | Action::CreateProtectedLink { event, .. }
-                if event.method == PresignedMethod::Upload =>
-            {
-                &event.path
-            }
-            Action::Presigned(event)
-            | Action::CreatePublicLink { event, .. }
-            | Action::CreateProtectedLink { event, .. } => {
-                return self.check_entries(S3Action::GetObject, &event.path, None);
-            }
-            Action::Sharing(Sharing { change: SharingChange::Link(link), .. }) => &link.target,
-            Action::Sharing(Sharing { change: SharingChange::Create(share), .. }) => {
-                // A share's path may lack its slash.
-                let file = share.path.trim_end_matches('/');
-                let view = SavedView::at(self.rows, self.requester.auth.tenant, &share.path)?;
-                let mut denials = Denials::new(&view, &self.requester);
-                denials.check_entries(S3Action::GetObject, file, None)?;
-                return denials.check_entries(S3Action::GetObject, &[file, "/"].concat(), None);
-            }
-            Action::Delete(delete) | Action::ContinueDelete(_, delete) => return self.check_delete(delete),
-            Action::Rename(rename) => return self.check_rename(rename),
-            _ => return Ok(()),
-        };
-        self.check(S3Action::PutObject, written, None)
+            PolicyCheck::Delete(delete) => self.check_delete(delete),
+            PolicyCheck::Move { from, to } => self.check_move(from, to),
+        }
+    }
+
+    fn check_share(&self, path: &str) -> OpResult<()> {
+        // A share's path may lack its slash.
+        let file = path.trim_end_matches('/');
+        let view = SavedView::at(self.rows, self.requester.auth.tenant, path)?;
+        let mut denials = Denials::new(&view, &self.requester);
+        denials.check_entries(S3Action::GetObject, file, None)?;
+        denials.check_entries(S3Action::GetObject, &[file, "/"].concat(), None)
     }
 
     /// Checks the entries that one command removes.
@@ -318,7 +300,7 @@ impl<'r> Denials<'r> {
         entries.iter().try_for_each(|(path, entry)| self.check(S3Action::DeleteObject, path, Some(entry)))
     }
 
-    fn check_rename(&mut self, Rename { from, to, .. }: &Rename) -> OpResult<()> {
+    fn check_move(&mut self, from: &str, to: &str) -> OpResult<()> {
         self.check_entries(S3Action::GetObject, from, None)?;
         self.check_entries(S3Action::DeleteObject, from, None)?;
         self.check_entries(S3Action::PutObject, from, Some(to))?;

@@ -26,6 +26,7 @@ use crate::schema::s3::{self, AGREEMENT_SINCE};
 use crate::schema::values::{EntryRow, Row, TenantRow};
 
 pub(crate) use self::denials::Denials;
+pub use self::denials::OMISSIONS_SINCE;
 pub(crate) use self::prospect::{Prospect, native_prospect, s3_prospect};
 pub(crate) use self::scope::{Bucket, Route};
 

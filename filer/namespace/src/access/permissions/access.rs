@@ -7,13 +7,7 @@
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{TenantId, UploadId};
-use hay_metadata::files::PutStaged;
-use hay_metadata::leases::LeaseOp;
-use hay_metadata::mirror_fences::FenceOp;
-use hay_metadata::presigned::PresignedMethod;
-use hay_metadata::shares::{Sharing, SharingChange};
-use hay_metadata::undo::{Address, Source, UndoOp};
-use hay_metadata::uploads::{AddChunks, UploadOp};
+use hay_metadata::undo::{Address, Source};
 use hay_permissions::{Relation, Subject};
 
 use super::path_tuples::PathTuples;
@@ -23,7 +17,8 @@ use super::{Grantee, PermissionChange, SetPermission};
 use crate::access::accounts::is_active;
 use crate::access::authentication::{authenticate, require_tenant_access};
 use crate::access::membership::is_owner;
-use crate::command::{Action, Caller, Connection};
+use crate::command::description::{Needs, RequiredAccess};
+use crate::command::{Caller, Connection};
 use crate::rows::log_state::log_time;
 use crate::rows::origin::Origin;
 use crate::rows::{OpResult, Refusal, Rows, TreeView, file_or_parent, read, refuse};
@@ -41,98 +36,6 @@ pub struct Requester {
     /// A restricted caller's own tenant. `None` if the caller has full access to the tree.
     pub restricted_home: Option<TenantId>,
     pub connection: Option<Connection>,
-}
-
-/// The access that an operation requires. For an address, see [`super::saved`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RequiredAccess<'p> {
-    /// Read the entry at a path, or anything below it.
-    Read(&'p str),
-    /// Create or change the entry at a path.
-    Write(&'p str),
-    /// Remove or replace the entry at a path, which changes its parent directory.
-    RemoveOrReplace(&'p str),
-    /// Grant access to others.
-    Share(&'p str),
-    /// Continue an upload or download that was authorised for some path. Holding this relation anywhere in
-    /// the tree suffices, because only the gateway knows the transfer's unguessable ids.
-    AnywhereInTree(Relation),
-    /// Manage the tree, as one of the tenant's own keys or managers. A shared namespace is managed by its
-    /// owner tenants.
-    Manage,
-}
-
-impl<'p> RequiredAccess<'p> {
-    /// The requirements of an action, all of which must be met. Two `None`s mean that restricted callers may
-    /// never perform it.
-    fn for_action(action: &'p Action) -> [Option<Self>; 2] {
-        let single = |need| [Some(need), None];
-        match action {
-            Action::PutFile(put) | Action::PutStaged(PutStaged { file: put, .. }) => {
-                single(Self::Write(&put.path))
-            }
-            // The sources are checked separately.
-            Action::Compose(compose) => single(Self::Write(&compose.file.path)),
-            Action::UpdateMetadata(update) => single(Self::Write(&update.path)),
-            Action::Lease(op) if op.needs_write_access() => single(Self::Write(op.path())),
-            Action::Lease(op) => single(Self::Read(op.path())),
-            Action::MakeDirectory(make) => single(Self::Write(&make.path)),
-            Action::Delete(delete) | Action::ContinueDelete(_, delete) => {
-                single(Self::RemoveOrReplace(&delete.path))
-            }
-            Action::Rename(rename) => {
-                [Some(Self::RemoveOrReplace(&rename.from)), Some(Self::RemoveOrReplace(&rename.to))]
-            }
-            Action::AddReferences(_)
-            | Action::AddCreditedReferences { .. }
-            | Action::AbandonManifest { .. }
-            | Action::Discard(_) => single(Self::AnywhereInTree(Relation::EDITOR)),
-            Action::ReportDamaged { .. } => single(Self::AnywhereInTree(Relation::VIEWER)),
-            Action::Undo(step) if matches!(step.op, UndoOp::SetTrash { .. } | UndoOp::EmptyTrash { .. }) => {
-                single(Self::Manage)
-            }
-            // The operation checks its paths, which it may first have to look up.
-            Action::Undo(_) => single(Self::AnywhereInTree(Relation::VIEWER)),
-            Action::Presigned(event)
-            | Action::CreatePublicLink { event, .. }
-            | Action::CreateProtectedLink { event, .. } => single(match event.method {
-                PresignedMethod::Download => Self::Read(&event.path),
-                PresignedMethod::Upload => Self::Write(&event.path),
-            }),
-            Action::SetPermission(permit) => single(Self::Share(&permit.path)),
-            Action::MirrorFence(change) => single(match change.op {
-                FenceOp::Set { .. } => Self::Share(&change.path),
-                FenceOp::Claim { .. } => Self::Write(&change.path),
-            }),
-            Action::Upload(UploadOp::Begin(begin)) if !begin.file.path.is_empty() => {
-                single(Self::Write(&begin.file.path))
-            }
-            Action::Upload(UploadOp::Complete(complete)) => single(Self::Write(&complete.path)),
-            Action::Upload(UploadOp::CompleteRechunked(complete)) => single(Self::Write(&complete.path)),
-            Action::Upload(UploadOp::Join(join)) => single(Self::Write(&join.file.path)),
-            Action::Upload(UploadOp::Abort { started_by: Some(_), .. }) => single(Self::Manage),
-            Action::Upload(_) => single(Self::AnywhereInTree(Relation::EDITOR)),
-            Action::Sharing(Sharing { change: SharingChange::Link(link), .. }) => {
-                single(Self::Write(&link.target))
-            }
-            // Only the tenant itself decides what is shared from its tree or imported into it.
-            Action::Sharing(_) | Action::Administer(_) => [None, None],
-            // An S3 command is authorised for its bucket instead.
-            Action::S3(_) => [None, None],
-            // The operation checks who created the link.
-            Action::RevokePublicLink { .. } => [None, None],
-            Action::RecordSession(_) | Action::Review(_) | Action::ReplaceCopy(_) => [None, None],
-        }
-    }
-
-    fn relation(self) -> Relation {
-        match self {
-            Self::Read(_) => Relation::VIEWER,
-            Self::Write(_) | Self::RemoveOrReplace(_) => Relation::EDITOR,
-            Self::Share(_) | Self::Manage => Relation::OWNER,
-            Self::AnywhereInTree(relation) => relation,
-        }
-    }
 }
 
 /// Authenticates the caller and determines the tree that it addresses.
@@ -249,27 +152,27 @@ impl Requester {
     ///
     /// # Errors
     /// As [`Requester::authorize`].
-    pub fn authorize_action(&self, rows: &dyn Rows, action: &Action, now_ms: u64) -> OpResult<()> {
-        if self.restricted_home.is_none()
-            || matches!(
-                action,
-                Action::RevokePublicLink { .. }
-                    | Action::RecordSession(_)
-                    | Action::Review(_)
-                    | Action::Lease(LeaseOp::CloseHandle { .. })
-            )
-        {
+    pub fn authorize_action(&self, rows: &dyn Rows, needs: Needs<'_>, now_ms: u64) -> OpResult<()> {
+        if self.restricted_home.is_none() {
             return Ok(());
         }
-        let needs = RequiredAccess::for_action(action);
-        if needs == [None, None] {
-            return self.require_unrestricted();
+        match needs {
+            Needs::FullAccess => self.require_unrestricted(),
+            Needs::CheckedByOperation => Ok(()),
+            Needs::One(need) => self.authorize(rows, need, now_ms),
+            Needs::Both(first, second) => {
+                self.authorize(rows, first, now_ms)?;
+                self.authorize(rows, second, now_ms)
+            }
+            Needs::UploadTarget(upload) => self.authorize_continuation(rows, upload, now_ms),
+            Needs::Delegation(request) => self.authorize_delegation(rows, request, now_ms),
         }
-        needs.into_iter().flatten().try_for_each(|need| self.authorize(rows, need, now_ms))?;
-        if let Action::Upload(UploadOp::AddChunks(AddChunks { upload, .. })) = action {
-            return self.authorize_continuation(rows, *upload, now_ms);
-        }
-        let Action::SetPermission(SetPermission { path, to, change, .. }) = action else { return Ok(()) };
+    }
+
+    /// Checks that the caller may grant or revoke a permission.
+    fn authorize_delegation(&self, rows: &dyn Rows, request: &SetPermission, now_ms: u64) -> OpResult<()> {
+        let SetPermission { path, to, change, .. } = request;
+        self.authorize(rows, RequiredAccess::Share(path), now_ms)?;
         self.check_grantee_form(to)?;
         let (PermissionChange::Grant { expires_ms, .. }
         | PermissionChange::GrantWithEarlier { expires_ms, .. }) = change
@@ -292,6 +195,7 @@ impl Requester {
     /// Checks that the caller may still write to an upload's target path. A part for later concatenation has
     /// no path yet.
     fn authorize_continuation(&self, rows: &dyn Rows, id: UploadId, now_ms: u64) -> OpResult<()> {
+        self.authorize(rows, RequiredAccess::AnywhereInTree(Relation::EDITOR), now_ms)?;
         let upload_key = UploadKey { tenant: self.auth.tenant, principal: self.auth.principal, id };
         match read::<UploadRow>(rows, &upload_key.upload())? {
             Some(row) if !row.file.path.is_empty() => {

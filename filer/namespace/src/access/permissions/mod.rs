@@ -30,7 +30,7 @@ mod saved;
 mod shared_namespaces;
 mod subjects;
 
-pub use access::{Requester, RequiredAccess, authorize_for, authorize_full, identify, is_hidden_denial};
+pub use access::{Requester, authorize_for, authorize_full, identify, is_hidden_denial};
 pub(crate) use groups::{
     direct_groups, join, leave, members, principal_in, remove_principal_grants, subject_of,
 };
@@ -38,6 +38,7 @@ pub(crate) use path_tuples::tenant_has_access;
 pub(crate) use saved::start_now;
 pub(crate) use subjects::SubjectSet;
 
+pub use crate::command::description::RequiredAccess;
 pub use hay_metadata::permissions::{Grantee, PermissionChange, SetPermission};
 
 /// First state-machine version in which a renewed grant or membership keeps its creation time, from which on

@@ -7,7 +7,6 @@ mod locks;
 mod rows;
 
 use hay_common::error::ErrorCode;
-use hay_metadata::action::Action;
 use hay_metadata::leases::{LeaseAnswer, LeaseOp, WrittenFile};
 
 pub use self::check::{check_delta, check_write};
@@ -48,9 +47,8 @@ pub(crate) fn apply(
     }
 }
 
-/// Refuses a write whose lease or anchor no longer holds.
-pub(crate) fn check_options(context: &Context<'_, '_>, auth: &TokenRow, action: &Action) -> OpResult<()> {
-    let Some(path) = action.edited_path() else { return Ok(()) };
+/// Refuses a write to `path` whose lease or anchor no longer holds.
+pub(crate) fn check_options(context: &Context<'_, '_>, auth: &TokenRow, path: &str) -> OpResult<()> {
     let Some(cause) = broken_condition(context, auth, path)? else { return Ok(()) };
     // Behind a link, the conditions apply in the target's tree.
     check_no_link(context.batch, auth.tenant, EntryPath::stored(path)?)?;

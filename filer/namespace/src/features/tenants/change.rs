@@ -1,5 +1,5 @@
-//! How the state machine handles each administrative [`Change`]: the function that applies it,
-//! the answers that it can produce, and its audit event.
+//! How the state machine handles each administrative [`Change`]: the function that applies it, and its
+//! audit event.
 
 use hay_common::audit::{Action, CLUSTER, Chain, Event, Stream};
 use hay_common::ids::TenantId;
@@ -127,46 +127,6 @@ fn apply(
         Change::SetKeyDisabled { tenant, name, is_disabled } => {
             key_state::set_disabled(context, token, *tenant, name, *is_disabled)
         }
-    }
-}
-
-/// Whether `answer` is a possible reply to `change`.
-pub fn is_valid_answer(change: &Change, answer: &Answer) -> bool {
-    match change {
-        Change::CreateTenant { .. }
-        | Change::DeleteTenant { .. }
-        | Change::SuspendTenant { .. }
-        | Change::ResumeTenant { .. }
-        | Change::RenameTenant { .. } => matches!(answer, Answer::Tenant { .. }),
-        Change::Namespace(request) if matches!(request.op, NamespaceOp::Create(_) | NamespaceOp::Delete) => {
-            matches!(answer, Answer::Tenant { .. })
-        }
-        Change::CreateKey { .. } | Change::Principals { change: PrincipalChange::Create { .. }, .. } => {
-            matches!(answer, Answer::Key { .. })
-        }
-        Change::MakeKey(_)
-        | Change::MakeKeyWithPolicy { .. }
-        | Change::ImportKey { .. }
-        | Change::ReplaceSecret { .. }
-        | Change::RotateKey { .. } => {
-            matches!(answer, Answer::Secret { .. })
-        }
-        Change::Principals { .. }
-        | Change::Namespace(_)
-        | Change::RevokeKey { .. }
-        | Change::SetQuota { .. }
-        | Change::SetQuotaCount { .. }
-        | Change::SetDirectoryQuota { .. }
-        | Change::SetKeyDisabled { .. }
-        | Change::Declare(_)
-        | Change::SetRateLimits { .. }
-        | Change::AuditDirectory { .. }
-        | Change::SetLinkPolicy { .. }
-        | Change::CreateInitialBucket { .. }
-        | Change::SetCharging { .. }
-        | Change::Encryption(_)
-        | Change::Events(_)
-        | Change::Chunking(_) => *answer == Answer::Done,
     }
 }
 

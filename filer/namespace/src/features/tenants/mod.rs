@@ -31,7 +31,7 @@ mod secrets;
 pub mod senders;
 
 pub(crate) use change::administer;
-pub use change::{Administer, Change, is_valid_answer};
+pub use change::{Administer, Change};
 pub use imported::was_created;
 pub(crate) use reencryption::store_reencrypted;
 pub use reencryption::{REENCRYPTION_SINCE, stored_secrets};

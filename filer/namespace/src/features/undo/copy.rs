@@ -3,7 +3,6 @@
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::EntryId;
-use hay_metadata::action::Action;
 use hay_metadata::files::{Attributes, Compose, NewContent, NewIds, PutFile, SourceFile};
 use hay_metadata::labels::NewLabels;
 use hay_metadata::s3::S3Action;
@@ -56,7 +55,7 @@ pub(super) fn copy_files(
         let md5 = entry.md5();
         let copy = single_copy(from, to, entry, next_id)?;
         next_id = next_id.wrapping_add(IDS_PER_FILE);
-        denials.check_action(&Action::Compose(copy.clone()))?;
+        denials.check(S3Action::PutObject, to, None)?;
         check_not_reserved(context.batch, requester, to)?;
 
         work += 1 + denials.steps / DENIAL_STEPS_PER_FILE;

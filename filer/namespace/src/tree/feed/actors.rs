@@ -10,6 +10,7 @@ use hay_metadata::s3::{ANONYMOUS, ConditionKey, RequestContext, S3Write};
 
 use crate::access::audit::names::{KeyNames, has_grant};
 use crate::access::membership::{is_owner, is_shared_namespace};
+use crate::command::description::describe;
 use crate::command::{Action, ClientCommand, Context};
 use crate::rows::{Rows, RowsError, read};
 use crate::schema::keys;
@@ -38,12 +39,7 @@ pub(crate) fn attribute(context: &mut Context<'_, '_>, command: &ClientCommand) 
             _ if request.context.has(&ConditionKey::CopySource) => ObjectOperation::Copy,
             _ => ObjectOperation::Put,
         },
-        Action::Compose(compose) if compose.sources.iter().any(|source| source.path != compose.file.path) => {
-            ObjectOperation::Copy
-        }
-        Action::Rename(_) | Action::Sharing(_) | Action::Undo(_) | Action::UpdateMetadata(_) => {
-            ObjectOperation::Copy
-        }
+        action if describe(action).handling.is_copy => ObjectOperation::Copy,
         _ => ObjectOperation::Put,
     };
     Ok(())

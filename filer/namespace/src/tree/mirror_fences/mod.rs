@@ -10,9 +10,9 @@ use std::ops::Bound;
 
 use hay_common::ids::TenantId;
 use hay_metadata::mirror_fences::MirrorRun;
-use hay_metadata::s3::{ObjectUpdate, S3Write};
 
 use self::rules::{Effect, Rules};
+use crate::command::description::describe;
 use crate::command::{Action, Caller, Context};
 use crate::rows::{OpResult, Rows, RowsError, read};
 use crate::schema::keys::{self, Family, Key};
@@ -97,7 +97,7 @@ pub(crate) fn keeps(rows: &dyn Rows, tenant: TenantId, directory: &str) -> Resul
 /// # Errors
 /// `forbidden`.
 pub(crate) fn enforce(context: &Context<'_, '_>, action: &Action) -> OpResult<()> {
-    if context.version < SINCE || is_exempt(action) {
+    if context.version < SINCE || !describe(action).is_fenced {
         return Ok(());
     }
     let mut records: BTreeMap<TenantId, Vec<&Key>> = BTreeMap::new();
@@ -118,21 +118,6 @@ pub(crate) fn enforce(context: &Context<'_, '_>, action: &Action) -> OpResult<()
         check_changes(&rules, &changes, run)?;
     }
     Ok(())
-}
-
-/// Mounts of shared namespaces, ACLs and object locks belong to the target's store. No mirror copies them.
-fn is_exempt(action: &Action) -> bool {
-    match action {
-        Action::Administer(_) => true,
-        Action::S3(command) => matches!(
-            command.op,
-            S3Write::UpdateObject(
-                _,
-                ObjectUpdate::Acl(_) | ObjectUpdate::Retention { .. } | ObjectUpdate::LegalHold(_)
-            )
-        ),
-        _ => false,
-    }
 }
 
 fn check_changes(rules: &Rules, changes: &[TreeChange], run: Option<MirrorRun>) -> OpResult<()> {
