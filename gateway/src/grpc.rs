@@ -6,6 +6,7 @@ mod transcode;
 use std::sync::Arc;
 
 use futures::stream;
+use hay_api::limits::CHANGES_WAIT_MAX;
 use hay_cluster_client::filer::{ChangeKind, ChangesQuery, Connection, FeedChange, Since};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_PAGE_DEFAULT;
@@ -21,7 +22,7 @@ use crate::admission::notes::OperationName;
 use crate::admission::{Admission, Api, RequestKind, Subject};
 use crate::app::App;
 use crate::identity::auth::Authenticated;
-use crate::limits::{BODY_RATE_WINDOW, CHANGES_REQUEST_BYTES_MAX, CHANGES_WAIT_MAX};
+use crate::limits::{BODY_RATE_WINDOW, CHANGES_REQUEST_BYTES_MAX};
 use crate::message::backlog::ClientBody;
 use crate::message::reply::{Reply, ReplyBody};
 use crate::message::request::conditions::entity_tag;

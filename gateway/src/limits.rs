@@ -295,8 +295,6 @@ pub const READ_RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 
 // ---- change feeds ----
 
-/// Maximum time that a request may wait for the next change.
-pub const CHANGES_WAIT_MAX: Duration = Duration::from_secs(60);
 /// Size of a gRPC request for a change stream, which holds a path and a cursor.
 pub const CHANGES_REQUEST_BYTES_MAX: usize = 8 * KIB;
 
@@ -466,8 +464,6 @@ pub const ORPHAN_WARNING_BYTES_MIN: u64 = 1 << 30;
 pub const ORPHAN_WARNING_PERCENT_MIN: u64 = 2;
 /// The status warns when the oldest unreferenced copy has waited this much longer than two grace periods.
 pub const COLLECTION_LATE_AFTER: Duration = Duration::from_hours(6);
-/// Longest retention of a backup: ten years.
-pub const BACKUP_RETENTION_S_MAX: usize = 10 * 366 * 24 * 3600;
 /// Shortest interval between scheduled backups.
 pub const BACKUP_EVERY_MIN: Duration = Duration::from_secs(1);
 /// Number of intervals for which a scheduled backup is kept by default.

@@ -1,17 +1,17 @@
 //! Downloads directories as tar or zip archives.
 
 use bytes::Bytes;
+use hay_api as api;
 use hay_api::{ArchiveFormat, ArchiveRequest};
-use http::Method;
-use http::header::{CONNECTION, CONTENT_TYPE, TE};
+use http::header::{CONNECTION, TE};
 use http_body_util::BodyExt;
 use reqwest::Url;
 
 use super::archive_end::ArchiveEnd;
-use super::client::{Client, json_body};
+use super::client::Client;
 use super::error::ApiError;
 use super::fetch::STALL_MAX;
-use super::routes;
+use super::routes::route;
 use crate::remote::RemotePath;
 
 /// HTTP trailer with the number of files that the server left out of the archive.
@@ -31,13 +31,12 @@ pub struct Archive {
 impl Client {
     /// Starts downloading a directory tree as an archive.
     pub async fn archive(&self, directory: &RemotePath, format: ArchiveFormat) -> Result<Archive, ApiError> {
-        let json = json_body(&ArchiveRequest { path: directory.as_str().to_owned(), format });
+        let request = ArchiveRequest { path: directory.as_str().to_owned(), format };
+        let route = route(&api::ARCHIVE_DIRECTORY).json(&request);
         let response = self
             .with_retries(|| {
-                let request = self.request(Method::POST, routes::ARCHIVE);
                 // The server sends trailers only if these headers are present (RFC 9110, section 6.5.1).
-                let request = request.header(TE, "trailers").header(CONNECTION, "TE");
-                self.send_streaming(request.header(CONTENT_TYPE, "application/json").body(json.clone()))
+                self.send_streaming(self.request(&route).header(TE, "trailers").header(CONNECTION, "TE"))
             })
             .await?;
         let url = response.url().clone();

@@ -1,12 +1,10 @@
 //! Reads the audit log.
 
 use hay_api as api;
-use http::Method;
 
 use super::client::Client;
 use super::error::ApiError;
-use super::routes;
-use crate::remote::encode_query;
+use super::routes::route;
 
 /// Selects records of the audit log. A field that is `None` matches every record.
 #[derive(Debug, Clone, Default)]
@@ -27,25 +25,6 @@ pub struct AuditFilter {
     pub limit: Option<usize>,
 }
 
-impl AuditFilter {
-    fn query(&self, after: Option<&str>) -> String {
-        let (since, until) = (self.since.map(|ms| ms.to_string()), self.until.map(|ms| ms.to_string()));
-        let limit = self.limit.map(|limit| limit.to_string());
-        let parameters = [
-            ("tenant", self.tenant.as_deref()),
-            ("principal", self.principal.as_deref()),
-            ("since_ms", since.as_deref()),
-            ("until_ms", until.as_deref()),
-            ("path", self.path.as_deref()),
-            ("order", (self.order != api::AuditOrder::Chain).then(|| self.order.as_str())),
-            ("limit", limit.as_deref()),
-            ("after", after),
-        ];
-        let given = parameters.into_iter().filter_map(|(name, value)| Some((name, value?)));
-        given.map(|(name, value)| format!("&{name}={}", encode_query(value))).collect()
-    }
-}
-
 impl Client {
     /// Returns the page of the audit log after the cursor `after`. `proof` adds the data needed to verify the
     /// records.
@@ -55,6 +34,17 @@ impl Client {
         proof: bool,
         after: Option<&str>,
     ) -> Result<api::AuditPage, ApiError> {
-        self.json(Method::GET, &format!("{}?proof={proof}{}", routes::AUDIT, filter.query(after))).await
+        let order = (filter.order != api::AuditOrder::Chain).then(|| filter.order.as_str());
+        let route = route(&api::LIST_AUDIT)
+            .query("proof", proof)
+            .optional("tenant", filter.tenant.as_ref())
+            .optional("principal", filter.principal.as_ref())
+            .optional("since_ms", filter.since)
+            .optional("until_ms", filter.until)
+            .optional("path", filter.path.as_ref())
+            .optional("order", order)
+            .optional("limit", filter.limit)
+            .optional("after", after);
+        self.call(route).await
     }
 }

@@ -2,29 +2,26 @@
 
 use hay_api as api;
 use hay_common::ids::BackupId;
-use http::Method;
-use serde::de::IgnoredAny;
 
 use super::client::Client;
 use super::error::ApiError;
-use super::routes;
+use super::routes::route;
 
 impl Client {
     /// Lists the retained backups.
     pub async fn backups(&self) -> Result<api::BackupList, ApiError> {
-        self.json(Method::GET, routes::BACKUPS).await
+        self.call(route(&api::LIST_BACKUPS)).await
     }
 
     /// Starts a backup that is kept for `keep_s` seconds. Repeating the call with the same `id` starts no
     /// second one.
     pub async fn begin_backup(&self, id: BackupId, keep_s: u64) -> Result<(), ApiError> {
-        let route = format!("{}?id={id}&keep={keep_s}", routes::BACKUPS);
-        self.json::<IgnoredAny>(Method::POST, &route).await.map(drop)
+        self.call(route(&api::BEGIN_BACKUP).query("id", id).query("keep", keep_s).expecting()).await
     }
 
     /// Releases a backup, so that it no longer protects contents from garbage collection.
     pub async fn release_backup(&self, id: BackupId) -> Result<(), ApiError> {
-        self.delete(&format!("{}/{id}", routes::BACKUPS)).await
+        self.mutate(route(&api::RELEASE_BACKUP).at(id)).await
     }
 
     /// Stores one part of a backup in a volume. `None` stores the manifest, which must come last.
@@ -33,12 +30,11 @@ impl Client {
         id: BackupId,
         part: Option<u64>,
     ) -> Result<api::StoredBackupPart, ApiError> {
-        let part = part.map(|part| format!("?part={part}")).unwrap_or_default();
-        self.json(Method::POST, &format!("{}/{id}/volumes{part}", routes::BACKUPS)).await
+        self.call(route(&api::STORE_BACKUP).at(id).optional("part", part)).await
     }
 
     /// Downloads the next bytes of a backup, starting at byte `offset`. The result is empty at the end.
     pub async fn read_backup(&self, id: BackupId, offset: u64) -> Result<Vec<u8>, ApiError> {
-        self.bytes(&format!("{}/{id}/rows?from={offset}", routes::BACKUPS)).await
+        self.bytes(&route(&api::READ_BACKUP).at(id).query("from", offset)).await
     }
 }

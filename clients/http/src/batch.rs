@@ -6,14 +6,13 @@ use hay_common::error::ErrorCode;
 use hay_common::hashing::content_hash;
 use hay_common::ids::ContentHash;
 use hay_common::model::EntryKind;
-use http::Method;
 use http::header::CONTENT_TYPE;
 
 use super::client::{Client, json_body, parse_json};
 use super::error::ApiError;
 use super::files::{Attributes, Stored};
 use super::nodes::{FileVersion, Node, parse_etag, parse_time};
-use super::routes;
+use super::routes::route;
 use crate::limits::{BATCH_RECORD_BYTES_MAX, JSON_BYTES_MAX};
 use crate::remote::RemotePath;
 
@@ -43,12 +42,11 @@ impl Client {
         paths: &[RemotePath],
         cached: &[ContentHash],
     ) -> Result<Vec<Result<BatchItem, ApiError>>, ApiError> {
-        let json = json_body(&api::BatchReadRequest {
+        let route = route(&api::READ_BATCH).json(&api::BatchReadRequest {
             paths: paths.iter().map(RemotePath::absolute).collect(),
             cached: cached.iter().map(ContentHash::to_string).collect(),
         });
-        let request = self.request(Method::POST, routes::BATCH_READ).header(CONTENT_TYPE, "application/json");
-        let mut response = self.send_buffered(request, json).await?;
+        let mut response = self.send_buffered(self.request(&route), route.json.clone()).await?;
         let mut body = Vec::new();
         while body.len() <= paths.len() * BATCH_RECORD_BYTES_MAX
             && let Some(piece) = self.next_piece(&mut response).await?
@@ -59,7 +57,7 @@ impl Client {
         let (mut rest, mut items) = (body.as_slice(), Vec::new());
         for path in paths {
             items.push(next_item(&mut rest, path).ok_or_else(|| ApiError::InvalidResponse {
-                request: routes::BATCH_READ.to_owned(),
+                request: route.to_string(),
                 cause: format!("the record of {} is incomplete or corrupt", path.display()),
             })?);
         }
@@ -80,9 +78,8 @@ impl Client {
             body.push(b'\n');
             body.extend_from_slice(&data);
         }
-        let request = self
-            .request(Method::POST, routes::BATCH_WRITE)
-            .header(CONTENT_TYPE, "application/x-haystore-batch");
+        let route = route(&api::WRITE_BATCH);
+        let request = self.request(&route).header(CONTENT_TYPE, api::BATCH_MEDIA_TYPE);
         let mut response = self.send_buffered(request, body.into()).await?;
         let mut json = Vec::new();
         while json.len() <= JSON_BYTES_MAX
@@ -90,10 +87,10 @@ impl Client {
         {
             json.extend_from_slice(&piece);
         }
-        let api::BatchWriteResults { results, .. } = parse_json(routes::BATCH_WRITE, &json)?;
+        let api::BatchWriteResults { results, .. } = parse_json(&route, &json)?;
         if results.len() != count {
             let cause = format!("{} results for {count} files", results.len());
-            return Err(ApiError::InvalidResponse { request: routes::BATCH_WRITE.to_owned(), cause });
+            return Err(ApiError::InvalidResponse { request: route.to_string(), cause });
         }
         let stored = |result: api::BatchWriteResult| match result.error {
             Some(error) => Err(file_error(result.status, error)),
@@ -106,10 +103,13 @@ impl Client {
     pub async fn labels_once(&self, paths: &[RemotePath]) -> Result<api::LabelsList, ApiError> {
         let mut body = api::LabelsRequest::default();
         body.paths = paths.iter().map(RemotePath::absolute).collect();
-        let list: api::LabelsList = self.post_once(routes::BATCH_LABELS, &body).await?;
+        let list = self.call_once(route(&api::READ_LABELS).json(&body)).await?;
         if list.files.len() != paths.len() {
             let cause = format!("{} results for {} files", list.files.len(), paths.len());
-            return Err(ApiError::InvalidResponse { request: routes::BATCH_LABELS.to_owned(), cause });
+            return Err(ApiError::InvalidResponse {
+                request: api::READ_LABELS.definition.path.to_owned(),
+                cause,
+            });
         }
         Ok(list)
     }
@@ -122,7 +122,7 @@ impl Client {
         &self,
         request: &api::BatchCopyRequest,
     ) -> Result<api::BatchCopyResult, ApiError> {
-        self.mutate_with(Method::POST, routes::BATCH_COPY, request).await
+        self.mutate(route(&api::COPY_BATCH).json(request)).await
     }
 }
 

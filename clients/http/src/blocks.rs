@@ -9,22 +9,23 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use hay_api as api;
 use hay_blocks::{
-    BLOCK_LIST_BYTES_MAX, Block, COMPRESSION_HEADER, RANGE_BYTES_MAX, RANGES_MAX, RANGES_READ_BYTES_MAX,
-    Sample, Step, WORK_HEADER, decode_blocks, decode_frames, encode_recipe, framed_bytes_max,
+    BLOCK_LIST_BYTES_MAX, Block, COMPRESSION_HEADER, CUTTER_NAME, RANGE_BYTES_MAX, RANGES_MAX,
+    RANGES_READ_BYTES_MAX, Sample, Step, WORK_HEADER, decode_blocks, decode_frames, encode_recipe,
+    framed_bytes_max,
 };
 use hay_common::codec::Encoder;
 use hay_common::error::ErrorCode;
 use hay_common::ids::ContentHash;
+use http::HeaderMap;
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, Method};
 use reqwest::Response;
 
-use super::client::{Client, json_body};
+use super::client::Client;
 use super::compression::Compression;
 use super::config::is_local;
 use super::error::ApiError;
 use super::remote::RemotePath;
-use super::routes;
+use super::routes::{RawRoute, route};
 
 /// A chunk, described as ranges of a stored file and new bytes.
 #[derive(Debug, Clone)]
@@ -60,9 +61,14 @@ impl Client {
         range: Range<u64>,
     ) -> Result<Option<Received<Vec<Block>>>, ApiError> {
         let length = range.end.saturating_sub(range.start);
-        let route = routes::blocks(path, etag, range.start, length);
+        let route = route(&api::LIST_BLOCKS)
+            .at(path.as_str())
+            .query("cutter", CUTTER_NAME)
+            .query("offset", range.start)
+            .query("length", length)
+            .optional("etag", etag);
         let attempt = || async {
-            let response = self.send_streaming(self.request(Method::GET, &route)).await?;
+            let response = self.send_streaming(self.request(&route)).await?;
             self.throttled_body(response, BLOCK_LIST_BYTES_MAX).await
         };
         let Some(list) = unless_declined(self.with_retries(attempt).await)? else { return Ok(None) };
@@ -107,9 +113,9 @@ impl Client {
         compression: &Compression,
     ) -> Result<Received<Vec<u8>>, ApiError> {
         let plain_bytes: u64 = ranges.ranges.iter().map(|range| range.length).sum();
-        let request = self.request(Method::POST, routes::RANGES).header(CONTENT_TYPE, "application/json");
+        let route = route(&api::READ_RANGES).json(ranges);
         let started = compression.now();
-        let response = self.send_buffered(request, json_body(ranges)).await?;
+        let response = self.send_buffered(self.request(&route), route.json.clone()).await?;
         let headers = response.headers().clone();
         let frames = self.throttled_body(response, framed_bytes_max(plain_bytes as usize)).await?;
         let wire_bytes = frames.len() as u64;
@@ -120,7 +126,7 @@ impl Client {
             compression.record(Sample { plain_bytes, wire_bytes, compression_time, network_time });
         }
         let decoded = run_blocking(move || decode_frames(frames, plain_bytes as usize)).await?;
-        let value = decoded.map_err(|cause| invalid_response(routes::RANGES, cause))?;
+        let value = decoded.map_err(|cause| invalid_response(&route, cause))?;
         Ok(Received { value, wire_bytes })
     }
 
@@ -138,10 +144,12 @@ impl Client {
     ) -> Result<Option<u64>, ApiError> {
         let (body, compression_time) = encode(recipe, compression).await?;
         let wire_bytes = body.len() as u64;
-        let route = routes::upload_recipe(id, number, recipe.base.as_ref());
+        let mut route = route(&api::WRITE_RECIPE).at(id).at(number);
+        if let Some((path, etag)) = &recipe.base {
+            route = route.query("base", path.absolute()).query("base_etag", etag);
+        }
         let attempt = || async {
-            let request =
-                self.request(Method::PUT, &route).header("x-haystore-sha256", recipe.hash.to_string());
+            let request = self.request(&route).header("x-haystore-sha256", recipe.hash.to_string());
             let request = request.header(CONTENT_TYPE, "application/x-haystore-recipe");
             let started = compression.now();
             let response = self.send_buffered(request, body.clone()).await?;
@@ -245,8 +253,8 @@ fn reported_time(headers: &HeaderMap, name: &str) -> Duration {
     Duration::from_micros(micros.unwrap_or(0))
 }
 
-fn invalid_response(route: &str, cause: hay_blocks::Malformed) -> ApiError {
-    ApiError::InvalidResponse { request: route.to_owned(), cause: cause.to_string() }
+fn invalid_response(route: &RawRoute, cause: hay_blocks::Malformed) -> ApiError {
+    ApiError::InvalidResponse { request: route.to_string(), cause: cause.to_string() }
 }
 
 /// Divides ranges among requests, in order.

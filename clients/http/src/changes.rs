@@ -1,11 +1,10 @@
 //! Reads the change feed.
 
 use hay_api as api;
-use http::Method;
 
 use super::client::Client;
 use super::error::ApiError;
-use super::routes;
+use super::routes::route;
 use crate::remote::RemotePath;
 
 impl Client {
@@ -19,6 +18,7 @@ impl Client {
         after: Option<&str>,
         wait_s: u64,
     ) -> Result<api::ChangePage, ApiError> {
-        self.json_once(Method::GET, &routes::changes(prefix, after, wait_s)).await
+        let route = route(&api::LIST_CHANGES).query("prefix", prefix.as_str()).query("wait", wait_s);
+        self.call_once(route.optional("after", after)).await
     }
 }

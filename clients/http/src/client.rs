@@ -8,16 +8,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use hay_api as api;
 use hay_common::limits::UPLOAD_PIECE_BYTES_MIN;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
-use http::Method;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http_body_util::Full;
 use parking_lot::RwLock;
 use reqwest::{RequestBuilder, Response, Url};
 use serde::Serialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 
 use super::bandwidth::{Bandwidth, ThrottledBody};
 use super::error::ApiError;
@@ -25,9 +25,10 @@ use super::open_files::WriteOptions;
 use super::pools::{CONNECT_TIMEOUT, Pools, root_cause};
 use super::proxy::{Foreign, LIMITS_ADVICE, is_from_gateway, older_gateway};
 use super::retries::RetryReporter;
+use super::routes::{RawRoute, Route, route};
 use super::servers::Servers;
 use super::sso::Renewer;
-use super::{routes, tls};
+use super::tls;
 use crate::config::{Target, Token};
 use crate::limits::{ERROR_BYTES_MAX, JSON_BYTES_MAX};
 
@@ -109,10 +110,8 @@ impl Client {
         Self { inner: Arc::new(Inner { write_options, ..self.inner.as_ref().clone() }) }
     }
 
-    /// Adds the parameter of [`Client::with_ciphertext`] to a route that reads a file.
-    pub(super) fn read_route(&self, route: String) -> String {
-        let separator = if route.contains('?') { '&' } else { '?' };
-        if self.inner.reads_ciphertext { format!("{route}{separator}ciphertext=true") } else { route }
+    pub(super) fn reads_ciphertext(&self) -> bool {
+        self.inner.reads_ciphertext
     }
 
     /// Calls `report` with the cause when a request is first retried.
@@ -187,10 +186,14 @@ impl Client {
         self.inner.bandwidth.as_ref()
     }
 
-    /// Builds a request with the bearer token.
-    pub(super) fn request(&self, method: Method, route: &str) -> RequestBuilder {
+    /// Builds a request with the bearer token and the route's JSON body.
+    pub(super) fn request(&self, route: &RawRoute) -> RequestBuilder {
         let value = bearer(&self.inner.token.read());
-        let request = self.inner.pools.general.request(method, format!("{}{route}", self.server()));
+        let mut request =
+            self.inner.pools.general.request(route.method.clone(), format!("{}{route}", self.server()));
+        if !route.json.is_empty() {
+            request = request.header(CONTENT_TYPE, "application/json").body(route.json.clone());
+        }
         self.inner.write_options.add_to(request).header(AUTHORIZATION, value)
     }
 
@@ -415,85 +418,52 @@ impl Client {
             .unwrap_or_else(|| format!("{:032x}", self.inner.random.u128()))
     }
 
-    pub(super) async fn json<T: DeserializeOwned>(&self, method: Method, route: &str) -> Result<T, ApiError> {
-        self.with_retries(|| self.json_once(method.clone(), route)).await
+    /// Sends a request that is safe to repeat, such as a read, and returns its reply.
+    pub async fn call<R: DeserializeOwned>(&self, route: Route<(), R>) -> Result<R, ApiError> {
+        parse_json(&route, &self.bytes(&route).await?)
     }
 
-    pub(super) async fn json_once<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        route: &str,
-    ) -> Result<T, ApiError> {
-        let response = self.send(self.request(method, route).timeout(RESPONSE_TIMEOUT)).await?;
-        parse_json(route, &self.body(response, JSON_BYTES_MAX).await?)
+    /// Like [`Client::call`], with an idempotency key, so that a write applies once despite retries.
+    pub async fn mutate<R: DeserializeOwned>(&self, route: Route<(), R>) -> Result<R, ApiError> {
+        parse_json(&route, &self.send_mutation(&route).await?)
     }
 
-    /// Fetches a binary response.
-    pub(super) async fn bytes(&self, route: &str) -> Result<Vec<u8>, ApiError> {
-        self.with_retries(|| async {
-            let response = self.send(self.request(Method::GET, route).timeout(RESPONSE_TIMEOUT)).await?;
-            self.body(response, JSON_BYTES_MAX).await
-        })
-        .await
+    /// Like [`Client::call`], without retrying.
+    pub async fn call_once<R: DeserializeOwned>(&self, route: Route<(), R>) -> Result<R, ApiError> {
+        parse_json(&route, &self.bytes_once(&route).await?)
     }
 
-    /// Sends a write request without a body.
-    pub(super) async fn mutate<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        route: &str,
-    ) -> Result<T, ApiError> {
-        self.send_mutation(method, route, Bytes::new(), Duration::ZERO).await
+    /// Like [`Client::call`], and returns the response's body unparsed.
+    pub(super) async fn bytes(&self, route: &RawRoute) -> Result<Vec<u8>, ApiError> {
+        self.with_retries(|| self.bytes_once(route)).await
     }
 
-    /// Sends a write request with a JSON body.
-    pub(super) async fn mutate_with<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        route: &str,
-        request: &impl Serialize,
-    ) -> Result<T, ApiError> {
-        self.send_mutation(method, route, json_body(request), Duration::ZERO).await
+    async fn bytes_once(&self, route: &RawRoute) -> Result<Vec<u8>, ApiError> {
+        let response = self.send(self.request(route).timeout(RESPONSE_TIMEOUT)).await?;
+        self.body(response, JSON_BYTES_MAX).await
     }
 
-    /// Sends a DELETE and ignores the response body.
-    pub(super) async fn delete(&self, route: &str) -> Result<(), ApiError> {
-        self.mutate::<IgnoredAny>(Method::DELETE, route).await.map(drop)
-    }
-
-    /// Sends a write request with an idempotency key, so that it applies once despite retries. The timeout is
-    /// extended by `processing_time`, the time the server is expected to need. An empty response is parsed as
-    /// `null`.
-    pub(super) async fn send_mutation<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        route: &str,
-        body: Bytes,
-        processing_time: Duration,
-    ) -> Result<T, ApiError> {
+    async fn send_mutation(&self, route: &RawRoute) -> Result<Vec<u8>, ApiError> {
         let key = self.idempotency_key();
+        let timeout = self.inner.stall_timeout + route.processing_time;
         self.with_retries(|| async {
-            let mut request = self.request(method.clone(), route).header(IDEMPOTENCY_KEY, &key);
-            if !body.is_empty() {
-                request = request.header(CONTENT_TYPE, "application/json").body(body.clone());
-            }
-            let response = self.send(request.timeout(self.inner.stall_timeout + processing_time)).await?;
-            let json = self.body(response, JSON_BYTES_MAX).await?;
-            parse_json(route, if json.is_empty() { b"null" } else { &json })
+            let request = self.request(route).header(IDEMPOTENCY_KEY, &key);
+            self.body(self.send(request.timeout(timeout)).await?, JSON_BYTES_MAX).await
         })
         .await
     }
 
     /// Checks that all roles are ready, without retrying. The error gives the reason if they are not.
     pub async fn ready(&self) -> Result<(), ApiError> {
-        self.send(self.request(Method::GET, routes::READY).timeout(CONNECT_TIMEOUT)).await.map(drop)
+        self.send(self.request(&route(&api::GET_READINESS)).timeout(CONNECT_TIMEOUT)).await.map(drop)
     }
 
     /// Fetches another cluster process's metrics from its operations port (health and metrics), without
     /// retrying.
     pub async fn metrics_at(&self, operations: SocketAddr) -> Result<String, ApiError> {
         // The operations port needs no token, and is not a gateway's API.
-        let request = self.inner.pools.general.get(format!("http://{operations}{}", routes::METRICS));
+        let request =
+            self.inner.pools.general.get(format!("http://{operations}{}", api::GET_METRICS.definition.path));
         let (request, url) = self.with_url(request.timeout(CONNECT_TIMEOUT))?;
         let response = request.send().await.map_err(|error| self.transport_error(&url, &error))?;
         if !response.status().is_success() {
@@ -505,9 +475,7 @@ impl Client {
 
     /// Fetches the gateway's `/metrics`, without retrying.
     pub async fn metrics(&self) -> Result<String, ApiError> {
-        let response =
-            self.send(self.request(Method::GET, routes::METRICS).timeout(RESPONSE_TIMEOUT)).await?;
-        let body = self.body(response, JSON_BYTES_MAX).await?;
+        let body = self.bytes_once(&route(&api::GET_METRICS)).await?;
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 }
@@ -524,7 +492,9 @@ pub(super) fn json_body(request: &impl Serialize) -> Bytes {
     serde_json::to_vec(request).unwrap_or_default().into()
 }
 
-pub(super) fn parse_json<T: DeserializeOwned>(route: &str, json: &[u8]) -> Result<T, ApiError> {
+/// Parses a reply. A type without data, such as `()`, accepts any.
+pub(super) fn parse_json<T: DeserializeOwned>(route: &RawRoute, json: &[u8]) -> Result<T, ApiError> {
+    let json = if size_of::<T>() == 0 { b"null" } else { json };
     serde_json::from_slice(json)
-        .map_err(|error| ApiError::InvalidResponse { request: route.to_owned(), cause: error.to_string() })
+        .map_err(|error| ApiError::InvalidResponse { request: route.to_string(), cause: error.to_string() })
 }

@@ -4,11 +4,10 @@ use hay_api as api;
 use hay_common::ids::VolumeId;
 use hay_common::limits::LIST_PAGE_DEFAULT;
 use hay_common::model::SizeClass;
-use http::Method;
 
 use super::client::Client;
 use super::error::ApiError;
-use super::routes;
+use super::routes::route;
 
 /// The Raft group that a member belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,21 +62,20 @@ pub struct RepairOptions<'a> {
 impl Client {
     /// Returns the cluster's status.
     pub async fn cluster_status(&self) -> Result<api::ClusterStatus, ApiError> {
-        self.json(Method::GET, routes::CLUSTER).await
+        self.call(route(&api::GET_CLUSTER_STATUS)).await
     }
 
     /// Returns the page of volumes after the ID `after`. With `needing_repair`, only the sealed volumes that
     /// are under-replicated or have divergent replicas.
     pub async fn volumes(&self, after: VolumeId, needing_repair: bool) -> Result<api::VolumePage, ApiError> {
         // `lacking` is the released name of this filter.
-        let filter = if needing_repair { "&lacking=true" } else { "" };
-        let route = format!("{}?after={after}&limit={LIST_PAGE_DEFAULT}{filter}", routes::VOLUMES);
-        self.json(Method::GET, &route).await
+        let route = route(&api::LIST_VOLUMES).query("after", after).query("limit", LIST_PAGE_DEFAULT);
+        self.call(route.flag("lacking", needing_repair)).await
     }
 
     /// Returns one volume.
     pub async fn volume(&self, id: VolumeId) -> Result<api::Volume, ApiError> {
-        self.json(Method::GET, &format!("{}/{id}", routes::VOLUMES)).await
+        self.call(route(&api::GET_VOLUME).at(id)).await
     }
 
     /// Starts or cancels the repair of a volume.
@@ -96,7 +94,9 @@ impl Client {
         options: RepairOptions<'_>,
     ) -> Result<api::RepairPlan, ApiError> {
         let RepairOptions { dry_run, cancel, lost_server } = options;
-        self.json_once(Method::POST, &routes::repair(id, dry_run, cancel, lost_server)).await
+        // `give_up` and `without` are the released names of these parameters.
+        let route = route(&api::REPAIR_VOLUME).at(id).query("dry_run", dry_run).query("give_up", cancel);
+        self.call_once(route.optional("without", lost_server)).await
     }
 
     /// Creates volumes. Does not retry, because that could create twice as many.
@@ -109,12 +109,12 @@ impl Client {
             SizeClass::Small => "small",
             SizeClass::Large => "large",
         };
-        self.json_once(Method::POST, &routes::create_volumes(class, count)).await
+        self.call_once(route(&api::CREATE_VOLUMES).query("class", class).query("count", count)).await
     }
 
     /// Seals a volume, or with `dry_run` checks that it can be sealed.
     pub async fn seal_volume(&self, id: VolumeId, dry_run: bool) -> Result<api::Volume, ApiError> {
-        self.json(Method::POST, &routes::seal(id, dry_run)).await
+        self.call(route(&api::SEAL_VOLUME).at(id).query("dry_run", dry_run)).await
     }
 
     /// Starts a scrub or compaction on every replica of a volume, without waiting for it.
@@ -123,7 +123,11 @@ impl Client {
         id: VolumeId,
         job: Maintenance,
     ) -> Result<api::VolumeMaintenance, ApiError> {
-        self.json(Method::POST, &routes::maintenance(id, job.name())).await
+        let endpoint = match job {
+            Maintenance::Verify => &api::VERIFY_VOLUME,
+            Maintenance::Compact => &api::COMPACT_VOLUME,
+        };
+        self.call(route(endpoint).at(id)).await
     }
 
     /// Returns the progress of the current or last scrub or compaction on every replica of a volume.
@@ -132,7 +136,11 @@ impl Client {
         id: VolumeId,
         job: Maintenance,
     ) -> Result<api::VolumeMaintenance, ApiError> {
-        self.json(Method::GET, &routes::maintenance(id, job.name())).await
+        let endpoint = match job {
+            Maintenance::Verify => &api::GET_VERIFICATION,
+            Maintenance::Compact => &api::GET_COMPACTION,
+        };
+        self.call(route(endpoint).at(id)).await
     }
 
     /// Compares one page of a volume's needles with the metadata. With `remove`, deletes the orphans.
@@ -142,7 +150,8 @@ impl Client {
         from: Option<&str>,
         remove: bool,
     ) -> Result<api::VolumeCheck, ApiError> {
-        self.json(if remove { Method::POST } else { Method::GET }, &routes::check_volume(id, from)).await
+        let endpoint = if remove { &api::REMOVE_STRAYS } else { &api::COMPARE_VOLUME };
+        self.call(route(endpoint).at(id).optional("from", from)).await
     }
 
     /// Like [`Self::check_volume`] with `remove`, but also deletes orphans that are older than the metadata.
@@ -151,51 +160,49 @@ impl Client {
         id: VolumeId,
         from: Option<&str>,
     ) -> Result<api::VolumeCheck, ApiError> {
-        let separator = if from.is_some() { '&' } else { '?' };
-        self.json(Method::POST, &format!("{}{separator}older=true", routes::check_volume(id, from))).await
+        self.call(route(&api::REMOVE_STRAYS).at(id).optional("from", from).query("older", true)).await
     }
 
     /// Checks that one page of referenced contents is readable.
     pub async fn check_contents(&self, after: Option<&str>) -> Result<api::ContentsCheck, ApiError> {
-        self.json(Method::GET, &routes::check_contents(after)).await
+        self.call(route(&api::TRY_CONTENTS).optional("after", after)).await
     }
 
     /// Returns the space that deduplication and compression save.
     pub async fn savings(&self) -> Result<api::Savings, ApiError> {
-        self.json(Method::GET, routes::SAVINGS).await
+        self.call(route(&api::GET_SAVINGS)).await
     }
 
     /// Returns the latest metadata scrub of each master. With `start`, begins a new one first.
     pub async fn scrub_masters(&self, start: bool) -> Result<api::MetadataScrub, ApiError> {
-        self.json(if start { Method::POST } else { Method::GET }, routes::MASTERS_SCRUB).await
+        self.call(route(if start { &api::SCRUB_MASTERS } else { &api::GET_MASTERS_SCRUB })).await
     }
 
     /// Returns the latest metadata scrub of each filer. With `start`, begins a new one first.
     pub async fn scrub_filers(&self, start: bool) -> Result<api::MetadataScrub, ApiError> {
-        self.json(if start { Method::POST } else { Method::GET }, routes::FILERS_SCRUB).await
+        self.call(route(if start { &api::SCRUB_FILERS } else { &api::GET_FILERS_SCRUB })).await
     }
 
     /// Starts removing deleted data from every filer's files. [`Self::scrub_filers`] returns the progress.
     pub async fn compact_filers(&self) -> Result<api::MetadataScrub, ApiError> {
-        self.json(Method::POST, routes::FILERS_COMPACT).await
+        self.call(route(&api::COMPACT_FILERS)).await
     }
 
     /// Unregisters a volume server, or with `dry_run` only identifies it.
     pub async fn forget_server(&self, name: &str, dry_run: bool) -> Result<api::ForgottenServer, ApiError> {
-        self.json(Method::POST, &routes::forget_server(name, dry_run)).await
+        self.call(route(&api::FORGET_SERVER).query("server", name).query("dry_run", dry_run)).await
     }
 
     /// Registers volumes that exist on volume servers but are unknown to the masters, or with `dry_run` only
     /// lists them.
     pub async fn adopt_volumes(&self, dry_run: bool, merge: bool) -> Result<api::AdoptionResult, ApiError> {
-        self.json(Method::POST, &routes::adopt_volumes(dry_run, merge)).await
+        self.call(route(&api::ADOPT_VOLUMES).query("dry_run", dry_run).flag("merge", merge)).await
     }
 
     /// Copies what is readable from damaged stale files and unused shards, and deletes them. With `dry_run`, only
     /// lists their volumes.
     pub async fn delete_damaged_old_data(&self, dry_run: bool) -> Result<api::AdoptionResult, ApiError> {
-        self.json(Method::POST, &format!("{}&delete_damaged=true", routes::adopt_volumes(dry_run, false)))
-            .await
+        self.call(route(&api::ADOPT_VOLUMES).query("dry_run", dry_run).query("delete_damaged", true)).await
     }
 
     /// Promotes a non-voting master or filer, given by ID or address, to a voter.
@@ -205,7 +212,8 @@ impl Client {
         name: &str,
         dry_run: bool,
     ) -> Result<api::MembershipChange, ApiError> {
-        self.json(Method::POST, &routes::members(kind.name(), "add", name, dry_run)).await
+        let endpoint = if kind == MemberKind::Master { &api::ADD_MASTER } else { &api::ADD_FILER };
+        self.call(route(endpoint).query(kind.name(), name).query("dry_run", dry_run)).await
     }
 
     /// Has another voter elected if the master or filer `from`, given by ID or address, is the leader. The result
@@ -216,7 +224,9 @@ impl Client {
         from: &str,
         dry_run: bool,
     ) -> Result<api::MembershipChange, ApiError> {
-        self.json(Method::POST, &routes::members(kind.name(), "move-leader", from, dry_run)).await
+        let endpoint =
+            if kind == MemberKind::Master { &api::MOVE_MASTER_LEADER } else { &api::MOVE_FILER_LEADER };
+        self.call(route(endpoint).query(kind.name(), from).query("dry_run", dry_run)).await
     }
 
     /// Permanently removes a master or filer, given by ID or address, from its Raft group.
@@ -226,6 +236,7 @@ impl Client {
         name: &str,
         dry_run: bool,
     ) -> Result<api::MembershipChange, ApiError> {
-        self.json(Method::POST, &routes::members(kind.name(), "remove", name, dry_run)).await
+        let endpoint = if kind == MemberKind::Master { &api::REMOVE_MASTER } else { &api::REMOVE_FILER };
+        self.call(route(endpoint).query(kind.name(), name).query("dry_run", dry_run)).await
     }
 }

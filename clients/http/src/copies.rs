@@ -6,13 +6,12 @@ use hay_api as api;
 use hay_common::error::ErrorCode;
 use hay_common::hashing::Sha256;
 use hay_common::ids::ContentHash;
-use http::Method;
 use http::header::{CONTENT_LENGTH, IF_NONE_MATCH};
 
-use super::client::{Client, json_body};
+use super::client::Client;
 use super::error::ApiError;
 use super::files::{Attributes, PutBody, Stored};
-use super::routes;
+use super::routes::route;
 use crate::remote::RemotePath;
 
 const COPY_SOURCE_HEADER: &str = "x-haystore-copy-source";
@@ -47,9 +46,10 @@ impl Client {
         must_be_new: bool,
     ) -> Result<Stored, ApiError> {
         let (key, source) = (self.idempotency_key(), format!("/{}", from.encoded()));
-        let (route, read_time) = (routes::file(to), Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN));
+        let route = route(&api::WRITE_FILE).at(to.as_str());
+        let read_time = Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
         self.with_retries(|| async {
-            let mut request = self.request(Method::PUT, &route).header("idempotency-key", &key);
+            let mut request = self.request(&route).header("idempotency-key", &key);
             if must_be_new {
                 request = request.header(IF_NONE_MATCH, "*");
             }
@@ -73,7 +73,7 @@ impl Client {
         let Attributes { content_type, metadata } = attributes.clone();
         let request = api::ConcatRequest { path, parts, content_type, metadata };
         let read_time = Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
-        self.send_mutation(Method::POST, routes::CONCAT, json_body(&request), read_time).await
+        self.mutate(route(&api::JOIN_FILES).json(&request).taking(read_time)).await
     }
 
     /// Makes one attempt to append to a file, creating it if it does not exist.
@@ -81,8 +81,8 @@ impl Client {
     /// # Errors
     /// As [`Client::put_once`].
     pub async fn append_once(&self, path: &RemotePath, key: &str, body: PutBody) -> Result<Stored, ApiError> {
-        let route = format!("{}?append=true", routes::file(path));
-        let mut request = self.request(Method::PATCH, &route).header("idempotency-key", key);
+        let route = route(&api::CHANGE_FILE).at(path.as_str()).query("append", true);
+        let mut request = self.request(&route).header("idempotency-key", key);
         if let PutBody::Buffered(bytes) = &body {
             let digest = ContentHash(Sha256::digest(bytes));
             request = request.header("x-haystore-sha256", digest.to_string());
@@ -109,6 +109,6 @@ impl Client {
             metadata: Default::default(),
         };
         let read_time = Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
-        self.send_mutation(Method::POST, routes::CONCAT, json_body(&request), read_time).await
+        self.mutate(route(&api::JOIN_FILES).json(&request).taking(read_time)).await
     }
 }

@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use hay_api as api;
 use hay_common::ids::ContentHash;
-use hay_common::limits::CHUNK_BYTES_MAX;
-use http::Method;
-use http::header::CONTENT_TYPE;
+use hay_common::limits::{CHUNK_BYTES_MAX, LIST_PAGE_MAX};
 
-use super::client::{Client, RESPONSE_TIMEOUT, json_body};
+use super::client::Client;
 use super::copies::READ_BYTES_PER_SECOND_MIN;
 use super::error::ApiError;
 use super::remote::RemotePath;
-use super::routes;
+use super::routes::{Route, route};
 
 /// No data has this hash, so an upload's fragments cannot replace the file by a completion.
 const UNREACHABLE_HASH: ContentHash = ContentHash([0; 32]);
@@ -24,7 +22,8 @@ impl Client {
         path: &RemotePath,
         after: Option<u64>,
     ) -> Result<api::FileChunkPage, ApiError> {
-        self.json(Method::GET, &self.read_route(routes::chunks(path, after))).await
+        let page = route(&api::LIST_FILE_CHUNKS).at(path.as_str()).query("limit", LIST_PAGE_MAX);
+        self.call(page.optional("after", after).flag("ciphertext", self.reads_ciphertext())).await
     }
 
     /// Starts an upload of a file's changed bytes in 8 MiB chunks, and returns its id.
@@ -56,24 +55,22 @@ impl Client {
     pub async fn check_delta(&self, request: &api::DeltaRequest) -> Result<(), ApiError> {
         let mut body = request.clone();
         body.dry_run = true;
-        let request = self.request(Method::POST, routes::DELTA).header(CONTENT_TYPE, "application/json");
-        self.send(request.body(json_body(&body)).timeout(RESPONSE_TIMEOUT)).await.map(drop)
+        self.call_once(route(&api::WRITE_DELTA).json(&body).expecting()).await
     }
 
     /// Publishes a file that consists of ranges of a base and of an upload.
     pub async fn write_delta(&self, request: &api::DeltaRequest) -> Result<api::Entry, ApiError> {
-        self.send_delta(routes::DELTA, request).await
+        self.mutate(delta_route(request)).await
     }
 
     /// Like [`Client::write_delta`], but the server may abort the upload, so that its chunks never count twice against a
     /// quota. The caller must still abort it, and accept `not_found`.
     pub async fn write_last_delta(&self, request: &api::DeltaRequest) -> Result<api::Entry, ApiError> {
-        self.send_delta(&format!("{}?last_use=true", routes::DELTA), request).await
+        self.mutate(delta_route(request).query("last_use", true)).await
     }
+}
 
-    async fn send_delta(&self, route: &str, request: &api::DeltaRequest) -> Result<api::Entry, ApiError> {
-        let bytes = request.parts.iter().map(|part| part.length).fold(0, u64::saturating_add);
-        let read_time = Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
-        self.send_mutation(Method::POST, route, json_body(request), read_time).await
-    }
+fn delta_route(request: &api::DeltaRequest) -> Route<(), api::Entry> {
+    let bytes = request.parts.iter().map(|part| part.length).fold(0, u64::saturating_add);
+    route(&api::WRITE_DELTA).json(request).taking(Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN))
 }

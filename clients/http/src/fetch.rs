@@ -5,19 +5,20 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hay_api as api;
 use hay_api::{FileChunk, FileChunkPage};
 use hay_common::error::ErrorCode;
 use hay_common::ids::ContentHash;
 use hay_common::limits::CHUNK_BYTES_MAX;
+use http::StatusCode;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, IF_MATCH, RANGE};
-use http::{Method, StatusCode};
 use reqwest::Response;
 use tokio::sync::mpsc;
 
 use super::client::Client;
 use super::error::ApiError;
 use super::files::etag_of;
-use super::routes;
+use super::routes::{Route, route};
 use crate::remote::RemotePath;
 
 /// Capacity of the channel between the connection and the consumer. A piece is the result of one socket read.
@@ -106,11 +107,11 @@ impl Client {
         path: &RemotePath,
         range: Range<u64>,
     ) -> Result<(Option<ContentHash>, Bytes), ApiError> {
-        let route = self.read_route(routes::file(path));
+        let route = self.read_route(path);
         let header = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
         let length = range.end.saturating_sub(range.start) as usize;
         self.with_retries(|| async {
-            let request = self.request(Method::GET, &route).header(RANGE, &header);
+            let request = self.request(&route).header(RANGE, &header);
             let mut response = match self.send_streaming(request).await {
                 Err(error) if error.code() == Some(ErrorCode::RangeNotSatisfiable) => {
                     return Err(ApiError::Changed { path: path.display() });
@@ -207,7 +208,7 @@ impl Client {
         pieces: &mpsc::Sender<DownloadEvent>,
         progress: &mut Progress,
     ) -> Result<Fetched, ApiError> {
-        let mut request = self.request(Method::GET, &self.read_route(routes::file(path)));
+        let mut request = self.request(&self.read_route(path));
         if let Some(etag) = progress.etag {
             request = request.header(IF_MATCH, format!("\"{etag}\""));
         }
@@ -246,6 +247,10 @@ impl Client {
         // Read to the end of the body, so that the connection can be reused.
         let _ = response.chunk().await;
         Ok(Fetched { etag, size: end })
+    }
+
+    fn read_route(&self, path: &RemotePath) -> Route<(), api::Binary> {
+        route(&api::READ_FILE).at(path.as_str()).flag("ciphertext", self.reads_ciphertext())
     }
 }
 

@@ -8,7 +8,6 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::ContentHash;
 use hay_common::limits::CDC_CHUNK_BYTES_MIN;
 use hay_common::model::EntryKind;
-use http::Method;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, IF_NONE_MATCH, LAST_MODIFIED};
 use percent_encoding::percent_decode_str;
 use reqwest::RequestBuilder;
@@ -17,7 +16,7 @@ use super::bandwidth::ThrottledBody;
 use super::body::PieceBody;
 use super::client::{Client, IDEMPOTENCY_KEY, RESPONSE_TIMEOUT};
 use super::error::ApiError;
-use super::routes;
+use super::routes::route;
 use super::stat::Stat;
 use crate::limits::ERROR_BYTES_MAX;
 use crate::remote::RemotePath;
@@ -93,7 +92,8 @@ impl Client {
         attributes: Option<&Attributes>,
         body: PutBody,
     ) -> Result<Stored, ApiError> {
-        let mut request = self.request(Method::PUT, &routes::file(path)).header(IDEMPOTENCY_KEY, key);
+        let route = route(&api::WRITE_FILE).at(path.as_str());
+        let mut request = self.request(&route).header(IDEMPOTENCY_KEY, key);
         if let Some(attributes) = attributes {
             request = attributes.add_to(request);
         }
@@ -155,9 +155,9 @@ impl Client {
 
     async fn put_directory(&self, path: &RemotePath, must_be_new: bool) -> Result<(), ApiError> {
         let key = self.idempotency_key();
-        let route = routes::file(&path.as_directory());
+        let route = route(&api::WRITE_FILE).at(path.as_directory().as_str());
         self.with_retries(|| async {
-            let mut request = self.request(Method::PUT, &route).header(IDEMPOTENCY_KEY, &key);
+            let mut request = self.request(&route).header(IDEMPOTENCY_KEY, &key);
             if must_be_new {
                 request = request.header(IF_NONE_MATCH, "*");
             }
@@ -170,10 +170,10 @@ impl Client {
     /// entries if the server reports it.
     pub async fn remove(&self, path: &RemotePath, recursive: bool) -> Result<Option<u64>, ApiError> {
         let key = self.idempotency_key();
-        let route = routes::removal(path, recursive);
+        let route = route(&api::REMOVE_FILE).at(path.as_str()).flag("recursive", recursive);
         let body = self
             .with_retries(|| async {
-                let request = self.request(Method::DELETE, &route).header(IDEMPOTENCY_KEY, &key);
+                let request = self.request(&route).header(IDEMPOTENCY_KEY, &key);
                 // The server responds to a recursive delete only after removing everything.
                 let stall_timeout = self.stall_timeout() * if recursive { 30 } else { 1 };
                 self.body(self.send(request.timeout(stall_timeout)).await?, ERROR_BYTES_MAX).await
@@ -189,9 +189,10 @@ impl Client {
         path: &RemotePath,
         etag: Option<ContentHash>,
     ) -> Result<(), ApiError> {
-        let (key, route) = (self.idempotency_key(), routes::removal(path, false));
+        let key = self.idempotency_key();
+        let route = route(&api::REMOVE_FILE).at(path.as_str());
         self.with_retries(|| async {
-            let mut request = self.request(Method::DELETE, &route).header(IDEMPOTENCY_KEY, &key);
+            let mut request = self.request(&route).header(IDEMPOTENCY_KEY, &key);
             if let Some(etag) = etag {
                 request = request.header(http::header::IF_MATCH, format!("\"{etag}\""));
             }
@@ -204,15 +205,14 @@ impl Client {
     pub async fn rename(&self, from: &RemotePath, to: &RemotePath, replace: bool) -> Result<bool, ApiError> {
         let request =
             api::RenameRequest { from: from.as_str().to_owned(), to: to.as_str().to_owned(), replace };
-        let result: api::RenameResult = self.mutate_with(Method::POST, routes::RENAME, &request).await?;
-        Ok(result.replaced)
+        Ok(self.mutate(route(&api::RENAME).json(&request)).await?.replaced)
     }
 
     /// Returns the metadata of a file or directory.
     pub async fn stat(&self, path: &RemotePath) -> Result<Stat, ApiError> {
-        let route = routes::file(path);
+        let route = route(&api::STAT_FILE).at(path.as_str());
         self.with_retries(|| async {
-            match self.send(self.request(Method::HEAD, &route).timeout(RESPONSE_TIMEOUT)).await {
+            match self.send(self.request(&route).timeout(RESPONSE_TIMEOUT)).await {
                 // A HEAD response has no body that could name the cause.
                 Err(error @ ApiError::Server { status: 503, .. }) => {
                     let cause = self.ready().await.err();

@@ -1,7 +1,8 @@
 //! A typed, asynchronous client of Haystore's HTTP API.
 //!
-//! [`Client`] has a method for each operation that the `hay` command uses. Requests and responses are the
-//! types of the [`api`] crate, which the gateway uses too.
+//! [`Client`] has a method for each of the common operations. Requests and responses are the
+//! types of the [`api`] crate, which the gateway uses too. [`Client::call`] and [`Client::mutate`] send any of its
+//! JSON endpoints, with the arguments that [`route`] adds.
 //!
 //! ```no_run
 //! use hay_common::random::SystemRandom;
@@ -111,6 +112,7 @@ pub use losses::LostFilter;
 pub use nodes::{FileVersion, Node, NodePage, Part, Precondition};
 pub use open_files::WriteOptions;
 pub use permissions::Grantee;
+pub use routes::{Route, route};
 pub use stat::Stat;
 pub use undo::UndoOperation;
 pub use usage::TreeSpace;

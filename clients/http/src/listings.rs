@@ -2,11 +2,10 @@
 
 use hay_api as api;
 use hay_common::limits::LIST_PAGE_DEFAULT;
-use http::Method;
 
 use super::client::Client;
 use super::error::ApiError;
-use super::routes;
+use super::routes::{Route, route};
 use crate::remote::RemotePath;
 
 impl Client {
@@ -28,8 +27,7 @@ impl Client {
         recursive: bool,
         after: Option<&str>,
     ) -> Result<api::EntryPage, ApiError> {
-        let route = routes::list(directory, prefix, recursive, LIST_PAGE_DEFAULT, after);
-        self.list_route(&route).await
+        self.list_route(page_route(directory, prefix, recursive, LIST_PAGE_DEFAULT, after)).await
     }
 
     /// Like [`Client::list`], and asks for each file's user metadata. [`api::Entry::metadata`] is `None` if
@@ -40,8 +38,8 @@ impl Client {
         recursive: bool,
         after: Option<&str>,
     ) -> Result<api::EntryPage, ApiError> {
-        let route = routes::list(directory, "", recursive, LIST_PAGE_DEFAULT, after);
-        self.list_route(&format!("{route}&metadata=true")).await
+        let page = page_route(directory, "", recursive, LIST_PAGE_DEFAULT, after);
+        self.list_route(page.query("metadata", true)).await
     }
 
     /// Returns the first entry of `directory` whose name starts with `prefix`, with its user metadata.
@@ -50,15 +48,30 @@ impl Client {
         directory: &RemotePath,
         prefix: &str,
     ) -> Result<Option<api::Entry>, ApiError> {
-        let route = routes::list(directory, prefix, false, 1, None);
-        Ok(self.list_route(&format!("{route}&metadata=true")).await?.entries.into_iter().next())
+        let page = page_route(directory, prefix, false, 1, None);
+        Ok(self.list_route(page.query("metadata", true)).await?.entries.into_iter().next())
     }
 
-    async fn list_route(&self, route: &str) -> Result<api::EntryPage, ApiError> {
-        let mut page: api::EntryPage = self.json(Method::GET, route).await?;
+    async fn list_route(&self, route: Route<(), api::EntryPage>) -> Result<api::EntryPage, ApiError> {
+        let mut page = self.call(route).await?;
         for etag in page.entries.iter_mut().filter_map(|entry| entry.etag.as_mut()) {
             *etag = etag.trim_matches('"').to_owned();
         }
         Ok(page)
     }
+}
+
+pub(super) fn page_route(
+    directory: &RemotePath,
+    prefix: &str,
+    recursive: bool,
+    limit: usize,
+    after: Option<&str>,
+) -> Route<(), api::EntryPage> {
+    route(&api::LIST_DIRECTORY)
+        .at(directory.as_str().trim_end_matches('/'))
+        .query("recursive", recursive)
+        .query("limit", limit)
+        .optional("prefix", Some(prefix).filter(|prefix| !prefix.is_empty()))
+        .optional("after", after)
 }

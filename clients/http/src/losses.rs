@@ -2,10 +2,10 @@
 
 use hay_api as api;
 use hay_common::ids::VolumeId;
-use http::Method;
 
 use crate::remote::RemotePath;
-use crate::{ApiError, Client, routes};
+use crate::routes::route;
+use crate::{ApiError, Client};
 
 /// Selects lost files.
 #[derive(Debug, Clone, Copy, Default)]
@@ -21,7 +21,7 @@ pub struct LostFilter<'a> {
 impl Client {
     /// Returns the known losses of one volume, or of all.
     pub async fn losses(&self, volume: Option<VolumeId>) -> Result<api::Losses, ApiError> {
-        self.json(Method::GET, &routes::losses(volume)).await
+        self.call(route(&api::GET_LOSSES).optional("volume", volume)).await
     }
 
     /// Returns a page of the files that cannot be read. `after` is empty for the first page.
@@ -30,7 +30,12 @@ impl Client {
         filter: &LostFilter<'_>,
         after: &str,
     ) -> Result<api::LostFilePage, ApiError> {
-        self.json(Method::GET, &routes::lost_files(filter, after)).await
+        let files = match filter.path {
+            Some(path) => route(&api::LIST_LOST_FILES).at(path.as_str()),
+            None => route(&api::LIST_ALL_LOST_FILES),
+        };
+        let page = files.query("after", after).query("doubtful", filter.doubtful);
+        self.call(page.optional("volume", filter.volume)).await
     }
 
     /// Gives up the data in a volume that cannot be read, or with `dry_run` checks that this is possible.
@@ -39,6 +44,6 @@ impl Client {
         id: VolumeId,
         dry_run: bool,
     ) -> Result<api::AbandonedVolume, ApiError> {
-        self.json(Method::POST, &routes::abandon(id, dry_run)).await
+        self.call(route(&api::ABANDON_VOLUME).at(id).query("dry_run", dry_run)).await
     }
 }

@@ -1,18 +1,16 @@
 //! The fence of a mirror's target.
 
 use hay_api as api;
-use http::Method;
 
 use super::client::Client;
 use super::error::ApiError;
-use super::routes;
+use super::routes::route;
 use crate::remote::RemotePath;
 
 impl Client {
     /// Returns the fence of exactly this directory, if it has one.
     pub async fn fence(&self, directory: &RemotePath) -> Result<Option<api::Fence>, ApiError> {
-        let status: api::FenceStatus = self.json(Method::GET, &routes::at(routes::FENCE, directory)).await?;
-        Ok(status.fence)
+        Ok(self.call(route(&api::GET_FENCE).query("path", directory.absolute())).await?.fence)
     }
 
     /// Sets, changes or releases a fence. Once this returns, no write that the fence forbids can commit.
@@ -21,7 +19,7 @@ impl Client {
         directory: &RemotePath,
         request: &api::SetFenceRequest,
     ) -> Result<(), ApiError> {
-        self.mutate_with(Method::PUT, &routes::at(routes::FENCE, directory), request).await
+        self.mutate(route(&api::SET_FENCE).query("path", directory.absolute()).json(request)).await
     }
 
     /// Makes a run the only writer of a fenced directory. Its writes need [`crate::WriteOptions::mirror`].
@@ -30,6 +28,6 @@ impl Client {
         directory: &RemotePath,
         request: &api::ClaimFenceRequest,
     ) -> Result<(), ApiError> {
-        self.mutate_with(Method::POST, &routes::at(routes::FENCE_CLAIM, directory), request).await
+        self.mutate(route(&api::CLAIM_FENCE).query("path", directory.absolute()).json(request)).await
     }
 }

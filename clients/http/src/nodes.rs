@@ -15,14 +15,14 @@ use hay_common::ids::ContentHash;
 use hay_common::limits::LIST_PAGE_DEFAULT;
 use hay_common::model::EntryKind;
 use hay_common::units::parse_timestamp;
-use http::Method;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
+use http::header::{CONTENT_LENGTH, IF_MATCH, IF_NONE_MATCH};
 
-use super::client::{Client, IDEMPOTENCY_KEY, SEND_BYTES_PER_SECOND_MIN, json_body, parse_json};
+use super::client::{Client, IDEMPOTENCY_KEY, SEND_BYTES_PER_SECOND_MIN, parse_json};
 use super::copies::READ_BYTES_PER_SECOND_MIN;
 use super::error::ApiError;
 use super::files::Attributes;
-use super::routes;
+use super::listings::page_route;
+use super::routes::{RawRoute, route};
 use crate::limits::JSON_BYTES_MAX;
 use crate::remote::RemotePath;
 
@@ -159,8 +159,8 @@ enum Body<'a> {
     File(Bytes, &'a Attributes),
     /// With the range to send.
     Local(Arc<File>, Range<u64>, &'a Attributes),
-    /// With the time that the server is expected to need.
-    Json(Bytes, Duration),
+    /// The JSON that the route has.
+    Json,
 }
 
 fn stream_file(file: Arc<File>, Range { start, end }: Range<u64>) -> reqwest::Body {
@@ -175,7 +175,7 @@ fn stream_file(file: Arc<File>, Range { start, end }: Range<u64>) -> reqwest::Bo
 impl Client {
     /// Looks up a file or directory. A directory needs no trailing slash.
     pub async fn node(&self, path: &RemotePath) -> Result<Node, ApiError> {
-        self.json::<api::Entry>(Method::GET, &routes::entry(path)).await.map(Node::from)
+        Ok(self.call(route(&api::GET_ENTRY).at(path.as_str())).await?.entry.into())
     }
 
     /// Like [`Client::node`]. If the path leads through a link, also returns the entry's real path.
@@ -190,16 +190,16 @@ impl Client {
         path: &RemotePath,
         anchor: Option<&str>,
     ) -> Result<(Node, Option<RemotePath>), ApiError> {
-        let route = routes::anchored(routes::entry(path), anchor);
-        let found: api::Entry = self.json(Method::GET, &route).await?;
+        let found =
+            self.call(route(&api::GET_ENTRY).at(path.as_str()).optional("anchor", anchor)).await?.entry;
         let target = found.target.as_deref().and_then(|target| RemotePath::parse(target).ok());
         Ok((found.into(), target))
     }
 
     /// Returns a file's current version without its data. The server authorises and audits this as a read.
     pub async fn open_file(&self, path: &RemotePath) -> Result<FileVersion, ApiError> {
-        let route = format!("{}?chunks=true", routes::entry(path));
-        let api::EntryDetails { entry, chunks, .. } = self.json(Method::GET, &route).await?;
+        let route = route(&api::GET_ENTRY).at(path.as_str()).query("chunks", true);
+        let api::EntryDetails { entry, chunks, .. } = self.call(route).await?;
         Ok(FileVersion { node: entry.into(), chunks: chunks.unwrap_or_default() })
     }
 
@@ -219,9 +219,8 @@ impl Client {
         after: Option<&str>,
         anchor: Option<&str>,
     ) -> Result<NodePage, ApiError> {
-        let route = routes::list(directory, "", false, LIST_PAGE_DEFAULT, after) + "&metadata=true";
-        let route = routes::anchored(route, anchor);
-        let page: api::EntryPage = self.json(Method::GET, &route).await?;
+        let route = page_route(directory, "", false, LIST_PAGE_DEFAULT, after).query("metadata", true);
+        let page = self.call(route.optional("anchor", anchor)).await?;
         Ok(NodePage { nodes: page.entries.into_iter().map(Node::from).collect(), next: page.next })
     }
 
@@ -233,9 +232,8 @@ impl Client {
         attributes: &Attributes,
         condition: Precondition,
     ) -> Result<Node, ApiError> {
-        let node = self
-            .write_node(Method::PUT, &routes::file(path), Body::File(bytes, attributes), condition)
-            .await?;
+        let route = route(&api::WRITE_FILE).at(path.as_str());
+        let node = self.write_node(&route, Body::File(bytes, attributes), condition).await?;
         Ok(Node { attributes: attributes.clone(), ..node })
     }
 
@@ -249,7 +247,7 @@ impl Client {
         condition: Precondition,
     ) -> Result<Node, ApiError> {
         let body = Body::Local(file, 0..size, attributes);
-        let node = self.write_node(Method::PUT, &routes::file(path), body, condition).await?;
+        let node = self.write_node(&route(&api::WRITE_FILE).at(path.as_str()), body, condition).await?;
         Ok(Node { attributes: attributes.clone(), ..node })
     }
 
@@ -261,9 +259,8 @@ impl Client {
         range: Range<u64>,
         condition: Precondition,
     ) -> Result<Node, ApiError> {
-        let route = format!("{}?append=true", routes::file(path));
-        self.write_node(Method::PATCH, &route, Body::Local(file, range, &Attributes::default()), condition)
-            .await
+        let route = route(&api::CHANGE_FILE).at(path.as_str()).query("append", true);
+        self.write_node(&route, Body::Local(file, range, &Attributes::default()), condition).await
     }
 
     /// Like [`Client::make_new_directory`], and returns the directory.
@@ -274,9 +271,9 @@ impl Client {
     /// Removes names from the user metadata, and keeps the others. A directory needs its trailing slash.
     pub async fn remove_metadata(&self, path: &RemotePath, names: &[&str]) -> Result<Node, ApiError> {
         let remove = names.iter().map(|name| (*name).to_owned()).collect();
-        let json = json_body(&api::MetadataUpdate { set: BTreeMap::new(), remove });
-        let body = Body::Json(json, Duration::ZERO);
-        self.write_node(Method::PATCH, &routes::entry(path), body, Precondition::None).await
+        let update = api::MetadataUpdate { set: BTreeMap::new(), remove };
+        let route = route(&api::UPDATE_METADATA).at(path.as_str()).json(&update);
+        self.write_node(&route, Body::Json, Precondition::None).await
     }
 
     /// Sets names of the user metadata, and keeps the others. A directory needs its trailing slash. The result
@@ -290,9 +287,9 @@ impl Client {
         set: &BTreeMap<String, String>,
         condition: Precondition,
     ) -> Result<Node, ApiError> {
-        let json = json_body(&api::MetadataUpdate { set: set.clone(), remove: Vec::new() });
-        let body = Body::Json(json, Duration::ZERO);
-        let node = self.write_node(Method::PATCH, &routes::entry(path), body, condition).await?;
+        let update = api::MetadataUpdate { set: set.clone(), remove: Vec::new() };
+        let route = route(&api::UPDATE_METADATA).at(path.as_str()).json(&update);
+        let node = self.write_node(&route, Body::Json, condition).await?;
         match condition {
             Precondition::Matches(etag) if node.etag != Some(etag) => {
                 Err(ApiError::Changed { path: path.display() })
@@ -313,21 +310,21 @@ impl Client {
         let bytes = parts.iter().map(Part::size).fold(0, u64::saturating_add);
         let parts: Vec<_> = parts.iter().map(Part::to_json).collect();
         let request = api::ConcatRequest { path: path.as_str().to_owned(), parts, content_type, metadata };
-        let body = Body::Json(json_body(&request), Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN));
-        let node = self.write_node(Method::POST, routes::CONCAT, body, condition).await?;
+        let read_time = Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
+        let route = route(&api::JOIN_FILES).json(&request).taking(read_time);
+        let node = self.write_node(&route, Body::Json, condition).await?;
         Ok(Node { attributes: attributes.clone(), ..node })
     }
 
     async fn write_node(
         &self,
-        method: Method,
-        route: &str,
+        route: &RawRoute,
         body: Body<'_>,
         condition: Precondition,
     ) -> Result<Node, ApiError> {
         let key = self.idempotency_key();
         self.with_retries(|| async {
-            let request = self.request(method.clone(), route).header(IDEMPOTENCY_KEY, &key);
+            let request = self.request(route).header(IDEMPOTENCY_KEY, &key);
             let request = match condition {
                 Precondition::None => request,
                 Precondition::Absent => request.header(IF_NONE_MATCH, "*"),
@@ -346,10 +343,7 @@ impl Client {
                     self.send_slow(request.body(stream_file(Arc::clone(file), range.clone())), send_time)
                         .await?
                 }
-                Body::Json(json, time) => {
-                    let request = request.header(CONTENT_TYPE, "application/json").body(json.clone());
-                    self.send_slow(request, *time).await?
-                }
+                Body::Json => self.send_slow(request, route.processing_time).await?,
             };
             parse_json::<api::Entry>(route, &self.body(response, JSON_BYTES_MAX).await?).map(Node::from)
         })

@@ -1,15 +1,10 @@
 //! Locks, handles and write options. The requests make one attempt, because their callers have deadlines.
 
 use hay_api as api;
-use http::Method;
-use http::header::CONTENT_TYPE;
 use reqwest::RequestBuilder;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
-use super::client::{RESPONSE_TIMEOUT, json_body, parse_json};
-use super::limits::JSON_BYTES_MAX;
-use super::{ApiError, Client, routes};
+use super::routes::route;
+use super::{ApiError, Client};
 
 /// The options of `X-Haystore-Write` (docs/http-open-files.md). See [`Client::with_write_options`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -59,12 +54,12 @@ impl WriteOptions {
 impl Client {
     /// Takes, changes, renews or releases locks, without retrying.
     pub async fn set_locks(&self, request: &api::LockRequest) -> Result<api::LockResult, ApiError> {
-        self.post_once(routes::LOCKS, request).await
+        self.call_once(route(&api::SET_LOCKS).json(request)).await
     }
 
     /// Opens, renews or closes a handle, without retrying.
     pub async fn hold_file(&self, request: &api::HandleRequest) -> Result<api::Handle, ApiError> {
-        self.post_once(routes::HANDLES, request).await
+        self.call_once(route(&api::HOLD_FILE).json(request)).await
     }
 
     /// Fails if the write would be refused now. Does not retry.
@@ -72,21 +67,11 @@ impl Client {
         &self,
         request: &api::WriteCheckRequest,
     ) -> Result<api::WriteCheckResult, ApiError> {
-        self.post_once(routes::CHECK_WRITE, request).await
+        self.call_once(route(&api::CHECK_WRITE).json(request)).await
     }
 
     /// Returns whether a write was applied, and prevents it otherwise. Does not retry.
     pub async fn settle_write(&self, request: &api::SettleRequest) -> Result<api::SettleResult, ApiError> {
-        self.post_once(routes::SETTLE_WRITE, request).await
-    }
-
-    pub(super) async fn post_once<T: DeserializeOwned>(
-        &self,
-        route: &str,
-        body: &impl Serialize,
-    ) -> Result<T, ApiError> {
-        let request = self.request(Method::POST, route).header(CONTENT_TYPE, "application/json");
-        let response = self.send(request.body(json_body(body)).timeout(RESPONSE_TIMEOUT)).await?;
-        parse_json(route, &self.body(response, JSON_BYTES_MAX).await?)
+        self.call_once(route(&api::SETTLE_WRITE).json(request)).await
     }
 }

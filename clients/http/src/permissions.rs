@@ -1,12 +1,11 @@
 //! Grants, revokes and checks permissions.
 
 use hay_api as api;
-use http::Method;
 
 use super::client::Client;
 use super::error::ApiError;
-use super::routes;
-use crate::remote::{RemotePath, encode_query};
+use super::routes::route;
+use crate::remote::RemotePath;
 
 /// The recipient of a grant.
 #[derive(Debug, Clone, Copy)]
@@ -15,14 +14,6 @@ pub struct Grantee<'a> {
     pub to: &'a str,
     /// The ID of a single key, user or group of that tenant.
     pub principal: Option<&'a str>,
-}
-
-impl Grantee<'_> {
-    fn query(&self) -> String {
-        let principal =
-            self.principal.map(|id| format!("&principal={}", encode_query(id))).unwrap_or_default();
-        format!("&to={}{principal}", encode_query(self.to))
-    }
 }
 
 impl Client {
@@ -47,7 +38,7 @@ impl Client {
 
     /// Like [`Client::grant`], with all options.
     pub async fn create_grant(&self, request: &api::GrantRequest) -> Result<api::CreatedGrant, ApiError> {
-        self.mutate_with(Method::POST, routes::PERMISSIONS, request).await
+        self.mutate(route(&api::GRANT_PERMISSION).json(request)).await
     }
 
     /// Revokes one permission, or with `None` all that the grantee has on the path.
@@ -57,9 +48,8 @@ impl Client {
         grantee: Grantee<'_>,
         permission: Option<&str>,
     ) -> Result<(), ApiError> {
-        let permission = permission.map(|name| format!("&permission={name}")).unwrap_or_default();
-        let path = encode_query(&path.absolute());
-        self.delete(&format!("{}?path={path}{}{permission}", routes::PERMISSIONS, grantee.query())).await
+        let grants = route(&api::REVOKE_PERMISSION).query("path", path.absolute()).query("to", grantee.to);
+        self.mutate(grants.optional("principal", grantee.principal).optional("permission", permission)).await
     }
 
     /// Checks whether `grantee`, or by default the caller, has a permission.
@@ -69,10 +59,12 @@ impl Client {
         permission: &str,
         grantee: Option<Grantee<'_>>,
     ) -> Result<api::PermissionCheck, ApiError> {
-        let grantee = grantee.map(|grantee| grantee.query()).unwrap_or_default();
-        let path = encode_query(&path.absolute());
-        let route = format!("{}/check?path={path}&permission={permission}{grantee}", routes::PERMISSIONS);
-        self.json(Method::GET, &route).await
+        let route = route(&api::CHECK_PERMISSION)
+            .query("path", path.absolute())
+            .query("permission", permission)
+            .optional("to", grantee.map(|grantee| grantee.to))
+            .optional("principal", grantee.and_then(|grantee| grantee.principal));
+        self.call(route).await
     }
 
     /// Lists the grants on a path and its parent directories. Without a path, returns a page of all grants.
@@ -81,16 +73,16 @@ impl Client {
         path: Option<&RemotePath>,
         after: &str,
     ) -> Result<api::GrantPage, ApiError> {
-        let query = match path {
-            Some(path) => format!("path={}", encode_query(&path.absolute())),
-            None => format!("after={}", encode_query(after)),
-        };
-        self.json(Method::GET, &format!("{}?{query}", routes::PERMISSIONS)).await
+        let grants = route(&api::LIST_PERMISSIONS);
+        match path {
+            Some(path) => self.call(grants.query("path", path.absolute())).await,
+            None => self.call(grants.query("after", after)).await,
+        }
     }
 
     /// Returns the S3 settings for all tenants.
     pub async fn s3_settings(&self) -> Result<api::S3Settings, ApiError> {
-        self.json(Method::GET, routes::S3_SETTINGS).await
+        self.call(route(&api::GET_S3_SETTINGS)).await
     }
 
     /// Changes the S3 settings for all tenants.
@@ -98,6 +90,6 @@ impl Client {
         &self,
         change: &api::SetS3SettingsRequest,
     ) -> Result<api::S3Settings, ApiError> {
-        self.mutate_with(Method::PUT, routes::S3_SETTINGS, change).await
+        self.mutate(route(&api::SET_S3_SETTINGS).json(change)).await
     }
 }

@@ -3,18 +3,16 @@
 use hay_api as api;
 use hay_common::chunking::Chunking;
 use hay_common::encryption::Encryption;
-use http::Method;
 
 use super::client::Client;
 use super::error::ApiError;
-use super::routes;
-use crate::remote::{RemotePath, encode_query};
+use super::routes::route;
+use crate::remote::RemotePath;
 
 impl Client {
     /// Returns the encryption policy that applies to a path.
     pub async fn encryption(&self, path: &RemotePath) -> Result<api::EffectiveEncryption, ApiError> {
-        let route = format!("{}?path={}", routes::ENCRYPTION, encode_query(path.as_str()));
-        self.json(Method::GET, &route).await
+        self.call(route(&api::GET_ENCRYPTION).query("path", path.as_str())).await
     }
 
     /// Sets a directory's encryption policy. `None` inherits the parent's.
@@ -24,7 +22,7 @@ impl Client {
         encryption: Option<Encryption>,
     ) -> Result<api::EffectiveEncryption, ApiError> {
         let request = api::SetEncryptionRequest { path: path.absolute(), encryption };
-        self.mutate_with(Method::PUT, routes::ENCRYPTION, &request).await
+        self.mutate(route(&api::SET_ENCRYPTION).json(&request)).await
     }
 
     /// Encrypts the next batch of a directory's existing files. Repeating a request is harmless.
@@ -32,13 +30,12 @@ impl Client {
         &self,
         request: &api::ApplyEncryptionRequest,
     ) -> Result<api::EncryptionBatch, ApiError> {
-        self.mutate_with(Method::POST, &format!("{}/apply", routes::ENCRYPTION), request).await
+        self.mutate(route(&api::APPLY_ENCRYPTION).json(request)).await
     }
 
     /// Returns the chunking policy that applies to a path.
     pub async fn chunking(&self, path: &RemotePath) -> Result<api::EffectiveChunking, ApiError> {
-        let route = format!("{}?path={}", routes::CHUNKING, encode_query(path.as_str()));
-        self.json(Method::GET, &route).await
+        self.call(route(&api::GET_CHUNKING).query("path", path.as_str())).await
     }
 
     /// Sets a directory's chunking policy. `None` inherits the parent's.
@@ -48,16 +45,16 @@ impl Client {
         chunking: Option<Chunking>,
     ) -> Result<api::EffectiveChunking, ApiError> {
         let request = api::SetChunkingRequest { path: path.absolute(), chunking };
-        self.mutate_with(Method::PUT, routes::CHUNKING, &request).await
+        self.mutate(route(&api::SET_CHUNKING).json(&request)).await
     }
 
     /// Returns the cluster's encryption policies and the master keys still in use.
     pub async fn encryption_status(&self) -> Result<api::EncryptionStatus, ApiError> {
-        self.json(Method::GET, &format!("{}/status", routes::ENCRYPTION)).await
+        self.call(route(&api::GET_ENCRYPTION_STATUS)).await
     }
 
     /// Rewraps all encryption secrets with the newest master key.
     pub async fn rotate_master_key(&self) -> Result<api::MasterKeyRotation, ApiError> {
-        self.mutate(Method::POST, &format!("{}/rotate", routes::ENCRYPTION)).await
+        self.mutate(route(&api::ROTATE_MASTER_KEY)).await
     }
 }

@@ -1,19 +1,16 @@
 //! Presigned URLs and public links.
 
 use hay_api as api;
-use http::Method;
 
 use super::client::Client;
 use super::error::ApiError;
-use super::remote::{RemotePath, encode_query};
-use super::routes;
-
-const LINK_POLICY: &str = "/api/nfs/public-link-policy";
+use super::remote::RemotePath;
+use super::routes::{Route, route};
 
 impl Client {
     /// Creates a presigned URL. Unlike the server's, the returned `url` is absolute.
     pub async fn presign(&self, request: &api::PresignRequest) -> Result<api::PresignedUrl, ApiError> {
-        let created: api::PresignedUrl = self.mutate_with(Method::POST, routes::PRESIGN, request).await?;
+        let created = self.mutate(route(&api::PRESIGN).json(request)).await?;
         Ok(api::PresignedUrl { url: format!("{}{}", self.server(), created.url), ..created })
     }
 
@@ -24,8 +21,7 @@ impl Client {
         path: Option<&RemotePath>,
         after: &str,
     ) -> Result<api::PublicLinkPage, ApiError> {
-        let route = format!("{}?path={}&after={}", routes::PUBLIC_LINKS, encoded(path), encode_query(after));
-        self.json(Method::GET, &route).await
+        self.call(route(&api::LIST_PUBLIC_LINKS).query("path", absolute(path)).query("after", after)).await
     }
 
     /// Creates a public link. Unlike the server's, the returned `url` is absolute.
@@ -33,7 +29,7 @@ impl Client {
         &self,
         request: &api::PublicLinkRequest,
     ) -> Result<api::CreatedPublicLink, ApiError> {
-        self.create_link_at(routes::PUBLIC_LINKS, request).await
+        self.create_link_at(route(&api::CREATE_PUBLIC_LINK).json(request)).await
     }
 
     /// Like [`Client::create_public_link`], but the link passes to a directory that later takes its path.
@@ -41,30 +37,25 @@ impl Client {
         &self,
         request: &api::PublicLinkRequest,
     ) -> Result<api::CreatedPublicLink, ApiError> {
-        self.create_link_at(&format!("{}?follow_name=true", routes::PUBLIC_LINKS), request).await
+        self.create_link_at(route(&api::CREATE_PUBLIC_LINK).query("follow_name", true).json(request)).await
     }
 
     async fn create_link_at(
         &self,
-        route: &str,
-        request: &api::PublicLinkRequest,
+        route: Route<(), api::CreatedPublicLink>,
     ) -> Result<api::CreatedPublicLink, ApiError> {
-        let created: api::CreatedPublicLink = self.mutate_with(Method::POST, route, request).await?;
+        let created = self.mutate(route).await?;
         Ok(api::CreatedPublicLink { url: format!("{}{}", self.server(), created.url), ..created })
     }
 
     /// Resumes a suspended link that [`Client::public_links`] lists for `path`.
     pub async fn resume_public_link(&self, id: &str, path: Option<&RemotePath>) -> Result<(), ApiError> {
-        self.mutate(
-            Method::POST,
-            &format!("{}/{}/resume?path={}", routes::PUBLIC_LINKS, encode_query(id), encoded(path)),
-        )
-        .await
+        self.mutate(route(&api::RESUME_PUBLIC_LINK).at(id).query("path", absolute(path))).await
     }
 
     /// Returns the link policy of the tree that has `path`.
     pub async fn link_policy(&self, path: &RemotePath) -> Result<api::LinkPolicy, ApiError> {
-        self.json(Method::GET, &routes::at(LINK_POLICY, path)).await
+        self.call(route(&api::GET_LINK_POLICY).query("path", path.absolute())).await
     }
 
     /// Changes the link policy of the tree with this root. Existing links obey it at once.
@@ -73,15 +64,15 @@ impl Client {
         root: &RemotePath,
         change: &api::LinkPolicyChange,
     ) -> Result<api::LinkPolicy, ApiError> {
-        self.mutate_with(Method::PUT, &routes::at(LINK_POLICY, root), change).await
+        self.mutate(route(&api::SET_LINK_POLICY).query("path", root.absolute()).json(change)).await
     }
 
     /// Revokes a link that [`Client::public_links`] lists for `path`.
     pub async fn revoke_public_link(&self, id: &str, path: Option<&RemotePath>) -> Result<(), ApiError> {
-        self.delete(&format!("{}/{}?path={}", routes::PUBLIC_LINKS, encode_query(id), encoded(path))).await
+        self.mutate(route(&api::REVOKE_PUBLIC_LINK).at(id).query("path", absolute(path))).await
     }
 }
 
-fn encoded(path: Option<&RemotePath>) -> String {
-    encode_query(&path.map(RemotePath::absolute).unwrap_or_default())
+fn absolute(path: Option<&RemotePath>) -> String {
+    path.map(RemotePath::absolute).unwrap_or_default()
 }

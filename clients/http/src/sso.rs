@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use hay_api as api;
 use hay_api::{SsoLogout, SsoStart, SsoStatus, SsoToken};
 use hay_common::clock::SharedClock;
 use hay_common::error::ErrorCode;
 use hay_common::shell;
-use http::Method;
 use tokio::sync::Mutex;
 
 use crate::config::{ConfigError, Profiles, SignIn, Token};
-use crate::remote::encode_query;
+use crate::routes::route;
 use crate::{ApiError, Client};
 
 /// The shortest pause between renewals.
@@ -20,19 +20,17 @@ const RETRY_INTERVAL_MS: u64 = 5_000;
 impl Client {
     /// Reports whether the server offers single sign-on. The client's token is ignored.
     pub async fn sso_status(&self) -> Result<SsoStatus, ApiError> {
-        self.json(Method::GET, "/api/nfs/sso").await
+        self.call(route(&api::GET_SSO)).await
     }
 
     /// Begins a sign-in, whose code the console at `redirect_uri` hands on to a loopback port.
     pub async fn start_sso(&self, redirect_uri: &str, port: u16) -> Result<SsoStart, ApiError> {
-        let route = format!("/api/nfs/sso/start?redirect_uri={}&port={port}", encode_query(redirect_uri));
-        self.json(Method::POST, &route).await
+        self.call(route(&api::START_SSO).query("redirect_uri", redirect_uri).query("port", port)).await
     }
 
     /// Completes a sign-in with its `code`, or renews one without.
     pub async fn redeem_sso_ticket(&self, ticket: &str, code: Option<&str>) -> Result<SsoToken, ApiError> {
-        let query = code.map(|code| format!("?code={}", encode_query(code))).unwrap_or_default();
-        self.acting_as(Token::new(ticket)).json(Method::POST, &format!("/api/nfs/sso/token{query}")).await
+        self.acting_as(Token::new(ticket)).call(route(&api::REDEEM_SSO_TICKET).optional("code", code)).await
     }
 
     /// Revokes the refresh token of the profile `name`. Returns `None` if the profile has none for this server.
@@ -42,7 +40,7 @@ impl Client {
         let _lock = tokio::task::spawn_blocking(move || locked.lock()).await;
         let sign_in = profiles.sign_in(name, self.target()).ok().flatten();
         let Some(ticket) = sign_in.and_then(|sign_in| sign_in.renewal.ticket) else { return Ok(None) };
-        self.acting_as(Token::new(&ticket)).json(Method::POST, "/api/nfs/sso/logout").await.map(Some)
+        self.acting_as(Token::new(&ticket)).call(route(&api::REVOKE_SSO_TICKET)).await.map(Some)
     }
 
     /// Uses and renews the token of the profile `name`, if that token comes from single sign-on.

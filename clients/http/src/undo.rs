@@ -1,14 +1,10 @@
 //! The trash, snapshots and versions. To read their files, pass an `address` to any method that reads a path.
 
-use std::time::Duration;
-
-use bytes::Bytes;
 use hay_api as api;
-use http::Method;
 
-use crate::client::json_body;
-use crate::remote::{RemotePath, encode_query};
-use crate::{ApiError, Client, routes};
+use crate::remote::RemotePath;
+use crate::routes::{Route, route};
+use crate::{ApiError, Client};
 
 /// An operation for [`Client::undo`].
 #[derive(Debug, Clone, Copy)]
@@ -26,10 +22,26 @@ pub enum UndoOperation<'a> {
     DeleteSnapshot(&'a RemotePath, &'a str),
 }
 
+impl UndoOperation<'_> {
+    fn route(self) -> Route<(), api::UndoResult> {
+        match self {
+            Self::Restore(request) => route(&api::RESTORE).json(request),
+            Self::CreateSnapshot(request) => route(&api::CREATE_SNAPSHOT).json(request),
+            Self::EmptyTrash(path) => route(&api::EMPTY_TRASH).query("path", path.absolute()),
+            Self::RemoveTrashItem(path, id) => {
+                route(&api::REMOVE_TRASH_ITEM).at(id).query("path", path.absolute())
+            }
+            Self::DeleteSnapshot(path, name) => {
+                route(&api::DELETE_SNAPSHOT).at(name).query("path", path.absolute())
+            }
+        }
+    }
+}
+
 impl Client {
     /// Returns a page of the trash items at, below or above `path`. `after` is empty for the first page.
     pub async fn trash(&self, path: &RemotePath, after: &str) -> Result<api::TrashPage, ApiError> {
-        self.json(Method::GET, &routes::page_at(routes::TRASH, path, after)).await
+        self.call(route(&api::LIST_TRASH).query("path", path.absolute()).query("after", after)).await
     }
 
     /// Returns a page of the grants that the entries at and below an `address` in the trash had when they were deleted.
@@ -38,24 +50,24 @@ impl Client {
         address: &RemotePath,
         after: &str,
     ) -> Result<api::FormerGrantPage, ApiError> {
-        self.json(Method::GET, &routes::page_at(&format!("{}/former", routes::PERMISSIONS), address, after))
-            .await
+        let route = route(&api::LIST_FORMER_GRANTS).query("path", address.absolute()).query("after", after);
+        self.call(route).await
     }
 
     /// Sets the trash period of the tenant or shared namespace with this root. 0 turns the trash off.
     pub async fn set_trash(&self, root: &RemotePath, period_s: u64) -> Result<(), ApiError> {
         let request = api::SetTrashRequest { period_s: Some(period_s) };
-        self.mutate_with(Method::PUT, &routes::at(routes::TRASH, root), &request).await
+        self.mutate(route(&api::SET_TRASH).query("path", root.absolute()).json(&request)).await
     }
 
     /// Returns a page of the snapshots of directories at, below or above `path`.
     pub async fn snapshots(&self, path: &RemotePath, after: &str) -> Result<api::SnapshotPage, ApiError> {
-        self.json(Method::GET, &routes::page_at(routes::SNAPSHOTS, path, after)).await
+        self.call(route(&api::LIST_SNAPSHOTS).query("path", path.absolute()).query("after", after)).await
     }
 
     /// Returns a page of a file's versions.
     pub async fn versions(&self, path: &RemotePath, after: &str) -> Result<api::FileVersionPage, ApiError> {
-        self.json(Method::GET, &routes::versions(path, after)).await
+        self.call(route(&api::LIST_VERSIONS).at(path.as_str()).query("after", after)).await
     }
 
     /// Returns a page of the deleted files below a directory of a versioned bucket.
@@ -64,7 +76,7 @@ impl Client {
         directory: &RemotePath,
         after: Option<&str>,
     ) -> Result<api::DeletedFilePage, ApiError> {
-        self.json(Method::GET, &routes::deleted_files(directory, after)).await
+        self.call(route(&api::LIST_DELETED_FILES).at(directory.as_str()).optional("after", after)).await
     }
 
     /// Runs an operation to its end, and passes the result of each step to `on_step`.
@@ -76,21 +88,9 @@ impl Client {
         operation: UndoOperation<'_>,
         mut on_step: impl FnMut(&api::UndoResult),
     ) -> Result<(), ApiError> {
-        let post = |route: &str, body| (Method::POST, format!("{route}?"), body);
-        let delete = |route: &str, path| (Method::DELETE, routes::at(route, path) + "&", Bytes::new());
-        let (method, route, body) = match operation {
-            UndoOperation::Restore(request) => post(routes::RESTORE, json_body(request)),
-            UndoOperation::CreateSnapshot(request) => post(routes::SNAPSHOTS, json_body(request)),
-            UndoOperation::EmptyTrash(path) => delete(routes::TRASH, path),
-            UndoOperation::RemoveTrashItem(path, id) => delete(&format!("{}/{id}", routes::TRASH), path),
-            UndoOperation::DeleteSnapshot(path, name) => {
-                delete(&format!("{}/{}", routes::SNAPSHOTS, encode_query(name)), path)
-            }
-        };
         let mut next = Some("first".to_owned());
         while let Some(step) = next {
-            let route = format!("{route}step={}", encode_query(&step));
-            let result = self.send_mutation(method.clone(), &route, body.clone(), Duration::ZERO).await?;
+            let result = self.mutate(operation.route().query("step", step)).await?;
             on_step(&result);
             next = result.next;
         }

@@ -7,14 +7,13 @@ use bytes::Bytes;
 use hay_api as api;
 use hay_common::ids::ContentHash;
 use hay_common::limits::CHUNK_BYTES_MAX;
-use http::Method;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 
 use super::client::{Client, RESPONSE_TIMEOUT};
 use super::copies::READ_BYTES_PER_SECOND_MIN;
 use super::error::ApiError;
 use super::files::{Attributes, Stored};
-use super::routes;
+use super::routes::route;
 use crate::remote::RemotePath;
 
 impl Client {
@@ -70,20 +69,18 @@ impl Client {
     }
 
     pub(super) async fn begin(&self, request: &api::StartUploadRequest) -> Result<String, ApiError> {
-        let started: api::StartedUpload =
-            self.mutate_with(Method::POST, routes::BEGIN_UPLOAD, request).await?;
-        Ok(started.upload_id)
+        Ok(self.mutate(route(&api::BEGIN_UPLOAD).json(request)).await?.upload_id)
     }
 
     /// Returns a page of the caller's unfinished uploads to the tenant or namespace that contains `path`.
     /// With `all`, includes those of other callers.
     pub async fn uploads(&self, path: &str, all: bool, after: &str) -> Result<api::UploadPage, ApiError> {
-        self.json(Method::GET, &routes::uploads(path, all, after)).await
+        self.call(route(&api::LIST_UPLOADS).query("path", path).query("all", all).query("after", after)).await
     }
 
     /// Returns one unfinished upload.
     pub async fn upload(&self, id: &str) -> Result<api::Upload, ApiError> {
-        self.json(Method::GET, &routes::upload(id)).await
+        self.call(route(&api::GET_UPLOAD).at(id)).await
     }
 
     /// Whether the gateway wants the MD5 of an upload's file. See [`Client::complete_upload_with_md5`].
@@ -97,22 +94,22 @@ impl Client {
     }
 
     async fn status_has_header(&self, id: &str, name: &str) -> Result<bool, ApiError> {
-        let route = routes::upload(id);
-        let send = || self.send(self.request(Method::GET, &route).timeout(RESPONSE_TIMEOUT));
+        let route = route(&api::GET_UPLOAD).at(id);
+        let send = || self.send(self.request(&route).timeout(RESPONSE_TIMEOUT));
         let response = self.with_retries(send).await?;
         Ok(response.headers().contains_key(name))
     }
 
     /// Returns the hashes of the received chunks, keyed by chunk number.
     pub async fn received_chunks(&self, id: &str) -> Result<BTreeMap<usize, String>, ApiError> {
-        let (mut all, mut after) = (BTreeMap::new(), String::new());
+        let (mut all, mut after) = (BTreeMap::new(), None);
         loop {
-            let route = format!("{}/chunks?limit=10000{after}", routes::upload(id));
-            let page: api::UploadChunkPage = self.json(Method::GET, &route).await?;
+            let chunks = route(&api::LIST_CHUNKS).at(id).query("limit", 10_000);
+            let page = self.call(chunks.optional("after", after)).await?;
             all.extend(page.chunks.into_iter().map(|chunk| (chunk.number as usize, chunk.sha256)));
-            match page.next {
-                Some(next) => after = format!("&after={next}"),
-                None => return Ok(all),
+            after = page.next;
+            if after.is_none() {
+                return Ok(all);
             }
         }
     }
@@ -125,9 +122,9 @@ impl Client {
         chunk: (Bytes, ContentHash),
     ) -> Result<(), ApiError> {
         let (bytes, hash) = chunk;
-        let route = routes::upload_chunk(id, number);
+        let route = route(&api::WRITE_CHUNK).at(id).at(number);
         self.with_retries(|| async {
-            let request = self.request(Method::PUT, &route).header("x-haystore-sha256", hash.to_string());
+            let request = self.request(&route).header("x-haystore-sha256", hash.to_string());
             let request = request.header(CONTENT_TYPE, "application/octet-stream");
             self.send_buffered(request, bytes.clone()).await.map(drop)
         })
@@ -149,11 +146,11 @@ impl Client {
         bytes: u64,
         md5: Option<[u8; 16]>,
     ) -> Result<Stored, ApiError> {
-        let md5 = md5.map(|md5| format!("&md5={:032x}", u128::from_be_bytes(md5))).unwrap_or_default();
-        let route = format!("{}/complete?etag={hash}{md5}", routes::upload(id));
+        let md5 = md5.map(|md5| format!("{:032x}", u128::from_be_bytes(md5)));
+        let route = route(&api::COMPLETE_UPLOAD).at(id).query("etag", hash).optional("md5", md5);
         let read_time = Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
         self.with_retries(|| async {
-            let request = self.request(Method::POST, &route).header(CONTENT_LENGTH, "0");
+            let request = self.request(&route).header(CONTENT_LENGTH, "0");
             Ok(Stored::from_headers(self.send_slow(request, read_time).await?.headers()))
         })
         .await
@@ -161,6 +158,6 @@ impl Client {
 
     /// Aborts an upload.
     pub async fn abort_upload(&self, id: &str) -> Result<(), ApiError> {
-        self.delete(&routes::upload(id)).await
+        self.mutate(route(&api::ABORT_UPLOAD).at(id)).await
     }
 }

@@ -3,18 +3,20 @@
 use hay_api as api;
 use hay_common::charging::Charging;
 use hay_common::error::ErrorCode;
-use http::Method;
 
 use super::client::Client;
 use super::error::ApiError;
-use super::routes;
-use crate::remote::{RemotePath, encode_query};
+use super::routes::{Route, route};
+use crate::remote::RemotePath;
 
-fn report_route(tenant: Option<&str>, from: Option<&str>, to: Option<&str>, format: &str) -> String {
-    let parameters = [("tenant", tenant), ("from", from), ("to", to)];
-    let given = parameters.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    let query: String = given.map(|(name, value)| format!("&{name}={}", encode_query(value))).collect();
-    format!("{}/report?format={format}{query}", routes::USAGE)
+fn report_route(
+    tenant: Option<&str>,
+    from: Option<&str>,
+    to: Option<&str>,
+    format: &str,
+) -> Route<(), api::UsageReport> {
+    let report = route(&api::GET_USAGE_REPORT).query("format", format);
+    report.optional("tenant", tenant).optional("from", from).optional("to", to)
 }
 
 /// Whether a CSV report ends with its row of totals. A proxy may drop `Content-Length`, so HTTP alone
@@ -52,9 +54,7 @@ fn space_within(quota: api::DirectoryQuota, tree: TreeSpace) -> TreeSpace {
 impl Client {
     /// Returns the quota of a bucket or another directory, if it has one.
     pub async fn directory_quota(&self, path: &RemotePath) -> Result<Option<api::DirectoryQuota>, ApiError> {
-        let status: api::DirectoryQuotaStatus =
-            self.json(Method::GET, &routes::directory_quota(path)).await?;
-        Ok(status.quota)
+        Ok(self.call(route(&api::GET_DIRECTORY_QUOTA).query("path", path.absolute())).await?.quota)
     }
 
     /// Sets a directory's quota, or with `None` removes it. The server counts existing data in the background.
@@ -64,7 +64,7 @@ impl Client {
         limit_bytes: Option<u64>,
     ) -> Result<(), ApiError> {
         let request = api::SetDirectoryQuotaRequest { limit_bytes };
-        self.mutate_with(Method::PUT, &routes::directory_quota(path), &request).await
+        self.mutate(route(&api::SET_DIRECTORY_QUOTA).query("path", path.absolute()).json(&request)).await
     }
 
     /// Like [`Client::space`], but limited by a visible quota on or above the directory.
@@ -73,8 +73,8 @@ impl Client {
         if path.is_root() {
             return Ok(tree);
         }
-        let route = format!("{}&enclosing=true", routes::directory_quota(path));
-        match self.json::<api::DirectoryQuotaStatus>(Method::GET, &route).await {
+        let route = route(&api::GET_DIRECTORY_QUOTA).query("path", path.absolute());
+        match self.call(route.query("enclosing", true)).await {
             Ok(status) => Ok(status.quota.map_or(tree, |quota| space_within(quota, tree))),
             // A snapshot has no quota, and the caller may not be able to open the directory's tree.
             Err(error)
@@ -96,8 +96,8 @@ impl Client {
         // Asking for the usage would add a denial to the audit log.
         let is_ordinary_user = identity.user.is_some() && !identity.manager;
         if is_ordinary_user || path.tenant().is_some_and(|name| name != identity.tenant_name) {
-            let route = format!("{}?quota=true", routes::entry(path));
-            let api::EntryDetails { quota_bytes, .. } = self.json(Method::GET, &route).await?;
+            let route = route(&api::GET_ENTRY).at(path.as_str()).query("quota", true);
+            let api::EntryDetails { quota_bytes, .. } = self.call(route).await?;
             return Ok(TreeSpace { quota_bytes, ..TreeSpace::default() });
         }
         if let (Some("shared"), Some(name)) =
@@ -115,7 +115,7 @@ impl Client {
 
     /// Returns the usage and quota of the caller's tenant.
     pub async fn usage(&self) -> Result<api::TenantUsage, ApiError> {
-        self.json(Method::GET, routes::USAGE).await
+        self.call(route(&api::GET_USAGE)).await
     }
 
     /// Like [`Client::usage_report`], as CSV.
@@ -129,7 +129,7 @@ impl Client {
         let csv = String::from_utf8_lossy(&self.bytes(&route).await?).into_owned();
         if !is_complete(&csv) {
             return Err(ApiError::InvalidResponse {
-                request: route,
+                request: route.to_string(),
                 cause: "the report is incomplete; try again".into(),
             });
         }
@@ -143,29 +143,27 @@ impl Client {
         from: Option<&str>,
         to: Option<&str>,
     ) -> Result<api::UsageReport, ApiError> {
-        self.json(Method::GET, &report_route(tenant, from, to, "json")).await
+        self.call(report_route(tenant, from, to, "json")).await
     }
 
     /// Returns the charging policy.
     pub async fn charging(&self) -> Result<api::ChargingStatus, ApiError> {
-        self.json(Method::GET, &format!("{}/charging", routes::USAGE)).await
+        self.call(route(&api::GET_CHARGING)).await
     }
 
     /// Sets the charging policy.
     pub async fn set_charging(&self, charging: Charging) -> Result<api::ChargingStatus, ApiError> {
-        let route = format!("{}/charging", routes::USAGE);
-        self.mutate_with(Method::PUT, &route, &api::SetChargingRequest { charging }).await
+        self.mutate(route(&api::SET_CHARGING).json(&api::SetChargingRequest { charging })).await
     }
 
     /// Returns a page of the content hashes of a file.
     pub async fn file_contents(&self, path: &str, after: &str) -> Result<api::ContentHashPage, ApiError> {
-        let (path, after) = (encode_query(path), encode_query(after));
-        self.json(Method::GET, &format!("{}/contents?path={path}&after={after}", routes::USAGE)).await
+        self.call(route(&api::LIST_CONTENTS_OF_FILE).query("path", path).query("after", after)).await
     }
 
     /// Returns the tenants that reference a content.
     pub async fn content(&self, hash: &str) -> Result<api::Content, ApiError> {
-        self.json(Method::GET, &format!("{}/{}", routes::CONTENTS, encode_query(hash))).await
+        self.call(route(&api::GET_CONTENT).at(hash)).await
     }
 
     /// Returns a page of the contents that a tenant imported, or with `to_others` that others imported from
@@ -177,8 +175,7 @@ impl Client {
         hash: &str,
         after: &str,
     ) -> Result<api::SharedContentPage, ApiError> {
-        let (tenant, hash, after) = (encode_query(tenant), encode_query(hash), encode_query(after));
-        let query = format!("tenant={tenant}&to_others={to_others}&hash={hash}&after={after}");
-        self.json(Method::GET, &format!("{}/contents?{query}", routes::SHARES)).await
+        let route = route(&api::LIST_SHARED_CONTENTS).query("tenant", tenant).query("to_others", to_others);
+        self.call(route.query("hash", hash).query("after", after)).await
     }
 }

@@ -214,7 +214,7 @@ impl ArchiveFormat {
         }
     }
 
-    pub fn media_type(self) -> &'static str {
+    pub const fn media_type(self) -> &'static str {
         match self {
             Self::Tar => "application/x-tar",
             Self::Zip => "application/zip",

@@ -1,7 +1,7 @@
-//! The JSON request and response bodies of the HTTP API (docs/http-api.md).
+//! The endpoints of the HTTP API (docs/http-api.md), and their JSON request and response bodies.
 //!
-//! The gateway and `hay-http-client` share these types. The OpenAPI document is generated from them, so their
-//! doc comments are its descriptions.
+//! The gateway and `hay-http-client` share them. The OpenAPI document is generated from each [`Endpoint`] and its
+//! types, whose doc comments are its descriptions.
 //!
 //! # Terms
 //!
@@ -26,17 +26,21 @@ mod consistency;
 mod conversion;
 mod declarations;
 mod delta;
+mod endpoint;
+mod endpoints;
 mod error;
 mod files;
 mod health;
 mod jobs;
 mod keys;
 mod labels;
+pub mod limits;
 mod losses;
 mod mirror_fences;
 mod namespaces;
 mod offsite;
 mod open_files;
+pub mod parameters;
 mod policies;
 mod presigned;
 mod public_links;
@@ -70,6 +74,8 @@ pub use consistency::*;
 pub use conversion::*;
 pub use declarations::*;
 pub use delta::*;
+pub use endpoint::*;
+pub use endpoints::*;
 pub use error::*;
 pub use files::*;
 pub use health::*;

@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use hay_api::BodyType;
 use hay_common::error::{ErrorCode, Failure};
 use hay_rpc::api::{DESCRIPTORS, RawCodec};
 use http::{HeaderName, Request};
@@ -29,7 +30,7 @@ use crate::message::json;
 use crate::message::reply::{HttpError, Reply, ReplyBody};
 use crate::message::unread::RequestBody;
 use crate::routes::openapi::path_parameter_names;
-use crate::routes::table::{BodyType, HttpRequest, Operation};
+use crate::routes::table::{HttpRequest, Operation};
 use crate::routes::{TABLE, dispatch_authenticated};
 
 /// The protobuf descriptors of the public API. `None` if they do not decode, which a test rules out; only the
@@ -102,7 +103,7 @@ impl UnaryService<Bytes> for Transcoder {
         Box::pin(async move {
             let result = async {
                 let message = run(&app, caller, &call, request).await?;
-                let reservation = app.response_memory.reserve_for(&call.operation.method, message.len())?;
+                let reservation = app.response_memory.reserve_for(call.operation.method, message.len())?;
                 let mut response = Response::new(message);
                 if let Some(reservation) = reservation {
                     // Pass on the memory reservation, which `handle` attaches to the encoded bytes.
@@ -133,7 +134,7 @@ async fn run(
         return Err(invalid(&"not an object"));
     };
     let (uri, body) = to_http_request(call.operation, fields)?;
-    let request = Request::builder().method(call.operation.method.clone()).uri(uri).body(());
+    let request = Request::builder().method(call.operation.method).uri(uri).body(());
     let (mut head, ()) = request.map_err(|error| invalid(&error))?.into_parts();
     head.headers.extend(idempotency_key.map(|key| (IDEMPOTENCY_KEY, key)));
     let uri = head.uri.clone();
@@ -160,7 +161,7 @@ fn to_http_request(
         path = path.replace(&format!("{{{name}}}"), &take(name).ok_or_else(missing)?);
     }
     let mut separator = '?';
-    for parameter in &operation.query {
+    for parameter in operation.query {
         if let Some(value) = take(parameter.name) {
             path = format!("{path}{separator}{}={value}", parameter.name);
             separator = '&';

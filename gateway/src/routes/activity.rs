@@ -1,29 +1,23 @@
 //! The busiest tenants and callers of all gateways.
 
 use hay_api as api;
-use hay_cluster_client::filer::activity::{ActivityRow, CALLERS_MAX, WINDOW, by_tenant};
+use hay_api::limits::ACTIVITY_ROWS_MAX;
+use hay_cluster_client::filer::activity::{ActivityRow, WINDOW, by_tenant};
 use hay_cluster_client::filer::requests::GetActivity;
-use http::StatusCode;
 
-use super::table::{AccessLevel, Call, Operation, Parameter, handler};
+use super::call::{Call, serve};
+use super::table::Operation;
 use crate::identity::auth::token;
-use crate::message::reply::{self, HttpError, Reply};
-use crate::message::request::query::Query;
+use crate::message::reply::HttpError;
 
 const ROWS_DEFAULT: usize = 20;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::get("/api/nfs/activity", "getActivity", AccessLevel::Tenant)
-            .handler(handler!(call => activity(call)))
-            .json_response::<api::Activity>(200)
-            .summary("Returns the busiest tenants and callers. Only administrators see other tenants.")
-            .query([Parameter::number("limit", 1, CALLERS_MAX, "The length of each list. Default: 20.")]),
-    ]
+    vec![serve!(GET_ACTIVITY, activity(call))]
 }
 
-async fn activity(call: Call<'_>) -> Result<Reply, HttpError> {
-    let limit = Query::parse(call.query())?.count("limit", ROWS_DEFAULT, CALLERS_MAX)?;
+async fn activity(call: Call<'_>) -> Result<api::Activity, HttpError> {
+    let limit = call.query()?.count("limit", ROWS_DEFAULT, ACTIVITY_ROWS_MAX)?;
     let found = call.app.deps.filer.call(token(&call.caller), GetActivity {}).await?;
     let mut body = api::Activity::default();
     body.window_s = WINDOW.as_secs();
@@ -31,7 +25,7 @@ async fn activity(call: Call<'_>) -> Result<Reply, HttpError> {
     body.tenants = by_tenant(&found.rows).into_iter().take(limit).map(row_json).collect();
     body.callers =
         found.rows.into_iter().filter(|row| row.sender.caller.is_some()).take(limit).map(row_json).collect();
-    Ok(reply::json(StatusCode::OK, &body))
+    Ok(body)
 }
 
 fn row_json(ActivityRow { sender, counts }: ActivityRow) -> api::ActivityRow {

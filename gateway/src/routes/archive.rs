@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use hay_api::{self as api, ArchiveFormat};
-use hay_common::error::ErrorCode;
 use http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE, TRAILER};
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::sync::oneshot;
 
-use super::table::{AccessLevel, HttpRequest, Operation, handler};
+use super::call::serve_raw;
+use super::table::{HttpRequest, Operation};
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::Authenticated;
@@ -25,13 +25,7 @@ const OMITTED_TRAILER: HeaderName = HeaderName::from_static("x-haystore-left-out
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::post("/api/nfs/archive", "archiveDirectory", AccessLevel::Viewer)
-            .handler(handler!(call => archive(call.app, call.caller, call.request)))
-            .json_body::<api::ArchiveRequest>()
-            .binary_response(ArchiveFormat::Tar.media_type(), [200])
-            .binary_response(ArchiveFormat::Zip.media_type(), [200])
-            .summary("Streams a directory tree as a tar or zip archive.")
-            .errors([ErrorCode::NotDirectory, ErrorCode::TooLarge, ErrorCode::Overloaded])
+        serve_raw!(ARCHIVE_DIRECTORY, |call| archive(call.app, call.caller, call.request))
             .label(RouteLabel::Get),
     ]
 }

@@ -1,7 +1,6 @@
 //! The audit log route. Administrators see all records; other callers see those of their own tenant.
 
 use std::str::FromStr;
-use std::sync::Arc;
 
 use hay_api as api;
 use hay_cluster_client::filer::activity::link_holder;
@@ -13,57 +12,25 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_common::limits::{AUDIT_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_rpc::RequestId;
-use http::StatusCode;
 use serde::Serialize;
 
+use super::call::{Call, serve};
 use super::namespaces;
-use super::table::{AFTER, AccessLevel, LIMIT, Operation, Parameter, handler};
+use super::table::Operation;
 use super::tree::find_tenant;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply;
-use crate::message::reply::{HttpError, Reply};
+use crate::message::reply::HttpError;
 use crate::message::request::query::Query;
 
 pub(super) fn operations() -> Vec<Operation> {
-    let time_parameter = |name, description| Parameter::number(name, 0, usize::MAX, description);
-    vec![
-        Operation::get("/api/nfs/audit", "listAudit", AccessLevel::Tenant)
-            .handler(handler!(call => list(call.app, &call.caller, call.query())))
-            .json_response::<api::AuditPage>(200)
-            .summary(
-                "Lists audit records. Administrators see all records; other callers see those of their \
-                 own tenant.",
-            )
-            .query([
-                Parameter::text(
-                    "tenant",
-                    "A tenant's name or ID (even a deleted tenant's), or `cluster` for cluster records.",
-                ),
-                Parameter::text("principal", "Selects records by the actor's ID."),
-                time_parameter("since_ms", "Start of the time range, in Unix milliseconds."),
-                time_parameter("until_ms", "End of the time range, in Unix milliseconds."),
-                Parameter::text("path", "Selects records by a prefix of the object's path or name."),
-                Parameter::text(
-                    "order",
-                    "`chain` (the default) lists one hash chain after another. `oldest` and `newest` merge \
-                     the chains by time, with the oldest or the newest record first.",
-                ),
-                LIMIT,
-                AFTER,
-                Parameter::flag("proof", "Includes the fields needed to verify each record."),
-            ])
-            .errors([ErrorCode::NotFound, ErrorCode::TooLarge]),
-    ]
+    vec![serve!(LIST_AUDIT, list(call))]
 }
 
 /// Lists records in chain order or by time. `proof=true` adds the fields needed to verify them.
-pub(super) async fn list(
-    app: &Arc<App>,
-    caller: &Authenticated,
-    query: Option<&str>,
-) -> Result<Reply, HttpError> {
-    let query = Query::parse(query)?;
+async fn list(call: Call<'_>) -> Result<api::AuditPage, HttpError> {
+    let Call { app, caller, .. } = call;
+    let query = call.query()?;
     let limit = query.count("limit", AUDIT_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let order = match query.text("order").filter(|name| !name.is_empty()) {
         None => api::AuditOrder::Chain,
@@ -74,7 +41,7 @@ pub(super) async fn list(
     let (after_ms, after) = parse_cursor(query.text("after").unwrap_or_default(), order)?;
     let with_proof = query.flag("proof")?;
     let filter = AuditQuery {
-        tenant: tenant(app, caller, query.text("tenant").unwrap_or_default()).await?,
+        tenant: tenant(app, &caller, query.text("tenant").unwrap_or_default()).await?,
         after: decode_audit_cursor(&after)?,
         order: match order {
             api::AuditOrder::Chain => None,
@@ -88,7 +55,7 @@ pub(super) async fn list(
         until_ms: parse_parameter(&query, "until_ms", "a time in Unix milliseconds")?,
         prefix: query.text("path").unwrap_or_default().to_owned(),
     };
-    let page = app.deps.filer.call(token(caller), filter).await?;
+    let page = app.deps.filer.call(token(&caller), filter).await?;
     if after_ms.is_some() && page.next_ms.is_none() {
         let text = "the filer runs an older release, which cannot list by time; retry after it is upgraded";
         return Err(HttpError::new(ErrorCode::Unavailable, text));
@@ -99,7 +66,7 @@ pub(super) async fn list(
         part.records.iter().map(move |chained| audit_record_json(part.chain, chained, names, with_proof))
     });
     let time_prefix = page.next_ms.map(|ms| format!("{}-{ms}-", order.as_str())).unwrap_or_default();
-    let page = api::AuditPage {
+    Ok(api::AuditPage {
         records: records.collect(),
         chains: page.parts.iter().filter(|_| order == api::AuditOrder::Chain).map(audit_chain_json).collect(),
         order,
@@ -107,8 +74,7 @@ pub(super) async fn list(
             .next
             .is_some()
             .then(|| format!("{time_prefix}{}", hex::encode(encode_audit_cursor(page.next)))),
-    };
-    Ok(reply::json(StatusCode::OK, &page))
+    })
 }
 
 /// Splits a cursor into its time and its position in a chain. A cursor is `HEX` in chain order and

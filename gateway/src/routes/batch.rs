@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use hay_api as api;
+use hay_api::BATCH_MEDIA_TYPE;
 use hay_cluster_client::filer::HintUse;
 use hay_cluster_client::filer::leases::WriteOptions;
 use hay_cluster_client::run_in_task;
@@ -25,12 +26,12 @@ use hay_common::limits::REFS_PER_ROW_MAX;
 use hay_common::model::EntryKind;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
-use hyper::body::Body;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
+use super::call::{Json, serve_raw};
 use super::chunks::file_chunk_json;
-use super::table::{AccessLevel, HttpRequest, Operation, handler};
+use super::table::{HttpRequest, Operation};
 use super::tree;
 use crate::admission::Admission;
 use crate::admission::pace::Speed;
@@ -42,21 +43,17 @@ use crate::limits::{
 };
 use crate::memory::downloads::Reservation;
 use crate::memory::responses::ResponseReservation;
-use crate::message::json;
 use crate::message::reply::entry::{is_revocable, is_specified, sandbox};
 use crate::message::reply::{HttpError, Reply, ReplyBody};
 use crate::message::request::conditions::entity_tag;
 use crate::message::request::path::TreePath;
 use crate::message::request::write_options;
-use crate::message::unread::RequestBody;
 use crate::meters::RouteLabel;
 use crate::operations::read::{
     ChunkPage, FileData, FoundEntry, UNCOUNTED_BYTES_MAX, look_up, read_range, refuse_ciphertext,
 };
 use crate::transfer::download::plan::end_of;
 use crate::transfer::download::producer::{StreamItem, forward, send, spawn_producer};
-
-pub(super) const MEDIA_TYPE: &str = "application/x-haystore-batch";
 
 /// Files up to this size are read ahead, if the client is not slow and memory is free.
 const READ_AHEAD_BYTES_MAX: u64 = 4 * DOWNLOAD_PIECE_BYTES as u64;
@@ -66,16 +63,7 @@ const FLUSH_DELAY: Duration = Duration::from_millis(10);
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::post("/api/nfs/batch/read", "readBatch", AccessLevel::Authenticated)
-            .handler(handler!(call => read_batch(call.app, call.caller, call.request)))
-            .json_body::<api::BatchReadRequest>()
-            .binary_response(MEDIA_TYPE, [200])
-            .summary(
-                "Reads many files of up to 1 MiB, and checks access to each. For each path, the response has \
-                 a `BatchRecord` as one line of JSON, followed by the file's data.",
-            )
-            .errors([ErrorCode::TooLarge, ErrorCode::Overloaded])
-            .label(RouteLabel::Get),
+        serve_raw!(READ_BATCH, |call| read_batch(call.app, call.caller, call.request)).label(RouteLabel::Get),
     ]
 }
 
@@ -83,7 +71,8 @@ async fn read_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest)
     app.whoami(&caller).await?;
     app.admission.begin_transfer(&Admission::current(), MULTI_FILE_TRANSFER_PERMITS)?;
     // The paths stay in memory until the last record has been sent.
-    let (api::BatchReadRequest { paths, cached }, paths_memory) = read_paths(app, request.body).await?;
+    let (api::BatchReadRequest { paths, cached }, paths_memory) =
+        read_paths(app, Json::of(&api::READ_BATCH, request.body)).await?;
     if paths.is_empty() {
         return Err(HttpError::new(ErrorCode::InvalidArgument, "`paths` is empty; name at least one file"));
     }
@@ -103,7 +92,7 @@ async fn read_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest)
         batch.send_records(paths, sender).await
     });
     let mut reply = Response::new(ReplyBody::streamed(stream.await?));
-    reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+    reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(BATCH_MEDIA_TYPE));
     sandbox(reply.headers_mut());
     Ok(reply)
 }
@@ -111,11 +100,11 @@ async fn read_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest)
 /// Reads a JSON body with many paths, and reserves their memory.
 pub(super) async fn read_paths<T: DeserializeOwned>(
     app: &App,
-    body: RequestBody,
+    body: Json<T>,
 ) -> Result<(T, Option<ResponseReservation>), HttpError> {
-    let bytes = body.size_hint().upper().unwrap_or(u64::MAX).min(BATCH_JSON_BYTES_MAX as u64) as usize;
+    let bytes = body.declared_bytes().unwrap_or(u64::MAX).min(BATCH_JSON_BYTES_MAX as u64) as usize;
     let memory = (bytes > HTTP_JSON_BYTES_MAX).then(|| app.response_memory.reserve(bytes)).transpose()?;
-    Ok((json::read_up_to(body, BATCH_JSON_BYTES_MAX).await?, memory))
+    Ok((body.read_up_to(BATCH_JSON_BYTES_MAX).await?, memory))
 }
 
 /// Refuses the headers that describe a single write, because ignoring a condition could overwrite a file.

@@ -1,55 +1,38 @@
 //! Copies many files in one commit.
 
 use std::collections::HashSet;
-use std::sync::Arc;
 
 use hay_api as api;
 use hay_cluster_client::filer::undo::{CopyFiles, UndoOp};
 use hay_cluster_client::filer::{Idempotency, Intent};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::BATCH_COPY_FILES_MAX;
-use http::StatusCode;
 
 use super::batch::{read_paths, refuse_file_headers};
-use super::table::{AccessLevel, HttpRequest, NO_FOLLOW, Operation, handler};
+use super::call::{Call, Json, serve};
+use super::table::Operation;
 use super::tree;
 use crate::admission::Admission;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::limits::COMPOSED_MD5_BYTES_MAX;
-use crate::message::reply::{self, HttpError, Reply};
-use crate::message::request::idempotency;
+use crate::message::reply::HttpError;
 use crate::message::request::path::TreePath;
 use crate::meters::RouteLabel;
 use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::post("/api/nfs/batch/copy", "copyBatch", AccessLevel::Editor)
-            .headers([NO_FOLLOW])
-            .handler(handler!(call => copy_batch(call.app, call.caller, call.request)))
-            .json_body::<api::BatchCopyRequest>()
-            .json_response::<api::BatchCopyResult>(200)
-            .summary("Copies all of these files or none. After 412, they can be copied one by one.")
-            .idempotent()
-            .errors([
-                ErrorCode::NotFound,
-                ErrorCode::IsDirectory,
-                ErrorCode::NotDirectory,
-                ErrorCode::PreconditionFailed,
-                ErrorCode::ShareWithdrawn,
-                ErrorCode::TooLarge,
-                ErrorCode::QuotaExceeded,
-                ErrorCode::StorageFull,
-            ])
-            .label(RouteLabel::Put),
-    ]
+    vec![serve!(COPY_BATCH, copy_batch(call, body)).label(RouteLabel::Put)]
 }
 
-async fn copy_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
+async fn copy_batch(
+    call: Call<'_>,
+    body: Json<api::BatchCopyRequest>,
+) -> Result<api::BatchCopyResult, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    refuse_file_headers(&request.head.headers, &[])?;
-    let (body, _memory) = read_paths::<api::BatchCopyRequest>(app, request.body).await?;
+    refuse_file_headers(&call.head.headers, &[])?;
+    let (body, _memory) = read_paths(app, body).await?;
     if !(1..=BATCH_COPY_FILES_MAX).contains(&body.files.len()) {
         return Err(HttpError::new(
             ErrorCode::InvalidArgument,
@@ -66,8 +49,8 @@ async fn copy_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest)
         ));
     }
     check_independent(&files)?;
-    let idempotency = idempotency::key(&request.head.headers)?
-        .map(|key| Idempotency { key, fingerprint: fingerprint.finish() });
+    let idempotency =
+        call.idempotency_key()?.map(|key| Idempotency { key, fingerprint: fingerprint.finish() });
     Admission::current()
         .count_requests(files.len() - 1)
         .map_err(|_| needs_single_copies("the batch exceeds the tenant's request rate"))?;
@@ -85,7 +68,7 @@ async fn copy_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest)
     result.files = copied.totals.files;
     result.bytes = copied.totals.bytes;
     result.skipped = copied.skipped;
-    Ok(reply::json(StatusCode::OK, &result))
+    Ok(result)
 }
 
 /// Refuses a batch whose result would depend on the order of its copies.

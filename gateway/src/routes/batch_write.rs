@@ -13,10 +13,11 @@ use hay_cluster_client::filer::Intent;
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
-use super::batch::{MEDIA_TYPE, describe_failure, refuse_file_headers};
+use super::batch::{describe_failure, refuse_file_headers};
+use super::call::serve_raw;
 use super::compose::parse_destination;
 use super::labels::parse_labels;
-use super::table::{AccessLevel, HttpRequest, NO_FOLLOW, Operation, handler};
+use super::table::{HttpRequest, Operation};
 use super::tree;
 use super::write_reply::describe_write;
 use crate::admission::Admission;
@@ -36,21 +37,7 @@ use crate::transfer::ingest::small::store_small;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::post("/api/nfs/batch/write", "writeBatch", AccessLevel::Authenticated)
-            .headers([NO_FOLLOW])
-            .handler(handler!(call => write_batch(call.app, call.caller, call.request)))
-            .binary_body(MEDIA_TYPE)
-            .json_response::<api::BatchWriteResults>(200)
-            .summary(
-                "Writes up to 512 files of up to 1 MiB, and checks access to each. For each file, the body \
-                 of up to 4 MiB has a `BatchWriteRecord` as one line of JSON, followed by the file's data.",
-            )
-            .errors([
-                ErrorCode::TooLarge,
-                ErrorCode::TooSlow,
-                ErrorCode::IncompleteBody,
-                ErrorCode::Overloaded,
-            ])
+        serve_raw!(WRITE_BATCH, |call| write_batch(call.app, call.caller, call.request))
             .label(RouteLabel::Put),
     ]
 }

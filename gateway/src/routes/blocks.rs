@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hay_api as api;
+use hay_api::{BLOCKS_MEDIA_TYPE, FRAMES_MEDIA_TYPE};
 use hay_blocks::{
     COMPRESSION_HEADER, CUTTER_NAME, RANGE_BYTES_MAX, RANGES_MAX, RANGES_READ_BYTES_MAX, WORK_HEADER,
     encode_blocks,
@@ -16,8 +17,9 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderValue, Response, StatusCode};
 use http_body::Body;
 
+use super::call::serve_raw;
 use super::compose::parse_etag;
-use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
+use super::table::{HttpRequest, Operation};
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::Authenticated;
@@ -33,67 +35,21 @@ use crate::operations::recipe::RecipeChunk;
 use crate::operations::resumable::UploadHandle;
 use crate::transfer::ingest::body::BodyReader;
 
-const BLOCKS_TYPE: &str = "application/x-haystore-blocks";
-const FRAMES_TYPE: &str = "application/x-haystore-frames";
 const OFFSET_MAX: usize = FILE_BYTES_MAX as usize;
-
-/// The errors of reading a file that is named with its ETag.
-const READ_ERRORS: [ErrorCode; 11] = [
-    ErrorCode::NotFound,
-    ErrorCode::IsDirectory,
-    ErrorCode::NotDirectory,
-    ErrorCode::PreconditionFailed,
-    ErrorCode::RangeNotSatisfiable,
-    ErrorCode::TooLarge,
-    ErrorCode::ShareWithdrawn,
-    ErrorCode::LinkRevoked,
-    ErrorCode::LinkDangling,
-    ErrorCode::Corrupt,
-    ErrorCode::DataLost,
-];
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::get("/api/nfs/blocks/{*path}", "listBlocks", AccessLevel::Viewer)
-            .handler(handler!(call => blocks(call.app, call.caller, call.params.0, call.query())))
-            .binary_response(BLOCKS_TYPE, [200])
-            .summary("Cuts a range of a file into blocks of about 8 KiB, and returns the length and hash of each.")
-            .query([
-                Parameter::text("cutter", "The algorithm and its block sizes: `fastcdc2020-2048-8192-32768`.").required(),
-                Parameter::number("offset", 0, OFFSET_MAX, "The range's first byte. Default: 0."),
-                Parameter::number("length", 1, RANGE_BYTES_MAX, "The range's size in bytes.").required(),
-                Parameter::text("etag", "The ETag that the file must have."),
-            ])
-            .errors(READ_ERRORS)
+        serve_raw!(LIST_BLOCKS, |call| blocks(call.app, call.caller, call.params.0, call.query()))
             .label(RouteLabel::Get),
-        Operation::post("/api/nfs/ranges", "readRanges", AccessLevel::Viewer)
-            .handler(handler!(call => ranges(call.app, call.caller, call.request)))
-            .json_body::<api::RangesRequest>()
-            .binary_response(FRAMES_TYPE, [200])
-            .summary("Reads many ranges of a file, and returns their bytes as frames, which may be compressed.")
-            .errors(READ_ERRORS)
-            .errors([ErrorCode::CustomerKeyRequired])
-            .label(RouteLabel::Get),
-        Operation::put("/api/nfs/upload/{id}/recipe/{number}", "writeRecipe", AccessLevel::Editor)
-            .handler(handler!(call => recipe(call.app, call.caller, call.params.0, call.params.1, call.request)))
-            .binary_body("application/x-haystore-recipe")
-            .empty_response(204)
-            .summary("Stores one chunk of an upload from ranges of a readable base and new bytes, which may be compressed.")
-            .query([
-                Parameter::text("base", "Path of the base, if the recipe uses one."),
-                Parameter::text("base_etag", "The ETag that the base must have. Required with `base`."),
-            ])
-            .headers([Parameter::text("X-Haystore-Sha256", "Hexadecimal SHA-256 that the chunk must have.").required()])
-            .errors(READ_ERRORS)
-            .errors([
-                ErrorCode::UploadConflict,
-                ErrorCode::DigestMismatch,
-                ErrorCode::IncompleteBody,
-                ErrorCode::TooSlow,
-                ErrorCode::QuotaExceeded,
-                ErrorCode::StorageFull,
-            ])
-            .label(RouteLabel::Put),
+        serve_raw!(READ_RANGES, |call| ranges(call.app, call.caller, call.request)).label(RouteLabel::Get),
+        serve_raw!(WRITE_RECIPE, |call| recipe(
+            call.app,
+            call.caller,
+            call.params.0,
+            call.params.1,
+            call.request
+        ))
+        .label(RouteLabel::Put),
     ]
 }
 
@@ -113,7 +69,7 @@ async fn blocks(
     let range = parse_range(api::FileRange { offset, length })?;
     let file = NamedFile { lookup, etag: query.text("etag").map(parse_etag).transpose()? };
     let blocks = Box::pin(list_blocks(app, file, range)).await?;
-    Ok(binary_reply(BLOCKS_TYPE, encode_blocks(&blocks).into()))
+    Ok(binary_reply(BLOCKS_MEDIA_TYPE, encode_blocks(&blocks).into()))
 }
 
 async fn ranges(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
@@ -124,7 +80,7 @@ async fn ranges(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> 
     let lookup = tree::lookup(app, caller, TreePath::parse_unencoded(&body.path)?).await?;
     let file = NamedFile { lookup, etag: body.etag.as_deref().map(parse_etag).transpose()? };
     let framed = Box::pin(read_framed(app, file, &ranges, body.compress)).await?;
-    let mut reply = binary_reply(FRAMES_TYPE, framed.frames);
+    let mut reply = binary_reply(FRAMES_MEDIA_TYPE, framed.frames);
     report_time(&mut reply, WORK_HEADER, app.deps.clock.monotonic().saturating_sub(started));
     report_time(&mut reply, COMPRESSION_HEADER, framed.compression_time);
     Ok(reply)

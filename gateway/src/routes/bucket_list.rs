@@ -5,43 +5,30 @@ use hay_cluster_client::filer::buckets::{BucketSize, BucketSummaries, BucketSumm
 use hay_cluster_client::filer::s3::Versioning;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
-use http::StatusCode;
 
-use super::table::{AFTER, AccessLevel, Call, LIMIT, Operation, TENANT, handler};
+use super::call::{Call, serve};
+use super::table::Operation;
 use super::{directory_quota, tree};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply::{self, HttpError, Reply};
-use crate::message::request::path;
-use crate::message::request::query::Query;
+use crate::message::reply::HttpError;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::get("/api/nfs/buckets", "listBuckets", AccessLevel::Authenticated)
-            .handler(handler!(call => list(call)))
-            .json_response::<api::BucketPage>(200)
-            .summary("Lists the buckets that the caller may list, without links and shared namespaces.")
-            .query([TENANT, AFTER, LIMIT])
-            .errors([ErrorCode::NotFound]),
-        Operation::get("/api/nfs/buckets/{bucket}", "getBucket", AccessLevel::Viewer)
-            .handler(handler!(call => show(call)))
-            .json_response::<api::Bucket>(200)
-            .summary("Returns a bucket's size, quota and versioning, and whether it is public."),
-    ]
+    vec![serve!(LIST_BUCKETS, list(call)), serve!(GET_BUCKET, show(call))]
 }
 
-async fn list(call: Call<'_>) -> Result<Reply, HttpError> {
-    let query = Query::parse(call.query())?;
+async fn list(call: Call<'_>) -> Result<api::BucketPage, HttpError> {
+    let query = call.query()?;
     let limit = u32::try_from(query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?).unwrap_or(u32::MAX);
     let after = query.text("after").unwrap_or_default().to_owned();
     let wanted = BucketsQuery { name: None, after, limit };
     let page = fetch(call.app, call.caller, query.text("tenant"), wanted).await?;
     let buckets = page.buckets.into_iter().map(to_json).collect();
-    Ok(reply::json(StatusCode::OK, &api::BucketPage { buckets, next: page.next }))
+    Ok(api::BucketPage { buckets, next: page.next })
 }
 
-async fn show(call: Call<'_>) -> Result<Reply, HttpError> {
-    let name = path::decode(call.params.0)?;
+async fn show(call: Call<'_>) -> Result<api::Bucket, HttpError> {
+    let name = call.name()?;
     let (tenant, bucket) = match name.rsplit_once(':') {
         Some((tenant, bucket)) => (Some(tenant), bucket),
         None => (None, &*name),
@@ -51,7 +38,7 @@ async fn show(call: Call<'_>) -> Result<Reply, HttpError> {
         let message = format!("bucket {name:?} not found; `hay bucket list` shows the buckets");
         return Err(HttpError::new(ErrorCode::NotFound, message));
     };
-    Ok(reply::json(StatusCode::OK, &to_json(found)))
+    Ok(to_json(found))
 }
 
 async fn fetch(

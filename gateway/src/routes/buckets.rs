@@ -7,21 +7,20 @@ use hay_cluster_client::filer::s3::{
     BucketRequest, BucketSetting, ConditionKey, EntryTraits, RequestContext, S3Code, S3Read, S3Write,
     SettingKind, TraitsQuery,
 };
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::Failure;
 use hay_s3::documents::{parse_setting, unset, write_setting};
-use http::{HeaderMap, StatusCode};
+use http::HeaderMap;
 
-use super::table::{AccessLevel, Call, Operation, handler};
+use super::call::{Call, Json, serve};
+use super::table::Operation;
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::limits::CONCAT_JSON_BYTES_MAX;
-use crate::message::reply::{HttpError, Reply};
+use crate::message::reply::HttpError;
 use crate::message::request::path::TreePath;
 use crate::message::request::{invalid_argument, path};
-use crate::message::{json, reply};
 
-const SETTING_PATH: &str = "/api/nfs/buckets/{bucket}/{setting}";
 const SETTINGS: [(&str, SettingKind); 6] = [
     ("versioning", SettingKind::Versioning),
     ("policy", SettingKind::Policy),
@@ -33,25 +32,10 @@ const SETTINGS: [(&str, SettingKind); 6] = [
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::post("/api/nfs/traits", "getTraits", AccessLevel::Viewer)
-            .handler(handler!(call => traits(call)))
-            .json_body::<api::TraitsRequest>()
-            .json_response::<api::TraitsList>(200)
-            .summary("Reports which entries are buckets, are shared or keep versions. Follows no links."),
-        Operation::get(SETTING_PATH, "getBucketSetting", AccessLevel::Owner)
-            .handler(handler!(call => get(call)))
-            .json_response::<api::BucketSetting>(200)
-            .summary("Returns a setting of a bucket. Access is checked as in S3, so a viewer can read `versioning`."),
-        Operation::put(SETTING_PATH, "setBucketSetting", AccessLevel::Owner)
-            .handler(handler!(call => set(call)))
-            .json_body::<api::SetBucketSettingRequest>()
-            .empty_response(204)
-            .summary("Replaces a setting of a bucket, as the corresponding S3 operation does.")
-            .errors([ErrorCode::AlreadyExists]),
-        Operation::delete(SETTING_PATH, "deleteBucketSetting", AccessLevel::Owner)
-            .handler(handler!(call => delete(call)))
-            .empty_response(204)
-            .summary("Removes a bucket's policy, lifecycle rules, CORS rules or notifications."),
+        serve!(GET_TRAITS, traits(call, body)),
+        serve!(GET_BUCKET_SETTING, get(call)),
+        serve!(SET_BUCKET_SETTING, set(call, body)),
+        serve!(DELETE_BUCKET_SETTING, delete(call)),
     ]
 }
 
@@ -93,35 +77,35 @@ fn native(failure: Failure) -> Failure {
     Failure::new(failure.code, S3Code::of(&failure).1)
 }
 
-async fn get(call: Call<'_>) -> Result<Reply, HttpError> {
+async fn get(call: Call<'_>) -> Result<api::BucketSetting, HttpError> {
     let BucketRequest { bucket, context, op: kind } = addressed(call.app, &call.caller, call.params).await?;
     let query = BucketRequest { bucket, context, op: S3Read::Setting(kind) };
     let found = call.app.deps.filer.s3_query(token(&call.caller).token, query).await.map_err(native)?;
     let BucketSetting { owner, setting } = BucketSetting::try_from(found).map_err(Failure::from)?;
     let document = (setting != unset(kind)).then(|| write_setting(&setting, &owner)).transpose()?;
-    Ok(reply::json(StatusCode::OK, &api::BucketSetting { document }))
+    Ok(api::BucketSetting { document })
 }
 
-async fn set(call: Call<'_>) -> Result<Reply, HttpError> {
+async fn set(call: Call<'_>, body: Json<api::SetBucketSettingRequest>) -> Result<(), HttpError> {
     let BucketRequest { bucket, context, op: kind } = addressed(call.app, &call.caller, call.params).await?;
-    let api::SetBucketSettingRequest { document } = json::read(call.request.body).await?;
+    let api::SetBucketSettingRequest { document } = body.read().await?;
     let setting = parse_setting(kind, &bucket, &HeaderMap::new(), document.as_bytes()).map_err(native)?;
     let command = BucketRequest { bucket, context, op: S3Write::SetBucket(setting) };
     call.app.deps.filer.s3_commit(token(&call.caller).token, command).await.map_err(native)?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
-async fn delete(call: Call<'_>) -> Result<Reply, HttpError> {
+async fn delete(call: Call<'_>) -> Result<(), HttpError> {
     let BucketRequest { bucket, context, op: kind } = addressed(call.app, &call.caller, call.params).await?;
     let command = BucketRequest { bucket, context, op: S3Write::SetBucket(unset(kind)) };
     call.app.deps.filer.s3_commit(token(&call.caller).token, command).await.map_err(native)?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
-async fn traits(call: Call<'_>) -> Result<Reply, HttpError> {
-    let Call { app, caller, request, .. } = call;
+async fn traits(call: Call<'_>, body: Json<api::TraitsRequest>) -> Result<api::TraitsList, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let api::TraitsRequest { path, below } = json::read_up_to(request.body, CONCAT_JSON_BYTES_MAX).await?;
+    let api::TraitsRequest { path, below } = body.read_up_to(CONCAT_JSON_BYTES_MAX).await?;
     let (path, caller) = tree::open(app, caller, TreePath::parse_unencoded(&path)?).await?;
     let query = TraitsQuery { path: path.into_string(), below };
     let found = app.deps.filer.call(token(&caller), query).await?;
@@ -132,5 +116,5 @@ async fn traits(call: Call<'_>) -> Result<Reply, HttpError> {
         may_read_versions: traits.may_read_versions,
         may_read_settings: traits.may_read_settings,
     };
-    Ok(reply::json(StatusCode::OK, &api::TraitsList { traits: found.into_iter().map(to_json).collect() }))
+    Ok(api::TraitsList { traits: found.into_iter().map(to_json).collect() })
 }

@@ -3,10 +3,10 @@
 //! A grantee's pages are *private*: it must not learn of the changes that the filer left out. Its cursors are
 //! therefore encrypted afresh for each reply and expire by age, and its pages end only when they are full.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
+use hay_api::limits::CHANGES_WAIT_MAX;
 use hay_cluster_client::filer::requests::NextChanges;
 use hay_cluster_client::filer::{
     ChangeCursor, ChangeKind, ChangesQuery, FeedChange, FeedPage, NamedActor, Since, Withheld,
@@ -15,20 +15,16 @@ use hay_cluster_client::filer::{
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{CHANGE_CURSOR_BYTES, CHANGES_PAGE_DEFAULT, CHANGES_POLL_INTERVAL, LIST_PAGE_MAX};
 use hay_common::model::EntryKind;
-use http::StatusCode;
-use http::request::Parts;
 
-use super::table::{AccessLevel, LIMIT, Operation, Parameter, handler};
+use super::call::{Call, serve};
+use super::table::Operation;
 use super::tree;
 use crate::admission::Admission;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::limits::CHANGES_WAIT_MAX;
-use crate::message::reply;
-use crate::message::reply::{HttpError, Reply};
+use crate::message::reply::HttpError;
 use crate::message::request::conditions::entity_tag;
 use crate::message::request::path::TreePath;
-use crate::message::request::query::Query;
 
 /// The label of the key for private cursors. It must never change.
 const CURSOR_KEY: &str = "cursors of the change feed";
@@ -38,29 +34,7 @@ const PRIVATE_CURSOR_BYTES: usize = 1 + 12 + CHANGE_CURSOR_BYTES + 8 + 16;
 pub(super) const FILL_CALLS_MAX: usize = 100;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::get("/api/nfs/changes", "listChanges", AccessLevel::Viewer)
-            .handler(handler!(call => changes(call.app, call.caller, &call.request.head)))
-            .json_response::<api::ChangePage>(200)
-            .summary("Returns the changes to the files that the caller may read, in commit order.")
-            .query([
-                Parameter::text(
-                    "after",
-                    "A previous `next`, a change's `cursor`, or `oldest` for all \
-                    retained changes. Default: start now.",
-                ),
-                Parameter::text("prefix", "Selects changes by path prefix."),
-                Parameter::number(
-                    "wait",
-                    0,
-                    CHANGES_WAIT_MAX.as_secs() as usize,
-                    "Seconds to wait for \
-                    a change if none is ready.",
-                ),
-                LIMIT,
-            ])
-            .errors([ErrorCode::ChangesGone, ErrorCode::Overloaded]),
-    ]
+    vec![serve!(LIST_CHANGES, changes(call))]
 }
 
 pub(super) fn actor_json(NamedActor { kind, tenant, principal, name }: NamedActor) -> api::ChangeActor {
@@ -95,8 +69,9 @@ fn change_json(change: FeedChange, cursor: String, tree_prefix: &str) -> api::Ch
     }
 }
 
-pub(super) async fn changes(app: &Arc<App>, caller: Authenticated, head: &Parts) -> Result<Reply, HttpError> {
-    let query = Query::parse(head.uri.query())?;
+async fn changes(call: Call<'_>) -> Result<api::ChangePage, HttpError> {
+    let Call { app, caller, .. } = call;
+    let query = call.query()?;
     let prefix = TreePath::parse_unencoded(query.text("prefix").unwrap_or(""))?;
     let (prefix, caller) = tree::open(app, caller, prefix).await?;
     let limit = query.count("limit", CHANGES_PAGE_DEFAULT, LIST_PAGE_MAX)?;
@@ -112,7 +87,7 @@ pub(super) async fn changes(app: &Arc<App>, caller: Authenticated, head: &Parts)
     let withheld = page.withheld.clone().into_path().map(|path| format!("{tree_prefix}{path}"));
     let more = page.more;
     let (changes, next) = encode_page(app, page, |change, cursor| change_json(change, cursor, &tree_prefix));
-    Ok(reply::json(StatusCode::OK, &api::ChangePage { changes, next, more, withheld }))
+    Ok(api::ChangePage { changes, next, more, withheld })
 }
 
 /// Encodes a page's cursors for the client, and passes each change with its cursor to `convert`. Returns the

@@ -1,47 +1,35 @@
 //! Routes for the per-directory chunking policy.
 
-use std::sync::Arc;
-
 use hay_api as api;
 use hay_cluster_client::filer::requests::ChunkingAt;
 use hay_cluster_client::filer::{Change, DirectoryPolicy, SetChunking};
 use hay_common::chunking::Chunking;
-use hay_common::error::ErrorCode;
-use http::StatusCode;
 
+use super::call::{Call, Json, serve};
 use super::policy_path::open_for_policy;
-use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
+use super::table::Operation;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply::{HttpError, Reply};
+use crate::message::reply::HttpError;
 use crate::message::request::path::TreePath;
-use crate::message::request::query::Query;
-use crate::message::{json, reply};
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::get("/api/nfs/chunking", "getChunking", AccessLevel::Tenant)
-            .handler(handler!(call => show(call.app, call.caller, call.query())))
-            .json_response::<api::EffectiveChunking>(200)
-            .summary("Returns the effective chunking policy at a path, and all such policies in its tree.")
-            .query([Parameter::text("path", "A file or directory. Default: the root.")]),
-        Operation::put("/api/nfs/chunking", "setChunking", AccessLevel::Administrator)
-            .handler(handler!(call => set(call.app, call.caller, call.request)))
-            .json_body::<api::SetChunkingRequest>()
-            .json_response::<api::EffectiveChunking>(200)
-            .summary("Sets the chunking policy for new writes below a directory.")
-            .errors([ErrorCode::NotFound, ErrorCode::TooLarge]),
-    ]
+    vec![serve!(GET_CHUNKING, show(call)), serve!(SET_CHUNKING, set(call, body))]
 }
 
-async fn show(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
-    let query = Query::parse(query)?;
+async fn show(call: Call<'_>) -> Result<api::EffectiveChunking, HttpError> {
+    let Call { app, caller, .. } = call;
+    let query = call.query()?;
     let path = TreePath::parse_unencoded(query.text("path").unwrap_or_default())?;
     let (path, caller) = open_for_policy(app, caller, path).await?;
     effective_policy(app, &caller, &path).await
 }
 
-async fn effective_policy(app: &App, caller: &Authenticated, path: &TreePath) -> Result<Reply, HttpError> {
+async fn effective_policy(
+    app: &App,
+    caller: &Authenticated,
+    path: &TreePath,
+) -> Result<api::EffectiveChunking, HttpError> {
     let found = app.deps.filer.call(token(caller), ChunkingAt { path: path.as_str().to_owned() }).await?;
     let tree_prefix = path.tree_prefix();
     // Report paths with the prefix that the request used, such as `tenant:NAME/`.
@@ -50,18 +38,21 @@ async fn effective_policy(app: &App, caller: &Authenticated, path: &TreePath) ->
         chunking: policy.value,
         since: api::Timestamp::from_unix_ms(policy.set_ms),
     };
-    let body = api::EffectiveChunking {
+    Ok(api::EffectiveChunking {
         path: format!("/{tree_prefix}{}", path.as_str()),
         chunking: found.chunking,
         set_on: found.set_on.map(|directory| format!("/{tree_prefix}{directory}")),
         directories: found.directories.into_iter().map(directory).collect(),
-    };
-    Ok(reply::json(StatusCode::OK, &body))
+    })
 }
 
-async fn set(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
+async fn set(
+    call: Call<'_>,
+    body: Json<api::SetChunkingRequest>,
+) -> Result<api::EffectiveChunking, HttpError> {
+    let Call { app, caller, .. } = call;
     let administrator = app.administrator(&caller).await?.principal;
-    let api::SetChunkingRequest { path, chunking } = json::read(request.body).await?;
+    let api::SetChunkingRequest { path, chunking } = body.read().await?;
     let (path, target_caller) = open_for_policy(app, caller, TreePath::parse_unencoded(&path)?).await?;
     let path = path.into_directory();
     let tenant = target_caller.tree().unwrap_or(administrator.tenant);

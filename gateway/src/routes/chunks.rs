@@ -1,65 +1,38 @@
 //! Lists a file's chunks, from which a client can recompute the ETag.
 
-use std::sync::Arc;
-
 use hay_api as api;
-use hay_common::error::ErrorCode;
 use hay_common::limits::{FILE_BYTES_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_common::model::LocatedChunk;
-use http::StatusCode;
 
-use super::read::CIPHERTEXT;
-use super::table::{AFTER, AccessLevel, LIMIT, Operation, handler};
+use super::call::{Call, serve};
+use super::table::Operation;
 use super::tree::parse_lookup;
-use crate::app::App;
-use crate::identity::auth::Authenticated;
-use crate::message::reply;
+use crate::message::reply::HttpError;
 use crate::message::reply::entry::is_specified;
-use crate::message::reply::{HttpError, Reply};
 use crate::message::request::conditions::entity_tag;
-use crate::message::request::query::Query;
 use crate::meters::RouteLabel;
 use crate::operations::delta::can_be_base;
 use crate::operations::read::list_chunks;
 use crate::transfer::download::plan::end_of;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::get("/api/nfs/chunks/{*path}", "listFileChunks", AccessLevel::Viewer)
-            .handler(handler!(call => chunks(call.app, call.caller, call.params.0, call.query())))
-            .json_response::<api::FileChunkPage>(200)
-            .summary("Lists a file's chunks in order. The ETag of a multi-chunk file is computed from them.")
-            .query([AFTER, LIMIT, CIPHERTEXT])
-            .errors([
-                ErrorCode::CustomerKeyRequired,
-                ErrorCode::IsDirectory,
-                ErrorCode::NotDirectory,
-                ErrorCode::ShareWithdrawn,
-                ErrorCode::LinkRevoked,
-                ErrorCode::LinkDangling,
-            ])
-            .label(RouteLabel::List),
-    ]
+    vec![serve!(LIST_FILE_CHUNKS, chunks(call)).label(RouteLabel::List)]
 }
 
 pub(super) fn file_chunk_json(located: &LocatedChunk) -> api::FileChunk {
     api::FileChunk { hash: located.chunk.hash.to_string(), offset: located.offset, size: located.chunk.size }
 }
 
-async fn chunks(
-    app: &Arc<App>,
-    caller: Authenticated,
-    raw_path: &str,
-    query: Option<&str>,
-) -> Result<Reply, HttpError> {
-    let location = parse_lookup(app, caller, raw_path).await?;
-    let query = Query::parse(query)?;
+async fn chunks(call: Call<'_>) -> Result<api::FileChunkPage, HttpError> {
+    let Call { app, caller, .. } = call;
+    let location = parse_lookup(app, caller, call.params.0).await?;
+    let query = call.query()?;
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let offset = query.number("after", usize::try_from(FILE_BYTES_MAX).unwrap_or(usize::MAX))? as u64;
-    let accepts_ciphertext = query.flag(CIPHERTEXT.name)?;
+    let accepts_ciphertext = query.flag("ciphertext")?;
     let (entry, chunks) = list_chunks(app, location, offset, limit, accepts_ciphertext).await?;
     let next = Some(chunks.last().map_or(offset, end_of)).filter(|end| *end < entry.size);
-    let page = api::FileChunkPage {
+    Ok(api::FileChunkPage {
         etag: entry.content_hash.map(entity_tag),
         size: entry.size,
         chunks: chunks.iter().map(file_chunk_json).collect(),
@@ -69,6 +42,5 @@ async fn chunks(
         md5: entry.md5.filter(|_| !entry.is_ciphertext).map(hex::encode),
         content_type: entry.content_type.filter(|text| is_specified(text)),
         metadata: Some(entry.user_metadata.into_iter().collect()),
-    };
-    Ok(reply::json(StatusCode::OK, &page))
+    })
 }

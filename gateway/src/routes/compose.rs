@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use hay_api as api;
 use hay_cluster_client::filer::{Attributes, Intent};
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::Failure;
 use hay_common::ids::ContentHash;
 use hay_common::limits::COMPOSED_PARTS_MAX;
 use http::{HeaderMap, HeaderName};
 use hyper::body::Body;
 
-use super::table::{AccessLevel, HttpRequest, NO_FOLLOW, Operation, Parameter, WRITE_OPTIONS, handler};
+use super::call::{Call, Json, serve_custom};
+use super::table::{HttpRequest, Operation};
 use super::tree::{self, parse_lookup};
 use super::write_reply::written_entry;
 use crate::app::App;
 use crate::identity::auth::Authenticated;
 use crate::limits::CONCAT_JSON_BYTES_MAX;
-use crate::message::json;
 use crate::message::reply::{HttpError, Reply};
 use crate::message::request::attributes::{metadata_pairs, parse_attributes};
 use crate::message::request::conditions::{Conditions, unsatisfiable_if_match};
@@ -33,57 +33,8 @@ pub(super) const SOURCE: HeaderName = HeaderName::from_static("x-haystore-copy-s
 const SOURCE_RANGE: HeaderName = HeaderName::from_static("x-haystore-copy-source-range");
 const SOURCE_MATCH: HeaderName = HeaderName::from_static("x-haystore-copy-source-if-match");
 
-/// Request headers of a copying PUT.
-pub(super) const COPY_HEADERS: [Parameter; 3] = [
-    Parameter::text(
-        "X-Haystore-Copy-Source",
-        "Percent-encoded path of a file to copy on the server. The request must have no body.",
-    ),
-    Parameter::text(
-        "X-Haystore-Copy-Source-Range",
-        "`bytes=A-B` or `bytes=A-`: the range to copy, which must lie entirely within the source.",
-    ),
-    Parameter::text("X-Haystore-Copy-Source-If-Match", "The ETag that the source must have."),
-];
-
-/// Adds the responses, headers and errors common to operations that build a file from other files.
-pub(super) fn with_write_responses(operation: Operation) -> Operation {
-    operation
-        .json_response::<api::Entry>(200)
-        .json_response::<api::Entry>(201)
-        .headers([
-            Parameter::text("If-Match", "A list of ETags, or `*`. The existing file must match."),
-            Parameter::text("If-None-Match", "`*` prevents overwriting an existing file."),
-        ])
-        .headers([WRITE_OPTIONS, NO_FOLLOW])
-        .idempotent()
-        .errors([
-            ErrorCode::NotFound,
-            ErrorCode::IsDirectory,
-            ErrorCode::NotDirectory,
-            ErrorCode::PreconditionFailed,
-            ErrorCode::RangeNotSatisfiable,
-            ErrorCode::SourceChanged,
-            ErrorCode::ShareWithdrawn,
-            ErrorCode::TooLarge,
-            ErrorCode::QuotaExceeded,
-            ErrorCode::LinkRevoked,
-            ErrorCode::LinkDangling,
-            ErrorCode::StorageFull,
-        ])
-        .label(RouteLabel::Put)
-}
-
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        with_write_responses(
-            Operation::post("/api/nfs/concat", "joinFiles", AccessLevel::Editor)
-                .handler(handler!(call => concat(call.app, call.caller, call.request)))
-                .json_body::<api::ConcatRequest>(),
-        )
-        .errors([ErrorCode::UploadConflict])
-        .summary("Creates a file from ranges of files and uploads, and zeros. The sources are unchanged."),
-    ]
+    vec![serve_custom!(JOIN_FILES, |call, body| concat(call, body)).label(RouteLabel::Put)]
 }
 
 /// Parses the preconditions and idempotency key of a write to `path`.
@@ -166,11 +117,12 @@ pub(super) async fn copy(
 }
 
 /// Concatenates several files into one.
-async fn concat(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
+async fn concat(call: Call<'_>, body: Json<api::ConcatRequest>) -> Result<Reply, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let headers = &request.head.headers;
+    let headers = &call.head.headers;
     let api::ConcatRequest { path, parts, content_type, metadata } =
-        json::read_up_to(request.body, CONCAT_JSON_BYTES_MAX).await?;
+        body.read_up_to(CONCAT_JSON_BYTES_MAX).await?;
     if !(1..=COMPOSED_PARTS_MAX).contains(&parts.len()) {
         return Err(invalid_argument(format!("`parts` must list 1 to {COMPOSED_PARTS_MAX} sources")).into());
     }

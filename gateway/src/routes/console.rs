@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use hay_api as api;
 use hay_common::error::ErrorCode;
 use http::header::{ACCEPT, CONTENT_SECURITY_POLICY, LOCATION};
 use http::request::Parts;
@@ -38,12 +39,8 @@ static FILES: LazyLock<HashMap<&str, File>> = LazyLock::new(|| {
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        file(PAGE_PATH, "getConsole", "text/html", |_, head| Box::pin(async { Ok(page(head)) }))
-            .summary("Returns the web console. `/ui`, and `/` in a browser, redirect to it.")
-            .alias("/ui"),
-        file("/ui/console/{*file}", "getConsoleFile", "*/*", |_, head| Box::pin(async { asset(head) }))
-            .summary("Returns a script, stylesheet, image, font or licence of the web console.")
-            .errors([ErrorCode::NotFound]),
+        file(&api::GET_CONSOLE, |_, head| Box::pin(async { Ok(page(head)) })).alias("/ui"),
+        file(&api::GET_CONSOLE_FILE, |_, head| Box::pin(async { asset(head) })),
     ]
 }
 

@@ -4,39 +4,21 @@ use hay_api as api;
 use hay_cluster_client::filer::Change;
 use hay_cluster_client::filer::declarations::{Declaration, Declare, DeclareOp, Item};
 use hay_cluster_client::filer::requests::Declarations;
-use hay_common::error::ErrorCode;
-use http::StatusCode;
 
-use super::table::{AFTER, AccessLevel, Call, Operation, TENANT, handler};
+use super::call::{Call, Json, serve};
+use super::table::Operation;
 use super::tenants::managed_tenant;
 use crate::identity::auth::token;
-use crate::message::json;
-use crate::message::reply::{self, HttpError, Reply};
-use crate::message::request::query::Query;
-
-const ROUTE: &str = "/api/nfs/declarations";
+use crate::message::reply::HttpError;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::get(ROUTE, "listDeclarations", AccessLevel::Tenant)
-            .handler(handler!(call => list(call)))
-            .json_response::<api::DeclarationPage>(200)
-            .summary("Lists which documents of `hay apply` have a tenant's users, keys and bucket policies.")
-            .query([TENANT, AFTER])
-            .errors([ErrorCode::NotFound]),
-        Operation::put(ROUTE, "declare", AccessLevel::TenantWriter)
-            .handler(handler!(call => declare(call)))
-            .json_body::<api::DeclareRequest>()
-            .empty_response(204)
-            .summary("Records what a document of `hay apply` lists, and disables or enables it.")
-            .query([TENANT])
-            .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed, ErrorCode::TooLarge]),
-    ]
+    vec![serve!(LIST_DECLARATIONS, list(call)), serve!(DECLARE, declare(call, body))]
 }
 
-async fn list(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
+async fn list(call: Call<'_>) -> Result<api::DeclarationPage, HttpError> {
+    let Call { app, caller, .. } = call;
     let identity = app.whoami(&caller).await?;
-    let query = Query::parse(request.head.uri.query())?;
+    let query = call.query()?;
     let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
     let after = query.text("after").unwrap_or_default().to_owned();
     let query = Declarations { tenant, after };
@@ -46,14 +28,15 @@ async fn list(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Http
         declarations.push(api::Declaration { item, documents, pruned: is_pruned });
     }
     let next = declarations.last().filter(|_| page.has_more).map(|last| last.item.clone());
-    Ok(reply::json(StatusCode::OK, &api::DeclarationPage { declarations, next }))
+    Ok(api::DeclarationPage { declarations, next })
 }
 
-async fn declare(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
+async fn declare(call: Call<'_>, body: Json<api::DeclareRequest>) -> Result<(), HttpError> {
+    let Call { app, caller, .. } = call;
     let identity = app.whoami(&caller).await?;
-    let query = Query::parse(request.head.uri.query())?;
+    let query = call.query()?;
     let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
-    let api::DeclareRequest { document, action, items } = json::read(request.body).await?;
+    let api::DeclareRequest { document, action, items } = body.read().await?;
     let items = items.iter().map(|text| text.parse::<Item>()).collect::<Result<Vec<_>, _>>()?;
     let op = match action {
         api::DeclareAction::List => DeclareOp::List,
@@ -63,5 +46,5 @@ async fn declare(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, H
     };
     let change = Change::Declare(Box::new(Declare { tenant, document, op, items }));
     app.deps.filer.administer(token(&caller), change, None).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }

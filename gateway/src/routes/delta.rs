@@ -1,61 +1,43 @@
 //! Stores a file from a base and its changed chunks.
 
-use std::sync::Arc;
-
 use hay_api as api;
 use hay_cluster_client::filer::{Attributes, Intent};
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::Failure;
 use hay_common::limits::DELTA_PARTS_MAX;
 use http::StatusCode;
 
-use super::compose::{parse_destination, parse_etag, with_write_responses};
+use super::call::{Call, Json, serve_custom};
+use super::compose::{parse_destination, parse_etag};
 use super::labels::parse_labels;
-use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
+use super::table::Operation;
 use super::tree;
 use super::write_reply::written_entry;
 use crate::app::App;
 use crate::identity::auth::Authenticated;
 use crate::limits::CONCAT_JSON_BYTES_MAX;
-use crate::message::json;
 use crate::message::reply::{self, HttpError, Reply};
 use crate::message::request::attributes::metadata_pairs;
 use crate::message::request::invalid_argument;
 use crate::message::request::path::TreePath;
 use crate::message::request::query::Query;
+use crate::meters::RouteLabel;
 use crate::operations::compose::StatedDigests;
 use crate::operations::copy::CopySource;
 use crate::operations::delta::Delta;
 use crate::operations::resumable::UploadHandle;
 
 pub(super) fn operations() -> Vec<Operation> {
-    let operation = Operation::post("/api/nfs/delta", "writeDelta", AccessLevel::Editor)
-        .handler(handler!(call => write_delta(call.app, call.caller, call.request)))
-        .query([Parameter::flag("last_use", "Allows the gateway to abort the upload, to free its quota.")])
-        .json_body::<api::DeltaRequest>();
-    vec![
-        with_write_responses(operation)
-            .empty_response(204)
-            .errors([
-                ErrorCode::UploadConflict,
-                ErrorCode::DigestMismatch,
-                ErrorCode::Corrupt,
-                ErrorCode::DataLost,
-            ])
-            .summary("Stores a file from the chunks of a readable base and an upload of the changed bytes."),
-    ]
+    vec![serve_custom!(WRITE_DELTA, |call, body| write_delta(call, body)).label(RouteLabel::Put)]
 }
 
-async fn write_delta(
-    app: &Arc<App>,
-    caller: Authenticated,
-    request: HttpRequest,
-) -> Result<Reply, HttpError> {
+async fn write_delta(call: Call<'_>, body: Json<api::DeltaRequest>) -> Result<Reply, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let body: api::DeltaRequest = json::read_up_to(request.body, CONCAT_JSON_BYTES_MAX).await?;
+    let body = body.read_up_to(CONCAT_JSON_BYTES_MAX).await?;
     let (path, writer) =
         tree::open_for(app, caller, TreePath::parse_unencoded(&body.path)?, Intent::Write).await?;
-    let destination = parse_destination(app, writer, &path, &request.head.headers).await?;
-    let query = Query::parse(request.head.uri.query())?;
+    let destination = parse_destination(app, writer, &path, &call.head.headers).await?;
+    let query = call.query()?;
     let delta = parse_delta(app, caller, &body, &query).await?;
     let attributes =
         Attributes { content_type: body.content_type, user_metadata: metadata_pairs(&body.metadata)? };

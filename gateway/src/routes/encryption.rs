@@ -11,49 +11,26 @@ use hay_cluster_client::filer::{Change, DirectoryPolicy, SetEncryption, TreeEncr
 use hay_common::encryption::Encryption;
 use hay_common::error::{ErrorCode, Failure};
 use hay_rpc::convert::{from_postcard, to_postcard};
-use http::StatusCode;
 
+use super::call::{Call, Json, serve};
 use super::policy_path::open_for_policy;
-use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
+use super::table::Operation;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::jobs::key_health::unusable_keys;
 use crate::jobs::rewrap::rotate;
-use crate::message::reply::{HttpError, Reply};
+use crate::message::reply::HttpError;
 use crate::message::request::path::TreePath;
-use crate::message::request::query::Query;
-use crate::message::{json, reply};
 use crate::operations::conversion::{Authority, Unreadable, encrypt_chunks};
 use crate::tasks::run_detached;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::get("/api/nfs/encryption", "getEncryption", AccessLevel::Tenant)
-            .handler(handler!(call => show(call.app, call.caller, call.query())))
-            .json_response::<api::EffectiveEncryption>(200)
-            .summary("Returns the effective encryption policy at a path, and all such policies in its tree.")
-            .query([Parameter::text("path", "A file or directory. Default: the root.")]),
-        Operation::put("/api/nfs/encryption", "setEncryption", AccessLevel::Administrator)
-            .handler(handler!(call => set(call.app, call.caller, call.request)))
-            .json_body::<api::SetEncryptionRequest>()
-            .json_response::<api::EffectiveEncryption>(200)
-            .summary("Sets the encryption policy for new writes below a directory.")
-            .errors([ErrorCode::NotFound, ErrorCode::TooLarge, ErrorCode::KeyUnavailable]),
-        Operation::post("/api/nfs/encryption/apply", "applyEncryption", AccessLevel::Administrator)
-            .handler(handler!(call => apply(call.app, call.caller, call.request)))
-            .json_body::<api::ApplyEncryptionRequest>()
-            .json_response::<api::EncryptionBatch>(200)
-            .summary("Encrypts the next batch of a directory's existing files as their policies require. No metadata changes.")
-            .errors([ErrorCode::NotFound, ErrorCode::KeyUnavailable]),
-        Operation::get("/api/nfs/encryption/status", "getEncryptionStatus", AccessLevel::Administrator)
-            .handler(handler!(call => status(call.app, &call.caller)))
-            .json_response::<api::EncryptionStatus>(200)
-            .summary("Returns the encryption policies of all tenants and shared namespaces, the master keys in use, and the plaintext that is left."),
-        Operation::post("/api/nfs/encryption/rotate", "rotateMasterKey", AccessLevel::Administrator)
-            .handler(handler!(call => rewrap(call.app, &call.caller)))
-            .json_response::<api::MasterKeyRotation>(200)
-            .summary("Rewraps all encryption secrets with the newest master key. No file is rewritten.")
-            .errors([ErrorCode::KeyUnavailable]),
+        serve!(GET_ENCRYPTION, show(call)),
+        serve!(SET_ENCRYPTION, set(call, body)),
+        serve!(APPLY_ENCRYPTION, apply(call, body)),
+        serve!(GET_ENCRYPTION_STATUS, status(call)),
+        serve!(ROTATE_MASTER_KEY, rewrap(call)),
     ]
 }
 
@@ -70,28 +47,36 @@ fn directories(
     policies.into_iter().map(to_json).collect()
 }
 
-async fn show(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
-    let query = Query::parse(query)?;
+async fn show(call: Call<'_>) -> Result<api::EffectiveEncryption, HttpError> {
+    let Call { app, caller, .. } = call;
+    let query = call.query()?;
     let path = TreePath::parse_unencoded(query.text("path").unwrap_or_default())?;
     let (path, caller) = open_for_policy(app, caller, path).await?;
     effective_policy(app, &caller, &path).await
 }
 
-async fn effective_policy(app: &App, caller: &Authenticated, path: &TreePath) -> Result<Reply, HttpError> {
+async fn effective_policy(
+    app: &App,
+    caller: &Authenticated,
+    path: &TreePath,
+) -> Result<api::EffectiveEncryption, HttpError> {
     let found = app.deps.filer.call(token(caller), EncryptionAt { path: path.as_str().to_owned() }).await?;
     let tree_prefix = path.tree_prefix();
-    let body = api::EffectiveEncryption {
+    Ok(api::EffectiveEncryption {
         path: format!("/{tree_prefix}{}", path.as_str()),
         encryption: found.encryption,
         set_on: found.set_on.map(|directory| format!("/{tree_prefix}{directory}")),
         directories: directories(&tree_prefix, found.tree.directories),
-    };
-    Ok(reply::json(StatusCode::OK, &body))
+    })
 }
 
-async fn set(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
+async fn set(
+    call: Call<'_>,
+    body: Json<api::SetEncryptionRequest>,
+) -> Result<api::EffectiveEncryption, HttpError> {
+    let Call { app, caller, .. } = call;
     let administrator = app.administrator(&caller).await?.principal;
-    let api::SetEncryptionRequest { path, encryption } = json::read(request.body).await?;
+    let api::SetEncryptionRequest { path, encryption } = body.read().await?;
     let (path, target_caller) = open_for_policy(app, caller, TreePath::parse_unencoded(&path)?).await?;
     let path = path.into_directory();
     let tenant = target_caller.tree().unwrap_or(administrator.tenant);
@@ -113,9 +98,13 @@ async fn set(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Res
     effective_policy(app, &target_caller, &path).await
 }
 
-async fn apply(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
+async fn apply(
+    call: Call<'_>,
+    body: Json<api::ApplyEncryptionRequest>,
+) -> Result<api::EncryptionBatch, HttpError> {
+    let Call { app, caller, .. } = call;
     let administrator = app.administrator(&caller).await?.principal;
-    let api::ApplyEncryptionRequest { path, after, dry_run, .. } = json::read(request.body).await?;
+    let api::ApplyEncryptionRequest { path, after, dry_run, .. } = body.read().await?;
     let from = after.as_deref().map(parse_cursor).transpose()?;
     let (path, caller) = open_for_policy(app, caller, TreePath::parse_unencoded(&path)?).await?;
     let path = path.into_directory();
@@ -146,7 +135,7 @@ async fn apply(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> R
     };
     let failures = unreadable.into_iter().map(to_json).collect();
     let next = page.next.map(|next| URL_SAFE_NO_PAD.encode(to_postcard(&next)));
-    Ok(reply::json(StatusCode::OK, &api::EncryptionBatch { found, failures, next }))
+    Ok(api::EncryptionBatch { found, failures, next })
 }
 
 fn parse_cursor(text: &str) -> Result<ConversionCursor, Failure> {
@@ -174,8 +163,8 @@ fn counts_json(page: &ConversionPage) -> api::EncryptionCounts {
     json
 }
 
-async fn status(app: &App, caller: &Authenticated) -> Result<Reply, HttpError> {
-    let found = app.deps.filer.call(token(caller), EncryptionStatus {}).await?;
+async fn status(Call { app, caller, .. }: Call<'_>) -> Result<api::EncryptionStatus, HttpError> {
+    let found = app.deps.filer.call(token(&caller), EncryptionStatus {}).await?;
     let (mut unusable, unused) =
         futures::join!(unusable_keys(app), app.secrets.unused_sources(&found.secrets_by_master_key));
     let tree = |tree: TreeEncryption| api::TreeEncryption {
@@ -183,7 +172,7 @@ async fn status(app: &App, caller: &Authenticated) -> Result<Reply, HttpError> {
         name: tree.name,
         directories: directories("", tree.directories),
     };
-    let body = api::EncryptionStatus {
+    Ok(api::EncryptionStatus {
         trees: found.trees.into_iter().map(tree).collect(),
         more: found.more,
         master_keys: found
@@ -205,8 +194,7 @@ async fn status(app: &App, caller: &Authenticated) -> Result<Reply, HttpError> {
         has_master_key: app.secrets.has_master_key(),
         retired_secrets: found.retired_secrets,
         remaining: backlog_json(app.deps.filer.conversion_backlog().await?),
-    };
-    Ok(reply::json(StatusCode::OK, &body))
+    })
 }
 
 fn backlog_json(backlog: Backlog) -> api::RemainingPlaintext {
@@ -220,14 +208,13 @@ fn backlog_json(backlog: Backlog) -> api::RemainingPlaintext {
     json
 }
 
-async fn rewrap(app: &App, caller: &Authenticated) -> Result<Reply, HttpError> {
-    let admin_id = app.administrator(caller).await?.principal.id;
+async fn rewrap(Call { app, caller, .. }: Call<'_>) -> Result<api::MasterKeyRotation, HttpError> {
+    let admin_id = app.administrator(&caller).await?.principal.id;
     let rotated = rotate(app).await?;
     tracing::info!(by = %admin_id, master_key = rotated.master_key, rewrapped = rotated.rewrapped, "master key rotated");
-    let body = api::MasterKeyRotation {
+    Ok(api::MasterKeyRotation {
         master_key: rotated.master_key,
         rewrapped: rotated.rewrapped,
         unchanged: rotated.unchanged,
-    };
-    Ok(reply::json(StatusCode::OK, &body))
+    })
 }

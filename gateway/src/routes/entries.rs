@@ -1,80 +1,38 @@
 //! Describes one file or directory as JSON, and changes its user metadata.
 
-use std::sync::Arc;
-
 use hay_api as api;
 use hay_cluster_client::filer::requests::TreeQuota;
 use hay_cluster_client::filer::{HintUse, UpdateMetadata};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::EntryKind;
-use http::StatusCode;
 
+use super::call::{Call, Json, serve};
 use super::chunks::file_chunk_json;
-use super::table::{AccessLevel, HttpRequest, NO_FOLLOW, Operation, Parameter, WRITE_OPTIONS, handler};
+use super::table::Operation;
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::HttpError;
 use crate::message::reply::entry::{entry_json, is_revocable};
-use crate::message::reply::{HttpError, Reply};
 use crate::message::request::attributes::metadata_pairs;
 use crate::message::request::conditions::{Conditions, unsatisfiable_if_match};
 use crate::message::request::idempotency;
 use crate::message::request::path::{TreePath, public_path};
-use crate::message::request::query::Query;
-use crate::message::{json, reply};
 use crate::meters::RouteLabel;
 use crate::operations::entries::update_metadata;
 use crate::operations::read::{ChunkPage, FoundEntry, Lookup, look_up, refuse_ciphertext};
 
-const ROUTE: &str = "/api/nfs/entries/{*path}";
-
-pub(super) const ANCHOR: Parameter =
-    Parameter::text("anchor", "The ID that the directory which contains the requested entries must have.");
-
 pub(super) fn operations() -> Vec<Operation> {
-    let errors = [
-        ErrorCode::CustomerKeyRequired,
-        ErrorCode::IsDirectory,
-        ErrorCode::NotDirectory,
-        ErrorCode::ShareWithdrawn,
-        ErrorCode::LinkRevoked,
-        ErrorCode::LinkDangling,
-    ];
     vec![
-        Operation::get(ROUTE, "getEntry", AccessLevel::Viewer)
-            .handler(handler!(call => get(call.app, call.caller, call.params.0, call.query())))
-            .json_response::<api::EntryDetails>(200)
-            .summary("Returns a file or directory with its ID and user metadata.")
-            .query([
-                Parameter::flag("chunks", "Includes a file's first chunks. This counts as a read."),
-                Parameter::flag("quota", "Includes the hard quota of the entry's tree."),
-                ANCHOR,
-            ])
-            .errors(errors)
-            .errors([ErrorCode::PreconditionFailed])
-            .label(RouteLabel::Head),
-        Operation::patch(ROUTE, "updateMetadata", AccessLevel::Editor)
-            .handler(handler!(call => update(call.app, call.caller, call.params.0, call.request)))
-            .json_body::<api::MetadataUpdate>()
-            .json_response::<api::EntryDetails>(200)
-            .summary("Sets and removes user metadata of a file or directory.")
-            .headers([Parameter::text("If-Match", "A list of ETags, or `*`. The file must match.")])
-            .headers([WRITE_OPTIONS, NO_FOLLOW])
-            .idempotent()
-            .errors(errors)
-            .errors([ErrorCode::PreconditionFailed, ErrorCode::QuotaExceeded, ErrorCode::StorageFull])
-            .label(RouteLabel::Put),
+        serve!(GET_ENTRY, get(call)).label(RouteLabel::Head),
+        serve!(UPDATE_METADATA, update(call, body)).label(RouteLabel::Put),
     ]
 }
 
-async fn get(
-    app: &Arc<App>,
-    caller: Authenticated,
-    raw_path: &str,
-    query: Option<&str>,
-) -> Result<Reply, HttpError> {
-    let path = TreePath::parse(raw_path)?;
-    let query = Query::parse(query)?;
+async fn get(call: Call<'_>) -> Result<api::EntryDetails, HttpError> {
+    let Call { app, caller, .. } = call;
+    let path = call.path()?;
+    let query = call.query()?;
     let (with_chunks, with_quota) = (query.flag("chunks")?, query.flag("quota")?);
     let requested = public_path(&path.tree_prefix(), path.as_str());
     let anchor = query.text("anchor").map(|id| (id, path.parent()));
@@ -90,7 +48,7 @@ async fn get(
     if with_quota {
         details.quota_bytes = Box::pin(quota_bytes(app, &tree_caller)).await?;
     }
-    Ok(reply::json(StatusCode::OK, &details))
+    Ok(details)
 }
 
 /// Fails if `directory` no longer has the ID `anchor`. The check follows the read that it guards, and the client
@@ -181,16 +139,12 @@ fn root_json(path: String) -> api::Entry {
     }
 }
 
-async fn update(
-    app: &Arc<App>,
-    caller: Authenticated,
-    raw_path: &str,
-    request: HttpRequest,
-) -> Result<Reply, HttpError> {
+async fn update(call: Call<'_>, body: Json<api::MetadataUpdate>) -> Result<api::EntryDetails, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let headers = &request.head.headers;
-    let api::MetadataUpdate { set, remove } = json::read(request.body).await?;
-    let (path, caller) = tree::open_for_write(app, caller, raw_path).await?;
+    let headers = &call.head.headers;
+    let api::MetadataUpdate { set, remove } = body.read().await?;
+    let (path, caller) = tree::open_for_write(app, caller, call.params.0).await?;
     let conditions = Conditions::parse_for_write(headers)?;
     if conditions.is_unsatisfiable() {
         return Err(unsatisfiable_if_match().into());
@@ -206,5 +160,5 @@ async fn update(
     update_metadata(app, &caller, command, idempotency::key(headers)?).await?;
     let requested = public_path(&path.tree_prefix(), path.as_str());
     let found = look_up(app, Lookup::new(path.into_string(), caller), ChunkPage::at(0).limit(0)).await?;
-    Ok(reply::json(StatusCode::OK, &describe(found, requested, false)))
+    Ok(describe(found, requested, false))
 }

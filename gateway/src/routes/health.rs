@@ -9,48 +9,30 @@ use futures::future::{BoxFuture, join_all};
 use hay_api as api;
 use hay_common::error::ErrorCode;
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderValue, Response, StatusCode};
+use http::{HeaderValue, Response, StatusCode};
 use metrics::{counter, gauge};
 
+use super::call::{Call, serve_custom};
+use super::table::{Handler, Operation};
 use crate::app::App;
-use crate::identity::auth::Authenticated;
 use crate::message::request::prefix::forwarded_prefix;
 use crate::routes::openapi::{openapi, openapi_under};
 
-use super::table::{AccessLevel, Handler, Operation, Parameter, handler};
 use crate::message::reply;
 use crate::message::reply::{HttpError, Reply, ReplyBody};
 use crate::meters::RouteLabel;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::get("/api/nfs/openapi.json", "getOpenapi", AccessLevel::Authenticated)
-            .handler(handler!(call => document(call.app, &call.caller, &call.request.head.headers)))
-            .json_response::<serde_json::Map<String, serde_json::Value>>(200)
-            .summary("Returns this document."),
-        Operation::get("/healthz", "getHealth", AccessLevel::Public)
-            .handler(Handler::Public(|_, _| Box::pin(async { Ok(health()) })))
-            .binary_response("text/plain", [200])
-            .summary("Returns 200 while the process is running.")
-            .lenient()
+        serve_custom!(GET_OPENAPI, |call, _| document(call)),
+        Operation::new(&api::GET_HEALTH, Handler::Public(|_, _| Box::pin(async { Ok(health()) })))
             .label(RouteLabel::Operations),
-        Operation::get("/readyz", "getReadiness", AccessLevel::Public)
-            .handler(Handler::Public(|app, head| Box::pin(async { Ok(ready(app, head.uri.query()).await) })))
-            .json_response::<api::Readiness>(200)
-            .json_response::<api::Readiness>(503)
-            .summary("Returns 200 when every role is ready, otherwise 503.")
-            .query([Parameter::text(
-                "for",
-                "With `traffic`, returns 503 only if this gateway should leave its load balancer, because it has \
-                 reached no serving filer for 10 seconds.",
-            )])
-            .lenient()
-            .label(RouteLabel::Operations),
-        Operation::get("/metrics", "getMetrics", AccessLevel::Administrator)
-            .handler(Handler::Public(|app, _| Box::pin(metrics(app))))
-            .binary_response("text/plain", [200])
-            .summary("Returns Prometheus metrics. A gateway can be configured to serve them without a token.")
-            .lenient()
+        Operation::new(
+            &api::GET_READINESS,
+            Handler::Public(|app, head| Box::pin(async { Ok(ready(app, head.uri.query()).await) })),
+        )
+        .label(RouteLabel::Operations),
+        Operation::new(&api::GET_METRICS, Handler::Public(|app, _| Box::pin(metrics(app))))
             .label(RouteLabel::Operations),
     ]
 }
@@ -65,9 +47,9 @@ const NOT_RESPONDING: &str = "not responding";
 const READINESS_CACHE_TTL: Duration = Duration::from_millis(250);
 
 /// Serves the OpenAPI document.
-async fn document(app: &Arc<App>, caller: &Authenticated, headers: &HeaderMap) -> Result<Reply, HttpError> {
-    app.whoami(caller).await?;
-    let document = match forwarded_prefix(headers)? {
+async fn document(call: Call<'_>) -> Result<Reply, HttpError> {
+    call.app.whoami(&call.caller).await?;
+    let document = match forwarded_prefix(&call.head.headers)? {
         "" => Bytes::from_static(openapi().as_bytes()),
         prefix => Bytes::from(openapi_under(prefix)),
     };

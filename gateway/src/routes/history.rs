@@ -3,48 +3,29 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use hay_api as api;
+use hay_api::limits::HISTORY_PAGE_MAX;
 use hay_cluster_client::filer::{HistoryChange, HistoryQuery};
 use hay_common::error::ErrorCode;
-use http::StatusCode;
 
 use super::audit::parse_parameter;
+use super::call::{Call, serve};
 use super::changes::{FILL_CALLS_MAX, actor_json};
-use super::table::{AFTER, AccessLevel, Call, Operation, Parameter, handler};
+use super::table::Operation;
 use super::tree;
 use crate::identity::auth::token;
-use crate::message::reply::{self, HttpError, Reply};
+use crate::message::reply::HttpError;
 use crate::message::request::path::{TreePath, public_path};
-use crate::message::request::query::Query;
 
 /// The label of the key for cursors. It must never change.
 const CURSOR_KEY: &str = "cursors of histories";
 const PAGE_DEFAULT: usize = 100;
-const PAGE_MAX: usize = 1_000;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::get("/api/nfs/history", "getHistory", AccessLevel::Viewer)
-            .handler(handler!(call => history(call)))
-            .json_response::<api::HistoryPage>(200)
-            .summary(
-                "Lists who created, changed, moved or deleted a path, including under its earlier names.",
-            )
-            .query([
-                Parameter::text("path", "A file or directory, which need not exist any more. Default: `/`."),
-                Parameter::number(
-                    "since_ms",
-                    0,
-                    usize::MAX,
-                    "Start of the time range, in Unix milliseconds.",
-                ),
-                Parameter::number("limit", 1, PAGE_MAX, "The most changes in a page. Default: 100."),
-                AFTER,
-            ]),
-    ]
+    vec![serve!(GET_HISTORY, history(call))]
 }
 
-async fn history(call: Call<'_>) -> Result<Reply, HttpError> {
-    let (app, parameters) = (call.app, Query::parse(call.query())?);
+async fn history(call: Call<'_>) -> Result<api::HistoryPage, HttpError> {
+    let (app, parameters) = (call.app, call.query()?);
     let text = parameters.text("path").unwrap_or_default();
     let (path, None) = TreePath::parse_unencoded(text)?.split_source() else {
         return Err(HttpError::new(
@@ -67,7 +48,7 @@ async fn history(call: Call<'_>) -> Result<Reply, HttpError> {
         path: path.as_str().to_owned(),
         since_ms: parse_parameter(&parameters, "since_ms", "a time in Unix milliseconds")?
             .unwrap_or_default(),
-        limit: parameters.count("limit", PAGE_DEFAULT, PAGE_MAX)?,
+        limit: parameters.count("limit", PAGE_DEFAULT, HISTORY_PAGE_MAX)?,
         after: parameters
             .text("after")
             .filter(|cursor| !cursor.is_empty())
@@ -95,7 +76,7 @@ async fn history(call: Call<'_>) -> Result<Reply, HttpError> {
             app.deps.random.as_ref(),
         ))
     });
-    Ok(reply::json(StatusCode::OK, &body))
+    Ok(body)
 }
 
 fn change_json(change: HistoryChange, tree_prefix: &str) -> api::HistoryChange {

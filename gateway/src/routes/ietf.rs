@@ -6,18 +6,19 @@
 
 use std::sync::Arc;
 
+use hay_api::PARTIAL_UPLOAD_MEDIA_TYPE;
 use hay_cluster_client::filer::{Upload, UploadResult, UploadStatus};
 use hay_common::error::{ErrorCode, Remedy};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use hyper::body::Body;
 
+use super::call::serve_raw;
 use super::ietf_start::{
-    APPEND_MEDIA_TYPE, COMPLETE, add_limits, begin_partial, complete_header_value, upload_complete,
-    with_upload_complete,
+    COMPLETE, add_limits, begin_partial, complete_header_value, upload_complete, with_upload_complete,
 };
 use super::put;
-use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
+use super::table::{HttpRequest, Operation};
 use super::uploads::done;
 use super::write_reply::{UPLOAD_LENGTH, UPLOAD_OFFSET};
 use crate::app::App;
@@ -33,52 +34,15 @@ use crate::operations::resumable::{UploadHandle, UploadNote};
 use crate::operations::uploads::{append_body, check_offset, finish};
 use crate::transfer::ingest::digest::Digest;
 
-const REQUIRED_HEADERS: [Parameter; 1] =
-    [Parameter::text("Upload-Complete", "`?1` if the file ends with this body, `?0` if more follows.")
-        .required()];
-
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::post("/api/nfs/files/{*path}", "beginPartialUpload", AccessLevel::Editor)
-            .handler(handler!(call => begin(call.app, call.caller, call.params.0, call.request)))
-            .binary_body("application/octet-stream")
-            .empty_response(201)
-            .summary("Starts a resumable upload. `Location` gives the URL at which it continues.")
-            .headers(REQUIRED_HEADERS)
-            .headers([Parameter::text("Upload-Length", "File size in bytes, if known.")])
-            .errors([
-                ErrorCode::NotFound,
-                ErrorCode::PreconditionFailed,
-                ErrorCode::TooLarge,
-                ErrorCode::QuotaExceeded,
-            ])
+        serve_raw!(BEGIN_PARTIAL_UPLOAD, |call| begin(call.app, call.caller, call.params.0, call.request))
             .label(RouteLabel::Put),
-        Operation::options("/api/nfs/files/{*path}", "partialUploadOptions", AccessLevel::Authenticated)
-            .handler(handler!(call => options(call.app, call.caller)))
-            .empty_response(204)
-            .summary("Returns the limits of resumable uploads in `Upload-Limit`."),
-        Operation::get("/api/partial/{id}", "partialUploadOffset", AccessLevel::Editor)
-            .handler(handler!(call => offset(call.app, call.caller, call.params.0)))
-            .empty_response(204)
-            .summary("Returns an upload's current offset in `Upload-Offset`.")
-            .errors([ErrorCode::NotFound]),
-        Operation::patch("/api/partial/{id}", "appendPartialUpload", AccessLevel::Editor)
-            .handler(handler!(call => append(call.app, call.caller, call.params.0, call.request)))
-            .binary_body(APPEND_MEDIA_TYPE)
-            .empty_response(204)
-            .summary(
-                "Appends to an upload. With `Upload-Complete: ?1`, publishes the file and responds \
-                like a PUT.",
-            )
-            .headers(REQUIRED_HEADERS)
-            .headers([Parameter::text("Upload-Offset", "Byte offset of the body in the file.").required()])
-            .errors([ErrorCode::NotFound, ErrorCode::UploadConflict, ErrorCode::QuotaExceeded])
+        serve_raw!(PARTIAL_UPLOAD_OPTIONS, |call| options(call.app, call.caller)),
+        serve_raw!(PARTIAL_UPLOAD_OFFSET, |call| offset(call.app, call.caller, call.params.0)),
+        serve_raw!(APPEND_PARTIAL_UPLOAD, |call| append(call.app, call.caller, call.params.0, call.request))
             .label(RouteLabel::Put),
-        Operation::delete("/api/partial/{id}", "cancelPartialUpload", AccessLevel::Editor)
-            .handler(handler!(call => cancel(call.app, call.caller, call.params.0)))
-            .empty_response(204)
-            .summary("Aborts an upload.")
-            .errors([ErrorCode::NotFound, ErrorCode::UploadConflict]),
+        serve_raw!(CANCEL_PARTIAL_UPLOAD, |call| cancel(call.app, call.caller, call.params.0)),
     ]
 }
 
@@ -152,9 +116,11 @@ async fn append(
 
 async fn append_to(app: &Arc<App>, handle: UploadHandle, request: HttpRequest) -> Result<Reply, HttpError> {
     let HttpRequest { head, body } = request;
-    if header_text(&head.headers, &CONTENT_TYPE)? != Some(APPEND_MEDIA_TYPE) {
-        let http_error =
-            HttpError::new(ErrorCode::InvalidArgument, format!("Content-Type must be {APPEND_MEDIA_TYPE}"));
+    if header_text(&head.headers, &CONTENT_TYPE)? != Some(PARTIAL_UPLOAD_MEDIA_TYPE) {
+        let http_error = HttpError::new(
+            ErrorCode::InvalidArgument,
+            format!("Content-Type must be {PARTIAL_UPLOAD_MEDIA_TYPE}"),
+        );
         return Err(http_error.with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
     }
     let offset = header_byte_count(&head.headers, &UPLOAD_OFFSET)?

@@ -26,8 +26,6 @@ use crate::transfer::ingest::digest::Digest;
 
 pub(super) const COMPLETE: HeaderName = HeaderName::from_static("upload-complete");
 const LIMIT: HeaderName = HeaderName::from_static("upload-limit");
-/// Media type of a body that continues an upload.
-pub(super) const APPEND_MEDIA_TYPE: &str = "application/partial-upload";
 /// URL prefix of an upload.
 const URL_PREFIX: &str = "/api/partial/";
 

@@ -1,71 +1,46 @@
 //! Routes for imported keys. They need an administrator: ids are unique in the cluster, so a manager would learn
 //! other tenants' ids.
 
-use std::sync::Arc;
-
 use hay_api::{self as api, ImportState};
 use hay_cluster_client::filer::requests::WasCreated;
 use hay_cluster_client::filer::{Change, Idempotency, InitialItem, KeyInfo, KeyQuery, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::KEYS_PER_TENANT_MAX;
 use hay_s3::access_key::AccessKey;
-use http::StatusCode;
 
-use super::keys::{KeyBody, key_fingerprint, new_key, parse_policy};
-use super::table::{AccessLevel, HttpRequest, Operation, handler};
+use super::call::{Call, Json, serve};
+use super::keys::{key_fingerprint, new_key, parse_policy};
+use super::table::Operation;
 use super::tenants::managed_tenant;
 use crate::app::App;
 use crate::identity::access_keys::{encrypt_imported, fetch};
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply::{HttpError, Reply};
-use crate::message::request::idempotency;
-use crate::message::{json, reply};
+use crate::message::reply::HttpError;
 use crate::operations::fingerprint::Fingerprint;
+
+enum ImportBody {
+    Plain(Json<api::ImportKeyRequest>),
+    WithPolicy(Json<api::ImportKeyWithPolicyRequest>),
+}
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::post("/api/nfs/imported-keys", "importKey", AccessLevel::Administrator)
-            .handler(handler!(call => import(call.app, &call.caller, call.request, KeyBody::Plain)))
-            .json_body::<api::ImportKeyRequest>()
-            .json_response::<api::ImportedKey>(201)
-            .summary("Creates a key with an existing access key ID and secret, which only sign S3 requests.")
-            .idempotent()
-            .errors([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
-        Operation::post("/api/nfs/policy-keys/import", "importKeyWithPolicy", AccessLevel::Administrator)
-            .handler(handler!(call => import(call.app, &call.caller, call.request, KeyBody::WithPolicy)))
-            .json_body::<api::ImportKeyWithPolicyRequest>()
-            .json_response::<api::ImportedKey>(201)
-            .summary("Imports a key that signs only the S3 requests that a policy allows.")
-            .idempotent()
-            .errors([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
-        Operation::post("/api/nfs/imported-keys/check", "checkImport", AccessLevel::Administrator)
-            .handler(handler!(call => check(call.app, &call.caller, call.request)))
-            .json_body::<api::ImportKeyRequest>()
-            .json_response::<api::ImportCheck>(200)
-            .summary("Tells whether a key has been imported, and with this secret. Changes nothing."),
-        Operation::post("/api/nfs/imported-keys/replace", "replaceSecret", AccessLevel::Administrator)
-            .handler(handler!(call => replace(call.app, &call.caller, call.request)))
-            .json_body::<api::ReplaceSecretRequest>()
-            .empty_response(204)
-            .summary("Replaces an imported key's secret, which ends its sessions and presigned URLs.")
-            .idempotent()
-            .errors([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::PreconditionFailed]),
+        serve!(IMPORT_KEY, |call, body| import(call, ImportBody::Plain(body))),
+        serve!(IMPORT_KEY_WITH_POLICY, |call, body| import(call, ImportBody::WithPolicy(body))),
+        serve!(CHECK_IMPORT, check(call, body)),
+        serve!(REPLACE_SECRET, replace(call, body)),
     ]
 }
 
-async fn import(
-    app: &Arc<App>,
-    caller: &Authenticated,
-    request: HttpRequest,
-    body: KeyBody,
-) -> Result<Reply, HttpError> {
-    let identity = app.administrator(caller).await?;
+async fn import(call: Call<'_>, body: ImportBody) -> Result<api::ImportedKey, HttpError> {
+    let Call { app, caller, .. } = call;
+    let identity = app.administrator(&caller).await?;
     caller.require_api_key()?;
-    let idempotency_key = idempotency::key(&request.head.headers)?;
+    let idempotency_key = call.idempotency_key()?;
     let (request, policy) = match body {
-        KeyBody::Plain => (json::read(request.body).await?, None),
-        KeyBody::WithPolicy => {
-            let api::ImportKeyWithPolicyRequest { key, policy, .. } = json::read(request.body).await?;
+        ImportBody::Plain(body) => (body.read().await?, None),
+        ImportBody::WithPolicy(body) => {
+            let api::ImportKeyWithPolicyRequest { key, policy, .. } = body.read().await?;
             (key, Some(parse_policy(policy)?))
         }
     };
@@ -74,7 +49,7 @@ async fn import(
     let imported = AccessKey { id: access_key_id.clone(), secret: secret_access_key };
     let secret = encrypt_imported(&imported, &app.deps.key, app.deps.random.as_ref())?;
     let request = api::CreateKeyRequest { tenant, name, access, user, expires_at };
-    let key = new_key(app, caller, &identity, &request, secret).await?;
+    let key = new_key(app, &caller, &identity, &request, secret).await?;
     let fingerprint = key_fingerprint(Fingerprint::new("import key"), &key, policy.as_deref())
         .with(&key.secret.token.0)
         .finish();
@@ -86,20 +61,20 @@ async fn import(
         Some(policy) => Change::MakeKeyWithPolicy { key, access_key_id: Some(imported.id), policy },
         None => Change::ImportKey { key, access_key_id: imported.id },
     };
-    app.deps.filer.administer(token(caller), change, idempotency_key).await?;
-    let imported = api::ImportedKey { tenant, name, user, access, expires_at, access_key_id };
-    Ok(reply::json(StatusCode::CREATED, &imported))
+    app.deps.filer.administer(token(&caller), change, idempotency_key).await?;
+    Ok(api::ImportedKey { tenant, name, user, access, expires_at, access_key_id })
 }
 
-async fn replace(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
-    let identity = app.administrator(caller).await?;
+async fn replace(call: Call<'_>, body: Json<api::ReplaceSecretRequest>) -> Result<(), HttpError> {
+    let Call { app, caller, .. } = call;
+    let identity = app.administrator(&caller).await?;
     caller.require_api_key()?;
-    let idempotency_key = idempotency::key(&request.head.headers)?;
+    let idempotency_key = call.idempotency_key()?;
     let api::ReplaceSecretRequest { tenant, name, user, access_key_id, secret_access_key, .. } =
-        json::read(request.body).await?;
+        body.read().await?;
     let key = AccessKey { id: access_key_id, secret: secret_access_key };
     let secret = encrypt_imported(&key, &app.deps.key, app.deps.random.as_ref())?;
-    let tenant = managed_tenant(app, caller, &identity, tenant.as_deref()).await?;
+    let tenant = managed_tenant(app, &caller, &identity, tenant.as_deref()).await?;
     let fingerprint = Fingerprint::new("replace secret")
         .with(tenant.as_bytes())
         .with(name.as_bytes())
@@ -109,16 +84,17 @@ async fn replace(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) -
     let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
     tracing::info!(by = %identity.principal.id, %tenant, name, "secret replacement requested");
     let change = Change::ReplaceSecret { tenant, name, user, secret };
-    app.deps.filer.administer(token(caller), change, idempotency_key).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    app.deps.filer.administer(token(&caller), change, idempotency_key).await?;
+    Ok(())
 }
 
-async fn check(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
-    let identity = app.administrator(caller).await?;
+async fn check(call: Call<'_>, body: Json<api::ImportKeyRequest>) -> Result<api::ImportCheck, HttpError> {
+    let Call { app, caller, .. } = call;
+    let identity = app.administrator(&caller).await?;
     caller.require_api_key()?;
-    let request = json::read(request.body).await?;
-    let state = import_state(app, caller, &identity, &request).await?;
-    Ok(reply::json(StatusCode::OK, &api::ImportCheck { state }))
+    let request = body.read().await?;
+    let state = import_state(app, &caller, &identity, &request).await?;
+    Ok(api::ImportCheck { state })
 }
 
 /// Reads the id's reservation, its secret and its key. In this order, an import between two of the reads is not

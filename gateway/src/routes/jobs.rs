@@ -5,26 +5,18 @@ use hay_api::{BackgroundJobs, ServerJobs};
 use hay_common::cluster::GroupMember;
 use hay_common::error::Failure;
 use hay_common::jobs::BackgroundJob;
-use http::StatusCode;
 
-use super::table::{AccessLevel, Call, Operation, handler};
+use super::call::{Call, serve};
+use super::table::Operation;
 use crate::app::App;
 use crate::limits::{JOB_STATUS_CALLS_MAX, JOB_STATUS_TIMEOUT};
-use crate::message::reply;
-use crate::message::reply::{HttpError, Reply};
+use crate::message::reply::HttpError;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::get("/api/nfs/jobs/background", "listBackgroundJobs", AccessLevel::Administrator)
-            .handler(handler!(call => list(call)))
-            .json_response::<BackgroundJobs>(200)
-            .summary(
-                "Lists the background jobs of one master, one filer, every volume server and this gateway.",
-            ),
-    ]
+    vec![serve!(LIST_BACKGROUND_JOBS, list(call))]
 }
 
-async fn list(Call { app, caller, .. }: Call<'_>) -> Result<Reply, HttpError> {
+async fn list(Call { app, caller, .. }: Call<'_>) -> Result<BackgroundJobs, HttpError> {
     app.administrator(&caller).await?;
     let (cluster, filer) = tokio::join!(app.deps.master.cluster_status(), app.deps.filer.status());
     let nodes = cluster.iter().flat_map(|status| &status.nodes);
@@ -36,7 +28,7 @@ async fn list(Call { app, caller, .. }: Call<'_>) -> Result<Reply, HttpError> {
     servers.extend(futures::stream::iter(calls).buffered(JOB_STATUS_CALLS_MAX).collect::<Vec<_>>().await);
     let own_jobs = Some(app.jobs.status()).filter(|jobs| !jobs.is_empty());
     servers.extend(own_jobs.map(|jobs| server_jobs("gateway", None, Ok(jobs))));
-    Ok(reply::json(StatusCode::OK, &BackgroundJobs { servers }))
+    Ok(BackgroundJobs { servers })
 }
 
 fn raft_group_jobs(

@@ -1,7 +1,5 @@
 //! Reports the labels of files, and parses those of a write.
 
-use std::sync::Arc;
-
 use hay_api as api;
 use hay_cluster_client::filer::labels::{FileLabels, LABELS_QUERY_PATHS_MAX, Labels, NewLabels};
 use hay_cluster_client::filer::requests::LabelsAt;
@@ -10,38 +8,28 @@ use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_s3::documents::tags;
 use hay_s3::headers::{name_of, object_settings};
 use hay_s3::limits::OBJECT_TAGS_MAX;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::batch::read_paths;
-use super::table::{AccessLevel, HttpRequest, Operation, handler};
+use super::call::{Call, Json, serve};
+use super::table::Operation;
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply::{self, HttpError, Reply};
+use crate::message::reply::HttpError;
 use crate::message::request::conditions::entity_tag;
 use crate::message::request::invalid_argument;
 use crate::message::request::path::TreePath;
 use crate::meters::RouteLabel;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::post("/api/nfs/batch/labels", "readLabels", AccessLevel::Authenticated)
-            .handler(handler!(call => read_labels(call.app, call.caller, call.request)))
-            .json_body::<api::LabelsRequest>()
-            .json_response::<api::LabelsList>(200)
-            .summary("Returns the stored headers, tags and protection of up to 128 files, and checks access to each.")
-            .errors([ErrorCode::TooLarge, ErrorCode::PreconditionFailed])
-            .label(RouteLabel::List),
-    ]
+    vec![serve!(READ_LABELS, read_labels(call, body)).label(RouteLabel::List)]
 }
 
-async fn read_labels(
-    app: &Arc<App>,
-    caller: Authenticated,
-    request: HttpRequest,
-) -> Result<Reply, HttpError> {
+async fn read_labels(call: Call<'_>, body: Json<api::LabelsRequest>) -> Result<api::LabelsList, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let (body, _memory) = read_paths::<api::LabelsRequest>(app, request.body).await?;
+    let (body, _memory) = read_paths(app, body).await?;
     if body.paths.len() > LABELS_QUERY_PATHS_MAX {
         let message =
             format!("`paths` has {} items; send at most {LABELS_QUERY_PATHS_MAX}", body.paths.len());
@@ -62,7 +50,7 @@ async fn read_labels(
         let paths = group.iter().flatten().map(|(path, _)| path.clone()).collect();
         list.files.extend(query(app, caller, paths).await?.into_iter().map(|file| file.map(file_json)));
     }
-    Ok(reply::json(StatusCode::OK, &list))
+    Ok(list)
 }
 
 /// Returns the path within its tree, or `None` if it is invalid or the caller has no access to that tree.

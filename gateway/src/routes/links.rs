@@ -1,33 +1,20 @@
 //! The route that creates links between tenants' trees.
 
-use std::sync::Arc;
-
 use hay_api as api;
 use hay_cluster_client::filer::{CreateLink, Idempotency, Intent, NewIds, SharingChange, parse_relation};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::EntryKind;
-use http::StatusCode;
 
-use super::table::{AccessLevel, HttpRequest, Operation, handler};
+use super::call::{Call, Json, serve};
+use super::table::Operation;
 use super::tree;
-use crate::app::App;
-use crate::identity::auth::{Authenticated, token};
-use crate::message::reply::{HttpError, Reply};
-use crate::message::request::idempotency;
+use crate::identity::auth::token;
+use crate::message::reply::HttpError;
 use crate::message::request::path::TreePath;
-use crate::message::{json, reply};
 use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::post("/api/nfs/symlinks", "createLink", AccessLevel::Editor)
-            .handler(handler!(call => create(call.app, call.caller, call.request)))
-            .json_body::<api::CreateLinkRequest>()
-            .json_response::<api::Link>(201)
-            .summary("Creates a link to a file or directory in another tenant's tree.")
-            .idempotent()
-            .errors([ErrorCode::AlreadyExists, ErrorCode::IsLink]),
-    ]
+    vec![serve!(CREATE_LINK, create(call, body))]
 }
 
 /// Grantable permissions, strongest first. Each includes the ones after it.
@@ -46,14 +33,11 @@ fn strongest_permission(params: &api::CreateLinkRequest) -> Result<&'static str,
 }
 
 /// Creates a link at `target` that points to `source`.
-pub(super) async fn create(
-    app: &Arc<App>,
-    caller: Authenticated,
-    request: HttpRequest,
-) -> Result<Reply, HttpError> {
+async fn create(call: Call<'_>, body: Json<api::CreateLinkRequest>) -> Result<api::Link, HttpError> {
+    let Call { app, caller, .. } = call;
     let own_tenant = app.whoami(&caller).await?.principal.tenant;
-    let idempotency_key = idempotency::key(&request.head.headers)?;
-    let params: api::CreateLinkRequest = json::read(request.body).await?;
+    let idempotency_key = call.idempotency_key()?;
+    let params = body.read().await?;
     let permission = strongest_permission(&params)?;
     let (source, source_caller) = tree::open(app, caller, TreePath::parse_unencoded(&params.source)?).await?;
     let (target, caller) =
@@ -74,8 +58,7 @@ pub(super) async fn create(
     let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
     app.deps.filer.change_sharing(token(&caller), SharingChange::Link(link), idempotency_key).await?;
     let [source, target] = [source, target].map(|path| format!("{}{}", path.tree_prefix(), path.as_str()));
-    let link = api::Link { source, target, permissions: [permission.to_owned()], kind: EntryKind::Symlink };
-    Ok(reply::json(StatusCode::CREATED, &link))
+    Ok(api::Link { source, target, permissions: [permission.to_owned()], kind: EntryKind::Symlink })
 }
 
 #[cfg(test)]

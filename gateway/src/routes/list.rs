@@ -1,73 +1,38 @@
 //! Paginated directory listings and searches.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use hay_api as api;
 use hay_cluster_client::filer::SearchQuery;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, STORED_PATH_BYTES_MAX};
 use hay_common::model::{EntryInfo, EntryKind};
-use http::StatusCode;
-use http::request::Parts;
 
-use super::entries::{ANCHOR, check_anchor};
-use super::table::{AccessLevel, LIMIT, Operation, Parameter, handler};
+use super::call::{Call, serve};
+use super::entries::check_anchor;
+use super::table::Operation;
 use super::tree;
-use crate::app::App;
-use crate::identity::auth::{Authenticated, token};
-use crate::message::reply;
+use crate::identity::auth::token;
+use crate::message::reply::HttpError;
 use crate::message::reply::entry::{entry_json, is_revocable};
-use crate::message::reply::{HttpError, Reply};
-use crate::message::request::path::{TreePath, public_path};
+use crate::message::request::path::public_path;
 use crate::message::request::query::Query;
 use crate::meters::RouteLabel;
 use crate::operations::entries::{ListParams, Listing, list_directory};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::get("/api/nfs/list/{*path}", "listDirectory", AccessLevel::Viewer)
-            .handler(handler!(call => list(call.app, call.caller, call.params.0, &call.request.head)))
-            .json_response::<api::EntryPage>(200)
-            .summary("Lists a directory, sorted bytewise by path.")
-            .query([
-                Parameter::flag("recursive", "Includes all descendants."),
-                Parameter::text("prefix", "Selects direct children by name prefix."),
-                Parameter::flag("metadata", "Includes the user metadata of each file and directory."),
-                LIMIT,
-                Parameter::text(
-                    "after",
-                    "The previous page's `next`: the path of its last entry, relative to the directory.",
-                ),
-                ANCHOR,
-            ])
-            .errors([ErrorCode::NotDirectory, ErrorCode::PreconditionFailed])
-            .label(RouteLabel::List),
-        Operation::get("/api/nfs/search/{*path}", "searchDirectory", AccessLevel::Viewer)
-            .handler(handler!(call => search(call.app, call.caller, call.params.0, &call.request.head)))
-            .json_response::<api::SearchPage>(200)
-            .summary("Finds the entries below a directory whose names contain a text.")
-            .query([
-                Parameter::text("name", "Any part of a name. Letter case and accents are ignored.")
-                    .required(),
-                LIMIT,
-                Parameter::text("after", "The previous page's `next`."),
-            ])
-            .errors([ErrorCode::NotDirectory])
-            .label(RouteLabel::List),
+        serve!(LIST_DIRECTORY, list(call)).label(RouteLabel::List),
+        serve!(SEARCH_DIRECTORY, search(call)).label(RouteLabel::List),
     ]
 }
 
-pub(super) async fn list(
-    app: &Arc<App>,
-    caller: Authenticated,
-    raw_path: &str,
-    head: &Parts,
-) -> Result<Reply, HttpError> {
-    let requested = TreePath::parse(raw_path)?;
+async fn list(call: Call<'_>) -> Result<api::EntryPage, HttpError> {
+    let Call { app, caller, .. } = call;
+    let requested = call.path()?;
     let (path, tree_caller) = tree::open(app, caller, requested.clone()).await?;
     let (tree_prefix, directory) = (path.tree_prefix(), path.into_directory());
-    let query = Query::parse(head.uri.query())?;
+    let query = call.query()?;
     let recursive = query.flag("recursive")?;
     let with_metadata = query.flag("metadata")?;
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
@@ -88,17 +53,13 @@ pub(super) async fn list(
         json.metadata = metadata;
         json
     });
-    Ok(reply::json(StatusCode::OK, &api::EntryPage { entries: entries.collect(), next }))
+    Ok(api::EntryPage { entries: entries.collect(), next })
 }
 
-async fn search(
-    app: &Arc<App>,
-    caller: Authenticated,
-    raw_path: &str,
-    head: &Parts,
-) -> Result<Reply, HttpError> {
-    let (path, caller) = tree::open(app, caller, TreePath::parse(raw_path)?).await?;
-    let (tree_prefix, query) = (path.tree_prefix(), Query::parse(head.uri.query())?);
+async fn search(call: Call<'_>) -> Result<api::SearchPage, HttpError> {
+    let Call { app, caller, .. } = call;
+    let (path, caller) = tree::open(app, caller, call.path()?).await?;
+    let (tree_prefix, query) = (path.tree_prefix(), call.query()?);
     let search = SearchQuery {
         directory: path.into_directory().into_string(),
         name: query.required("name", "give a part of the name to find, as in ?name=report")?.to_owned(),
@@ -108,7 +69,7 @@ async fn search(
     let page = app.deps.filer.call(token(&caller), search).await?;
     let entries = page.entries.into_iter().map(|entry| entry_json(entry, &tree_prefix)).collect();
     let mounts = page.mounts.iter().map(|mount| public_path(&tree_prefix, mount)).collect();
-    Ok(reply::json(StatusCode::OK, &api::SearchPage { entries, mounts, next: page.next }))
+    Ok(api::SearchPage { entries, mounts, next: page.next })
 }
 
 fn cursor(query: &Query) -> Result<Option<&str>, Failure> {

@@ -5,47 +5,26 @@ use hay_cluster_client::filer::Action;
 use hay_cluster_client::filer::mirror_fences::{ChangeFence, FenceOp, FenceRole, FenceSettings, MirrorFence};
 use hay_cluster_client::filer::requests::MirrorFenceAt;
 use hay_common::error::{ErrorCode, Failure};
-use http::StatusCode;
 
+use super::call::{Call, Json, serve};
 use super::policy_path::open_for_policy;
-use super::table::{AccessLevel, Call, Operation, Parameter, handler};
+use super::table::Operation;
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::json;
-use crate::message::reply::{self, HttpError, Reply};
+use crate::message::reply::HttpError;
 use crate::message::request::path::TreePath;
 use crate::message::request::query::Query;
 
-const ROUTE: &str = "/api/nfs/fence";
-const PATH: Parameter = Parameter::text("path", "A directory, or the root of a tree.").required();
-
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::get(ROUTE, "getFence", AccessLevel::Viewer)
-            .handler(handler!(call => show(call)))
-            .json_response::<api::FenceStatus>(200)
-            .summary("Returns the fence of exactly this directory.")
-            .query([PATH]),
-        Operation::put(ROUTE, "setFence", AccessLevel::Owner)
-            .handler(handler!(call => set(call)))
-            .json_body::<api::SetFenceRequest>()
-            .empty_response(204)
-            .summary("Sets, changes or releases the fence that limits who may write a directory.")
-            .query([PATH])
-            .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed, ErrorCode::TooLarge]),
-        Operation::post("/api/nfs/fence/claim", "claimFence", AccessLevel::Editor)
-            .handler(handler!(call => claim(call)))
-            .json_body::<api::ClaimFenceRequest>()
-            .empty_response(204)
-            .summary("Makes a run of a mirror the only writer. Needs the fence's user or an owner.")
-            .query([PATH])
-            .errors([ErrorCode::PreconditionFailed, ErrorCode::TooLarge]),
+        serve!(GET_FENCE, show(call)),
+        serve!(SET_FENCE, set(call, body)),
+        serve!(CLAIM_FENCE, claim(call, body)),
     ]
 }
 
-fn directory(query: Option<&str>) -> Result<TreePath, Failure> {
-    let query = Query::parse(query)?;
+fn directory(query: &Query) -> Result<TreePath, Failure> {
     let path =
         query.required("path", "parameter \"path\" is missing; name a directory, such as /datasets")?;
     let path = TreePath::parse_unencoded(path)?;
@@ -56,31 +35,33 @@ fn directory(query: Option<&str>) -> Result<TreePath, Failure> {
     Ok(path.into_directory())
 }
 
-async fn show(call: Call<'_>) -> Result<Reply, HttpError> {
-    let (path, caller) = tree::open(call.app, call.caller, directory(call.query())?).await?;
+async fn show(call: Call<'_>) -> Result<api::FenceStatus, HttpError> {
+    let (path, caller) = tree::open(call.app, call.caller, directory(&call.query()?)?).await?;
     let fence = call.app.deps.filer.call(token(&caller), MirrorFenceAt { path: path.into_string() }).await?;
-    Ok(reply::json(StatusCode::OK, &api::FenceStatus { fence: fence.map(to_json) }))
+    Ok(api::FenceStatus { fence: fence.map(to_json) })
 }
 
-async fn set(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
+async fn set(call: Call<'_>, body: Json<api::SetFenceRequest>) -> Result<(), HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let path = directory(request.head.uri.query())?;
-    let api::SetFenceRequest { fence, if_revision } = json::read(request.body).await?;
+    let path = directory(&call.query()?)?;
+    let api::SetFenceRequest { fence, if_revision } = body.read().await?;
     commit(app, caller, path, FenceOp::Set { settings: fence.map(from_json), if_revision }).await
 }
 
-async fn claim(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
+async fn claim(call: Call<'_>, body: Json<api::ClaimFenceRequest>) -> Result<(), HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let path = directory(request.head.uri.query())?;
-    let api::ClaimFenceRequest { revision, source, run } = json::read(request.body).await?;
+    let path = directory(&call.query()?)?;
+    let api::ClaimFenceRequest { revision, source, run } = body.read().await?;
     commit(app, caller, path, FenceOp::Claim { revision, source, run }).await
 }
 
-async fn commit(app: &App, caller: Authenticated, path: TreePath, op: FenceOp) -> Result<Reply, HttpError> {
+async fn commit(app: &App, caller: Authenticated, path: TreePath, op: FenceOp) -> Result<(), HttpError> {
     let (path, caller) = open_for_policy(app, caller, path).await?;
     let change = Box::new(ChangeFence { path: path.into_string(), op });
     app.deps.filer.commit(token(&caller), Action::MirrorFence(change)).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
 fn from_json(settings: api::FenceSettings) -> FenceSettings {

@@ -13,6 +13,7 @@ mod batch_write;
 mod blocks;
 mod bucket_list;
 mod buckets;
+mod call;
 pub(crate) mod changes;
 mod chunking;
 mod chunks;
@@ -76,6 +77,7 @@ mod write_reply;
 
 use std::sync::{Arc, LazyLock};
 
+use hay_api::BodyType;
 use http::Request;
 use http_body::Body;
 
@@ -89,16 +91,15 @@ use crate::message::envelope;
 use crate::message::reply::{HttpError, Reply};
 use crate::message::request::write_options;
 use crate::message::unread::RequestBody;
-use crate::routes::table::{BodyType, Call, Handler, HttpRequest, Operation, Route, RouteMatch, Table};
+use crate::routes::table::{Handler, HttpRequest, Operation, RawCall, Route, RouteMatch, Table};
 use hay_cluster_client::filer::Connection;
 use hay_common::error::{ErrorCode, Failure};
 
 /// Every operation of the HTTP API. Routing, `Allow` headers, documented access levels, the accepted
 /// query parameters and the OpenAPI document derive from this table.
 ///
-/// To add an operation, add a row to `operations()` in its handler's module: method, path, operation ID,
-/// allowed callers and handler, followed by its description, request type and response types. `users.rs` has
-/// an example of each kind. A new module also needs a line here.
+/// To add an operation, define its endpoint in `hay_api`, and add a row to `operations()` in its handler's
+/// module. A new module also needs a line here.
 pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
     Table::new([
         ("Files", read::operations()),
@@ -238,7 +239,7 @@ async fn dispatch_public(
 ) -> Result<Reply, HttpError> {
     let HttpRequest { head, mut body } = request;
     let operation = route.operation(&head.method).ok_or_else(|| HttpError::method(&route.allow))?;
-    let Some(Handler::Public(handler)) = operation.handler else {
+    let Handler::Public(handler) = operation.handler else {
         return Err(HttpError::new(ErrorCode::Internal, "an authenticated route was dispatched as public"));
     };
     undeclared::check_query(operation, head.uri.query())?;
@@ -287,15 +288,14 @@ pub(crate) async fn dispatch_authenticated(
                 });
             let outcome = match options.map(|options| (operation.handler, options)) {
                 Err(error) => Err(error),
-                Ok((Some(Handler::Authenticated(handler)), options)) => {
+                Ok((Handler::Authenticated(handler), options)) => {
                     let caller = caller.with_options(options).with_no_follow(&request.head.headers);
-                    handler(Call { app, caller, params, request }).await
+                    handler(RawCall { app, caller, params, request }).await
                 }
-                Ok((Some(Handler::Public(handler)), _)) => {
+                Ok((Handler::Public(handler), _)) => {
                     Box::pin(app.administrator(&caller)).await?;
                     handler(app, &request.head).await
                 }
-                Ok((None, _)) => Err(HttpError::new(ErrorCode::Internal, "this operation has no handler")),
             };
             match outcome {
                 Err(error) if error.is_request_error() => error,
@@ -377,7 +377,6 @@ mod tests {
             assert_eq!(resolve(&request).map(|(id, ..)| id), Some(operation.id), "{request}");
             assert!(ids.insert(operation.id), "{}: duplicate operation ID", operation.id);
             assert!(operation.summary.ends_with('.'), "{}: no summary", operation.id);
-            assert!(operation.handler.is_some(), "{}: no handler", operation.id);
         }
     }
 

@@ -1,7 +1,5 @@
 //! Routes for shared namespaces: trees that several tenants mount.
 
-use std::sync::Arc;
-
 use hay_api as api;
 use hay_cluster_client::filer::{
     Change, ChangeNamespace, Idempotency, Member, Namespace, NamespaceOp, NamespaceSelector, NewMember,
@@ -10,111 +8,32 @@ use hay_cluster_client::filer::{
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, TenantId};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
-use http::StatusCode;
 use http::request::Parts;
 
-use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, handler};
+use super::call::{Call, Json, serve};
+use super::table::Operation;
 use super::tenants::read_quota;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
+use crate::message::reply::HttpError;
 use crate::message::reply::tenant::tree_usage_json;
-use crate::message::reply::{HttpError, Reply};
+use crate::message::request::idempotency;
 use crate::message::request::path::MOUNT_DIRECTORY;
-use crate::message::request::query::Query;
-use crate::message::request::{idempotency, path};
-use crate::message::{json, reply};
 use crate::operations::fingerprint::Fingerprint;
 
 const TENANT: &str = "tenant:";
 
 pub(super) fn operations() -> Vec<Operation> {
-    let mutation = |operation: Operation| {
-        operation.idempotent().errors([
-            ErrorCode::NotFound,
-            ErrorCode::AlreadyExists,
-            ErrorCode::PreconditionFailed,
-            ErrorCode::TooLarge,
-        ])
-    };
     vec![
-        Operation::get("/api/nfs/namespaces", "listNamespaces", AccessLevel::Tenant)
-            .handler(handler!(call => list(call.app, &call.caller, call.query())))
-            .json_response::<api::NamespacePage>(200)
-            .summary(
-                "Lists the shared namespaces that the caller's tenant belongs to or is invited to. \
-                 Administrators see all.",
-            )
-            .query([AFTER, LIMIT]),
-        mutation(
-            Operation::post("/api/nfs/namespaces", "createNamespace", AccessLevel::TenantWriter)
-                .handler(handler!(call => create(call.app, &call.caller, call.request)))
-                .json_body::<api::CreateNamespaceRequest>()
-                .json_response::<api::Namespace>(201)
-                .summary("Creates a shared namespace, which members access at `/shared/NAME`.")
-                .errors([ErrorCode::KeyUnavailable]),
-        ),
-        Operation::get("/api/nfs/namespaces/{name}", "getNamespace", AccessLevel::Tenant)
-            .handler(handler!(call => show(call.app, &call.caller, call.params.0)))
-            .json_response::<api::Namespace>(200)
-            .summary("Returns a shared namespace with its members.")
-            .errors([ErrorCode::NotFound]),
-        mutation(
-            Operation::delete("/api/nfs/namespaces/{name}", "deleteNamespace", AccessLevel::TenantWriter)
-                .handler(handler!(call => delete(call.app, &call.caller, call.params.0, &call.request.head)))
-                .json_response::<api::DeletedNamespace>(202)
-                .summary("Deletes a shared namespace and all its contents."),
-        ),
-        mutation(
-            Operation::post(
-                "/api/nfs/namespaces/{name}/members",
-                "addNamespaceMember",
-                AccessLevel::TenantWriter,
-            )
-            .handler(handler!(call => add_member(call.app, &call.caller, call.params.0, call.request)))
-            .json_body::<api::AddNamespaceMemberRequest>()
-            .json_response::<api::Namespace>(200)
-            .summary(
-                "Invites a tenant or changes a member's permission. A tenant added by an administrator \
-                     joins immediately.",
-            ),
-        ),
-        mutation(
-            Operation::delete(
-                "/api/nfs/namespaces/{name}/members",
-                "removeNamespaceMember",
-                AccessLevel::TenantWriter,
-            )
-            .handler(
-                handler!(call => remove_member(call.app, &call.caller, call.params.0, &call.request.head)),
-            )
-            .empty_response(204)
-            .summary("Removes a member from a shared namespace.")
-            .query([Parameter::text("member", "The tenant to remove.").required()]),
-        ),
-        mutation(
-            Operation::post("/api/nfs/namespaces/{name}/join", "joinNamespace", AccessLevel::TenantWriter)
-                .handler(handler!(call => join(call.app, &call.caller, call.params.0, &call.request.head)))
-                .json_response::<api::Namespace>(200)
-                .summary(
-                    "Accepts an invitation and mounts the shared namespace in the tree of the caller's \
-                     tenant.",
-                ),
-        ),
-        mutation(
-            Operation::post("/api/nfs/namespaces/{name}/leave", "leaveNamespace", AccessLevel::TenantWriter)
-                .handler(handler!(call => leave(call.app, &call.caller, call.params.0, &call.request.head)))
-                .empty_response(204)
-                .summary("Leaves a shared namespace, or declines an invitation to it."),
-        ),
-        Operation::put("/api/nfs/namespaces/{name}/quota", "setNamespaceQuota", AccessLevel::Administrator)
-            .handler(handler!(call => set_quota(call.app, &call.caller, call.params.0, call.request)))
-            .json_body::<api::SetQuotaRequest>()
-            .json_response::<api::Namespace>(200)
-            .summary(
-                "Replaces the quota of a shared namespace. Omitted or null fields mean unlimited, even \
-                 if they were set before.",
-            )
-            .errors([ErrorCode::NotFound]),
+        serve!(LIST_NAMESPACES, list(call)),
+        serve!(CREATE_NAMESPACE, create(call, body)),
+        serve!(GET_NAMESPACE, show(call)),
+        serve!(DELETE_NAMESPACE, delete(call)),
+        serve!(ADD_NAMESPACE_MEMBER, add_member(call, body)),
+        serve!(REMOVE_NAMESPACE_MEMBER, remove_member(call)),
+        serve!(JOIN_NAMESPACE, join(call)),
+        serve!(LEAVE_NAMESPACE, leave(call)),
+        serve!(SET_NAMESPACE_QUOTA, set_quota(call, body)),
     ]
 }
 
@@ -172,25 +91,29 @@ pub(super) async fn at_path(
     }
 }
 
-async fn list(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
-    let query = Query::parse(query)?;
+async fn list(call: Call<'_>) -> Result<api::NamespacePage, HttpError> {
+    let query = call.query()?;
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let after = query.text("after").unwrap_or_default().to_owned();
     let selector = NamespaceSelector::All { after, limit };
-    let (found, more) = app.deps.filer.call(token(caller), selector).await?;
+    let (found, more) = call.app.deps.filer.call(token(&call.caller), selector).await?;
     let next = found.last().filter(|_| more).map(|last| last.usage.name.clone());
     let namespaces = found.iter().map(namespace_json).collect();
-    Ok(reply::json(StatusCode::OK, &api::NamespacePage { namespaces, next }))
+    Ok(api::NamespacePage { namespaces, next })
 }
 
-async fn show(app: &Arc<App>, caller: &Authenticated, encoded_name: &str) -> Result<Reply, HttpError> {
-    let found = find(app, caller, &path::decode(encoded_name)?).await?;
-    Ok(reply::json(StatusCode::OK, &with_members(&found)))
+async fn show(call: Call<'_>) -> Result<api::Namespace, HttpError> {
+    let found = find(call.app, &call.caller, &call.name()?).await?;
+    Ok(with_members(&found))
 }
 
-async fn create(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
-    app.whoami(caller).await?;
-    let params: api::CreateNamespaceRequest = json::read(request.body).await?;
+async fn create(
+    call: Call<'_>,
+    body: Json<api::CreateNamespaceRequest>,
+) -> Result<api::Namespace, HttpError> {
+    let Call { app, caller, .. } = call;
+    app.whoami(&caller).await?;
+    let params = body.read().await?;
     let name = namespace_name(&params.path)?;
     let members: Vec<NewMember> = params.members.iter().map(initial_member).collect::<Result<_, _>>()?;
     let default_permission = params.default_permission.clone().unwrap_or_else(|| "viewer".to_owned());
@@ -207,8 +130,8 @@ async fn create(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) ->
     // none could be generated.
     let key = app.secrets.generate(random).await.ok();
     let op = NamespaceOp::Create(NewNamespace { id, root, owner, members, default, seed, key });
-    change(app, caller, name, op, fingerprint, &request.head).await?;
-    Ok(reply::json(StatusCode::CREATED, &with_members(&find(app, caller, name).await?)))
+    change(app, &caller, name, op, fingerprint, call.head).await?;
+    Ok(with_members(&find(app, &caller, name).await?))
 }
 
 /// Submits a namespace change to the filer, at most once per `Idempotency-Key`.
@@ -227,85 +150,61 @@ async fn change(
     Ok(affected.and_then(|id| TenantId::from_slice(&id)))
 }
 
-async fn delete(
-    app: &Arc<App>,
-    caller: &Authenticated,
-    encoded_name: &str,
-    head: &Parts,
-) -> Result<Reply, HttpError> {
-    let name = path::decode(encoded_name)?;
+async fn delete(call: Call<'_>) -> Result<api::DeletedNamespace, HttpError> {
+    let name = call.name()?;
     let fingerprint = Fingerprint::new("delete namespace");
-    let id = change(app, caller, &name, NamespaceOp::Delete, fingerprint, head).await?;
-    Ok(reply::json(StatusCode::ACCEPTED, &api::DeletedNamespace { id }))
+    let id = change(call.app, &call.caller, &name, NamespaceOp::Delete, fingerprint, call.head).await?;
+    Ok(api::DeletedNamespace { id })
 }
 
 async fn add_member(
-    app: &Arc<App>,
-    caller: &Authenticated,
-    encoded_name: &str,
-    request: HttpRequest,
-) -> Result<Reply, HttpError> {
-    app.whoami(caller).await?;
-    let name = path::decode(encoded_name)?;
-    let member = new_member(&json::read(request.body).await?)?;
+    call: Call<'_>,
+    body: Json<api::AddNamespaceMemberRequest>,
+) -> Result<api::Namespace, HttpError> {
+    let Call { app, caller, .. } = call;
+    app.whoami(&caller).await?;
+    let name = call.name()?;
+    let member = new_member(&body.read().await?)?;
     let fingerprint = Fingerprint::new("add namespace member").with(member.tenant.as_bytes());
     let fingerprint = fingerprint.with(permission_name(&member).as_bytes());
     let op = NamespaceOp::AddMember { member, seed: app.deps.random.u128() };
-    change(app, caller, &name, op, fingerprint, &request.head).await?;
-    Ok(reply::json(StatusCode::OK, &with_members(&find(app, caller, &name).await?)))
+    change(app, &caller, &name, op, fingerprint, call.head).await?;
+    Ok(with_members(&find(app, &caller, &name).await?))
 }
 
-async fn remove_member(
-    app: &Arc<App>,
-    caller: &Authenticated,
-    encoded_name: &str,
-    head: &Parts,
-) -> Result<Reply, HttpError> {
-    let query = Query::parse(head.uri.query())?;
+async fn remove_member(call: Call<'_>) -> Result<(), HttpError> {
+    let query = call.query()?;
     let member =
         tenant_name(query.required("member", "the parameter `member` is required: the tenant to remove")?);
     let fingerprint = Fingerprint::new("remove namespace member").with(member.as_bytes());
     let op = NamespaceOp::RemoveMember { member };
-    change(app, caller, &path::decode(encoded_name)?, op, fingerprint, head).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    change(call.app, &call.caller, &call.name()?, op, fingerprint, call.head).await?;
+    Ok(())
 }
 
-async fn join(
-    app: &Arc<App>,
-    caller: &Authenticated,
-    encoded_name: &str,
-    head: &Parts,
-) -> Result<Reply, HttpError> {
-    let name = path::decode(encoded_name)?;
+async fn join(call: Call<'_>) -> Result<api::Namespace, HttpError> {
+    let Call { app, caller, .. } = call;
+    let name = call.name()?;
     let op = NamespaceOp::Join { seed: app.deps.random.u128() };
-    change(app, caller, &name, op, Fingerprint::new("join namespace"), head).await?;
-    Ok(reply::json(StatusCode::OK, &with_members(&find(app, caller, &name).await?)))
+    change(app, &caller, &name, op, Fingerprint::new("join namespace"), call.head).await?;
+    Ok(with_members(&find(app, &caller, &name).await?))
 }
 
-async fn leave(
-    app: &Arc<App>,
-    caller: &Authenticated,
-    encoded_name: &str,
-    head: &Parts,
-) -> Result<Reply, HttpError> {
+async fn leave(call: Call<'_>) -> Result<(), HttpError> {
     let fingerprint = Fingerprint::new("leave namespace");
-    change(app, caller, &path::decode(encoded_name)?, NamespaceOp::Leave, fingerprint, head).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    change(call.app, &call.caller, &call.name()?, NamespaceOp::Leave, fingerprint, call.head).await?;
+    Ok(())
 }
 
-async fn set_quota(
-    app: &Arc<App>,
-    caller: &Authenticated,
-    encoded_name: &str,
-    request: HttpRequest,
-) -> Result<Reply, HttpError> {
-    app.administrator(caller).await?;
-    let name = path::decode(encoded_name)?;
-    let quota = read_quota(request).await?;
-    let tenant = find(app, caller, &name).await?.usage.tenant;
+async fn set_quota(call: Call<'_>, body: Json<api::SetQuotaRequest>) -> Result<api::Namespace, HttpError> {
+    let Call { app, caller, .. } = call;
+    app.administrator(&caller).await?;
+    let name = call.name()?;
+    let quota = read_quota(body).await?;
+    let tenant = find(app, &caller, &name).await?.usage.tenant;
     // Setting a quota is idempotent, so no key is needed.
-    app.deps.filer.administer(token(caller), Change::SetQuota { tenant, quota }, None).await?;
-    Ok(reply::json(StatusCode::OK, &with_members(&find(app, caller, &name).await?)))
+    app.deps.filer.administer(token(&caller), Change::SetQuota { tenant, quota }, None).await?;
+    Ok(with_members(&find(app, &caller, &name).await?))
 }
 
 fn namespace_member_json(member: &Member) -> api::NamespaceMember {

@@ -5,41 +5,20 @@ use std::sync::Arc;
 use hay_api as api;
 use hay_cluster_client::filer::{OffsiteReply, OffsiteRequest};
 use hay_common::error::{ErrorCode, Failure};
-use http::StatusCode;
 
-use super::table::{AccessLevel, Operation, handler};
+use super::call::{Call, serve};
+use super::table::Operation;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply;
-use crate::message::reply::{HttpError, Reply};
+use crate::message::reply::HttpError;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::post("/api/nfs/offsite/point", "requestOffsitePoint", AccessLevel::Administrator)
-            .handler(handler!(call => start(call.app, &call.caller, OffsiteRequest::Point)))
-            .json_response::<api::OffsiteRequested>(200)
-            .summary("Starts to publish a recovery point. The cluster's status shows when it is complete.")
-            .errors([ErrorCode::PreconditionFailed]),
-        Operation::post("/api/nfs/offsite/audit", "auditOffsite", AccessLevel::Administrator)
-            .handler(handler!(call => start(call.app, &call.caller, OffsiteRequest::Audit)))
-            .json_response::<api::OffsiteRequested>(200)
-            .summary("Starts to read the entire off-site copy, and to ship again what is damaged.")
-            .errors([ErrorCode::PreconditionFailed]),
-        Operation::post("/api/nfs/offsite/end", "endOffsite", AccessLevel::Administrator)
-            .handler(handler!(call => start(call.app, &call.caller, OffsiteRequest::End)))
-            .json_response::<api::OffsiteRequested>(200)
-            .summary("Ends an off-site copy whose setting was removed. The bucket is not changed.")
-            .errors([ErrorCode::PreconditionFailed]),
-        Operation::post("/api/nfs/offsite/heal", "healFromOffsite", AccessLevel::Administrator)
-            .handler(handler!(call => healing(call.app, &call.caller, OffsiteRequest::Heal)))
-            .json_response::<api::OffsiteHealing>(200)
-            .summary("Starts to heal lost contents from the off-site copy, unless that is in progress.")
-            .errors([ErrorCode::PreconditionFailed]),
-        Operation::get("/api/nfs/offsite/heal", "getOffsiteHealing", AccessLevel::Administrator)
-            .handler(handler!(call => healing(call.app, &call.caller, OffsiteRequest::Progress)))
-            .json_response::<api::OffsiteHealing>(200)
-            .summary("Returns the progress of the latest healing.")
-            .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
+        serve!(REQUEST_OFFSITE_POINT, start(call, OffsiteRequest::Point)),
+        serve!(AUDIT_OFFSITE, start(call, OffsiteRequest::Audit)),
+        serve!(END_OFFSITE, start(call, OffsiteRequest::End)),
+        serve!(HEAL_FROM_OFFSITE, healing(call, OffsiteRequest::Heal)),
+        serve!(GET_OFFSITE_HEALING, healing(call, OffsiteRequest::Progress)),
     ]
 }
 
@@ -55,18 +34,14 @@ async fn send(
     Ok(app.deps.filer.call(token(caller), request).await?)
 }
 
-async fn start(app: &Arc<App>, caller: &Authenticated, request: OffsiteRequest) -> Result<Reply, HttpError> {
+async fn start(call: Call<'_>, request: OffsiteRequest) -> Result<api::OffsiteRequested, HttpError> {
     let mut requested = api::OffsiteRequested::default();
-    requested.time_ms = send(app, caller, request).await?.time_ms;
-    Ok(reply::json(StatusCode::OK, &requested))
+    requested.time_ms = send(call.app, &call.caller, request).await?.time_ms;
+    Ok(requested)
 }
 
-async fn healing(
-    app: &Arc<App>,
-    caller: &Authenticated,
-    request: OffsiteRequest,
-) -> Result<Reply, HttpError> {
-    let Some(progress) = send(app, caller, request).await?.healing else {
+async fn healing(call: Call<'_>, request: OffsiteRequest) -> Result<api::OffsiteHealing, HttpError> {
+    let Some(progress) = send(call.app, &call.caller, request).await?.healing else {
         let text = "the leading filer has begun no healing; start it with `hay offsite heal`";
         return Err(Failure::new(ErrorCode::NotFound, text).into());
     };
@@ -76,5 +51,5 @@ async fn healing(
     healing.healed_bytes = progress.healed_bytes;
     healing.missing = progress.missing;
     healing.problem = progress.problem;
-    Ok(reply::json(StatusCode::OK, &healing))
+    Ok(healing)
 }

@@ -5,53 +5,24 @@ use hay_cluster_client::filer::leases::{LeaseAnswer, LeaseOp, LockRange, SetLock
 use hay_cluster_client::filer::undo::Source;
 use hay_cluster_client::filer::{Action, Intent};
 use hay_common::error::{ErrorCode, Failure};
-use http::StatusCode;
 
+use super::call::{Call, Json, serve};
 use super::compose::parse_etag;
-use super::table::{AccessLevel, Call, Operation, handler};
+use super::table::Operation;
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply::{HttpError, Reply};
+use crate::message::reply::HttpError;
 use crate::message::request::conditions::entity_tag;
 use crate::message::request::invalid_argument;
 use crate::message::request::path::{TreePath, public_path};
-use crate::message::{json, reply};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::post("/api/nfs/locks", "setLocks", AccessLevel::Viewer)
-            .handler(handler!(call => set_locks(call)))
-            .json_body::<api::LockRequest>()
-            .json_response::<api::LockResult>(200)
-            .summary("Takes, changes, renews or releases advisory locks on a file.")
-            .errors([ErrorCode::PreconditionFailed, ErrorCode::TooLarge, ErrorCode::StorageFull]),
-        Operation::post("/api/nfs/handles", "holdFile", AccessLevel::Viewer)
-            .handler(handler!(call => hold(call)))
-            .json_body::<api::HandleRequest>()
-            .json_response::<api::Handle>(200)
-            .summary("Opens, renews or closes a handle, which keeps one version of a file readable.")
-            .errors([
-                ErrorCode::PreconditionFailed,
-                ErrorCode::IsDirectory,
-                ErrorCode::NotDirectory,
-                ErrorCode::IsLink,
-                ErrorCode::ShareWithdrawn,
-                ErrorCode::QuotaExceeded,
-                ErrorCode::StorageFull,
-            ]),
-        Operation::post("/api/nfs/writes/check", "checkWrite", AccessLevel::Editor)
-            .handler(handler!(call => check_write(call)))
-            .json_body::<api::WriteCheckRequest>()
-            .json_response::<api::WriteCheckResult>(200)
-            .summary("Checks the access and the quota for a write, without storing anything.")
-            .errors([ErrorCode::QuotaExceeded, ErrorCode::IsLink]),
-        Operation::post("/api/nfs/writes/settle", "settleWrite", AccessLevel::Editor)
-            .handler(handler!(call => settle(call)))
-            .json_body::<api::SettleRequest>()
-            .json_response::<api::SettleResult>(200)
-            .summary("Reports whether a write was applied. If it was not, it never will be.")
-            .errors([ErrorCode::StorageFull]),
+        serve!(SET_LOCKS, set_locks(call, body)),
+        serve!(HOLD_FILE, hold(call, body)),
+        serve!(CHECK_WRITE, check_write(call, body)),
+        serve!(SETTLE_WRITE, settle(call, body)),
     ]
 }
 
@@ -72,9 +43,10 @@ async fn commit(app: &App, caller: &Authenticated, op: LeaseOp) -> Result<LeaseA
     app.deps.filer.commit(token(caller), Action::Lease(op)).await?.lease.ok_or_else(unexpected_reply)
 }
 
-async fn set_locks(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
+async fn set_locks(call: Call<'_>, body: Json<api::LockRequest>) -> Result<api::LockResult, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let request: api::LockRequest = json::read(request.body).await?;
+    let request = body.read().await?;
     let (path, caller) = open(app, caller, &request.path, Intent::Read).await?;
     if path.is_address() || path.is_directory() {
         return Err(invalid_argument("only a current file can be locked").into());
@@ -98,12 +70,13 @@ async fn set_locks(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply,
         result.conflict =
             Some(api::LockRange { first: held.first, last: held.last, exclusive: held.is_exclusive });
     }
-    Ok(reply::json(StatusCode::OK, &result))
+    Ok(result)
 }
 
-async fn hold(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
+async fn hold(call: Call<'_>, body: Json<api::HandleRequest>) -> Result<api::Handle, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let api::HandleRequest { path, holder, if_match, close } = json::read(request.body).await?;
+    let api::HandleRequest { path, holder, if_match, close } = body.read().await?;
     let (path, caller) = open(app, caller, &path, Intent::Read).await?;
     let if_match = if_match.as_deref().map(parse_etag).transpose()?;
     let op = match Source::split(path.as_str()) {
@@ -117,13 +90,16 @@ async fn hold(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Http
         handle.address = public_path(&original.tree_prefix(), &Source::Handle(id).address(original.as_str()));
         handle.etag = entity_tag(etag);
     }
-    Ok(reply::json(StatusCode::OK, &handle))
+    Ok(handle)
 }
 
-async fn check_write(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
+async fn check_write(
+    call: Call<'_>,
+    body: Json<api::WriteCheckRequest>,
+) -> Result<api::WriteCheckResult, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let api::WriteCheckRequest { path, size, other_bytes, uploaded_bytes, append } =
-        json::read(request.body).await?;
+    let api::WriteCheckRequest { path, size, other_bytes, uploaded_bytes, append } = body.read().await?;
     let (path, caller) = open(app, caller, &path, Intent::Write).await?;
     let query = WriteCheck { path: path.into_string(), size, other_bytes, uploaded_bytes, is_append: append };
     let prospect = app.deps.filer.call(token(&caller), query).await?;
@@ -131,12 +107,13 @@ async fn check_write(Call { app, caller, request, .. }: Call<'_>) -> Result<Repl
     result.spare_bytes = prospect.spare_bytes;
     result.keeps_versions = prospect.keeps_versions;
     result.encryption = prospect.encryption;
-    Ok(reply::json(StatusCode::OK, &result))
+    Ok(result)
 }
 
-async fn settle(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
+async fn settle(call: Call<'_>, body: Json<api::SettleRequest>) -> Result<api::SettleResult, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let api::SettleRequest { path, idempotency_key: key } = json::read(request.body).await?;
+    let api::SettleRequest { path, idempotency_key: key } = body.read().await?;
     let (path, caller) = open(app, caller, &path, Intent::Write).await?;
     let mut result = api::SettleResult::default();
     if let LeaseAnswer::Applied(file) =
@@ -147,5 +124,5 @@ async fn settle(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Ht
         result.etag = file.map(|file| entity_tag(file.etag));
         result.size = file.map(|file| file.size);
     }
-    Ok(reply::json(StatusCode::OK, &result))
+    Ok(result)
 }

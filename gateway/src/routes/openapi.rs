@@ -1,10 +1,11 @@
-//! Generates the OpenAPI document from the route table and the handlers' request and response types.
+//! Generates the OpenAPI document from the endpoints in the route table.
 
 mod constraints;
 
 use std::sync::LazyLock;
 
-use hay_api::{BatchRecord, BatchWriteRecord, ErrorBody};
+use hay_api::parameters::{Parameter, ParameterType};
+use hay_api::{AccessLevel, BatchRecord, BatchWriteRecord, BodyType, ErrorBody};
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 use schemars::SchemaGenerator;
@@ -13,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use self::constraints::{constrain_fields, merge, parameter_schema};
 use crate::routes::TABLE;
-use crate::routes::table::{AccessLevel, BodyType, Handler, Operation, Parameter, ParameterType};
+use crate::routes::table::{Handler, Operation};
 
 const DESCRIPTION: &str = "A distributed, content-addressed, multi-tenant file store. See docs/http-api.md for \
     examples and docs/users.md for access control. Every GET route also supports HEAD. The \
@@ -168,7 +169,7 @@ fn operation_json(operation: &Operation, schemas: &mut Schemas) -> Value {
     });
     if let Value::Object(fields) = &mut value {
         let is_public =
-            matches!(operation.handler, Some(Handler::Public(_))) && operation.access == AccessLevel::Public;
+            matches!(operation.handler, Handler::Public(_)) && operation.access == AccessLevel::Public;
         if is_public || operation.access == AccessLevel::Presigned {
             fields.insert("security".into(), json!([]));
         }
@@ -236,7 +237,9 @@ fn content(body_type: BodyType, generator: &mut SchemaGenerator) -> Option<Value
 
 fn responses(operation: &Operation, schemas: &mut Schemas) -> Value {
     let mut responses = Map::new();
-    for (status, body_type) in &operation.responses {
+    for (status, body_type) in
+        [(operation.status, operation.reply_type)].iter().chain(operation.other_responses)
+    {
         let reason = StatusCode::from_u16(*status).ok().and_then(|status| status.canonical_reason());
         let response = json!({ "description": reason.unwrap_or("Done") });
         let response = responses.entry(status.to_string()).or_insert(response);
@@ -279,7 +282,7 @@ fn codes(operation: &Operation) -> Vec<ErrorCode> {
         | AccessLevel::Administrator => &[ErrorCode::Unauthenticated, ErrorCode::Forbidden],
     };
     let mut codes = implied.to_vec();
-    codes.extend(operation.codes.iter().filter(|code| !implied.contains(code)));
+    codes.extend(operation.errors.iter().filter(|code| !implied.contains(code)));
     codes
 }
 

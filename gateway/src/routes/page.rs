@@ -4,6 +4,7 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use hay_api as api;
 use http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, IF_NONE_MATCH, REFERRER_POLICY,
     X_CONTENT_TYPE_OPTIONS,
@@ -11,7 +12,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use sha2::{Digest, Sha256};
 
-use super::table::{AccessLevel, Handler, Operation, PublicHandler};
+use super::table::{Handler, Operation, PublicHandler};
 use crate::message::reply;
 use crate::message::reply::{Reply, ReplyBody};
 use crate::meters::RouteLabel;
@@ -50,38 +51,19 @@ static TUS: LazyLock<File> = LazyLock::new(|| {
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        file("/ui/upload", "getUploadPage", "text/html", |_, head| {
-            Box::pin(async { Ok(PAGE.respond(&head.headers)) })
-        })
-        .summary("Returns the browser upload page."),
-        file("/ui/upload.css", "getUploadStyle", "text/css", |_, head| {
-            Box::pin(async { Ok(STYLE.respond(&head.headers)) })
-        })
-        .summary("Returns the upload page's stylesheet."),
-        file("/ui/upload.js", "getUploadScript", "text/javascript", |_, head| {
-            Box::pin(async { Ok(UPLOAD_SCRIPT.respond(&head.headers)) })
-        })
-        .summary("Returns the upload page's script."),
-        file("/ui/tus.min.js", "getTusScript", "text/javascript", |_, head| {
-            Box::pin(async { Ok(TUS.respond(&head.headers)) })
-        })
-        .summary("Returns tus-js-client, which the upload page uses, with its licences."),
-        file("/ui/presigned.js", "getPresignedScript", "text/javascript", |_, head| {
+        file(&api::GET_UPLOAD_PAGE, |_, head| Box::pin(async { Ok(PAGE.respond(&head.headers)) })),
+        file(&api::GET_UPLOAD_STYLE, |_, head| Box::pin(async { Ok(STYLE.respond(&head.headers)) })),
+        file(&api::GET_UPLOAD_SCRIPT, |_, head| Box::pin(async { Ok(UPLOAD_SCRIPT.respond(&head.headers)) })),
+        file(&api::GET_TUS_SCRIPT, |_, head| Box::pin(async { Ok(TUS.respond(&head.headers)) })),
+        file(&api::GET_PRESIGNED_SCRIPT, |_, head| {
             Box::pin(async { Ok(PRESIGNED_SCRIPT.respond(&head.headers)) })
-        })
-        .summary("Returns the script of the page that a presigned upload URL shows."),
+        }),
     ]
 }
 
 /// Describes the route of a static file. Its label keeps page loads out of the metrics of file reads.
-pub(super) fn file(
-    path: &'static str,
-    id: &'static str,
-    media: &'static str,
-    run: PublicHandler,
-) -> Operation {
-    let operation = Operation::get(path, id, AccessLevel::Public).handler(Handler::Public(run));
-    operation.lenient().binary_response(media, [200]).label(RouteLabel::Operations)
+pub(super) fn file(endpoint: &'static api::Endpoint<(), api::Binary>, run: PublicHandler) -> Operation {
+    Operation::new(endpoint, Handler::Public(run)).label(RouteLabel::Operations)
 }
 
 /// A static file embedded in the binary.

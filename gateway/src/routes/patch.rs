@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use hay_common::error::{ErrorCode, Failure};
+use hay_api as api;
+use hay_common::error::Failure;
 use http::header::{CONTENT_RANGE, CONTENT_TYPE};
 use http::request::Parts;
 use hyper::body::Body;
 
-use super::compose::{parse_byte_range, parse_destination, with_write_responses};
-use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
+use super::call::serve_raw;
+use super::compose::{parse_byte_range, parse_destination};
+use super::table::{HttpRequest, Operation};
 use super::write_reply::{UPLOAD_OFFSET, written_entry};
 use super::{ietf_start, tree};
 use crate::app::App;
@@ -17,27 +19,14 @@ use crate::message::reply::{HttpError, Reply};
 use crate::message::request::headers::header_text;
 use crate::message::request::query::Query;
 use crate::message::request::{digest, invalid_argument};
+use crate::meters::RouteLabel;
 use crate::operations::copy::ByteRange;
 use crate::operations::patch::{Position, check_length, patch_file};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        with_write_responses(
-            Operation::patch("/api/nfs/files/{*path}", "changeFile", AccessLevel::Editor)
-                .handler(handler!(call => patch(call.app, call.caller, call.params.0, call.request)))
-                .binary_body("application/octet-stream"),
-        )
-        .summary("Appends the body to a file, or overwrites the byte range given by `Content-Range`.")
-        .query([Parameter::flag("append", "Appends the body, creating the file if necessary.")])
-        .headers([
-            Parameter::text(
-                "Content-Range",
-                "`bytes A-B/*`: the range to overwrite. It may extend the file but must not leave a gap.",
-            ),
-            Parameter::text("X-Haystore-Sha256", "Hexadecimal SHA-256 of the body. A mismatch is rejected."),
-            Parameter::text("Content-Digest", "SHA-256 of the body in the form `sha-256=:BASE64:`."),
-        ])
-        .errors([ErrorCode::DigestMismatch, ErrorCode::IncompleteBody, ErrorCode::TooSlow]),
+        serve_raw!(CHANGE_FILE, |call| patch(call.app, call.caller, call.params.0, call.request))
+            .label(RouteLabel::Put),
     ]
 }
 
@@ -67,7 +56,7 @@ async fn patch(
     let HttpRequest { head, body } = request;
     let headers = &head.headers;
     let is_resumable = headers.contains_key(&UPLOAD_OFFSET) || ietf_start::upload_complete(headers).is_some();
-    if is_resumable || header_text(headers, &CONTENT_TYPE)? == Some(ietf_start::APPEND_MEDIA_TYPE) {
+    if is_resumable || header_text(headers, &CONTENT_TYPE)? == Some(api::PARTIAL_UPLOAD_MEDIA_TYPE) {
         let message = "send the rest of a resumable upload to the Location returned when it started, not to the file's URL";
         return Err(invalid_argument(message).into());
     }

@@ -1,62 +1,30 @@
 //! Routes that grant, revoke, list and check permissions.
 
-use std::sync::Arc;
-
 use hay_api as api;
 use hay_cluster_client::filer::requests::CheckPermission;
 use hay_cluster_client::filer::{
     GrantInfo, GrantSelector, Grantee, Idempotency, Intent, PermissionChange, SetPermission, parse_relation,
 };
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::Failure;
 use hay_common::ids::PrincipalId;
-use http::StatusCode;
-use http::request::Parts;
 
-use super::table::{AFTER, AccessLevel, HttpRequest, Operation, Parameter, handler};
+use super::call::{Call, Json, serve};
+use super::table::Operation;
 use super::{s3_settings, tenants, tree, users};
-use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply::{HttpError, Reply};
+use crate::message::reply::HttpError;
 use crate::message::request::expiry::parse_expiry;
+use crate::message::request::invalid_argument;
 use crate::message::request::path::TreePath;
 use crate::message::request::query::Query;
-use crate::message::request::{idempotency, invalid_argument};
-use crate::message::{json, reply};
 use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn operations() -> Vec<Operation> {
-    let path = Parameter::text("path", "A file or directory, or `/` for the whole tree.");
-    let permission = Parameter::text("permission", "`viewer`, `editor` or `owner`.");
-    let to = Parameter::text("to", "`everybody`, `tenant:NAME`, `user:NAME` or `group:NAME`.");
-    let principal = Parameter::text("principal", "The ID of one key, user or group of the tenant in `to`.");
-    let tenant = Parameter::text("tenant", "Without `path`, lets an administrator list another tenant.");
     vec![
-        Operation::get("/api/nfs/permissions", "listPermissions", AccessLevel::Owner)
-            .handler(handler!(call => list(call.app, call.caller, call.query())))
-            .json_response::<api::GrantPage>(200)
-            .summary(
-                "Lists the grants on a path and its ancestors. Without `path`, lists all grants in the \
-                 caller's tree.",
-            )
-            .query([path, AFTER, tenant]),
-        Operation::post("/api/nfs/permissions", "grantPermission", AccessLevel::Owner)
-            .handler(handler!(call => grant(call.app, call.caller, call.request)))
-            .json_body::<api::GrantRequest>()
-            .json_response::<api::CreatedGrant>(201)
-            .summary("Grants access to a file, or to a directory and all its contents.")
-            .idempotent()
-            .errors([ErrorCode::TooLarge]),
-        Operation::delete("/api/nfs/permissions", "revokePermission", AccessLevel::Owner)
-            .handler(handler!(call => revoke(call.app, call.caller, &call.request.head)))
-            .empty_response(204)
-            .summary("Revokes a grant, or without `permission` all the grantee's grants on the path.")
-            .query([path.required(), to.required(), principal, permission])
-            .idempotent(),
-        Operation::get("/api/nfs/permissions/check", "checkPermission", AccessLevel::Viewer)
-            .handler(handler!(call => check(call.app, call.caller, call.query())))
-            .json_response::<api::PermissionCheck>(200)
-            .summary("Checks a permission for the caller. Owners may check it for the subject given by `to`.")
-            .query([path.required(), permission.required(), to, principal]),
+        serve!(LIST_PERMISSIONS, list(call)),
+        serve!(GRANT_PERMISSION, grant(call, body)),
+        serve!(REVOKE_PERMISSION, revoke(call)),
+        serve!(CHECK_PERMISSION, check(call)),
     ]
 }
 
@@ -89,15 +57,12 @@ fn grantee(to: &str, principal: Option<&str>) -> Result<Grantee, Failure> {
     }
 }
 
-pub(super) async fn grant(
-    app: &Arc<App>,
-    caller: Authenticated,
-    request: HttpRequest,
-) -> Result<Reply, HttpError> {
+async fn grant(call: Call<'_>, body: Json<api::GrantRequest>) -> Result<api::CreatedGrant, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let idempotency_key = idempotency::key(&request.head.headers)?;
+    let idempotency_key = call.idempotency_key()?;
     let api::GrantRequest { path, permission, to, principal, expires_at, include_earlier } =
-        json::read(request.body).await?;
+        body.read().await?;
     if principal.as_deref() == Some("") {
         return Err(
             invalid_argument("`principal` is empty; omit it to grant access to the whole tenant").into()
@@ -135,15 +100,16 @@ pub(super) async fn grant(
         idempotency: idempotency_key.map(|key| Idempotency { key, fingerprint }),
     };
     app.deps.filer.set_permission(token(&caller), change).await?;
-    Ok(reply::json(StatusCode::CREATED, &created))
+    Ok(created)
 }
 
 /// Revokes the grant given by the query. Without `permission`, revokes all the grantee's permissions on the
 /// path.
-pub(super) async fn revoke(app: &Arc<App>, caller: Authenticated, head: &Parts) -> Result<Reply, HttpError> {
+async fn revoke(call: Call<'_>) -> Result<(), HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let idempotency_key = idempotency::key(&head.headers)?;
-    let query = Query::parse(head.uri.query())?;
+    let idempotency_key = call.idempotency_key()?;
+    let query = call.query()?;
     let to = query
         .required("to", "the parameter `to` is required: the grantee, such as tenant:NAME or everybody")?;
     let principal = query.text("principal");
@@ -159,7 +125,7 @@ pub(super) async fn revoke(app: &Arc<App>, caller: Authenticated, head: &Parts) 
         idempotency: idempotency_key.map(|key| Idempotency { key, fingerprint }),
     };
     app.deps.filer.set_permission(token(&caller), change).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
 fn fingerprint(action: &str, caller: &Authenticated, path: &TreePath, parts: &[&str]) -> Fingerprint {
@@ -174,13 +140,10 @@ pub(super) fn required_path(query: &Query) -> Result<TreePath, Failure> {
 }
 
 /// Lists the grants on `path` and its ancestors. Without `path`, pages through all grants in the tree.
-pub(super) async fn list(
-    app: &Arc<App>,
-    caller: Authenticated,
-    query: Option<&str>,
-) -> Result<Reply, HttpError> {
+async fn list(call: Call<'_>) -> Result<api::GrantPage, HttpError> {
+    let Call { app, caller, .. } = call;
     let identity = app.whoami(&caller).await?;
-    let query = Query::parse(query)?;
+    let query = call.query()?;
     let (selector, tree_prefix, caller) = match query.text("path") {
         Some(_) if query.text("tenant").is_some_and(|name| !name.is_empty()) => {
             let text =
@@ -211,7 +174,7 @@ pub(super) async fn list(
         GrantSelector::All(_) => None,
     };
     let permissions = grants.iter().map(|grant| grant_json(grant, &tree_prefix)).collect();
-    Ok(reply::json(StatusCode::OK, &api::GrantPage { permissions, next: next.map(hex::encode), s3 }))
+    Ok(api::GrantPage { permissions, next: next.map(hex::encode), s3 })
 }
 
 /// `tree_prefix` is how the request addressed another tenant or a shared namespace, such as `tenant:NAME/`.
@@ -234,13 +197,10 @@ pub(super) fn grant_json(grant: &GrantInfo, tree_prefix: &str) -> api::Grant {
 }
 
 /// Checks whether the caller, or the subject given by `to`, has `permission` on `path`.
-pub(super) async fn check(
-    app: &Arc<App>,
-    caller: Authenticated,
-    query: Option<&str>,
-) -> Result<Reply, HttpError> {
+async fn check(call: Call<'_>) -> Result<api::PermissionCheck, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let query = Query::parse(query)?;
+    let query = call.query()?;
     let permission =
         query.required("permission", "the parameter `permission` is required: owner, editor or viewer")?;
     if query.text("to").is_none() && query.text("principal").is_some_and(|id| !id.is_empty()) {
@@ -254,7 +214,7 @@ pub(super) async fn check(
         other: subject,
     };
     let allowed = app.deps.filer.call(token(&caller), query).await?;
-    Ok(reply::json(StatusCode::OK, &api::PermissionCheck { allowed }))
+    Ok(api::PermissionCheck { allowed })
 }
 
 #[cfg(test)]

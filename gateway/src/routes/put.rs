@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use hay_api as api;
 use hay_common::error::ErrorCode;
 use hay_common::limits::FILE_BYTES_MAX;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, EXPECT, TRANSFER_ENCODING};
@@ -10,7 +9,8 @@ use http::request::Parts;
 use http::{HeaderMap, StatusCode, Version};
 use hyper::body::Body;
 
-use super::table::{AccessLevel, HttpRequest, NO_FOLLOW, Operation, Parameter, WRITE_OPTIONS, handler};
+use super::call::serve_raw;
+use super::table::{HttpRequest, Operation};
 use super::tree::open_for_write;
 use super::write_reply::written_entry;
 use super::{compose, ietf_start};
@@ -33,56 +33,9 @@ use crate::operations::store::{StoreOptions, store_file};
 /// which the client can compute itself.
 const WANT_SENT_ETAG: &str = "x-haystore-want-sent-etag";
 
-const HEADERS: [Parameter; 8] = [
-    Parameter::text("Content-Type", "Stored with the file and returned when it is read."),
-    Parameter::text("If-Match", "A list of ETags, or `*`. The existing file must match."),
-    Parameter::text("If-None-Match", "`*` prevents overwriting an existing file."),
-    Parameter::text("X-Haystore-Sha256", "Hexadecimal SHA-256 of the body. A mismatch is rejected."),
-    Parameter::text("Content-Digest", "SHA-256 of the body in the form `sha-256=:BASE64:`."),
-    Parameter::text("Repr-Digest", "SHA-256 of the file in the form `sha-256=:BASE64:`."),
-    Parameter::text(
-        "X-Haystore-Want-Sent-ETag",
-        "With `?1` and content-defined chunking, the response has `X-Haystore-Sent-ETag`: the ETag the \
-         file would have with 8 MiB chunks.",
-    ),
-    Parameter::text(
-        "X-Haystore-Meta-NAME",
-        "User metadata, with a NAME that the client chooses. At most 64 pairs and 8 KiB.",
-    ),
-];
-
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::put("/api/nfs/files/{*path}", "writeFile", AccessLevel::Editor)
-            .handler(handler!(call => put(call.app, call.caller, call.params.0, call.request)))
-            .binary_body("application/octet-stream")
-            .json_response::<api::Entry>(200)
-            .json_response::<api::Entry>(201)
-            .summary(
-                "Creates or replaces a file. A path with a trailing slash creates a directory and takes \
-                 no body.",
-            )
-            .headers(HEADERS)
-            .headers(compose::COPY_HEADERS)
-            .headers([WRITE_OPTIONS, NO_FOLLOW])
-            .idempotent()
-            .errors([
-                ErrorCode::IsDirectory,
-                ErrorCode::NotDirectory,
-                ErrorCode::AlreadyExists,
-                ErrorCode::PreconditionFailed,
-                ErrorCode::NotFound,
-                ErrorCode::RangeNotSatisfiable,
-                ErrorCode::SourceChanged,
-                ErrorCode::DigestMismatch,
-                ErrorCode::IncompleteBody,
-                ErrorCode::TooSlow,
-                ErrorCode::TooLarge,
-                ErrorCode::QuotaExceeded,
-                ErrorCode::LinkRevoked,
-                ErrorCode::LinkDangling,
-                ErrorCode::StorageFull,
-            ])
+        serve_raw!(WRITE_FILE, |call| put(call.app, call.caller, call.params.0, call.request))
             .label(RouteLabel::Put),
     ]
 }

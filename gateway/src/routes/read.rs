@@ -3,13 +3,15 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use hay_api::parameters::CIPHERTEXT;
 use hay_cluster_client::filer::HintUse;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::{EntryInfo, EntryKind};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE};
 use http::{HeaderValue, Response, StatusCode};
 
-use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
+use super::call::serve_raw;
+use super::table::{HttpRequest, Operation};
 use super::tree::parse_lookup;
 use crate::app::App;
 use crate::identity::auth::Authenticated;
@@ -24,64 +26,14 @@ use crate::meters::RouteLabel;
 use crate::operations::read::{ChunkPage, FileData, FoundEntry, look_up, read_range, refuse_ciphertext};
 use crate::transfer::download::producer::{forward, send, spawn_producer};
 
-/// Range and precondition headers of a read.
-pub(super) const CONDITIONS: [Parameter; 6] = [
-    Parameter::text("Range", "`bytes=A-B`, `bytes=A-`, `bytes=-N`, or several comma-separated ranges."),
-    Parameter::text(
-        "If-Range",
-        "An ETag or date. If it does not match, `Range` is ignored and the whole file is returned.",
-    ),
-    Parameter::text("If-Match", "A list of ETags, or `*`. Returns 412 unless the file matches."),
-    Parameter::text("If-None-Match", "A list of ETags, or `*`. Returns 304 if the file matches."),
-    Parameter::text("If-Modified-Since", "Returns 304 if the file has not been modified since this date."),
-    Parameter::text("If-Unmodified-Since", "Returns 412 if the file has been modified since this date."),
-];
-
-pub(super) const CIPHERTEXT: Parameter =
-    Parameter::flag("ciphertext", "Allows reading the ciphertext of an object that S3 stored with SSE-C.");
-
 pub(super) fn operations() -> Vec<Operation> {
-    let reads = |operation: Operation| {
-        operation.headers(CONDITIONS).query([CIPHERTEXT]).lenient().errors([
-            ErrorCode::CustomerKeyRequired,
-            ErrorCode::IsDirectory,
-            ErrorCode::NotDirectory,
-            ErrorCode::ShareWithdrawn,
-            ErrorCode::LinkRevoked,
-            ErrorCode::LinkDangling,
-            ErrorCode::PreconditionFailed,
-            ErrorCode::RangeNotSatisfiable,
-            ErrorCode::Corrupt,
-            ErrorCode::DataLost,
-        ])
-    };
     vec![
-        reads(
-            Operation::get("/api/nfs/files/{*path}", "readFile", AccessLevel::Viewer)
-                .handler(handler!(call => read(call.app, call.caller, call.params.0, &call.request))),
-        )
-        .binary_response("application/octet-stream", [200, 206])
-        .binary_response("multipart/byteranges", [206])
-        .summary("Reads a file, or byte ranges of it.")
-        .label(RouteLabel::Get),
-        reads(
-            Operation::head("/api/nfs/files/{*path}", "statFile", AccessLevel::Viewer)
-                .handler(handler!(call => read(call.app, call.caller, call.params.0, &call.request))),
-        )
-        .empty_response(200)
-        .summary(
-            "Returns the headers of a read without the body. `X-Haystore-Type` is `file` or \
-             `directory`.",
-        )
-        .label(RouteLabel::Head),
-        reads(
-            Operation::get("/api/nfs/stream/{*path}", "streamFile", AccessLevel::Viewer)
-                .handler(handler!(call => read(call.app, call.caller, call.params.0, &call.request))),
-        )
-        .binary_response("application/octet-stream", [200, 206])
-        .binary_response("multipart/byteranges", [206])
-        .summary("Reads a file. Equivalent to `readFile`.")
-        .label(RouteLabel::Get),
+        serve_raw!(READ_FILE, |call| read(call.app, call.caller, call.params.0, &call.request))
+            .label(RouteLabel::Get),
+        serve_raw!(STAT_FILE, |call| read(call.app, call.caller, call.params.0, &call.request))
+            .label(RouteLabel::Head),
+        serve_raw!(STREAM_FILE, |call| read(call.app, call.caller, call.params.0, &call.request))
+            .label(RouteLabel::Get),
     ]
 }
 

@@ -1,53 +1,26 @@
 //! The route that renames files and directories.
 
-use std::sync::Arc;
-
 use hay_api as api;
 use hay_cluster_client::filer::Intent;
 use hay_common::error::ErrorCode;
-use http::StatusCode;
 
-use super::table::{AccessLevel, HttpRequest, NO_FOLLOW, Operation, Parameter, WRITE_OPTIONS, handler};
+use super::call::{Call, Json, serve};
+use super::table::Operation;
 use super::tree;
-use crate::app::App;
-use crate::identity::auth::Authenticated;
-use crate::message::reply::{HttpError, Reply};
+use crate::message::reply::HttpError;
 use crate::message::request::conditions::{Conditions, Tags, unsatisfiable_if_match};
 use crate::message::request::idempotency;
 use crate::message::request::path::TreePath;
-use crate::message::{json, reply};
 use crate::operations::entries::{RenameParams, rename_entry};
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::post("/api/nfs/rename", "rename", AccessLevel::Editor)
-            .handler(handler!(call => rename(call.app, call.caller, call.request)))
-            .json_body::<api::RenameRequest>()
-            .json_response::<api::RenameResult>(200)
-            .summary("Renames a file or directory atomically.")
-            .headers([Parameter::text("If-Match", "A list of ETags, or `*`. The file at `from` must match.")])
-            .headers([WRITE_OPTIONS, NO_FOLLOW])
-            .idempotent()
-            .errors([
-                ErrorCode::AlreadyExists,
-                ErrorCode::IsDirectory,
-                ErrorCode::NotDirectory,
-                ErrorCode::DirectoryNotEmpty,
-                ErrorCode::PreconditionFailed,
-                ErrorCode::QuotaExceeded,
-                ErrorCode::IsLink,
-                ErrorCode::Overloaded,
-            ]),
-    ]
+    vec![serve!(RENAME, rename(call, body))]
 }
 
 /// Renames the entry at `from`, to which `If-Match` applies.
-pub(super) async fn rename(
-    app: &Arc<App>,
-    caller: Authenticated,
-    request: HttpRequest,
-) -> Result<Reply, HttpError> {
-    let headers = &request.head.headers;
+async fn rename(call: Call<'_>, body: Json<api::RenameRequest>) -> Result<api::RenameResult, HttpError> {
+    let Call { app, caller, .. } = call;
+    let headers = &call.head.headers;
     app.whoami(&caller).await?;
     let conditions = Conditions::parse_for_write(headers)?;
     if conditions.if_none_match != Tags::Absent {
@@ -58,7 +31,7 @@ pub(super) async fn rename(
         return Err(unsatisfiable_if_match().into());
     }
     let idempotency_key = idempotency::key(headers)?;
-    let api::RenameRequest { from, to, replace } = json::read(request.body).await?;
+    let api::RenameRequest { from, to, replace } = body.read().await?;
     let (from, from_caller) =
         tree::open_for(app, caller, TreePath::parse_unencoded(&from)?, Intent::Write).await?;
     let (to, to_caller) = tree::open_for(app, caller, TreePath::parse_unencoded(&to)?, Intent::Write).await?;
@@ -71,5 +44,5 @@ pub(super) async fn rename(
     let params = RenameParams { from: from.as_str(), to: to.as_str(), replace, condition, idempotency_key };
     let replaced = rename_entry(app, &from_caller, params).await?;
     let [from, to] = [from, to].map(|path| format!("{}{}", path.tree_prefix(), path.as_str()));
-    Ok(reply::json(StatusCode::OK, &api::RenameResult { from, to, replaced }))
+    Ok(api::RenameResult { from, to, replaced })
 }

@@ -5,44 +5,28 @@ use hay_cluster_client::filer::SecretHash;
 use hay_common::error::ErrorCode;
 use hay_common::limits::ISSUED_TOKEN_TTL_MAX;
 use hay_s3::access_key::AccessKey;
-use http::StatusCode;
 use http::request::Parts;
 
-use super::table::{AccessLevel, Handler, Operation};
+use super::call::serve_public;
+use super::table::Operation;
 use crate::admission::current_sender;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, basic_credentials};
 use crate::identity::root_key::digest;
-use crate::message::reply;
-use crate::message::reply::{HttpError, Reply};
+use crate::message::reply::HttpError;
 
 /// Guesses wait in the same queues as those at a public link's password, under this id.
 const GUESS_QUEUE_ID: u64 = 0;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::get("/api/nfs/root-sign-in", "getRootSignIn", AccessLevel::Public)
-            .handler(Handler::Public(|app, _| Box::pin(async { Ok(status(app)) })))
-            .json_response::<api::RootSignInStatus>(200)
-            .summary("Reports whether the server accepts MinIO's root credentials."),
-        Operation::post("/api/nfs/root-sign-in", "signInAsRoot", AccessLevel::Public)
-            .handler(Handler::Public(|app, head| Box::pin(sign_in(app, head))))
-            .json_response::<api::RootToken>(200)
-            .summary("Issues a temporary token. Send the root credentials with HTTP Basic authentication.")
-            .errors([
-                ErrorCode::Unauthenticated,
-                ErrorCode::Forbidden,
-                ErrorCode::PreconditionFailed,
-                ErrorCode::Overloaded,
-            ]),
-    ]
+    vec![serve_public!(GET_ROOT_SIGN_IN, status), serve_public!(SIGN_IN_AS_ROOT, sign_in)]
 }
 
-fn status(app: &App) -> Reply {
-    reply::json(StatusCode::OK, &api::RootSignInStatus { enabled: app.config.s3.root_key.is_some() })
+async fn status(app: &App, _: &Parts) -> Result<api::RootSignInStatus, HttpError> {
+    Ok(api::RootSignInStatus { enabled: app.config.s3.root_key.is_some() })
 }
 
-async fn sign_in(app: &App, head: &Parts) -> Result<Reply, HttpError> {
+async fn sign_in(app: &App, head: &Parts) -> Result<api::RootToken, HttpError> {
     let Some(root) = &app.config.s3.root_key else {
         let text = "root credentials work only in the drop-in mode for MinIO; sign in with a token";
         return Err(HttpError::new(ErrorCode::PreconditionFailed, text));
@@ -66,8 +50,5 @@ async fn sign_in(app: &App, head: &Parts) -> Result<Reply, HttpError> {
     let token = app.credentials.tokens.issue(root.token.0, expires_ms, app.deps.random.as_ref());
     tracing::info!(to = %identity.principal.id, "temporary token issued for the root credentials");
     let expires_at = api::Timestamp::from_unix_ms(expires_ms);
-    Ok(reply::json(
-        StatusCode::OK,
-        &api::RootToken { token, expires_at, warning: root.warning().map(str::to_owned) },
-    ))
+    Ok(api::RootToken { token, expires_at, warning: root.warning().map(str::to_owned) })
 }

@@ -1,53 +1,40 @@
 //! The S3 settings of the store, and the S3 part of a listing of permissions.
 
-use std::sync::Arc;
-
 use hay_api as api;
 use hay_cluster_client::filer::s3::{
     AccessRule, AccessRules, AclGrantee, AclPermission, BucketRequest, ChangeStoreSettings, Effect, Member,
     Pattern, Principal, RequestContext, S3Action, S3Read, S3Write, Selection, StoreSettings,
 };
 use hay_common::error::Failure;
-use http::StatusCode;
 
-use super::table::{AccessLevel, HttpRequest, Operation, handler};
+use super::call::{Call, Json, serve};
+use super::table::Operation;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply::{HttpError, Reply};
-use crate::message::{json, reply};
+use crate::message::reply::HttpError;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::get("/api/nfs/s3/settings", "getS3Settings", AccessLevel::Administrator)
-            .handler(handler!(call => show(call.app, &call.caller)))
-            .json_response::<api::S3Settings>(200)
-            .summary("Returns the S3 settings for all tenants."),
-        Operation::put("/api/nfs/s3/settings", "setS3Settings", AccessLevel::Administrator)
-            .handler(handler!(call => set(call.app, &call.caller, call.request)))
-            .json_body::<api::SetS3SettingsRequest>()
-            .json_response::<api::S3Settings>(200)
-            .summary("Changes the S3 settings for all tenants. Omitted ones stay as they are."),
-    ]
+    vec![serve!(GET_S3_SETTINGS, show(call)), serve!(SET_S3_SETTINGS, set(call, body))]
 }
 
 fn without_bucket<Op>(op: Op) -> BucketRequest<Op> {
     BucketRequest { bucket: String::new(), context: RequestContext::default(), op }
 }
 
-async fn show(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
-    app.administrator(caller).await?;
-    let stored = app.deps.filer.s3_query(token(caller).token, without_bucket(S3Read::StoreSettings)).await?;
+async fn show(Call { app, caller, .. }: Call<'_>) -> Result<api::S3Settings, HttpError> {
+    app.administrator(&caller).await?;
+    let stored = app.deps.filer.s3_query(token(&caller).token, without_bucket(S3Read::StoreSettings)).await?;
     let StoreSettings { retention_days_max, .. } = StoreSettings::try_from(stored).map_err(Failure::from)?;
-    let settings = api::S3Settings { retention_days_max };
-    Ok(reply::json(StatusCode::OK, &settings))
+    Ok(api::S3Settings { retention_days_max })
 }
 
-async fn set(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
-    app.administrator(caller).await?;
-    let api::SetS3SettingsRequest { retention_days_max } = json::read(request.body).await?;
+async fn set(call: Call<'_>, body: Json<api::SetS3SettingsRequest>) -> Result<api::S3Settings, HttpError> {
+    let Call { app, caller, .. } = call;
+    app.administrator(&caller).await?;
+    let api::SetS3SettingsRequest { retention_days_max } = body.read().await?;
     let change = S3Write::SetStore(ChangeStoreSettings { native_denials: None, retention_days_max });
-    app.deps.filer.s3_commit(token(caller).token, without_bucket(change)).await?;
-    show(app, caller).await
+    app.deps.filer.s3_commit(token(&caller).token, without_bucket(change)).await?;
+    show(call).await
 }
 
 /// Lists the rules for a path, or for all buckets. A failure must not hide the native grants.

@@ -1,41 +1,28 @@
 //! The route that lists everything that is shared with the caller.
 
-use std::sync::Arc;
-
 use hay_api as api;
 use hay_cluster_client::filer::{GrantedVia, SharedItem, SharedKind, SharedWithMeQuery};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_common::model::EntryKind;
-use http::StatusCode;
 
-use super::table::{AFTER, AccessLevel, LIMIT, Operation, Parameter, handler};
+use super::call::{Call, serve};
+use super::table::Operation;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply;
-use crate::message::reply::{HttpError, Reply};
+use crate::message::reply::HttpError;
 use crate::message::request::query::Query;
 
 /// The key derivation label for cursors. All gateways of a cluster must use the same.
 const CURSOR_PURPOSE: &str = "cursors of shared-with-me";
 
-const KIND: Parameter = Parameter::text(
-    "kind",
-    "The kinds to list, separated by commas: `invitation`, `namespace`, `grant`, `share`, `link`. Default: all.",
-);
-
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        Operation::get("/api/nfs/shared-with-me", "listSharedWithMe", AccessLevel::Authenticated)
-            .handler(handler!(call => list(call.app, call.caller, call.query())))
-            .json_response::<api::SharedWithMePage>(200)
-            .summary("Lists the invitations, namespaces, grants, shares and links that the caller can use.")
-            .query([KIND, AFTER, LIMIT]),
-    ]
+    vec![serve!(LIST_SHARED_WITH_ME, list(call))]
 }
 
-async fn list(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
-    let query = Query::parse(query)?;
+async fn list(call: Call<'_>) -> Result<api::SharedWithMePage, HttpError> {
+    let Call { app, caller, .. } = call;
+    let query = call.query()?;
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let kinds = query.text("kind").unwrap_or_default().split(',').filter(|name| !name.is_empty());
     let kinds = kinds.map(parse_kind).collect::<Result<_, _>>()?;
@@ -44,7 +31,7 @@ async fn list(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Res
     let page = app.deps.filer.call(token(&caller), query).await?;
     let next = cursors.next(page.next);
     let items = page.items.into_iter().map(item_json).collect();
-    Ok(reply::json(StatusCode::OK, &api::SharedWithMePage { items, next }))
+    Ok(api::SharedWithMePage { items, next })
 }
 
 /// Encrypts cursors that hold the position of a scan over other tenants' rows. Callers may neither read nor forge them.
@@ -60,7 +47,7 @@ impl<'a> Cursors<'a> {
     }
 
     pub(super) fn after(&self, query: &Query) -> Result<Option<Vec<u8>>, Failure> {
-        let Some(after) = query.text(AFTER.name).filter(|after| !after.is_empty()) else { return Ok(None) };
+        let Some(after) = query.text("after").filter(|after| !after.is_empty()) else { return Ok(None) };
         let cipher = self.app.deps.key.cipher(self.purpose);
         let cursor =
             hex::decode(after).ok().and_then(|cursor| cipher.decrypt(&self.caller.token_hash(), &cursor));

@@ -1,7 +1,5 @@
 //! Routes for shares, with which one tenant imports another's files by a secret reference.
 
-use std::sync::Arc;
-
 use hay_api as api;
 use hay_cluster_client::filer::{
     CreateShare, Idempotency, ImportShared, Intent, SecretHash, Share, ShareQuery, SharingChange,
@@ -10,64 +8,26 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ImportId, ShareId};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_common::model::EntryKind;
-use http::StatusCode;
-use http::request::Parts;
 use sha2::{Digest, Sha256};
 
-use super::table::{self, AFTER, AccessLevel, HttpRequest, LIMIT, Operation, handler};
+use super::call::{Call, Json, serve};
+use super::table::Operation;
 use super::{share_recipients, tree};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply::{HttpError, Reply};
+use crate::message::reply::HttpError;
 use crate::message::request::expiry::parse_expiry;
+use crate::message::request::invalid_argument;
 use crate::message::request::path::{TreePath, public_path};
 use crate::message::request::query::Query;
-use crate::message::request::{idempotency, invalid_argument, path};
-use crate::message::{json, reply};
 use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::get("/api/nfs/shares", "listShares", AccessLevel::TenantWriter)
-            .handler(handler!(call => list(call.app, call.caller, call.query())))
-            .json_response::<api::SharePage>(200)
-            .summary("Lists a tenant's shares, without their references.")
-            .query([table::TENANT, AFTER, LIMIT])
-            .errors([ErrorCode::NotFound]),
-        Operation::post("/api/nfs/shares", "createShare", AccessLevel::TenantWriter)
-            .handler(handler!(call => create(call.app, call.caller, call.request)))
-            .json_body::<api::CreateShareRequest>()
-            .json_response::<api::CreatedShare>(201)
-            .summary(
-                "Shares a file or directory by a secret reference, which is shown only in this response.",
-            )
-            .idempotent()
-            .errors([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
-        Operation::delete("/api/nfs/shares/{id}", "revokeShare", AccessLevel::TenantWriter)
-            .handler(handler!(call => revoke(call.app, call.caller, call.params.0, &call.request.head)))
-            .empty_response(204)
-            .summary(
-                "Revokes a share. Imported files become unreadable unless the share has `on_revoke` set \
-                 to `keep`.",
-            )
-            .query([table::TENANT])
-            .idempotent()
-            .errors([ErrorCode::NotFound]),
-        Operation::post("/api/nfs/imports", "importShare", AccessLevel::TenantWriter)
-            .handler(handler!(call => import(call.app, call.caller, call.request)))
-            .json_body::<api::ImportRequest>()
-            .json_response::<api::ImportResult>(201)
-            .summary(
-                "Imports a file or directory tree that another tenant has shared, without copying its \
-                 data.",
-            )
-            .idempotent()
-            .errors([
-                ErrorCode::NotFound,
-                ErrorCode::ShareEnded,
-                ErrorCode::AlreadyExists,
-                ErrorCode::QuotaExceeded,
-            ]),
+        serve!(LIST_SHARES, list(call)),
+        serve!(CREATE_SHARE, create(call, body)),
+        serve!(REVOKE_SHARE, revoke(call)),
+        serve!(IMPORT_SHARE, import(call, body)),
     ]
 }
 
@@ -105,14 +65,11 @@ fn validate(params: &api::CreateShareRequest) -> Result<(), Failure> {
 }
 
 /// Creates a share. Its reference appears only in this response.
-pub(super) async fn create(
-    app: &Arc<App>,
-    caller: Authenticated,
-    request: HttpRequest,
-) -> Result<Reply, HttpError> {
+async fn create(call: Call<'_>, body: Json<api::CreateShareRequest>) -> Result<api::CreatedShare, HttpError> {
+    let Call { app, caller, .. } = call;
     let principal = app.whoami(&caller).await?.principal;
-    let idempotency_key = idempotency::key(&request.head.headers)?;
-    let params: api::CreateShareRequest = json::read(request.body).await?;
+    let idempotency_key = call.idempotency_key()?;
+    let params = body.read().await?;
     validate(&params)?;
     let (expires_ms, allowed_tenants) =
         (params.expires_at.as_deref().map(parse_expiry).transpose()?, allowed_importers(&params)?);
@@ -175,7 +132,7 @@ pub(super) async fn create(
         return Err(HttpError::new(ErrorCode::AlreadyExists, text));
     }
     let share = share_json(&share, &path.tree_prefix(), app.deps.clock.wall_ms());
-    Ok(reply::json(StatusCode::CREATED, &api::CreatedShare { share_ref: reference, share }))
+    Ok(api::CreatedShare { share_ref: reference, share })
 }
 
 /// `tree_prefix` is how the request addressed another tenant or a shared namespace, such as `tenant:NAME/`.
@@ -215,12 +172,9 @@ async fn select_tenant(
 }
 
 /// Lists a tenant's shares, paginated by `after` and `limit`.
-pub(super) async fn list(
-    app: &Arc<App>,
-    caller: Authenticated,
-    query: Option<&str>,
-) -> Result<Reply, HttpError> {
-    let query = Query::parse(query)?;
+async fn list(call: Call<'_>) -> Result<api::SharePage, HttpError> {
+    let Call { app, caller, .. } = call;
+    let query = call.query()?;
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let after = query.text("after").filter(|after| !after.is_empty()).map(str::parse::<ShareId>).transpose();
     let after = after.map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
@@ -228,21 +182,17 @@ pub(super) async fn list(
     let (shares, has_more) = app.deps.filer.call(token(&caller), ShareQuery { after, limit }).await?;
     let (next, now_ms) = (shares.last().filter(|_| has_more).map(|last| last.id), app.deps.clock.wall_ms());
     let shares = shares.iter().map(|share| share_json(share, &tree_prefix, now_ms)).collect();
-    Ok(reply::json(StatusCode::OK, &api::SharePage { shares, next }))
+    Ok(api::SharePage { shares, next })
 }
 
 /// Revokes a share. Its imported files become unreadable, unless the share lets importers keep them.
-pub(super) async fn revoke(
-    app: &Arc<App>,
-    caller: Authenticated,
-    encoded_id: &str,
-    head: &Parts,
-) -> Result<Reply, HttpError> {
+async fn revoke(call: Call<'_>) -> Result<(), HttpError> {
+    let Call { app, caller, .. } = call;
     // Authenticate first: a revocation delays all other filer commands, and some metadata engines run it
     // alone, so an invalid token must not be able to submit one.
     app.whoami(&caller).await?;
-    let id = path::decode(encoded_id)?;
-    let (_, caller) = select_tenant(app, caller, &Query::parse(head.uri.query())?).await?;
+    let id = call.name()?;
+    let (_, caller) = select_tenant(app, caller, &call.query()?).await?;
     let Ok(share) = id.parse::<ShareId>() else {
         return Err(HttpError::new(
             ErrorCode::NotFound,
@@ -250,21 +200,18 @@ pub(super) async fn revoke(
         ));
     };
     let fingerprint = Fingerprint::new("revoke share").in_tree(caller.tree()).with(share.as_bytes()).finish();
-    let idempotency_key = idempotency::key(&head.headers)?.map(|key| Idempotency { key, fingerprint });
+    let idempotency_key = call.idempotency_key()?.map(|key| Idempotency { key, fingerprint });
     app.deps.filer.change_sharing(token(&caller), SharingChange::Revoke(share), idempotency_key).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
 /// Imports a share. A large import takes several filer commands, and a retry with the same `Idempotency-Key`
 /// resumes it.
-pub(super) async fn import(
-    app: &Arc<App>,
-    caller: Authenticated,
-    request: HttpRequest,
-) -> Result<Reply, HttpError> {
+async fn import(call: Call<'_>, body: Json<api::ImportRequest>) -> Result<api::ImportResult, HttpError> {
+    let Call { app, caller, .. } = call;
     let own_tenant = app.whoami(&caller).await?.principal.tenant;
-    let idempotency_key = idempotency::key(&request.head.headers)?;
-    let api::ImportRequest { share_ref, target_path, password } = json::read(request.body).await?;
+    let idempotency_key = call.idempotency_key()?;
+    let api::ImportRequest { share_ref, target_path, password } = body.read().await?;
     let (target, caller) =
         tree::open_for(app, caller, TreePath::parse_unencoded(&target_path)?, Intent::Write).await?;
     let password_hash = match password {
@@ -287,15 +234,14 @@ pub(super) async fn import(
         imported = app.deps.filer.continue_import(token(&caller), imported.id).await?;
     }
     let path = if imported.is_directory { target.into_directory() } else { target };
-    let value = api::ImportResult {
+    Ok(api::ImportResult {
         path: format!("{}{}", path.tree_prefix(), path.as_str()),
         kind: if imported.is_directory { EntryKind::Directory } else { EntryKind::File },
         files: imported.files,
         directories: imported.directories,
         bytes: imported.bytes,
         skipped: imported.skipped,
-    };
-    Ok(reply::json(StatusCode::CREATED, &value))
+    })
 }
 
 #[cfg(test)]

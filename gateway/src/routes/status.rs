@@ -9,10 +9,10 @@ use hay_cluster_client::filer::requests::{BucketBehindProxy, GetOffsiteStatus, Q
 use hay_cluster_client::filer::{FilerStatus, NO_CALLER, Usage};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::units::format_duration;
-use http::StatusCode;
 
+use super::call::{Call, serve};
 use super::health::not_ready_reasons;
-use super::table::{AccessLevel, Operation, handler};
+use super::table::Operation;
 use super::webhooks;
 use crate::admission::{Limit, Overload};
 use crate::app::App;
@@ -23,7 +23,7 @@ use crate::jobs::backup_schedule::{backup_status, restore_warning};
 use crate::jobs::key_health::unusable_keys;
 use crate::jobs::orphans;
 use crate::limits::{COLLECTION_LATE_AFTER, STATUS_TIMEOUT};
-use crate::message::reply;
+use crate::message::reply::HttpError;
 use crate::message::reply::cluster::raft_member_json;
 use crate::message::reply::losses::{loss_warnings, losses_json};
 use crate::message::reply::status::{
@@ -31,7 +31,6 @@ use crate::message::reply::status::{
 };
 use crate::message::reply::survival::survival_json;
 use crate::message::reply::tenant::soft_limit_warnings;
-use crate::message::reply::{HttpError, Reply};
 use crate::operations::server_probes::{coverage_warning, link_warnings};
 
 /// The masters count on a server's replicas for as long as it sends heartbeats.
@@ -39,26 +38,16 @@ const FAULTY_LINK_RISK: &str = "the failure of one machine could make data unrea
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::get("/api/nfs/cluster/status", "getClusterStatus", AccessLevel::Administrator)
-            .handler(handler!(call => cluster_status(call.app, &call.caller)))
-            .json_response::<api::ClusterStatus>(200)
-            .summary(
-                "Returns an overview of the cluster. An unreachable role appears in `not_ready`, and its \
-                 fields are null.",
-            )
+        serve!(GET_CLUSTER_STATUS, |call, _| cluster_status(call.app, &call.caller))
             .alias("/api/nfs/cluster"),
-        Operation::get("/api/nfs/cluster/savings", "getSavings", AccessLevel::Administrator)
-            .handler(handler!(call => savings(call.app, &call.caller)))
-            .json_response::<api::Savings>(200)
-            .summary("Returns the space that deduplication and compression save, before replication.")
-            .errors([ErrorCode::PreconditionFailed, ErrorCode::TooLarge]),
+        serve!(GET_SAVINGS, savings(call)),
     ]
 }
 
-async fn savings(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
-    app.administrator(caller).await?;
+async fn savings(Call { app, caller, .. }: Call<'_>) -> Result<api::Savings, HttpError> {
+    app.administrator(&caller).await?;
     let sizes = app.deps.filer.storage_sizes().await?;
-    let savings = api::Savings {
+    Ok(api::Savings {
         logical_bytes: sizes.logical_bytes,
         unique_bytes: sizes.unique_bytes,
         stored_bytes: sizes.stored_bytes,
@@ -67,8 +56,7 @@ async fn savings(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpEr
         // Encryption makes a copy slightly larger.
         compression_saved_bytes: sizes.unique_bytes.saturating_sub(sizes.stored_bytes),
         estimated: sizes.is_estimate,
-    };
-    Ok(reply::json(StatusCode::OK, &savings))
+    })
 }
 
 /// Warning that reminds operators of the timing side channel in cross-tenant deduplication.
@@ -79,7 +67,10 @@ const UNPROTECTED_METADATA_WARNING: &str = "the metadata is only on the disk of 
     other disks too; set --backup-every or an off-site copy, and keep a copy of cluster.key elsewhere";
 const HEALING_ADVICE: &str = "the off-site bucket may have the lost contents; run `hay offsite heal`";
 
-pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
+pub(crate) async fn cluster_status(
+    app: &Arc<App>,
+    caller: &Authenticated,
+) -> Result<api::ClusterStatus, HttpError> {
     let started = app.deps.clock.monotonic();
     within(STATUS_TIMEOUT, "filer", app.administrator(caller)).await?;
     // A slow authorisation, as during an election, must not make the other roles look unresponsive.
@@ -262,7 +253,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     }
     let full = [cluster.map(|status| &status.storage_full), filer.map(|status| &status.storage_full)];
     full.into_iter().flatten().flatten().for_each(|cause| status.report_refused_writes(cause));
-    Ok(reply::json(StatusCode::OK, &status))
+    Ok(status)
 }
 
 fn collection_warning(filer: &FilerStatus) -> Option<String> {

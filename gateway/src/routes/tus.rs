@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use hay_api::TUS_MEDIA_TYPE;
 use hay_cluster_client::filer::{Intent, Upload, UploadResult, UploadStatus};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::FILE_BYTES_MAX;
@@ -12,7 +13,8 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE, LOCATION};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use hyper::body::Body;
 
-use super::table::{AccessLevel, Call, HttpRequest, Operation, Parameter, handler};
+use super::call::serve_raw;
+use super::table::{HttpRequest, Operation, RawCall};
 use super::tree;
 use super::write_reply::{UPLOAD_LENGTH, UPLOAD_OFFSET};
 use crate::app::App;
@@ -42,8 +44,6 @@ const OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
 const VERSION: HeaderValue = HeaderValue::from_static("1.0.0");
 const EXTENSIONS: &str =
     "creation,creation-with-upload,creation-defer-length,expiration,checksum,termination,concatenation";
-/// Media type of a body that continues an upload.
-const APPEND_MEDIA_TYPE: &str = "application/offset+octet-stream";
 /// The status that tus defines for a checksum mismatch.
 const CHECKSUM_MISMATCH: u16 = 460;
 /// Starts the `Upload-Concat` header of an upload that joins partial ones.
@@ -51,67 +51,14 @@ const FINAL_PREFIX: &str = "final;";
 /// URL prefix of an upload.
 const URL_PREFIX: &str = "/api/tus/";
 
-const REQUIRED_HEADERS: [Parameter; 1] = [Parameter::text("Tus-Resumable", "`1.0.0`.").required()];
-
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::options("/api/tus", "tusOptions", AccessLevel::Authenticated)
-            .handler(handler!(call => options(call.app, call.caller)))
-            .empty_response(204)
-            .alias("/api/tus/")
-            .summary("Returns the supported tus version and extensions."),
-        Operation::post("/api/tus", "tusCreate", AccessLevel::Editor)
-            .handler(handler!(call => dispatch(call)))
-            .binary_body(APPEND_MEDIA_TYPE)
-            .empty_response(201)
-            .summary("Starts a tus upload. `filename` or `path` in `Upload-Metadata` gives the destination.")
-            .headers(REQUIRED_HEADERS)
-            .headers([
-                Parameter::text("Upload-Length", "File size in bytes."),
-                Parameter::text("Upload-Defer-Length", "`1` if the size will be given later."),
-                Parameter::text("Upload-Metadata", "Comma-separated keys with Base64 values.").required(),
-                Parameter::text("Upload-Concat", "`partial`, or `final;` followed by the URLs of the parts."),
-            ])
-            .errors([
-                ErrorCode::NotFound,
-                ErrorCode::PreconditionFailed,
-                ErrorCode::TooLarge,
-                ErrorCode::QuotaExceeded,
-            ])
-            .label(RouteLabel::Put),
-        Operation::head("/api/tus/{id}", "tusOffset", AccessLevel::Editor)
-            .handler(handler!(call => dispatch(call)))
-            .empty_response(200)
-            .summary("Returns an upload's current offset in `Upload-Offset`.")
-            .headers(REQUIRED_HEADERS)
-            .errors([ErrorCode::NotFound]),
-        Operation::patch("/api/tus/{id}", "tusAppend", AccessLevel::Editor)
-            .handler(handler!(call => dispatch(call)))
-            .binary_body(APPEND_MEDIA_TYPE)
-            .empty_response(204)
-            .summary("Appends to an upload. The file is published when its last byte arrives.")
-            .headers(REQUIRED_HEADERS)
-            .headers([
-                Parameter::text("Upload-Offset", "Byte offset of the body in the file.").required(),
-                Parameter::text("Upload-Checksum", "`sha1` or `sha256`, then the body's Base64 digest."),
-            ])
-            .errors([ErrorCode::NotFound, ErrorCode::UploadConflict, ErrorCode::QuotaExceeded])
-            .label(RouteLabel::Put),
-        Operation::post("/api/tus/{id}", "tusOverride", AccessLevel::Editor)
-            .handler(handler!(call => dispatch(call)))
-            .binary_body(APPEND_MEDIA_TYPE)
-            .empty_response(204)
-            .summary("Performs another tus request, for clients that cannot send its method.")
-            .headers(REQUIRED_HEADERS)
-            .headers([Parameter::text("X-HTTP-Method-Override", "The method to perform.").required()])
-            .errors([ErrorCode::NotFound, ErrorCode::UploadConflict])
-            .label(RouteLabel::Put),
-        Operation::delete("/api/tus/{id}", "tusTerminate", AccessLevel::Editor)
-            .handler(handler!(call => dispatch(call)))
-            .empty_response(204)
-            .summary("Terminates an upload. The file of a finished upload stays.")
-            .headers(REQUIRED_HEADERS)
-            .errors([ErrorCode::NotFound]),
+        serve_raw!(TUS_OPTIONS, |call| options(call.app, call.caller)).alias("/api/tus/"),
+        serve_raw!(TUS_CREATE, |call| dispatch(call)).label(RouteLabel::Put),
+        serve_raw!(TUS_OFFSET, |call| dispatch(call)),
+        serve_raw!(TUS_APPEND, |call| dispatch(call)).label(RouteLabel::Put),
+        serve_raw!(TUS_OVERRIDE, |call| dispatch(call)).label(RouteLabel::Put),
+        serve_raw!(TUS_TERMINATE, |call| dispatch(call)),
     ]
 }
 
@@ -128,8 +75,8 @@ async fn options(app: &Arc<App>, caller: Authenticated) -> Result<Reply, HttpErr
 }
 
 /// Dispatches a tus request, and adds the protocol's headers and status codes to the response.
-async fn dispatch(call: Call<'_>) -> Result<Reply, HttpError> {
-    let Call { app, caller, params: (name, _), request } = call;
+async fn dispatch(call: RawCall<'_>) -> Result<Reply, HttpError> {
+    let RawCall { app, caller, params: (name, _), request } = call;
     let verified = app.whoami(&caller).await;
     verified.map_err(|failure| HttpError::from(failure).with_header(TUS_RESUMABLE, VERSION))?;
     let headers = &request.head.headers;
@@ -272,7 +219,7 @@ async fn post(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
     let handle = create(app, target_caller, params).await?;
     let upload = handle.open(app).await?;
     let expires_ms = upload.expires_ms;
-    let has_body = header_text(&head.headers, &CONTENT_TYPE)? == Some(APPEND_MEDIA_TYPE);
+    let has_body = header_text(&head.headers, &CONTENT_TYPE)? == Some(TUS_MEDIA_TYPE);
     let mut reply = created(prefix, &handle, Some(expires_ms));
     let is_complete = if has_body {
         let digest = checksum(&head.headers)?;
@@ -392,9 +339,9 @@ async fn patch(
 ) -> Result<Reply, HttpError> {
     let HttpRequest { head, body } = request;
     let handle = UploadHandle::parse(caller, name)?;
-    if header_text(&head.headers, &CONTENT_TYPE)? != Some(APPEND_MEDIA_TYPE) {
+    if header_text(&head.headers, &CONTENT_TYPE)? != Some(TUS_MEDIA_TYPE) {
         let http_error =
-            HttpError::new(ErrorCode::InvalidArgument, format!("Content-Type must be {APPEND_MEDIA_TYPE}"));
+            HttpError::new(ErrorCode::InvalidArgument, format!("Content-Type must be {TUS_MEDIA_TYPE}"));
         return Err(http_error.with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
     }
     let offset = header_byte_count(&head.headers, &UPLOAD_OFFSET)?

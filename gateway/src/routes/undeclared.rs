@@ -1,16 +1,17 @@
-//! Refuses the query parameters and bodies that an operation's row does not declare. Ignoring them would turn
+//! Refuses the query parameters and bodies that an endpoint does not declare. Ignoring them would turn
 //! a request for a dry run, or for a narrower token, into something that the caller did not want.
 //!
 //! A declared JSON body refuses unknown fields through its type, which has `deny_unknown_fields`.
 
 use std::time::Duration;
 
+use hay_api::BodyType;
 use hay_common::error::Failure;
 use http_body::Body;
 use http_body_util::BodyExt;
 use serde_json::{Map, Value};
 
-use super::table::{BodyType, Operation};
+use super::table::Operation;
 use crate::limits::UNEXPECTED_BODY_BYTES_MAX;
 use crate::message::request::invalid_argument;
 use crate::message::unread::RequestBody;

@@ -10,104 +10,35 @@ use hay_cluster_client::filer::undo::{
 use hay_cluster_client::filer::{Idempotency, Intent, NamedActor};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
-use http::StatusCode;
 use http::request::Parts;
 
+use super::call::{Call, Json, serve};
 use super::changes::actor_json;
 use super::permissions::grant_json;
 use super::policy_path::open_for_policy;
-use super::table::{AFTER, AccessLevel, Call, LIMIT, Operation, Parameter, handler};
+use super::table::Operation;
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply::{HttpError, Reply};
+use crate::message::reply::HttpError;
+use crate::message::request::idempotency;
 use crate::message::request::path::{TreePath, public_path};
 use crate::message::request::query::Query;
-use crate::message::request::{idempotency, path};
-use crate::message::{json, reply};
 use crate::operations::fingerprint::Fingerprint;
 
-const FILTER: Parameter = Parameter::text(
-    "path",
-    "Selects what was at or below this path, and the directories above it. Default: `/`.",
-);
-const TREE: Parameter = Parameter::text(
-    "path",
-    "Selects another tree: `/tenant:NAME/` or `/shared/NAME/`. Default: the caller's.",
-);
-const STEP: Parameter = Parameter::text(
-    "step",
-    "Handles only about 1,000 entries, so that a client can show progress: `first`, or the previous response's \
-     `next`. Without it, the response comes when the operation is complete.",
-);
-
 pub(super) fn operations() -> Vec<Operation> {
-    let stepwise = |operation: Operation| operation.json_response::<api::UndoResult>(200).idempotent();
-    let creation_errors = [ErrorCode::AlreadyExists, ErrorCode::NotDirectory, ErrorCode::QuotaExceeded];
     vec![
-        Operation::get("/api/nfs/trash", "listTrash", AccessLevel::Authenticated)
-            .handler(handler!(call => list_trash(call)))
-            .json_response::<api::TrashPage>(200)
-            .summary("Returns the trash period, and the items whose original path the caller may read.")
-            .query([FILTER, AFTER, LIMIT]),
-        Operation::get("/api/nfs/permissions/former", "listFormerGrants", AccessLevel::Owner)
-            .handler(handler!(call => former_grants(call)))
-            .json_response::<api::FormerGrantPage>(200)
-            .summary(
-                "Lists the grants that the entries of a trash item had. A restore does not bring them back.",
-            )
-            .query([
-                Parameter::text("path", "The `address` of a trash item, or a path below it.").required(),
-                AFTER,
-            ]),
-        Operation::put("/api/nfs/trash", "setTrash", AccessLevel::TenantWriter)
-            .handler(handler!(call => set_trash(call)))
-            .json_body::<api::SetTrashRequest>()
-            .empty_response(204)
-            .summary("Sets the trash period. Items that are already in the trash keep their expiry.")
-            .query([TREE]),
-        stepwise(Operation::delete("/api/nfs/trash", "emptyTrash", AccessLevel::TenantWriter))
-            .handler(handler!(call => empty_trash(call)))
-            .summary("Permanently removes the trash items at and below a directory.")
-            .query([Parameter::text("path", "The directory, or `/` for the whole trash.").required(), STEP]),
-        stepwise(Operation::delete("/api/nfs/trash/{item}", "removeTrashItem", AccessLevel::TenantWriter))
-            .handler(handler!(call => remove_item(call)))
-            .summary("Permanently removes one item from the trash.")
-            .query([TREE, STEP])
-            .errors([ErrorCode::NotFound]),
-        Operation::get("/api/nfs/snapshots", "listSnapshots", AccessLevel::Authenticated)
-            .handler(handler!(call => list_snapshots(call)))
-            .json_response::<api::SnapshotPage>(200)
-            .summary("Lists the snapshots of the directories that the caller may read.")
-            .query([FILTER, AFTER, LIMIT]),
-        stepwise(Operation::post("/api/nfs/snapshots", "createSnapshot", AccessLevel::Owner))
-            .handler(handler!(call => create_snapshot(call)))
-            .json_body::<api::CreateSnapshotRequest>()
-            .summary(
-                "Creates a snapshot of a directory. The filer completes it even if the client disconnects.",
-            )
-            .query([STEP])
-            .errors(creation_errors),
-        stepwise(Operation::delete("/api/nfs/snapshots/{name}", "deleteSnapshot", AccessLevel::Owner))
-            .handler(handler!(call => delete_snapshot(call)))
-            .summary("Deletes a snapshot.")
-            .query([TREE, STEP]),
-        Operation::get("/api/nfs/versions/{*path}", "listVersions", AccessLevel::Viewer)
-            .handler(handler!(call => list_versions(call)))
-            .json_response::<api::FileVersionPage>(200)
-            .summary("Lists the versions of a file in a versioned bucket.")
-            .query([AFTER, LIMIT]),
-        Operation::get("/api/nfs/deleted/{*path}", "listDeletedFiles", AccessLevel::Viewer)
-            .handler(handler!(call => list_deleted(call)))
-            .json_response::<api::DeletedFilePage>(200)
-            .summary("Lists the deleted files below a directory of a versioned bucket.")
-            .query([AFTER, LIMIT]),
-        stepwise(Operation::post("/api/nfs/restore", "restore", AccessLevel::Editor))
-            .handler(handler!(call => restore(call)))
-            .json_body::<api::RestoreRequest>()
-            .summary("Restores a file or directory from the trash, a snapshot or a version.")
-            .query([STEP])
-            .errors(creation_errors),
+        serve!(LIST_TRASH, list_trash(call)),
+        serve!(LIST_FORMER_GRANTS, former_grants(call)),
+        serve!(SET_TRASH, set_trash(call, body)),
+        serve!(EMPTY_TRASH, empty_trash(call)),
+        serve!(REMOVE_TRASH_ITEM, remove_item(call)),
+        serve!(LIST_SNAPSHOTS, list_snapshots(call)),
+        serve!(CREATE_SNAPSHOT, create_snapshot(call, body)),
+        serve!(DELETE_SNAPSHOT, delete_snapshot(call)),
+        serve!(LIST_VERSIONS, list_versions(call)),
+        serve!(LIST_DELETED_FILES, list_deleted(call)),
+        serve!(RESTORE, restore(call, body)),
     ]
 }
 
@@ -140,8 +71,8 @@ async fn saved(
     call: Call<'_>,
     list: SavedList,
 ) -> Result<(SavedPage, String, BTreeMap<u64, NamedActor>), Failure> {
-    let (after, limit) = page_range(&call.request.head)?;
-    let (path, caller) = tree::open(call.app, call.caller, selected_path(&call.request.head)?).await?;
+    let (after, limit) = page_range(call.head)?;
+    let (path, caller) = tree::open(call.app, call.caller, selected_path(call.head)?).await?;
     let query = SavedQuery { list, prefix: path.as_str().to_owned(), after, limit };
     let (mut page, actors) = call.app.deps.filer.call(token(&caller), query).await?;
     let actors = page.items.iter().zip(actors).filter_map(|(item, actor)| Some((item.id, actor?))).collect();
@@ -151,14 +82,14 @@ async fn saved(
     Ok((page, path.tree_prefix(), actors))
 }
 
-async fn former_grants(call: Call<'_>) -> Result<Reply, HttpError> {
-    let Call { app, caller, request, .. } = call;
+async fn former_grants(call: Call<'_>) -> Result<api::FormerGrantPage, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let (original, Some(Source::Trash(item))) = selected_path(&request.head)?.split_source() else {
+    let (original, Some(Source::Trash(item))) = selected_path(call.head)?.split_source() else {
         let message = "parameter \"path\" is not in the trash; use a listed `address`";
         return Err(HttpError::new(ErrorCode::InvalidArgument, message));
     };
-    let from = Query::parse(request.head.uri.query())?.text("after").unwrap_or_default().to_owned();
+    let from = call.query()?.text("after").unwrap_or_default().to_owned();
     let (original, caller) = tree::open(app, caller, original).await?;
     let query = FormerGrantsQuery { item, path: original.as_str().to_owned(), from };
     let mut found = app.deps.filer.call(token(&caller), query).await?;
@@ -167,10 +98,10 @@ async fn former_grants(call: Call<'_>) -> Result<Reply, HttpError> {
     page.permissions = found.grants.iter().map(|grant| grant_json(grant, &original.tree_prefix())).collect();
     page.incomplete = found.is_incomplete;
     page.next = found.next;
-    Ok(reply::json(StatusCode::OK, &page))
+    Ok(page)
 }
 
-async fn list_trash(call: Call<'_>) -> Result<Reply, HttpError> {
+async fn list_trash(call: Call<'_>) -> Result<api::TrashPage, HttpError> {
     let (page, tree_prefix, mut actors) = saved(call, SavedList::Trash).await?;
     let to_json = |item: SavedItem| api::TrashItem {
         id: item.id,
@@ -182,15 +113,14 @@ async fn list_trash(call: Call<'_>) -> Result<Reply, HttpError> {
         totals: totals_json(item.totals),
         actor: actors.remove(&item.id).map(actor_json),
     };
-    let body = api::TrashPage {
+    Ok(api::TrashPage {
         items: page.items.into_iter().map(to_json).collect(),
         next: page.next.map(|next| next.to_string()),
         period_s: page.trash_keep_ms.unwrap_or_default() / 1000,
-    };
-    Ok(reply::json(StatusCode::OK, &body))
+    })
 }
 
-async fn list_snapshots(call: Call<'_>) -> Result<Reply, HttpError> {
+async fn list_snapshots(call: Call<'_>) -> Result<api::SnapshotPage, HttpError> {
     let (page, tree_prefix, _) = saved(call, SavedList::Snapshots).await?;
     let to_json = |item: SavedItem| {
         let SavedKind::Snapshot(name) = item.kind else { return None };
@@ -204,15 +134,12 @@ async fn list_snapshots(call: Call<'_>) -> Result<Reply, HttpError> {
         })
     };
     let snapshots = page.items.into_iter().filter_map(to_json).collect();
-    Ok(reply::json(
-        StatusCode::OK,
-        &api::SnapshotPage { snapshots, next: page.next.map(|next| next.to_string()) },
-    ))
+    Ok(api::SnapshotPage { snapshots, next: page.next.map(|next| next.to_string()) })
 }
 
-async fn list_versions(call: Call<'_>) -> Result<Reply, HttpError> {
-    let (after, limit) = page_range(&call.request.head)?;
-    let (path, caller) = tree::open(call.app, call.caller, TreePath::parse(call.params.0)?).await?;
+async fn list_versions(call: Call<'_>) -> Result<api::FileVersionPage, HttpError> {
+    let (after, limit) = page_range(call.head)?;
+    let (path, caller) = tree::open(call.app, call.caller, call.path()?).await?;
     let query = VersionsQuery { path: path.as_str().to_owned(), after, limit };
     let page = call.app.deps.filer.call(token(&caller), query).await?;
     let address = |id| public_path(&path.tree_prefix(), &Source::Version(id).address(path.as_str()));
@@ -225,14 +152,14 @@ async fn list_versions(call: Call<'_>) -> Result<Reply, HttpError> {
     };
     let (versions, next) =
         (page.versions.into_iter().map(to_json).collect(), page.next.map(|n| n.to_string()));
-    Ok(reply::json(StatusCode::OK, &api::FileVersionPage { versions, next }))
+    Ok(api::FileVersionPage { versions, next })
 }
 
-async fn list_deleted(call: Call<'_>) -> Result<Reply, HttpError> {
-    let query = Query::parse(call.request.head.uri.query())?;
+async fn list_deleted(call: Call<'_>) -> Result<api::DeletedFilePage, HttpError> {
+    let query = call.query()?;
     let limit = u32::try_from(query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?).unwrap_or(u32::MAX);
     let after = query.text("after").map(str::to_owned);
-    let (path, caller) = tree::open(call.app, call.caller, TreePath::parse(call.params.0)?).await?;
+    let (path, caller) = tree::open(call.app, call.caller, call.path()?).await?;
     let (tree_prefix, directory) = (path.tree_prefix(), path.into_directory().into_string());
     let query = DeletedQuery { directory, after, limit };
     let page = call.app.deps.filer.call(token(&caller), query).await?;
@@ -240,62 +167,64 @@ async fn list_deleted(call: Call<'_>) -> Result<Reply, HttpError> {
         path: public_path(&tree_prefix, path),
         deleted: api::Timestamp::from_unix_ms(*deleted_ms),
     });
-    Ok(reply::json(StatusCode::OK, &api::DeletedFilePage { files: files.collect(), next: page.next }))
+    Ok(api::DeletedFilePage { files: files.collect(), next: page.next })
 }
 
-async fn set_trash(call: Call<'_>) -> Result<Reply, HttpError> {
-    let Call { app, caller, request, .. } = call;
+async fn set_trash(call: Call<'_>, body: Json<api::SetTrashRequest>) -> Result<(), HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let api::SetTrashRequest { period_s } = json::read(request.body).await?;
-    let (path, caller) = open_for_policy(app, caller, selected_path(&request.head)?).await?;
+    let api::SetTrashRequest { period_s } = body.read().await?;
+    let (path, caller) = open_for_policy(app, caller, selected_path(call.head)?).await?;
     if !path.is_root() {
         let message =
             "a directory has no trash period of its own; use the path /, /tenant:NAME/ or /shared/NAME/";
         return Err(HttpError::new(ErrorCode::InvalidArgument, message));
     }
     let keep_ms = period_s.filter(|seconds| *seconds > 0).map(|seconds| seconds.saturating_mul(1000));
-    run(app, caller, UndoOp::SetTrash { keep_ms }, &request.head).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    run(app, caller, UndoOp::SetTrash { keep_ms }, call.head).await?;
+    Ok(())
 }
 
-async fn empty_trash(call: Call<'_>) -> Result<Reply, HttpError> {
-    Query::parse(call.query())?
-        .required("path", "parameter \"path\" is missing; use `/` for the whole trash")?;
+async fn empty_trash(call: Call<'_>) -> Result<api::UndoResult, HttpError> {
+    call.query()?.required("path", "parameter \"path\" is missing; use `/` for the whole trash")?;
     remove(call, |path| UndoOp::EmptyTrash { item: None, prefix: path.into_directory().into_string() }).await
 }
 
-async fn remove_item(call: Call<'_>) -> Result<Reply, HttpError> {
+async fn remove_item(call: Call<'_>) -> Result<api::UndoResult, HttpError> {
     let message = "the ID of a trash item is a number; `hay trash list` shows it";
     let id = call.params.0.parse().map_err(|_| Failure::new(ErrorCode::InvalidArgument, message))?;
     remove(call, |_| UndoOp::EmptyTrash { item: Some(id), prefix: String::new() }).await
 }
 
-async fn delete_snapshot(call: Call<'_>) -> Result<Reply, HttpError> {
-    let name = path::decode(call.params.0)?.into_owned();
+async fn delete_snapshot(call: Call<'_>) -> Result<api::UndoResult, HttpError> {
+    let name = call.name()?.into_owned();
     remove(call, |_| UndoOp::DeleteSnapshot { name }).await
 }
 
 /// Runs a removal in the tree that the parameter `path` selects.
-async fn remove(call: Call<'_>, op: impl FnOnce(TreePath) -> UndoOp) -> Result<Reply, HttpError> {
-    let head = &call.request.head;
+async fn remove(call: Call<'_>, op: impl FnOnce(TreePath) -> UndoOp) -> Result<api::UndoResult, HttpError> {
+    let head = call.head;
     let (path, caller) = open_for_policy(call.app, call.caller, selected_path(head)?).await?;
     run(call.app, caller, op(path), head).await
 }
 
-async fn create_snapshot(call: Call<'_>) -> Result<Reply, HttpError> {
-    let Call { app, caller, request, .. } = call;
+async fn create_snapshot(
+    call: Call<'_>,
+    body: Json<api::CreateSnapshotRequest>,
+) -> Result<api::UndoResult, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let api::CreateSnapshotRequest { name, path } = json::read(request.body).await?;
+    let api::CreateSnapshotRequest { name, path } = body.read().await?;
     let (path, caller) =
         tree::open_for(app, caller, TreePath::parse_unencoded(&path)?, Intent::Administer).await?;
     let path = path.into_directory().into_string();
-    run(app, caller, UndoOp::CreateSnapshot { name, path }, &request.head).await
+    run(app, caller, UndoOp::CreateSnapshot { name, path }, call.head).await
 }
 
-async fn restore(call: Call<'_>) -> Result<Reply, HttpError> {
-    let Call { app, caller, request, .. } = call;
+async fn restore(call: Call<'_>, body: Json<api::RestoreRequest>) -> Result<api::UndoResult, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let api::RestoreRequest { from, to, existing } = json::read(request.body).await?;
+    let api::RestoreRequest { from, to, existing } = body.read().await?;
     let (original, Some(source)) = TreePath::parse_unencoded(&from)?.split_source() else {
         let message =
             format!("{from:?} is not in the trash, a snapshot or a version; use a listed `address`");
@@ -316,13 +245,18 @@ async fn restore(call: Call<'_>) -> Result<Reply, HttpError> {
     };
     let restore =
         Restore { source, path: Some(original.into_string()), to: Some(to.into_string()), existing };
-    run(app, writer, UndoOp::Restore(restore), &request.head).await
+    run(app, writer, UndoOp::Restore(restore), call.head).await
 }
 
 /// Runs the step that the request selects, or else all steps.
-async fn run(app: &App, caller: Authenticated, op: UndoOp, head: &Parts) -> Result<Reply, HttpError> {
+async fn run(
+    app: &App,
+    caller: Authenticated,
+    op: UndoOp,
+    head: &Parts,
+) -> Result<api::UndoResult, HttpError> {
     let query = Query::parse(head.uri.query())?;
-    let step = query.text(STEP.name);
+    let step = query.text("step");
     let idempotency = idempotency::key(&head.headers)?.map(|key| {
         let request = serde_json::to_string(&(&op, step)).unwrap_or_default();
         let fingerprint = Fingerprint::new("undo").in_tree(caller.tree()).with(request.as_bytes());
@@ -332,10 +266,10 @@ async fn run(app: &App, caller: Authenticated, op: UndoOp, head: &Parts) -> Resu
     let progress = match step {
         None => filer.undo(token(&caller), op, seed, idempotency).await?,
         Some(step) => {
-            let resume = (step != "first").then(|| parse_cursor(STEP.name, step)).transpose()?;
+            let resume = (step != "first").then(|| parse_cursor("step", step)).transpose()?;
             filer.undo_step(token(&caller), Undo { op, resume, seed, idempotency }).await?
         }
     };
     let (totals, next) = (totals_json(progress.totals), progress.resume.map(|next| next.to_string()));
-    Ok(reply::json(StatusCode::OK, &api::UndoResult { totals, skipped: progress.skipped, next }))
+    Ok(api::UndoResult { totals, skipped: progress.skipped, next })
 }

@@ -18,19 +18,19 @@ use hay_common::limits::{
 use hay_common::model::Chunk;
 use http::{HeaderValue, StatusCode};
 
-use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, NO_FOLLOW, Operation, Parameter, handler};
+use super::call::{Call, Json, serve, serve_custom, serve_raw};
+use super::table::{HttpRequest, Operation};
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::limits::{UPLOAD_RANGES_MAX, UPLOAD_TTL_DEFAULT};
+use crate::message::reply;
 use crate::message::reply::entry::{entry_json, sent_etag_header, validators};
 use crate::message::reply::{HttpError, Reply};
 use crate::message::request::attributes::metadata_pairs;
 use crate::message::request::conditions::{Conditions, entity_tag};
 use crate::message::request::path::TreePath;
-use crate::message::request::query::Query;
-use crate::message::request::{digest, idempotency, invalid_argument};
-use crate::message::{json, reply};
+use crate::message::request::{digest, invalid_argument};
 use crate::meters::RouteLabel;
 use crate::operations::complete::{Completed, has_stated_chunks};
 use crate::operations::compose::StatedDigests;
@@ -44,102 +44,22 @@ const WANT_MD5: &str = "x-haystore-want-md5";
 /// With the value `?1`, marks an upload whose client chooses the chunk boundaries.
 const STATED_CHUNKS: &str = "x-haystore-stated-chunks";
 
-const CONDITIONS: [Parameter; 2] = [
-    Parameter::text(
-        "If-Match",
-        "A list of ETags, or `*`. The existing file must match when the upload completes.",
-    ),
-    Parameter::text("If-None-Match", "`*` prevents overwriting an existing file."),
-];
-
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::post("/api/nfs/upload/init", "beginUpload", AccessLevel::Editor)
-            .handler(handler!(call => init(call.app, call.caller, call.request)))
-            .json_body::<api::StartUploadRequest>()
-            .json_response::<api::StartedUpload>(201)
-            .summary("Starts an upload in numbered chunks, which may be sent in any order and in parallel.")
-            .headers(CONDITIONS).headers([NO_FOLLOW])
-            .idempotent()
-            .errors([
-                ErrorCode::NotFound,
-                ErrorCode::IsDirectory,
-                ErrorCode::NotDirectory,
-                ErrorCode::PreconditionFailed,
-                ErrorCode::TooLarge,
-                ErrorCode::QuotaExceeded,
-                ErrorCode::LinkRevoked,
-                ErrorCode::LinkDangling,
-                ErrorCode::StorageFull,
-            ]),
-        Operation::put("/api/nfs/upload/{id}/chunk/{number}", "writeChunk", AccessLevel::Editor)
-            .handler(handler!(call => chunk(call.app, call.caller, call.params.0, call.params.1, call.request)))
-            .binary_body("application/octet-stream")
-            .empty_response(204)
-            .summary("Stores one chunk of an upload. Numbers start at 0. Resending a chunk replaces it.")
-            .headers([
-                Parameter::text("X-Haystore-Sha256", "Hexadecimal SHA-256 that the chunk must have."),
-                Parameter::text("Content-Digest", "SHA-256 of the chunk in the form `sha-256=:BASE64:`."),
-            ])
-            .errors([
-                ErrorCode::NotFound,
-                ErrorCode::UploadConflict,
-                ErrorCode::DigestMismatch,
-                ErrorCode::IncompleteBody,
-                ErrorCode::TooSlow,
-                ErrorCode::TooLarge,
-                ErrorCode::QuotaExceeded,
-                ErrorCode::StorageFull,
-            ])
-            .label(RouteLabel::Put),
-        Operation::get("/api/nfs/upload/{id}", "getUpload", AccessLevel::Editor)
-            .handler(handler!(call => show(call.app, call.caller, call.params.0, call.query())))
-            .json_response::<api::Upload>(200)
-            .summary("Returns an upload's progress and the chunks received.")
-            .query([Parameter::text("after", "The previous response's `next`, to list further ranges.")])
-            .errors([ErrorCode::NotFound]),
-        Operation::get("/api/nfs/upload/{id}/chunks", "listChunks", AccessLevel::Editor)
-            .handler(handler!(call => chunks(call.app, call.caller, call.params.0, call.query())))
-            .json_response::<api::UploadChunkPage>(200)
-            .summary("Lists the received chunks in order, with their SHA-256.")
-            .query([AFTER, LIMIT])
-            .errors([ErrorCode::NotFound, ErrorCode::UploadConflict]),
-        Operation::post("/api/nfs/upload/{id}/complete", "completeUpload", AccessLevel::Editor)
-            .handler(handler!(call => finish(call.app, call.caller, call.params.0, call.query())))
-            .json_response::<api::Entry>(200)
-            .json_response::<api::Entry>(201)
-            .summary("Completes an upload and publishes the file. A retry returns the same response.")
-            .query([Parameter::text("etag", "The expected ETag. On a mismatch, the file is not published."),
-                Parameter::text("md5", "The file's hexadecimal MD5, which becomes its ETag in S3. Requires `etag`."),
-            ])
-            .errors([
-                ErrorCode::NotFound,
-                ErrorCode::UploadIncomplete,
-                ErrorCode::UploadConflict,
-                ErrorCode::DigestMismatch,
-                ErrorCode::IsDirectory,
-                ErrorCode::NotDirectory,
-                ErrorCode::PreconditionFailed,
-                ErrorCode::QuotaExceeded,
-                ErrorCode::IsLink,
-                ErrorCode::StorageFull,
-            ]),
-        Operation::delete("/api/nfs/upload/{id}", "abortUpload", AccessLevel::Editor)
-            .handler(handler!(call => abort(call.app, call.caller, call.params.0)))
-            .empty_response(204)
-            .summary("Aborts an upload and discards its chunks.")
-            .errors([ErrorCode::NotFound, ErrorCode::UploadConflict]),
-        Operation::get("/api/nfs/uploads", "listUploads", AccessLevel::Authenticated)
-            .handler(handler!(call => list(call.app, call.caller, call.query())))
-            .json_response::<api::UploadPage>(200)
-            .summary("Lists uploads in progress: the caller's own, or all of a tenant's.")
-            .query([
-                Parameter::flag("all", "Lists all callers' uploads (managers only)."),
-                Parameter::text("path", "Selects the tenant or shared namespace that contains this path, such as `/tenant:NAME/`."),
-                AFTER,
-                LIMIT,
-            ])
-            .errors([ErrorCode::NotFound]),
+        serve!(BEGIN_UPLOAD, init(call, body)),
+        serve_raw!(WRITE_CHUNK, |call| chunk(
+            call.app,
+            call.caller,
+            call.params.0,
+            call.params.1,
+            call.request
+        ))
+        .label(RouteLabel::Put),
+        serve_custom!(GET_UPLOAD, |call, _| show(call)),
+        serve!(LIST_CHUNKS, chunks(call)),
+        serve_custom!(COMPLETE_UPLOAD, |call, _| finish(call)),
+        serve!(ABORT_UPLOAD, abort(call)),
+        serve!(LIST_UPLOADS, list(call)),
     ]
 }
 
@@ -169,14 +89,15 @@ fn time_to_live(params: &api::StartUploadRequest) -> Result<Duration, Failure> {
     }
 }
 
-async fn init(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
+async fn init(call: Call<'_>, body: Json<api::StartUploadRequest>) -> Result<api::StartedUpload, HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let (headers, idempotency_key) = (&request.head.headers, idempotency::key(&request.head.headers)?);
+    let (headers, idempotency_key) = (&call.head.headers, call.idempotency_key()?);
     let conditions = Conditions::parse_for_write(headers)?;
     if conditions.is_unsatisfiable() {
         return Err(HttpError::new(ErrorCode::PreconditionFailed, "If-Match contains no valid ETag"));
     }
-    let params: api::StartUploadRequest = json::read(request.body).await?;
+    let params = body.read().await?;
     let (piece_bytes, digest) = (chunk_size(&params)?, expected_digest(&params)?);
     let (ttl, user_metadata) = (time_to_live(&params)?, metadata_pairs(&params.metadata)?);
     if params.total_size.is_some_and(|size| size > FILE_BYTES_MAX) {
@@ -220,7 +141,7 @@ async fn init(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
     };
     let started = begin(app, caller, command).await?;
     let chunk_count = params.total_size.map(|size| size.div_ceil(u64::from(piece_bytes)));
-    Ok(reply::json(StatusCode::CREATED, &api::StartedUpload { upload_id: started.name(), chunk_count }))
+    Ok(api::StartedUpload { upload_id: started.name(), chunk_count })
 }
 
 async fn chunk(
@@ -258,14 +179,10 @@ fn upload_json(handle: &UploadHandle, upload: &Upload) -> api::Upload {
     }
 }
 
-async fn show(
-    app: &Arc<App>,
-    caller: Authenticated,
-    name: &str,
-    query: Option<&str>,
-) -> Result<Reply, HttpError> {
-    let handle = UploadHandle::authenticate_and_parse(app, caller, name).await?;
-    let from = Query::parse(query)?.number("after", u32::MAX as usize)?;
+async fn show(call: Call<'_>) -> Result<Reply, HttpError> {
+    let Call { app, caller, .. } = call;
+    let handle = UploadHandle::authenticate_and_parse(app, caller, call.params.0).await?;
+    let from = call.query()?.number("after", u32::MAX as usize)?;
     let status = handle.find(app).await?;
     let is_stated = matches!(&status, UploadStatus::Open(upload) if has_stated_chunks(upload));
     let body = match status {
@@ -311,14 +228,10 @@ async fn show(
     Ok(reply)
 }
 
-async fn chunks(
-    app: &Arc<App>,
-    caller: Authenticated,
-    name: &str,
-    query: Option<&str>,
-) -> Result<Reply, HttpError> {
+async fn chunks(call: Call<'_>) -> Result<api::UploadChunkPage, HttpError> {
+    let Call { app, caller, .. } = call;
     let (handle, query) =
-        (UploadHandle::authenticate_and_parse(app, caller, name).await?, Query::parse(query)?);
+        (UploadHandle::authenticate_and_parse(app, caller, call.params.0).await?, call.query()?);
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let from = u32::try_from(query.number("after", u32::MAX as usize)?).unwrap_or(u32::MAX);
     let upload = handle.open(app).await?;
@@ -340,7 +253,7 @@ async fn chunks(
     };
     let chunks = found.by_ref().take(limit).map(json).collect();
     let next = found.peek().map(|((position, _), _)| *position).or(page.next);
-    Ok(reply::json(StatusCode::OK, &api::UploadChunkPage { chunks, next }))
+    Ok(api::UploadChunkPage { chunks, next })
 }
 
 /// Builds the response for a completed upload. The entry has the path that the client requested.
@@ -356,14 +269,10 @@ pub(super) fn done(Completed { put, fixed_chunk_hash }: Completed, path: String)
     reply
 }
 
-async fn finish(
-    app: &Arc<App>,
-    caller: Authenticated,
-    name: &str,
-    query: Option<&str>,
-) -> Result<Reply, HttpError> {
-    let handle = UploadHandle::authenticate_and_parse(app, caller, name).await?;
-    let query = Query::parse(query)?;
+async fn finish(call: Call<'_>) -> Result<Reply, HttpError> {
+    let Call { app, caller, .. } = call;
+    let handle = UploadHandle::authenticate_and_parse(app, caller, call.params.0).await?;
+    let query = call.query()?;
     let expected = query.text("etag").map(|etag| etag.trim_matches('"').parse::<ContentHash>()).transpose();
     let expected = expected.map_err(|_| invalid_argument("`etag` must be 64 hexadecimal digits"))?;
     let md5 = query.text("md5").map(<[u8; 16] as hex::FromHex>::from_hex).transpose();
@@ -379,14 +288,15 @@ async fn finish(
     Ok(done(uploads::finish(app, handle, stated).await?, UploadNote::parse(&client_metadata).path))
 }
 
-async fn abort(app: &Arc<App>, caller: Authenticated, name: &str) -> Result<Reply, HttpError> {
-    let handle = UploadHandle::authenticate_and_parse(app, caller, name).await?;
-    handle.abort(app).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+async fn abort(call: Call<'_>) -> Result<(), HttpError> {
+    let handle = UploadHandle::authenticate_and_parse(call.app, call.caller, call.params.0).await?;
+    handle.abort(call.app).await?;
+    Ok(())
 }
 
-async fn list(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
-    let query = Query::parse(query)?;
+async fn list(call: Call<'_>) -> Result<api::UploadPage, HttpError> {
+    let Call { app, caller, .. } = call;
+    let query = call.query()?;
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let after = query.text("after").filter(|after| !after.is_empty());
     let after = after.map(|after| UploadHandle::parse(caller, after)).transpose();
@@ -413,7 +323,7 @@ async fn list(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Res
     };
     let next = uploads.last().filter(|_| has_more).map(|last| handle(last).name());
     let uploads = uploads.iter().map(|upload| upload_json(&handle(upload), upload)).collect();
-    Ok(reply::json(StatusCode::OK, &api::UploadPage { uploads, next }))
+    Ok(api::UploadPage { uploads, next })
 }
 
 #[cfg(test)]

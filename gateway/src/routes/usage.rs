@@ -1,7 +1,6 @@
 //! Routes for usage reports, the charging policy, content references and contents exchanged through shares.
 
 use std::fmt::Write;
-use std::sync::Arc;
 
 use hay_api as api;
 use hay_cluster_client::filer::requests::{ChargingStatus, ContentUsage};
@@ -15,68 +14,26 @@ use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, REFS_PER_ROW_MAX};
 use hay_common::model::{Copy, CopyState, EntryKind, Location};
 use http::StatusCode;
 
+use super::call::{Call, Json, serve, serve_custom};
 use super::namespaces;
-use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, TENANT, handler};
+use super::table::Operation;
 use super::tree::{self, find_tenant};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
+use crate::message::reply;
 use crate::message::reply::{HttpError, Reply};
 use crate::message::request::expiry::parse_expiry;
+use crate::message::request::invalid_argument;
 use crate::message::request::path::TreePath;
-use crate::message::request::query::Query;
-use crate::message::request::{invalid_argument, path};
-use crate::message::{json, reply};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::get("/api/nfs/usage/report", "getUsageReport", AccessLevel::Tenant)
-            .handler(handler!(call => report(call.app, &call.caller, call.query())))
-            .json_response::<api::UsageReport>(200)
-            .binary_response("text/csv", [200])
-            .summary("Returns a tenant's daily and total usage, as JSON or CSV.")
-            .query([
-                TENANT,
-                Parameter::text(
-                    "from",
-                    "The first day in UTC, such as 2026-12-01. Default: the first day of the \
-                    month of `to`.",
-                ),
-                Parameter::text("to", "The last day in UTC. Default: today."),
-                Parameter::text("format", "`json` (default) or `csv`."),
-            ])
-            .errors([ErrorCode::NotFound]),
-        Operation::get("/api/nfs/usage/charging", "getCharging", AccessLevel::Administrator)
-            .handler(handler!(call => charging(call.app, &call.caller)))
-            .json_response::<api::ChargingStatus>(200)
-            .summary("Returns the charging policy."),
-        Operation::put("/api/nfs/usage/charging", "setCharging", AccessLevel::Administrator)
-            .handler(handler!(call => set_charging(call.app, &call.caller, call.request)))
-            .json_body::<api::SetChargingRequest>()
-            .json_response::<api::ChargingStatus>(200)
-            .summary("Sets the charging policy. Setting the same policy again recalculates the charges."),
-        Operation::get("/api/nfs/usage/contents", "listContentsOfFile", AccessLevel::Administrator)
-            .handler(handler!(call => file_contents(call.app, call.caller, call.query())))
-            .json_response::<api::ContentHashPage>(200)
-            .summary("Lists a file's content hashes in order, one per chunk.")
-            .query([Parameter::text("path", "Path of the file.").required(), AFTER])
-            .errors([ErrorCode::NotFound, ErrorCode::IsDirectory]),
-        Operation::get("/api/nfs/contents/{hash}", "getContent", AccessLevel::Administrator)
-            .handler(handler!(call => content(call.app, &call.caller, call.params.0)))
-            .json_response::<api::Content>(200)
-            .summary("Returns a content's copies, and each tenant's references and charges for it.")
-            .errors([ErrorCode::NotFound, ErrorCode::TooLarge]),
-        Operation::get("/api/nfs/shares/contents", "listSharedContents", AccessLevel::TenantWriter)
-            .handler(handler!(call => shared_contents(call.app, call.caller, call.query())))
-            .json_response::<api::SharedContentPage>(200)
-            .summary("Lists the contents that a tenant has received or given through shares.")
-            .query([
-                TENANT,
-                Parameter::flag("to_others", "Lists contents given to other tenants instead."),
-                Parameter::text("hash", "Checks only the content with this SHA-256."),
-                AFTER,
-                LIMIT,
-            ])
-            .errors([ErrorCode::NotFound]),
+        serve_custom!(GET_USAGE_REPORT, |call, _| report(call)),
+        serve!(GET_CHARGING, charging(call)),
+        serve!(SET_CHARGING, set_charging(call, body)),
+        serve!(LIST_CONTENTS_OF_FILE, file_contents(call)),
+        serve!(GET_CONTENT, content(call)),
+        serve!(LIST_SHARED_CONTENTS, shared_contents(call)),
     ]
 }
 
@@ -154,8 +111,9 @@ fn report_csv(report: &UsageReport) -> String {
     table
 }
 
-async fn report(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
-    let query = Query::parse(query)?;
+async fn report(call: Call<'_>) -> Result<Reply, HttpError> {
+    let Call { app, caller, .. } = call;
+    let query = call.query()?;
     let given = |name| query.text(name).filter(|text| !text.is_empty());
     let to_ms = given("to").map_or_else(|| Ok(app.deps.clock.wall_ms()), parse_day)?;
     let from_ms = match given("from") {
@@ -172,11 +130,11 @@ async fn report(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> 
         // An ID also works for a removed tenant, of which only the usage history remains.
         Some(name) => match name.parse() {
             Ok(id) => Some(id),
-            Err(_) => Some(resolve_tenant(app, caller, name).await?),
+            Err(_) => Some(resolve_tenant(app, &caller, name).await?),
         },
     };
     let period = Period { tenant, from_ms, to_ms };
-    let report = app.deps.filer.call(token(caller), period).await?;
+    let report = app.deps.filer.call(token(&caller), period).await?;
     Ok(match as_csv {
         true => reply::text(StatusCode::OK, "text/csv; charset=utf-8", report_csv(&report)),
         false => reply::json(StatusCode::OK, &usage_report_json(&report, from_ms, to_ms)),
@@ -195,36 +153,32 @@ async fn resolve_tenant(app: &App, caller: &Authenticated, name: &str) -> Result
     Ok(find_tenant(app, caller, name).await?.usage.tenant)
 }
 
-async fn charging(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
-    let state = app.deps.filer.call(token(caller), ChargingStatus {}).await?;
-    let value = api::ChargingStatus {
+async fn charging(Call { app, caller, .. }: Call<'_>) -> Result<api::ChargingStatus, HttpError> {
+    let state = app.deps.filer.call(token(&caller), ChargingStatus {}).await?;
+    Ok(api::ChargingStatus {
         charging: state.mode,
         in_force: state.effective_mode,
         calculated_at: state.since_ms.map(api::Timestamp::from_unix_ms),
         calculating: state.is_computing,
-    };
-    Ok(reply::json(StatusCode::OK, &value))
+    })
 }
 
 async fn set_charging(
-    app: &Arc<App>,
-    caller: &Authenticated,
-    request: HttpRequest,
-) -> Result<Reply, HttpError> {
-    let admin_id = app.administrator(caller).await?.principal.id;
-    let api::SetChargingRequest { charging: mode } = json::read(request.body).await?;
+    call: Call<'_>,
+    body: Json<api::SetChargingRequest>,
+) -> Result<api::ChargingStatus, HttpError> {
+    let Call { app, caller, .. } = call;
+    let admin_id = app.administrator(&caller).await?.principal.id;
+    let api::SetChargingRequest { charging: mode } = body.read().await?;
     tracing::info!(by = %admin_id, %mode, "charging policy change requested");
-    app.deps.filer.administer(token(caller), Change::SetCharging { mode }, None).await?;
-    charging(app, caller).await
+    app.deps.filer.administer(token(&caller), Change::SetCharging { mode }, None).await?;
+    charging(call).await
 }
 
-async fn file_contents(
-    app: &Arc<App>,
-    caller: Authenticated,
-    query: Option<&str>,
-) -> Result<Reply, HttpError> {
+async fn file_contents(call: Call<'_>) -> Result<api::ContentHashPage, HttpError> {
+    let Call { app, caller, .. } = call;
     app.administrator(&caller).await?;
-    let query = Query::parse(query)?;
+    let query = call.query()?;
     let path = query.required("path", "the parameter `path` is required: the path of a file")?;
     let offset = query.text("after").filter(|text| !text.is_empty()).map_or(Ok(0), str::parse::<u64>);
     let offset = offset.map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
@@ -236,11 +190,10 @@ async fn file_contents(
         return Err(HttpError::new(ErrorCode::IsDirectory, "the path is a directory; specify a file"));
     }
     let end = found.chunks.last().map(|last| last.offset + u64::from(last.chunk.size));
-    let value = api::ContentHashPage {
+    Ok(api::ContentHashPage {
         contents: found.chunks.iter().map(|chunk| chunk.chunk.hash.to_string()).collect(),
         next: end.filter(|end| *end < found.entry.size).map(|end| end.to_string()),
-    };
-    Ok(reply::json(StatusCode::OK, &value))
+    })
 }
 
 /// Returns `tenant:NAME` for a tenant, or the mount path for a shared namespace.
@@ -290,10 +243,10 @@ fn parse_hash(text: &str) -> Result<ContentHash, Failure> {
     text.parse().map_err(|error| invalid_argument(format!("{error}")))
 }
 
-async fn content(app: &Arc<App>, caller: &Authenticated, encoded_hash: &str) -> Result<Reply, HttpError> {
-    let hash = parse_hash(&path::decode(encoded_hash)?)?;
-    let report = app.deps.filer.call(token(caller), ContentUsage { hash }).await?;
-    Ok(reply::json(StatusCode::OK, &content_json(&hash, &report)))
+async fn content(call: Call<'_>) -> Result<api::Content, HttpError> {
+    let hash = parse_hash(&call.name()?)?;
+    let report = call.app.deps.filer.call(token(&call.caller), ContentUsage { hash }).await?;
+    Ok(content_json(&hash, &report))
 }
 
 fn shared_content_json(content: SharedContent) -> api::SharedContent {
@@ -306,12 +259,9 @@ fn shared_content_json(content: SharedContent) -> api::SharedContent {
     }
 }
 
-async fn shared_contents(
-    app: &Arc<App>,
-    caller: Authenticated,
-    query: Option<&str>,
-) -> Result<Reply, HttpError> {
-    let query = Query::parse(query)?;
+async fn shared_contents(call: Call<'_>) -> Result<api::SharedContentPage, HttpError> {
+    let Call { app, caller, .. } = call;
+    let query = call.query()?;
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let after = hex::decode(query.text("after").unwrap_or_default())
         .map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
@@ -330,8 +280,7 @@ async fn shared_contents(
     };
     let (found, next) = app.deps.filer.call(token(&caller), filter).await?;
     let contents = found.into_iter().map(shared_content_json).collect();
-    let value = api::SharedContentPage { contents, next: next.map(hex::encode) };
-    Ok(reply::json(StatusCode::OK, &value))
+    Ok(api::SharedContentPage { contents, next: next.map(hex::encode) })
 }
 
 #[cfg(test)]

@@ -9,62 +9,28 @@ use hay_cluster_client::filer::events::{
 };
 use hay_cluster_client::filer::requests::{self, WebhookTargets};
 use hay_common::error::{ErrorCode, Failure};
-use http::header::CACHE_CONTROL;
-use http::{HeaderValue, StatusCode};
 use reqwest::Url;
 
+use super::call::{Call, Json, serve};
 use super::policy_path::open_for_policy;
-use super::table::{AccessLevel, Call, Operation, Parameter, handler};
+use super::table::Operation;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply::{HttpError, Reply};
-use crate::message::request::path;
+use crate::message::reply::HttpError;
 use crate::message::request::path::TreePath;
-use crate::message::request::query::Query;
-use crate::message::{json, reply};
 use crate::outbound::trusted;
 
 const ALL_EVENTS: [&str; 3] = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*", "s3:LifecycleExpiration:*"];
-const DIRECTORY: Parameter = Parameter::text("path", "The directory. Default: the root.");
 
 pub(super) fn operations() -> Vec<Operation> {
-    use AccessLevel::{Administrator, Tenant, TenantWriter};
     vec![
-        Operation::get("/api/nfs/webhooks/targets", "listWebhookTargets", Administrator)
-            .handler(handler!(call => list_targets(call)))
-            .json_response::<api::WebhookTargets>(200)
-            .summary("Lists the webhook targets with the state of their delivery."),
-        Operation::put("/api/nfs/webhooks/targets/{name}", "setWebhookTarget", Administrator)
-            .handler(handler!(call => set_target(call)))
-            .json_body::<api::SetWebhookTargetRequest>()
-            .json_response::<api::WebhookTarget>(200)
-            .summary("Creates or changes a webhook target.")
-            .errors([ErrorCode::NotFound]),
-        Operation::get("/api/nfs/webhooks/targets/{name}/secret", "getWebhookSecret", Administrator)
-            .handler(handler!(call => secret(call)))
-            .json_response::<api::WebhookSecret>(200)
-            .summary("Returns the secret with which a target's requests are signed.")
-            .errors([ErrorCode::NotFound]),
-        Operation::delete("/api/nfs/webhooks/targets/{name}", "deleteWebhookTarget", Administrator)
-            .handler(handler!(call => delete_target(call)))
-            .empty_response(204)
-            .summary("Deletes a target, if it exists, with its rules and its undelivered events."),
-        Operation::get("/api/nfs/webhooks/rules", "listWebhookRules", Tenant)
-            .handler(handler!(call => list_rules(call)))
-            .json_response::<api::WebhookRules>(200)
-            .summary("Lists the event rules at and below a directory, and the targets that they can use.")
-            .query([DIRECTORY]),
-        Operation::put("/api/nfs/webhooks/rules", "setWebhookRule", TenantWriter)
-            .handler(handler!(call => set_rule(call)))
-            .json_body::<api::SetWebhookRuleRequest>()
-            .empty_response(204)
-            .summary("Sends the events below a directory to a target, from the next change on.")
-            .errors([ErrorCode::NotFound]),
-        Operation::delete("/api/nfs/webhooks/rules", "deleteWebhookRule", TenantWriter)
-            .handler(handler!(call => delete_rule(call)))
-            .empty_response(204)
-            .summary("Deletes an event rule, if it exists. Its earlier events are still delivered.")
-            .query([DIRECTORY, Parameter::text("name", "The rule's name.").required()]),
+        serve!(LIST_WEBHOOK_TARGETS, list_targets(call)),
+        serve!(SET_WEBHOOK_TARGET, set_target(call, body)),
+        serve!(GET_WEBHOOK_SECRET, secret(call)),
+        serve!(DELETE_WEBHOOK_TARGET, delete_target(call)),
+        serve!(LIST_WEBHOOK_RULES, list_rules(call)),
+        serve!(SET_WEBHOOK_RULE, set_rule(call, body)),
+        serve!(DELETE_WEBHOOK_RULE, delete_rule(call)),
     ]
 }
 
@@ -72,9 +38,9 @@ fn invalid(text: &str) -> Failure {
     Failure::new(ErrorCode::InvalidArgument, text)
 }
 
-async fn commit(app: &App, caller: &Authenticated, change: EventChange) -> Result<Reply, HttpError> {
+async fn commit(app: &App, caller: &Authenticated, change: EventChange) -> Result<(), HttpError> {
     app.deps.filer.administer(token(caller), Change::Events(Box::new(change)), None).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
 async fn targets(app: &App, caller: &Authenticated) -> Result<Vec<TargetInfo>, Failure> {
@@ -113,9 +79,9 @@ fn target_json(target: TargetInfo) -> api::WebhookTarget {
     }
 }
 
-async fn list_targets(call: Call<'_>) -> Result<Reply, HttpError> {
+async fn list_targets(call: Call<'_>) -> Result<api::WebhookTargets, HttpError> {
     let targets = targets(call.app, &call.caller).await?.into_iter().map(target_json).collect();
-    Ok(reply::json(StatusCode::OK, &api::WebhookTargets { targets }))
+    Ok(api::WebhookTargets { targets })
 }
 
 /// The errors do not repeat the URL, which can hold a secret.
@@ -135,11 +101,14 @@ fn check_url(text: &str, allow_http: bool) -> Result<String, Failure> {
     Ok(url.into())
 }
 
-async fn set_target(call: Call<'_>) -> Result<Reply, HttpError> {
-    let Call { app, caller, params, request } = call;
+async fn set_target(
+    call: Call<'_>,
+    body: Json<api::SetWebhookTargetRequest>,
+) -> Result<api::WebhookTarget, HttpError> {
+    let Call { app, caller, .. } = call;
     app.administrator(&caller).await?;
-    let name = path::decode(params.0)?;
-    let body: api::SetWebhookTargetRequest = json::read(request.body).await?;
+    let name = call.name()?;
+    let body = body.read().await?;
     let change = SetTarget {
         name: name.to_string(),
         url: body.url.map(|url| check_url(&url, body.allow_http)).transpose()?,
@@ -154,20 +123,18 @@ async fn set_target(call: Call<'_>) -> Result<Reply, HttpError> {
         resume: body.resume,
     };
     commit(app, &caller, EventChange::SetTarget(change)).await?;
-    Ok(reply::json(StatusCode::OK, &target_json(find_target(app, &caller, &name).await?)))
+    Ok(target_json(find_target(app, &caller, &name).await?))
 }
 
-async fn secret(call: Call<'_>) -> Result<Reply, HttpError> {
-    let target = find_target(call.app, &call.caller, &path::decode(call.params.0)?).await?;
+async fn secret(call: Call<'_>) -> Result<api::WebhookSecret, HttpError> {
+    let target = find_target(call.app, &call.caller, &call.name()?).await?;
     let seed = call.app.deps.key.seeds().of_salt(target.salt);
     let key = BASE64_STANDARD.encode(seed.derive(&secret_purpose(target.salt)));
-    let mut reply = reply::json(StatusCode::OK, &api::WebhookSecret { secret: format!("whsec_{key}") });
-    reply.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    Ok(reply)
+    Ok(api::WebhookSecret { secret: format!("whsec_{key}") })
 }
 
-async fn delete_target(call: Call<'_>) -> Result<Reply, HttpError> {
-    let name = path::decode(call.params.0)?.into_owned();
+async fn delete_target(call: Call<'_>) -> Result<(), HttpError> {
+    let name = call.name()?.into_owned();
     commit(call.app, &call.caller, EventChange::DeleteTarget { name }).await
 }
 
@@ -182,8 +149,8 @@ async fn open(
     Ok((path.into_directory(), caller))
 }
 
-async fn list_rules(call: Call<'_>) -> Result<Reply, HttpError> {
-    let query = Query::parse(call.query())?;
+async fn list_rules(call: Call<'_>) -> Result<api::WebhookRules, HttpError> {
+    let query = call.query()?;
     let (path, caller) = open(call.app, call.caller, query.text("path")).await?;
     let found = call.app.deps.filer.call(token(&caller), requests::EventRules {}).await?;
     let rule_json = |info: RuleInfo| {
@@ -202,12 +169,11 @@ async fn list_rules(call: Call<'_>) -> Result<Reply, HttpError> {
     };
     let rules =
         found.rules.into_iter().filter(|info| info.directory.starts_with(path.as_str())).map(rule_json);
-    Ok(reply::json(StatusCode::OK, &api::WebhookRules { rules: rules.collect(), targets: found.targets }))
+    Ok(api::WebhookRules { rules: rules.collect(), targets: found.targets })
 }
 
-async fn set_rule(call: Call<'_>) -> Result<Reply, HttpError> {
-    let api::SetWebhookRuleRequest { name, path, target, events, prefix, suffix } =
-        json::read(call.request.body).await?;
+async fn set_rule(call: Call<'_>, body: Json<api::SetWebhookRuleRequest>) -> Result<(), HttpError> {
+    let api::SetWebhookRuleRequest { name, path, target, events, prefix, suffix } = body.read().await?;
     if prefix.starts_with('/') {
         return Err(invalid("the prefix is relative to the directory; remove its leading slash").into());
     }
@@ -222,8 +188,8 @@ async fn set_rule(call: Call<'_>) -> Result<Reply, HttpError> {
     .await
 }
 
-async fn delete_rule(call: Call<'_>) -> Result<Reply, HttpError> {
-    let query = Query::parse(call.query())?;
+async fn delete_rule(call: Call<'_>) -> Result<(), HttpError> {
+    let query = call.query()?;
     let name = query.text("name").ok_or_else(|| invalid("the parameter `name` is required"))?.to_owned();
     let (path, in_tree) = open(call.app, call.caller, query.text("path")).await?;
     commit(

@@ -1,8 +1,5 @@
 //! Tests of the cluster status when some roles are unreachable.
 
-use http_body_util::BodyExt;
-use serde_json::Value;
-
 use super::*;
 use crate::routes::status::cluster_status;
 
@@ -21,8 +18,7 @@ async fn status_reports_unreachable_roles_and_the_rest() {
         ..Default::default()
     });
     let reply = Box::pin(cluster_status(&app, &caller())).await.unwrap();
-    let body = reply.into_body().collect().await.unwrap().to_bytes();
-    let status: Value = serde_json::from_slice(&body).unwrap();
+    let status = serde_json::to_value(reply).unwrap();
     assert!(
         status["filer"].is_object() && status["masters"].is_null() && status["nodes"].is_null(),
         "{status}"

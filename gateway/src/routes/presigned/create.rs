@@ -1,6 +1,5 @@
 //! Creates presigned URLs.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api::{self as api, PresignMethod};
@@ -9,7 +8,7 @@ use hay_cluster_client::filer::{Action, Intent, PresignedEvent};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
 use hay_common::model::EntryKind;
-use http::{HeaderMap, StatusCode};
+use http::HeaderMap;
 use percent_encoding::utf8_percent_encode;
 
 use super::{PREFIX, SIGNATURE};
@@ -17,26 +16,22 @@ use crate::app::{App, Lifetime};
 use crate::identity::auth::{Authenticated, bearer_token, token};
 use crate::identity::presigned::{Grant, Purpose, Salt, UrlKind};
 use crate::limits::{PRESIGNED_TTL_DEFAULT, PRESIGNED_TTL_MAX};
+use crate::message::reply::HttpError;
 use crate::message::reply::entry::ESCAPED;
-use crate::message::reply::{HttpError, Reply};
 use crate::message::request::path::TreePath;
-use crate::message::{json, reply};
 use crate::operations::read::{ChunkPage, Lookup, directory_id, look_up, refuse_ciphertext};
-use crate::routes::table::HttpRequest;
+use crate::routes::call::{Call, Json};
 use crate::routes::tree;
 use crate::transfer::ingest::links::follow_link;
 
-pub(super) const CREATION_ERRORS: [ErrorCode; 4] =
-    [ErrorCode::Forbidden, ErrorCode::IsDirectory, ErrorCode::NotDirectory, ErrorCode::CustomerKeyRequired];
-
 pub(super) async fn create(
-    app: &Arc<App>,
-    caller: Authenticated,
-    request: HttpRequest,
-) -> Result<Reply, HttpError> {
+    call: Call<'_>,
+    body: Json<api::PresignRequest>,
+) -> Result<api::PresignedUrl, HttpError> {
+    let Call { app, caller, .. } = call;
     let own_tenant = app.whoami(&caller).await?.principal.tenant;
-    let (caller, end_ms) = creator(app, caller, &request.head.headers).await?;
-    let params: api::PresignRequest = json::read(request.body).await?;
+    let (caller, end_ms) = creator(app, caller, &call.head.headers).await?;
+    let params = body.read().await?;
     let lifetime_s = params.expires_in.unwrap_or(PRESIGNED_TTL_DEFAULT.as_secs());
     let expires_ms = expiry(lifetime_s, PRESIGNED_TTL_MAX, app.deps.clock.wall_ms(), end_ms)?;
     let (mut grant, caller) = prepare(app, caller, own_tenant, &params, expires_ms).await?;
@@ -47,13 +42,12 @@ pub(super) async fn create(
         let directory = directory_id(app, caller, &grant.path).await?;
         grant.kind = UrlKind::Archive { deadline_ms: expires_ms, directory };
     }
-    let created = api::PresignedUrl {
+    Ok(api::PresignedUrl {
         url: url_of(app, &grant),
         id: format!("{:016x}", grant.id()),
         method: params.method,
         expires_at: api::Timestamp::from_unix_ms(grant.expires_ms),
-    };
-    Ok(reply::json(StatusCode::CREATED, &created))
+    })
 }
 
 /// Limits a new URL's lifetime to what the link policy allows.

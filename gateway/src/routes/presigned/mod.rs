@@ -10,13 +10,13 @@ mod target;
 mod upload;
 mod upload_path;
 
-use hay_api as api;
+use hay_api::parameters::{DOWNLOAD, ENTRY, PAGE_AFTER, PREVIEW, Parameter, SIGNATURE, UNLOCK, UPLOAD_NAME};
 use hay_cluster_client::filer::Action;
 use hay_cluster_client::filer::requests::CheckSignIn;
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
-use super::table::{AccessLevel, Call, HttpRequest, Operation, Parameter, handler};
+use self::create::create;
 use crate::admission::Admission;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -26,76 +26,21 @@ use crate::message::reply::{HttpError, Reply};
 use crate::message::request::path;
 use crate::message::request::query::Query;
 use crate::meters::RouteLabel;
+use crate::routes::call::{serve, serve_raw};
+use crate::routes::table::{HttpRequest, Operation, RawCall};
 pub(super) use pages::{error_page, is_navigation};
 
 /// The path of a presigned URL, up to the file's path.
 const PREFIX: &str = "/api/nfs/presigned/";
-const ROUTE: &str = "/api/nfs/presigned/{*path}";
 
-/// The secret is in the query, which the gateway never logs.
-const SIGNATURE: Parameter =
-    Parameter::text("signature", "The URL's secret, which replaces a token.").required();
-const ENTRY: Parameter = Parameter::text(
-    "entry",
-    "A path relative to a public link's directory, to serve instead of it. A directory's path ends in a slash.",
-);
-const NAME: Parameter =
-    Parameter::text("entry", "The file's name, which a folder's upload link requires. It has no slash.");
-const AFTER: Parameter = Parameter::text("after", "The name after which a public link's page continues.");
-const DOWNLOAD: Parameter = Parameter::text(
-    "download",
-    "With any value, a browser gets a public link's content instead of its page.",
-);
-const PREVIEW: Parameter =
-    Parameter::text("preview", "With any value, a public link acts as if it had `inline`.");
-const UNLOCK: Parameter =
-    Parameter::text("unlock", "With any value, only checks a public link's password, and returns 204.");
-
-/// All parameters of a public link. [`NAME`] has the name of [`ENTRY`].
-const LINK_PARAMETERS: [Parameter; 6] = [SIGNATURE, ENTRY, AFTER, DOWNLOAD, PREVIEW, UNLOCK];
+/// All parameters of a public link. [`UPLOAD_NAME`] has the name of [`ENTRY`].
+const LINK_PARAMETERS: [Parameter; 6] = [SIGNATURE, ENTRY, PAGE_AFTER, DOWNLOAD, PREVIEW, UNLOCK];
 
 pub(super) fn operations() -> Vec<Operation> {
     let mut operations = vec![
-        Operation::post("/api/nfs/presign", "presign", AccessLevel::Viewer)
-            .handler(handler!(call => create::create(call.app, call.caller, call.request)))
-            .json_body::<api::PresignRequest>()
-            .json_response::<api::PresignedUrl>(201)
-            .summary(
-                "Creates a URL with which a client without a token can download or upload one path. An \
-                 upload URL requires `editor` access.",
-            )
-            .errors(create::CREATION_ERRORS),
-        Operation::get(ROUTE, "readPresigned", AccessLevel::Presigned)
-            .handler(handler!(call => serve(call)))
-            .query(LINK_PARAMETERS)
-            .lenient()
-            .headers(super::read::CONDITIONS)
-            .binary_response("application/octet-stream", [200, 206])
-            .empty_response(204)
-            .summary(
-                "Downloads the file of a presigned URL, or its directory as a zip archive. For an upload \
-                 URL, returns a page with a file chooser. A browser that opens a public link also gets a page.",
-            )
-            .errors([
-                ErrorCode::Forbidden,
-                ErrorCode::NotFound,
-                ErrorCode::PreconditionFailed,
-                ErrorCode::RangeNotSatisfiable,
-                ErrorCode::CustomerKeyRequired,
-            ])
-            .label(RouteLabel::Get),
-        Operation::put(ROUTE, "writePresigned", AccessLevel::Presigned)
-            .handler(handler!(call => serve(call)))
-            .query([SIGNATURE, NAME])
-            .lenient()
-            .binary_body("application/octet-stream")
-            .empty_response(204)
-            .summary(
-                "Creates or replaces the file of a presigned upload URL. A folder's upload link adds a file, \
-                 under another name if its own is taken.",
-            )
-            .errors([ErrorCode::Forbidden, ErrorCode::DigestMismatch, ErrorCode::TooLarge, ErrorCode::QuotaExceeded])
-            .label(RouteLabel::Put),
+        serve!(PRESIGN, create(call, body)),
+        serve_raw!(READ_PRESIGNED, |call| serve(call)).label(RouteLabel::Get),
+        serve_raw!(WRITE_PRESIGNED, |call| serve(call)).label(RouteLabel::Put),
     ];
     operations.extend(public_links::operations());
     operations.extend(policy::operations());
@@ -124,7 +69,7 @@ pub(super) fn authenticate(
 }
 
 async fn serve(
-    Call { app, caller, params: (raw_path, _), mut request }: Call<'_>,
+    RawCall { app, caller, params: (raw_path, _), mut request }: RawCall<'_>,
 ) -> Result<Reply, HttpError> {
     let Some(grant) = request.head.extensions.remove::<Grant>() else {
         return Err(HttpError::new(ErrorCode::Unauthenticated, "this route requires a presigned URL"));
@@ -153,9 +98,9 @@ async fn serve(
         (Purpose::Upload, false) => {
             upload::keep_allowed_headers(&mut request.head.headers)?;
             if grant.is_folder_upload() {
-                let name = query.text(NAME.name).unwrap_or_default();
+                let name = query.text(UPLOAD_NAME.name).unwrap_or_default();
                 Box::pin(upload::upload_into_folder(app, caller, &grant, name, request)).await
-            } else if query.text(NAME.name).is_some() {
+            } else if query.text(UPLOAD_NAME.name).is_some() {
                 let text =
                     "this link is for one file, which an upload replaces; remove the parameter `entry`";
                 Err(HttpError::new(ErrorCode::InvalidArgument, text))

@@ -9,82 +9,41 @@ use hay_cluster_client::filer::{
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_fair::Owner;
-use http::StatusCode;
 
-use super::create::{CREATION_ERRORS, commit, creator, expiry, prepare, shorten, url_of};
+use super::create::{commit, creator, expiry, prepare, shorten, url_of};
 use super::{password, upload_path};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::identity::presigned::UrlKind;
 use crate::limits::{PUBLIC_LINK_TTL_DEFAULT, PUBLIC_LINK_TTL_MAX};
-use crate::message::reply::{HttpError, Reply};
-use crate::message::request::idempotency;
+use crate::message::reply::HttpError;
 use crate::message::request::path::{TreePath, public_path};
 use crate::message::request::query::Query;
-use crate::message::{json, reply};
 use crate::operations::fingerprint::Fingerprint;
+use crate::routes::call::{Call, Json, serve};
 use crate::routes::changes::actor_json;
-use crate::routes::table::{AFTER, AccessLevel, Call, Operation, Parameter, handler};
+use crate::routes::table::Operation;
 use crate::routes::{review, tree};
 
-const FILTER: Parameter = Parameter::text(
-    "path",
-    "Selects the links at, below and above this path, in its tree. Default: the links to the files of the \
-     caller's tenant and of the shared namespaces that it owns, and those that the tenant has created elsewhere.",
-);
-const TREE: Parameter = Parameter::text(
-    "path",
-    "The link's path or tree, if neither its file nor its creator belongs to the caller's tenant.",
-);
-
-const FOLLOW_NAME: Parameter =
-    Parameter::flag("follow_name", "Lets the link pass to any file or directory that later takes its path.");
-
-pub(super) fn operations() -> [Operation; 4] {
-    [
-        Operation::post("/api/nfs/public-links", "createPublicLink", AccessLevel::Editor)
-            .handler(handler!(call => create(call)))
-            .json_body::<api::PublicLinkRequest>()
-            .json_response::<api::CreatedPublicLink>(201)
-            .summary(
-                "Creates a presigned URL that can be listed and revoked. Uploads require `editor` access. An \
-                 upload link for a directory accepts any number of files. A new path names a directory if it ends \
-                 in a slash or has no extension.",
-            )
-            .query([FOLLOW_NAME])
-            .idempotent()
-            .errors(CREATION_ERRORS)
-            .errors([ErrorCode::TooLarge, ErrorCode::AlreadyExists, ErrorCode::QuotaExceeded]),
-        Operation::get("/api/nfs/public-links", "listPublicLinks", AccessLevel::Authenticated)
-            .handler(handler!(call => list(call)))
-            .json_response::<api::PublicLinkPage>(200)
-            .summary("Lists unexpired public links, newest first. Ordinary users see only their own.")
-            .query([FILTER, AFTER])
-            .errors([ErrorCode::NotFound, ErrorCode::InvalidPath]),
-        Operation::delete("/api/nfs/public-links/{id}", "revokePublicLink", AccessLevel::Authenticated)
-            .handler(handler!(call => revoke(call)))
-            .empty_response(204)
-            .summary("Revokes a public link that the caller can list. A read-only key revokes only its own.")
-            .query([TREE])
-            .idempotent()
-            .errors([ErrorCode::NotFound, ErrorCode::InvalidPath, ErrorCode::Forbidden]),
-        Operation::post("/api/nfs/public-links/{id}/resume", "resumePublicLink", AccessLevel::Authenticated)
-            .handler(handler!(call => resume(call)))
-            .empty_response(204)
-            .summary("Resumes a suspended public link that the caller can revoke, with what its path has now.")
-            .query([TREE])
-            .errors([ErrorCode::NotFound, ErrorCode::InvalidPath, ErrorCode::Forbidden])
-            .errors([ErrorCode::PreconditionFailed, ErrorCode::NotDirectory, ErrorCode::IsLink, ErrorCode::QuotaExceeded]),
+pub(super) fn operations() -> Vec<Operation> {
+    vec![
+        serve!(CREATE_PUBLIC_LINK, create(call, body)),
+        serve!(LIST_PUBLIC_LINKS, list(call)),
+        serve!(REVOKE_PUBLIC_LINK, revoke(call)),
+        serve!(RESUME_PUBLIC_LINK, resume(call)),
     ]
 }
 
-async fn create(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
+async fn create(
+    call: Call<'_>,
+    body: Json<api::PublicLinkRequest>,
+) -> Result<api::CreatedPublicLink, HttpError> {
+    let Call { app, caller, .. } = call;
     let home = app.whoami(&caller).await?.principal.tenant;
-    let key = idempotency::key(&request.head.headers)?;
-    let follows_name = Query::parse(request.head.uri.query())?.flag(FOLLOW_NAME.name)?;
-    let (caller, end_ms) = creator(app, caller, &request.head.headers).await?;
-    let api::PublicLinkRequest { path, method, expires_in, inline, label, password } =
-        json::read(request.body).await?;
+    let key = call.idempotency_key()?;
+    let follows_name = call.query()?.flag("follow_name")?;
+    let (caller, end_ms) = creator(app, caller, &call.head.headers).await?;
+    let api::PublicLinkRequest { path, method, expires_in, inline, label, password } = body.read().await?;
     let lifetime_s = expires_in.unwrap_or(PUBLIC_LINK_TTL_DEFAULT.as_secs());
     let expires_ms = expiry(lifetime_s, PUBLIC_LINK_TTL_MAX, app.deps.clock.wall_ms(), end_ms)?;
     let params = api::PresignRequest { path, method, expires_in, inline };
@@ -106,7 +65,7 @@ async fn create(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Ht
         .with(label.as_bytes())
         .with(grant.path.as_bytes())
         .in_tree(grant.tree);
-    let fingerprint = if follows_name { fingerprint.with(FOLLOW_NAME.name.as_bytes()) } else { fingerprint };
+    let fingerprint = if follows_name { fingerprint.with(b"follow_name") } else { fingerprint };
     let idempotency = key.map(|key| Idempotency { key, fingerprint: fingerprint.finish() });
     if let Some(idempotency) = &idempotency {
         grant.salt = app.credentials.url_signer.repeatable_salt(idempotency);
@@ -139,13 +98,13 @@ async fn create(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Ht
         review::commit(app, &caller, ReviewChange::FollowName { id: grant.id() }).await?;
     }
     grant.expires_ms = link.url.expires_ms;
-    let created = api::CreatedPublicLink { url: url_of(app, &grant), details: link_json(link, &terms) };
-    Ok(reply::json(StatusCode::CREATED, &created))
+    Ok(api::CreatedPublicLink { url: url_of(app, &grant), details: link_json(link, &terms) })
 }
 
-async fn list(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, HttpError> {
-    let query = Query::parse(request.head.uri.query())?;
-    let after = query.text(AFTER.name).filter(|text| !text.is_empty()).map(str::parse::<u128>);
+async fn list(call: Call<'_>) -> Result<api::PublicLinkPage, HttpError> {
+    let Call { app, caller, .. } = call;
+    let query = call.query()?;
+    let after = query.text("after").filter(|text| !text.is_empty()).map(str::parse::<u128>);
     let Ok(after) = after.transpose() else {
         let text = "parameter \"after\" is invalid; use the previous response's `next`";
         return Err(HttpError::new(ErrorCode::InvalidArgument, text));
@@ -161,7 +120,7 @@ async fn list(Call { app, caller, request, .. }: Call<'_>) -> Result<Reply, Http
         };
         page.links.push(api::PublicLink { details: link_json(link, &terms), binding });
     }
-    Ok(reply::json(StatusCode::OK, &page))
+    Ok(page)
 }
 
 fn is_file_download(link: &PublicLinkInfo) -> bool {
@@ -175,21 +134,23 @@ fn parse_id(id: &str) -> Result<u64, Failure> {
     })
 }
 
-async fn resume(Call { app, caller, params: (id, _), request }: Call<'_>) -> Result<Reply, HttpError> {
+async fn resume(call: Call<'_>) -> Result<(), HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let id = parse_id(id)?;
-    let (_, caller) = select(app, caller, &Query::parse(request.head.uri.query())?).await?;
+    let id = parse_id(call.params.0)?;
+    let (_, caller) = select(app, caller, &call.query()?).await?;
     review::commit(app, &caller, ReviewChange::ResumePublicLink { id }).await
 }
 
-async fn revoke(Call { app, caller, params: (id, _), request }: Call<'_>) -> Result<Reply, HttpError> {
+async fn revoke(call: Call<'_>) -> Result<(), HttpError> {
+    let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let id = parse_id(id)?;
-    let (_, caller) = select(app, caller, &Query::parse(request.head.uri.query())?).await?;
+    let id = parse_id(call.params.0)?;
+    let (_, caller) = select(app, caller, &call.query()?).await?;
     let fingerprint = Fingerprint::new("revoke public link").with(&id.to_be_bytes()).finish();
-    let idempotency = idempotency::key(&request.head.headers)?.map(|key| Idempotency { key, fingerprint });
+    let idempotency = call.idempotency_key()?.map(|key| Idempotency { key, fingerprint });
     app.deps.filer.commit(token(&caller), Action::RevokePublicLink { id, idempotency }).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
+    Ok(())
 }
 
 /// Applies the parameter `path`.
@@ -198,7 +159,7 @@ async fn select(
     caller: Authenticated,
     query: &Query,
 ) -> Result<(PublicLinkSelector, Authenticated), Failure> {
-    let Some(path) = query.text(FILTER.name).filter(|path| !path.is_empty()) else {
+    let Some(path) = query.text("path").filter(|path| !path.is_empty()) else {
         return Ok((PublicLinkSelector::All, caller));
     };
     let (path, caller) = tree::open(app, caller, TreePath::parse_unencoded(path)?).await?;

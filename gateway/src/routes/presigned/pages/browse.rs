@@ -17,7 +17,7 @@ use crate::message::reply::entry::ESCAPED;
 use crate::message::request::query::Query;
 use crate::routes::presigned::password::Visit;
 use crate::routes::presigned::target::{Target, name_of};
-use crate::routes::presigned::{AFTER, SIGNATURE};
+use crate::routes::presigned::{PAGE_AFTER, SIGNATURE};
 
 pub(in crate::routes::presigned) async fn browse(
     app: &App,
@@ -30,7 +30,7 @@ pub(in crate::routes::presigned) async fn browse(
     let body = match target.find(app, caller).await? {
         Some(file) if file.kind == EntryKind::File => view.file(&file),
         _ => {
-            let after = query.text(AFTER.name);
+            let after = query.text(PAGE_AFTER.name);
             let page = list_page(app, &caller, target.path.as_str(), after).await?;
             view.folder(&page, after.is_none())
         }

@@ -1,0 +1,12 @@
+//! The limits of query parameters. Limits that other crates enforce are in `hay_common::limits`.
+
+use std::time::Duration;
+
+/// Length of each list in a report of activity. The filer reports no more callers than this.
+pub const ACTIVITY_ROWS_MAX: usize = 500;
+/// Longest retention of a backup: ten years.
+pub const BACKUP_RETENTION_S_MAX: usize = 10 * 366 * 24 * 3600;
+/// Maximum time that a request may wait for the next change.
+pub const CHANGES_WAIT_MAX: Duration = Duration::from_secs(60);
+/// Changes in a page of a path's history.
+pub const HISTORY_PAGE_MAX: usize = 1_000;
