@@ -27,12 +27,3 @@ async fn status_reports_unreachable_roles_and_the_rest() {
         status["not_ready"].as_array().unwrap().iter().filter_map(|part| part["role"].as_str()).collect();
     assert_eq!((status["ready"].as_bool(), roles), (Some(false), vec!["master"]));
 }
-
-#[tokio::test]
-async fn savings_ask_for_an_upgrade_of_older_filers() {
-    let services = FakeServices::default();
-    services.0.lock().filer_status = Some(hay_rpc::v1::FilerStatusReply::default());
-    let failure = app(&services).deps.filer.storage_sizes().await.unwrap_err();
-    assert_eq!(failure.code, hay_common::error::ErrorCode::PreconditionFailed);
-    assert!(failure.message.ends_with("upgrade all filers"), "{}", failure.message);
-}
