@@ -180,11 +180,12 @@ from haystore.filesystem import HayFileSystem
 def behind(behaviour):
     return HayFileSystem(server=os.environ["HAY_SERVER"] + behaviour, token=os.environ["HAY_TOKEN"], retries=0)
 
+# Behind "older", the writes reach the server, so they must not name the file.
 for behaviour in ("missing", "page", "denied", "sign-in", "older"):
     fs = behind(behaviour)
     for call in (fs.exists, fs.isfile, fs.glob, fs.cat_file, fs.rm_file, fs.touch, lambda p: list(fs.walk(p))):
         with pytest.raises(errors.ProxyError):
-            call("f")
+            call("other")
 assert behind("own-id").cat_file("f") == b"data" and not behind("own-id").exists("absent")
 with pytest.raises(errors.ApiError, match="use https://"):
     behind("secure").exists("f")
