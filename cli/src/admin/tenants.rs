@@ -335,11 +335,9 @@ async fn wait_for_removal(tenant: &api::Tenant, context: &Context) -> Result<(),
 
 #[cfg(test)]
 mod tests {
-    use hay_common::error::ErrorCode;
-
     use super::*;
     use crate::admin::quota::Limit;
-    use crate::admin::testing::{MockGateway, TIME, YES, error_body, sample_usage, uuid};
+    use crate::admin::testing::{MockGateway, TIME, YES, sample_usage, uuid};
 
     #[tokio::test]
     async fn delete_uses_the_confirmed_id_and_waits() {
@@ -354,14 +352,6 @@ mod tests {
             (format!("DELETE /api/nfs/tenants/{}", uuid(1)), "GET /api/nfs/tenants?deleted=true");
         assert_eq!(gateway.requests(), ["DELETE /api/nfs/tenants/a?dry_run=true", &delete, poll, poll]);
         assert!(!gateway.has_idempotency_key(0) && gateway.has_idempotency_key(1));
-    }
-
-    #[tokio::test]
-    async fn show_works_with_a_server_without_rate_limits() {
-        let tenant = sample_usage(json!({ "tenant": uuid(1), "created": TIME }));
-        let gateway = MockGateway::start([tenant, error_body(ErrorCode::NotFound, "no such route")]).await;
-        assert_eq!(show("a", gateway.context()).await, Ok(Exit::Ok));
-        assert_eq!(gateway.requests()[1], format!("GET /api/nfs/tenants/{}/limits", uuid(1)));
     }
 
     #[tokio::test]

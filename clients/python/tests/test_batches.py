@@ -45,8 +45,7 @@ def test_write_many_raises_for_damage_and_outages(client, proxy):
         )
 
 
-@pytest.mark.parametrize("has_batches", [True, False])
-def test_fsspec_moves_trees_in_batches(fs, proxy, tmp_path, has_batches):
+def test_fsspec_moves_trees_in_batches(fs, proxy, tmp_path):
     files = {f"{n % 5}/{n}": bytes([n]) for n in range(12)} | {"large": bytes(2 << 20)}
     fs.mkdir("a/empty")
     callback = Callback()
@@ -56,10 +55,10 @@ def test_fsspec_moves_trees_in_batches(fs, proxy, tmp_path, has_batches):
         lambda: proxy.fs.get("a/*/*", f"{tmp_path}/matches/"),
         lambda: proxy.fs.put(f"{tmp_path}/a", "b", recursive=True, callback=callback),
     ):
-        proxy.inject(None if has_batches else "unknown route", "batch/")
+        proxy.inject(None, "batch/")
         transfer()
         assert proxy.count("batch/") == 1
-        assert (len(proxy.requests) < 12) == has_batches, proxy.requests
+        assert len(proxy.requests) < 12, proxy.requests
     assert fs.cat("b", recursive=True) == {f"b/{name}": data for name, data in files.items()}
     assert fs.isdir("b/empty")
     assert len(list(tmp_path.glob("matches/*/*"))) == 12

@@ -38,7 +38,8 @@ use crate::server::state::backup_export::{BackupExport, ExportState};
 use crate::server::{GcStatus, Staging};
 
 /// Converts the items of a page, and keeps its cursor or `more` flag.
-pub(super) fn page<T, U, Next>((items, next): (Vec<T>, Next), convert: impl FnMut(T) -> U) -> (Vec<U>, Next) {
+pub(super) fn page<T, U, Next>(page: (Vec<T>, Next), convert: impl FnMut(T) -> U) -> (Vec<U>, Next) {
+    let (items, next) = page;
     (items.into_iter().map(convert).collect(), next)
 }
 

@@ -173,6 +173,7 @@ async fn list_rules(call: Call<'_>) -> Result<api::WebhookRules, HttpError> {
 }
 
 async fn set_rule(call: Call<'_>, body: Json<api::SetWebhookRuleRequest>) -> Result<(), HttpError> {
+    call.app.whoami(&call.caller).await?;
     let api::SetWebhookRuleRequest { name, path, target, events, prefix, suffix } = body.read().await?;
     if prefix.starts_with('/') {
         return Err(invalid("the prefix is relative to the directory; remove its leading slash").into());

@@ -10,9 +10,10 @@ use hay_command::CommandError;
 use hay_common::ids::{ContentHash, Cookie, CopyId, EntryId, TenantId, VolumeId};
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
 use hay_filer::store::{Machine, SortedRows};
+use hay_namespace::schema::arrival::Arrival;
 use hay_namespace::schema::hints::LocationHint;
 use hay_namespace::schema::keys;
-use hay_namespace::schema::values::{Content, ContentRefRow, CopyRow, EmptyValue, EntryRow, Row};
+use hay_namespace::schema::values::{Attribute, Content, ContentRefRow, CopyRow, EmptyValue, EntryRow, Row};
 
 use super::{LARGE_DIRECTORY_FILES, SMALL_DIRECTORY_FILES, TENANT_ID_BITS, file_path, local_error};
 
@@ -76,7 +77,8 @@ impl GeneratedFile {
             .map(|(nth, (slash, _))| {
                 let id = EntryId::from_random(self.directory_seed.wrapping_add(nth as u128));
                 let directory = path.get(..=slash).unwrap_or_default();
-                let row = EntryRow::directory(id, self.modified_ms);
+                let mut row = EntryRow::directory(id, self.modified_ms);
+                row.attributes.push(self.stamp());
                 (keys::entry(self.tenant, directory.as_bytes()), row.encode())
             })
             .collect();
@@ -90,7 +92,13 @@ impl GeneratedFile {
             ..EntryRow::directory(self.entry, self.modified_ms)
         };
         row.set_hint(LocationHint::of(&self.chunk, &self.copy));
+        row.attributes.push(self.stamp());
         (keys::entry(self.tenant, file_path(self.number).as_bytes()), row.encode())
+    }
+
+    /// The stamp of a write. The file's number stands in for its position in the change feed.
+    fn stamp(&self) -> Attribute {
+        Attribute::Arrived(Arrival { ms: 0, change: self.number + 1 })
     }
 
     fn content_ref(&self) -> KeyAndValue {
@@ -149,12 +157,25 @@ mod tests {
 
     const WALL_MS: u64 = 1_790_000_000_000;
 
+    /// The bulk load writes no change feed, so its stamps have other positions in it.
+    fn without_position(entry: &[u8]) -> Vec<u8> {
+        let mut row = EntryRow::decode(entry).unwrap();
+        for attribute in &mut row.attributes {
+            if let Attribute::Arrived(arrival) = attribute {
+                arrival.change = 0;
+            }
+        }
+        row.encode()
+    }
+
     fn stored(reader: &Reader) -> Vec<KeyAndValue> {
         let all = |rows: &dyn Rows| {
             let mut found = Vec::new();
             for family in [Family::Entry, Family::ContentRef, Family::Copy, Family::Holder] {
                 rows.walk(&keys::all(family), Order::Forward, &mut |key, value| {
-                    found.push((key.to_vec(), value.to_vec()));
+                    let value =
+                        if family == Family::Entry { without_position(value) } else { value.to_vec() };
+                    found.push((key.to_vec(), value));
                     Ok(Walk::Continue)
                 })
                 .map_err(Refusal::from)?;
