@@ -59,6 +59,12 @@ install_node_packages() {
         --no-update-notifier --loglevel error "$@"
 }
 
+# Rotel's program links the library of a Python that is at most 3.13.
+install_rotel() {
+    micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge python=3.13 pip
+    "$prefix/bin/pip" install --quiet --disable-pip-version-check --root-user-action ignore --no-deps "$1"
+}
+
 install_crates() {
     cargo install --quiet --locked --debug --root "$prefix" "$@"
 }
@@ -143,6 +149,8 @@ provide grpcurl grpcurl 1.9.3
 provide awscli awscli 2.36.47
 provide restic restic 0.18.1
 provide s5cmd s5cmd 2.3.0
+# An OpenTelemetry collector.
+provide_with rotel 0.0.1a15 install_rotel rotel==0.0.1a15
 # s3fs needs an older botocore than the one in .cache/python.
 set -- s3fs==2027.1.0 fsspec==2027.1.0 aiobotocore==3.12.0 botocore==1.45.11 pyarrow==27.0.0 s3cmd==2.4.0
 provide_with python-clients "$*" install_python_packages "$@"

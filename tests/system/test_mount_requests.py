@@ -1,5 +1,6 @@
 """The requests and bytes that a mount needs for random reads, walks and copies, and their results."""
 
+import ctypes
 import os
 import random
 import time
@@ -153,9 +154,18 @@ def test_a_listing_under_open_ttl_shows_changes(tenant, new_mount, proxy):
     wait_for(lambda: os.listdir(mount / "d"), ["other"])
 
 
+def copy_file_range(source, target, size):
+    """Portable builds of Python lack os.copy_file_range."""
+    libc = ctypes.CDLL(None, use_errno=True)
+    copied = libc.copy_file_range(source, None, target, None, ctypes.c_size_t(size), 0)
+    if copied < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return copied
+
+
 def copy_range(source, target, size, step=1 << 30):
     while size:
-        copied = os.copy_file_range(source.fileno(), target.fileno(), min(size, step))
+        copied = copy_file_range(source.fileno(), target.fileno(), min(size, step))
         assert copied > 0
         size -= copied
 

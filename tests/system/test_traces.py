@@ -4,13 +4,13 @@ import os
 import re
 import secrets
 import socket
-from importlib.resources import files
 
 import pytest
 from bench.processes import Group, free_port
 
 from harness import MIB, Tenant
 from observed import Cluster, assert_fields, eventually, metric, request_id
+from servers import ROOT
 
 pytestmark = pytest.mark.interop
 
@@ -27,7 +27,9 @@ class Collector:
         self.port, self.log = free_port(), group.directory / "rotel.log"
         flags = f"--otlp-http-endpoint 127.0.0.1:{self.port} --otlp-grpc-endpoint 127.0.0.1:0"
         flags += " --exporter blackhole --debug-log traces --debug-log-verbosity detailed"
-        group.start("rotel", [files("rotel") / "rotel-agent", "start", *flags.split()])
+        libraries = ROOT / ".cache/rotel/lib"
+        agent = libraries / "python3.13/site-packages/rotel/rotel-agent"
+        group.start("rotel", ["env", f"LD_LIBRARY_PATH={libraries}", agent, "start", *flags.split()])
         group.wait_for(lambda: socket.create_connection(("127.0.0.1", self.port)).close())
 
     def spans(self):
