@@ -116,14 +116,19 @@ async fn change(call: Call<'_>, change: TenantChange) -> Result<api::Tenant, Htt
     let Call { app, caller, .. } = call;
     let admin_id = app.administrator(&caller).await?.principal.id;
     let name = call.name()?;
-    let (action, new_name, build): (_, _, fn(TenantId, String) -> Change) = match change {
-        TenantChange::Suspend => {
-            ("suspend tenant", String::new(), |tenant, _| Change::SuspendTenant { tenant })
-        }
-        TenantChange::Resume => ("resume tenant", String::new(), |tenant, _| Change::ResumeTenant { tenant }),
-        TenantChange::Rename(body) => {
-            ("rename tenant", body.read().await?.name, |tenant, name| Change::RenameTenant { tenant, name })
-        }
+    let action = match change {
+        TenantChange::Suspend => "suspend tenant",
+        TenantChange::Resume => "resume tenant",
+        TenantChange::Rename(_) => "rename tenant",
+    };
+    let build: fn(TenantId, String) -> Change = match change {
+        TenantChange::Suspend => |tenant, _| Change::SuspendTenant { tenant },
+        TenantChange::Resume => |tenant, _| Change::ResumeTenant { tenant },
+        TenantChange::Rename(_) => |tenant, name| Change::RenameTenant { tenant, name },
+    };
+    let new_name = match change {
+        TenantChange::Suspend | TenantChange::Resume => String::new(),
+        TenantChange::Rename(body) => body.read().await?.name,
     };
     let fingerprint = Fingerprint::new(action).with(name.as_bytes()).with(new_name.as_bytes());
     let build_change = |tenant| build(tenant, new_name);
