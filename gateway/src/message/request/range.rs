@@ -1,9 +1,11 @@
 //! Parses the `Range` header and selects the bytes to send (RFC 9110, section 14).
 
+use std::num::NonZero;
 use std::ops::Range;
 
 use http::HeaderMap;
 use http::header::RANGE;
+use http_range_header::{SyntacticallyCorrectRange, parse_range_header_with_max_ranges};
 
 use crate::limits::{RANGE_MERGE_GAP_BYTES, RANGES_MAX};
 
@@ -116,33 +118,13 @@ pub(crate) fn content_range(part: &Range<u64>, size: u64) -> String {
 }
 
 fn parse_text(text: &str) -> Option<Vec<Span>> {
-    let (unit, set) = text.split_once('=')?;
-    if !unit.trim().eq_ignore_ascii_case("bytes") {
-        return None;
-    }
-    // A list may have empty elements (RFC 9110, section 5.6.1).
-    let spans = set.split(',').map(|span| span.trim_matches([' ', '\t'])).filter(|span| !span.is_empty());
-    let spans: Vec<Span> = spans.take(RANGES_MAX + 1).map(parse_span).collect::<Option<_>>()?;
-    (spans.len() <= RANGES_MAX).then_some(spans)
-}
-
-fn parse_span(text: &str) -> Option<Span> {
-    match text.split_once('-')? {
-        ("", count) => Some(Span::Suffix(number(count)?)),
-        (first, "") => Some(Span::From(number(first)?, None)),
-        (first, last) => {
-            let (first, last) = (number(first)?, number(last)?);
-            (first <= last).then_some(Span::From(first, Some(last)))
-        }
-    }
-}
-
-/// Parses decimal digits. Overflow saturates, which is beyond the end of any file.
-fn number(text: &str) -> Option<u64> {
-    if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
-        return None;
-    }
-    Some(text.parse().unwrap_or(u64::MAX))
+    let parsed = parse_range_header_with_max_ranges(text.trim(), NonZero::new(RANGES_MAX)?).ok()?;
+    let span = |range| match range {
+        SyntacticallyCorrectRange::Indexed(first, last) => Span::From(first, Some(last)),
+        SyntacticallyCorrectRange::FromStart(first) => Span::From(first, None),
+        SyntacticallyCorrectRange::FromLast(count) => Span::Suffix(count),
+    };
+    Some(parsed.into_ranges().into_iter().map(span).collect())
 }
 
 #[cfg(test)]
