@@ -161,8 +161,6 @@ pub const HTTP2_BACKLOG_BYTES: usize = 16 * MIB;
 
 /// Default time for which a key's old secret remains valid after a rotation.
 pub const KEY_OVERLAP_DEFAULT: Duration = Duration::from_secs(24 * 3600);
-/// Default lifetime of a temporary token.
-pub const ISSUED_TOKEN_TTL_DEFAULT: Duration = Duration::from_secs(3600);
 /// External token issuers per gateway.
 pub const OIDC_ISSUERS_MAX: usize = 8;
 /// Length of an external issuer's token.
@@ -297,11 +295,6 @@ pub const READ_RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Size of a gRPC request for a change stream, which holds a path and a cursor.
 pub const CHANGES_REQUEST_BYTES_MAX: usize = 8 * KIB;
-
-// ---- metadata backups ----
-
-/// Default retention of the data that a backup references, by the filer's replicated clock.
-pub const BACKUP_RETENTION_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 // ---- resumable uploads ----
 

@@ -35,12 +35,20 @@ pub struct Definition {
     pub body_type: BodyType,
     /// See [`Endpoint::lenient`].
     pub is_lenient: bool,
+    /// See [`Endpoint::api_key_only`].
+    pub needs_api_key: bool,
     /// The status of the usual response.
     pub status: u16,
     pub reply_type: BodyType,
     pub other_responses: &'static [(u16, BodyType)],
     /// Error codes beyond those common to all operations.
     pub errors: List<ErrorCode>,
+}
+
+impl Definition {
+    pub fn takes_idempotency_key(&self) -> bool {
+        self.headers.iter().any(|header| header.name == IDEMPOTENCY_KEY.name)
+    }
 }
 
 impl<Body: JsonSchema, Reply: JsonSchema> Endpoint<Body, Reply> {
@@ -57,6 +65,7 @@ impl<Body: JsonSchema, Reply: JsonSchema> Endpoint<Body, Reply> {
             headers: List::EMPTY,
             body_type: BodyType::of::<Body>(),
             is_lenient: false,
+            needs_api_key: false,
             status: if matches!(reply_type, BodyType::Empty) { 204 } else { 200 },
             reply_type,
             other_responses: &[],
@@ -122,7 +131,7 @@ impl<Body: JsonSchema, Reply: JsonSchema> Endpoint<Body, Reply> {
         self
     }
 
-    /// Sets the query parameters. The gateway refuses a request with any other before the handler runs.
+    /// Sets the query parameters. The gateway validates them, and refuses any other, before the handler runs.
     pub(crate) const fn query(mut self, query: &'static [Parameter]) -> Self {
         self.definition.query = query;
         self
@@ -132,6 +141,12 @@ impl<Body: JsonSchema, Reply: JsonSchema> Endpoint<Body, Reply> {
     /// services or monitors add their own.
     pub(crate) const fn lenient(mut self) -> Self {
         self.definition.is_lenient = true;
+        self
+    }
+
+    /// Refuses temporary and external tokens. For operations on credentials, which could outlive such a token.
+    pub(crate) const fn api_key_only(mut self) -> Self {
+        self.definition.needs_api_key = true;
         self
     }
 

@@ -1,6 +1,10 @@
 //! Query and header parameters, and those that several files use.
+//!
+//! A handler reads a query parameter by its constant. The range and default are those that its endpoint declares.
 
-use hay_common::limits::LIST_PAGE_MAX;
+use std::time::Duration;
+
+use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 
 /// The type of a parameter's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -9,6 +13,12 @@ pub enum ParameterType {
     Flag,
     /// An integer in this inclusive range.
     Number(usize, usize),
+    /// A number of seconds in this inclusive range. It may also have a unit, as in `5m`.
+    Seconds(usize, usize),
+    /// A time in Unix milliseconds. An empty value counts as absent.
+    UnixMs,
+    /// A cursor that is a number up to this one. Clients treat it as text.
+    Position(usize),
 }
 
 /// A query or header parameter.
@@ -17,16 +27,19 @@ pub struct Parameter {
     pub name: &'static str,
     pub value_type: ParameterType,
     pub description: &'static str,
+    /// A required query parameter must not be empty either.
     pub is_required: bool,
+    /// The value of an absent number.
+    pub default: Option<usize>,
 }
 
 impl Parameter {
     pub(crate) const fn text(name: &'static str, description: &'static str) -> Self {
-        Self { name, value_type: ParameterType::Text, description, is_required: false }
+        Self { name, value_type: ParameterType::Text, description, is_required: false, default: None }
     }
 
     pub(crate) const fn flag(name: &'static str, description: &'static str) -> Self {
-        Self { name, value_type: ParameterType::Flag, description, is_required: false }
+        Self::text(name, description).of_type(ParameterType::Flag)
     }
 
     pub(crate) const fn number(
@@ -35,7 +48,29 @@ impl Parameter {
         max: usize,
         description: &'static str,
     ) -> Self {
-        Self { name, value_type: ParameterType::Number(min, max), description, is_required: false }
+        Self::text(name, description).of_type(ParameterType::Number(min, max))
+    }
+
+    pub(crate) const fn seconds(
+        name: &'static str,
+        min: usize,
+        max: Duration,
+        description: &'static str,
+    ) -> Self {
+        Self::text(name, description).of_type(ParameterType::Seconds(min, max.as_secs() as usize))
+    }
+
+    pub(crate) const fn of_type(self, value_type: ParameterType) -> Self {
+        Self { value_type, ..self }
+    }
+
+    /// Describes a shared parameter for one endpoint.
+    pub(crate) const fn describe(self, description: &'static str) -> Self {
+        Self { description, ..self }
+    }
+
+    pub(crate) const fn with_default(self, default: usize) -> Self {
+        Self { default: Some(default), ..self }
     }
 
     /// Marks the parameter as required.
@@ -44,15 +79,19 @@ impl Parameter {
     }
 }
 
-pub(crate) const AFTER: Parameter =
+pub const AFTER: Parameter =
     Parameter::text("after", "The previous page's `next`. Omit it for the first page.");
-pub(crate) const LIMIT: Parameter =
-    Parameter::number("limit", 1, LIST_PAGE_MAX, "Maximum number of items per page. Default: 1,000.");
-pub(crate) const TENANT: Parameter = Parameter::text(
+pub const LIMIT: Parameter =
+    Parameter::number("limit", 1, LIST_PAGE_MAX, "Maximum number of items per page. Default: 1,000.")
+        .with_default(LIST_PAGE_DEFAULT);
+pub const PATH: Parameter = Parameter::text("path", "A file or directory, or `/` for the whole tree.");
+pub const SINCE_MS: Parameter = Parameter::text("since_ms", "Start of the time range, in Unix milliseconds.")
+    .of_type(ParameterType::UnixMs);
+pub const TENANT: Parameter = Parameter::text(
     "tenant",
     "A tenant's name or ID. Only administrators may select another tenant. Default: the caller's tenant.",
 );
-pub(crate) const DRY_RUN: Parameter =
+pub const DRY_RUN: Parameter =
     Parameter::flag("dry_run", "Reports the planned action without performing it.");
 
 pub(crate) const IDEMPOTENCY_KEY: Parameter = Parameter::text(

@@ -22,7 +22,12 @@ pub(crate) async fn read_up_to<T: DeserializeOwned>(
     body: RequestBody,
     bytes_max: usize,
 ) -> Result<T, HttpError> {
-    serde_json::from_slice(&bytes_up_to(body, bytes_max).await?)
+    parse(&bytes_up_to(body, bytes_max).await?)
+}
+
+/// Parses a body that has been read.
+pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HttpError> {
+    serde_json::from_slice(bytes)
         .map_err(|error| HttpError::new(ErrorCode::InvalidArgument, format!("invalid JSON body: {error}")))
 }
 
@@ -34,7 +39,8 @@ pub(crate) async fn bytes(body: RequestBody) -> Result<Vec<u8>, HttpError> {
     bytes_up_to(body, HTTP_JSON_BYTES_MAX).await
 }
 
-async fn bytes_up_to(body: RequestBody, bytes_max: usize) -> Result<Vec<u8>, HttpError> {
+/// Like [`bytes`], for a route with its own size limit.
+pub(crate) async fn bytes_up_to(body: RequestBody, bytes_max: usize) -> Result<Vec<u8>, HttpError> {
     let timed_out = |_| HttpError::new(ErrorCode::TooSlow, "timed out waiting for the end of the body");
     tokio::time::timeout(BODY_RATE_WINDOW, collect_limited(body, bytes_max)).await.map_err(timed_out)?
 }

@@ -1,23 +1,20 @@
 //! The busiest tenants and callers of all gateways.
 
 use hay_api as api;
-use hay_api::limits::ACTIVITY_ROWS_MAX;
 use hay_cluster_client::filer::activity::{ActivityRow, WINDOW, by_tenant};
 use hay_cluster_client::filer::requests::GetActivity;
 
-use super::call::{Call, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use crate::identity::auth::token;
 use crate::message::reply::HttpError;
-
-const ROWS_DEFAULT: usize = 20;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![serve!(GET_ACTIVITY, activity(call))]
 }
 
 async fn activity(call: Call<'_>) -> Result<api::Activity, HttpError> {
-    let limit = call.query()?.count("limit", ROWS_DEFAULT, ACTIVITY_ROWS_MAX)?;
+    let limit = call.query.number(api::LIMIT);
     let found = call.app.deps.filer.call(token(&call.caller), GetActivity {}).await?;
     let mut body = api::Activity::default();
     body.window_s = WINDOW.as_secs();

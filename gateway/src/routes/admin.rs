@@ -7,11 +7,9 @@ use hay_cluster_client::master::{RepairCancelled, RepairStep, VolumeInfo};
 use hay_common::cluster::{MembersChange, MembersChanged};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
-use hay_rpc::convert::ConvertError;
 
-use super::call::{Call, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use super::tree::own_tenant;
 use crate::app::App;
 use crate::message::reply::HttpError;
@@ -69,14 +67,13 @@ async fn usage(Call { app, caller, .. }: Call<'_>) -> Result<api::TenantUsage, H
 async fn volumes(call: Call<'_>) -> Result<api::VolumePage, HttpError> {
     let Call { app, caller, .. } = call;
     app.administrator(&caller).await?;
-    let query = call.query()?;
-    let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let after = match query.text("after") {
-        None | Some("") => VolumeId(0),
+    let limit = call.query.number(api::LIMIT);
+    let after = match call.query.non_empty(api::AFTER) {
+        None => VolumeId(0),
         Some(text) => volume_id(text)?,
     };
     let limit = u32::try_from(limit).unwrap_or(u32::MAX);
-    let page = match query.flag("lacking")? {
+    let page = match call.query.flag(api::LACKING) {
         true => app.deps.master.under_replicated_volumes(after, limit).await?,
         false => app.deps.master.volumes(after, limit).await?,
     };
@@ -87,7 +84,7 @@ async fn volumes(call: Call<'_>) -> Result<api::VolumePage, HttpError> {
 
 async fn volume(call: Call<'_>) -> Result<api::Volume, HttpError> {
     call.app.administrator(&call.caller).await?;
-    let found = find_volume(call.app, volume_id(call.params.0)?).await?;
+    let found = find_volume(call.app, volume_id(call.name)?).await?;
     Ok(volume_json(&found))
 }
 
@@ -104,10 +101,10 @@ pub(super) async fn find_volume(app: &Arc<App>, id: VolumeId) -> Result<VolumeIn
 async fn volume_repair(call: Call<'_>) -> Result<api::RepairPlan, HttpError> {
     let Call { app, caller, .. } = call;
     let admin_id = app.administrator(&caller).await?.principal.id;
-    let id = volume_id(call.params.0)?;
-    let query = call.query()?;
-    let (dry_run, cancel, lost_server) =
-        (query.flag("dry_run")?, query.flag("give_up")?, query.text("without"));
+    let id = volume_id(call.name)?;
+    let dry_run = call.query.flag(api::DRY_RUN);
+    let cancel = call.query.flag(api::GIVE_UP);
+    let lost_server = call.query.optional(api::LOST_SERVER);
     if cancel && lost_server.is_some() {
         return Err(HttpError::new(ErrorCode::InvalidArgument, "specify either `give_up` or `without`"));
     }
@@ -155,33 +152,24 @@ async fn change_members(
 ) -> Result<api::MembershipChange, HttpError> {
     let Call { app, caller, .. } = call;
     let admin_id = app.administrator(&caller).await?.principal.id;
-    let query = call.query()?;
-    let (kind, hint) = match group {
-        Group::Masters => ("master", "specify the master by ID or address, as in master=10.0.0.1:7001"),
-        Group::Filers => ("filer", "specify the filer by ID or address, as in filer=10.0.0.21:7003"),
+    let member = match group {
+        Group::Masters => api::MASTER,
+        Group::Filers => api::FILER,
     };
-    let name = query.required(kind, hint)?;
-    let dry_run = query.flag("dry_run")?;
+    let name = call.query.text(member);
+    let dry_run = call.query.flag(api::DRY_RUN);
     if !dry_run {
         let action = match change {
             MembersChange::Add => "add",
             MembersChange::Remove => "remove",
             MembersChange::MoveLeader => "move-leader",
         };
-        tracing::info!(by = %admin_id, group = kind, member = name, action, "membership change requested");
+        tracing::info!(by = %admin_id, group = member.name, member = name, action, "membership change requested");
     }
     let changed = match group {
-        Group::Masters => app.deps.master.change_masters(name, change, dry_run).await,
-        Group::Filers => app.deps.filer.change_filers(name, change, dry_run).await,
+        Group::Masters => app.deps.master.change_masters(name, change, dry_run).await?,
+        Group::Filers => app.deps.filer.change_filers(name, change, dry_run).await?,
     };
-    let changed = changed.map_err(|failure| {
-        let is_unknown_change =
-            failure == ConvertError::UnknownName { field: "change_members.change" }.into();
-        let text = format!(
-            "the leading {kind} runs an older release; stop it to move the leadership, and upgrade it"
-        );
-        if is_unknown_change { Failure::new(ErrorCode::PreconditionFailed, text) } else { failure }
-    })?;
     let member = Some(raft_member_json(&changed.member));
     let (master, filer) = match group {
         Group::Masters => (member, None),
@@ -194,10 +182,8 @@ async fn change_members(
 /// Unregisters the volume server named by `server=`. `dry_run=true` only checks that this is possible.
 async fn forget_server(call: Call<'_>) -> Result<api::ForgottenServer, HttpError> {
     let admin_id = call.app.administrator(&call.caller).await?.principal.id;
-    let query = call.query()?;
-    let hint = "specify the volume server by ID or address, as in server=10.0.0.1:7002";
-    let name = query.required("server", hint)?;
-    let dry_run = query.flag("dry_run")?;
+    let name = call.query.text(api::SERVER);
+    let dry_run = call.query.flag(api::DRY_RUN);
     if !dry_run {
         tracing::info!(by = %admin_id, server = name, "volume server removal requested");
     }

@@ -8,12 +8,11 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::sync::oneshot;
 
-use super::call::serve_raw;
-use super::table::{HttpRequest, Operation};
+use super::call::Call;
+use super::table::{Operation, serve_custom};
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::Authenticated;
-use crate::message::json;
 use crate::message::reply::entry::sandbox;
 use crate::message::reply::{HttpError, Reply, ReplyBody};
 use crate::message::request::path::TreePath;
@@ -24,17 +23,12 @@ use crate::operations::archive::archive_directory;
 const OMITTED_TRAILER: HeaderName = HeaderName::from_static("x-haystore-left-out");
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        serve_raw!(ARCHIVE_DIRECTORY, |call| archive(call.app, call.caller, call.request))
-            .label(RouteLabel::Get),
-    ]
+    vec![serve_custom!(ARCHIVE_DIRECTORY, |call, _, body| archive(call, body)).label(RouteLabel::Get)]
 }
 
-async fn archive(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
-    app.whoami(&caller).await?;
-    let api::ArchiveRequest { path, format } = json::read(request.body).await?;
-    let (path, caller) = tree::open(app, caller, TreePath::parse_unencoded(&path)?).await?;
-    stream(app, caller, path, format).await
+async fn archive(call: Call<'_>, body: api::ArchiveRequest) -> Result<Reply, HttpError> {
+    let (path, caller) = tree::open(call.app, call.caller, TreePath::parse_unencoded(&body.path)?).await?;
+    stream(call.app, caller, path, body.format).await
 }
 
 /// Responds with the archive of a directory in the caller's tree.

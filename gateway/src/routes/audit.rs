@@ -1,7 +1,5 @@
 //! The audit log route. Administrators see all records; other callers see those of their own tenant.
 
-use std::str::FromStr;
-
 use hay_api as api;
 use hay_cluster_client::filer::activity::link_holder;
 use hay_cluster_client::filer::{
@@ -10,18 +8,16 @@ use hay_cluster_client::filer::{
 use hay_common::audit::{Action, CLUSTER, Chain, ChainPage, ChainedRecord, Event, Record};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{PrincipalId, TenantId};
-use hay_common::limits::{AUDIT_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_rpc::RequestId;
 use serde::Serialize;
 
-use super::call::{Call, serve};
+use super::call::Call;
 use super::namespaces;
-use super::table::Operation;
+use super::table::{Operation, serve};
 use super::tree::find_tenant;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::message::reply::HttpError;
-use crate::message::request::query::Query;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![serve!(LIST_AUDIT, list(call))]
@@ -30,18 +26,17 @@ pub(super) fn operations() -> Vec<Operation> {
 /// Lists records in chain order or by time. `proof=true` adds the fields needed to verify them.
 async fn list(call: Call<'_>) -> Result<api::AuditPage, HttpError> {
     let Call { app, caller, .. } = call;
-    let query = call.query()?;
-    let limit = query.count("limit", AUDIT_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let order = match query.text("order").filter(|name| !name.is_empty()) {
+    let limit = call.query.number(api::LIMIT);
+    let order = match call.query.non_empty(api::ORDER) {
         None => api::AuditOrder::Chain,
         Some(name) => api::AuditOrder::from_name(name).ok_or_else(|| {
             Failure::new(ErrorCode::InvalidArgument, "`order` must be `chain`, `oldest` or `newest`")
         })?,
     };
-    let (after_ms, after) = parse_cursor(query.text("after").unwrap_or_default(), order)?;
-    let with_proof = query.flag("proof")?;
+    let (after_ms, after) = parse_cursor(call.query.text(api::AFTER), order)?;
+    let with_proof = call.query.flag(api::PROOF);
     let filter = AuditQuery {
-        tenant: tenant(app, &caller, query.text("tenant").unwrap_or_default()).await?,
+        tenant: tenant(app, &caller, call.query.text(api::TENANT)).await?,
         after: decode_audit_cursor(&after)?,
         order: match order {
             api::AuditOrder::Chain => None,
@@ -50,17 +45,12 @@ async fn list(call: Call<'_>) -> Result<api::AuditPage, HttpError> {
         },
         after_ms: after_ms.unwrap_or_default(),
         limit,
-        principal: parse_parameter::<PrincipalId>(&query, "principal", "a principal ID")?,
-        since_ms: parse_parameter(&query, "since_ms", "a time in Unix milliseconds")?.unwrap_or_default(),
-        until_ms: parse_parameter(&query, "until_ms", "a time in Unix milliseconds")?,
-        prefix: query.text("path").unwrap_or_default().to_owned(),
+        principal: call.query.non_empty(api::ACTOR).map(parse_actor).transpose()?,
+        since_ms: call.query.number(api::SINCE_MS) as u64,
+        until_ms: call.query.optional_number(api::UNTIL_MS).map(|ms| ms as u64),
+        prefix: call.query.text(api::PATH).to_owned(),
     };
     let page = app.deps.filer.call(token(&caller), filter).await?;
-    if after_ms.is_some() && page.next_ms.is_none() {
-        let text = "the filer runs an older release, which cannot list by time; retry after it is upgraded";
-        return Err(HttpError::new(ErrorCode::Unavailable, text));
-    }
-    let order = if page.next_ms.is_some() { order } else { api::AuditOrder::Chain };
     let names = &page.names;
     let records = page.parts.iter().flat_map(|part| {
         part.records.iter().map(move |chained| audit_record_json(part.chain, chained, names, with_proof))
@@ -117,18 +107,8 @@ async fn tenant(app: &App, caller: &Authenticated, name: &str) -> Result<Option<
     }
 }
 
-pub(super) fn parse_parameter<T: FromStr>(
-    query: &Query,
-    name: &str,
-    expected: &str,
-) -> Result<Option<T>, Failure> {
-    let invalid_argument =
-        |_| Failure::new(ErrorCode::InvalidArgument, format!("`{name}` must be {expected}"));
-    query
-        .text(name)
-        .filter(|text| !text.is_empty())
-        .map(|text| text.parse().map_err(invalid_argument))
-        .transpose()
+fn parse_actor(text: &str) -> Result<PrincipalId, Failure> {
+    text.parse().map_err(|_| Failure::new(ErrorCode::InvalidArgument, "`principal` must be a principal ID"))
 }
 
 /// Returns the JSON name of an enum variant.

@@ -4,10 +4,9 @@ use hay_api as api;
 use hay_cluster_client::filer::Change;
 use hay_cluster_client::filer::requests::AuditedDirectories;
 
-use super::call::{Call, serve};
+use super::call::Call;
 use super::policy_path::open_for_policy;
-use super::table::Operation;
-use super::undo::selected_path;
+use super::table::{Operation, serve};
 use crate::identity::auth::token;
 use crate::message::reply::HttpError;
 
@@ -20,7 +19,7 @@ pub(super) fn operations() -> Vec<Operation> {
 }
 
 async fn list(call: Call<'_>) -> Result<api::AuditedDirectories, HttpError> {
-    let (path, caller) = open_for_policy(call.app, call.caller, selected_path(call.head)?).await?;
+    let (path, caller) = open_for_policy(call.app, call.caller, call.selected_path()?).await?;
     let mut body = api::AuditedDirectories::default();
     for directory in call.app.deps.filer.call(token(&caller), AuditedDirectories {}).await? {
         let since = api::Timestamp::from_unix_ms(directory.set_ms);
@@ -34,8 +33,7 @@ async fn list(call: Call<'_>) -> Result<api::AuditedDirectories, HttpError> {
 
 async fn set(call: Call<'_>, is_on: bool) -> Result<api::AuditedDirectories, HttpError> {
     let home = call.app.whoami(&call.caller).await?.principal.tenant;
-    call.query()?.required("path", "parameter \"path\" is missing; use `/` for the whole tree")?;
-    let (path, in_tree) = open_for_policy(call.app, call.caller, selected_path(call.head)?).await?;
+    let (path, in_tree) = open_for_policy(call.app, call.caller, call.selected_path()?).await?;
     let change = Change::AuditDirectory {
         tenant: in_tree.tree().unwrap_or(home),
         path: path.into_directory().into_string(),

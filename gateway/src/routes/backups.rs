@@ -1,19 +1,15 @@
 //! Metadata backup routes. They require an administrator, because a backup covers all tenants.
 
-use std::time::Duration;
-
 use hay_api as api;
-use hay_api::limits::BACKUP_RETENTION_S_MAX;
 use hay_cluster_client::filer::{Backup, BackupsChange};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::BackupId;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
 
-use super::call::{Call, serve, serve_custom};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve, serve_custom};
 use crate::identity::auth::token;
-use crate::limits::BACKUP_RETENTION_DEFAULT;
 use crate::message::reply::{HttpError, Reply, ReplyBody};
 use crate::operations::backup::store_part;
 
@@ -22,7 +18,7 @@ pub(super) fn operations() -> Vec<Operation> {
         serve!(LIST_BACKUPS, list(call)),
         serve!(BEGIN_BACKUP, begin(call)),
         serve!(RELEASE_BACKUP, release(call)),
-        serve_custom!(READ_BACKUP, |call, _| export(call)),
+        serve_custom!(READ_BACKUP, |call| export(call)),
         serve!(STORE_BACKUP, store(call)),
     ]
 }
@@ -52,13 +48,11 @@ async fn list(call: Call<'_>) -> Result<api::BackupList, HttpError> {
 
 async fn begin(call: Call<'_>) -> Result<api::BackupList, HttpError> {
     let admin_id = call.app.administrator(&call.caller).await?.principal.id;
-    let query = call.query()?;
-    let retention_s =
-        query.seconds("keep", BACKUP_RETENTION_DEFAULT.as_secs() as usize, 1, BACKUP_RETENTION_S_MAX)?;
-    let id = query.text("id").map(parse_backup_id).transpose()?;
+    let retention = call.query.duration(api::KEEP);
+    let id = call.query.optional(api::BACKUP_ID).map(parse_backup_id).transpose()?;
     let id = id.unwrap_or_else(|| BackupId::from_random(call.app.deps.random.u128()));
     tracing::info!(by = %admin_id, %id, "metadata backup requested");
-    retained(call, Some(BackupsChange::Begin(id, Duration::from_secs(retention_s as u64)))).await
+    retained(call, Some(BackupsChange::Begin(id, retention))).await
 }
 
 /// Lists the backups that are retained after `change`.
@@ -71,7 +65,7 @@ async fn retained(call: Call<'_>, change: Option<BackupsChange>) -> Result<api::
 async fn release(call: Call<'_>) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
     let admin_id = app.administrator(&caller).await?.principal.id;
-    let id = parse_backup_id(call.params.0)?;
+    let id = parse_backup_id(call.name)?;
     tracing::info!(by = %admin_id, %id, "metadata backup release requested");
     app.deps.filer.backups(Some(token(&caller)), Some(BackupsChange::Release(id))).await?;
     Ok(())
@@ -80,10 +74,8 @@ async fn release(call: Call<'_>) -> Result<(), HttpError> {
 /// Returns the next bytes of a backup, starting at byte `from=`, or an empty body past its end.
 async fn export(call: Call<'_>) -> Result<Reply, HttpError> {
     call.app.administrator(&call.caller).await?;
-    let query = call.query()?;
-    let from = query.text("from").unwrap_or("0").parse::<u64>();
-    let from = from.map_err(|_| Failure::new(ErrorCode::InvalidArgument, "`from` must be a byte offset"))?;
-    let data = call.app.deps.filer.read_backup(parse_backup_id(call.params.0)?, from).await?;
+    let from = call.query.number(api::BACKUP_OFFSET) as u64;
+    let data = call.app.deps.filer.read_backup(parse_backup_id(call.name)?, from).await?;
     let mut reply = Response::new(ReplyBody::full(data));
     reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     Ok(reply)
@@ -94,7 +86,7 @@ async fn export(call: Call<'_>) -> Result<Reply, HttpError> {
 async fn store(call: Call<'_>) -> Result<api::StoredBackupPart, HttpError> {
     let Call { app, caller, .. } = call;
     app.administrator(&caller).await?;
-    let id = parse_backup_id(call.params.0)?;
-    let number = call.query()?.count("part", 0, u32::MAX as usize)? as u32;
+    let id = parse_backup_id(call.name)?;
+    let number = call.query.number(api::BACKUP_PART) as u32;
     Ok(store_part(app, Some(token(&caller)), id, number).await?)
 }

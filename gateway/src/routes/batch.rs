@@ -26,12 +26,12 @@ use hay_common::limits::REFS_PER_ROW_MAX;
 use hay_common::model::EntryKind;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
+use http_body::Body;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
-use super::call::{Json, serve_raw};
 use super::chunks::file_chunk_json;
-use super::table::{HttpRequest, Operation};
+use super::table::{HttpRequest, Operation, serve_raw};
 use super::tree;
 use crate::admission::Admission;
 use crate::admission::pace::Speed;
@@ -43,11 +43,13 @@ use crate::limits::{
 };
 use crate::memory::downloads::Reservation;
 use crate::memory::responses::ResponseReservation;
+use crate::message::json;
 use crate::message::reply::entry::{is_revocable, is_specified, sandbox};
 use crate::message::reply::{HttpError, Reply, ReplyBody};
 use crate::message::request::conditions::entity_tag;
 use crate::message::request::path::TreePath;
 use crate::message::request::write_options;
+use crate::message::unread::RequestBody;
 use crate::meters::RouteLabel;
 use crate::operations::read::{
     ChunkPage, FileData, FoundEntry, UNCOUNTED_BYTES_MAX, look_up, read_range, refuse_ciphertext,
@@ -72,7 +74,7 @@ async fn read_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest)
     app.admission.begin_transfer(&Admission::current(), MULTI_FILE_TRANSFER_PERMITS)?;
     // The paths stay in memory until the last record has been sent.
     let (api::BatchReadRequest { paths, cached }, paths_memory) =
-        read_paths(app, Json::of(&api::READ_BATCH, request.body)).await?;
+        read_paths(app, &api::READ_BATCH, request.body).await?;
     if paths.is_empty() {
         return Err(HttpError::new(ErrorCode::InvalidArgument, "`paths` is empty; name at least one file"));
     }
@@ -97,14 +99,15 @@ async fn read_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest)
     Ok(reply)
 }
 
-/// Reads a JSON body with many paths, and reserves their memory.
-pub(super) async fn read_paths<T: DeserializeOwned>(
+/// Reserves memory for an endpoint's JSON body with many paths, and reads it. Verify the token first.
+pub(super) async fn read_paths<T: DeserializeOwned, R>(
     app: &App,
-    body: Json<T>,
+    _: &api::Endpoint<T, R>,
+    body: RequestBody,
 ) -> Result<(T, Option<ResponseReservation>), HttpError> {
-    let bytes = body.declared_bytes().unwrap_or(u64::MAX).min(BATCH_JSON_BYTES_MAX as u64) as usize;
+    let bytes = body.size_hint().upper().unwrap_or(u64::MAX).min(BATCH_JSON_BYTES_MAX as u64) as usize;
     let memory = (bytes > HTTP_JSON_BYTES_MAX).then(|| app.response_memory.reserve(bytes)).transpose()?;
-    Ok((body.read_up_to(BATCH_JSON_BYTES_MAX).await?, memory))
+    Ok((json::read_up_to(body, BATCH_JSON_BYTES_MAX).await?, memory))
 }
 
 /// Refuses the headers that describe a single write, because ignoring a condition could overwrite a file.

@@ -9,30 +9,27 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::BATCH_COPY_FILES_MAX;
 
 use super::batch::{read_paths, refuse_file_headers};
-use super::call::{Call, Json, serve};
-use super::table::Operation;
+use super::call::respond;
+use super::table::{Operation, RawCall, serve_raw};
 use super::tree;
 use crate::admission::Admission;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::limits::COMPOSED_MD5_BYTES_MAX;
-use crate::message::reply::HttpError;
+use crate::message::reply::{HttpError, Reply};
+use crate::message::request::idempotency;
 use crate::message::request::path::TreePath;
 use crate::meters::RouteLabel;
 use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![serve!(COPY_BATCH, copy_batch(call, body)).label(RouteLabel::Put)]
+    vec![serve_raw!(COPY_BATCH, |call| copy_batch(call)).label(RouteLabel::Put)]
 }
 
-async fn copy_batch(
-    call: Call<'_>,
-    body: Json<api::BatchCopyRequest>,
-) -> Result<api::BatchCopyResult, HttpError> {
-    let Call { app, caller, .. } = call;
+async fn copy_batch(RawCall { app, caller, request, .. }: RawCall<'_>) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
-    refuse_file_headers(&call.head.headers, &[])?;
-    let (body, _memory) = read_paths(app, body).await?;
+    refuse_file_headers(&request.head.headers, &[])?;
+    let (body, _memory) = read_paths(app, &api::COPY_BATCH, request.body).await?;
     if !(1..=BATCH_COPY_FILES_MAX).contains(&body.files.len()) {
         return Err(HttpError::new(
             ErrorCode::InvalidArgument,
@@ -49,8 +46,8 @@ async fn copy_batch(
         ));
     }
     check_independent(&files)?;
-    let idempotency =
-        call.idempotency_key()?.map(|key| Idempotency { key, fingerprint: fingerprint.finish() });
+    let idempotency = idempotency::key(&request.head.headers)?
+        .map(|key| Idempotency { key, fingerprint: fingerprint.finish() });
     Admission::current()
         .count_requests(files.len() - 1)
         .map_err(|_| needs_single_copies("the batch exceeds the tenant's request rate"))?;
@@ -68,7 +65,7 @@ async fn copy_batch(
     result.files = copied.totals.files;
     result.bytes = copied.totals.bytes;
     result.skipped = copied.skipped;
-    Ok(result)
+    Ok(respond(&api::COPY_BATCH, result))
 }
 
 /// Refuses a batch whose result would depend on the order of its copies.

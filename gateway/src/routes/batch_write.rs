@@ -14,10 +14,9 @@ use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
 use super::batch::{describe_failure, refuse_file_headers};
-use super::call::serve_raw;
 use super::compose::parse_destination;
 use super::labels::parse_labels;
-use super::table::{HttpRequest, Operation};
+use super::table::{HttpRequest, Operation, serve_raw};
 use super::tree;
 use super::write_reply::describe_write;
 use crate::admission::Admission;

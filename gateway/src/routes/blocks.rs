@@ -8,8 +8,7 @@ use bytes::Bytes;
 use hay_api as api;
 use hay_api::{BLOCKS_MEDIA_TYPE, FRAMES_MEDIA_TYPE};
 use hay_blocks::{
-    COMPRESSION_HEADER, CUTTER_NAME, RANGE_BYTES_MAX, RANGES_MAX, RANGES_READ_BYTES_MAX, WORK_HEADER,
-    encode_blocks,
+    COMPRESSION_HEADER, CUTTER_NAME, RANGES_MAX, RANGES_READ_BYTES_MAX, WORK_HEADER, encode_blocks,
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::FILE_BYTES_MAX;
@@ -17,9 +16,8 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderValue, Response, StatusCode};
 use http_body::Body;
 
-use super::call::serve_raw;
 use super::compose::parse_etag;
-use super::table::{HttpRequest, Operation};
+use super::table::{HttpRequest, Operation, RawCall, serve_raw};
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::Authenticated;
@@ -35,21 +33,12 @@ use crate::operations::recipe::RecipeChunk;
 use crate::operations::resumable::UploadHandle;
 use crate::transfer::ingest::body::BodyReader;
 
-const OFFSET_MAX: usize = FILE_BYTES_MAX as usize;
-
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        serve_raw!(LIST_BLOCKS, |call| blocks(call.app, call.caller, call.params.0, call.query()))
+        serve_raw!(LIST_BLOCKS, |call| blocks(call.app, call.caller, call.params.0, &call.query))
             .label(RouteLabel::Get),
         serve_raw!(READ_RANGES, |call| ranges(call.app, call.caller, call.request)).label(RouteLabel::Get),
-        serve_raw!(WRITE_RECIPE, |call| recipe(
-            call.app,
-            call.caller,
-            call.params.0,
-            call.params.1,
-            call.request
-        ))
-        .label(RouteLabel::Put),
+        serve_raw!(WRITE_RECIPE, |call| recipe(call)).label(RouteLabel::Put),
     ]
 }
 
@@ -57,17 +46,16 @@ async fn blocks(
     app: &Arc<App>,
     caller: Authenticated,
     raw_path: &str,
-    query: Option<&str>,
+    query: &Query,
 ) -> Result<Reply, HttpError> {
     let lookup = tree::parse_lookup(app, caller, raw_path).await?;
-    let query = Query::parse(query)?;
-    if query.text("cutter") != Some(CUTTER_NAME) {
+    if query.text(api::CUTTER) != CUTTER_NAME {
         return Err(invalid_argument(format!("`cutter` must be `{CUTTER_NAME}`")).into());
     }
-    let offset = query.number("offset", OFFSET_MAX)? as u64;
-    let length = query.number("length", RANGE_BYTES_MAX)? as u64;
+    let offset = query.number(api::OFFSET) as u64;
+    let length = query.number(api::LENGTH) as u64;
     let range = parse_range(api::FileRange { offset, length })?;
-    let file = NamedFile { lookup, etag: query.text("etag").map(parse_etag).transpose()? };
+    let file = NamedFile { lookup, etag: query.optional(api::FILE_ETAG).map(parse_etag).transpose()? };
     let blocks = Box::pin(list_blocks(app, file, range)).await?;
     Ok(binary_reply(BLOCKS_MEDIA_TYPE, encode_blocks(&blocks).into()))
 }
@@ -86,22 +74,16 @@ async fn ranges(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> 
     Ok(reply)
 }
 
-async fn recipe(
-    app: &Arc<App>,
-    caller: Authenticated,
-    name: &str,
-    number: &str,
-    request: HttpRequest,
-) -> Result<Reply, HttpError> {
+async fn recipe(call: RawCall<'_>) -> Result<Reply, HttpError> {
+    let RawCall { app, caller, params: (name, number), query, request: HttpRequest { head, body } } = call;
     let started = app.deps.clock.monotonic();
-    let HttpRequest { head, body } = request;
     let upload = UploadHandle::authenticate_and_parse(app, caller, name).await?;
     let number =
         number.parse().map_err(|_| invalid_argument(format!("{number:?} is not a valid chunk number")))?;
     let sha256 = digest::declared(&head.headers)?.ok_or_else(|| {
         invalid_argument("a recipe needs the SHA-256 of its chunk; send `X-Haystore-Sha256`")
     })?;
-    let base = parse_base(app, caller, &Query::parse(head.uri.query())?).await?;
+    let base = parse_base(app, caller, &query).await?;
     let length = body.size_hint().exact();
     let body = BodyReader::new(body, length, app.writes.body_rules(head.version), app.deps.clock.clone());
     let waited = Box::pin(RecipeChunk { upload, number, sha256, base }.store(app, body)).await?;
@@ -111,8 +93,8 @@ async fn recipe(
 }
 
 async fn parse_base(app: &App, caller: Authenticated, query: &Query) -> Result<Option<NamedFile>, Failure> {
-    let Some(path) = query.text("base") else { return Ok(None) };
-    let etag = parse_etag(query.text("base_etag").unwrap_or_default())?;
+    let Some(path) = query.optional(api::BASE) else { return Ok(None) };
+    let etag = parse_etag(query.text(api::BASE_ETAG))?;
     let lookup = tree::lookup(app, caller, TreePath::parse_unencoded(path)?).await?;
     Ok(Some(NamedFile { lookup, etag: Some(etag) }))
 }

@@ -4,10 +4,9 @@ use hay_api as api;
 use hay_cluster_client::filer::buckets::{BucketSize, BucketSummaries, BucketSummary, BucketsQuery};
 use hay_cluster_client::filer::s3::Versioning;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 
-use super::call::{Call, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use super::{directory_quota, tree};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -18,20 +17,19 @@ pub(super) fn operations() -> Vec<Operation> {
 }
 
 async fn list(call: Call<'_>) -> Result<api::BucketPage, HttpError> {
-    let query = call.query()?;
-    let limit = u32::try_from(query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?).unwrap_or(u32::MAX);
-    let after = query.text("after").unwrap_or_default().to_owned();
+    let limit = u32::try_from(call.query.number(api::LIMIT)).unwrap_or(u32::MAX);
+    let after = call.query.text(api::AFTER).to_owned();
     let wanted = BucketsQuery { name: None, after, limit };
-    let page = fetch(call.app, call.caller, query.text("tenant"), wanted).await?;
+    let page = fetch(call.app, call.caller, call.query.optional(api::TENANT), wanted).await?;
     let buckets = page.buckets.into_iter().map(to_json).collect();
     Ok(api::BucketPage { buckets, next: page.next })
 }
 
 async fn show(call: Call<'_>) -> Result<api::Bucket, HttpError> {
-    let name = call.name()?;
+    let name = call.name;
     let (tenant, bucket) = match name.rsplit_once(':') {
         Some((tenant, bucket)) => (Some(tenant), bucket),
-        None => (None, &*name),
+        None => (None, name),
     };
     let wanted = BucketsQuery { name: Some(bucket.to_owned()), after: String::new(), limit: 1 };
     let Some(found) = fetch(call.app, call.caller, tenant, wanted).await?.buckets.pop() else {

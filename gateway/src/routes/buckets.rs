@@ -2,24 +2,23 @@
 //! and the filer's S3 commands, so both APIs validate, authorise and audit them alike.
 
 use hay_api as api;
-use hay_cluster_client::filer::Connection;
 use hay_cluster_client::filer::s3::{
     BucketRequest, BucketSetting, ConditionKey, EntryTraits, RequestContext, S3Code, S3Read, S3Write,
     SettingKind, TraitsQuery,
 };
+use hay_cluster_client::filer::{Connection, Whoami};
 use hay_common::error::Failure;
 use hay_s3::documents::{parse_setting, unset, write_setting};
 use http::HeaderMap;
 
-use super::call::{Call, Json, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use super::tree;
-use crate::app::App;
-use crate::identity::auth::{Authenticated, token};
+use crate::identity::auth::token;
 use crate::limits::CONCAT_JSON_BYTES_MAX;
 use crate::message::reply::HttpError;
+use crate::message::request::invalid_argument;
 use crate::message::request::path::TreePath;
-use crate::message::request::{invalid_argument, path};
 
 const SETTINGS: [(&str, SettingKind); 6] = [
     ("versioning", SettingKind::Versioning),
@@ -32,22 +31,17 @@ const SETTINGS: [(&str, SettingKind); 6] = [
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        serve!(GET_TRAITS, traits(call, body)),
-        serve!(GET_BUCKET_SETTING, get(call)),
-        serve!(SET_BUCKET_SETTING, set(call, body)),
-        serve!(DELETE_BUCKET_SETTING, delete(call)),
+        serve!(GET_TRAITS, traits(call, body)).json_up_to(CONCAT_JSON_BYTES_MAX),
+        serve!(GET_BUCKET_SETTING, get(call, identity)),
+        serve!(SET_BUCKET_SETTING, set(call, identity, body)),
+        serve!(DELETE_BUCKET_SETTING, delete(call, identity)),
     ]
 }
 
-/// The bucket and setting that the URL names. A tenant is part of the bucket's name, because an older gateway would
-/// ignore a query parameter and change the caller's own bucket.
-async fn addressed(
-    app: &App,
-    caller: &Authenticated,
-    params: (&str, &str),
-) -> Result<BucketRequest<SettingKind>, Failure> {
-    let own_tenant = app.whoami(caller).await?.tenant_name;
-    let (bucket, setting) = params;
+/// The bucket and setting that the URL names. An administrator names another tenant's bucket as `TENANT:BUCKET`.
+fn addressed(call: Call<'_>, identity: &Whoami) -> Result<BucketRequest<SettingKind>, Failure> {
+    let Call { app, caller, name, params: (_, setting), .. } = call;
+    let own_tenant = identity.tenant_name.as_str();
     let Some((_, op)) = SETTINGS.into_iter().find(|(name, _)| *name == setting) else {
         let names = SETTINGS.map(|(name, _)| name).join(", ");
         return Err(invalid_argument(format!("{setting:?} is not a bucket setting; use one of {names}")));
@@ -63,8 +57,7 @@ async fn addressed(
     if app.config.s3.port.is_some() && !app.config.s3.allow_anonymous {
         context.values.push((RequestContext::signed_only(), String::new()));
     }
-    let name = path::decode(bucket)?;
-    let (tenant, bucket) = name.rsplit_once(':').unwrap_or((&own_tenant, &name));
+    let (tenant, bucket) = name.rsplit_once(':').unwrap_or((own_tenant, name));
     if tenant != own_tenant {
         context.values.push((RequestContext::administered(), String::new()));
         context.expected_owner = Some(tenant.to_owned());
@@ -77,8 +70,8 @@ fn native(failure: Failure) -> Failure {
     Failure::new(failure.code, S3Code::of(&failure).1)
 }
 
-async fn get(call: Call<'_>) -> Result<api::BucketSetting, HttpError> {
-    let BucketRequest { bucket, context, op: kind } = addressed(call.app, &call.caller, call.params).await?;
+async fn get(call: Call<'_>, identity: Whoami) -> Result<api::BucketSetting, HttpError> {
+    let BucketRequest { bucket, context, op: kind } = addressed(call, &identity)?;
     let query = BucketRequest { bucket, context, op: S3Read::Setting(kind) };
     let found = call.app.deps.filer.s3_query(token(&call.caller).token, query).await.map_err(native)?;
     let BucketSetting { owner, setting } = BucketSetting::try_from(found).map_err(Failure::from)?;
@@ -86,26 +79,25 @@ async fn get(call: Call<'_>) -> Result<api::BucketSetting, HttpError> {
     Ok(api::BucketSetting { document })
 }
 
-async fn set(call: Call<'_>, body: Json<api::SetBucketSettingRequest>) -> Result<(), HttpError> {
-    let BucketRequest { bucket, context, op: kind } = addressed(call.app, &call.caller, call.params).await?;
-    let api::SetBucketSettingRequest { document } = body.read().await?;
+async fn set(call: Call<'_>, identity: Whoami, body: api::SetBucketSettingRequest) -> Result<(), HttpError> {
+    let BucketRequest { bucket, context, op: kind } = addressed(call, &identity)?;
+    let api::SetBucketSettingRequest { document } = body;
     let setting = parse_setting(kind, &bucket, &HeaderMap::new(), document.as_bytes()).map_err(native)?;
     let command = BucketRequest { bucket, context, op: S3Write::SetBucket(setting) };
     call.app.deps.filer.s3_commit(token(&call.caller).token, command).await.map_err(native)?;
     Ok(())
 }
 
-async fn delete(call: Call<'_>) -> Result<(), HttpError> {
-    let BucketRequest { bucket, context, op: kind } = addressed(call.app, &call.caller, call.params).await?;
+async fn delete(call: Call<'_>, identity: Whoami) -> Result<(), HttpError> {
+    let BucketRequest { bucket, context, op: kind } = addressed(call, &identity)?;
     let command = BucketRequest { bucket, context, op: S3Write::SetBucket(unset(kind)) };
     call.app.deps.filer.s3_commit(token(&call.caller).token, command).await.map_err(native)?;
     Ok(())
 }
 
-async fn traits(call: Call<'_>, body: Json<api::TraitsRequest>) -> Result<api::TraitsList, HttpError> {
+async fn traits(call: Call<'_>, body: api::TraitsRequest) -> Result<api::TraitsList, HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let api::TraitsRequest { path, below } = body.read_up_to(CONCAT_JSON_BYTES_MAX).await?;
+    let api::TraitsRequest { path, below } = body;
     let (path, caller) = tree::open(app, caller, TreePath::parse_unencoded(&path)?).await?;
     let query = TraitsQuery { path: path.into_string(), below };
     let found = app.deps.filer.call(token(&caller), query).await?;

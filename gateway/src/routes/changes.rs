@@ -6,18 +6,17 @@
 use std::time::Duration;
 
 use hay_api as api;
-use hay_api::limits::CHANGES_WAIT_MAX;
 use hay_cluster_client::filer::requests::NextChanges;
 use hay_cluster_client::filer::{
     ChangeCursor, ChangeKind, ChangesQuery, FeedChange, FeedPage, NamedActor, Since, Withheld,
     cursor_expired, foreign_cursor,
 };
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{CHANGE_CURSOR_BYTES, CHANGES_PAGE_DEFAULT, CHANGES_POLL_INTERVAL, LIST_PAGE_MAX};
+use hay_common::limits::{CHANGE_CURSOR_BYTES, CHANGES_PAGE_DEFAULT, CHANGES_POLL_INTERVAL};
 use hay_common::model::EntryKind;
 
-use super::call::{Call, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use super::tree;
 use crate::admission::Admission;
 use crate::app::App;
@@ -71,18 +70,16 @@ fn change_json(change: FeedChange, cursor: String, tree_prefix: &str) -> api::Ch
 
 async fn changes(call: Call<'_>) -> Result<api::ChangePage, HttpError> {
     let Call { app, caller, .. } = call;
-    let query = call.query()?;
-    let prefix = TreePath::parse_unencoded(query.text("prefix").unwrap_or(""))?;
+    let prefix = TreePath::parse_unencoded(call.query.text(api::PATH_PREFIX))?;
     let (prefix, caller) = tree::open(app, caller, prefix).await?;
-    let limit = query.count("limit", CHANGES_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let wait = query.seconds("wait", 0, 0, CHANGES_WAIT_MAX.as_secs() as usize)?;
+    let limit = call.query.number(api::LIMIT);
+    let wait = call.query.duration(api::WAIT);
     let feed_query = ChangesQuery {
-        since: since(app, &caller, prefix.as_str(), query.text("after").unwrap_or("")).await?,
+        since: since(app, &caller, prefix.as_str(), call.query.text(api::AFTER)).await?,
         prefix: prefix.as_str().to_owned(),
         limit,
     };
-    let page =
-        next_page(app, &Admission::current(), &caller, feed_query, Duration::from_secs(wait as u64)).await?;
+    let page = next_page(app, &Admission::current(), &caller, feed_query, wait).await?;
     let tree_prefix = prefix.tree_prefix();
     let withheld = page.withheld.clone().into_path().map(|path| format!("{tree_prefix}{path}"));
     let more = page.more;

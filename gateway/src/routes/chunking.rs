@@ -2,26 +2,24 @@
 
 use hay_api as api;
 use hay_cluster_client::filer::requests::ChunkingAt;
-use hay_cluster_client::filer::{Change, DirectoryPolicy, SetChunking};
+use hay_cluster_client::filer::{Change, DirectoryPolicy, SetChunking, Whoami};
 use hay_common::chunking::Chunking;
 
-use super::call::{Call, Json, serve};
+use super::call::Call;
 use super::policy_path::open_for_policy;
-use super::table::Operation;
+use super::table::{Operation, serve};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::message::reply::HttpError;
 use crate::message::request::path::TreePath;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![serve!(GET_CHUNKING, show(call)), serve!(SET_CHUNKING, set(call, body))]
+    vec![serve!(GET_CHUNKING, show(call)), serve!(SET_CHUNKING, set(call, identity, body))]
 }
 
 async fn show(call: Call<'_>) -> Result<api::EffectiveChunking, HttpError> {
     let Call { app, caller, .. } = call;
-    let query = call.query()?;
-    let path = TreePath::parse_unencoded(query.text("path").unwrap_or_default())?;
-    let (path, caller) = open_for_policy(app, caller, path).await?;
+    let (path, caller) = open_for_policy(app, caller, call.selected_path()?).await?;
     effective_policy(app, &caller, &path).await
 }
 
@@ -48,16 +46,16 @@ async fn effective_policy(
 
 async fn set(
     call: Call<'_>,
-    body: Json<api::SetChunkingRequest>,
+    identity: Whoami,
+    body: api::SetChunkingRequest,
 ) -> Result<api::EffectiveChunking, HttpError> {
     let Call { app, caller, .. } = call;
-    let administrator = app.administrator(&caller).await?.principal;
-    let api::SetChunkingRequest { path, chunking } = body.read().await?;
+    let api::SetChunkingRequest { path, chunking } = body;
     let (path, target_caller) = open_for_policy(app, caller, TreePath::parse_unencoded(&path)?).await?;
     let path = path.into_directory();
-    let tenant = target_caller.tree().unwrap_or(administrator.tenant);
+    let tenant = target_caller.tree().unwrap_or(identity.principal.tenant);
     let policy = chunking.map_or("inherit", |chunking| chunking.as_str());
-    tracing::info!(by = %administrator.id, %tenant, path = path.as_str(), policy, "chunking policy change requested");
+    tracing::info!(by = %identity.principal.id, %tenant, path = path.as_str(), policy, "chunking policy change requested");
     let change = Change::Chunking(SetChunking { tenant, path: path.as_str().to_owned(), chunking });
     // The change is idempotent. It is submitted as `caller`, not `target_caller`, so that the target tenant's
     // audit log shows the administrator's own tenant.

@@ -1,35 +1,34 @@
 //! Lists a file's chunks, from which a client can recompute the ETag.
 
 use hay_api as api;
-use hay_common::limits::{FILE_BYTES_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_common::model::LocatedChunk;
 
-use super::call::{Call, serve};
-use super::table::Operation;
-use super::tree::parse_lookup;
+use super::call::Call;
+use super::table::{Operation, serve};
+use super::tree;
 use crate::message::reply::HttpError;
 use crate::message::reply::entry::is_specified;
 use crate::message::request::conditions::entity_tag;
+use crate::message::request::path::TreePath;
 use crate::meters::RouteLabel;
 use crate::operations::delta::can_be_base;
 use crate::operations::read::list_chunks;
 use crate::transfer::download::plan::end_of;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![serve!(LIST_FILE_CHUNKS, chunks(call)).label(RouteLabel::List)]
+    vec![serve!(LIST_FILE_CHUNKS, chunks(call, path)).label(RouteLabel::List)]
 }
 
 pub(super) fn file_chunk_json(located: &LocatedChunk) -> api::FileChunk {
     api::FileChunk { hash: located.chunk.hash.to_string(), offset: located.offset, size: located.chunk.size }
 }
 
-async fn chunks(call: Call<'_>) -> Result<api::FileChunkPage, HttpError> {
+async fn chunks(call: Call<'_>, path: TreePath) -> Result<api::FileChunkPage, HttpError> {
     let Call { app, caller, .. } = call;
-    let location = parse_lookup(app, caller, call.params.0).await?;
-    let query = call.query()?;
-    let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let offset = query.number("after", usize::try_from(FILE_BYTES_MAX).unwrap_or(usize::MAX))? as u64;
-    let accepts_ciphertext = query.flag("ciphertext")?;
+    let location = tree::lookup(app, caller, path).await?;
+    let limit = call.query.number(api::LIMIT);
+    let offset = call.query.number(api::AFTER) as u64;
+    let accepts_ciphertext = call.query.flag(api::CIPHERTEXT);
     let (entry, chunks) = list_chunks(app, location, offset, limit, accepts_ciphertext).await?;
     let next = Some(chunks.last().map_or(offset, end_of)).filter(|end| *end < entry.size);
     Ok(api::FileChunkPage {

@@ -10,8 +10,8 @@ use hay_common::limits::COMPOSED_PARTS_MAX;
 use http::{HeaderMap, HeaderName};
 use hyper::body::Body;
 
-use super::call::{Call, Json, serve_custom};
-use super::table::{HttpRequest, Operation};
+use super::call::Call;
+use super::table::{HttpRequest, Operation, serve_custom};
 use super::tree::{self, parse_lookup};
 use super::write_reply::written_entry;
 use crate::app::App;
@@ -34,7 +34,11 @@ const SOURCE_RANGE: HeaderName = HeaderName::from_static("x-haystore-copy-source
 const SOURCE_MATCH: HeaderName = HeaderName::from_static("x-haystore-copy-source-if-match");
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![serve_custom!(JOIN_FILES, |call, body| concat(call, body)).label(RouteLabel::Put)]
+    vec![
+        serve_custom!(JOIN_FILES, |call, _, body| concat(call, body))
+            .json_up_to(CONCAT_JSON_BYTES_MAX)
+            .label(RouteLabel::Put),
+    ]
 }
 
 /// Parses the preconditions and idempotency key of a write to `path`.
@@ -117,12 +121,10 @@ pub(super) async fn copy(
 }
 
 /// Concatenates several files into one.
-async fn concat(call: Call<'_>, body: Json<api::ConcatRequest>) -> Result<Reply, HttpError> {
+async fn concat(call: Call<'_>, body: api::ConcatRequest) -> Result<Reply, HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
     let headers = &call.head.headers;
-    let api::ConcatRequest { path, parts, content_type, metadata } =
-        body.read_up_to(CONCAT_JSON_BYTES_MAX).await?;
+    let api::ConcatRequest { path, parts, content_type, metadata } = body;
     if !(1..=COMPOSED_PARTS_MAX).contains(&parts.len()) {
         return Err(invalid_argument(format!("`parts` must list 1 to {COMPOSED_PARTS_MAX} sources")).into());
     }

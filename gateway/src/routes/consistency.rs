@@ -7,8 +7,8 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 
 use super::admin::{Group, find_volume, volume_id};
-use super::call::{Call, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use crate::message::reply::HttpError;
 
 pub(super) fn operations() -> Vec<Operation> {
@@ -46,18 +46,17 @@ async fn compact_filers(Call { app, caller, .. }: Call<'_>) -> Result<api::Metad
 async fn volume(call: Call<'_>, remove: bool) -> Result<api::VolumeCheck, HttpError> {
     let Call { app, caller, .. } = call;
     let admin_id = app.administrator(&caller).await?.principal.id;
-    let id = volume_id(call.params.0)?;
-    let query = call.query()?;
+    let id = volume_id(call.name)?;
     find_volume(app, id).await?;
     if remove {
         tracing::info!(by = %admin_id, volume = %id, "orphan needle removal requested");
     }
     let removal = match remove {
         false => OrphanRemoval::None,
-        true if query.flag("older")? => OrphanRemoval::All,
+        true if call.query.flag(api::OLDER) => OrphanRemoval::All,
         true => OrphanRemoval::SinceMetadata,
     };
-    let checked = app.deps.filer.check_volume(id, query.text("from"), removal).await?;
+    let checked = app.deps.filer.check_volume(id, call.query.optional(api::FROM), removal).await?;
     Ok(api::VolumeCheck {
         volume: id,
         needles: checked.needles,
@@ -73,9 +72,8 @@ async fn volume(call: Call<'_>, remove: bool) -> Result<api::VolumeCheck, HttpEr
 /// Checks that the contents following `after=` are readable.
 async fn contents(call: Call<'_>) -> Result<api::ContentsCheck, HttpError> {
     call.app.administrator(&call.caller).await?;
-    let query = call.query()?;
     let hash = |text: &str| text.parse::<ContentHash>();
-    let after = query.text("after").map(hash).transpose();
+    let after = call.query.optional(api::AFTER).map(hash).transpose();
     let after = after.map_err(|error| Failure::new(ErrorCode::InvalidArgument, error.to_string()))?;
     let checked = call.app.deps.filer.check_contents(after).await?;
     let to_json = |copy: UnreadableCopy| api::UnreadableCopy {

@@ -39,8 +39,8 @@ static FILES: LazyLock<HashMap<&str, File>> = LazyLock::new(|| {
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        file(&api::GET_CONSOLE, |_, head| Box::pin(async { Ok(page(head)) })).alias("/ui"),
-        file(&api::GET_CONSOLE_FILE, |_, head| Box::pin(async { asset(head) })),
+        file(&api::GET_CONSOLE, |_, head, _| Box::pin(async { Ok(page(head)) })).alias("/ui"),
+        file(&api::GET_CONSOLE_FILE, |_, head, _| Box::pin(async { asset(head) })),
     ]
 }
 

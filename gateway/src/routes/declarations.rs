@@ -1,26 +1,25 @@
 //! Routes for what the documents of `hay apply` list in a tenant.
 
 use hay_api as api;
-use hay_cluster_client::filer::Change;
 use hay_cluster_client::filer::declarations::{Declaration, Declare, DeclareOp, Item};
 use hay_cluster_client::filer::requests::Declarations;
+use hay_cluster_client::filer::{Change, Whoami};
 
-use super::call::{Call, Json, serve};
-use super::table::Operation;
-use super::tenants::managed_tenant;
+use super::call::Call;
+use super::table::{Operation, serve};
+use super::tenants::selected_tenant;
 use crate::identity::auth::token;
 use crate::message::reply::HttpError;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![serve!(LIST_DECLARATIONS, list(call)), serve!(DECLARE, declare(call, body))]
+    vec![serve!(LIST_DECLARATIONS, list(call)), serve!(DECLARE, declare(call, identity, body))]
 }
 
 async fn list(call: Call<'_>) -> Result<api::DeclarationPage, HttpError> {
     let Call { app, caller, .. } = call;
     let identity = app.whoami(&caller).await?;
-    let query = call.query()?;
-    let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
-    let after = query.text("after").unwrap_or_default().to_owned();
+    let tenant = selected_tenant(call, &identity).await?;
+    let after = call.query.text(api::AFTER).to_owned();
     let query = Declarations { tenant, after };
     let page = app.deps.filer.call(token(&caller), query).await?;
     let mut declarations = Vec::new();
@@ -31,12 +30,10 @@ async fn list(call: Call<'_>) -> Result<api::DeclarationPage, HttpError> {
     Ok(api::DeclarationPage { declarations, next })
 }
 
-async fn declare(call: Call<'_>, body: Json<api::DeclareRequest>) -> Result<(), HttpError> {
+async fn declare(call: Call<'_>, identity: Whoami, body: api::DeclareRequest) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
-    let identity = app.whoami(&caller).await?;
-    let query = call.query()?;
-    let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
-    let api::DeclareRequest { document, action, items } = body.read().await?;
+    let tenant = selected_tenant(call, &identity).await?;
+    let api::DeclareRequest { document, action, items } = body;
     let items = items.iter().map(|text| text.parse::<Item>()).collect::<Result<Vec<_>, _>>()?;
     let op = match action {
         api::DeclareAction::List => DeclareOp::List,

@@ -6,10 +6,10 @@ use hay_common::error::Failure;
 use hay_common::limits::DELTA_PARTS_MAX;
 use http::StatusCode;
 
-use super::call::{Call, Json, serve_custom};
+use super::call::Call;
 use super::compose::{parse_destination, parse_etag};
 use super::labels::parse_labels;
-use super::table::Operation;
+use super::table::{Operation, serve_custom};
 use super::tree;
 use super::write_reply::written_entry;
 use crate::app::App;
@@ -27,18 +27,19 @@ use crate::operations::delta::Delta;
 use crate::operations::resumable::UploadHandle;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![serve_custom!(WRITE_DELTA, |call, body| write_delta(call, body)).label(RouteLabel::Put)]
+    vec![
+        serve_custom!(WRITE_DELTA, |call, _, body| write_delta(call, body))
+            .json_up_to(CONCAT_JSON_BYTES_MAX)
+            .label(RouteLabel::Put),
+    ]
 }
 
-async fn write_delta(call: Call<'_>, body: Json<api::DeltaRequest>) -> Result<Reply, HttpError> {
+async fn write_delta(call: Call<'_>, body: api::DeltaRequest) -> Result<Reply, HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let body = body.read_up_to(CONCAT_JSON_BYTES_MAX).await?;
     let (path, writer) =
         tree::open_for(app, caller, TreePath::parse_unencoded(&body.path)?, Intent::Write).await?;
     let destination = parse_destination(app, writer, &path, &call.head.headers).await?;
-    let query = call.query()?;
-    let delta = parse_delta(app, caller, &body, &query).await?;
+    let delta = parse_delta(app, caller, &body, call.query).await?;
     let attributes =
         Attributes { content_type: body.content_type, user_metadata: metadata_pairs(&body.metadata)? };
     let fingerprint =
@@ -75,7 +76,7 @@ async fn parse_delta(
     Ok(Delta {
         base,
         upload: body.upload.as_ref().map(|name| UploadHandle::parse(caller, name)).transpose()?,
-        is_last_use: query.flag("last_use")?,
+        is_last_use: query.flag(api::LAST_USE),
         parts: body.parts.clone(),
         stated: StatedDigests { hash: parse_etag(&body.etag)?, md5 },
     })

@@ -7,14 +7,14 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hay_api as api;
 use hay_cluster_client::filer::conversion::{Backlog, ConversionCursor, ConversionPage, ConversionQuery};
 use hay_cluster_client::filer::requests::{EncryptionAt, EncryptionStatus};
-use hay_cluster_client::filer::{Change, DirectoryPolicy, SetEncryption, TreeEncryption};
+use hay_cluster_client::filer::{Change, DirectoryPolicy, SetEncryption, TreeEncryption, Whoami};
 use hay_common::encryption::Encryption;
 use hay_common::error::{ErrorCode, Failure};
 use hay_rpc::convert::{from_postcard, to_postcard};
 
-use super::call::{Call, Json, serve};
+use super::call::Call;
 use super::policy_path::open_for_policy;
-use super::table::Operation;
+use super::table::{Operation, serve};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::jobs::key_health::unusable_keys;
@@ -27,8 +27,8 @@ use crate::tasks::run_detached;
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         serve!(GET_ENCRYPTION, show(call)),
-        serve!(SET_ENCRYPTION, set(call, body)),
-        serve!(APPLY_ENCRYPTION, apply(call, body)),
+        serve!(SET_ENCRYPTION, set(call, identity, body)),
+        serve!(APPLY_ENCRYPTION, apply(call, identity, body)),
         serve!(GET_ENCRYPTION_STATUS, status(call)),
         serve!(ROTATE_MASTER_KEY, rewrap(call)),
     ]
@@ -49,9 +49,7 @@ fn directories(
 
 async fn show(call: Call<'_>) -> Result<api::EffectiveEncryption, HttpError> {
     let Call { app, caller, .. } = call;
-    let query = call.query()?;
-    let path = TreePath::parse_unencoded(query.text("path").unwrap_or_default())?;
-    let (path, caller) = open_for_policy(app, caller, path).await?;
+    let (path, caller) = open_for_policy(app, caller, call.selected_path()?).await?;
     effective_policy(app, &caller, &path).await
 }
 
@@ -72,14 +70,14 @@ async fn effective_policy(
 
 async fn set(
     call: Call<'_>,
-    body: Json<api::SetEncryptionRequest>,
+    identity: Whoami,
+    body: api::SetEncryptionRequest,
 ) -> Result<api::EffectiveEncryption, HttpError> {
     let Call { app, caller, .. } = call;
-    let administrator = app.administrator(&caller).await?.principal;
-    let api::SetEncryptionRequest { path, encryption } = body.read().await?;
+    let api::SetEncryptionRequest { path, encryption } = body;
     let (path, target_caller) = open_for_policy(app, caller, TreePath::parse_unencoded(&path)?).await?;
     let path = path.into_directory();
-    let tenant = target_caller.tree().unwrap_or(administrator.tenant);
+    let tenant = target_caller.tree().unwrap_or(identity.principal.tenant);
     // Generate an encryption secret for the tenant; the filer ignores it if one already exists. This fails
     // without a master key, so a policy that cannot be enforced is never set.
     let key = match encryption {
@@ -89,7 +87,7 @@ async fn set(
         Some(Encryption::None) | None => None,
     };
     let policy = encryption.map_or("inherit", |encryption| encryption.as_str());
-    tracing::info!(by = %administrator.id, %tenant, path = path.as_str(), policy, "encryption policy change requested");
+    tracing::info!(by = %identity.principal.id, %tenant, path = path.as_str(), policy, "encryption policy change requested");
     let change =
         Change::Encryption(SetEncryption { tenant, path: path.as_str().to_owned(), encryption, key });
     // The change is idempotent. It is submitted as `caller`, not `target_caller`, so that the target tenant's
@@ -100,17 +98,17 @@ async fn set(
 
 async fn apply(
     call: Call<'_>,
-    body: Json<api::ApplyEncryptionRequest>,
+    identity: Whoami,
+    body: api::ApplyEncryptionRequest,
 ) -> Result<api::EncryptionBatch, HttpError> {
     let Call { app, caller, .. } = call;
-    let administrator = app.administrator(&caller).await?.principal;
-    let api::ApplyEncryptionRequest { path, after, dry_run, .. } = body.read().await?;
+    let api::ApplyEncryptionRequest { path, after, dry_run, .. } = body;
     let from = after.as_deref().map(parse_cursor).transpose()?;
     let (path, caller) = open_for_policy(app, caller, TreePath::parse_unencoded(&path)?).await?;
     let path = path.into_directory();
     if from.is_none() && !dry_run {
-        let tenant = caller.tree().unwrap_or(administrator.tenant);
-        tracing::info!(by = %administrator.id, %tenant, path = path.as_str(), "encryption of existing files requested");
+        let tenant = caller.tree().unwrap_or(identity.principal.tenant);
+        tracing::info!(by = %identity.principal.id, %tenant, path = path.as_str(), "encryption of existing files requested");
     }
     let query = ConversionQuery { path: path.as_str().to_owned(), from };
     let page = app.deps.filer.call(token(&caller), query).await?;

@@ -2,8 +2,8 @@
 
 use hay_api as api;
 
-use super::call::{Call, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use crate::message::reply::HttpError;
 
 pub(super) fn operations() -> Vec<Operation> {

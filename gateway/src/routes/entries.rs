@@ -2,13 +2,13 @@
 
 use hay_api as api;
 use hay_cluster_client::filer::requests::TreeQuota;
-use hay_cluster_client::filer::{HintUse, UpdateMetadata};
+use hay_cluster_client::filer::{HintUse, Intent, UpdateMetadata};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::EntryKind;
 
-use super::call::{Call, Json, serve};
+use super::call::Call;
 use super::chunks::file_chunk_json;
-use super::table::Operation;
+use super::table::{Operation, serve};
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -16,7 +16,6 @@ use crate::message::reply::HttpError;
 use crate::message::reply::entry::{entry_json, is_revocable};
 use crate::message::request::attributes::metadata_pairs;
 use crate::message::request::conditions::{Conditions, unsatisfiable_if_match};
-use crate::message::request::idempotency;
 use crate::message::request::path::{TreePath, public_path};
 use crate::meters::RouteLabel;
 use crate::operations::entries::update_metadata;
@@ -24,18 +23,17 @@ use crate::operations::read::{ChunkPage, FoundEntry, Lookup, look_up, refuse_cip
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        serve!(GET_ENTRY, get(call)).label(RouteLabel::Head),
-        serve!(UPDATE_METADATA, update(call, body)).label(RouteLabel::Put),
+        serve!(GET_ENTRY, get(call, path)).label(RouteLabel::Head),
+        serve!(UPDATE_METADATA, |call, _, body| update(call, call.path()?, body)).label(RouteLabel::Put),
     ]
 }
 
-async fn get(call: Call<'_>) -> Result<api::EntryDetails, HttpError> {
+async fn get(call: Call<'_>, path: TreePath) -> Result<api::EntryDetails, HttpError> {
     let Call { app, caller, .. } = call;
-    let path = call.path()?;
-    let query = call.query()?;
-    let (with_chunks, with_quota) = (query.flag("chunks")?, query.flag("quota")?);
+    let with_chunks = call.query.flag(api::WITH_CHUNKS);
+    let with_quota = call.query.flag(api::WITH_QUOTA);
     let requested = public_path(&path.tree_prefix(), path.as_str());
-    let anchor = query.text("anchor").map(|id| (id, path.parent()));
+    let anchor = call.query.optional(api::ANCHOR).map(|id| (id, path.parent()));
     let lookup = tree::lookup(app, caller, path).await?;
     let root_caller = lookup.caller;
     let found = if with_chunks { open(app, lookup).await.map(Some) } else { find(app, lookup).await };
@@ -139,13 +137,15 @@ fn root_json(path: String) -> api::Entry {
     }
 }
 
-async fn update(call: Call<'_>, body: Json<api::MetadataUpdate>) -> Result<api::EntryDetails, HttpError> {
+async fn update(
+    call: Call<'_>,
+    path: TreePath,
+    body: api::MetadataUpdate,
+) -> Result<api::EntryDetails, HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let headers = &call.head.headers;
-    let api::MetadataUpdate { set, remove } = body.read().await?;
-    let (path, caller) = tree::open_for_write(app, caller, call.params.0).await?;
-    let conditions = Conditions::parse_for_write(headers)?;
+    let api::MetadataUpdate { set, remove } = body;
+    let (path, caller) = tree::open_for(app, caller, path, Intent::Write).await?;
+    let conditions = Conditions::parse_for_write(&call.head.headers)?;
     if conditions.is_unsatisfiable() {
         return Err(unsatisfiable_if_match().into());
     }
@@ -157,7 +157,7 @@ async fn update(call: Call<'_>, body: Json<api::MetadataUpdate>) -> Result<api::
         seed: app.deps.random.u128(),
         idempotency: None,
     };
-    update_metadata(app, &caller, command, idempotency::key(headers)?).await?;
+    update_metadata(app, &caller, command, call.idempotency_key.map(str::to_owned)).await?;
     let requested = public_path(&path.tree_prefix(), path.as_str());
     let found = look_up(app, Lookup::new(path.into_string(), caller), ChunkPage::at(0).limit(0)).await?;
     Ok(describe(found, requested, false))

@@ -12,8 +12,8 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
 use metrics::{counter, gauge};
 
-use super::call::{Call, serve_custom};
-use super::table::{Handler, Operation};
+use super::call::Call;
+use super::table::{Handler, Operation, serve_custom};
 use crate::app::App;
 use crate::message::request::prefix::forwarded_prefix;
 use crate::routes::openapi::{openapi, openapi_under};
@@ -24,15 +24,15 @@ use crate::meters::RouteLabel;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        serve_custom!(GET_OPENAPI, |call, _| document(call)),
-        Operation::new(&api::GET_HEALTH, Handler::Public(|_, _| Box::pin(async { Ok(health()) })))
+        serve_custom!(GET_OPENAPI, |call| document(call)),
+        Operation::new(&api::GET_HEALTH, Handler::Public(|_, _, _| Box::pin(async { Ok(health()) })))
             .label(RouteLabel::Operations),
         Operation::new(
             &api::GET_READINESS,
-            Handler::Public(|app, head| Box::pin(async { Ok(ready(app, head.uri.query()).await) })),
+            Handler::Public(|app, head, _| Box::pin(async { Ok(ready(app, head.uri.query()).await) })),
         )
         .label(RouteLabel::Operations),
-        Operation::new(&api::GET_METRICS, Handler::Public(|app, _| Box::pin(metrics(app))))
+        Operation::new(&api::GET_METRICS, Handler::Public(|app, _, _| Box::pin(metrics(app))))
             .label(RouteLabel::Operations),
     ]
 }

@@ -3,14 +3,12 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use hay_api as api;
-use hay_api::limits::HISTORY_PAGE_MAX;
 use hay_cluster_client::filer::{HistoryChange, HistoryQuery};
 use hay_common::error::ErrorCode;
 
-use super::audit::parse_parameter;
-use super::call::{Call, serve};
+use super::call::Call;
 use super::changes::{FILL_CALLS_MAX, actor_json};
-use super::table::Operation;
+use super::table::{Operation, serve};
 use super::tree;
 use crate::identity::auth::token;
 use crate::message::reply::HttpError;
@@ -18,15 +16,14 @@ use crate::message::request::path::{TreePath, public_path};
 
 /// The label of the key for cursors. It must never change.
 const CURSOR_KEY: &str = "cursors of histories";
-const PAGE_DEFAULT: usize = 100;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![serve!(GET_HISTORY, history(call))]
 }
 
 async fn history(call: Call<'_>) -> Result<api::HistoryPage, HttpError> {
-    let (app, parameters) = (call.app, call.query()?);
-    let text = parameters.text("path").unwrap_or_default();
+    let app = call.app;
+    let text = call.query.text(api::PATH);
     let (path, None) = TreePath::parse_unencoded(text)?.split_source() else {
         return Err(HttpError::new(
             ErrorCode::InvalidArgument,
@@ -44,16 +41,12 @@ async fn history(call: Call<'_>) -> Result<api::HistoryPage, HttpError> {
     let invalid = || {
         HttpError::new(ErrorCode::InvalidArgument, "`after` must be the `next` of a page for the same path")
     };
+    let after = call.query.non_empty(api::AFTER);
     let mut query = HistoryQuery {
         path: path.as_str().to_owned(),
-        since_ms: parse_parameter(&parameters, "since_ms", "a time in Unix milliseconds")?
-            .unwrap_or_default(),
-        limit: parameters.count("limit", PAGE_DEFAULT, HISTORY_PAGE_MAX)?,
-        after: parameters
-            .text("after")
-            .filter(|cursor| !cursor.is_empty())
-            .map(|cursor| decode(cursor).ok_or_else(invalid))
-            .transpose()?,
+        since_ms: call.query.number(api::SINCE_MS) as u64,
+        limit: call.query.number(api::LIMIT),
+        after: after.map(|cursor| decode(cursor).ok_or_else(invalid)).transpose()?,
     };
     let mut body = api::HistoryPage::default();
     for _ in 0..FILL_CALLS_MAX {

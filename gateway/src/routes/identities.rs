@@ -1,12 +1,13 @@
 //! Routes with which managers map external token issuers' subjects to users.
 
 use hay_api as api;
-use hay_cluster_client::filer::{PrincipalChange, PrincipalSelector, PrincipalsQuery};
+use hay_cluster_client::filer::{PrincipalChange, PrincipalSelector, PrincipalsQuery, Whoami};
 use hay_common::identity::Identity;
 
-use super::call::{Call, Json, serve};
-use super::table::Operation;
-use super::users::{change, tenant_from_query};
+use super::call::Call;
+use super::table::{Operation, serve};
+use super::tenants::selected_tenant;
+use super::users::{change, tenant_of_manager};
 use crate::identity::auth::token;
 use crate::message::reply::HttpError;
 use crate::operations::fingerprint::Fingerprint;
@@ -14,15 +15,15 @@ use crate::operations::fingerprint::Fingerprint;
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         serve!(LIST_IDENTITIES, list(call)),
-        serve!(ADD_IDENTITY, add(call, body)),
+        serve!(ADD_IDENTITY, add(call, identity, body)),
         serve!(REMOVE_IDENTITY, remove(call)),
     ]
 }
 
 async fn list(call: Call<'_>) -> Result<api::IdentityList, HttpError> {
     let Call { app, caller, .. } = call;
-    let user = call.name()?.into_owned();
-    let tenant = tenant_from_query(app, &caller, &call.query()?).await?;
+    let user = call.name.to_owned();
+    let tenant = tenant_of_manager(call).await?;
     let selector = PrincipalSelector::User(user);
     let (found, _) = app
         .deps
@@ -42,33 +43,32 @@ fn fingerprint(action: &str, user: &str, Identity { issuer, subject }: &Identity
     Fingerprint::new(action).with(user.as_bytes()).with(issuer.as_bytes()).with(subject.as_bytes())
 }
 
-async fn add(call: Call<'_>, body: Json<api::AddIdentityRequest>) -> Result<api::Identity, HttpError> {
-    let Call { app, caller, .. } = call;
-    let user = call.name()?.into_owned();
-    let tenant = tenant_from_query(app, &caller, &call.query()?).await?;
-    // An identity grants lasting access, so adding one is restricted like creating a key.
-    caller.require_api_key()?;
-    let api::AddIdentityRequest { issuer, subject } = body.read().await?;
-    app.credentials.issuers.check(&issuer)?;
+async fn add(
+    call: Call<'_>,
+    manager: Whoami,
+    body: api::AddIdentityRequest,
+) -> Result<api::Identity, HttpError> {
+    let user = call.name.to_owned();
+    let tenant = selected_tenant(call, &manager).await?;
+    let api::AddIdentityRequest { issuer, subject } = body;
+    call.app.credentials.issuers.check(&issuer)?;
     let identity = Identity { issuer, subject };
     let fingerprint = fingerprint("add identity", &user, &identity);
     let update = PrincipalChange::AddIdentity { user, identity: identity.clone() };
-    change(app, &caller, call.head, tenant, update, fingerprint).await?;
+    change(call, tenant, update, fingerprint).await?;
     let Identity { issuer, subject } = identity;
     Ok(api::Identity { issuer, subject, created: None })
 }
 
 /// Removes the identity given by `issuer=` and `subject=` from a user.
 async fn remove(call: Call<'_>) -> Result<(), HttpError> {
-    let Call { app, caller, .. } = call;
-    let user = call.name()?.into_owned();
-    let query = call.query()?;
-    let tenant = tenant_from_query(app, &caller, &query).await?;
-    let required =
-        |name| query.required(name, "the parameters `issuer` and `subject` are required").map(str::to_owned);
-    let identity = Identity { issuer: required("issuer")?, subject: required("subject")? };
+    let user = call.name.to_owned();
+    let tenant = tenant_of_manager(call).await?;
+    let identity = Identity {
+        issuer: call.query.text(api::ISSUER).to_owned(),
+        subject: call.query.text(api::SUBJECT).to_owned(),
+    };
     let fingerprint = fingerprint("remove identity", &user, &identity);
-    change(app, &caller, call.head, tenant, PrincipalChange::RemoveIdentity { user, identity }, fingerprint)
-        .await?;
+    change(call, tenant, PrincipalChange::RemoveIdentity { user, identity }, fingerprint).await?;
     Ok(())
 }

@@ -13,12 +13,11 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use hyper::body::Body;
 
-use super::call::serve_raw;
 use super::ietf_start::{
     COMPLETE, add_limits, begin_partial, complete_header_value, upload_complete, with_upload_complete,
 };
 use super::put;
-use super::table::{HttpRequest, Operation};
+use super::table::{HttpRequest, Operation, serve_raw};
 use super::uploads::done;
 use super::write_reply::{UPLOAD_LENGTH, UPLOAD_OFFSET};
 use crate::app::App;

@@ -3,14 +3,14 @@
 
 use hay_api::{self as api, ImportState};
 use hay_cluster_client::filer::requests::WasCreated;
-use hay_cluster_client::filer::{Change, Idempotency, InitialItem, KeyInfo, KeyQuery, Whoami};
+use hay_cluster_client::filer::{Change, InitialItem, KeyInfo, KeyQuery, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::KEYS_PER_TENANT_MAX;
 use hay_s3::access_key::AccessKey;
 
-use super::call::{Call, Json, serve};
+use super::call::Call;
 use super::keys::{key_fingerprint, new_key, parse_policy};
-use super::table::Operation;
+use super::table::{Operation, serve};
 use super::tenants::managed_tenant;
 use crate::app::App;
 use crate::identity::access_keys::{encrypt_imported, fetch};
@@ -18,32 +18,28 @@ use crate::identity::auth::{Authenticated, token};
 use crate::message::reply::HttpError;
 use crate::operations::fingerprint::Fingerprint;
 
-enum ImportBody {
-    Plain(Json<api::ImportKeyRequest>),
-    WithPolicy(Json<api::ImportKeyWithPolicyRequest>),
-}
-
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        serve!(IMPORT_KEY, |call, body| import(call, ImportBody::Plain(body))),
-        serve!(IMPORT_KEY_WITH_POLICY, |call, body| import(call, ImportBody::WithPolicy(body))),
-        serve!(CHECK_IMPORT, check(call, body)),
-        serve!(REPLACE_SECRET, replace(call, body)),
+        serve!(IMPORT_KEY, |call, identity, body| import(call, identity, body, None)),
+        serve!(IMPORT_KEY_WITH_POLICY, |call, identity, body| import(
+            call,
+            identity,
+            body.key,
+            Some(body.policy)
+        )),
+        serve!(CHECK_IMPORT, check(call, identity, body)),
+        serve!(REPLACE_SECRET, replace(call, identity, body)),
     ]
 }
 
-async fn import(call: Call<'_>, body: ImportBody) -> Result<api::ImportedKey, HttpError> {
+async fn import(
+    call: Call<'_>,
+    identity: Whoami,
+    request: api::ImportKeyRequest,
+    policy: Option<String>,
+) -> Result<api::ImportedKey, HttpError> {
     let Call { app, caller, .. } = call;
-    let identity = app.administrator(&caller).await?;
-    caller.require_api_key()?;
-    let idempotency_key = call.idempotency_key()?;
-    let (request, policy) = match body {
-        ImportBody::Plain(body) => (body.read().await?, None),
-        ImportBody::WithPolicy(body) => {
-            let api::ImportKeyWithPolicyRequest { key, policy, .. } = body.read().await?;
-            (key, Some(parse_policy(policy)?))
-        }
-    };
+    let policy = policy.map(parse_policy).transpose()?;
     let api::ImportKeyRequest { tenant, name, access, user, expires_at, access_key_id, secret_access_key } =
         request;
     let imported = AccessKey { id: access_key_id.clone(), secret: secret_access_key };
@@ -53,7 +49,7 @@ async fn import(call: Call<'_>, body: ImportBody) -> Result<api::ImportedKey, Ht
     let fingerprint = key_fingerprint(Fingerprint::new("import key"), &key, policy.as_deref())
         .with(&key.secret.token.0)
         .finish();
-    let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
+    let idempotency_key = call.idempotency(fingerprint);
     let (tenant, expires_at) = (key.tenant, key.ends_ms.map(api::Timestamp::from_unix_ms));
     let api::CreateKeyRequest { name, user, .. } = request;
     tracing::info!(by = %identity.principal.id, %tenant, name, "key import requested");
@@ -65,13 +61,9 @@ async fn import(call: Call<'_>, body: ImportBody) -> Result<api::ImportedKey, Ht
     Ok(api::ImportedKey { tenant, name, user, access, expires_at, access_key_id })
 }
 
-async fn replace(call: Call<'_>, body: Json<api::ReplaceSecretRequest>) -> Result<(), HttpError> {
+async fn replace(call: Call<'_>, identity: Whoami, body: api::ReplaceSecretRequest) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
-    let identity = app.administrator(&caller).await?;
-    caller.require_api_key()?;
-    let idempotency_key = call.idempotency_key()?;
-    let api::ReplaceSecretRequest { tenant, name, user, access_key_id, secret_access_key, .. } =
-        body.read().await?;
+    let api::ReplaceSecretRequest { tenant, name, user, access_key_id, secret_access_key, .. } = body;
     let key = AccessKey { id: access_key_id, secret: secret_access_key };
     let secret = encrypt_imported(&key, &app.deps.key, app.deps.random.as_ref())?;
     let tenant = managed_tenant(app, &caller, &identity, tenant.as_deref()).await?;
@@ -81,18 +73,19 @@ async fn replace(call: Call<'_>, body: Json<api::ReplaceSecretRequest>) -> Resul
         .with(user.as_deref().unwrap_or_default().as_bytes())
         .with(&secret.token.0)
         .finish();
-    let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
+    let idempotency_key = call.idempotency(fingerprint);
     tracing::info!(by = %identity.principal.id, %tenant, name, "secret replacement requested");
     let change = Change::ReplaceSecret { tenant, name, user, secret };
     app.deps.filer.administer(token(&caller), change, idempotency_key).await?;
     Ok(())
 }
 
-async fn check(call: Call<'_>, body: Json<api::ImportKeyRequest>) -> Result<api::ImportCheck, HttpError> {
+async fn check(
+    call: Call<'_>,
+    identity: Whoami,
+    request: api::ImportKeyRequest,
+) -> Result<api::ImportCheck, HttpError> {
     let Call { app, caller, .. } = call;
-    let identity = app.administrator(&caller).await?;
-    caller.require_api_key()?;
-    let request = body.read().await?;
     let state = import_state(app, &caller, &identity, &request).await?;
     Ok(api::ImportCheck { state })
 }

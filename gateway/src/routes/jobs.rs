@@ -6,8 +6,8 @@ use hay_common::cluster::GroupMember;
 use hay_common::error::Failure;
 use hay_common::jobs::BackgroundJob;
 
-use super::call::{Call, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use crate::app::App;
 use crate::limits::{JOB_STATUS_CALLS_MAX, JOB_STATUS_TIMEOUT};
 use crate::message::reply::HttpError;

@@ -2,37 +2,28 @@
 //! keys.
 
 use std::collections::{HashMap, HashSet};
-use std::time::Duration;
 
 use hay_api as api;
 use hay_cluster_client::filer::requests::{KeyPolicyText, KeyStates, KeysWithPolicies};
 use hay_cluster_client::filer::{
-    Access, Change, EncryptedSecret, Idempotency, KeyInfo, KeyPolicy, KeyQuery, KeyState, NewKey, NewSecret,
-    TokenHash, Whoami,
+    Access, Change, EncryptedSecret, KeyInfo, KeyPolicy, KeyQuery, KeyState, NewKey, NewSecret, TokenHash,
+    Whoami,
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{KeyId, PrincipalId};
-use hay_common::limits::{ISSUED_TOKEN_TTL_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_s3::documents::policy::session::parse_for_key;
 use sha2::{Digest, Sha256};
 
-use super::call::{Call, Json, serve};
-use super::table::Operation;
-use super::tenants::managed_tenant;
+use super::call::Call;
+use super::table::{Operation, serve};
+use super::tenants::{managed_tenant, selected_tenant};
 use crate::app::App;
 use crate::identity::access_keys::{generated_id, key_id};
 use crate::identity::auth::{Authenticated, token};
-use crate::limits::{ISSUED_TOKEN_TTL_DEFAULT, KEY_OVERLAP_DEFAULT};
+use crate::limits::KEY_OVERLAP_DEFAULT;
 use crate::message::reply::HttpError;
 use crate::message::request::expiry::parse_expiry;
 use crate::operations::fingerprint::Fingerprint;
-
-/// The body of a request for a new key. A policy has routes of its own, because an older gateway would ignore a
-/// new field of a gRPC message, and create an unlimited key.
-enum KeyBody {
-    Plain(Json<api::CreateKeyRequest>),
-    WithPolicy(Json<api::CreateKeyWithPolicyRequest>),
-}
 
 pub(super) fn access_json(access: Access) -> api::Access {
     if access == Access::Read { api::Access::Read } else { api::Access::Write }
@@ -41,25 +32,29 @@ pub(super) fn access_json(access: Access) -> api::Access {
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         serve!(LIST_KEYS, list(call)),
-        serve!(CREATE_KEY, |call, body| create(call, KeyBody::Plain(body))),
-        serve!(CREATE_KEY_WITH_POLICY, |call, body| create(call, KeyBody::WithPolicy(body))),
+        serve!(CREATE_KEY, |call, identity, body| create(call, identity, body, None)),
+        serve!(CREATE_KEY_WITH_POLICY, |call, identity, body| create(
+            call,
+            identity,
+            body.key,
+            Some(body.policy)
+        )),
         serve!(GET_KEY_POLICY, get_policy(call)),
-        serve!(ROTATE_KEY, rotate(call, body)),
+        serve!(ROTATE_KEY, rotate(call, identity, body)),
         serve!(DISABLE_KEY, set_disabled(call, true)),
         serve!(ENABLE_KEY, set_disabled(call, false)),
         serve!(REVOKE_KEY, revoke(call)),
-        serve!(ISSUE_TOKEN, issue(call)),
+        serve!(ISSUE_TOKEN, issue(call, identity)),
     ]
 }
 
 /// Lists the keys of `tenant=`, paginated by `after` and `limit`.
 async fn list(call: Call<'_>) -> Result<api::KeyPage, HttpError> {
     let Call { app, caller, .. } = call;
-    let query = call.query()?;
-    let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
+    let limit = call.query.number(api::LIMIT);
     let identity = app.manager(&caller).await?;
-    let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
-    let after = query.text("after").unwrap_or_default().to_owned();
+    let tenant = selected_tenant(call, &identity).await?;
+    let after = call.query.text(api::AFTER).to_owned();
     let (keys, more) = app.deps.filer.call(token(&caller), KeyQuery { tenant, after, limit }).await?;
     let next = keys.last().filter(|_| more).map(|last| last.name.clone());
     let states = app.deps.filer.call(token(&caller), KeyStates { tenant }).await?;
@@ -74,9 +69,8 @@ async fn list(call: Call<'_>) -> Result<api::KeyPage, HttpError> {
 async fn get_policy(call: Call<'_>) -> Result<api::KeyPolicy, HttpError> {
     let Call { app, caller, .. } = call;
     let identity = app.manager(&caller).await?;
-    let name = call.name()?.into_owned();
-    let query = call.query()?;
-    let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
+    let name = call.name.to_owned();
+    let tenant = selected_tenant(call, &identity).await?;
     let query = KeyPolicyText { tenant, name };
     let policy = app.deps.filer.call(token(&caller), query).await?;
     Ok(api::KeyPolicy { policy })
@@ -139,24 +133,20 @@ fn reject_replay(created: Option<[u8; 16]>, id: KeyId, name: &str) -> Result<(),
 }
 
 /// Creates a key. Its token appears only in this response.
-async fn create(call: Call<'_>, body: KeyBody) -> Result<api::CreatedKey, HttpError> {
+async fn create(
+    call: Call<'_>,
+    identity: Whoami,
+    request: api::CreateKeyRequest,
+    policy: Option<String>,
+) -> Result<api::CreatedKey, HttpError> {
     let Call { app, caller, .. } = call;
-    let identity = app.manager(&caller).await?;
-    caller.require_api_key()?;
-    let idempotency_key = call.idempotency_key()?;
-    let (request, policy) = match body {
-        KeyBody::Plain(body) => (body.read().await?, None),
-        KeyBody::WithPolicy(body) => {
-            let api::CreateKeyWithPolicyRequest { key, policy, .. } = body.read().await?;
-            (key, Some(parse_policy(policy)?))
-        }
-    };
+    let policy = policy.map(parse_policy).transpose()?;
     let (token_text, secret) = generate_secret(app);
     let key = new_key(app, &caller, &identity, &request, secret).await?;
     let api::CreateKeyRequest { name, access, user, .. } = request;
     let NewKey { tenant, principal, ends_ms, secret: NewSecret { id, .. }, .. } = key;
     let fingerprint = key_fingerprint(Fingerprint::new("create key"), &key, policy.as_deref()).finish();
-    let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
+    let idempotency_key = call.idempotency(fingerprint);
     tracing::info!(by = %identity.principal.id, %tenant, name, read_only = access == api::Access::Read, "key creation requested");
     let change = match policy {
         Some(policy) => Change::MakeKeyWithPolicy { key, access_key_id: None, policy },
@@ -216,20 +206,21 @@ pub(super) fn key_fingerprint(
 }
 
 /// Rotates a key of `tenant=`. The new token appears only in this response.
-async fn rotate(call: Call<'_>, body: Json<api::RotateKeyRequest>) -> Result<api::RotatedKey, HttpError> {
+async fn rotate(
+    call: Call<'_>,
+    identity: Whoami,
+    body: api::RotateKeyRequest,
+) -> Result<api::RotatedKey, HttpError> {
     let Call { app, caller, .. } = call;
-    let identity = app.manager(&caller).await?;
-    caller.require_api_key()?;
-    let name = call.name()?.into_owned();
-    let query = call.query()?;
-    let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
-    let api::RotateKeyRequest { overlap_s } = body.read().await?;
+    let name = call.name.to_owned();
+    let tenant = selected_tenant(call, &identity).await?;
+    let api::RotateKeyRequest { overlap_s } = body;
     let overlap_s = overlap_s.unwrap_or(KEY_OVERLAP_DEFAULT.as_secs());
     let (token_text, secret) = generate_secret(app);
     let id = secret.id;
     let fingerprint = Fingerprint::new("rotate key").with(tenant.as_bytes()).with(name.as_bytes());
     let fingerprint = fingerprint.with(&overlap_s.to_be_bytes()).finish();
-    let idempotency_key = call.idempotency_key()?.map(|key| Idempotency { key, fingerprint });
+    let idempotency_key = call.idempotency(fingerprint);
     tracing::info!(by = %identity.principal.id, %tenant, name, overlap_s, "key rotation requested");
     let overlap_ms = overlap_s.saturating_mul(1_000);
     let change = Change::RotateKey { tenant, name: name.clone(), secret, overlap_ms };
@@ -238,13 +229,9 @@ async fn rotate(call: Call<'_>, body: Json<api::RotateKeyRequest>) -> Result<api
 }
 
 /// Issues a temporary token for the caller's key, valid for `ttl=` seconds.
-async fn issue(call: Call<'_>) -> Result<api::IssuedToken, HttpError> {
+async fn issue(call: Call<'_>, identity: Whoami) -> Result<api::IssuedToken, HttpError> {
     let Call { app, caller, .. } = call;
-    let identity = app.whoami(&caller).await?;
-    caller.require_api_key()?;
-    let seconds = |time: Duration| usize::try_from(time.as_secs()).unwrap_or(usize::MAX);
-    let (default_ttl, max_ttl) = (seconds(ISSUED_TOKEN_TTL_DEFAULT), seconds(ISSUED_TOKEN_TTL_MAX));
-    let ttl_s = call.query()?.seconds("ttl", default_ttl, 1, max_ttl)? as u64;
+    let ttl_s = call.query.duration(api::TTL).as_secs();
     let expires_ms = app.deps.clock.wall_ms().saturating_add(ttl_s * 1_000);
     let issued = app.credentials.tokens.issue(caller.token_hash(), expires_ms, app.deps.random.as_ref());
     tracing::info!(to = %identity.principal.id, ttl_s, "temporary token issued");
@@ -255,13 +242,12 @@ async fn issue(call: Call<'_>) -> Result<api::IssuedToken, HttpError> {
 async fn set_disabled(call: Call<'_>, is_disabled: bool) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
     let identity = app.manager(&caller).await?;
-    let name = call.name()?.into_owned();
-    let query = call.query()?;
-    let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
+    let name = call.name.to_owned();
+    let tenant = selected_tenant(call, &identity).await?;
     tracing::info!(by = %identity.principal.id, %tenant, name, is_disabled, "key state change requested");
     let fingerprint = Fingerprint::new("set key disabled").with(tenant.as_bytes()).with(name.as_bytes());
     let fingerprint = fingerprint.with(&[u8::from(is_disabled)]).finish();
-    let idempotency_key = call.idempotency_key()?.map(|key| Idempotency { key, fingerprint });
+    let idempotency_key = call.idempotency(fingerprint);
     let change = Change::SetKeyDisabled { tenant, name, is_disabled };
     app.deps.filer.administer(token(&caller), change, idempotency_key).await?;
     Ok(())
@@ -271,12 +257,11 @@ async fn set_disabled(call: Call<'_>, is_disabled: bool) -> Result<(), HttpError
 async fn revoke(call: Call<'_>) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
     let identity = app.manager(&caller).await?;
-    let name = call.name()?.into_owned();
-    let query = call.query()?;
-    let tenant = managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
+    let name = call.name.to_owned();
+    let tenant = selected_tenant(call, &identity).await?;
     tracing::info!(by = %identity.principal.id, %tenant, name, "key revocation requested");
     let fingerprint = Fingerprint::new("revoke key").with(tenant.as_bytes()).with(name.as_bytes()).finish();
-    let idempotency_key = call.idempotency_key()?.map(|key| Idempotency { key, fingerprint });
+    let idempotency_key = call.idempotency(fingerprint);
     app.deps.filer.administer(token(&caller), Change::RevokeKey { tenant, name }, idempotency_key).await?;
     Ok(())
 }

@@ -11,25 +11,24 @@ use hay_s3::limits::OBJECT_TAGS_MAX;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::batch::read_paths;
-use super::call::{Call, Json, serve};
-use super::table::Operation;
+use super::call::respond;
+use super::table::{Operation, RawCall, serve_raw};
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::message::reply::HttpError;
+use crate::message::reply::{HttpError, Reply};
 use crate::message::request::conditions::entity_tag;
 use crate::message::request::invalid_argument;
 use crate::message::request::path::TreePath;
 use crate::meters::RouteLabel;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![serve!(READ_LABELS, read_labels(call, body)).label(RouteLabel::List)]
+    vec![serve_raw!(READ_LABELS, |call| read_labels(call)).label(RouteLabel::List)]
 }
 
-async fn read_labels(call: Call<'_>, body: Json<api::LabelsRequest>) -> Result<api::LabelsList, HttpError> {
-    let Call { app, caller, .. } = call;
+async fn read_labels(RawCall { app, caller, request, .. }: RawCall<'_>) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
-    let (body, _memory) = read_paths(app, body).await?;
+    let (body, _memory) = read_paths(app, &api::READ_LABELS, request.body).await?;
     if body.paths.len() > LABELS_QUERY_PATHS_MAX {
         let message =
             format!("`paths` has {} items; send at most {LABELS_QUERY_PATHS_MAX}", body.paths.len());
@@ -50,7 +49,7 @@ async fn read_labels(call: Call<'_>, body: Json<api::LabelsRequest>) -> Result<a
         let paths = group.iter().flatten().map(|(path, _)| path.clone()).collect();
         list.files.extend(query(app, caller, paths).await?.into_iter().map(|file| file.map(file_json)));
     }
-    Ok(list)
+    Ok(respond(&api::READ_LABELS, list))
 }
 
 /// Returns the path within its tree, or `None` if it is invalid or the caller has no access to that tree.

@@ -1,12 +1,12 @@
 //! The route that creates links between tenants' trees.
 
 use hay_api as api;
-use hay_cluster_client::filer::{CreateLink, Idempotency, Intent, NewIds, SharingChange, parse_relation};
+use hay_cluster_client::filer::{CreateLink, Intent, NewIds, SharingChange, Whoami, parse_relation};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::EntryKind;
 
-use super::call::{Call, Json, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use super::tree;
 use crate::identity::auth::token;
 use crate::message::reply::HttpError;
@@ -14,7 +14,7 @@ use crate::message::request::path::TreePath;
 use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![serve!(CREATE_LINK, create(call, body))]
+    vec![serve!(CREATE_LINK, create(call, identity, body))]
 }
 
 /// Grantable permissions, strongest first. Each includes the ones after it.
@@ -33,16 +33,17 @@ fn strongest_permission(params: &api::CreateLinkRequest) -> Result<&'static str,
 }
 
 /// Creates a link at `target` that points to `source`.
-async fn create(call: Call<'_>, body: Json<api::CreateLinkRequest>) -> Result<api::Link, HttpError> {
+async fn create(
+    call: Call<'_>,
+    identity: Whoami,
+    params: api::CreateLinkRequest,
+) -> Result<api::Link, HttpError> {
     let Call { app, caller, .. } = call;
-    let own_tenant = app.whoami(&caller).await?.principal.tenant;
-    let idempotency_key = call.idempotency_key()?;
-    let params = body.read().await?;
     let permission = strongest_permission(&params)?;
     let (source, source_caller) = tree::open(app, caller, TreePath::parse_unencoded(&params.source)?).await?;
     let (target, caller) =
         tree::open_for(app, caller, TreePath::parse_unencoded(&params.target)?, Intent::Write).await?;
-    let source_tree = source_caller.tree().unwrap_or(own_tenant);
+    let source_tree = source_caller.tree().unwrap_or(identity.principal.tenant);
     let fingerprint = Fingerprint::new("create link").in_tree(caller.tree()).with(target.as_str().as_bytes());
     let fingerprint = fingerprint.with(source_tree.as_bytes()).with(source.as_str().as_bytes());
     let fingerprint = fingerprint.with(permission.as_bytes()).finish();
@@ -55,7 +56,7 @@ async fn create(call: Call<'_>, body: Json<api::CreateLinkRequest>) -> Result<ap
         entry_id: ids.entry,
         directory_seed: ids.directories,
     };
-    let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
+    let idempotency_key = call.idempotency(fingerprint);
     app.deps.filer.change_sharing(token(&caller), SharingChange::Link(link), idempotency_key).await?;
     let [source, target] = [source, target].map(|path| format!("{}{}", path.tree_prefix(), path.as_str()));
     Ok(api::Link { source, target, permissions: [permission.to_owned()], kind: EntryKind::Symlink })

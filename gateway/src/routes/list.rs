@@ -5,42 +5,40 @@ use std::collections::BTreeMap;
 use hay_api as api;
 use hay_cluster_client::filer::SearchQuery;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, STORED_PATH_BYTES_MAX};
+use hay_common::limits::STORED_PATH_BYTES_MAX;
 use hay_common::model::{EntryInfo, EntryKind};
 
-use super::call::{Call, serve};
+use super::call::Call;
 use super::entries::check_anchor;
-use super::table::Operation;
+use super::table::{Operation, serve};
 use super::tree;
 use crate::identity::auth::token;
 use crate::message::reply::HttpError;
 use crate::message::reply::entry::{entry_json, is_revocable};
-use crate::message::request::path::public_path;
+use crate::message::request::path::{TreePath, public_path};
 use crate::message::request::query::Query;
 use crate::meters::RouteLabel;
 use crate::operations::entries::{ListParams, Listing, list_directory};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        serve!(LIST_DIRECTORY, list(call)).label(RouteLabel::List),
-        serve!(SEARCH_DIRECTORY, search(call)).label(RouteLabel::List),
+        serve!(LIST_DIRECTORY, list(call, path)).label(RouteLabel::List),
+        serve!(SEARCH_DIRECTORY, search(call, path)).label(RouteLabel::List),
     ]
 }
 
-async fn list(call: Call<'_>) -> Result<api::EntryPage, HttpError> {
+async fn list(call: Call<'_>, requested: TreePath) -> Result<api::EntryPage, HttpError> {
     let Call { app, caller, .. } = call;
-    let requested = call.path()?;
     let (path, tree_caller) = tree::open(app, caller, requested.clone()).await?;
     let (tree_prefix, directory) = (path.tree_prefix(), path.into_directory());
-    let query = call.query()?;
-    let recursive = query.flag("recursive")?;
-    let with_metadata = query.flag("metadata")?;
-    let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let after = cursor(&query)?;
-    let prefix = query.text("prefix").unwrap_or_default();
+    let recursive = call.query.flag(api::RECURSIVE);
+    let with_metadata = call.query.flag(api::WITH_METADATA);
+    let limit = call.query.number(api::LIMIT);
+    let after = cursor(call.query)?;
+    let prefix = call.query.text(api::NAME_PREFIX);
     let params = ListParams { directory: directory.as_str(), prefix, recursive, limit, after };
     let listing = list_directory(app, &tree_caller, params).await;
-    if let Some(anchor) = query.text("anchor") {
+    if let Some(anchor) = call.query.optional(api::ANCHOR) {
         Box::pin(check_anchor(app, caller, requested.into_directory(), anchor)).await?;
     }
     let Listing { entries, next } = listing?;
@@ -56,15 +54,15 @@ async fn list(call: Call<'_>) -> Result<api::EntryPage, HttpError> {
     Ok(api::EntryPage { entries: entries.collect(), next })
 }
 
-async fn search(call: Call<'_>) -> Result<api::SearchPage, HttpError> {
+async fn search(call: Call<'_>, path: TreePath) -> Result<api::SearchPage, HttpError> {
     let Call { app, caller, .. } = call;
-    let (path, caller) = tree::open(app, caller, call.path()?).await?;
-    let (tree_prefix, query) = (path.tree_prefix(), call.query()?);
+    let (path, caller) = tree::open(app, caller, path).await?;
+    let tree_prefix = path.tree_prefix();
     let search = SearchQuery {
         directory: path.into_directory().into_string(),
-        name: query.required("name", "give a part of the name to find, as in ?name=report")?.to_owned(),
-        limit: query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?,
-        after: cursor(&query)?.unwrap_or_default().to_owned(),
+        name: call.query.text(api::SEARCH_TEXT).to_owned(),
+        limit: call.query.number(api::LIMIT),
+        after: cursor(call.query)?.unwrap_or_default().to_owned(),
     };
     let page = app.deps.filer.call(token(&caller), search).await?;
     let entries = page.entries.into_iter().map(|entry| entry_json(entry, &tree_prefix)).collect();
@@ -73,7 +71,7 @@ async fn search(call: Call<'_>) -> Result<api::SearchPage, HttpError> {
 }
 
 fn cursor(query: &Query) -> Result<Option<&str>, Failure> {
-    let after = query.text("after").filter(|after| !after.is_empty());
+    let after = query.non_empty(api::AFTER);
     if after.is_some_and(|after| after.len() > STORED_PATH_BYTES_MAX || after.contains('\0')) {
         return Err(Failure::new(ErrorCode::InvalidArgument, "parameter \"after\" is not a valid path"));
     }

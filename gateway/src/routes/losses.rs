@@ -7,26 +7,27 @@ use hay_cluster_client::filer::losses::{LossCursor, LossScope, LostFile, LostFil
 use hay_common::error::{ErrorCode, Failure};
 
 use super::admin::volume_id;
-use super::call::{Call, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use super::tree;
 use crate::identity::auth::token;
 use crate::message::reply::HttpError;
 use crate::message::reply::losses::losses_json;
+use crate::message::request::path::TreePath;
 use crate::operations::abandon;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         serve!(GET_LOSSES, report(call)),
         serve!(LIST_ALL_LOST_FILES, all_files(call)),
-        serve!(LIST_LOST_FILES, files(call)),
+        serve!(LIST_LOST_FILES, files(call, path)),
         serve!(ABANDON_VOLUME, abandon(call)),
     ]
 }
 
 async fn report(call: Call<'_>) -> Result<api::Losses, HttpError> {
     call.app.administrator(&call.caller).await?;
-    let volume = call.query()?.text("volume").map(volume_id).transpose()?;
+    let volume = call.query.optional(api::VOLUME).map(volume_id).transpose()?;
     Ok(losses_json(&call.app.deps.filer.losses(volume).await?))
 }
 
@@ -35,17 +36,16 @@ async fn all_files(call: Call<'_>) -> Result<api::LostFilePage, HttpError> {
     page(call, LossScope::Cluster, "").await
 }
 
-async fn files(call: Call<'_>) -> Result<api::LostFilePage, HttpError> {
-    let (path, caller) = tree::open(call.app, call.caller, call.path()?).await?;
+async fn files(call: Call<'_>, path: TreePath) -> Result<api::LostFilePage, HttpError> {
+    let (path, caller) = tree::open(call.app, call.caller, path).await?;
     page(Call { caller, ..call }, LossScope::Path(path.as_str().to_owned()), &path.tree_prefix()).await
 }
 
 /// `tree_prefix` is how the request addressed another tenant or a shared namespace.
 async fn page(call: Call<'_>, scope: LossScope, tree_prefix: &str) -> Result<api::LostFilePage, HttpError> {
-    let query = call.query()?;
-    let volume = query.text("volume").map(volume_id).transpose()?;
-    let from = query.text("after").filter(|after| !after.is_empty()).map(parse_cursor).transpose()?;
-    let with_doubtful = query.flag("doubtful")?;
+    let volume = call.query.optional(api::VOLUME).map(volume_id).transpose()?;
+    let from = call.query.non_empty(api::AFTER).map(parse_cursor).transpose()?;
+    let with_doubtful = call.query.flag(api::DOUBTFUL);
     let query = LostFilesQuery { caller: token(&call.caller), scope, volume, with_doubtful, from };
     let found = call.app.deps.filer.lost_files(query).await?;
     let to_json = |file: LostFile| api::LostFile {
@@ -72,7 +72,8 @@ fn parse_cursor(text: &str) -> Result<LossCursor, Failure> {
 async fn abandon(call: Call<'_>) -> Result<api::AbandonedVolume, HttpError> {
     let Call { app, caller, .. } = call;
     let admin_id = app.administrator(&caller).await?.principal.id;
-    let (volume, dry_run) = (volume_id(call.params.0)?, call.query()?.flag("dry_run")?);
+    let volume = volume_id(call.name)?;
+    let dry_run = call.query.flag(api::DRY_RUN);
     let dropped = if dry_run {
         abandon::check(app, volume).await?
     } else {

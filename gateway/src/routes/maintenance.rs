@@ -3,29 +3,26 @@
 
 use std::time::Duration;
 
+use hay_api as api;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_common::limits::{MAINTENANCE_WINDOW_MAX, REPLICA_CHANGE_VOLUMES_MAX, REPLICAS_MAX};
+use hay_common::limits::REPLICA_CHANGE_VOLUMES_MAX;
 use hay_common::maintenance::{Balance, Drain, MaintenanceStatus, MaintenanceWindow, ReplicaChange};
 
 use super::admin::volume_id;
-use super::call::{Call, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use crate::message::reply::HttpError;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         serve!(GET_MAINTENANCE_STATUS, status(call)),
-        serve!(OPEN_MAINTENANCE_WINDOW, set_window(call, true)),
-        serve!(END_MAINTENANCE_WINDOW, set_window(call, false)),
+        serve!(OPEN_MAINTENANCE_WINDOW, set_window(call)),
+        serve!(END_MAINTENANCE_WINDOW, set_window(call)),
         serve!(DRAIN_SERVER, drain(call)),
         serve!(BALANCE_VOLUMES, balance(call)),
         serve!(SET_REPLICAS, set_replicas(call)),
     ]
-}
-
-fn window_seconds_max() -> usize {
-    usize::try_from(MAINTENANCE_WINDOW_MAX.as_secs()).unwrap_or(usize::MAX)
 }
 
 async fn status(Call { app, caller, .. }: Call<'_>) -> Result<MaintenanceStatus, HttpError> {
@@ -33,18 +30,13 @@ async fn status(Call { app, caller, .. }: Call<'_>) -> Result<MaintenanceStatus,
     Ok(app.deps.master.maintenance_status().await?)
 }
 
-async fn set_window(call: Call<'_>, open: bool) -> Result<MaintenanceWindow, HttpError> {
+/// Opens a window of `seconds=`. The endpoint that ends the window has no such parameter.
+async fn set_window(call: Call<'_>) -> Result<MaintenanceWindow, HttpError> {
     let admin_id = call.app.administrator(&call.caller).await?.principal.id;
-    let query = call.query()?;
-    let seconds = if open {
-        query.required("seconds", "specify the length of the window, as in seconds=1800")?;
-        Some(query.seconds("seconds", 1, 1, window_seconds_max())? as u64)
-    } else {
-        None
-    };
+    let seconds = call.query.optional_number(api::WINDOW_SECONDS).map(|seconds| seconds as u64);
     let master = &call.app.deps.master;
-    let window = if query.flag("dry_run")? {
-        // This fails if the masters have no leader, or if the leader is too old.
+    let window = if call.query.flag(api::DRY_RUN) {
+        // This fails if the masters have no leader.
         master.maintenance_status().await?;
         MaintenanceWindow { remaining_ms: seconds.map(|seconds| seconds * 1_000) }
     } else {
@@ -56,10 +48,9 @@ async fn set_window(call: Call<'_>, open: bool) -> Result<MaintenanceWindow, Htt
 
 async fn drain(call: Call<'_>) -> Result<Drain, HttpError> {
     let admin_id = call.app.administrator(&call.caller).await?.principal.id;
-    let query = call.query()?;
-    let usage = "specify the volume server by ID or address, as in server=10.0.0.1:7002";
-    let server = query.required("server", usage)?;
-    let (cancel, dry_run) = (query.flag("cancel")?, query.flag("dry_run")?);
+    let server = call.query.text(api::SERVER);
+    let cancel = call.query.flag(api::CANCEL);
+    let dry_run = call.query.flag(api::DRY_RUN);
     if !dry_run {
         tracing::info!(by = %admin_id, server, cancel, "drain requested");
     }
@@ -68,8 +59,8 @@ async fn drain(call: Call<'_>) -> Result<Drain, HttpError> {
 
 async fn balance(call: Call<'_>) -> Result<Balance, HttpError> {
     let admin_id = call.app.administrator(&call.caller).await?.principal.id;
-    let query = call.query()?;
-    let (cancel, dry_run) = (query.flag("cancel")?, query.flag("dry_run")?);
+    let cancel = call.query.flag(api::CANCEL);
+    let dry_run = call.query.flag(api::DRY_RUN);
     if !dry_run {
         tracing::info!(by = %admin_id, cancel, "balancing requested");
     }
@@ -78,11 +69,10 @@ async fn balance(call: Call<'_>) -> Result<Balance, HttpError> {
 
 async fn set_replicas(call: Call<'_>) -> Result<ReplicaChange, HttpError> {
     let admin_id = call.app.administrator(&call.caller).await?.principal.id;
-    let query = call.query()?;
-    query.required("replicas", "specify the replica count, as in replicas=2")?;
-    let replicas = u8::try_from(query.count("replicas", 1, REPLICAS_MAX)?).unwrap_or(u8::MAX);
-    let volumes = query.required("volumes", "specify the volumes, as in volumes=3,4 or volumes=all")?;
-    let (ids, dry_run) = (volume_ids(volumes)?, query.flag("dry_run")?);
+    let replicas = u8::try_from(call.query.number(api::REPLICAS)).unwrap_or(u8::MAX);
+    let volumes = call.query.text(api::VOLUMES);
+    let ids = volume_ids(volumes)?;
+    let dry_run = call.query.flag(api::DRY_RUN);
     if !dry_run {
         tracing::info!(by = %admin_id, replicas, volumes, "replica count change requested");
     }

@@ -6,9 +6,9 @@ use hay_cluster_client::filer::mirror_fences::{ChangeFence, FenceOp, FenceRole, 
 use hay_cluster_client::filer::requests::MirrorFenceAt;
 use hay_common::error::{ErrorCode, Failure};
 
-use super::call::{Call, Json, serve};
+use super::call::Call;
 use super::policy_path::open_for_policy;
-use super::table::Operation;
+use super::table::{Operation, serve};
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -25,9 +25,7 @@ pub(super) fn operations() -> Vec<Operation> {
 }
 
 fn directory(query: &Query) -> Result<TreePath, Failure> {
-    let path =
-        query.required("path", "parameter \"path\" is missing; name a directory, such as /datasets")?;
-    let path = TreePath::parse_unencoded(path)?;
+    let path = TreePath::parse_unencoded(query.text(api::PATH))?;
     if path.is_address() {
         let message = "snapshots, versions and the trash have no fence; name a directory";
         return Err(Failure::new(ErrorCode::InvalidPath, message));
@@ -36,24 +34,22 @@ fn directory(query: &Query) -> Result<TreePath, Failure> {
 }
 
 async fn show(call: Call<'_>) -> Result<api::FenceStatus, HttpError> {
-    let (path, caller) = tree::open(call.app, call.caller, directory(&call.query()?)?).await?;
+    let (path, caller) = tree::open(call.app, call.caller, directory(call.query)?).await?;
     let fence = call.app.deps.filer.call(token(&caller), MirrorFenceAt { path: path.into_string() }).await?;
     Ok(api::FenceStatus { fence: fence.map(to_json) })
 }
 
-async fn set(call: Call<'_>, body: Json<api::SetFenceRequest>) -> Result<(), HttpError> {
+async fn set(call: Call<'_>, body: api::SetFenceRequest) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let path = directory(&call.query()?)?;
-    let api::SetFenceRequest { fence, if_revision } = body.read().await?;
+    let path = directory(call.query)?;
+    let api::SetFenceRequest { fence, if_revision } = body;
     commit(app, caller, path, FenceOp::Set { settings: fence.map(from_json), if_revision }).await
 }
 
-async fn claim(call: Call<'_>, body: Json<api::ClaimFenceRequest>) -> Result<(), HttpError> {
+async fn claim(call: Call<'_>, body: api::ClaimFenceRequest) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let path = directory(&call.query()?)?;
-    let api::ClaimFenceRequest { revision, source, run } = body.read().await?;
+    let path = directory(call.query)?;
+    let api::ClaimFenceRequest { revision, source, run } = body;
     commit(app, caller, path, FenceOp::Claim { revision, source, run }).await
 }
 

@@ -4,6 +4,7 @@
 mod activity;
 mod admin;
 mod archive;
+mod arguments;
 mod audit;
 mod audited_directories;
 mod backups;
@@ -89,6 +90,7 @@ use crate::message::activity::InFlight;
 use crate::message::backlog::ClientBody;
 use crate::message::envelope;
 use crate::message::reply::{HttpError, Reply};
+use crate::message::request::query::Query;
 use crate::message::request::write_options;
 use crate::message::unread::RequestBody;
 use crate::routes::table::{Handler, HttpRequest, Operation, RawCall, Route, RouteMatch, Table};
@@ -249,26 +251,27 @@ async fn dispatch_public(
     }
     // Dropping the body returns it to its `Unread`, which then drains what the client still sends.
     drop(body);
-    handler(app, &head).await
+    let query = Query::for_endpoint(operation, head.uri.query())?;
+    handler(app, &head, &query).await
 }
 
-/// Checks a request against its operation's row.
+/// Checks a request against its operation's row, and returns its query.
 async fn check_request(
     app: &App,
     caller: &Authenticated,
     operation: &Operation,
     request: &mut HttpRequest,
-) -> Result<(), HttpError> {
+) -> Result<Query, HttpError> {
     undeclared::check_query(operation, request.head.uri.query())?;
     if undeclared::may_have_body(operation, &request.body) {
         // The gateway waits only for a client whose token is valid.
         Box::pin(app.whoami(caller)).await?;
         Box::pin(undeclared::check_body(operation, &mut request.body, BODY_RATE_WINDOW)).await?;
     }
-    match operation.body_type {
-        BodyType::Bytes(_) => envelope::check(&request.head.headers),
-        BodyType::Empty | BodyType::Json(_) => Ok(()),
+    if let BodyType::Bytes(_) = operation.body_type {
+        envelope::check(&request.head.headers)?;
     }
+    Ok(Query::for_endpoint(operation, request.head.uri.query())?)
 }
 
 /// Dispatches a request that carries a bearer token or a valid presigned URL.
@@ -281,20 +284,28 @@ pub(crate) async fn dispatch_authenticated(
     let error = match found.map(|found| (found, found.route.operation(&request.head.method))) {
         Some((RouteMatch { params, .. }, Some(operation))) => {
             let checked = check_request(app, &caller, operation, &mut request).await;
-            let options =
-                checked.and_then(|()| match request.head.method.is_safe() || caller.is_presigned() {
-                    true => Ok(None),
-                    false => Ok(write_options::parse(&request.head.headers)?),
+            let checked =
+                checked.and_then(|query| match request.head.method.is_safe() || caller.is_presigned() {
+                    true => Ok((query, None)),
+                    false => Ok((query, write_options::parse(&request.head.headers)?)),
                 });
-            let outcome = match options.map(|options| (operation.handler, options)) {
+            let outcome = match checked {
                 Err(error) => Err(error),
-                Ok((Handler::Authenticated(handler), options)) => {
+                Ok((query, options)) => {
                     let caller = caller.with_options(options).with_no_follow(&request.head.headers);
-                    handler(RawCall { app, caller, params, request }).await
-                }
-                Ok((Handler::Public(handler), _)) => {
-                    Box::pin(app.administrator(&caller)).await?;
-                    handler(app, &request.head).await
+                    match operation.handler {
+                        Handler::Raw(handler) => {
+                            handler(RawCall { app, caller, params, query, request }).await
+                        }
+                        Handler::Parsed(handler) => {
+                            let call = RawCall { app, caller, params, query, request };
+                            Box::pin(arguments::parse_and_run(operation, handler, call)).await
+                        }
+                        Handler::Public(handler) => {
+                            Box::pin(app.administrator(&caller)).await?;
+                            handler(app, &request.head, &query).await
+                        }
+                    }
                 }
             };
             match outcome {
@@ -377,6 +388,18 @@ mod tests {
             assert_eq!(resolve(&request).map(|(id, ..)| id), Some(operation.id), "{request}");
             assert!(ids.insert(operation.id), "{}: duplicate operation ID", operation.id);
             assert!(operation.summary.ends_with('.'), "{}: no summary", operation.id);
+        }
+    }
+
+    #[test]
+    fn dispatcher_identifies_the_caller_of_every_operation_that_needs_an_api_key() {
+        let operations = TABLE.routes.iter().flat_map(|route| &route.operations);
+        let restricted: Vec<_> = operations.filter(|operation| operation.needs_api_key).collect();
+        assert!(restricted.iter().any(|operation| operation.id == "issueToken"));
+        for operation in restricted {
+            let is_identified =
+                matches!(operation.handler, Handler::Parsed(table::ParsedHandler::Identified(_)));
+            assert!(is_identified, "{}: the handler must take `identity` or `body`", operation.id);
         }
     }
 

@@ -2,22 +2,19 @@
 
 use hay_api as api;
 use hay_cluster_client::filer::{
-    Change, ChangeNamespace, Idempotency, Member, Namespace, NamespaceOp, NamespaceSelector, NewMember,
-    NewNamespace, parse_optional_relation, parse_relation,
+    Change, ChangeNamespace, Member, Namespace, NamespaceOp, NamespaceSelector, NewMember, NewNamespace,
+    parse_optional_relation, parse_relation,
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, TenantId};
-use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
-use http::request::Parts;
 
-use super::call::{Call, Json, serve};
-use super::table::Operation;
-use super::tenants::read_quota;
+use super::call::Call;
+use super::table::{Operation, serve};
+use super::tenants::quota_from_json;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::message::reply::HttpError;
 use crate::message::reply::tenant::tree_usage_json;
-use crate::message::request::idempotency;
 use crate::message::request::path::MOUNT_DIRECTORY;
 use crate::operations::fingerprint::Fingerprint;
 
@@ -92,9 +89,8 @@ pub(super) async fn at_path(
 }
 
 async fn list(call: Call<'_>) -> Result<api::NamespacePage, HttpError> {
-    let query = call.query()?;
-    let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let after = query.text("after").unwrap_or_default().to_owned();
+    let limit = call.query.number(api::LIMIT);
+    let after = call.query.text(api::AFTER).to_owned();
     let selector = NamespaceSelector::All { after, limit };
     let (found, more) = call.app.deps.filer.call(token(&call.caller), selector).await?;
     let next = found.last().filter(|_| more).map(|last| last.usage.name.clone());
@@ -103,17 +99,12 @@ async fn list(call: Call<'_>) -> Result<api::NamespacePage, HttpError> {
 }
 
 async fn show(call: Call<'_>) -> Result<api::Namespace, HttpError> {
-    let found = find(call.app, &call.caller, &call.name()?).await?;
+    let found = find(call.app, &call.caller, call.name).await?;
     Ok(with_members(&found))
 }
 
-async fn create(
-    call: Call<'_>,
-    body: Json<api::CreateNamespaceRequest>,
-) -> Result<api::Namespace, HttpError> {
+async fn create(call: Call<'_>, params: api::CreateNamespaceRequest) -> Result<api::Namespace, HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let params = body.read().await?;
     let name = namespace_name(&params.path)?;
     let members: Vec<NewMember> = params.members.iter().map(initial_member).collect::<Result<_, _>>()?;
     let default_permission = params.default_permission.clone().unwrap_or_else(|| "viewer".to_owned());
@@ -130,81 +121,72 @@ async fn create(
     // none could be generated.
     let key = app.secrets.generate(random).await.ok();
     let op = NamespaceOp::Create(NewNamespace { id, root, owner, members, default, seed, key });
-    change(app, &caller, name, op, fingerprint, call.head).await?;
+    change(call, name, op, fingerprint).await?;
     Ok(with_members(&find(app, &caller, name).await?))
 }
 
 /// Submits a namespace change to the filer, at most once per `Idempotency-Key`.
 async fn change(
-    app: &App,
-    caller: &Authenticated,
+    call: Call<'_>,
     name: &str,
     op: NamespaceOp,
     fingerprint: Fingerprint,
-    head: &Parts,
 ) -> Result<Option<TenantId>, HttpError> {
     let fingerprint = fingerprint.with(name.as_bytes()).finish();
-    let idempotency_key = idempotency::key(&head.headers)?.map(|key| Idempotency { key, fingerprint });
     let change = Change::Namespace(ChangeNamespace { name: name.to_owned(), op });
-    let affected = app.deps.filer.administer(token(caller), change, idempotency_key).await?;
+    let affected =
+        call.app.deps.filer.administer(token(&call.caller), change, call.idempotency(fingerprint)).await?;
     Ok(affected.and_then(|id| TenantId::from_slice(&id)))
 }
 
 async fn delete(call: Call<'_>) -> Result<api::DeletedNamespace, HttpError> {
-    let name = call.name()?;
+    let name = call.name;
     let fingerprint = Fingerprint::new("delete namespace");
-    let id = change(call.app, &call.caller, &name, NamespaceOp::Delete, fingerprint, call.head).await?;
+    let id = change(call, name, NamespaceOp::Delete, fingerprint).await?;
     Ok(api::DeletedNamespace { id })
 }
 
 async fn add_member(
     call: Call<'_>,
-    body: Json<api::AddNamespaceMemberRequest>,
+    body: api::AddNamespaceMemberRequest,
 ) -> Result<api::Namespace, HttpError> {
-    let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let name = call.name()?;
-    let member = new_member(&body.read().await?)?;
+    let Call { app, caller, name, .. } = call;
+    let member = new_member(&body)?;
     let fingerprint = Fingerprint::new("add namespace member").with(member.tenant.as_bytes());
     let fingerprint = fingerprint.with(permission_name(&member).as_bytes());
     let op = NamespaceOp::AddMember { member, seed: app.deps.random.u128() };
-    change(app, &caller, &name, op, fingerprint, call.head).await?;
-    Ok(with_members(&find(app, &caller, &name).await?))
+    change(call, name, op, fingerprint).await?;
+    Ok(with_members(&find(app, &caller, name).await?))
 }
 
 async fn remove_member(call: Call<'_>) -> Result<(), HttpError> {
-    let query = call.query()?;
-    let member =
-        tenant_name(query.required("member", "the parameter `member` is required: the tenant to remove")?);
+    let member = tenant_name(call.query.text(api::MEMBER_TENANT));
     let fingerprint = Fingerprint::new("remove namespace member").with(member.as_bytes());
     let op = NamespaceOp::RemoveMember { member };
-    change(call.app, &call.caller, &call.name()?, op, fingerprint, call.head).await?;
+    change(call, call.name, op, fingerprint).await?;
     Ok(())
 }
 
 async fn join(call: Call<'_>) -> Result<api::Namespace, HttpError> {
-    let Call { app, caller, .. } = call;
-    let name = call.name()?;
+    let Call { app, caller, name, .. } = call;
     let op = NamespaceOp::Join { seed: app.deps.random.u128() };
-    change(app, &caller, &name, op, Fingerprint::new("join namespace"), call.head).await?;
-    Ok(with_members(&find(app, &caller, &name).await?))
+    change(call, name, op, Fingerprint::new("join namespace")).await?;
+    Ok(with_members(&find(app, &caller, name).await?))
 }
 
 async fn leave(call: Call<'_>) -> Result<(), HttpError> {
     let fingerprint = Fingerprint::new("leave namespace");
-    change(call.app, &call.caller, &call.name()?, NamespaceOp::Leave, fingerprint, call.head).await?;
+    change(call, call.name, NamespaceOp::Leave, fingerprint).await?;
     Ok(())
 }
 
-async fn set_quota(call: Call<'_>, body: Json<api::SetQuotaRequest>) -> Result<api::Namespace, HttpError> {
-    let Call { app, caller, .. } = call;
-    app.administrator(&caller).await?;
-    let name = call.name()?;
-    let quota = read_quota(body).await?;
-    let tenant = find(app, &caller, &name).await?.usage.tenant;
+async fn set_quota(call: Call<'_>, body: api::SetQuotaRequest) -> Result<api::Namespace, HttpError> {
+    let Call { app, caller, name, .. } = call;
+    let quota = quota_from_json(body);
+    let tenant = find(app, &caller, name).await?.usage.tenant;
     // Setting a quota is idempotent, so no key is needed.
     app.deps.filer.administer(token(&caller), Change::SetQuota { tenant, quota }, None).await?;
-    Ok(with_members(&find(app, &caller, &name).await?))
+    Ok(with_members(&find(app, &caller, name).await?))
 }
 
 fn namespace_member_json(member: &Member) -> api::NamespaceMember {

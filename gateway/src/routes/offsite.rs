@@ -6,8 +6,8 @@ use hay_api as api;
 use hay_cluster_client::filer::{OffsiteReply, OffsiteRequest};
 use hay_common::error::{ErrorCode, Failure};
 
-use super::call::{Call, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::message::reply::HttpError;

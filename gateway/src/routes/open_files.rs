@@ -6,9 +6,9 @@ use hay_cluster_client::filer::undo::Source;
 use hay_cluster_client::filer::{Action, Intent};
 use hay_common::error::{ErrorCode, Failure};
 
-use super::call::{Call, Json, serve};
+use super::call::Call;
 use super::compose::parse_etag;
-use super::table::Operation;
+use super::table::{Operation, serve};
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -43,10 +43,8 @@ async fn commit(app: &App, caller: &Authenticated, op: LeaseOp) -> Result<LeaseA
     app.deps.filer.commit(token(caller), Action::Lease(op)).await?.lease.ok_or_else(unexpected_reply)
 }
 
-async fn set_locks(call: Call<'_>, body: Json<api::LockRequest>) -> Result<api::LockResult, HttpError> {
+async fn set_locks(call: Call<'_>, request: api::LockRequest) -> Result<api::LockResult, HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let request = body.read().await?;
     let (path, caller) = open(app, caller, &request.path, Intent::Read).await?;
     if path.is_address() || path.is_directory() {
         return Err(invalid_argument("only a current file can be locked").into());
@@ -73,10 +71,9 @@ async fn set_locks(call: Call<'_>, body: Json<api::LockRequest>) -> Result<api::
     Ok(result)
 }
 
-async fn hold(call: Call<'_>, body: Json<api::HandleRequest>) -> Result<api::Handle, HttpError> {
+async fn hold(call: Call<'_>, body: api::HandleRequest) -> Result<api::Handle, HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let api::HandleRequest { path, holder, if_match, close } = body.read().await?;
+    let api::HandleRequest { path, holder, if_match, close } = body;
     let (path, caller) = open(app, caller, &path, Intent::Read).await?;
     let if_match = if_match.as_deref().map(parse_etag).transpose()?;
     let op = match Source::split(path.as_str()) {
@@ -95,11 +92,10 @@ async fn hold(call: Call<'_>, body: Json<api::HandleRequest>) -> Result<api::Han
 
 async fn check_write(
     call: Call<'_>,
-    body: Json<api::WriteCheckRequest>,
+    body: api::WriteCheckRequest,
 ) -> Result<api::WriteCheckResult, HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let api::WriteCheckRequest { path, size, other_bytes, uploaded_bytes, append } = body.read().await?;
+    let api::WriteCheckRequest { path, size, other_bytes, uploaded_bytes, append } = body;
     let (path, caller) = open(app, caller, &path, Intent::Write).await?;
     let query = WriteCheck { path: path.into_string(), size, other_bytes, uploaded_bytes, is_append: append };
     let prospect = app.deps.filer.call(token(&caller), query).await?;
@@ -110,10 +106,9 @@ async fn check_write(
     Ok(result)
 }
 
-async fn settle(call: Call<'_>, body: Json<api::SettleRequest>) -> Result<api::SettleResult, HttpError> {
+async fn settle(call: Call<'_>, body: api::SettleRequest) -> Result<api::SettleResult, HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let api::SettleRequest { path, idempotency_key: key } = body.read().await?;
+    let api::SettleRequest { path, idempotency_key: key } = body;
     let (path, caller) = open(app, caller, &path, Intent::Write).await?;
     let mut result = api::SettleResult::default();
     if let LeaseAnswer::Applied(file) =

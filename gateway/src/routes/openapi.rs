@@ -4,8 +4,7 @@ mod constraints;
 
 use std::sync::LazyLock;
 
-use hay_api::parameters::{Parameter, ParameterType};
-use hay_api::{AccessLevel, BatchRecord, BatchWriteRecord, BodyType, ErrorBody};
+use hay_api::{AccessLevel, BatchRecord, BatchWriteRecord, BodyType, ErrorBody, Parameter, ParameterType};
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 use schemars::SchemaGenerator;
@@ -203,12 +202,15 @@ fn path_parameter_description(name: &str) -> &'static str {
 
 fn parameter_json(operation: &Operation, parameter: &Parameter, location: &str) -> Value {
     let schema = match parameter.value_type {
-        ParameterType::Text => parameter_schema(operation.id, location, parameter.name),
+        ParameterType::Text | ParameterType::Position(_) => {
+            parameter_schema(operation.id, location, parameter.name)
+        }
         ParameterType::Flag => json!({ "type": "boolean", "default": false }),
+        ParameterType::UnixMs => json!({ "type": "integer", "format": "int64", "minimum": 0 }),
         ParameterType::Number(min, usize::MAX) => {
             json!({ "type": "integer", "format": "int64", "minimum": min })
         }
-        ParameterType::Number(min, max) => {
+        ParameterType::Number(min, max) | ParameterType::Seconds(min, max) => {
             json!({ "type": "integer", "format": "int64", "minimum": min, "maximum": max })
         }
     };

@@ -51,11 +51,13 @@ static TUS: LazyLock<File> = LazyLock::new(|| {
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        file(&api::GET_UPLOAD_PAGE, |_, head| Box::pin(async { Ok(PAGE.respond(&head.headers)) })),
-        file(&api::GET_UPLOAD_STYLE, |_, head| Box::pin(async { Ok(STYLE.respond(&head.headers)) })),
-        file(&api::GET_UPLOAD_SCRIPT, |_, head| Box::pin(async { Ok(UPLOAD_SCRIPT.respond(&head.headers)) })),
-        file(&api::GET_TUS_SCRIPT, |_, head| Box::pin(async { Ok(TUS.respond(&head.headers)) })),
-        file(&api::GET_PRESIGNED_SCRIPT, |_, head| {
+        file(&api::GET_UPLOAD_PAGE, |_, head, _| Box::pin(async { Ok(PAGE.respond(&head.headers)) })),
+        file(&api::GET_UPLOAD_STYLE, |_, head, _| Box::pin(async { Ok(STYLE.respond(&head.headers)) })),
+        file(&api::GET_UPLOAD_SCRIPT, |_, head, _| {
+            Box::pin(async { Ok(UPLOAD_SCRIPT.respond(&head.headers)) })
+        }),
+        file(&api::GET_TUS_SCRIPT, |_, head, _| Box::pin(async { Ok(TUS.respond(&head.headers)) })),
+        file(&api::GET_PRESIGNED_SCRIPT, |_, head, _| {
             Box::pin(async { Ok(PRESIGNED_SCRIPT.respond(&head.headers)) })
         }),
     ]

@@ -1,20 +1,15 @@
 //! `PATCH` of a file: appends to it or overwrites a byte range.
 
-use std::sync::Arc;
-
 use hay_api as api;
 use hay_common::error::Failure;
 use http::header::{CONTENT_RANGE, CONTENT_TYPE};
 use http::request::Parts;
 use hyper::body::Body;
 
-use super::call::serve_raw;
 use super::compose::{parse_byte_range, parse_destination};
-use super::table::{HttpRequest, Operation};
+use super::table::{HttpRequest, Operation, RawCall, serve_raw};
 use super::write_reply::{UPLOAD_OFFSET, written_entry};
 use super::{ietf_start, tree};
-use crate::app::App;
-use crate::identity::auth::Authenticated;
 use crate::message::reply::{HttpError, Reply};
 use crate::message::request::headers::header_text;
 use crate::message::request::query::Query;
@@ -24,14 +19,11 @@ use crate::operations::copy::ByteRange;
 use crate::operations::patch::{Position, check_length, patch_file};
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![
-        serve_raw!(CHANGE_FILE, |call| patch(call.app, call.caller, call.params.0, call.request))
-            .label(RouteLabel::Put),
-    ]
+    vec![serve_raw!(CHANGE_FILE, |call| patch(call)).label(RouteLabel::Put)]
 }
 
-fn parse_position(head: &Parts) -> Result<Position, Failure> {
-    let is_append = Query::parse(head.uri.query())?.flag("append")?;
+fn parse_position(head: &Parts, query: &Query) -> Result<Position, Failure> {
+    let is_append = query.flag(api::APPEND);
     let usage = "specify either ?append=true or Content-Range: bytes A-B/*";
     match (is_append, header_text(&head.headers, &CONTENT_RANGE)?) {
         (true, None) => Ok(Position::End),
@@ -47,20 +39,15 @@ fn parse_position(head: &Parts) -> Result<Position, Failure> {
 }
 
 /// Appends to a file or overwrites a byte range.
-async fn patch(
-    app: &Arc<App>,
-    caller: Authenticated,
-    raw_path: &str,
-    request: HttpRequest,
-) -> Result<Reply, HttpError> {
-    let HttpRequest { head, body } = request;
+async fn patch(call: RawCall<'_>) -> Result<Reply, HttpError> {
+    let RawCall { app, caller, params: (raw_path, _), query, request: HttpRequest { head, body } } = call;
     let headers = &head.headers;
     let is_resumable = headers.contains_key(&UPLOAD_OFFSET) || ietf_start::upload_complete(headers).is_some();
     if is_resumable || header_text(headers, &CONTENT_TYPE)? == Some(api::PARTIAL_UPLOAD_MEDIA_TYPE) {
         let message = "send the rest of a resumable upload to the Location returned when it started, not to the file's URL";
         return Err(invalid_argument(message).into());
     }
-    let position = parse_position(&head)?;
+    let position = parse_position(&head, &query)?;
     if let (Position::At(first, last), Some(length)) = (position, body.size_hint().exact()) {
         check_length(length, first, last)?;
     }
@@ -82,7 +69,9 @@ mod tests {
             if let Some(range) = range {
                 request = request.header(CONTENT_RANGE, range);
             }
-            parse_position(&request.body(()).unwrap().into_parts().0).ok()
+            let (head, ()) = request.body(()).unwrap().into_parts();
+            let query = Query::for_endpoint(&api::CHANGE_FILE.definition, head.uri.query()).ok()?;
+            parse_position(&head, &query).ok()
         };
         assert_eq!(position("/f?append=true", None), Some(Position::End));
         assert_eq!(position("/f", Some("bytes 3-6/*")), Some(Position::At(3, 6)));

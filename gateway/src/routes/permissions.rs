@@ -3,20 +3,19 @@
 use hay_api as api;
 use hay_cluster_client::filer::requests::CheckPermission;
 use hay_cluster_client::filer::{
-    GrantInfo, GrantSelector, Grantee, Idempotency, Intent, PermissionChange, SetPermission, parse_relation,
+    GrantInfo, GrantSelector, Grantee, Intent, PermissionChange, SetPermission, parse_relation,
 };
 use hay_common::error::Failure;
 use hay_common::ids::PrincipalId;
 
-use super::call::{Call, Json, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use super::{s3_settings, tenants, tree, users};
 use crate::identity::auth::{Authenticated, token};
 use crate::message::reply::HttpError;
 use crate::message::request::expiry::parse_expiry;
 use crate::message::request::invalid_argument;
 use crate::message::request::path::TreePath;
-use crate::message::request::query::Query;
 use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn operations() -> Vec<Operation> {
@@ -57,12 +56,9 @@ fn grantee(to: &str, principal: Option<&str>) -> Result<Grantee, Failure> {
     }
 }
 
-async fn grant(call: Call<'_>, body: Json<api::GrantRequest>) -> Result<api::CreatedGrant, HttpError> {
+async fn grant(call: Call<'_>, body: api::GrantRequest) -> Result<api::CreatedGrant, HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let idempotency_key = call.idempotency_key()?;
-    let api::GrantRequest { path, permission, to, principal, expires_at, include_earlier } =
-        body.read().await?;
+    let api::GrantRequest { path, permission, to, principal, expires_at, include_earlier } = body;
     if principal.as_deref() == Some("") {
         return Err(
             invalid_argument("`principal` is empty; omit it to grant access to the whole tenant").into()
@@ -97,7 +93,7 @@ async fn grant(call: Call<'_>, body: Json<api::GrantRequest>) -> Result<api::Cre
             true => PermissionChange::GrantWithEarlier { relation, expires_ms },
             false => PermissionChange::Grant { relation, expires_ms },
         },
-        idempotency: idempotency_key.map(|key| Idempotency { key, fingerprint }),
+        idempotency: call.idempotency(fingerprint),
     };
     app.deps.filer.set_permission(token(&caller), change).await?;
     Ok(created)
@@ -108,21 +104,18 @@ async fn grant(call: Call<'_>, body: Json<api::GrantRequest>) -> Result<api::Cre
 async fn revoke(call: Call<'_>) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let idempotency_key = call.idempotency_key()?;
-    let query = call.query()?;
-    let to = query
-        .required("to", "the parameter `to` is required: the grantee, such as tenant:NAME or everybody")?;
-    let principal = query.text("principal");
+    let to = call.query.text(api::GRANTEE);
+    let principal = call.query.optional(api::PRINCIPAL);
     let grantee = grantee(to, principal)?;
-    let permission = query.text("permission").filter(|name| !name.is_empty());
-    let (path, caller) = tree::open_for_grant(app, caller, required_path(&query)?).await?;
+    let permission = call.query.non_empty(api::PERMISSION);
+    let (path, caller) = tree::open_for_grant(app, caller, call.selected_path()?).await?;
     let parts = [permission.unwrap_or(""), to, principal.unwrap_or("")];
     let fingerprint = fingerprint("revoke", &caller, &path, &parts).finish();
     let change = SetPermission {
         path: path.as_str().to_owned(),
         to: grantee,
         change: PermissionChange::Revoke { relation: permission.map(parse_relation).transpose()? },
-        idempotency: idempotency_key.map(|key| Idempotency { key, fingerprint }),
+        idempotency: call.idempotency(fingerprint),
     };
     app.deps.filer.set_permission(token(&caller), change).await?;
     Ok(())
@@ -133,31 +126,25 @@ fn fingerprint(action: &str, caller: &Authenticated, path: &TreePath, parts: &[&
     parts.iter().fold(fingerprint, |fingerprint, part| fingerprint.with(part.as_bytes()))
 }
 
-pub(super) fn required_path(query: &Query) -> Result<TreePath, Failure> {
-    TreePath::parse_unencoded(
-        query.required("path", "the parameter `path` is required; use / for the whole tree")?,
-    )
-}
-
 /// Lists the grants on `path` and its ancestors. Without `path`, pages through all grants in the tree.
 async fn list(call: Call<'_>) -> Result<api::GrantPage, HttpError> {
     let Call { app, caller, .. } = call;
     let identity = app.whoami(&caller).await?;
-    let query = call.query()?;
-    let (selector, tree_prefix, caller) = match query.text("path") {
-        Some(_) if query.text("tenant").is_some_and(|name| !name.is_empty()) => {
+    let (selector, tree_prefix, caller) = match call.query.optional(api::PATH) {
+        Some("") => return Err(invalid_argument("`path` is empty; use / for the whole tree").into()),
+        Some(_) if call.query.non_empty(api::TENANT).is_some() => {
             let text =
                 "`tenant` does not apply to `path`; name the tenant in the path, as in /tenant:NAME/docs";
             return Err(invalid_argument(text).into());
         }
         Some(_) => {
-            let (path, caller) = tree::open_for_grant(app, caller, required_path(&query)?).await?;
+            let (path, caller) = tree::open_for_grant(app, caller, call.selected_path()?).await?;
             (GrantSelector::At(path.as_str().to_owned()), path.tree_prefix(), caller)
         }
         None => {
-            let after = hex::decode(query.text("after").unwrap_or_default())
+            let after = hex::decode(call.query.text(api::AFTER))
                 .map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
-            let name = query.text("tenant");
+            let name = call.query.optional(api::TENANT);
             let tenant = tenants::managed_tenant(app, &caller, &identity, name).await?;
             match name.filter(|_| tenant != identity.principal.tenant) {
                 Some(name) => (GrantSelector::All(after), format!("{TENANT}{name}/"), caller.in_tree(tenant)),
@@ -200,14 +187,14 @@ pub(super) fn grant_json(grant: &GrantInfo, tree_prefix: &str) -> api::Grant {
 async fn check(call: Call<'_>) -> Result<api::PermissionCheck, HttpError> {
     let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let query = call.query()?;
-    let permission =
-        query.required("permission", "the parameter `permission` is required: owner, editor or viewer")?;
-    if query.text("to").is_none() && query.text("principal").is_some_and(|id| !id.is_empty()) {
+    let permission = call.query.text(api::PERMISSION);
+    let to = call.query.optional(api::GRANTEE);
+    let principal = call.query.non_empty(api::PRINCIPAL);
+    if to.is_none() && principal.is_some() {
         return Err(invalid_argument("`principal` needs `to`, the tenant that it belongs to").into());
     }
-    let subject = query.text("to").map(|to| grantee(to, query.text("principal"))).transpose()?;
-    let (path, caller) = tree::open(app, caller, required_path(&query)?).await?;
+    let subject = to.map(|to| grantee(to, principal)).transpose()?;
+    let (path, caller) = tree::open(app, caller, call.selected_path()?).await?;
     let query = CheckPermission {
         path: path.as_str().to_owned(),
         relation: parse_relation(permission)?,

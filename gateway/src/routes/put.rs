@@ -9,8 +9,7 @@ use http::request::Parts;
 use http::{HeaderMap, StatusCode, Version};
 use hyper::body::Body;
 
-use super::call::serve_raw;
-use super::table::{HttpRequest, Operation};
+use super::table::{HttpRequest, Operation, serve_raw};
 use super::tree::open_for_write;
 use super::write_reply::written_entry;
 use super::{compose, ietf_start};

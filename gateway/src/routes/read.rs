@@ -3,15 +3,14 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use hay_api::parameters::CIPHERTEXT;
+use hay_api::CIPHERTEXT;
 use hay_cluster_client::filer::HintUse;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::{EntryInfo, EntryKind};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE};
 use http::{HeaderValue, Response, StatusCode};
 
-use super::call::serve_raw;
-use super::table::{HttpRequest, Operation};
+use super::table::{HttpRequest, Operation, serve_raw};
 use super::tree::parse_lookup;
 use crate::app::App;
 use crate::identity::auth::Authenticated;
@@ -87,7 +86,7 @@ async fn read_once(
     // HEAD shows nothing of the plaintext, and clients need it to replace or delete the file.
     if entry.is_ciphertext
         && !request.is_head()
-        && !Query::parse_only(request.head.uri.query(), &[CIPHERTEXT.name])?.flag(CIPHERTEXT.name)?
+        && !Query::parse_only(request.head.uri.query(), &[CIPHERTEXT])?.flag(CIPHERTEXT)
     {
         refuse_ciphertext(entry)?;
     }

@@ -5,25 +5,26 @@ use hay_cluster_client::filer::Intent;
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
-use super::call::{Call, serve_custom};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve_custom};
 use super::tree;
 use crate::message::reply;
 use crate::message::reply::{HttpError, Reply};
 use crate::message::request::conditions::{Conditions, unsatisfiable_if_match};
+use crate::message::request::path::TreePath;
 use crate::meters::RouteLabel;
 use crate::operations::entries::{DeleteParams, delete_entry};
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![serve_custom!(REMOVE_FILE, |call, _| remove(call)).label(RouteLabel::Delete)]
+    vec![serve_custom!(REMOVE_FILE, |call| remove(call, call.path()?)).label(RouteLabel::Delete)]
 }
 
-async fn remove(call: Call<'_>) -> Result<Reply, HttpError> {
+async fn remove(call: Call<'_>, path: TreePath) -> Result<Reply, HttpError> {
     let Call { app, caller, .. } = call;
-    let (path, caller) = tree::open_for(app, caller, call.path()?, Intent::Delete).await?;
+    let (path, caller) = tree::open_for(app, caller, path, Intent::Delete).await?;
     let conditions = Conditions::parse_for_write(&call.head.headers)?;
-    let recursive = call.query()?.flag("recursive")?;
-    let idempotency_key = call.idempotency_key()?;
+    let recursive = call.query.flag(api::RECURSIVE);
+    let idempotency_key = call.idempotency_key.map(str::to_owned);
     if path.is_mount() {
         let message = "cannot delete the mount of a shared namespace; use `hay namespace leave` or `hay namespace delete`";
         return Err(Failure::new(ErrorCode::InvalidPath, message).into());

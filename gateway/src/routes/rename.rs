@@ -4,12 +4,11 @@ use hay_api as api;
 use hay_cluster_client::filer::Intent;
 use hay_common::error::ErrorCode;
 
-use super::call::{Call, Json, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use super::tree;
 use crate::message::reply::HttpError;
 use crate::message::request::conditions::{Conditions, Tags, unsatisfiable_if_match};
-use crate::message::request::idempotency;
 use crate::message::request::path::TreePath;
 use crate::operations::entries::{RenameParams, rename_entry};
 
@@ -18,11 +17,9 @@ pub(super) fn operations() -> Vec<Operation> {
 }
 
 /// Renames the entry at `from`, to which `If-Match` applies.
-async fn rename(call: Call<'_>, body: Json<api::RenameRequest>) -> Result<api::RenameResult, HttpError> {
+async fn rename(call: Call<'_>, body: api::RenameRequest) -> Result<api::RenameResult, HttpError> {
     let Call { app, caller, .. } = call;
-    let headers = &call.head.headers;
-    app.whoami(&caller).await?;
-    let conditions = Conditions::parse_for_write(headers)?;
+    let conditions = Conditions::parse_for_write(&call.head.headers)?;
     if conditions.if_none_match != Tags::Absent {
         let message = "If-None-Match is not supported for a rename; the destination is replaced only with \"replace\": true";
         return Err(HttpError::new(ErrorCode::InvalidArgument, message));
@@ -30,8 +27,8 @@ async fn rename(call: Call<'_>, body: Json<api::RenameRequest>) -> Result<api::R
     if conditions.is_unsatisfiable() {
         return Err(unsatisfiable_if_match().into());
     }
-    let idempotency_key = idempotency::key(headers)?;
-    let api::RenameRequest { from, to, replace } = body.read().await?;
+    let idempotency_key = call.idempotency_key.map(str::to_owned);
+    let api::RenameRequest { from, to, replace } = body;
     let (from, from_caller) =
         tree::open_for(app, caller, TreePath::parse_unencoded(&from)?, Intent::Write).await?;
     let (to, to_caller) = tree::open_for(app, caller, TreePath::parse_unencoded(&to)?, Intent::Write).await?;

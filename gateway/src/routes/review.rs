@@ -4,15 +4,14 @@ use hay_api as api;
 use hay_cluster_client::filer::review::{
     AccessItem, OpenFile, OpenKind, Reason, ReviewChange, ReviewQuery, ReviewReply,
 };
-use hay_cluster_client::filer::{Action, Intent};
+use hay_cluster_client::filer::{Action, Intent, Whoami};
 use hay_common::error::Failure;
 
-use super::call::{Call, Json, serve};
+use super::call::Call;
 use super::changes::actor_json;
 use super::open_files::unexpected_reply;
-use super::permissions::required_path;
 use super::shared_with_me::Cursors;
-use super::table::Operation;
+use super::table::{Operation, serve};
 use super::{tenants, tree};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -26,7 +25,7 @@ pub(super) fn operations() -> Vec<Operation> {
         serve!(LIST_REACHABLE, reachable(call)),
         serve!(LIST_OPEN_FILES, open_files(call)),
         serve!(END_OPEN_FILES, end_open_files(call, body)),
-        serve!(ACCEPT_LINK, accept_link(call, body)),
+        serve!(ACCEPT_LINK, accept_link(call, identity, body)),
     ]
 }
 
@@ -42,12 +41,11 @@ pub(super) async fn commit(app: &App, caller: &Authenticated, change: ReviewChan
 async fn readers(call: Call<'_>) -> Result<api::AccessPage, HttpError> {
     let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let query = call.query()?;
-    let (path, caller) = tree::open_for(app, caller, required_path(&query)?, Intent::Administer).await?;
+    let (path, caller) = tree::open_for(app, caller, call.selected_path()?, Intent::Administer).await?;
     let cursors = Cursors::new(app, &caller, "cursors of readers");
     let question = ReviewQuery::Readers {
         path: path.into_string(),
-        after: cursors.after(&query)?,
+        after: cursors.after(call.query)?,
         idle_ms_max: app.credentials.link_idle_ms_max(),
         serves_anonymous: app.config.s3.allow_anonymous,
     };
@@ -57,13 +55,11 @@ async fn readers(call: Call<'_>) -> Result<api::AccessPage, HttpError> {
 async fn reachable(call: Call<'_>) -> Result<api::AccessPage, HttpError> {
     let Call { app, caller, .. } = call;
     let identity = app.whoami(&caller).await?;
-    let query = call.query()?;
-    let principal =
-        query.required("principal", "the parameter `principal` is required: user:NAME or key:NAME")?;
-    let tenant = tenants::managed_tenant(app, &caller, &identity, query.text("tenant")).await?;
+    let principal = call.query.text(api::USER_OR_KEY);
+    let tenant = tenants::selected_tenant(call, &identity).await?;
     let cursors = Cursors::new(app, &caller, "cursors of reachable entries");
     let question =
-        ReviewQuery::Reachable { tenant, principal: principal.to_owned(), after: cursors.after(&query)? };
+        ReviewQuery::Reachable { tenant, principal: principal.to_owned(), after: cursors.after(call.query)? };
     access_page(ask(app, &caller, question).await?, &cursors)
 }
 
@@ -104,11 +100,10 @@ fn access_json(item: AccessItem) -> api::AccessItem {
 async fn open_files(call: Call<'_>) -> Result<api::OpenFilePage, HttpError> {
     let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let query = call.query()?;
-    let (path, caller) = tree::open_for(app, caller, required_path(&query)?, Intent::Administer).await?;
+    let (path, caller) = tree::open_for(app, caller, call.selected_path()?, Intent::Administer).await?;
     let prefix = path.tree_prefix();
     let cursors = Cursors::new(app, &caller, "cursors of open files");
-    let question = ReviewQuery::OpenFiles { path: path.into_string(), after: cursors.after(&query)? };
+    let question = ReviewQuery::OpenFiles { path: path.into_string(), after: cursors.after(call.query)? };
     let ReviewReply::OpenFiles { items, next } = ask(app, &caller, question).await? else {
         return Err(unexpected_reply().into());
     };
@@ -133,10 +128,9 @@ fn open_file_json(file: OpenFile, tree_prefix: &str) -> api::OpenFile {
     json
 }
 
-async fn end_open_files(call: Call<'_>, body: Json<api::EndOpenFilesRequest>) -> Result<(), HttpError> {
+async fn end_open_files(call: Call<'_>, body: api::EndOpenFilesRequest) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let api::EndOpenFilesRequest { path, ids, .. } = body.read().await?;
+    let api::EndOpenFilesRequest { path, ids, .. } = body;
     let ids = ids.iter().map(hex::decode).collect::<Result<_, _>>();
     let ids = ids.map_err(|_| invalid_argument("`ids` must be IDs from GET /api/nfs/open-files"))?;
     let (_, caller) =
@@ -144,16 +138,19 @@ async fn end_open_files(call: Call<'_>, body: Json<api::EndOpenFilesRequest>) ->
     commit(app, &caller, ReviewChange::EndLeases(ids)).await
 }
 
-async fn accept_link(call: Call<'_>, body: Json<api::AcceptLinkRequest>) -> Result<(), HttpError> {
+async fn accept_link(
+    call: Call<'_>,
+    identity: Whoami,
+    body: api::AcceptLinkRequest,
+) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
-    let own_tenant = app.whoami(&caller).await?.principal.tenant;
-    let api::AcceptLinkRequest { source, target, .. } = body.read().await?;
+    let api::AcceptLinkRequest { source, target, .. } = body;
     let (source, source_caller) = tree::open(app, caller, TreePath::parse_unencoded(&source)?).await?;
     let (link, caller) =
         tree::open_for(app, caller, TreePath::parse_unencoded(&target)?, Intent::Write).await?;
     let change = ReviewChange::AcceptLink {
         path: link.into_string(),
-        target_tree: source_caller.tree().unwrap_or(own_tenant),
+        target_tree: source_caller.tree().unwrap_or(identity.principal.tenant),
         target_path: source.into_string(),
     };
     commit(app, &caller, change).await

@@ -7,13 +7,13 @@ use hay_common::limits::ISSUED_TOKEN_TTL_MAX;
 use hay_s3::access_key::AccessKey;
 use http::request::Parts;
 
-use super::call::serve_public;
-use super::table::Operation;
+use super::table::{Operation, serve_public};
 use crate::admission::current_sender;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, basic_credentials};
 use crate::identity::root_key::digest;
 use crate::message::reply::HttpError;
+use crate::message::request::query::Query;
 
 /// Guesses wait in the same queues as those at a public link's password, under this id.
 const GUESS_QUEUE_ID: u64 = 0;
@@ -22,11 +22,11 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![serve_public!(GET_ROOT_SIGN_IN, status), serve_public!(SIGN_IN_AS_ROOT, sign_in)]
 }
 
-async fn status(app: &App, _: &Parts) -> Result<api::RootSignInStatus, HttpError> {
+async fn status(app: &App, _: &Parts, _: &Query) -> Result<api::RootSignInStatus, HttpError> {
     Ok(api::RootSignInStatus { enabled: app.config.s3.root_key.is_some() })
 }
 
-async fn sign_in(app: &App, head: &Parts) -> Result<api::RootToken, HttpError> {
+async fn sign_in(app: &App, head: &Parts, _: &Query) -> Result<api::RootToken, HttpError> {
     let Some(root) = &app.config.s3.root_key else {
         let text = "root credentials work only in the drop-in mode for MinIO; sign in with a token";
         return Err(HttpError::new(ErrorCode::PreconditionFailed, text));

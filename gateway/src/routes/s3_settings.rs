@@ -7,8 +7,8 @@ use hay_cluster_client::filer::s3::{
 };
 use hay_common::error::Failure;
 
-use super::call::{Call, Json, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::message::reply::HttpError;
@@ -28,10 +28,9 @@ async fn show(Call { app, caller, .. }: Call<'_>) -> Result<api::S3Settings, Htt
     Ok(api::S3Settings { retention_days_max })
 }
 
-async fn set(call: Call<'_>, body: Json<api::SetS3SettingsRequest>) -> Result<api::S3Settings, HttpError> {
+async fn set(call: Call<'_>, body: api::SetS3SettingsRequest) -> Result<api::S3Settings, HttpError> {
     let Call { app, caller, .. } = call;
-    app.administrator(&caller).await?;
-    let api::SetS3SettingsRequest { retention_days_max } = body.read().await?;
+    let api::SetS3SettingsRequest { retention_days_max } = body;
     let change = S3Write::SetStore(ChangeStoreSettings { native_denials: None, retention_days_max });
     app.deps.filer.s3_commit(token(&caller).token, without_bucket(change)).await?;
     show(call).await

@@ -3,11 +3,10 @@
 use hay_api as api;
 use hay_cluster_client::filer::{GrantedVia, SharedItem, SharedKind, SharedWithMeQuery};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_common::model::EntryKind;
 
-use super::call::{Call, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::message::reply::HttpError;
@@ -22,12 +21,11 @@ pub(super) fn operations() -> Vec<Operation> {
 
 async fn list(call: Call<'_>) -> Result<api::SharedWithMePage, HttpError> {
     let Call { app, caller, .. } = call;
-    let query = call.query()?;
-    let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let kinds = query.text("kind").unwrap_or_default().split(',').filter(|name| !name.is_empty());
+    let limit = call.query.number(api::LIMIT);
+    let kinds = call.query.text(api::SHARED_KINDS).split(',').filter(|name| !name.is_empty());
     let kinds = kinds.map(parse_kind).collect::<Result<_, _>>()?;
     let cursors = Cursors::new(app, &caller, CURSOR_PURPOSE);
-    let query = SharedWithMeQuery { kinds, after: cursors.after(&query)?, limit };
+    let query = SharedWithMeQuery { kinds, after: cursors.after(call.query)?, limit };
     let page = app.deps.filer.call(token(&caller), query).await?;
     let next = cursors.next(page.next);
     let items = page.items.into_iter().map(item_json).collect();
@@ -47,7 +45,7 @@ impl<'a> Cursors<'a> {
     }
 
     pub(super) fn after(&self, query: &Query) -> Result<Option<Vec<u8>>, Failure> {
-        let Some(after) = query.text("after").filter(|after| !after.is_empty()) else { return Ok(None) };
+        let Some(after) = query.non_empty(api::AFTER) else { return Ok(None) };
         let cipher = self.app.deps.key.cipher(self.purpose);
         let cursor =
             hex::decode(after).ok().and_then(|cursor| cipher.decrypt(&self.caller.token_hash(), &cursor));

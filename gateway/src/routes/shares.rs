@@ -2,16 +2,15 @@
 
 use hay_api as api;
 use hay_cluster_client::filer::{
-    CreateShare, Idempotency, ImportShared, Intent, SecretHash, Share, ShareQuery, SharingChange,
+    CreateShare, ImportShared, Intent, SecretHash, Share, ShareQuery, SharingChange, Whoami,
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ImportId, ShareId};
-use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_common::model::EntryKind;
 use sha2::{Digest, Sha256};
 
-use super::call::{Call, Json, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use super::{share_recipients, tree};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -25,9 +24,9 @@ use crate::operations::fingerprint::Fingerprint;
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         serve!(LIST_SHARES, list(call)),
-        serve!(CREATE_SHARE, create(call, body)),
+        serve!(CREATE_SHARE, create(call, identity, body)),
         serve!(REVOKE_SHARE, revoke(call)),
-        serve!(IMPORT_SHARE, import(call, body)),
+        serve!(IMPORT_SHARE, import(call, identity, body)),
     ]
 }
 
@@ -65,15 +64,16 @@ fn validate(params: &api::CreateShareRequest) -> Result<(), Failure> {
 }
 
 /// Creates a share. Its reference appears only in this response.
-async fn create(call: Call<'_>, body: Json<api::CreateShareRequest>) -> Result<api::CreatedShare, HttpError> {
+async fn create(
+    call: Call<'_>,
+    identity: Whoami,
+    params: api::CreateShareRequest,
+) -> Result<api::CreatedShare, HttpError> {
     let Call { app, caller, .. } = call;
-    let principal = app.whoami(&caller).await?.principal;
-    let idempotency_key = call.idempotency_key()?;
-    let params = body.read().await?;
     validate(&params)?;
     let (expires_ms, allowed_tenants) =
         (params.expires_at.as_deref().map(parse_expiry).transpose()?, allowed_importers(&params)?);
-    if principal.administrator {
+    if identity.principal.administrator {
         share_recipients::require_existing(app, &caller, &allowed_tenants).await?;
     }
     let (path, caller) =
@@ -92,7 +92,7 @@ async fn create(call: Call<'_>, body: Json<api::CreateShareRequest>) -> Result<a
     let fingerprint = fingerprint.with(conditions.as_bytes()).finish();
     let has_password = params.password.is_some();
     let password_hash = match params.password {
-        Some(password) => Some(app.passwords.hash(principal.tenant, password, &reference).await?),
+        Some(password) => Some(app.passwords.hash(identity.principal.tenant, password, &reference).await?),
         None => None,
     };
     let share = Share {
@@ -117,7 +117,7 @@ async fn create(call: Call<'_>, body: Json<api::CreateShareRequest>) -> Result<a
         password: password_hash.map(SecretHash),
         keep,
     };
-    let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
+    let idempotency_key = call.idempotency(fingerprint);
     let created = app
         .deps
         .filer
@@ -161,7 +161,7 @@ async fn select_tenant(
     caller: Authenticated,
     query: &Query,
 ) -> Result<(String, Authenticated), Failure> {
-    match query.text("tenant").filter(|name| !name.is_empty()) {
+    match query.non_empty(api::TENANT) {
         None => Ok((String::new(), caller)),
         Some(name) => {
             let root = TreePath::parse_unencoded(&format!("{TENANT}{name}/"))?;
@@ -174,11 +174,10 @@ async fn select_tenant(
 /// Lists a tenant's shares, paginated by `after` and `limit`.
 async fn list(call: Call<'_>) -> Result<api::SharePage, HttpError> {
     let Call { app, caller, .. } = call;
-    let query = call.query()?;
-    let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let after = query.text("after").filter(|after| !after.is_empty()).map(str::parse::<ShareId>).transpose();
+    let limit = call.query.number(api::LIMIT);
+    let after = call.query.non_empty(api::AFTER).map(str::parse::<ShareId>).transpose();
     let after = after.map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
-    let (tree_prefix, caller) = select_tenant(app, caller, &query).await?;
+    let (tree_prefix, caller) = select_tenant(app, caller, call.query).await?;
     let (shares, has_more) = app.deps.filer.call(token(&caller), ShareQuery { after, limit }).await?;
     let (next, now_ms) = (shares.last().filter(|_| has_more).map(|last| last.id), app.deps.clock.wall_ms());
     let shares = shares.iter().map(|share| share_json(share, &tree_prefix, now_ms)).collect();
@@ -191,8 +190,8 @@ async fn revoke(call: Call<'_>) -> Result<(), HttpError> {
     // Authenticate first: a revocation delays all other filer commands, and some metadata engines run it
     // alone, so an invalid token must not be able to submit one.
     app.whoami(&caller).await?;
-    let id = call.name()?;
-    let (_, caller) = select_tenant(app, caller, &call.query()?).await?;
+    let id = call.name;
+    let (_, caller) = select_tenant(app, caller, call.query).await?;
     let Ok(share) = id.parse::<ShareId>() else {
         return Err(HttpError::new(
             ErrorCode::NotFound,
@@ -200,22 +199,24 @@ async fn revoke(call: Call<'_>) -> Result<(), HttpError> {
         ));
     };
     let fingerprint = Fingerprint::new("revoke share").in_tree(caller.tree()).with(share.as_bytes()).finish();
-    let idempotency_key = call.idempotency_key()?.map(|key| Idempotency { key, fingerprint });
+    let idempotency_key = call.idempotency(fingerprint);
     app.deps.filer.change_sharing(token(&caller), SharingChange::Revoke(share), idempotency_key).await?;
     Ok(())
 }
 
 /// Imports a share. A large import takes several filer commands, and a retry with the same `Idempotency-Key`
 /// resumes it.
-async fn import(call: Call<'_>, body: Json<api::ImportRequest>) -> Result<api::ImportResult, HttpError> {
+async fn import(
+    call: Call<'_>,
+    identity: Whoami,
+    body: api::ImportRequest,
+) -> Result<api::ImportResult, HttpError> {
     let Call { app, caller, .. } = call;
-    let own_tenant = app.whoami(&caller).await?.principal.tenant;
-    let idempotency_key = call.idempotency_key()?;
-    let api::ImportRequest { share_ref, target_path, password } = body.read().await?;
+    let api::ImportRequest { share_ref, target_path, password } = body;
     let (target, caller) =
         tree::open_for(app, caller, TreePath::parse_unencoded(&target_path)?, Intent::Write).await?;
     let password_hash = match password {
-        Some(password) => Some(app.passwords.hash(own_tenant, password, &share_ref).await?),
+        Some(password) => Some(app.passwords.hash(identity.principal.tenant, password, &share_ref).await?),
         None => None,
     };
     let reference_hash: [u8; 32] = Sha256::digest(share_ref.as_bytes()).into();
@@ -228,7 +229,7 @@ async fn import(call: Call<'_>, body: Json<api::ImportRequest>) -> Result<api::I
         batch_size: 0,
         target: target.as_str().to_owned(),
     };
-    let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
+    let idempotency_key = call.idempotency(fingerprint);
     let mut imported = app.deps.filer.import_shared(token(&caller), command, idempotency_key).await?;
     while imported.more {
         imported = app.deps.filer.continue_import(token(&caller), imported.id).await?;

@@ -6,8 +6,7 @@ use hay_api as api;
 use hay_common::error::ErrorCode;
 use http::request::Parts;
 
-use super::call::serve_public;
-use super::table::Operation;
+use super::table::{Operation, serve_public};
 use crate::app::{App, Lifetime};
 use crate::identity::auth::bearer_token;
 use crate::identity::oidc::{Redeemed, Sso};
@@ -24,7 +23,7 @@ pub(super) fn operations() -> Vec<Operation> {
     ]
 }
 
-async fn status(app: &App, _: &Parts) -> Result<api::SsoStatus, HttpError> {
+async fn status(app: &App, _: &Parts, _: &Query) -> Result<api::SsoStatus, HttpError> {
     Ok(api::SsoStatus { issuer: app.credentials.sso.as_ref().map(|sso| sso.issuer().to_owned()) })
 }
 
@@ -33,17 +32,16 @@ fn configured(app: &App) -> Result<&Arc<Sso>, HttpError> {
     app.credentials.sso.as_ref().ok_or_else(|| HttpError::new(ErrorCode::PreconditionFailed, text))
 }
 
-async fn start(app: &App, head: &Parts) -> Result<api::SsoStart, HttpError> {
-    let (sso, query) = (configured(app)?, Query::parse(head.uri.query())?);
-    let redirect_uri = query.required("redirect_uri", "the parameter `redirect_uri` is required")?;
-    let port = query.text("port").map(|_| query.count("port", 1, u16::MAX.into())).transpose()?;
-    Ok(sso.start(redirect_uri, port).await?)
+async fn start(app: &App, _: &Parts, query: &Query) -> Result<api::SsoStart, HttpError> {
+    let port = query.optional_number(api::LOOPBACK_PORT);
+    Ok(configured(app)?.start(query.text(api::REDIRECT_URI), port).await?)
 }
 
-async fn token(app: &App, head: &Parts) -> Result<api::SsoToken, HttpError> {
-    let (sso, query) = (configured(app)?, Query::parse(head.uri.query())?);
+async fn token(app: &App, head: &Parts, query: &Query) -> Result<api::SsoToken, HttpError> {
+    let sso = configured(app)?;
+    let code = query.optional(api::SSO_CODE);
     let Redeemed { token, verified, former_user } =
-        sso.redeem(&app.credentials.issuers, bearer_token(&head.headers)?, query.text("code")).await?;
+        sso.redeem(&app.credentials.issuers, bearer_token(&head.headers)?, code).await?;
     // Records the time and the groups. The client needs its new ticket whatever happens, and its next request
     // reports a refusal.
     let rule = app.credentials.issuers.select_rule(&verified, None);
@@ -57,7 +55,7 @@ async fn token(app: &App, head: &Parts) -> Result<api::SsoToken, HttpError> {
     Ok(token?)
 }
 
-async fn logout(app: &App, head: &Parts) -> Result<api::SsoLogout, HttpError> {
+async fn logout(app: &App, head: &Parts, _: &Query) -> Result<api::SsoLogout, HttpError> {
     let revoked = configured(app)?.revoke(bearer_token(&head.headers)?).await?;
     Ok(api::SsoLogout { revoked })
 }

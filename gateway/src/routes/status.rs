@@ -10,9 +10,9 @@ use hay_cluster_client::filer::{FilerStatus, NO_CALLER, Usage};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::units::format_duration;
 
-use super::call::{Call, serve};
+use super::call::Call;
 use super::health::not_ready_reasons;
-use super::table::Operation;
+use super::table::{Operation, serve};
 use super::webhooks;
 use crate::admission::{Limit, Overload};
 use crate::app::App;
@@ -38,8 +38,7 @@ const FAULTY_LINK_RISK: &str = "the failure of one machine could make data unrea
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        serve!(GET_CLUSTER_STATUS, |call, _| cluster_status(call.app, &call.caller))
-            .alias("/api/nfs/cluster"),
+        serve!(GET_CLUSTER_STATUS, |call| cluster_status(call.app, &call.caller)).alias("/api/nfs/cluster"),
         serve!(GET_SAVINGS, savings(call)),
     ]
 }
@@ -155,7 +154,7 @@ pub(crate) async fn cluster_status(
     for warning in link_warnings.into_iter().chain(risks.unwrap_or_default()) {
         warnings.get_or_insert_default().push(warning);
     }
-    // Older and read-only filers keep no record.
+    // A filer that is read-only or has no masters keeps no record.
     let keeps_none =
         |failure: &&Failure| matches!(failure.code, ErrorCode::PreconditionFailed | ErrorCode::Forbidden);
     // Only the lease holder reports losses, and a read-only database has none. That cause is reported instead.

@@ -1,18 +1,25 @@
-//! Types of the route table: its rows, and the router that finds them.
+//! The route table: its rows, the macros that make a row from an endpoint and its handler, and the router.
+//!
+//! A handler takes the body type of its endpoint and returns its reply type, so the compiler checks it against
+//! the OpenAPI document.
 
 use std::ops::Deref;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use hay_api::{AccessLevel, BodyType, Definition, Endpoint};
+use hay_cluster_client::filer::Whoami;
 use http::Method;
 use http::request::Parts;
 use matchit::Router;
 
+use super::call::Call;
 use crate::admission::RequestKind;
 use crate::app::App;
 use crate::identity::auth::Authenticated;
+use crate::limits::HTTP_JSON_BYTES_MAX;
 use crate::message::reply::{HttpError, Reply};
+use crate::message::request::query::Query;
 use crate::message::unread::RequestBody;
 use crate::meters::RouteLabel;
 
@@ -28,26 +35,30 @@ impl HttpRequest {
     }
 }
 
-/// The arguments of a handler that streams a file. The others take a [`Call`](super::call::Call).
+/// The arguments of a handler that streams a file. The others take a [`Call`].
 pub(crate) struct RawCall<'a> {
     pub(crate) app: &'a Arc<App>,
     pub(crate) caller: Authenticated,
     /// Values of the path parameters, still percent-encoded.
     pub(crate) params: (&'a str, &'a str),
+    pub(crate) query: Query,
     pub(crate) request: HttpRequest,
-}
-
-impl RawCall<'_> {
-    pub(crate) fn query(&self) -> Option<&str> {
-        self.request.head.uri.query()
-    }
 }
 
 /// The future that a handler returns.
 pub(crate) type HandlerFuture<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
 /// A handler that needs no token and sees no request body.
-pub(crate) type PublicHandler = for<'a> fn(&'a Arc<App>, &'a Parts) -> HandlerFuture<'a>;
+pub(crate) type PublicHandler = for<'a> fn(&'a Arc<App>, &'a Parts, &'a Query) -> HandlerFuture<'a>;
+
+/// A handler whose arguments the dispatcher parses.
+#[derive(Clone, Copy)]
+pub(crate) enum ParsedHandler {
+    /// The token may be unverified, which saves a call if the handler passes it to the filer anyway.
+    Plain(for<'a> fn(Call<'a>) -> HandlerFuture<'a>),
+    /// Also takes the caller's verified identity, and the JSON body if the endpoint has one.
+    Identified(for<'a> fn(Call<'a>, Whoami, Vec<u8>) -> HandlerFuture<'a>),
+}
 
 /// An operation's handler.
 #[derive(Clone, Copy)]
@@ -55,7 +66,8 @@ pub(crate) enum Handler {
     /// Needs no token. If the operation's level is [`AccessLevel::Administrator`], as for `/metrics`, a token
     /// is still required unless the gateway is configured to serve it publicly.
     Public(PublicHandler),
-    Authenticated(for<'a> fn(RawCall<'a>) -> HandlerFuture<'a>),
+    Parsed(ParsedHandler),
+    Raw(for<'a> fn(RawCall<'a>) -> HandlerFuture<'a>),
 }
 
 /// A row of the route table: an endpoint's definition, to which it dereferences, and its handler.
@@ -66,6 +78,7 @@ pub(crate) struct Operation {
     /// The OpenAPI tag.
     pub(crate) tag: &'static str,
     pub(crate) label: RouteLabel,
+    pub(crate) json_bytes_max: usize,
     pub(crate) handler: Handler,
 }
 
@@ -79,12 +92,24 @@ impl Deref for Operation {
 
 impl Operation {
     pub(crate) fn new<B, R>(endpoint: &'static Endpoint<B, R>, handler: Handler) -> Self {
-        Self { definition: &endpoint.definition, alias: None, tag: "", label: RouteLabel::Admin, handler }
+        Self {
+            definition: &endpoint.definition,
+            alias: None,
+            tag: "",
+            label: RouteLabel::Admin,
+            json_bytes_max: HTTP_JSON_BYTES_MAX,
+            handler,
+        }
     }
 
     /// Sets the route label used in metrics.
     pub(crate) fn label(self, label: RouteLabel) -> Self {
         Self { label, ..self }
+    }
+
+    /// Raises the limit on the size of the JSON body.
+    pub(crate) fn json_up_to(self, json_bytes_max: usize) -> Self {
+        Self { json_bytes_max, ..self }
     }
 
     /// Returns which limits apply. `Administration` takes effect only if the caller is an administrator.
@@ -106,6 +131,84 @@ impl Operation {
         Self { alias: Some(path), ..self }
     }
 }
+
+/// Makes the row of a handler that returns the endpoint's reply, as in `serve!(GET_TENANT, show(call))`.
+///
+/// After its [`Call`], a handler can take `path`, the parameter `{*path}`; `identity`, the caller's [`Whoami`]; and
+/// `body`, the parsed JSON. A closure, as for [`serve_custom!`], can arrange the arguments freely.
+macro_rules! serve {
+    ($endpoint:ident, $handler:ident(call, identity, body)) => {
+        serve!($endpoint, |call, identity, body| $handler(call, identity, body))
+    };
+    ($endpoint:ident, $handler:ident(call, body)) => {
+        serve!($endpoint, |call, _, body| $handler(call, body))
+    };
+    ($endpoint:ident, $handler:ident(call, identity $(, $argument:expr)*)) => {
+        serve!($endpoint, |call, identity| $handler(call, identity $(, $argument)*))
+    };
+    ($endpoint:ident, $handler:ident(call, path)) => {
+        serve!($endpoint, |call| $handler(call, call.path()?))
+    };
+    ($endpoint:ident, $handler:ident(call $(, $argument:expr)*)) => {
+        serve!($endpoint, |call| $handler(call $(, $argument)*))
+    };
+    ($endpoint:ident, |$($parameter:tt),+| $future:expr) => {
+        $crate::routes::table::serve_custom!($endpoint, |$($parameter),+| async {
+            $future.await.map(|value| $crate::routes::call::respond(&hay_api::$endpoint, value))
+        })
+    };
+}
+pub(super) use serve;
+
+/// Like [`serve!`], for a handler that returns a [`Reply`] because it chooses the status, headers or media type.
+macro_rules! serve_custom {
+    ($endpoint:ident, |$call:ident| $future:expr) => {{
+        use $crate::routes::table::{Handler, Operation, ParsedHandler};
+        let handler = ParsedHandler::Plain(|$call| Box::pin(async move { $future.await }));
+        Operation::new::<(), _>(&hay_api::$endpoint, Handler::Parsed(handler))
+    }};
+    ($endpoint:ident, |$call:ident, $identity:ident| $future:expr) => {{
+        use $crate::routes::table::{Handler, Operation, ParsedHandler};
+        let handler = ParsedHandler::Identified(|$call, $identity, _| Box::pin(async move { $future.await }));
+        Operation::new::<(), _>(&hay_api::$endpoint, Handler::Parsed(handler))
+    }};
+    ($endpoint:ident, |$call:ident, $identity:pat_param, $body:ident| $future:expr) => {{
+        use $crate::routes::table::{Handler, Operation, ParsedHandler};
+        let handler = ParsedHandler::Identified(|$call, $identity, bytes| {
+            Box::pin(async move {
+                let $body = $crate::routes::call::parse_body(&hay_api::$endpoint, bytes)?;
+                $future.await
+            })
+        });
+        Operation::new(&hay_api::$endpoint, Handler::Parsed(handler))
+    }};
+}
+pub(super) use serve_custom;
+
+/// Makes the row of a handler that streams a file, or reads its body itself. It takes a [`RawCall`].
+macro_rules! serve_raw {
+    ($endpoint:ident, |$call:ident| $future:expr) => {
+        $crate::routes::table::Operation::new(
+            &hay_api::$endpoint,
+            $crate::routes::table::Handler::Raw(|$call| Box::pin(async move { $future.await })),
+        )
+    };
+}
+pub(super) use serve_raw;
+
+/// Like [`serve!`], for a handler that needs no token. It takes the app, the request's head and its query.
+macro_rules! serve_public {
+    ($endpoint:ident, $handler:ident) => {{
+        let handler = $crate::routes::table::Handler::Public(|app, head, query| {
+            Box::pin(async move {
+                let value = $handler(app, head, query).await;
+                value.map(|value| $crate::routes::call::respond(&hay_api::$endpoint, value))
+            })
+        });
+        $crate::routes::table::Operation::new(&hay_api::$endpoint, handler)
+    }};
+}
+pub(super) use serve_public;
 
 /// A route: all operations on one path.
 pub(crate) struct Route {

@@ -1,48 +1,45 @@
 //! Tenant administration routes.
 
 use hay_api as api;
-use hay_cluster_client::filer::{Change, Idempotency, KeyQuery, Quota, RateLimits, TenantSelector, Whoami};
+use hay_cluster_client::filer::{Change, KeyQuery, Quota, RateLimits, TenantSelector, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, TenantId};
-use hay_common::limits::{KEYS_PER_TENANT_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
+use hay_common::limits::KEYS_PER_TENANT_MAX;
 use http::StatusCode;
-use http::request::Parts;
 
-use super::call::{Call, Json, serve, serve_custom};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve, serve_custom};
 use super::tree::find_tenant;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::message::reply;
 use crate::message::reply::tenant::{rate_limits_json, tenant_json};
 use crate::message::reply::{HttpError, Reply};
-use crate::message::request::idempotency;
 use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         serve!(LIST_TENANTS, list(call)),
-        serve!(CREATE_TENANT, create(call, body)),
+        serve!(CREATE_TENANT, create(call, identity, body)),
         serve!(GET_TENANT, show(call)),
-        serve_custom!(DELETE_TENANT, |call, _| delete(call)),
-        serve!(SET_QUOTA, set_quota(call, body)),
-        serve!(SET_QUOTA_COUNT, set_quota_count(call, body)),
+        serve_custom!(DELETE_TENANT, |call| delete(call)),
+        serve!(SET_QUOTA, set_quota(call, identity, body)),
+        serve!(SET_QUOTA_COUNT, set_quota_count(call, identity, body)),
         serve!(GET_RATE_LIMITS, show_rate_limits(call)),
-        serve!(SET_RATE_LIMITS, set_rate_limits(call, body)),
-        serve!(SUSPEND_TENANT, change(call, TenantChange::Suspend)),
-        serve!(RESUME_TENANT, change(call, TenantChange::Resume)),
-        serve!(RENAME_TENANT, |call, body| change(call, TenantChange::Rename(body))),
+        serve!(SET_RATE_LIMITS, set_rate_limits(call, identity, body)),
+        serve!(SUSPEND_TENANT, change(call, identity, TenantChange::Suspend)),
+        serve!(RESUME_TENANT, change(call, identity, TenantChange::Resume)),
+        serve!(RENAME_TENANT, |call, identity, body| change(call, identity, TenantChange::Rename(body.name))),
     ]
 }
 
 /// Lists tenants by name. `deleted=true` lists deleted tenants whose files are still being removed.
 async fn list(call: Call<'_>) -> Result<api::TenantPage, HttpError> {
-    let query = call.query()?;
-    let selector = match query.flag("deleted")? {
+    let selector = match call.query.flag(api::DELETED) {
         true => TenantSelector::Deleted,
         false => {
-            let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-            let after = query.text("after").unwrap_or_default().to_owned();
+            let limit = call.query.number(api::LIMIT);
+            let after = call.query.text(api::AFTER).to_owned();
             TenantSelector::All { after, limit }
         }
     };
@@ -52,22 +49,24 @@ async fn list(call: Call<'_>) -> Result<api::TenantPage, HttpError> {
 }
 
 async fn show(call: Call<'_>) -> Result<api::Tenant, HttpError> {
-    let tenant = find_tenant(call.app, &call.caller, &call.name()?).await?;
+    let tenant = find_tenant(call.app, &call.caller, call.name).await?;
     Ok(tenant_json(&tenant))
 }
 
-async fn create(call: Call<'_>, body: Json<api::CreateTenantRequest>) -> Result<api::Tenant, HttpError> {
+async fn create(
+    call: Call<'_>,
+    identity: Whoami,
+    body: api::CreateTenantRequest,
+) -> Result<api::Tenant, HttpError> {
     let Call { app, caller, .. } = call;
-    let admin_id = app.administrator(&caller).await?.principal.id;
-    let key = call.idempotency_key()?;
-    let api::CreateTenantRequest { name } = body.read().await?;
+    let api::CreateTenantRequest { name } = body;
     let random = app.deps.random.as_ref();
     let tenant = TenantId::from_random(random.u128());
     let fingerprint = Fingerprint::new("create tenant").with(name.as_bytes()).finish();
     let change =
         Change::CreateTenant { name: name.clone(), tenant, root: EntryId::from_random(random.u128()) };
-    tracing::info!(by = %admin_id, name, "tenant creation requested");
-    let idempotency_key = key.map(|key| Idempotency { key, fingerprint });
+    tracing::info!(by = %identity.principal.id, name, "tenant creation requested");
+    let idempotency_key = call.idempotency(fingerprint);
     app.deps.filer.administer(token(&caller), change, idempotency_key).await?;
     let created = find_tenant(app, &caller, &name).await?;
     Ok(tenant_json(&created))
@@ -76,12 +75,11 @@ async fn create(call: Call<'_>, body: Json<api::CreateTenantRequest>) -> Result<
 /// Deletes a tenant and all its data. `dry_run=true` only checks that this is possible, and returns the
 /// tenant.
 async fn delete(call: Call<'_>) -> Result<Reply, HttpError> {
-    let Call { app, caller, .. } = call;
+    let Call { app, caller, name, .. } = call;
     let admin_id = app.administrator(&caller).await?.principal.id;
-    let name = call.name()?;
-    let dry_run = call.query()?.flag("dry_run")?;
+    let dry_run = call.query.flag(api::DRY_RUN);
     if dry_run {
-        let tenant = find_tenant(app, &caller, &name).await?;
+        let tenant = find_tenant(app, &caller, name).await?;
         let keys = app
             .deps
             .filer
@@ -97,10 +95,8 @@ async fn delete(call: Call<'_>) -> Result<Reply, HttpError> {
         return Ok(reply::json(StatusCode::OK, &tenant_json(&tenant)));
     }
     let fingerprint = Fingerprint::new("delete tenant").with(name.as_bytes());
-    let tenant =
-        change_by_name(app, &caller, &name, fingerprint, call.head, |tenant| Change::DeleteTenant { tenant })
-            .await?;
-    tracing::info!(by = %admin_id, name = %name, %tenant, "tenant deleted");
+    let tenant = change_by_name(call, fingerprint, |tenant| Change::DeleteTenant { tenant }).await?;
+    tracing::info!(by = %admin_id, name, %tenant, "tenant deleted");
     Ok(reply::json(StatusCode::ACCEPTED, &api::DeletedTenant { id: tenant }))
 }
 
@@ -108,14 +104,12 @@ async fn delete(call: Call<'_>) -> Result<Reply, HttpError> {
 enum TenantChange {
     Suspend,
     Resume,
-    Rename(Json<api::RenameTenantRequest>),
+    Rename(String),
 }
 
 /// Suspends, resumes or renames a tenant.
-async fn change(call: Call<'_>, change: TenantChange) -> Result<api::Tenant, HttpError> {
-    let Call { app, caller, .. } = call;
-    let admin_id = app.administrator(&caller).await?.principal.id;
-    let name = call.name()?;
+async fn change(call: Call<'_>, identity: Whoami, change: TenantChange) -> Result<api::Tenant, HttpError> {
+    let Call { app, caller, name, .. } = call;
     let action = match change {
         TenantChange::Suspend => "suspend tenant",
         TenantChange::Resume => "resume tenant",
@@ -128,12 +122,12 @@ async fn change(call: Call<'_>, change: TenantChange) -> Result<api::Tenant, Htt
     };
     let new_name = match change {
         TenantChange::Suspend | TenantChange::Resume => String::new(),
-        TenantChange::Rename(body) => body.read().await?.name,
+        TenantChange::Rename(name) => name,
     };
     let fingerprint = Fingerprint::new(action).with(name.as_bytes()).with(new_name.as_bytes());
     let build_change = |tenant| build(tenant, new_name);
-    let tenant = change_by_name(app, &caller, &name, fingerprint, call.head, build_change).await?;
-    tracing::info!(by = %admin_id, name = %name, %tenant, action, "tenant changed");
+    let tenant = change_by_name(call, fingerprint, build_change).await?;
+    tracing::info!(by = %identity.principal.id, name, %tenant, action, "tenant changed");
     let tenant = find_tenant(app, &caller, &tenant.to_string()).await?;
     Ok(tenant_json(&tenant))
 }
@@ -141,16 +135,13 @@ async fn change(call: Call<'_>, change: TenantChange) -> Result<api::Tenant, Htt
 /// Applies a change to the named tenant and returns its ID. An idempotent retry gets the same ID, even if the
 /// name has since been freed or reused.
 async fn change_by_name(
-    app: &App,
-    caller: &Authenticated,
-    name: &str,
+    call: Call<'_>,
     fingerprint: Fingerprint,
-    head: &Parts,
     change: impl FnOnce(TenantId) -> Change,
 ) -> Result<TenantId, HttpError> {
+    let Call { app, ref caller, name, .. } = call;
     // The fingerprint covers the name as given, because the name may refer to another tenant on a retry.
-    let idempotency_key =
-        idempotency::key(&head.headers)?.map(|key| Idempotency { key, fingerprint: fingerprint.finish() });
+    let idempotency_key = call.idempotency(fingerprint.finish());
     let resolved = match name.parse() {
         Ok(id) => Ok(id),
         Err(_) => find_tenant(app, caller, name).await.map(|tenant| tenant.usage.tenant),
@@ -172,19 +163,21 @@ async fn change_by_name(
     Ok(changed.and_then(|id| TenantId::from_slice(&id)).unwrap_or(tenant))
 }
 
-/// Reads a quota from a request body.
-pub(super) async fn read_quota(body: Json<api::SetQuotaRequest>) -> Result<Quota, HttpError> {
-    let api::SetQuotaRequest { hard_bytes, soft_bytes, hard_objects, soft_objects } = body.read().await?;
-    Ok(Quota { hard_bytes, soft_bytes, hard_objects, soft_objects })
+pub(super) fn quota_from_json(body: api::SetQuotaRequest) -> Quota {
+    let api::SetQuotaRequest { hard_bytes, soft_bytes, hard_objects, soft_objects } = body;
+    Quota { hard_bytes, soft_bytes, hard_objects, soft_objects }
 }
 
-async fn set_quota(call: Call<'_>, body: Json<api::SetQuotaRequest>) -> Result<api::Tenant, HttpError> {
+async fn set_quota(
+    call: Call<'_>,
+    identity: Whoami,
+    body: api::SetQuotaRequest,
+) -> Result<api::Tenant, HttpError> {
     let Call { app, caller, .. } = call;
-    let admin_id = app.administrator(&caller).await?.principal.id;
-    let quota = read_quota(body).await?;
-    let tenant = find_tenant(app, &caller, &call.name()?).await?.usage.tenant;
+    let quota = quota_from_json(body);
+    let tenant = find_tenant(app, &caller, call.name).await?.usage.tenant;
     let Quota { hard_bytes, soft_bytes, hard_objects, soft_objects } = quota;
-    tracing::info!(by = %admin_id, %tenant, hard_bytes, soft_bytes, hard_objects, soft_objects, "quota change requested");
+    tracing::info!(by = %identity.principal.id, %tenant, hard_bytes, soft_bytes, hard_objects, soft_objects, "quota change requested");
     // Setting a quota is idempotent, so no key is needed.
     app.deps.filer.administer(token(&caller), Change::SetQuota { tenant, quota }, None).await?;
     let tenant = find_tenant(app, &caller, &tenant.to_string()).await?;
@@ -193,14 +186,14 @@ async fn set_quota(call: Call<'_>, body: Json<api::SetQuotaRequest>) -> Result<a
 
 async fn set_quota_count(
     call: Call<'_>,
-    body: Json<api::SetQuotaCountRequest>,
+    identity: Whoami,
+    body: api::SetQuotaCountRequest,
 ) -> Result<api::Tenant, HttpError> {
     let Call { app, caller, .. } = call;
-    let admin_id = app.administrator(&caller).await?.principal.id;
-    let api::SetQuotaCountRequest { count, .. } = body.read().await?;
+    let api::SetQuotaCountRequest { count, .. } = body;
     let is_distinct = count == api::QuotaCount::Distinct;
-    let tenant = find_tenant(app, &caller, &call.name()?).await?.usage.tenant;
-    tracing::info!(by = %admin_id, %tenant, is_distinct, "quota count change requested");
+    let tenant = find_tenant(app, &caller, call.name).await?.usage.tenant;
+    tracing::info!(by = %identity.principal.id, %tenant, is_distinct, "quota count change requested");
     // Each command counts a bounded number of the tenant's contents.
     loop {
         app.deps
@@ -216,7 +209,7 @@ async fn set_quota_count(
 
 async fn show_rate_limits(call: Call<'_>) -> Result<api::RateLimits, HttpError> {
     // The lookup by name requires an administrator. The query of the state checks no access.
-    let tenant = find_tenant(call.app, &call.caller, &call.name()?).await?.usage.tenant;
+    let tenant = find_tenant(call.app, &call.caller, call.name).await?.usage.tenant;
     let states = call.app.deps.filer.tenant_states(&[tenant]).await?;
     let limits = states.first().map(|state| state.limits).unwrap_or_default();
     Ok(rate_limits_json(limits))
@@ -224,16 +217,15 @@ async fn show_rate_limits(call: Call<'_>) -> Result<api::RateLimits, HttpError> 
 
 async fn set_rate_limits(
     call: Call<'_>,
-    body: Json<api::SetRateLimitsRequest>,
+    identity: Whoami,
+    body: api::SetRateLimitsRequest,
 ) -> Result<api::RateLimits, HttpError> {
     let Call { app, caller, .. } = call;
-    let admin_id = app.administrator(&caller).await?.principal.id;
-    let api::SetRateLimitsRequest { requests_per_s, read_bytes_per_s, write_bytes_per_s, .. } =
-        body.read().await?;
+    let api::SetRateLimitsRequest { requests_per_s, read_bytes_per_s, write_bytes_per_s, .. } = body;
     let limits = RateLimits { requests_per_s, read_bytes_per_s, write_bytes_per_s };
-    let tenant = find_tenant(app, &caller, &call.name()?).await?.usage.tenant;
+    let tenant = find_tenant(app, &caller, call.name).await?.usage.tenant;
     app.deps.filer.administer(token(&caller), Change::SetRateLimits { tenant, limits }, None).await?;
-    tracing::info!(by = %admin_id, %tenant, requests_per_s, read_bytes_per_s, write_bytes_per_s, "rate limits set");
+    tracing::info!(by = %identity.principal.id, %tenant, requests_per_s, read_bytes_per_s, write_bytes_per_s, "rate limits set");
     Ok(rate_limits_json(limits))
 }
 
@@ -252,4 +244,9 @@ pub(super) async fn managed_tenant(
         None => Ok(own_tenant),
         Some(name) => Ok(find_tenant(app, caller, name).await?.usage.tenant),
     }
+}
+
+/// Like [`managed_tenant`], for the parameter `tenant`.
+pub(super) async fn selected_tenant(call: Call<'_>, identity: &Whoami) -> Result<TenantId, Failure> {
+    managed_tenant(call.app, &call.caller, identity, call.query.optional(api::TENANT)).await
 }

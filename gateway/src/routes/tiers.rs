@@ -7,8 +7,8 @@ use hay_common::model::EntryKind;
 use hay_common::tiers::{Job, JobAction, JobList, Tier};
 
 use super::admin::volume_id;
-use super::call::{Call, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use super::tree;
 use crate::limits::FILE_TIER_VOLUMES_MAX;
 use crate::message::reply::HttpError;
@@ -45,10 +45,9 @@ async fn jobs(Call { app, caller, .. }: Call<'_>, planned: bool) -> Result<JobLi
 
 async fn move_volume(call: Call<'_>) -> Result<Job, HttpError> {
     let admin_id = call.app.administrator(&call.caller).await?.principal.id;
-    let id = volume_id(call.params.0)?;
-    let query = call.query()?;
-    let to = query.required("to", "name a tier or a volume server, as in to=warm or to=10.0.0.1:7002")?;
-    let dry_run = query.flag("dry_run")?;
+    let id = volume_id(call.name)?;
+    let to = call.query.text(api::DESTINATION);
+    let dry_run = call.query.flag(api::DRY_RUN);
     if !dry_run {
         tracing::info!(by = %admin_id, volume = %id, to, "volume move requested");
     }
@@ -58,8 +57,8 @@ async fn move_volume(call: Call<'_>) -> Result<Job, HttpError> {
 async fn change_job(call: Call<'_>, action: JobAction) -> Result<Job, HttpError> {
     let admin_id = call.app.administrator(&call.caller).await?.principal.id;
     let invalid = |_| Failure::new(ErrorCode::InvalidArgument, "a job's ID is a number; see `hay job list`");
-    let job: u64 = call.params.0.parse().map_err(invalid)?;
-    let dry_run = call.query()?.flag("dry_run")?;
+    let job: u64 = call.name.parse().map_err(invalid)?;
+    let dry_run = call.query.flag(api::DRY_RUN);
     if !dry_run {
         tracing::info!(by = %admin_id, job, action = action.name(), "job change requested");
     }
@@ -69,8 +68,7 @@ async fn change_job(call: Call<'_>, action: JobAction) -> Result<Job, HttpError>
 async fn file(call: Call<'_>) -> Result<api::FileTier, HttpError> {
     let app = call.app;
     app.administrator(&call.caller).await?;
-    let query = call.query()?;
-    let requested_path = query.required("path", "name a file, as in path=/photos/cat.jpg")?;
+    let requested_path = call.query.text(api::PATH);
     let (path, caller) = tree::open(app, call.caller, TreePath::parse_unencoded(requested_path)?).await?;
     let found = look_up(app, Lookup::new(path.into_string(), caller), ChunkPage::at(0)).await?;
     let Some(FoundEntry { entry, chunks, caller, .. }) =

@@ -13,8 +13,7 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE, LOCATION};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use hyper::body::Body;
 
-use super::call::serve_raw;
-use super::table::{HttpRequest, Operation, RawCall};
+use super::table::{HttpRequest, Operation, RawCall, serve_raw};
 use super::tree;
 use super::write_reply::{UPLOAD_LENGTH, UPLOAD_OFFSET};
 use crate::app::App;
@@ -76,7 +75,7 @@ async fn options(app: &Arc<App>, caller: Authenticated) -> Result<Reply, HttpErr
 
 /// Dispatches a tus request, and adds the protocol's headers and status codes to the response.
 async fn dispatch(call: RawCall<'_>) -> Result<Reply, HttpError> {
-    let RawCall { app, caller, params: (name, _), request } = call;
+    let RawCall { app, caller, params: (name, _), request, .. } = call;
     let verified = app.whoami(&caller).await;
     verified.map_err(|failure| HttpError::from(failure).with_header(TUS_RESUMABLE, VERSION))?;
     let headers = &request.head.headers;

@@ -7,21 +7,17 @@ use hay_cluster_client::filer::undo::{
     DeletedQuery, Existing, FileVersion, FormerGrantsQuery, Restore, SavedItem, SavedKind, SavedList,
     SavedPage, SavedQuery, Source, Totals, Undo, UndoOp, VersionsQuery,
 };
-use hay_cluster_client::filer::{Idempotency, Intent, NamedActor};
+use hay_cluster_client::filer::{Intent, NamedActor};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
-use http::request::Parts;
 
-use super::call::{Call, Json, serve};
+use super::call::Call;
 use super::changes::actor_json;
 use super::permissions::grant_json;
 use super::policy_path::open_for_policy;
-use super::table::Operation;
+use super::table::{Operation, serve};
 use super::tree;
-use crate::app::App;
-use crate::identity::auth::{Authenticated, token};
+use crate::identity::auth::token;
 use crate::message::reply::HttpError;
-use crate::message::request::idempotency;
 use crate::message::request::path::{TreePath, public_path};
 use crate::message::request::query::Query;
 use crate::operations::fingerprint::Fingerprint;
@@ -36,29 +32,24 @@ pub(super) fn operations() -> Vec<Operation> {
         serve!(LIST_SNAPSHOTS, list_snapshots(call)),
         serve!(CREATE_SNAPSHOT, create_snapshot(call, body)),
         serve!(DELETE_SNAPSHOT, delete_snapshot(call)),
-        serve!(LIST_VERSIONS, list_versions(call)),
-        serve!(LIST_DELETED_FILES, list_deleted(call)),
+        serve!(LIST_VERSIONS, list_versions(call, path)),
+        serve!(LIST_DELETED_FILES, list_deleted(call, path)),
         serve!(RESTORE, restore(call, body)),
     ]
 }
 
-/// The parameter `path`.
-pub(super) fn selected_path(head: &Parts) -> Result<TreePath, Failure> {
-    TreePath::parse_unencoded(Query::parse(head.uri.query())?.text("path").unwrap_or_default())
-}
-
-fn parse_cursor(name: &str, text: &str) -> Result<u64, Failure> {
+fn parse_cursor(parameter: api::Parameter, text: &str) -> Result<u64, Failure> {
     text.parse().map_err(|_| {
-        let message = format!("parameter {name:?} is invalid; use the previous response's `next`");
+        let message =
+            format!("parameter {:?} is invalid; use the previous response's `next`", parameter.name);
         Failure::new(ErrorCode::InvalidArgument, message)
     })
 }
 
 /// The parameters `after` and `limit`.
-fn page_range(head: &Parts) -> Result<(Option<u64>, u32), Failure> {
-    let query = Query::parse(head.uri.query())?;
-    let after = query.text("after").filter(|text| !text.is_empty()).map(|text| parse_cursor("after", text));
-    let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
+fn page_range(query: &Query) -> Result<(Option<u64>, u32), Failure> {
+    let after = query.non_empty(api::AFTER).map(|text| parse_cursor(api::AFTER, text));
+    let limit = query.number(api::LIMIT);
     Ok((after.transpose()?, u32::try_from(limit).unwrap_or(u32::MAX)))
 }
 
@@ -71,8 +62,8 @@ async fn saved(
     call: Call<'_>,
     list: SavedList,
 ) -> Result<(SavedPage, String, BTreeMap<u64, NamedActor>), Failure> {
-    let (after, limit) = page_range(call.head)?;
-    let (path, caller) = tree::open(call.app, call.caller, selected_path(call.head)?).await?;
+    let (after, limit) = page_range(call.query)?;
+    let (path, caller) = tree::open(call.app, call.caller, call.selected_path()?).await?;
     let query = SavedQuery { list, prefix: path.as_str().to_owned(), after, limit };
     let (mut page, actors) = call.app.deps.filer.call(token(&caller), query).await?;
     let actors = page.items.iter().zip(actors).filter_map(|(item, actor)| Some((item.id, actor?))).collect();
@@ -85,11 +76,11 @@ async fn saved(
 async fn former_grants(call: Call<'_>) -> Result<api::FormerGrantPage, HttpError> {
     let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let (original, Some(Source::Trash(item))) = selected_path(call.head)?.split_source() else {
+    let (original, Some(Source::Trash(item))) = call.selected_path()?.split_source() else {
         let message = "parameter \"path\" is not in the trash; use a listed `address`";
         return Err(HttpError::new(ErrorCode::InvalidArgument, message));
     };
-    let from = call.query()?.text("after").unwrap_or_default().to_owned();
+    let from = call.query.text(api::AFTER).to_owned();
     let (original, caller) = tree::open(app, caller, original).await?;
     let query = FormerGrantsQuery { item, path: original.as_str().to_owned(), from };
     let mut found = app.deps.filer.call(token(&caller), query).await?;
@@ -137,9 +128,9 @@ async fn list_snapshots(call: Call<'_>) -> Result<api::SnapshotPage, HttpError> 
     Ok(api::SnapshotPage { snapshots, next: page.next.map(|next| next.to_string()) })
 }
 
-async fn list_versions(call: Call<'_>) -> Result<api::FileVersionPage, HttpError> {
-    let (after, limit) = page_range(call.head)?;
-    let (path, caller) = tree::open(call.app, call.caller, call.path()?).await?;
+async fn list_versions(call: Call<'_>, path: TreePath) -> Result<api::FileVersionPage, HttpError> {
+    let (after, limit) = page_range(call.query)?;
+    let (path, caller) = tree::open(call.app, call.caller, path).await?;
     let query = VersionsQuery { path: path.as_str().to_owned(), after, limit };
     let page = call.app.deps.filer.call(token(&caller), query).await?;
     let address = |id| public_path(&path.tree_prefix(), &Source::Version(id).address(path.as_str()));
@@ -155,11 +146,10 @@ async fn list_versions(call: Call<'_>) -> Result<api::FileVersionPage, HttpError
     Ok(api::FileVersionPage { versions, next })
 }
 
-async fn list_deleted(call: Call<'_>) -> Result<api::DeletedFilePage, HttpError> {
-    let query = call.query()?;
-    let limit = u32::try_from(query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?).unwrap_or(u32::MAX);
-    let after = query.text("after").map(str::to_owned);
-    let (path, caller) = tree::open(call.app, call.caller, call.path()?).await?;
+async fn list_deleted(call: Call<'_>, path: TreePath) -> Result<api::DeletedFilePage, HttpError> {
+    let limit = u32::try_from(call.query.number(api::LIMIT)).unwrap_or(u32::MAX);
+    let after = call.query.optional(api::AFTER).map(str::to_owned);
+    let (path, caller) = tree::open(call.app, call.caller, path).await?;
     let (tree_prefix, directory) = (path.tree_prefix(), path.into_directory().into_string());
     let query = DeletedQuery { directory, after, limit };
     let page = call.app.deps.filer.call(token(&caller), query).await?;
@@ -170,61 +160,56 @@ async fn list_deleted(call: Call<'_>) -> Result<api::DeletedFilePage, HttpError>
     Ok(api::DeletedFilePage { files: files.collect(), next: page.next })
 }
 
-async fn set_trash(call: Call<'_>, body: Json<api::SetTrashRequest>) -> Result<(), HttpError> {
+async fn set_trash(call: Call<'_>, body: api::SetTrashRequest) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let api::SetTrashRequest { period_s } = body.read().await?;
-    let (path, caller) = open_for_policy(app, caller, selected_path(call.head)?).await?;
+    let api::SetTrashRequest { period_s } = body;
+    let (path, caller) = open_for_policy(app, caller, call.selected_path()?).await?;
     if !path.is_root() {
         let message =
             "a directory has no trash period of its own; use the path /, /tenant:NAME/ or /shared/NAME/";
         return Err(HttpError::new(ErrorCode::InvalidArgument, message));
     }
     let keep_ms = period_s.filter(|seconds| *seconds > 0).map(|seconds| seconds.saturating_mul(1000));
-    run(app, caller, UndoOp::SetTrash { keep_ms }, call.head).await?;
+    run(Call { caller, ..call }, UndoOp::SetTrash { keep_ms }).await?;
     Ok(())
 }
 
 async fn empty_trash(call: Call<'_>) -> Result<api::UndoResult, HttpError> {
-    call.query()?.required("path", "parameter \"path\" is missing; use `/` for the whole trash")?;
     remove(call, |path| UndoOp::EmptyTrash { item: None, prefix: path.into_directory().into_string() }).await
 }
 
 async fn remove_item(call: Call<'_>) -> Result<api::UndoResult, HttpError> {
     let message = "the ID of a trash item is a number; `hay trash list` shows it";
-    let id = call.params.0.parse().map_err(|_| Failure::new(ErrorCode::InvalidArgument, message))?;
+    let id = call.name.parse().map_err(|_| Failure::new(ErrorCode::InvalidArgument, message))?;
     remove(call, |_| UndoOp::EmptyTrash { item: Some(id), prefix: String::new() }).await
 }
 
 async fn delete_snapshot(call: Call<'_>) -> Result<api::UndoResult, HttpError> {
-    let name = call.name()?.into_owned();
+    let name = call.name.to_owned();
     remove(call, |_| UndoOp::DeleteSnapshot { name }).await
 }
 
 /// Runs a removal in the tree that the parameter `path` selects.
 async fn remove(call: Call<'_>, op: impl FnOnce(TreePath) -> UndoOp) -> Result<api::UndoResult, HttpError> {
-    let head = call.head;
-    let (path, caller) = open_for_policy(call.app, call.caller, selected_path(head)?).await?;
-    run(call.app, caller, op(path), head).await
+    let (path, caller) = open_for_policy(call.app, call.caller, call.selected_path()?).await?;
+    run(Call { caller, ..call }, op(path)).await
 }
 
 async fn create_snapshot(
     call: Call<'_>,
-    body: Json<api::CreateSnapshotRequest>,
+    body: api::CreateSnapshotRequest,
 ) -> Result<api::UndoResult, HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let api::CreateSnapshotRequest { name, path } = body.read().await?;
+    let api::CreateSnapshotRequest { name, path } = body;
     let (path, caller) =
         tree::open_for(app, caller, TreePath::parse_unencoded(&path)?, Intent::Administer).await?;
     let path = path.into_directory().into_string();
-    run(app, caller, UndoOp::CreateSnapshot { name, path }, call.head).await
+    run(Call { caller, ..call }, UndoOp::CreateSnapshot { name, path }).await
 }
 
-async fn restore(call: Call<'_>, body: Json<api::RestoreRequest>) -> Result<api::UndoResult, HttpError> {
+async fn restore(call: Call<'_>, body: api::RestoreRequest) -> Result<api::UndoResult, HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let api::RestoreRequest { from, to, existing } = body.read().await?;
+    let api::RestoreRequest { from, to, existing } = body;
     let (original, Some(source)) = TreePath::parse_unencoded(&from)?.split_source() else {
         let message =
             format!("{from:?} is not in the trash, a snapshot or a version; use a listed `address`");
@@ -245,28 +230,21 @@ async fn restore(call: Call<'_>, body: Json<api::RestoreRequest>) -> Result<api:
     };
     let restore =
         Restore { source, path: Some(original.into_string()), to: Some(to.into_string()), existing };
-    run(app, writer, UndoOp::Restore(restore), call.head).await
+    run(Call { caller: writer, ..call }, UndoOp::Restore(restore)).await
 }
 
 /// Runs the step that the request selects, or else all steps.
-async fn run(
-    app: &App,
-    caller: Authenticated,
-    op: UndoOp,
-    head: &Parts,
-) -> Result<api::UndoResult, HttpError> {
-    let query = Query::parse(head.uri.query())?;
-    let step = query.text("step");
-    let idempotency = idempotency::key(&head.headers)?.map(|key| {
-        let request = serde_json::to_string(&(&op, step)).unwrap_or_default();
-        let fingerprint = Fingerprint::new("undo").in_tree(caller.tree()).with(request.as_bytes());
-        Idempotency { key, fingerprint: fingerprint.finish() }
-    });
+async fn run(call: Call<'_>, op: UndoOp) -> Result<api::UndoResult, HttpError> {
+    let Call { app, caller, .. } = call;
+    let step = call.query.optional(api::STEP);
+    let request = serde_json::to_string(&(&op, step)).unwrap_or_default();
+    let fingerprint = Fingerprint::new("undo").in_tree(caller.tree()).with(request.as_bytes());
+    let idempotency = call.idempotency(fingerprint.finish());
     let (filer, seed) = (&app.deps.filer, app.deps.random.u128());
     let progress = match step {
         None => filer.undo(token(&caller), op, seed, idempotency).await?,
         Some(step) => {
-            let resume = (step != "first").then(|| parse_cursor("step", step)).transpose()?;
+            let resume = (step != "first").then(|| parse_cursor(api::STEP, step)).transpose()?;
             filer.undo_step(token(&caller), Undo { op, resume, seed, idempotency }).await?
         }
     };

@@ -6,20 +6,18 @@ use std::time::Duration;
 use hay_api as api;
 use hay_cluster_client::filer::requests::{AllUploads, OwnUploads, UploadChunks};
 use hay_cluster_client::filer::{
-    Attributes, BeginUpload, Idempotency, Intent, NewIds, PutFile, Upload, UploadMode, UploadResult,
-    UploadStatus,
+    Attributes, BeginUpload, Intent, NewIds, PutFile, Upload, UploadMode, UploadResult, UploadStatus,
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, UploadId};
 use hay_common::limits::{
-    CHUNK_BYTES_MAX, FILE_BYTES_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX, UPLOAD_PIECE_BYTES_MAX,
-    UPLOAD_PIECE_BYTES_MIN, UPLOAD_TTL_MAX,
+    CHUNK_BYTES_MAX, FILE_BYTES_MAX, UPLOAD_PIECE_BYTES_MAX, UPLOAD_PIECE_BYTES_MIN, UPLOAD_TTL_MAX,
 };
 use hay_common::model::Chunk;
 use http::{HeaderValue, StatusCode};
 
-use super::call::{Call, Json, serve, serve_custom, serve_raw};
-use super::table::{HttpRequest, Operation};
+use super::call::Call;
+use super::table::{HttpRequest, Operation, serve, serve_custom, serve_raw};
 use super::tree;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -55,9 +53,9 @@ pub(super) fn operations() -> Vec<Operation> {
             call.request
         ))
         .label(RouteLabel::Put),
-        serve_custom!(GET_UPLOAD, |call, _| show(call)),
+        serve_custom!(GET_UPLOAD, |call| show(call)),
         serve!(LIST_CHUNKS, chunks(call)),
-        serve_custom!(COMPLETE_UPLOAD, |call, _| finish(call)),
+        serve_custom!(COMPLETE_UPLOAD, |call| finish(call)),
         serve!(ABORT_UPLOAD, abort(call)),
         serve!(LIST_UPLOADS, list(call)),
     ]
@@ -89,15 +87,12 @@ fn time_to_live(params: &api::StartUploadRequest) -> Result<Duration, Failure> {
     }
 }
 
-async fn init(call: Call<'_>, body: Json<api::StartUploadRequest>) -> Result<api::StartedUpload, HttpError> {
+async fn init(call: Call<'_>, params: api::StartUploadRequest) -> Result<api::StartedUpload, HttpError> {
     let Call { app, caller, .. } = call;
-    app.whoami(&caller).await?;
-    let (headers, idempotency_key) = (&call.head.headers, call.idempotency_key()?);
-    let conditions = Conditions::parse_for_write(headers)?;
+    let conditions = Conditions::parse_for_write(&call.head.headers)?;
     if conditions.is_unsatisfiable() {
         return Err(HttpError::new(ErrorCode::PreconditionFailed, "If-Match contains no valid ETag"));
     }
-    let params = body.read().await?;
     let (piece_bytes, digest) = (chunk_size(&params)?, expected_digest(&params)?);
     let (ttl, user_metadata) = (time_to_live(&params)?, metadata_pairs(&params.metadata)?);
     if params.total_size.is_some_and(|size| size > FILE_BYTES_MAX) {
@@ -125,7 +120,7 @@ async fn init(call: Call<'_>, body: Json<api::StartUploadRequest>) -> Result<api
         upload: UploadId::from_random(random.u128()),
         file: PutFile {
             condition,
-            idempotency: idempotency_key.map(|key| Idempotency { key, fingerprint }),
+            idempotency: call.idempotency(fingerprint),
             ..PutFile::new(
                 path.as_str().to_owned(),
                 Attributes { content_type: params.content_type, user_metadata },
@@ -181,8 +176,8 @@ fn upload_json(handle: &UploadHandle, upload: &Upload) -> api::Upload {
 
 async fn show(call: Call<'_>) -> Result<Reply, HttpError> {
     let Call { app, caller, .. } = call;
-    let handle = UploadHandle::authenticate_and_parse(app, caller, call.params.0).await?;
-    let from = call.query()?.number("after", u32::MAX as usize)?;
+    let handle = UploadHandle::authenticate_and_parse(app, caller, call.name).await?;
+    let from = call.query.number(api::AFTER);
     let status = handle.find(app).await?;
     let is_stated = matches!(&status, UploadStatus::Open(upload) if has_stated_chunks(upload));
     let body = match status {
@@ -230,10 +225,9 @@ async fn show(call: Call<'_>) -> Result<Reply, HttpError> {
 
 async fn chunks(call: Call<'_>) -> Result<api::UploadChunkPage, HttpError> {
     let Call { app, caller, .. } = call;
-    let (handle, query) =
-        (UploadHandle::authenticate_and_parse(app, caller, call.params.0).await?, call.query()?);
-    let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let from = u32::try_from(query.number("after", u32::MAX as usize)?).unwrap_or(u32::MAX);
+    let handle = UploadHandle::authenticate_and_parse(app, caller, call.name).await?;
+    let limit = call.query.number(api::LIMIT);
+    let from = u32::try_from(call.query.number(api::AFTER)).unwrap_or(u32::MAX);
     let upload = handle.open(app).await?;
     let Some(piece_bytes) = upload.piece_bytes.map(u64::from).filter(|b| *b <= CHUNK_BYTES_MAX as u64) else {
         let text =
@@ -271,11 +265,11 @@ pub(super) fn done(Completed { put, fixed_chunk_hash }: Completed, path: String)
 
 async fn finish(call: Call<'_>) -> Result<Reply, HttpError> {
     let Call { app, caller, .. } = call;
-    let handle = UploadHandle::authenticate_and_parse(app, caller, call.params.0).await?;
-    let query = call.query()?;
-    let expected = query.text("etag").map(|etag| etag.trim_matches('"').parse::<ContentHash>()).transpose();
+    let handle = UploadHandle::authenticate_and_parse(app, caller, call.name).await?;
+    let etag = call.query.optional(api::EXPECTED_ETAG);
+    let expected = etag.map(|etag| etag.trim_matches('"').parse::<ContentHash>()).transpose();
     let expected = expected.map_err(|_| invalid_argument("`etag` must be 64 hexadecimal digits"))?;
-    let md5 = query.text("md5").map(<[u8; 16] as hex::FromHex>::from_hex).transpose();
+    let md5 = call.query.optional(api::MD5).map(<[u8; 16] as hex::FromHex>::from_hex).transpose();
     let md5 = md5.map_err(|_| invalid_argument("`md5` must be 32 hexadecimal digits"))?;
     if md5.is_some() && expected.is_none() {
         return Err(invalid_argument("`md5` requires `etag`, which ties it to the uploaded data").into());
@@ -289,20 +283,20 @@ async fn finish(call: Call<'_>) -> Result<Reply, HttpError> {
 }
 
 async fn abort(call: Call<'_>) -> Result<(), HttpError> {
-    let handle = UploadHandle::authenticate_and_parse(call.app, call.caller, call.params.0).await?;
+    let handle = UploadHandle::authenticate_and_parse(call.app, call.caller, call.name).await?;
     handle.abort(call.app).await?;
     Ok(())
 }
 
 async fn list(call: Call<'_>) -> Result<api::UploadPage, HttpError> {
     let Call { app, caller, .. } = call;
-    let query = call.query()?;
-    let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let after = query.text("after").filter(|after| !after.is_empty());
+    let limit = call.query.number(api::LIMIT);
+    let after = call.query.non_empty(api::AFTER);
     let after = after.map(|after| UploadHandle::parse(caller, after)).transpose();
     let invalid_cursor = || invalid_argument("`after` must be the `next` of the previous page");
-    let (after, all) = (after.map_err(|_| invalid_cursor())?, query.flag("all")?);
-    let caller = match query.text("path") {
+    let after = after.map_err(|_| invalid_cursor())?;
+    let all = call.query.flag(api::ALL_CALLERS);
+    let caller = match call.query.optional(api::PATH) {
         Some(path) => tree::open(app, caller, TreePath::parse_unencoded(path)?).await?.1,
         None => caller,
     };

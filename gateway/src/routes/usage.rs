@@ -6,17 +6,18 @@ use hay_api as api;
 use hay_cluster_client::filer::requests::{ChargingStatus, ContentUsage};
 use hay_cluster_client::filer::{
     Change, ChunkRange, ContentReport, DailyUsage, Period, SharedContent, SharedQuery, Side, UsageReport,
+    Whoami,
 };
 use hay_common::date::rfc3339;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, TenantId};
-use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, REFS_PER_ROW_MAX};
+use hay_common::limits::REFS_PER_ROW_MAX;
 use hay_common::model::{Copy, CopyState, EntryKind, Location};
 use http::StatusCode;
 
-use super::call::{Call, Json, serve, serve_custom};
+use super::call::Call;
 use super::namespaces;
-use super::table::Operation;
+use super::table::{Operation, serve, serve_custom};
 use super::tree::{self, find_tenant};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -28,9 +29,9 @@ use crate::message::request::path::TreePath;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        serve_custom!(GET_USAGE_REPORT, |call, _| report(call)),
+        serve_custom!(GET_USAGE_REPORT, |call| report(call)),
         serve!(GET_CHARGING, charging(call)),
-        serve!(SET_CHARGING, set_charging(call, body)),
+        serve!(SET_CHARGING, set_charging(call, identity, body)),
         serve!(LIST_CONTENTS_OF_FILE, file_contents(call)),
         serve!(GET_CONTENT, content(call)),
         serve!(LIST_SHARED_CONTENTS, shared_contents(call)),
@@ -113,19 +114,18 @@ fn report_csv(report: &UsageReport) -> String {
 
 async fn report(call: Call<'_>) -> Result<Reply, HttpError> {
     let Call { app, caller, .. } = call;
-    let query = call.query()?;
-    let given = |name| query.text(name).filter(|text| !text.is_empty());
-    let to_ms = given("to").map_or_else(|| Ok(app.deps.clock.wall_ms()), parse_day)?;
-    let from_ms = match given("from") {
+    let to_ms =
+        call.query.non_empty(api::LAST_DAY).map_or_else(|| Ok(app.deps.clock.wall_ms()), parse_day)?;
+    let from_ms = match call.query.non_empty(api::FIRST_DAY) {
         Some(text) => parse_day(text)?,
         None => parse_day(&format!("{}01", date(to_ms).get(..8).unwrap_or_default()))?,
     };
-    let as_csv = match given("format") {
+    let as_csv = match call.query.non_empty(api::FORMAT) {
         None | Some("json") => false,
         Some("csv") => true,
         Some(_) => return Err(invalid_argument("`format` must be json or csv").into()),
     };
-    let tenant = match given("tenant") {
+    let tenant = match call.query.non_empty(api::TENANT) {
         None => None,
         // An ID also works for a removed tenant, of which only the usage history remains.
         Some(name) => match name.parse() {
@@ -165,12 +165,12 @@ async fn charging(Call { app, caller, .. }: Call<'_>) -> Result<api::ChargingSta
 
 async fn set_charging(
     call: Call<'_>,
-    body: Json<api::SetChargingRequest>,
+    identity: Whoami,
+    body: api::SetChargingRequest,
 ) -> Result<api::ChargingStatus, HttpError> {
     let Call { app, caller, .. } = call;
-    let admin_id = app.administrator(&caller).await?.principal.id;
-    let api::SetChargingRequest { charging: mode } = body.read().await?;
-    tracing::info!(by = %admin_id, %mode, "charging policy change requested");
+    let api::SetChargingRequest { charging: mode } = body;
+    tracing::info!(by = %identity.principal.id, %mode, "charging policy change requested");
     app.deps.filer.administer(token(&caller), Change::SetCharging { mode }, None).await?;
     charging(call).await
 }
@@ -178,9 +178,8 @@ async fn set_charging(
 async fn file_contents(call: Call<'_>) -> Result<api::ContentHashPage, HttpError> {
     let Call { app, caller, .. } = call;
     app.administrator(&caller).await?;
-    let query = call.query()?;
-    let path = query.required("path", "the parameter `path` is required: the path of a file")?;
-    let offset = query.text("after").filter(|text| !text.is_empty()).map_or(Ok(0), str::parse::<u64>);
+    let path = call.query.text(api::PATH);
+    let offset = call.query.non_empty(api::AFTER).map_or(Ok(0), str::parse::<u64>);
     let offset = offset.map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
     let (path, caller) = tree::open(app, caller, TreePath::parse_unencoded(path)?).await?;
     let range = ChunkRange { offset, count: REFS_PER_ROW_MAX as u32, ..ChunkRange::default() };
@@ -244,7 +243,7 @@ fn parse_hash(text: &str) -> Result<ContentHash, Failure> {
 }
 
 async fn content(call: Call<'_>) -> Result<api::Content, HttpError> {
-    let hash = parse_hash(&call.name()?)?;
+    let hash = parse_hash(call.name)?;
     let report = call.app.deps.filer.call(token(&call.caller), ContentUsage { hash }).await?;
     Ok(content_json(&hash, &report))
 }
@@ -261,18 +260,17 @@ fn shared_content_json(content: SharedContent) -> api::SharedContent {
 
 async fn shared_contents(call: Call<'_>) -> Result<api::SharedContentPage, HttpError> {
     let Call { app, caller, .. } = call;
-    let query = call.query()?;
-    let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let after = hex::decode(query.text("after").unwrap_or_default())
+    let limit = call.query.number(api::LIMIT);
+    let after = hex::decode(call.query.text(api::AFTER))
         .map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
-    let hash = query.text("hash").filter(|text| !text.is_empty()).map(parse_hash).transpose()?;
+    let hash = call.query.non_empty(api::HASH).map(parse_hash).transpose()?;
     let filter = SharedQuery {
-        side: if query.flag("to_others")? { Side::To } else { Side::From },
+        side: if call.query.flag(api::TO_OTHERS) { Side::To } else { Side::From },
         hash,
         after,
         limit,
     };
-    let caller = match query.text("tenant").filter(|name| !name.is_empty()) {
+    let caller = match call.query.non_empty(api::TENANT) {
         None => caller,
         Some(name) => {
             tree::open(app, caller, TreePath::parse_unencoded(&format!("tenant:{name}/"))?).await?.1

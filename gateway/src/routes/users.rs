@@ -2,37 +2,32 @@
 
 use hay_api as api;
 use hay_cluster_client::filer::{
-    Change, Idempotency, PrincipalChange, PrincipalKind, PrincipalRef, PrincipalSelector, PrincipalSummary,
-    PrincipalsQuery, Role,
+    Change, PrincipalChange, PrincipalKind, PrincipalRef, PrincipalSelector, PrincipalSummary,
+    PrincipalsQuery, Role, Whoami,
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{PrincipalId, TenantId};
-use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
-use http::request::Parts;
 
-use super::call::{Call, Json, serve};
-use super::table::Operation;
-use super::tenants::managed_tenant;
-use crate::app::App;
-use crate::identity::auth::{Authenticated, token};
+use super::call::Call;
+use super::table::{Operation, serve};
+use super::tenants::{managed_tenant, selected_tenant};
+use crate::identity::auth::token;
 use crate::message::reply::HttpError;
-use crate::message::request::idempotency;
-use crate::message::request::query::Query;
 use crate::operations::fingerprint::Fingerprint;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         serve!(LIST_USERS, users(call)),
-        serve!(CREATE_USER, create_user(call, body)),
-        serve!(SET_ROLE, set_role(call, body)),
+        serve!(CREATE_USER, create_user(call, identity, body)),
+        serve!(SET_ROLE, set_role(call, identity, body)),
         serve!(DELETE_USER, delete(call, false)),
         serve!(DISABLE_USER, set_disabled(call, true)),
         serve!(ENABLE_USER, set_disabled(call, false)),
         serve!(LIST_GROUPS, groups(call)),
-        serve!(CREATE_GROUP, create_group(call, body)),
+        serve!(CREATE_GROUP, create_group(call, identity, body)),
         serve!(DELETE_GROUP, delete(call, true)),
         serve!(LIST_MEMBERS, members(call)),
-        serve!(ADD_MEMBER, add_member(call, body)),
+        serve!(ADD_MEMBER, add_member(call, identity, body)),
         serve!(REMOVE_MEMBER, remove_member(call)),
     ]
 }
@@ -85,11 +80,9 @@ async fn page(
     selector: PrincipalSelector,
 ) -> Result<(Vec<PrincipalSummary>, Option<String>), HttpError> {
     let Call { app, ref caller, .. } = call;
-    let query = call.query()?;
-    let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let manager = app.manager(caller).await?;
-    let tenant = managed_tenant(app, caller, &manager, query.text("tenant")).await?;
-    let after = hex::decode(query.text("after").unwrap_or_default());
+    let limit = call.query.number(api::LIMIT);
+    let tenant = tenant_of_manager(call).await?;
+    let after = hex::decode(call.query.text(api::AFTER));
     let after = after.map_err(|_| {
         Failure::new(ErrorCode::InvalidArgument, "`after` must be the `next` of the previous page")
     })?;
@@ -112,7 +105,7 @@ async fn groups(call: Call<'_>) -> Result<api::GroupPage, HttpError> {
 
 /// Lists a group's direct members.
 async fn members(call: Call<'_>) -> Result<api::GroupMemberPage, HttpError> {
-    let group = call.name()?.into_owned();
+    let group = call.name.to_owned();
     let (members, next) = page(call, PrincipalSelector::MembersOf(group)).await?;
     let member = |principal: &PrincipalSummary| api::GroupMember {
         member: format_principal(&principal.name),
@@ -129,27 +122,25 @@ fn filer_role(is_manager: bool) -> Role {
 /// Submits a change, at most once per `Idempotency-Key`. Returns the ID of the user or group it created, if
 /// any.
 pub(super) async fn change(
-    app: &App,
-    caller: &Authenticated,
-    head: &Parts,
+    call: Call<'_>,
     tenant: TenantId,
     change: PrincipalChange,
     fingerprint: Fingerprint,
 ) -> Result<Option<PrincipalId>, HttpError> {
     let fingerprint = fingerprint.with(tenant.as_bytes()).finish();
-    let idempotency_key = idempotency::key(&head.headers)?.map(|key| Idempotency { key, fingerprint });
-    let assigned_id = app
-        .deps
-        .filer
-        .administer(token(caller), Change::Principals { tenant, change }, idempotency_key)
-        .await?;
+    let change = Change::Principals { tenant, change };
+    let assigned_id =
+        call.app.deps.filer.administer(token(&call.caller), change, call.idempotency(fingerprint)).await?;
     Ok(assigned_id.and_then(|id| PrincipalId::from_slice(&id)))
 }
 
-async fn create_user(call: Call<'_>, body: Json<api::CreateUserRequest>) -> Result<api::User, HttpError> {
+async fn create_user(
+    call: Call<'_>,
+    manager: Whoami,
+    body: api::CreateUserRequest,
+) -> Result<api::User, HttpError> {
     let Call { app, caller, .. } = call;
-    let manager = app.manager(&caller).await?;
-    let api::CreateUserRequest { tenant, name, role } = body.read().await?;
+    let api::CreateUserRequest { tenant, name, role } = body;
     let tenant = managed_tenant(app, &caller, &manager, tenant.as_deref()).await?;
     let fingerprint =
         Fingerprint::new("create user").with(name.as_bytes()).with(&[u8::from(role == api::Role::Manager)]);
@@ -159,85 +150,80 @@ async fn create_user(call: Call<'_>, body: Json<api::CreateUserRequest>) -> Resu
         name: name.clone(),
         kind: PrincipalKind::User(filer_role(role == api::Role::Manager)),
     };
-    let assigned_id = change(app, &caller, call.head, tenant, update, fingerprint).await?;
+    let assigned_id = change(call, tenant, update, fingerprint).await?;
     Ok(api::User { id: assigned_id.unwrap_or(id), name, role, created: None, disabled: false })
 }
 
-async fn create_group(call: Call<'_>, body: Json<api::CreateGroupRequest>) -> Result<api::Group, HttpError> {
+async fn create_group(
+    call: Call<'_>,
+    manager: Whoami,
+    body: api::CreateGroupRequest,
+) -> Result<api::Group, HttpError> {
     let Call { app, caller, .. } = call;
-    let manager = app.manager(&caller).await?;
-    let api::CreateGroupRequest { tenant, name } = body.read().await?;
+    let api::CreateGroupRequest { tenant, name } = body;
     let tenant = managed_tenant(app, &caller, &manager, tenant.as_deref()).await?;
     let fingerprint = Fingerprint::new("create group").with(name.as_bytes());
     let id = PrincipalId::from_random(app.deps.random.u128());
     let update = PrincipalChange::Create { id, name: name.clone(), kind: PrincipalKind::Group };
-    let assigned_id = change(app, &caller, call.head, tenant, update, fingerprint).await?;
+    let assigned_id = change(call, tenant, update, fingerprint).await?;
     Ok(api::Group { id: assigned_id.unwrap_or(id), name, created: None })
 }
 
-/// Resolves `tenant=` and checks that the caller manages that tenant.
-pub(super) async fn tenant_from_query(
-    app: &App,
-    caller: &Authenticated,
-    query: &Query,
-) -> Result<TenantId, HttpError> {
-    let manager = app.manager(caller).await?;
-    Ok(managed_tenant(app, caller, &manager, query.text("tenant")).await?)
+/// Checks that the caller is a manager, and resolves `tenant=`.
+pub(super) async fn tenant_of_manager(call: Call<'_>) -> Result<TenantId, Failure> {
+    let manager = call.app.manager(&call.caller).await?;
+    selected_tenant(call, &manager).await
 }
 
 /// Deletes a group, or a user with all the user's keys.
 async fn delete(call: Call<'_>, is_group: bool) -> Result<(), HttpError> {
-    let Call { app, caller, .. } = call;
-    let name = call.name()?.into_owned();
-    let tenant = tenant_from_query(app, &caller, &call.query()?).await?;
+    let name = call.name.to_owned();
+    let tenant = tenant_of_manager(call).await?;
     let fingerprint = Fingerprint::new("delete principal").with(&[is_group.into()]).with(name.as_bytes());
     let removed = if is_group { PrincipalRef::Group(name) } else { PrincipalRef::User(name) };
-    change(app, &caller, call.head, tenant, PrincipalChange::Delete(removed), fingerprint).await?;
+    change(call, tenant, PrincipalChange::Delete(removed), fingerprint).await?;
     Ok(())
 }
 
-async fn set_role(call: Call<'_>, body: Json<api::SetRoleRequest>) -> Result<(), HttpError> {
-    let Call { app, caller, .. } = call;
-    let user = call.name()?.into_owned();
-    let tenant = tenant_from_query(app, &caller, &call.query()?).await?;
-    let api::SetRoleRequest { role } = body.read().await?;
+async fn set_role(call: Call<'_>, manager: Whoami, body: api::SetRoleRequest) -> Result<(), HttpError> {
+    let user = call.name.to_owned();
+    let tenant = selected_tenant(call, &manager).await?;
+    let api::SetRoleRequest { role } = body;
     let is_manager = role == api::Role::Manager;
     let fingerprint = Fingerprint::new("set role").with(user.as_bytes()).with(&[is_manager.into()]);
     let update = PrincipalChange::SetRole { user, role: filer_role(is_manager) };
-    change(app, &caller, call.head, tenant, update, fingerprint).await?;
+    change(call, tenant, update, fingerprint).await?;
     Ok(())
 }
 
 async fn set_disabled(call: Call<'_>, is_disabled: bool) -> Result<(), HttpError> {
-    let Call { app, caller, .. } = call;
-    let user = call.name()?.into_owned();
-    let tenant = tenant_from_query(app, &caller, &call.query()?).await?;
+    let user = call.name.to_owned();
+    let tenant = tenant_of_manager(call).await?;
     let fingerprint = Fingerprint::new("set disabled").with(user.as_bytes()).with(&[is_disabled.into()]);
-    change(app, &caller, call.head, tenant, PrincipalChange::SetDisabled { user, is_disabled }, fingerprint)
-        .await?;
+    change(call, tenant, PrincipalChange::SetDisabled { user, is_disabled }, fingerprint).await?;
     Ok(())
 }
 
-async fn add_member(call: Call<'_>, body: Json<api::AddGroupMemberRequest>) -> Result<(), HttpError> {
-    let Call { app, caller, .. } = call;
-    let group = call.name()?.into_owned();
-    let tenant = tenant_from_query(app, &caller, &call.query()?).await?;
-    let params = body.read().await?;
+async fn add_member(
+    call: Call<'_>,
+    manager: Whoami,
+    params: api::AddGroupMemberRequest,
+) -> Result<(), HttpError> {
+    let group = call.name.to_owned();
+    let tenant = selected_tenant(call, &manager).await?;
     let fingerprint = Fingerprint::new("add member").with(group.as_bytes()).with(params.member.as_bytes());
     let update = PrincipalChange::AddMember { group, member: member(&params.member)? };
-    change(app, &caller, call.head, tenant, update, fingerprint).await?;
+    change(call, tenant, update, fingerprint).await?;
     Ok(())
 }
 
 /// Removes `member=` from a group.
 async fn remove_member(call: Call<'_>) -> Result<(), HttpError> {
-    let Call { app, caller, .. } = call;
-    let group = call.name()?.into_owned();
-    let query = call.query()?;
-    let tenant = tenant_from_query(app, &caller, &query).await?;
-    let removed = query.required("member", "the parameter `member` is required: user:NAME or group:NAME")?;
+    let group = call.name.to_owned();
+    let tenant = tenant_of_manager(call).await?;
+    let removed = call.query.text(api::GROUP_MEMBER);
     let fingerprint = Fingerprint::new("remove member").with(group.as_bytes()).with(removed.as_bytes());
     let update = PrincipalChange::RemoveMember { group, member: member(removed)? };
-    change(app, &caller, call.head, tenant, update, fingerprint).await?;
+    change(call, tenant, update, fingerprint).await?;
     Ok(())
 }

@@ -9,13 +9,12 @@ use hay_cluster_client::master::{VolumeInfo, VolumeMember};
 use hay_cluster_client::volume::{VolumeJob, VolumeJobState};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_common::limits::VOLUMES_PER_CREATE_MAX;
 use hay_common::maintenance::AdoptionMode;
 use hay_common::model::{SizeClass, VolumeState};
 
 use super::admin::{find_volume, volume_id};
-use super::call::{Call, serve};
-use super::table::Operation;
+use super::call::Call;
+use super::table::{Operation, serve};
 use crate::app::App;
 use crate::message::reply::HttpError;
 use crate::message::reply::cluster::volume_json;
@@ -36,17 +35,16 @@ pub(super) fn operations() -> Vec<Operation> {
 /// Creates `count=` volumes of size class `class=`.
 async fn create(call: Call<'_>) -> Result<api::CreatedVolumes, HttpError> {
     let admin_id = call.app.administrator(&call.caller).await?.principal.id;
-    let query = call.query()?;
-    let class = match query.text("class") {
-        Some("small") => SizeClass::Small,
-        Some("large") => SizeClass::Large,
+    let class = match call.query.text(api::SIZE_CLASS) {
+        "small" => SizeClass::Small,
+        "large" => SizeClass::Large,
         _ => {
-            let text = "the parameter `class` is required: small or large";
+            let text = "`class` must be small or large";
             return Err(HttpError::new(ErrorCode::InvalidArgument, text));
         }
     };
-    let count = query.count("count", 1, VOLUMES_PER_CREATE_MAX)?;
-    tracing::info!(by = %admin_id, class = query.text("class"), count, "volume creation requested");
+    let count = call.query.number(api::COUNT);
+    tracing::info!(by = %admin_id, class = call.query.text(api::SIZE_CLASS), count, "volume creation requested");
     let created =
         call.app.deps.master.create_volumes(class, u32::try_from(count).unwrap_or(u32::MAX)).await?;
     let volumes = created.iter().map(volume_json).collect();
@@ -56,8 +54,8 @@ async fn create(call: Call<'_>) -> Result<api::CreatedVolumes, HttpError> {
 /// Permanently seals a volume. `dry_run=true` only checks that this is possible.
 async fn seal(call: Call<'_>) -> Result<api::Volume, HttpError> {
     let admin_id = call.app.administrator(&call.caller).await?.principal.id;
-    let id = volume_id(call.params.0)?;
-    let dry_run = call.query()?.flag("dry_run")?;
+    let id = volume_id(call.name)?;
+    let dry_run = call.query.flag(api::DRY_RUN);
     if !dry_run {
         tracing::info!(by = %admin_id, volume = %id, "volume seal requested");
     }
@@ -68,10 +66,9 @@ async fn seal(call: Call<'_>) -> Result<api::Volume, HttpError> {
 /// Registers volumes that exist on servers but are unknown to the masters. `dry_run=true` only reports them.
 async fn adopt(call: Call<'_>) -> Result<api::AdoptionResult, HttpError> {
     let admin_id = call.app.administrator(&call.caller).await?.principal.id;
-    let query = call.query()?;
-    let dry_run = query.flag("dry_run")?;
-    let merge = query.flag("merge")?;
-    let delete_damaged = query.flag("delete_damaged")?;
+    let dry_run = call.query.flag(api::DRY_RUN);
+    let merge = call.query.flag(api::MERGE);
+    let delete_damaged = call.query.flag(api::DELETE_DAMAGED);
     if merge && delete_damaged {
         return Err(HttpError::new(ErrorCode::InvalidArgument, "specify either `merge` or `delete_damaged`"));
     }
@@ -105,7 +102,7 @@ async fn maintenance(
 ) -> Result<api::VolumeMaintenance, HttpError> {
     let Call { app, caller, .. } = call;
     let admin_id = app.administrator(&caller).await?.principal.id;
-    let id = volume_id(call.params.0)?;
+    let id = volume_id(call.name)?;
     let mut volume = find_volume(app, id).await?;
     if !status_only {
         if job == VolumeJob::Compact && volume.state == VolumeState::Writable && volume.garbage_bytes > 0 {

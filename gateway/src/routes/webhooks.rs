@@ -11,9 +11,9 @@ use hay_cluster_client::filer::requests::{self, WebhookTargets};
 use hay_common::error::{ErrorCode, Failure};
 use reqwest::Url;
 
-use super::call::{Call, Json, serve};
+use super::call::Call;
 use super::policy_path::open_for_policy;
-use super::table::Operation;
+use super::table::{Operation, serve};
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::message::reply::HttpError;
@@ -103,14 +103,11 @@ fn check_url(text: &str, allow_http: bool) -> Result<String, Failure> {
 
 async fn set_target(
     call: Call<'_>,
-    body: Json<api::SetWebhookTargetRequest>,
+    body: api::SetWebhookTargetRequest,
 ) -> Result<api::WebhookTarget, HttpError> {
-    let Call { app, caller, .. } = call;
-    app.administrator(&caller).await?;
-    let name = call.name()?;
-    let body = body.read().await?;
+    let Call { app, caller, name, .. } = call;
     let change = SetTarget {
-        name: name.to_string(),
+        name: name.to_owned(),
         url: body.url.map(|url| check_url(&url, body.allow_http)).transpose()?,
         audience: match (body.tenants, body.all_tenants) {
             (Some(_), true) => return Err(invalid("give either `tenants` or `all_tenants`").into()),
@@ -123,35 +120,29 @@ async fn set_target(
         resume: body.resume,
     };
     commit(app, &caller, EventChange::SetTarget(change)).await?;
-    Ok(target_json(find_target(app, &caller, &name).await?))
+    Ok(target_json(find_target(app, &caller, name).await?))
 }
 
 async fn secret(call: Call<'_>) -> Result<api::WebhookSecret, HttpError> {
-    let target = find_target(call.app, &call.caller, &call.name()?).await?;
+    let target = find_target(call.app, &call.caller, call.name).await?;
     let seed = call.app.deps.key.seeds().of_salt(target.salt);
     let key = BASE64_STANDARD.encode(seed.derive(&secret_purpose(target.salt)));
     Ok(api::WebhookSecret { secret: format!("whsec_{key}") })
 }
 
 async fn delete_target(call: Call<'_>) -> Result<(), HttpError> {
-    let name = call.name()?.into_owned();
+    let name = call.name.to_owned();
     commit(call.app, &call.caller, EventChange::DeleteTarget { name }).await
 }
 
 /// Returns the directory, and the caller in its tree.
-async fn open(
-    app: &App,
-    caller: Authenticated,
-    path: Option<&str>,
-) -> Result<(TreePath, Authenticated), Failure> {
-    let (path, caller) =
-        open_for_policy(app, caller, TreePath::parse_unencoded(path.unwrap_or_default())?).await?;
+async fn open(app: &App, caller: Authenticated, path: &str) -> Result<(TreePath, Authenticated), Failure> {
+    let (path, caller) = open_for_policy(app, caller, TreePath::parse_unencoded(path)?).await?;
     Ok((path.into_directory(), caller))
 }
 
 async fn list_rules(call: Call<'_>) -> Result<api::WebhookRules, HttpError> {
-    let query = call.query()?;
-    let (path, caller) = open(call.app, call.caller, query.text("path")).await?;
+    let (path, caller) = open(call.app, call.caller, call.query.text(api::PATH)).await?;
     let found = call.app.deps.filer.call(token(&caller), requests::EventRules {}).await?;
     let rule_json = |info: RuleInfo| {
         let EventRule { name, target, arn, events, prefix, suffix } = info.rule;
@@ -172,13 +163,12 @@ async fn list_rules(call: Call<'_>) -> Result<api::WebhookRules, HttpError> {
     Ok(api::WebhookRules { rules: rules.collect(), targets: found.targets })
 }
 
-async fn set_rule(call: Call<'_>, body: Json<api::SetWebhookRuleRequest>) -> Result<(), HttpError> {
-    call.app.whoami(&call.caller).await?;
-    let api::SetWebhookRuleRequest { name, path, target, events, prefix, suffix } = body.read().await?;
+async fn set_rule(call: Call<'_>, body: api::SetWebhookRuleRequest) -> Result<(), HttpError> {
+    let api::SetWebhookRuleRequest { name, path, target, events, prefix, suffix } = body;
     if prefix.starts_with('/') {
         return Err(invalid("the prefix is relative to the directory; remove its leading slash").into());
     }
-    let (path, in_tree) = open(call.app, call.caller, Some(&path)).await?;
+    let (path, in_tree) = open(call.app, call.caller, &path).await?;
     let events = events.unwrap_or_else(|| ALL_EVENTS.map(str::to_owned).into());
     let rule = EventRule { name, target, arn: None, events, prefix, suffix };
     commit(
@@ -190,9 +180,8 @@ async fn set_rule(call: Call<'_>, body: Json<api::SetWebhookRuleRequest>) -> Res
 }
 
 async fn delete_rule(call: Call<'_>) -> Result<(), HttpError> {
-    let query = call.query()?;
-    let name = query.text("name").ok_or_else(|| invalid("the parameter `name` is required"))?.to_owned();
-    let (path, in_tree) = open(call.app, call.caller, query.text("path")).await?;
+    let name = call.query.text(api::RULE_NAME).to_owned();
+    let (path, in_tree) = open(call.app, call.caller, call.query.text(api::PATH)).await?;
     commit(
         call.app,
         &call.caller,

@@ -246,6 +246,18 @@ async fn unauthenticated_caller_gets_no_validation_errors() {
 }
 
 #[tokio::test]
+async fn refused_caller_is_answered_before_its_json_body_ends() {
+    let server = server(GatewayConfig::default()).await;
+    for (route, token, expected) in [("rename", "unknown", b"401"), ("tenants", "t", b"403")] {
+        let head = format!("POST /api/nfs/{route} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {token}");
+        let mut stream = server.open(format!("{head}\r\nContent-Length: 10\r\n\r\n{{").as_bytes()).await;
+        let mut status = [0; 12];
+        tokio::time::timeout(TEST_TIMEOUT, stream.read_exact(&mut status)).await.unwrap().unwrap();
+        assert_eq!(&status[9..], expected, "{route}");
+    }
+}
+
+#[tokio::test]
 async fn recursive_delete_spares_a_recreated_directory() {
     let server = server(GatewayConfig::default()).await;
     let head = "DELETE /api/nfs/files/d/?recursive=true HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer t";

@@ -4,14 +4,40 @@ use hay_common::error::ErrorCode::*;
 use hay_common::limits::{MAINTENANCE_WINDOW_MAX, REPLICAS_MAX};
 use hay_common::maintenance::{Balance, Drain, MaintenanceStatus, MaintenanceWindow, ReplicaChange};
 
-use crate::limits::BACKUP_RETENTION_S_MAX;
-use crate::parameters::*;
+use crate::limits::{BACKUP_RETENTION_MAX, BACKUP_RETENTION_S_DEFAULT};
 use crate::*;
 
-const MASTER: Parameter = Parameter::text("master", "The master's ID or address.").required();
-const FILER: Parameter = Parameter::text("filer", "The filer's ID or address.").required();
-const SERVER: Parameter = Parameter::text("server", "The volume server's ID or address.").required();
-const CANCEL: Parameter = Parameter::flag("cancel", "Stops the work instead of starting it.");
+pub const MASTER: Parameter = Parameter::text("master", "The master's ID or address.").required();
+pub const FILER: Parameter = Parameter::text("filer", "The filer's ID or address.").required();
+pub const SERVER: Parameter = Parameter::text("server", "The volume server's ID or address.").required();
+pub const CANCEL: Parameter = Parameter::flag("cancel", "Stops the work instead of starting it.");
+pub const LACKING: Parameter = Parameter::flag(
+    "lacking",
+    "Lists only sealed volumes that are under-replicated or have divergent replicas.",
+);
+pub const GIVE_UP: Parameter = Parameter::flag("give_up", "Cancels the repair in progress instead.");
+pub const LOST_SERVER: Parameter = Parameter::text(
+    "without",
+    "ID or address of a permanently lost volume server. Its replica is abandoned, even if it \
+     may have held unique data.",
+);
+pub const WINDOW_SECONDS: Parameter =
+    Parameter::seconds("seconds", 1, MAINTENANCE_WINDOW_MAX, "Time until the window ends.").required();
+pub const REPLICAS: Parameter =
+    Parameter::number("replicas", 1, REPLICAS_MAX, "The new replica count.").required();
+pub const VOLUMES: Parameter = Parameter::text(
+    "volumes",
+    "Up to 1,000 volume IDs separated by commas, or `all` for all existing and future volumes.",
+)
+.required();
+pub const KEEP: Parameter =
+    Parameter::seconds("keep", 1, BACKUP_RETENTION_MAX, "Retention in seconds. Default: one week.")
+        .with_default(BACKUP_RETENTION_S_DEFAULT);
+pub const BACKUP_ID: Parameter =
+    Parameter::text("id", "A client-chosen UUID. Repeating it renews that backup's retention.");
+pub const BACKUP_OFFSET: Parameter = Parameter::number("from", 0, usize::MAX, "Byte offset to read from.");
+pub const BACKUP_PART: Parameter =
+    Parameter::number("part", 1, u32::MAX as usize, "Number of the 1 MiB part, from 1.");
 
 pub static GET_CLUSTER_STATUS: Endpoint<(), ClusterStatus> =
     Endpoint::get("/api/nfs/cluster/status", "getClusterStatus", AccessLevel::Administrator).summary(
@@ -31,14 +57,7 @@ pub static GET_ENDPOINTS: Endpoint<(), Endpoints> =
 pub static LIST_VOLUMES: Endpoint<(), VolumePage> =
     Endpoint::get("/api/nfs/volumes", "listVolumes", AccessLevel::Administrator)
         .summary("Lists volumes, sorted by ID.")
-        .query(&[
-            AFTER,
-            LIMIT,
-            Parameter::flag(
-                "lacking",
-                "Lists only sealed volumes that are under-replicated or have divergent replicas.",
-            ),
-        ]);
+        .query(&[AFTER, LIMIT, LACKING]);
 
 pub static GET_VOLUME: Endpoint<(), Volume> =
     Endpoint::get("/api/nfs/volumes/{volume}", "getVolume", AccessLevel::Administrator)
@@ -48,15 +67,7 @@ pub static GET_VOLUME: Endpoint<(), Volume> =
 pub static REPAIR_VOLUME: Endpoint<(), RepairPlan> =
     Endpoint::post("/api/nfs/volumes/{volume}/repair", "repairVolume", AccessLevel::Administrator)
         .summary("Starts restoring a sealed volume's replica count in the background.")
-        .query(&[
-            DRY_RUN,
-            Parameter::flag("give_up", "Cancels the repair in progress instead."),
-            Parameter::text(
-                "without",
-                "ID or address of a permanently lost volume server. Its replica is abandoned, even if it \
-                 may have held unique data.",
-            ),
-        ])
+        .query(&[DRY_RUN, GIVE_UP, LOST_SERVER])
         .errors(&[NotFound, PreconditionFailed]);
 
 pub static ADD_MASTER: Endpoint<(), MembershipChange> =
@@ -109,16 +120,7 @@ pub static GET_MAINTENANCE_STATUS: Endpoint<(), MaintenanceStatus> =
 pub static OPEN_MAINTENANCE_WINDOW: Endpoint<(), MaintenanceWindow> =
     Endpoint::post("/api/nfs/cluster/maintenance", "openMaintenanceWindow", AccessLevel::Administrator)
         .summary("Holds back the replacement of absent volume servers, and automatic balancing, for a time.")
-        .query(&[
-            Parameter::number(
-                "seconds",
-                1,
-                MAINTENANCE_WINDOW_MAX.as_secs() as usize,
-                "Time until the window ends.",
-            )
-            .required(),
-            DRY_RUN,
-        ])
+        .query(&[WINDOW_SECONDS, DRY_RUN])
         .errors(&[PreconditionFailed]);
 
 pub static END_MAINTENANCE_WINDOW: Endpoint<(), MaintenanceWindow> =
@@ -145,15 +147,7 @@ pub static BALANCE_VOLUMES: Endpoint<(), Balance> =
 pub static SET_REPLICAS: Endpoint<(), ReplicaChange> =
     Endpoint::post("/api/nfs/volumes/replicas", "setReplicas", AccessLevel::Administrator)
         .summary("Changes the replica count of volumes. Replicas are added or deleted in the background.")
-        .query(&[
-            Parameter::number("replicas", 1, REPLICAS_MAX, "The new replica count.").required(),
-            Parameter::text(
-                "volumes",
-                "Up to 1,000 volume IDs separated by commas, or `all` for all existing and future volumes.",
-            )
-            .required(),
-            DRY_RUN,
-        ])
+        .query(&[REPLICAS, VOLUMES, DRY_RUN])
         .errors(&[NotFound, PreconditionFailed]);
 
 pub static LIST_BACKGROUND_JOBS: Endpoint<(), BackgroundJobs> =
@@ -195,10 +189,7 @@ pub static BEGIN_BACKUP: Endpoint<(), BackupList> =
             "Starts a metadata backup and retains the data it references. Returns the same list as \
              `listBackups`.",
         )
-        .query(&[
-            Parameter::number("keep", 1, BACKUP_RETENTION_S_MAX, "Retention in seconds. Default: one week."),
-            Parameter::text("id", "A client-chosen UUID. Repeating it renews that backup's retention."),
-        ])
+        .query(&[KEEP, BACKUP_ID])
         .errors(&[PreconditionFailed]);
 
 pub static RELEASE_BACKUP: Endpoint<(), ()> =
@@ -209,11 +200,11 @@ pub static READ_BACKUP: Endpoint<(), Binary> =
     Endpoint::get("/api/nfs/backups/{id}/rows", "readBackup", AccessLevel::Administrator)
         .summary("Returns the next bytes of a backup, or an empty body past its end.")
         .binary_reply("application/octet-stream")
-        .query(&[Parameter::number("from", 0, usize::MAX, "Byte offset to read from.")])
+        .query(&[BACKUP_OFFSET])
         .errors(&[NotFound]);
 
 pub static STORE_BACKUP: Endpoint<(), StoredBackupPart> =
     Endpoint::post("/api/nfs/backups/{id}/volumes", "storeBackup", AccessLevel::Administrator)
         .summary("Stores a part of a backup in a volume. A final call without `part` stores a descriptor.")
-        .query(&[Parameter::number("part", 1, u32::MAX as usize, "Number of the 1 MiB part, from 1.")])
+        .query(&[BACKUP_PART])
         .errors(&[NotFound, KeyUnavailable]);

@@ -2,13 +2,15 @@
 
 use hay_common::error::ErrorCode::*;
 
-use crate::parameters::*;
 use crate::*;
 
-const QUOTA_PATH: Parameter = Parameter::text("path", "A bucket or another directory.").required();
-const FENCE_PATH: Parameter = Parameter::text("path", "A directory, or the root of a tree.").required();
-const POLICY_PATH: Parameter = Parameter::text("path", "A file or directory. Default: the root.");
-const RULE_DIRECTORY: Parameter = Parameter::text("path", "The directory. Default: the root.");
+const QUOTA_PATH: Parameter = PATH.describe("A bucket or another directory.").required();
+const FENCE_PATH: Parameter = PATH.describe("A directory, or the root of a tree.").required();
+const POLICY_PATH: Parameter = PATH.describe("A file or directory. Default: the root.");
+const RULE_DIRECTORY: Parameter = PATH.describe("The directory. Default: the root.");
+pub const ENCLOSING: Parameter =
+    Parameter::flag("enclosing", "Also finds the quota of a readable directory above it.");
+pub const RULE_NAME: Parameter = Parameter::text("name", "The rule's name.").required();
 
 pub static LIST_BUCKETS: Endpoint<(), BucketPage> =
     Endpoint::get("/api/nfs/buckets", "listBuckets", AccessLevel::Authenticated)
@@ -49,10 +51,7 @@ pub static SET_S3_SETTINGS: Endpoint<SetS3SettingsRequest, S3Settings> =
 pub static GET_DIRECTORY_QUOTA: Endpoint<(), DirectoryQuotaStatus> =
     Endpoint::get("/api/nfs/directory-quota", "getDirectoryQuota", AccessLevel::Viewer)
         .summary("Returns a directory's quota and its exact usage.")
-        .query(&[
-            QUOTA_PATH,
-            Parameter::flag("enclosing", "Also finds the quota of a readable directory above it."),
-        ]);
+        .query(&[QUOTA_PATH, ENCLOSING]);
 
 pub static SET_DIRECTORY_QUOTA: Endpoint<SetDirectoryQuotaRequest, ()> =
     Endpoint::put("/api/nfs/directory-quota", "setDirectoryQuota", AccessLevel::TenantWriter)
@@ -147,4 +146,4 @@ pub static SET_WEBHOOK_RULE: Endpoint<SetWebhookRuleRequest, ()> =
 pub static DELETE_WEBHOOK_RULE: Endpoint<(), ()> =
     Endpoint::delete("/api/nfs/webhooks/rules", "deleteWebhookRule", AccessLevel::TenantWriter)
         .summary("Deletes an event rule, if it exists. Its earlier events are still delivered.")
-        .query(&[RULE_DIRECTORY, Parameter::text("name", "The rule's name.").required()]);
+        .query(&[RULE_DIRECTORY, RULE_NAME]);

@@ -2,8 +2,7 @@
 
 use hay_common::error::ErrorCode::{self, *};
 
-use crate::limits::{CHANGES_WAIT_MAX, HISTORY_PAGE_MAX};
-use crate::parameters::*;
+use crate::limits::{CHANGES_WAIT_MAX, HISTORY_PAGE_DEFAULT, HISTORY_PAGE_MAX};
 use crate::*;
 
 const SHA256: Parameter =
@@ -11,8 +10,21 @@ const SHA256: Parameter =
 const CONTENT_DIGEST: Parameter =
     Parameter::text("Content-Digest", "SHA-256 of the body in the form `sha-256=:BASE64:`.");
 const FILE_MATCHES: Parameter = Parameter::text("If-Match", "A list of ETags, or `*`. The file must match.");
-const ANCHOR: Parameter =
+pub const ANCHOR: Parameter =
     Parameter::text("anchor", "The ID that the directory which contains the requested entries must have.");
+pub const APPEND: Parameter = Parameter::flag("append", "Appends the body, creating the file if necessary.");
+pub const RECURSIVE: Parameter = Parameter::flag("recursive", "Includes all descendants.");
+pub const NAME_PREFIX: Parameter = Parameter::text("prefix", "Selects direct children by name prefix.");
+pub const WITH_METADATA: Parameter =
+    Parameter::flag("metadata", "Includes the user metadata of each file and directory.");
+pub const SEARCH_TEXT: Parameter =
+    Parameter::text("name", "Any part of a name. Letter case and accents are ignored.").required();
+pub const WITH_CHUNKS: Parameter =
+    Parameter::flag("chunks", "Includes a file's first chunks. This counts as a read.");
+pub const WITH_QUOTA: Parameter = Parameter::flag("quota", "Includes the hard quota of the entry's tree.");
+pub const PATH_PREFIX: Parameter = Parameter::text("prefix", "Selects changes by path prefix.");
+pub const WAIT: Parameter =
+    Parameter::seconds("wait", 0, CHANGES_WAIT_MAX, "Seconds to wait for a change if none is ready.");
 
 const READ_ERRORS: &[ErrorCode] = &[
     CustomerKeyRequired,
@@ -152,7 +164,7 @@ pub static REMOVE_FILE: Endpoint<(), RemoveResult> =
     Endpoint::delete("/api/nfs/files/{*path}", "removeFile", AccessLevel::Editor)
         .summary("Deletes a file or an empty directory, or with `recursive` a directory tree.")
         .other_responses(&[(204, BodyType::Empty)])
-        .query(&[Parameter::flag("recursive", "Also deletes everything below the directory.")])
+        .query(&[RECURSIVE.describe("Also deletes everything below the directory.")])
         .headers(&[FILE_MATCHES, WRITE_OPTIONS, NO_FOLLOW])
         .idempotent()
         .errors(&[IsDirectory, NotDirectory, DirectoryNotEmpty, PreconditionFailed, IsLink]);
@@ -191,7 +203,7 @@ pub static CHANGE_FILE: Endpoint<Binary, Entry> =
         .summary("Appends the body to a file, or overwrites the byte range given by `Content-Range`.")
         .binary_body("application/octet-stream")
         .other_responses(&[(201, BodyType::of::<Entry>())])
-        .query(&[Parameter::flag("append", "Appends the body, creating the file if necessary.")])
+        .query(&[APPEND])
         .headers(WRITE_HEADERS)
         .idempotent()
         .errors(WRITE_ERRORS)
@@ -209,12 +221,11 @@ pub static LIST_DIRECTORY: Endpoint<(), EntryPage> =
     Endpoint::get("/api/nfs/list/{*path}", "listDirectory", AccessLevel::Viewer)
         .summary("Lists a directory, sorted bytewise by path.")
         .query(&[
-            Parameter::flag("recursive", "Includes all descendants."),
-            Parameter::text("prefix", "Selects direct children by name prefix."),
-            Parameter::flag("metadata", "Includes the user metadata of each file and directory."),
+            RECURSIVE,
+            NAME_PREFIX,
+            WITH_METADATA,
             LIMIT,
-            Parameter::text(
-                "after",
+            AFTER.describe(
                 "The previous page's `next`: the path of its last entry, relative to the directory.",
             ),
             ANCHOR,
@@ -224,21 +235,13 @@ pub static LIST_DIRECTORY: Endpoint<(), EntryPage> =
 pub static SEARCH_DIRECTORY: Endpoint<(), SearchPage> =
     Endpoint::get("/api/nfs/search/{*path}", "searchDirectory", AccessLevel::Viewer)
         .summary("Finds the entries below a directory whose names contain a text.")
-        .query(&[
-            Parameter::text("name", "Any part of a name. Letter case and accents are ignored.").required(),
-            LIMIT,
-            Parameter::text("after", "The previous page's `next`."),
-        ])
+        .query(&[SEARCH_TEXT, LIMIT, AFTER.describe("The previous page's `next`.")])
         .errors(&[NotDirectory]);
 
 pub static GET_ENTRY: Endpoint<(), EntryDetails> =
     Endpoint::get("/api/nfs/entries/{*path}", "getEntry", AccessLevel::Viewer)
         .summary("Returns a file or directory with its ID and user metadata.")
-        .query(&[
-            Parameter::flag("chunks", "Includes a file's first chunks. This counts as a read."),
-            Parameter::flag("quota", "Includes the hard quota of the entry's tree."),
-            ANCHOR,
-        ])
+        .query(&[WITH_CHUNKS, WITH_QUOTA, ANCHOR])
         .errors(ENTRY_ERRORS)
         .errors(&[PreconditionFailed]);
 
@@ -261,18 +264,12 @@ pub static LIST_CHANGES: Endpoint<(), ChangePage> =
     Endpoint::get("/api/nfs/changes", "listChanges", AccessLevel::Viewer)
         .summary("Returns the changes to the files that the caller may read, in commit order.")
         .query(&[
-            Parameter::text(
-                "after",
+            AFTER.describe(
                 "A previous `next`, a change's `cursor`, or `oldest` for all retained changes. Default: \
                  start now.",
             ),
-            Parameter::text("prefix", "Selects changes by path prefix."),
-            Parameter::number(
-                "wait",
-                0,
-                CHANGES_WAIT_MAX.as_secs() as usize,
-                "Seconds to wait for a change if none is ready.",
-            ),
+            PATH_PREFIX,
+            WAIT,
             LIMIT,
         ])
         .errors(&[ChangesGone, Overloaded]);
@@ -281,9 +278,10 @@ pub static GET_HISTORY: Endpoint<(), HistoryPage> =
     Endpoint::get("/api/nfs/history", "getHistory", AccessLevel::Viewer)
         .summary("Lists who created, changed, moved or deleted a path, including under its earlier names.")
         .query(&[
-            Parameter::text("path", "A file or directory, which need not exist any more. Default: `/`."),
-            Parameter::number("since_ms", 0, usize::MAX, "Start of the time range, in Unix milliseconds."),
-            Parameter::number("limit", 1, HISTORY_PAGE_MAX, "The most changes in a page. Default: 100."),
+            PATH.describe("A file or directory, which need not exist any more. Default: `/`."),
+            SINCE_MS,
+            Parameter::number(LIMIT.name, 1, HISTORY_PAGE_MAX, "The most changes in a page. Default: 100.")
+                .with_default(HISTORY_PAGE_DEFAULT),
             AFTER,
         ]);
 

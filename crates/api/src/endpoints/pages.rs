@@ -3,7 +3,6 @@
 use hay_common::error::ErrorCode::*;
 use serde_json::{Map, Value};
 
-use crate::parameters::*;
 use crate::*;
 
 pub static GET_OPENAPI: Endpoint<(), Map<String, Value>> =

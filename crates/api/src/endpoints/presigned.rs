@@ -3,13 +3,12 @@
 use hay_common::error::ErrorCode::{self, *};
 
 use super::files::READ_CONDITIONS;
-use crate::parameters::*;
 use crate::*;
 
-const TREE: Parameter = Parameter::text(
-    "path",
-    "The link's path or tree, if neither its file nor its creator belongs to the caller's tenant.",
-);
+const TREE: Parameter = PATH
+    .describe("The link's path or tree, if neither its file nor its creator belongs to the caller's tenant.");
+pub const FOLLOW_NAME: Parameter =
+    Parameter::flag("follow_name", "Lets the link pass to any file or directory that later takes its path.");
 
 const CREATION_ERRORS: &[ErrorCode] = &[Forbidden, IsDirectory, NotDirectory, CustomerKeyRequired];
 
@@ -54,10 +53,7 @@ pub static CREATE_PUBLIC_LINK: Endpoint<PublicLinkRequest, CreatedPublicLink> =
              ends in a slash or has no extension.",
         )
         .status(201)
-        .query(&[Parameter::flag(
-            "follow_name",
-            "Lets the link pass to any file or directory that later takes its path.",
-        )])
+        .query(&[FOLLOW_NAME])
         .idempotent()
         .errors(CREATION_ERRORS)
         .errors(&[TooLarge, AlreadyExists, QuotaExceeded]);
@@ -66,8 +62,7 @@ pub static LIST_PUBLIC_LINKS: Endpoint<(), PublicLinkPage> =
     Endpoint::get("/api/nfs/public-links", "listPublicLinks", AccessLevel::Authenticated)
         .summary("Lists unexpired public links, newest first. Ordinary users see only their own.")
         .query(&[
-            Parameter::text(
-                "path",
+            PATH.describe(
                 "Selects the links at, below and above this path, in its tree. Default: the links to the \
                  files of the caller's tenant and of the shared namespaces that it owns, and those that the \
                  tenant has created elsewhere.",
@@ -92,11 +87,11 @@ pub static RESUME_PUBLIC_LINK: Endpoint<(), ()> =
 pub static GET_LINK_POLICY: Endpoint<(), LinkPolicy> =
     Endpoint::get("/api/nfs/public-link-policy", "getLinkPolicy", AccessLevel::Authenticated)
         .summary("Returns who may create public links to the files of a tree, and for how long.")
-        .query(&[Parameter::text("path", "Any path in the tree. Default: `/`.")])
+        .query(&[PATH.describe("Any path in the tree. Default: `/`.")])
         .errors(&[NotFound, InvalidPath]);
 
 pub static SET_LINK_POLICY: Endpoint<LinkPolicyChange, LinkPolicy> =
     Endpoint::put("/api/nfs/public-link-policy", "setLinkPolicy", AccessLevel::TenantWriter)
         .summary("Changes the link policy of a tree. Existing links stop working while it forbids them.")
-        .query(&[Parameter::text("path", "`/` (the default), `/shared/NAME` or `/tenant:NAME`.")])
+        .query(&[PATH.describe("`/` (the default), `/shared/NAME` or `/tenant:NAME`.")])
         .errors(&[NotFound, InvalidPath]);

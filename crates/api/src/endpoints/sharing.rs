@@ -2,14 +2,20 @@
 
 use hay_common::error::ErrorCode::{self, *};
 
-use crate::parameters::*;
 use crate::*;
 
-const PATH: Parameter = Parameter::text("path", "A file or directory, or `/` for the whole tree.");
-const TO: Parameter = Parameter::text("to", "`everybody`, `tenant:NAME`, `user:NAME` or `group:NAME`.");
-const PRINCIPAL: Parameter =
+pub const GRANTEE: Parameter =
+    Parameter::text("to", "`everybody`, `tenant:NAME`, `user:NAME` or `group:NAME`.");
+pub const PRINCIPAL: Parameter =
     Parameter::text("principal", "The ID of one key, user or group of the tenant in `to`.");
-const PERMISSION: Parameter = Parameter::text("permission", "`viewer`, `editor` or `owner`.");
+pub const PERMISSION: Parameter = Parameter::text("permission", "`viewer`, `editor` or `owner`.");
+pub const MEMBER_TENANT: Parameter = Parameter::text("member", "The tenant to remove.").required();
+pub const SHARED_KINDS: Parameter = Parameter::text(
+    "kind",
+    "The kinds to list, separated by commas: `invitation`, `namespace`, `grant`, `share`, \
+     `link`. Default: all.",
+);
+pub const USER_OR_KEY: Parameter = Parameter::text("principal", "`user:NAME` or `key:NAME`.").required();
 
 const NAMESPACE_ERRORS: &[ErrorCode] = &[NotFound, AlreadyExists, PreconditionFailed, TooLarge];
 
@@ -19,11 +25,7 @@ pub static LIST_PERMISSIONS: Endpoint<(), GrantPage> =
             "Lists the grants on a path and its ancestors. Without `path`, lists all grants in the caller's \
              tree.",
         )
-        .query(&[
-            PATH,
-            AFTER,
-            Parameter::text("tenant", "Without `path`, lets an administrator list another tenant."),
-        ]);
+        .query(&[PATH, AFTER, TENANT.describe("Without `path`, lets an administrator list another tenant.")]);
 
 pub static GRANT_PERMISSION: Endpoint<GrantRequest, CreatedGrant> =
     Endpoint::post("/api/nfs/permissions", "grantPermission", AccessLevel::Owner)
@@ -35,13 +37,13 @@ pub static GRANT_PERMISSION: Endpoint<GrantRequest, CreatedGrant> =
 pub static REVOKE_PERMISSION: Endpoint<(), ()> =
     Endpoint::delete("/api/nfs/permissions", "revokePermission", AccessLevel::Owner)
         .summary("Revokes a grant, or without `permission` all the grantee's grants on the path.")
-        .query(&[PATH.required(), TO.required(), PRINCIPAL, PERMISSION])
+        .query(&[PATH.required(), GRANTEE.required(), PRINCIPAL, PERMISSION])
         .idempotent();
 
 pub static CHECK_PERMISSION: Endpoint<(), PermissionCheck> =
     Endpoint::get("/api/nfs/permissions/check", "checkPermission", AccessLevel::Viewer)
         .summary("Checks a permission for the caller. Owners may check it for the subject given by `to`.")
-        .query(&[PATH.required(), PERMISSION.required(), TO, PRINCIPAL]);
+        .query(&[PATH.required(), PERMISSION.required(), GRANTEE, PRINCIPAL]);
 
 pub static LIST_SHARES: Endpoint<(), SharePage> =
     Endpoint::get("/api/nfs/shares", "listShares", AccessLevel::TenantWriter)
@@ -123,7 +125,7 @@ pub static REMOVE_NAMESPACE_MEMBER: Endpoint<(), ()> = Endpoint::delete(
     AccessLevel::TenantWriter,
 )
 .summary("Removes a member from a shared namespace.")
-.query(&[Parameter::text("member", "The tenant to remove.").required()])
+.query(&[MEMBER_TENANT])
 .idempotent()
 .errors(NAMESPACE_ERRORS);
 
@@ -150,15 +152,7 @@ pub static SET_NAMESPACE_QUOTA: Endpoint<SetQuotaRequest, Namespace> =
 pub static LIST_SHARED_WITH_ME: Endpoint<(), SharedWithMePage> =
     Endpoint::get("/api/nfs/shared-with-me", "listSharedWithMe", AccessLevel::Authenticated)
         .summary("Lists the invitations, namespaces, grants, shares and links that the caller can use.")
-        .query(&[
-            Parameter::text(
-                "kind",
-                "The kinds to list, separated by commas: `invitation`, `namespace`, `grant`, `share`, \
-                 `link`. Default: all.",
-            ),
-            AFTER,
-            LIMIT,
-        ]);
+        .query(&[SHARED_KINDS, AFTER, LIMIT]);
 
 pub static LIST_READERS: Endpoint<(), AccessPage> =
     Endpoint::get("/api/nfs/permissions/readers", "listReaders", AccessLevel::Tenant)
@@ -169,11 +163,7 @@ pub static LIST_READERS: Endpoint<(), AccessPage> =
 pub static LIST_REACHABLE: Endpoint<(), AccessPage> =
     Endpoint::get("/api/nfs/permissions/reachable", "listReachable", AccessLevel::Tenant)
         .summary("Lists what a user or key can open, with the reason for each.")
-        .query(&[
-            Parameter::text("principal", "`user:NAME` or `key:NAME`.").required(),
-            Parameter::text("tenant", "Lets an administrator name the principal's tenant."),
-            AFTER,
-        ])
+        .query(&[USER_OR_KEY, TENANT.describe("Lets an administrator name the principal's tenant."), AFTER])
         .errors(&[NotFound]);
 
 pub static LIST_OPEN_FILES: Endpoint<(), OpenFilePage> =

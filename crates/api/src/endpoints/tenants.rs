@@ -3,8 +3,14 @@
 use hay_common::error::ErrorCode::*;
 use hay_common::limits::ISSUED_TOKEN_TTL_MAX;
 
-use crate::parameters::*;
+use crate::limits::ISSUED_TOKEN_TTL_S_DEFAULT;
 use crate::*;
+
+pub const DELETED: Parameter =
+    Parameter::flag("deleted", "Lists deleted tenants whose files are still being removed.");
+pub const TTL: Parameter =
+    Parameter::seconds("ttl", 1, ISSUED_TOKEN_TTL_MAX, "Lifetime in seconds. Default: one hour.")
+        .with_default(ISSUED_TOKEN_TTL_S_DEFAULT);
 
 pub static WHOAMI: Endpoint<(), Whoami> =
     Endpoint::get("/api/nfs/whoami", "whoami", AccessLevel::Authenticated)
@@ -17,11 +23,7 @@ pub static GET_USAGE: Endpoint<(), TenantUsage> =
 pub static LIST_TENANTS: Endpoint<(), TenantPage> =
     Endpoint::get("/api/nfs/tenants", "listTenants", AccessLevel::Administrator)
         .summary("Lists tenants, sorted by name.")
-        .query(&[
-            AFTER,
-            LIMIT,
-            Parameter::flag("deleted", "Lists deleted tenants whose files are still being removed."),
-        ]);
+        .query(&[AFTER, LIMIT, DELETED]);
 
 pub static CREATE_TENANT: Endpoint<CreateTenantRequest, Tenant> =
     Endpoint::post("/api/nfs/tenants", "createTenant", AccessLevel::Administrator)
@@ -97,6 +99,7 @@ pub static CREATE_KEY: Endpoint<CreateKeyRequest, CreatedKey> =
             "Creates a key for a user or, as an administrator, for the tenant itself. The token is shown \
              only in this response.",
         )
+        .api_key_only()
         .status(201)
         .idempotent()
         .errors(&[NotFound, AlreadyExists, TooLarge]);
@@ -104,6 +107,7 @@ pub static CREATE_KEY: Endpoint<CreateKeyRequest, CreatedKey> =
 pub static CREATE_KEY_WITH_POLICY: Endpoint<CreateKeyWithPolicyRequest, CreatedKey> =
     Endpoint::post("/api/nfs/policy-keys", "createKeyWithPolicy", AccessLevel::Manager)
         .summary("Creates a key that signs only the S3 requests that a policy allows.")
+        .api_key_only()
         .status(201)
         .idempotent()
         .errors(&[NotFound, AlreadyExists, TooLarge]);
@@ -117,6 +121,7 @@ pub static GET_KEY_POLICY: Endpoint<(), KeyPolicy> =
 pub static ROTATE_KEY: Endpoint<RotateKeyRequest, RotatedKey> =
     Endpoint::post("/api/nfs/keys/{name}/rotate", "rotateKey", AccessLevel::Manager)
         .summary("Gives a key a new token, which is shown only in this response.")
+        .api_key_only()
         .status(201)
         .query(&[TENANT])
         .idempotent()
@@ -148,17 +153,14 @@ pub static ISSUE_TOKEN: Endpoint<(), IssuedToken> =
         .summary(
             "Issues a temporary token for the caller's key. A temporary token cannot issue further tokens.",
         )
+        .api_key_only()
         .status(201)
-        .query(&[Parameter::number(
-            "ttl",
-            1,
-            ISSUED_TOKEN_TTL_MAX.as_secs() as usize,
-            "Lifetime in seconds. Default: one hour.",
-        )]);
+        .query(&[TTL]);
 
 pub static IMPORT_KEY: Endpoint<ImportKeyRequest, ImportedKey> =
     Endpoint::post("/api/nfs/imported-keys", "importKey", AccessLevel::Administrator)
         .summary("Creates a key with an existing access key ID and secret, which only sign S3 requests.")
+        .api_key_only()
         .status(201)
         .idempotent()
         .errors(&[NotFound, AlreadyExists, TooLarge]);
@@ -166,17 +168,20 @@ pub static IMPORT_KEY: Endpoint<ImportKeyRequest, ImportedKey> =
 pub static IMPORT_KEY_WITH_POLICY: Endpoint<ImportKeyWithPolicyRequest, ImportedKey> =
     Endpoint::post("/api/nfs/policy-keys/import", "importKeyWithPolicy", AccessLevel::Administrator)
         .summary("Imports a key that signs only the S3 requests that a policy allows.")
+        .api_key_only()
         .status(201)
         .idempotent()
         .errors(&[NotFound, AlreadyExists, TooLarge]);
 
 pub static CHECK_IMPORT: Endpoint<ImportKeyRequest, ImportCheck> =
     Endpoint::post("/api/nfs/imported-keys/check", "checkImport", AccessLevel::Administrator)
-        .summary("Tells whether a key has been imported, and with this secret. Changes nothing.");
+        .summary("Tells whether a key has been imported, and with this secret. Changes nothing.")
+        .api_key_only();
 
 pub static REPLACE_SECRET: Endpoint<ReplaceSecretRequest, ()> =
     Endpoint::post("/api/nfs/imported-keys/replace", "replaceSecret", AccessLevel::Administrator)
         .summary("Replaces an imported key's secret, which ends its sessions and presigned URLs.")
+        .api_key_only()
         .idempotent()
         .errors(&[NotFound, AlreadyExists, PreconditionFailed]);
 

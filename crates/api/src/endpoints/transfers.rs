@@ -4,7 +4,6 @@ use hay_common::error::ErrorCode::{self, *};
 use hay_common::limits::{CHUNK_BYTES_MAX, FILE_BYTES_MAX};
 
 use super::files::{WRITE_ERRORS, WRITE_HEADERS};
-use crate::parameters::*;
 use crate::*;
 
 /// Lines of JSON, each followed by the data of a file.
@@ -29,10 +28,23 @@ const BASE_ERRORS: &[ErrorCode] = &[
     DataLost,
 ];
 
+pub const CUTTER: Parameter =
+    Parameter::text("cutter", "The algorithm and its block sizes: `fastcdc2020-2048-8192-32768`.").required();
+pub const OFFSET: Parameter =
+    Parameter::number("offset", 0, FILE_BYTES_MAX as usize, "The range's first byte. Default: 0.");
+pub const LENGTH: Parameter =
+    Parameter::number("length", 1, CHUNK_BYTES_MAX, "The range's size in bytes.").required();
+pub const FILE_ETAG: Parameter = Parameter::text("etag", "The ETag that the file must have.");
+pub const BASE: Parameter = Parameter::text("base", "Path of the base, if the recipe uses one.");
+pub const BASE_ETAG: Parameter =
+    Parameter::text("base_etag", "The ETag that the base must have. Required with `base`.");
+pub const LAST_USE: Parameter =
+    Parameter::flag("last_use", "Allows the gateway to abort the upload, to free its quota.");
+
 pub static LIST_FILE_CHUNKS: Endpoint<(), FileChunkPage> =
     Endpoint::get("/api/nfs/chunks/{*path}", "listFileChunks", AccessLevel::Viewer)
         .summary("Lists a file's chunks in order. The ETag of a multi-chunk file is computed from them.")
-        .query(&[AFTER, LIMIT, CIPHERTEXT])
+        .query(&[AFTER.of_type(ParameterType::Position(FILE_BYTES_MAX as usize)), LIMIT, CIPHERTEXT])
         .errors(&[CustomerKeyRequired, IsDirectory, NotDirectory, ShareWithdrawn, LinkRevoked, LinkDangling]);
 
 pub static LIST_BLOCKS: Endpoint<(), Binary> =
@@ -41,13 +53,7 @@ pub static LIST_BLOCKS: Endpoint<(), Binary> =
             "Cuts a range of a file into blocks of about 8 KiB, and returns the length and hash of each.",
         )
         .binary_reply(BLOCKS_MEDIA_TYPE)
-        .query(&[
-            Parameter::text("cutter", "The algorithm and its block sizes: `fastcdc2020-2048-8192-32768`.")
-                .required(),
-            Parameter::number("offset", 0, FILE_BYTES_MAX as usize, "The range's first byte. Default: 0."),
-            Parameter::number("length", 1, CHUNK_BYTES_MAX, "The range's size in bytes.").required(),
-            Parameter::text("etag", "The ETag that the file must have."),
-        ])
+        .query(&[CUTTER, OFFSET, LENGTH, FILE_ETAG])
         .errors(BASE_ERRORS);
 
 pub static READ_RANGES: Endpoint<RangesRequest, Binary> =
@@ -64,10 +70,7 @@ pub static WRITE_RECIPE: Endpoint<Binary, ()> =
              compressed.",
         )
         .binary_body("application/x-haystore-recipe")
-        .query(&[
-            Parameter::text("base", "Path of the base, if the recipe uses one."),
-            Parameter::text("base_etag", "The ETag that the base must have. Required with `base`."),
-        ])
+        .query(&[BASE, BASE_ETAG])
         .headers(&[
             Parameter::text("X-Haystore-Sha256", "Hexadecimal SHA-256 that the chunk must have.").required()
         ])
@@ -78,7 +81,7 @@ pub static WRITE_DELTA: Endpoint<DeltaRequest, Entry> =
     Endpoint::post("/api/nfs/delta", "writeDelta", AccessLevel::Editor)
         .summary("Stores a file from the chunks of a readable base and an upload of the changed bytes.")
         .other_responses(&[(201, BodyType::of::<Entry>()), (204, BodyType::Empty)])
-        .query(&[Parameter::flag("last_use", "Allows the gateway to abort the upload, to free its quota.")])
+        .query(&[LAST_USE])
         .headers(WRITE_HEADERS)
         .idempotent()
         .errors(WRITE_ERRORS)

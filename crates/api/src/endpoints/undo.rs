@@ -2,18 +2,13 @@
 
 use hay_common::error::ErrorCode::*;
 
-use crate::parameters::*;
 use crate::*;
 
-const FILTER: Parameter = Parameter::text(
-    "path",
-    "Selects what was at or below this path, and the directories above it. Default: `/`.",
-);
-const TREE: Parameter = Parameter::text(
-    "path",
-    "Selects another tree: `/tenant:NAME/` or `/shared/NAME/`. Default: the caller's.",
-);
-const STEP: Parameter = Parameter::text(
+const FILTER: Parameter =
+    PATH.describe("Selects what was at or below this path, and the directories above it. Default: `/`.");
+const TREE: Parameter =
+    PATH.describe("Selects another tree: `/tenant:NAME/` or `/shared/NAME/`. Default: the caller's.");
+pub const STEP: Parameter = Parameter::text(
     "step",
     "Handles only about 1,000 entries, so that a client can show progress: `first`, or the previous \
      response's `next`. Without it, the response comes when the operation is complete.",
@@ -27,10 +22,7 @@ pub static LIST_TRASH: Endpoint<(), TrashPage> =
 pub static LIST_FORMER_GRANTS: Endpoint<(), FormerGrantPage> =
     Endpoint::get("/api/nfs/permissions/former", "listFormerGrants", AccessLevel::Owner)
         .summary("Lists the grants that the entries of a trash item had. A restore does not bring them back.")
-        .query(&[
-            Parameter::text("path", "The `address` of a trash item, or a path below it.").required(),
-            AFTER,
-        ]);
+        .query(&[PATH.describe("The `address` of a trash item, or a path below it.").required(), AFTER]);
 
 pub static SET_TRASH: Endpoint<SetTrashRequest, ()> =
     Endpoint::put("/api/nfs/trash", "setTrash", AccessLevel::TenantWriter)
@@ -40,7 +32,7 @@ pub static SET_TRASH: Endpoint<SetTrashRequest, ()> =
 pub static EMPTY_TRASH: Endpoint<(), UndoResult> =
     Endpoint::delete("/api/nfs/trash", "emptyTrash", AccessLevel::TenantWriter)
         .summary("Permanently removes the trash items at and below a directory.")
-        .query(&[Parameter::text("path", "The directory, or `/` for the whole trash.").required(), STEP])
+        .query(&[PATH.describe("The directory, or `/` for the whole trash.").required(), STEP])
         .idempotent();
 
 pub static REMOVE_TRASH_ITEM: Endpoint<(), UndoResult> =

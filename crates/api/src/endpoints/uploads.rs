@@ -2,13 +2,19 @@
 
 use hay_common::error::ErrorCode::*;
 
-use crate::parameters::*;
 use crate::*;
 
 /// A body that continues a tus upload.
 pub const TUS_MEDIA_TYPE: &str = "application/offset+octet-stream";
 /// A body that continues an upload by the IETF's draft.
 pub const PARTIAL_UPLOAD_MEDIA_TYPE: &str = "application/partial-upload";
+
+const AFTER_CHUNK: Parameter = AFTER.of_type(ParameterType::Position(u32::MAX as usize));
+pub const EXPECTED_ETAG: Parameter =
+    Parameter::text("etag", "The expected ETag. On a mismatch, the file is not published.");
+pub const MD5: Parameter =
+    Parameter::text("md5", "The file's hexadecimal MD5, which becomes its ETag in S3. Requires `etag`.");
+pub const ALL_CALLERS: Parameter = Parameter::flag("all", "Lists all callers' uploads (managers only).");
 
 const TUS_RESUMABLE: Parameter = Parameter::text("Tus-Resumable", "`1.0.0`.").required();
 const UPLOAD_OFFSET: Parameter =
@@ -64,26 +70,20 @@ pub static WRITE_CHUNK: Endpoint<Binary, ()> =
 pub static GET_UPLOAD: Endpoint<(), Upload> =
     Endpoint::get("/api/nfs/upload/{id}", "getUpload", AccessLevel::Editor)
         .summary("Returns an upload's progress and the chunks received.")
-        .query(&[Parameter::text("after", "The previous response's `next`, to list further ranges.")])
+        .query(&[AFTER_CHUNK.describe("The previous response's `next`, to list further ranges.")])
         .errors(&[NotFound]);
 
 pub static LIST_CHUNKS: Endpoint<(), UploadChunkPage> =
     Endpoint::get("/api/nfs/upload/{id}/chunks", "listChunks", AccessLevel::Editor)
         .summary("Lists the received chunks in order, with their SHA-256.")
-        .query(&[AFTER, LIMIT])
+        .query(&[AFTER_CHUNK, LIMIT])
         .errors(&[NotFound, UploadConflict]);
 
 pub static COMPLETE_UPLOAD: Endpoint<(), Entry> =
     Endpoint::post("/api/nfs/upload/{id}/complete", "completeUpload", AccessLevel::Editor)
         .summary("Completes an upload and publishes the file. A retry returns the same response.")
         .other_responses(&[(201, BodyType::of::<Entry>())])
-        .query(&[
-            Parameter::text("etag", "The expected ETag. On a mismatch, the file is not published."),
-            Parameter::text(
-                "md5",
-                "The file's hexadecimal MD5, which becomes its ETag in S3. Requires `etag`.",
-            ),
-        ])
+        .query(&[EXPECTED_ETAG, MD5])
         .errors(&[
             NotFound,
             UploadIncomplete,
@@ -106,9 +106,8 @@ pub static LIST_UPLOADS: Endpoint<(), UploadPage> =
     Endpoint::get("/api/nfs/uploads", "listUploads", AccessLevel::Authenticated)
         .summary("Lists uploads in progress: the caller's own, or all of a tenant's.")
         .query(&[
-            Parameter::flag("all", "Lists all callers' uploads (managers only)."),
-            Parameter::text(
-                "path",
+            ALL_CALLERS,
+            PATH.describe(
                 "Selects the tenant or shared namespace that contains this path, such as `/tenant:NAME/`.",
             ),
             AFTER,

@@ -2,25 +2,37 @@
 
 use hay_common::error::ErrorCode::*;
 
-use crate::limits::ACTIVITY_ROWS_MAX;
-use crate::parameters::*;
+use crate::limits::{ACTIVITY_ROWS_DEFAULT, ACTIVITY_ROWS_MAX};
 use crate::*;
 
-const DIRECTORY: Parameter = Parameter::text("path", "The directory, or `/` for the whole tree.").required();
+const ACTIVITY_LIMIT: Parameter =
+    Parameter::number(LIMIT.name, 1, ACTIVITY_ROWS_MAX, "The length of each list. Default: 20.")
+        .with_default(ACTIVITY_ROWS_DEFAULT);
+const DIRECTORY: Parameter = PATH.describe("The directory, or `/` for the whole tree.").required();
+pub const FIRST_DAY: Parameter = Parameter::text(
+    "from",
+    "The first day in UTC, such as 2026-12-01. Default: the first day of the month of `to`.",
+);
+pub const LAST_DAY: Parameter = Parameter::text("to", "The last day in UTC. Default: today.");
+pub const FORMAT: Parameter = Parameter::text("format", "`json` (default) or `csv`.");
+pub const TO_OTHERS: Parameter =
+    Parameter::flag("to_others", "Lists contents given to other tenants instead.");
+pub const HASH: Parameter = Parameter::text("hash", "Checks only the content with this SHA-256.");
+pub const ACTOR: Parameter = Parameter::text("principal", "Selects records by the actor's ID.");
+pub const UNTIL_MS: Parameter = Parameter::text("until_ms", "End of the time range, in Unix milliseconds.")
+    .of_type(ParameterType::UnixMs);
+pub const ORDER: Parameter = Parameter::text(
+    "order",
+    "`chain` (the default) lists one hash chain after another. `oldest` and `newest` merge the \
+     chains by time, with the oldest or the newest record first.",
+);
+pub const PROOF: Parameter = Parameter::flag("proof", "Includes the fields needed to verify each record.");
 
 pub static GET_USAGE_REPORT: Endpoint<(), UsageReport> =
     Endpoint::get("/api/nfs/usage/report", "getUsageReport", AccessLevel::Tenant)
         .summary("Returns a tenant's daily and total usage, as JSON or CSV.")
         .other_responses(&[(200, BodyType::Bytes("text/csv"))])
-        .query(&[
-            TENANT,
-            Parameter::text(
-                "from",
-                "The first day in UTC, such as 2026-12-01. Default: the first day of the month of `to`.",
-            ),
-            Parameter::text("to", "The last day in UTC. Default: today."),
-            Parameter::text("format", "`json` (default) or `csv`."),
-        ])
+        .query(&[TENANT, FIRST_DAY, LAST_DAY, FORMAT])
         .errors(&[NotFound]);
 
 pub static GET_CHARGING: Endpoint<(), ChargingStatus> =
@@ -34,7 +46,7 @@ pub static SET_CHARGING: Endpoint<SetChargingRequest, ChargingStatus> =
 pub static LIST_CONTENTS_OF_FILE: Endpoint<(), ContentHashPage> =
     Endpoint::get("/api/nfs/usage/contents", "listContentsOfFile", AccessLevel::Administrator)
         .summary("Lists a file's content hashes in order, one per chunk.")
-        .query(&[Parameter::text("path", "Path of the file.").required(), AFTER])
+        .query(&[PATH.describe("Path of the file.").required(), AFTER])
         .errors(&[NotFound, IsDirectory]);
 
 pub static GET_CONTENT: Endpoint<(), Content> =
@@ -45,19 +57,13 @@ pub static GET_CONTENT: Endpoint<(), Content> =
 pub static LIST_SHARED_CONTENTS: Endpoint<(), SharedContentPage> =
     Endpoint::get("/api/nfs/shares/contents", "listSharedContents", AccessLevel::TenantWriter)
         .summary("Lists the contents that a tenant has received or given through shares.")
-        .query(&[
-            TENANT,
-            Parameter::flag("to_others", "Lists contents given to other tenants instead."),
-            Parameter::text("hash", "Checks only the content with this SHA-256."),
-            AFTER,
-            LIMIT,
-        ])
+        .query(&[TENANT, TO_OTHERS, HASH, AFTER, LIMIT])
         .errors(&[NotFound]);
 
 pub static GET_ACTIVITY: Endpoint<(), Activity> =
     Endpoint::get("/api/nfs/activity", "getActivity", AccessLevel::Tenant)
         .summary("Returns the busiest tenants and callers. Only administrators see other tenants.")
-        .query(&[Parameter::number("limit", 1, ACTIVITY_ROWS_MAX, "The length of each list. Default: 20.")]);
+        .query(&[ACTIVITY_LIMIT]);
 
 pub static LIST_AUDIT: Endpoint<(), AuditPage> =
     Endpoint::get("/api/nfs/audit", "listAudit", AccessLevel::Tenant)
@@ -66,29 +72,24 @@ pub static LIST_AUDIT: Endpoint<(), AuditPage> =
              tenant.",
         )
         .query(&[
-            Parameter::text(
-                "tenant",
+            TENANT.describe(
                 "A tenant's name or ID (even a deleted tenant's), or `cluster` for cluster records.",
             ),
-            Parameter::text("principal", "Selects records by the actor's ID."),
-            Parameter::number("since_ms", 0, usize::MAX, "Start of the time range, in Unix milliseconds."),
-            Parameter::number("until_ms", 0, usize::MAX, "End of the time range, in Unix milliseconds."),
-            Parameter::text("path", "Selects records by a prefix of the object's path or name."),
-            Parameter::text(
-                "order",
-                "`chain` (the default) lists one hash chain after another. `oldest` and `newest` merge the \
-                 chains by time, with the oldest or the newest record first.",
-            ),
+            ACTOR,
+            SINCE_MS,
+            UNTIL_MS,
+            PATH.describe("Selects records by a prefix of the object's path or name."),
+            ORDER,
             LIMIT,
             AFTER,
-            Parameter::flag("proof", "Includes the fields needed to verify each record."),
+            PROOF,
         ])
         .errors(&[NotFound, TooLarge]);
 
 pub static LIST_AUDITED_DIRECTORIES: Endpoint<(), AuditedDirectories> =
     Endpoint::get("/api/nfs/audit/directories", "listAuditedDirectories", AccessLevel::Tenant)
         .summary("Lists the audited directories of a tree.")
-        .query(&[Parameter::text("path", "Any path in the tree. Default: `/`.")]);
+        .query(&[PATH.describe("Any path in the tree. Default: `/`.")]);
 
 pub static ENABLE_AUDITING: Endpoint<(), AuditedDirectories> =
     Endpoint::put("/api/nfs/audit/directories", "enableAuditing", AccessLevel::TenantWriter)

@@ -2,8 +2,17 @@
 
 use hay_common::error::ErrorCode::*;
 
-use crate::parameters::*;
 use crate::*;
+
+pub const GROUP_MEMBER: Parameter = Parameter::text("member", "`user:NAME` or `group:NAME`.").required();
+pub const ISSUER: Parameter = Parameter::text("issuer", "The issuer's URL, matched exactly.").required();
+pub const SUBJECT: Parameter = Parameter::text("subject", "The user's subject at that issuer.").required();
+pub const REDIRECT_URI: Parameter =
+    Parameter::text("redirect_uri", "An address that is registered with the issuer.").required();
+pub const LOOPBACK_PORT: Parameter =
+    Parameter::number("port", 1, u16::MAX as usize, "The loopback port on which `hay login` waits.");
+pub const SSO_CODE: Parameter =
+    Parameter::text("code", "The code from the issuer's redirect. Omit it to renew.");
 
 pub static LIST_USERS: Endpoint<(), UserPage> =
     Endpoint::get("/api/nfs/users", "listUsers", AccessLevel::Manager)
@@ -82,7 +91,7 @@ pub static ADD_MEMBER: Endpoint<AddGroupMemberRequest, ()> =
 pub static REMOVE_MEMBER: Endpoint<(), ()> =
     Endpoint::delete("/api/nfs/groups/{name}/members", "removeMember", AccessLevel::Manager)
         .summary("Removes a user or group from a group.")
-        .query(&[TENANT, Parameter::text("member", "`user:NAME` or `group:NAME`.").required()])
+        .query(&[TENANT, GROUP_MEMBER])
         .idempotent()
         .errors(&[NotFound]);
 
@@ -98,6 +107,7 @@ pub static ADD_IDENTITY: Endpoint<AddIdentityRequest, Identity> =
             "Maps an external issuer's subject to a user. Tokens for that subject then have the user's \
              access.",
         )
+        .api_key_only()
         .status(201)
         .query(&[TENANT])
         .idempotent()
@@ -106,11 +116,7 @@ pub static ADD_IDENTITY: Endpoint<AddIdentityRequest, Identity> =
 pub static REMOVE_IDENTITY: Endpoint<(), ()> =
     Endpoint::delete("/api/nfs/users/{name}/identities", "removeIdentity", AccessLevel::Manager)
         .summary("Removes an identity from a user and invalidates its tokens.")
-        .query(&[
-            TENANT,
-            Parameter::text("issuer", "The issuer's URL, matched exactly.").required(),
-            Parameter::text("subject", "The user's subject at that issuer.").required(),
-        ])
+        .query(&[TENANT, ISSUER, SUBJECT])
         .idempotent()
         .errors(&[NotFound]);
 
@@ -120,16 +126,13 @@ pub static GET_SSO: Endpoint<(), SsoStatus> = Endpoint::get("/api/nfs/sso", "get
 pub static START_SSO: Endpoint<(), SsoStart> =
     Endpoint::post("/api/nfs/sso/start", "startSso", AccessLevel::Public)
         .summary("Begins a sign-in at the issuer.")
-        .query(&[
-            Parameter::text("redirect_uri", "An address that is registered with the issuer.").required(),
-            Parameter::number("port", 1, u16::MAX as usize, "The loopback port on which `hay login` waits."),
-        ])
+        .query(&[REDIRECT_URI, LOOPBACK_PORT])
         .errors(&[PreconditionFailed]);
 
 pub static REDEEM_SSO_TICKET: Endpoint<(), SsoToken> =
     Endpoint::post("/api/nfs/sso/token", "redeemSsoTicket", AccessLevel::Public)
         .summary("Completes or renews a sign-in. Send the latest ticket as the bearer token.")
-        .query(&[Parameter::text("code", "The code from the issuer's redirect. Omit it to renew.")])
+        .query(&[SSO_CODE])
         .errors(&[Unauthenticated, PreconditionFailed]);
 
 pub static REVOKE_SSO_TICKET: Endpoint<(), SsoLogout> =

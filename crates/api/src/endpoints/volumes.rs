@@ -4,39 +4,43 @@ use hay_common::error::ErrorCode::*;
 use hay_common::limits::VOLUMES_PER_CREATE_MAX;
 use hay_common::tiers::{Job, JobList};
 
-use crate::parameters::*;
 use crate::*;
 
-const FROM: Parameter = Parameter::text("from", "The previous page's `next`.");
-const VOLUME: Parameter = Parameter::text("volume", "Considers only the losses in the volume with this ID.");
-const DOUBTFUL: Parameter =
+pub const FROM: Parameter = Parameter::text("from", "The previous page's `next`.");
+pub const VOLUME: Parameter =
+    Parameter::text("volume", "Considers only the losses in the volume with this ID.");
+pub const DOUBTFUL: Parameter =
     Parameter::flag("doubtful", "Also lists the files with data in a volume that awaits an audit.");
+pub const SIZE_CLASS: Parameter =
+    Parameter::text("class", "The size class: `small` (contents up to 256 KiB) or `large`.").required();
+pub const COUNT: Parameter =
+    Parameter::number("count", 1, VOLUMES_PER_CREATE_MAX, "Number of volumes. Default: 1.").with_default(1);
+pub const MERGE: Parameter = Parameter::flag(
+    "merge",
+    "Instead merges each volume whose ID was reused into the registered volume with that ID.",
+);
+pub const DELETE_DAMAGED: Parameter = Parameter::flag(
+    "delete_damaged",
+    "Instead copies what is readable from damaged stale files and unused shards, and deletes them.",
+);
+pub const DESTINATION: Parameter = Parameter::text(
+    "to",
+    "`hot`, `warm`, `coded` or `cold`, or the ID or address of the volume server that receives one replica.",
+)
+.required();
+pub const OLDER: Parameter =
+    Parameter::flag("older", "Also deletes orphans that are older than the metadata.");
 
 pub static CREATE_VOLUMES: Endpoint<(), CreatedVolumes> =
     Endpoint::post("/api/nfs/volumes", "createVolumes", AccessLevel::Administrator)
         .summary("Creates volumes.")
-        .query(&[
-            Parameter::text("class", "The size class: `small` (contents up to 256 KiB) or `large`.")
-                .required(),
-            Parameter::number("count", 1, VOLUMES_PER_CREATE_MAX, "Number of volumes. Default: 1."),
-        ])
+        .query(&[SIZE_CLASS, COUNT])
         .errors(&[PreconditionFailed]);
 
 pub static ADOPT_VOLUMES: Endpoint<(), AdoptionResult> =
     Endpoint::post("/api/nfs/volumes/adopt", "adoptVolumes", AccessLevel::Administrator)
         .summary("Registers volumes that exist on volume servers but are unknown to the masters.")
-        .query(&[
-            DRY_RUN,
-            Parameter::flag(
-                "merge",
-                "Instead merges each volume whose ID was reused into the registered volume with that ID.",
-            ),
-            Parameter::flag(
-                "delete_damaged",
-                "Instead copies what is readable from damaged stale files and unused shards, and deletes \
-                 them.",
-            ),
-        ]);
+        .query(&[DRY_RUN, MERGE, DELETE_DAMAGED]);
 
 pub static SEAL_VOLUME: Endpoint<(), Volume> =
     Endpoint::post("/api/nfs/volumes/{volume}/seal", "sealVolume", AccessLevel::Administrator)
@@ -76,11 +80,9 @@ pub static GET_TIER_STATUS: Endpoint<(), TierReport> =
 pub static GET_FILE_TIER: Endpoint<(), FileTier> =
     Endpoint::get("/api/nfs/tiers/file", "getFileTier", AccessLevel::Administrator)
         .summary("Returns the tiers that a read of a file would touch now. Does not count as a read.")
-        .query(&[Parameter::text(
-            "path",
-            "The file's path. The prefix `tenant:NAME/` selects another tenant's tree.",
-        )
-        .required()])
+        .query(&[PATH
+            .describe("The file's path. The prefix `tenant:NAME/` selects another tenant's tree.")
+            .required()])
         .errors(&[NotFound, IsDirectory, NotDirectory, ShareWithdrawn, LinkRevoked, LinkDangling, Corrupt]);
 
 pub static GET_TIER_PLAN: Endpoint<(), JobList> =
@@ -90,15 +92,7 @@ pub static GET_TIER_PLAN: Endpoint<(), JobList> =
 pub static MOVE_VOLUME: Endpoint<(), Job> =
     Endpoint::post("/api/nfs/volumes/{volume}/move", "moveVolume", AccessLevel::Administrator)
         .summary("Seals a volume and starts moving it to another tier, or one replica to another server.")
-        .query(&[
-            Parameter::text(
-                "to",
-                "`hot`, `warm`, `coded` or `cold`, or the ID or address of the volume server that receives \
-                 one replica.",
-            )
-            .required(),
-            DRY_RUN,
-        ])
+        .query(&[DESTINATION, DRY_RUN])
         .errors(&[NotFound, PreconditionFailed]);
 
 pub static LIST_JOBS: Endpoint<(), JobList> =
@@ -132,13 +126,13 @@ pub static COMPARE_VOLUME: Endpoint<(), VolumeCheck> =
 pub static REMOVE_STRAYS: Endpoint<(), VolumeCheck> =
     Endpoint::post("/api/nfs/volumes/{volume}/records", "removeStrays", AccessLevel::Administrator)
         .summary("Checks a page of a sealed volume's needles, and deletes orphans older than two days.")
-        .query(&[FROM, Parameter::flag("older", "Also deletes orphans that are older than the metadata.")])
+        .query(&[FROM, OLDER])
         .errors(&[NotFound, PreconditionFailed]);
 
 pub static TRY_CONTENTS: Endpoint<(), ContentsCheck> =
     Endpoint::get("/api/nfs/contents", "tryContents", AccessLevel::Administrator)
         .summary("Checks that a page of referenced contents is readable.")
-        .query(&[Parameter::text("after", "The previous page's `next`: a content hash.")]);
+        .query(&[AFTER.describe("The previous page's `next`: a content hash.")]);
 
 pub static SCRUB_MASTERS: Endpoint<(), MetadataScrub> =
     Endpoint::post("/api/nfs/masters/scrub", "scrubMasters", AccessLevel::Administrator)

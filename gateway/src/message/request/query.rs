@@ -1,154 +1,206 @@
-//! Parses query strings. Each name may appear once, and invalid values are rejected.
+//! Parses a query string against the parameters that its endpoint declares.
 
-use hay_common::error::{ErrorCode, Failure};
+use std::borrow::Cow;
+use std::time::Duration;
 
-use super::path;
+use hay_api::{Definition, Parameter, ParameterType};
+use hay_common::error::Failure;
+use hay_common::units::parse_seconds;
 
-/// The pairs of a query string.
+use super::{invalid_argument, path};
+
+/// The valid values of a query, with the defaults of absent numbers.
 #[derive(Debug, Default)]
-pub(crate) struct Query(Vec<(String, String)>);
+pub(crate) struct Query(Vec<(&'static str, Value)>);
+
+#[derive(Debug)]
+enum Value {
+    Text(String),
+    Flag(bool),
+    Number(usize),
+}
 
 impl Query {
-    /// Decodes `a=b&c=d` with form encoding, in which `+` is a space.
+    /// Parses the query of a request. The result is empty for a lenient endpoint, whose handler calls
+    /// [`Query::parse_only`] if a parameter turns out to apply.
     ///
     /// # Errors
-    /// Returns `invalid_argument` for a malformed escape, invalid UTF-8 or a repeated name.
-    pub(crate) fn parse(raw: Option<&str>) -> Result<Self, Failure> {
-        let raw = raw.unwrap_or("");
-        // `form_urlencoded` would keep malformed escapes and replace invalid UTF-8.
-        if path::decode(raw).is_err() {
-            let message = "the query string is not percent-encoded UTF-8";
-            return Err(Failure::new(ErrorCode::InvalidArgument, message));
+    /// Returns `invalid_argument` if a required parameter is missing or empty. See also [`Query::parse_only`].
+    pub(crate) fn for_endpoint(endpoint: &Definition, raw: Option<&str>) -> Result<Self, Failure> {
+        if endpoint.is_lenient {
+            return Ok(Self::default());
         }
-        let mut pairs: Vec<(String, String)> = Vec::new();
-        for (name, value) in form_urlencoded::parse(raw.as_bytes()).into_owned() {
-            if pairs.iter().any(|(n, _)| *n == name) {
-                return Err(invalid_argument(&name, "occurs more than once"));
+        let query = Self::parse_only(raw, endpoint.query)?;
+        for parameter in endpoint.query.iter().filter(|parameter| parameter.is_required) {
+            if query.value(*parameter).is_none() || query.optional(*parameter) == Some("") {
+                return Err(invalid(parameter, &format!("is required. {}", parameter.description)));
             }
-            pairs.push((name, value));
         }
-        Ok(Self(pairs))
+        Ok(query)
     }
 
-    /// Like [`Query::parse`], but skips every pair whose name is not in `names`, even a repeated or malformed one.
-    /// For URLs to which mail programs and the like add parameters of their own.
+    /// Decodes `a=b&c=d` with form encoding, in which `+` is a space. Skips every pair that is not `declared`, even
+    /// a repeated or malformed one, since mail programs and the like add parameters of their own.
     ///
     /// # Errors
-    /// As for [`Query::parse`].
-    pub(crate) fn parse_only(raw: Option<&str>, names: &[&str]) -> Result<Self, Failure> {
-        let is_wanted = |pair: &&str| {
-            form_urlencoded::parse(pair.as_bytes()).any(|(name, _)| names.iter().any(|known| name == *known))
-        };
-        let wanted: Vec<&str> = raw.unwrap_or("").split('&').filter(is_wanted).collect();
-        Self::parse(Some(&wanted.join("&")))
+    /// Returns `invalid_argument` for a declared parameter that is malformed, repeated or out of range.
+    pub(crate) fn parse_only(raw: Option<&str>, declared: &[Parameter]) -> Result<Self, Failure> {
+        let mut values = Vec::new();
+        for parameter in declared {
+            let value = match find(raw.unwrap_or_default(), parameter)? {
+                Some(text) => parse_value(parameter, text)?,
+                None => parameter.default.map(Value::Number),
+            };
+            values.extend(value.map(|value| (parameter.name, value)));
+        }
+        Ok(Self(values))
     }
 
-    /// Returns the value of `name`, if present.
-    pub(crate) fn text(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str())
+    fn value(&self, parameter: Parameter) -> Option<&Value> {
+        self.0.iter().find(|(name, _)| *name == parameter.name).map(|(_, value)| value)
     }
 
-    /// Returns the value of a required parameter.
-    ///
-    /// # Errors
-    /// Returns `invalid_argument` with the message `usage` if it is missing or empty.
-    pub(crate) fn required(&self, name: &str, usage: &str) -> Result<&str, Failure> {
-        let text = self.text(name).filter(|text| !text.is_empty());
-        text.ok_or_else(|| Failure::new(ErrorCode::InvalidArgument, usage))
-    }
-
-    /// Returns a boolean parameter. An absent name means false, and a name without a value means true.
-    ///
-    /// # Errors
-    /// Returns `invalid_argument` for a value other than `true`, `false`, `1` or `0`.
-    pub(crate) fn flag(&self, name: &str) -> Result<bool, Failure> {
-        match self.text(name) {
-            None | Some("false" | "0") => Ok(false),
-            Some("" | "true" | "1") => Ok(true),
-            Some(_) => Err(invalid_argument(name, "must be true or false")),
+    /// Returns a text, which may be empty.
+    pub(crate) fn optional(&self, parameter: Parameter) -> Option<&str> {
+        match self.value(parameter)? {
+            Value::Text(text) => Some(text),
+            Value::Flag(_) | Value::Number(_) => None,
         }
     }
 
-    /// Returns an integer parameter, or `default` if it is absent.
-    ///
-    /// # Errors
-    /// Returns `invalid_argument` unless it is between 1 and `max`.
-    pub(crate) fn count(&self, name: &str, default: usize, max: usize) -> Result<usize, Failure> {
-        self.between(name, default, 1, max)
+    pub(crate) fn non_empty(&self, parameter: Parameter) -> Option<&str> {
+        self.optional(parameter).filter(|text| !text.is_empty())
     }
 
-    /// Returns an integer parameter whose default is 0.
-    ///
-    /// # Errors
-    /// Returns `invalid_argument` unless it is between 0 and `max`.
-    pub(crate) fn number(&self, name: &str, max: usize) -> Result<usize, Failure> {
-        self.between(name, 0, 0, max)
+    /// Returns a text, which is empty if it is absent.
+    pub(crate) fn text(&self, parameter: Parameter) -> &str {
+        self.optional(parameter).unwrap_or_default()
     }
 
-    /// Returns a duration parameter such as `90` or `1h30m` in seconds, or `default` if it is absent.
-    ///
-    /// # Errors
-    /// Returns `invalid_argument` unless it is between `min` and `max` seconds.
-    pub(crate) fn seconds(
-        &self,
-        name: &str,
-        default: usize,
-        min: usize,
-        max: usize,
-    ) -> Result<usize, Failure> {
-        let Some(text) = self.text(name) else { return Ok(default) };
-        let seconds = hay_common::units::parse_seconds(text).ok().and_then(|seconds| seconds.try_into().ok());
-        seconds.filter(|seconds| (min..=max).contains(seconds)).ok_or_else(|| {
-            invalid_argument(
-                name,
-                &format!("must be a number from {min} to {max}, in seconds or with a unit as in 5m"),
-            )
-        })
+    pub(crate) fn flag(&self, parameter: Parameter) -> bool {
+        matches!(self.value(parameter), Some(Value::Flag(true)))
     }
 
-    fn between(&self, name: &str, default: usize, min: usize, max: usize) -> Result<usize, Failure> {
-        let Some(text) = self.text(name) else { return Ok(default) };
-        match text.parse() {
-            Ok(n) if (min..=max).contains(&n) => Ok(n),
-            _ => Err(invalid_argument(name, &format!("must be a number from {min} to {max}"))),
+    pub(crate) fn optional_number(&self, parameter: Parameter) -> Option<usize> {
+        match self.value(parameter)? {
+            Value::Number(number) => Some(*number),
+            Value::Text(_) | Value::Flag(_) => None,
         }
+    }
+
+    /// Returns a number, which is 0 if it is absent and has no default.
+    pub(crate) fn number(&self, parameter: Parameter) -> usize {
+        self.optional_number(parameter).unwrap_or_default()
+    }
+
+    pub(crate) fn duration(&self, parameter: Parameter) -> Duration {
+        Duration::from_secs(self.number(parameter) as u64)
     }
 }
 
-fn invalid_argument(name: &str, reason: &str) -> Failure {
-    let name: String = name.chars().take(40).collect();
-    Failure::new(ErrorCode::InvalidArgument, format!("parameter {name:?} {reason}"))
+/// Returns the decoded value of a parameter.
+fn find<'q>(raw: &'q str, parameter: &Parameter) -> Result<Option<Cow<'q, str>>, Failure> {
+    let mut found = None;
+    for pair in raw.split('&') {
+        let decoded = form_urlencoded::parse(pair.as_bytes()).next();
+        let Some((_, value)) = decoded.filter(|(name, _)| name == parameter.name) else { continue };
+        // `form_urlencoded` keeps malformed escapes and replaces invalid UTF-8.
+        if path::decode(pair).is_err() {
+            return Err(invalid(parameter, "is not percent-encoded UTF-8"));
+        }
+        if found.replace(value).is_some() {
+            return Err(invalid(parameter, "occurs more than once"));
+        }
+    }
+    Ok(found)
+}
+
+fn parse_value(parameter: &Parameter, text: Cow<'_, str>) -> Result<Option<Value>, Failure> {
+    let in_range = |number: Option<usize>, min: usize, max: usize, unit: &str| match number {
+        Some(number) if (min..=max).contains(&number) => Ok(Value::Number(number)),
+        _ => Err(invalid(parameter, &format!("must be a number from {min} to {max}{unit}"))),
+    };
+    let value = match parameter.value_type {
+        ParameterType::Text => Value::Text(text.into_owned()),
+        ParameterType::Flag => match &*text {
+            "false" | "0" => Value::Flag(false),
+            "" | "true" | "1" => Value::Flag(true),
+            _ => return Err(invalid(parameter, "must be true or false")),
+        },
+        ParameterType::Number(min, max) => in_range(text.parse().ok(), min, max, "")?,
+        ParameterType::Position(max) => in_range(text.parse().ok(), 0, max, "")?,
+        ParameterType::UnixMs if text.is_empty() => return Ok(None),
+        ParameterType::UnixMs => in_range(text.parse().ok(), 0, usize::MAX, ", in Unix milliseconds")?,
+        ParameterType::Seconds(min, max) => {
+            let seconds = parse_seconds(&text).ok().and_then(|seconds| seconds.try_into().ok());
+            in_range(seconds, min, max, ", in seconds or with a unit as in 5m")?
+        }
+    };
+    Ok(Some(value))
+}
+
+fn invalid(parameter: &Parameter, reason: &str) -> Failure {
+    invalid_argument(format!("parameter {:?} {reason}", parameter.name))
 }
 
 #[cfg(test)]
 mod tests {
+    use hay_api as api;
+
     use super::*;
+
+    fn parse<B, R>(endpoint: &api::Endpoint<B, R>, raw: &str) -> Result<Query, String> {
+        Query::for_endpoint(&endpoint.definition, Some(raw)).map_err(|failure| failure.message)
+    }
 
     #[test]
     fn values_use_form_decoding() {
-        let query = Query::parse(Some("after=a%2Fb+c%2B&recursive&limit=10&&x=")).unwrap();
-        assert_eq!(query.text("after"), Some("a/b c+"));
-        assert!(query.flag("recursive").unwrap());
-        assert!(!query.flag("other").unwrap());
-        assert_eq!(query.count("limit", 5, 10).unwrap(), 10);
-        assert_eq!(query.count("more", 5, 10).unwrap(), 5);
-        assert_eq!(query.required("after", "as in after=a").unwrap(), "a/b c+");
-        for missing in ["x", "recursive", "other"] {
-            assert_eq!(query.required(missing, "as in x=a").unwrap_err().message, "as in x=a");
+        let query = parse(&api::LIST_DIRECTORY, "after=a%2Fb+c%2B&recursive&%6Cimit=10&&anchor=").unwrap();
+        assert_eq!(query.text(api::AFTER), "a/b c+");
+        assert!(query.flag(api::RECURSIVE));
+        assert!(!query.flag(api::WITH_METADATA));
+        assert_eq!(query.number(api::LIMIT), 10);
+        assert_eq!((query.optional(api::ANCHOR), query.non_empty(api::ANCHOR)), (Some(""), None));
+    }
+
+    #[test]
+    fn defaults_and_ranges_are_those_of_the_endpoint() {
+        assert_eq!(parse(&api::LIST_DIRECTORY, "").unwrap().number(api::LIMIT), 1_000);
+        assert_eq!(parse(&api::GET_HISTORY, "").unwrap().number(api::LIMIT), 100);
+        assert!(parse(&api::LIST_DIRECTORY, "limit=1001").is_ok());
+        assert!(parse(&api::GET_HISTORY, "limit=1001").is_err());
+        assert_eq!(parse(&api::LIST_CHUNKS, "after=7").unwrap().number(api::AFTER), 7);
+        assert_eq!(parse(&api::LIST_AUDIT, "until_ms=").unwrap().optional_number(api::UNTIL_MS), None);
+        for (raw, seconds) in [("", 3_600), ("ttl=90", 90), ("ttl=5m", 300)] {
+            assert_eq!(parse(&api::ISSUE_TOKEN, raw).unwrap().duration(api::TTL).as_secs(), seconds);
         }
     }
 
     #[test]
     fn malformed_queries_are_rejected() {
-        assert!(Query::parse(Some("a=%zz")).is_err());
-        assert!(Query::parse(Some("a=%ff")).is_err());
-        assert!(Query::parse(Some("a=%c3&%a4=b")).is_err(), "a character split between two pairs");
-        assert!(Query::parse(Some("a=1&a=2")).is_err());
-        assert!(Query::parse(Some("a=1&%61=2")).is_err());
-        let query = Query::parse(Some("limit=11&zero=0&flag=yes&neg=-1")).unwrap();
-        assert!(query.count("limit", 5, 10).is_err());
-        assert!(query.count("zero", 5, 10).is_err());
-        assert!(query.count("neg", 5, 10).is_err());
-        assert!(query.flag("flag").is_err());
+        for raw in [
+            "after=%zz",
+            "after=%ff",
+            "after=1&after=2",
+            "after=1&%61fter=2",
+            "limit=10001",
+            "limit=0",
+            "limit=-1",
+            "limit=",
+            "recursive=yes",
+        ] {
+            assert!(parse(&api::LIST_DIRECTORY, raw).is_err(), "{raw}");
+        }
+        for raw in ["", "name", "name="] {
+            let message = parse(&api::SEARCH_DIRECTORY, raw).unwrap_err();
+            assert!(message.starts_with("parameter \"name\" is required. Any part of a name."), "{message}");
+        }
+    }
+
+    #[test]
+    fn lenient_endpoint_ignores_what_it_does_not_use() {
+        assert!(parse(&api::READ_FILE, "ciphertext=perhaps").is_ok());
+        let query = Query::parse_only(Some("a=1&a=2&%ff=%zz&ciphertext"), &[api::CIPHERTEXT]).unwrap();
+        assert!(query.flag(api::CIPHERTEXT));
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hay_api::{self as api, PresignMethod};
 use hay_cluster_client::filer::requests::LinkAllowanceAt;
-use hay_cluster_client::filer::{Action, Intent, PresignedEvent};
+use hay_cluster_client::filer::{Action, Intent, PresignedEvent, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
 use hay_common::model::EntryKind;
@@ -20,21 +20,20 @@ use crate::message::reply::HttpError;
 use crate::message::reply::entry::ESCAPED;
 use crate::message::request::path::TreePath;
 use crate::operations::read::{ChunkPage, Lookup, directory_id, look_up, refuse_ciphertext};
-use crate::routes::call::{Call, Json};
+use crate::routes::call::Call;
 use crate::routes::tree;
 use crate::transfer::ingest::links::follow_link;
 
 pub(super) async fn create(
     call: Call<'_>,
-    body: Json<api::PresignRequest>,
+    identity: Whoami,
+    params: api::PresignRequest,
 ) -> Result<api::PresignedUrl, HttpError> {
     let Call { app, caller, .. } = call;
-    let own_tenant = app.whoami(&caller).await?.principal.tenant;
     let (caller, end_ms) = creator(app, caller, &call.head.headers).await?;
-    let params = body.read().await?;
     let lifetime_s = params.expires_in.unwrap_or(PRESIGNED_TTL_DEFAULT.as_secs());
     let expires_ms = expiry(lifetime_s, PRESIGNED_TTL_MAX, app.deps.clock.wall_ms(), end_ms)?;
-    let (mut grant, caller) = prepare(app, caller, own_tenant, &params, expires_ms).await?;
+    let (mut grant, caller) = prepare(app, caller, identity.principal.tenant, &params, expires_ms).await?;
     let allowed = app.deps.filer.call(token(&caller), LinkAllowanceAt { path: grant.path.clone() }).await?;
     shorten(&mut grant, allowed.presigned_s_max, app.deps.clock.wall_ms());
     let caller = commit(app, caller, &mut grant, Action::Presigned).await?;

@@ -31,9 +31,9 @@ pub(super) async fn download(
 ) -> Result<Reply, HttpError> {
     let recorded = app.credentials.audited_downloads.cell(grant.id(), app.deps.clock.monotonic());
     recorded.get_or_try_init(|| record(app, &caller, grant, true)).await?;
-    let target = Target::new(&grant.path, query.text(ENTRY.name).unwrap_or_default())?;
-    let is_view = grant.purpose == Purpose::View || query.text(PREVIEW.name).is_some();
-    let wants_content = is_view || query.text(DOWNLOAD.name).is_some();
+    let target = Target::new(&grant.path, query.text(ENTRY))?;
+    let is_view = grant.purpose == Purpose::View || query.optional(PREVIEW).is_some();
+    let wants_content = is_view || query.optional(DOWNLOAD).is_some();
     if grant.is_public_link() && !wants_content && pages::is_navigation(&request.head) {
         return Ok(Box::pin(pages::browse(app, caller, visit, &target, query)).await?);
     }

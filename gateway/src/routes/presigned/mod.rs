@@ -10,7 +10,7 @@ mod target;
 mod upload;
 mod upload_path;
 
-use hay_api::parameters::{DOWNLOAD, ENTRY, PAGE_AFTER, PREVIEW, Parameter, SIGNATURE, UNLOCK, UPLOAD_NAME};
+use hay_api::{DOWNLOAD, ENTRY, PAGE_AFTER, PREVIEW, READ_PRESIGNED, SIGNATURE, UNLOCK, UPLOAD_NAME};
 use hay_cluster_client::filer::Action;
 use hay_cluster_client::filer::requests::CheckSignIn;
 use hay_common::error::{ErrorCode, Failure};
@@ -26,19 +26,15 @@ use crate::message::reply::{HttpError, Reply};
 use crate::message::request::path;
 use crate::message::request::query::Query;
 use crate::meters::RouteLabel;
-use crate::routes::call::{serve, serve_raw};
-use crate::routes::table::{HttpRequest, Operation, RawCall};
+use crate::routes::table::{HttpRequest, Operation, RawCall, serve, serve_raw};
 pub(super) use pages::{error_page, is_navigation};
 
 /// The path of a presigned URL, up to the file's path.
 const PREFIX: &str = "/api/nfs/presigned/";
 
-/// All parameters of a public link. [`UPLOAD_NAME`] has the name of [`ENTRY`].
-const LINK_PARAMETERS: [Parameter; 6] = [SIGNATURE, ENTRY, PAGE_AFTER, DOWNLOAD, PREVIEW, UNLOCK];
-
 pub(super) fn operations() -> Vec<Operation> {
     let mut operations = vec![
-        serve!(PRESIGN, create(call, body)),
+        serve!(PRESIGN, create(call, identity, body)),
         serve_raw!(READ_PRESIGNED, |call| serve(call)).label(RouteLabel::Get),
         serve_raw!(WRITE_PRESIGNED, |call| serve(call)).label(RouteLabel::Put),
     ];
@@ -58,8 +54,8 @@ pub(super) fn authenticate(
     raw_path: &str,
     request: &mut HttpRequest,
 ) -> Result<Authenticated, Failure> {
-    let query = Query::parse_only(request.head.uri.query(), &[SIGNATURE.name]).unwrap_or_default();
-    let signature = query.text(SIGNATURE.name).unwrap_or_default();
+    let query = Query::parse_only(request.head.uri.query(), &[SIGNATURE]).unwrap_or_default();
+    let signature = query.text(SIGNATURE);
     let grant =
         app.credentials.url_signer.verify(&path::decode(raw_path)?, signature, app.deps.clock.wall_ms())?;
     let caller = Authenticated::from_grant(&grant);
@@ -69,7 +65,7 @@ pub(super) fn authenticate(
 }
 
 async fn serve(
-    RawCall { app, caller, params: (raw_path, _), mut request }: RawCall<'_>,
+    RawCall { app, caller, params: (raw_path, _), mut request, .. }: RawCall<'_>,
 ) -> Result<Reply, HttpError> {
     let Some(grant) = request.head.extensions.remove::<Grant>() else {
         return Err(HttpError::new(ErrorCode::Unauthenticated, "this route requires a presigned URL"));
@@ -91,16 +87,17 @@ async fn serve(
     };
     // A plain presigned URL has no parameter but its signature.
     let raw_query = request.head.uri.query().filter(|_| grant.is_public_link());
-    let query = Query::parse_only(raw_query, &LINK_PARAMETERS.map(|parameter| parameter.name))?;
+    // `UPLOAD_NAME` has the name of `ENTRY`, so these are also the parameters of an upload.
+    let query = Query::parse_only(raw_query, READ_PRESIGNED.definition.query)?;
     let result = match (grant.purpose, request.head.method.is_safe()) {
-        (_, true) if query.text(UNLOCK.name).is_some() => Ok(reply::empty(StatusCode::NO_CONTENT)),
+        (_, true) if query.optional(UNLOCK).is_some() => Ok(reply::empty(StatusCode::NO_CONTENT)),
         (Purpose::Upload, true) => upload::page(app, &caller, &grant, &visit).await,
         (Purpose::Upload, false) => {
             upload::keep_allowed_headers(&mut request.head.headers)?;
             if grant.is_folder_upload() {
-                let name = query.text(UPLOAD_NAME.name).unwrap_or_default();
+                let name = query.text(UPLOAD_NAME);
                 Box::pin(upload::upload_into_folder(app, caller, &grant, name, request)).await
-            } else if query.text(UPLOAD_NAME.name).is_some() {
+            } else if query.optional(UPLOAD_NAME).is_some() {
                 let text =
                     "this link is for one file, which an upload replaces; remove the parameter `entry`";
                 Err(HttpError::new(ErrorCode::InvalidArgument, text))

@@ -2,45 +2,46 @@
 
 use hay_api as api;
 use hay_cluster_client::filer::requests::LinkAllowanceAt;
-use hay_cluster_client::filer::{Change, LinkCreators};
+use hay_cluster_client::filer::{Change, LinkCreators, Whoami};
 use hay_common::error::ErrorCode;
 
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::limits::PUBLIC_LINK_TTL_MAX;
 use crate::message::reply::HttpError;
-use crate::routes::call::{Call, Json, serve};
+use crate::routes::call::Call;
 use crate::routes::policy_path::open_for_policy;
-use crate::routes::table::Operation;
+use crate::routes::table::{Operation, serve};
 use crate::routes::tree;
-use crate::routes::undo::selected_path;
 
 pub(super) fn operations() -> Vec<Operation> {
-    vec![serve!(GET_LINK_POLICY, show(call)), serve!(SET_LINK_POLICY, set(call, body))]
+    vec![serve!(GET_LINK_POLICY, show(call)), serve!(SET_LINK_POLICY, set(call, identity, body))]
 }
 
 async fn show(call: Call<'_>) -> Result<api::LinkPolicy, HttpError> {
     let Call { app, caller, .. } = call;
-    let (path, caller) = tree::open(app, caller, selected_path(call.head)?).await?;
+    let (path, caller) = tree::open(app, caller, call.selected_path()?).await?;
     describe(app, &caller, path.as_str()).await
 }
 
-async fn set(call: Call<'_>, body: Json<api::LinkPolicyChange>) -> Result<api::LinkPolicy, HttpError> {
+async fn set(
+    call: Call<'_>,
+    identity: Whoami,
+    params: api::LinkPolicyChange,
+) -> Result<api::LinkPolicy, HttpError> {
     let Call { app, caller, .. } = call;
-    let home = app.whoami(&caller).await?.principal.tenant;
-    let (path, in_tree) = open_for_policy(app, caller, selected_path(call.head)?).await?;
+    let (path, in_tree) = open_for_policy(app, caller, call.selected_path()?).await?;
     if !path.is_root() {
         let text = "a link policy applies to a whole tree; use the path /, /shared/NAME or /tenant:NAME";
         return Err(HttpError::new(ErrorCode::InvalidPath, text));
     }
-    let params = body.read().await?;
     let max_s = PUBLIC_LINK_TTL_MAX.as_secs();
     if params.max_lifetime.is_some_and(|seconds| !(1..=max_s).contains(&seconds)) {
         let text = format!("the maximum lifetime of links must be 1 second to {} days", max_s / 86_400);
         return Err(HttpError::new(ErrorCode::InvalidArgument, text));
     }
     let change = Change::SetLinkPolicy {
-        tenant: in_tree.tree().unwrap_or(home),
+        tenant: in_tree.tree().unwrap_or(identity.principal.tenant),
         creators: params.creators.map(creators_from_json),
         lifetime_s_max: params.max_lifetime,
     };

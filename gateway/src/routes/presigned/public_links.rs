@@ -4,8 +4,8 @@ use hay_api as api;
 use hay_cluster_client::filer::requests::{LinkAllowanceAt, ListPublicLinks};
 use hay_cluster_client::filer::review::ReviewChange;
 use hay_cluster_client::filer::{
-    Action, Idempotency, LinkBinding, LinkTerms, PresignedMethod, PublicLinkInfo, PublicLinkQuery,
-    PublicLinkSelector, PublicLinkState,
+    Action, LinkBinding, LinkTerms, PresignedMethod, PublicLinkInfo, PublicLinkQuery, PublicLinkSelector,
+    PublicLinkState, Whoami,
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_fair::Owner;
@@ -20,14 +20,14 @@ use crate::message::reply::HttpError;
 use crate::message::request::path::{TreePath, public_path};
 use crate::message::request::query::Query;
 use crate::operations::fingerprint::Fingerprint;
-use crate::routes::call::{Call, Json, serve};
+use crate::routes::call::Call;
 use crate::routes::changes::actor_json;
-use crate::routes::table::Operation;
+use crate::routes::table::{Operation, serve};
 use crate::routes::{review, tree};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        serve!(CREATE_PUBLIC_LINK, create(call, body)),
+        serve!(CREATE_PUBLIC_LINK, create(call, identity, body)),
         serve!(LIST_PUBLIC_LINKS, list(call)),
         serve!(REVOKE_PUBLIC_LINK, revoke(call)),
         serve!(RESUME_PUBLIC_LINK, resume(call)),
@@ -36,18 +36,17 @@ pub(super) fn operations() -> Vec<Operation> {
 
 async fn create(
     call: Call<'_>,
-    body: Json<api::PublicLinkRequest>,
+    identity: Whoami,
+    body: api::PublicLinkRequest,
 ) -> Result<api::CreatedPublicLink, HttpError> {
     let Call { app, caller, .. } = call;
-    let home = app.whoami(&caller).await?.principal.tenant;
-    let key = call.idempotency_key()?;
-    let follows_name = call.query()?.flag("follow_name")?;
+    let follows_name = call.query.flag(api::FOLLOW_NAME);
     let (caller, end_ms) = creator(app, caller, &call.head.headers).await?;
-    let api::PublicLinkRequest { path, method, expires_in, inline, label, password } = body.read().await?;
+    let api::PublicLinkRequest { path, method, expires_in, inline, label, password } = body;
     let lifetime_s = expires_in.unwrap_or(PUBLIC_LINK_TTL_DEFAULT.as_secs());
     let expires_ms = expiry(lifetime_s, PUBLIC_LINK_TTL_MAX, app.deps.clock.wall_ms(), end_ms)?;
     let params = api::PresignRequest { path, method, expires_in, inline };
-    let (mut grant, caller) = prepare(app, caller, home, &params, expires_ms).await?;
+    let (mut grant, caller) = prepare(app, caller, identity.principal.tenant, &params, expires_ms).await?;
     upload_path::complete(app, caller, &mut grant).await?;
     grant.kind = if password.is_some() { UrlKind::ProtectedLink } else { UrlKind::PublicLink };
     if expires_in.is_none() {
@@ -66,12 +65,14 @@ async fn create(
         .with(grant.path.as_bytes())
         .in_tree(grant.tree);
     let fingerprint = if follows_name { fingerprint.with(b"follow_name") } else { fingerprint };
-    let idempotency = key.map(|key| Idempotency { key, fingerprint: fingerprint.finish() });
+    let idempotency = call.idempotency(fingerprint.finish());
     if let Some(idempotency) = &idempotency {
         grant.salt = app.credentials.url_signer.repeatable_salt(idempotency);
     }
     let password = match password {
-        Some(text) => Some(password::hash(app, Owner::tenant(home), &grant, &text).await?),
+        Some(text) => {
+            Some(password::hash(app, Owner::tenant(identity.principal.tenant), &grant, &text).await?)
+        }
         None => None,
     };
     let action = |event| {
@@ -103,13 +104,12 @@ async fn create(
 
 async fn list(call: Call<'_>) -> Result<api::PublicLinkPage, HttpError> {
     let Call { app, caller, .. } = call;
-    let query = call.query()?;
-    let after = query.text("after").filter(|text| !text.is_empty()).map(str::parse::<u128>);
+    let after = call.query.non_empty(api::AFTER).map(str::parse::<u128>);
     let Ok(after) = after.transpose() else {
         let text = "parameter \"after\" is invalid; use the previous response's `next`";
         return Err(HttpError::new(ErrorCode::InvalidArgument, text));
     };
-    let (selector, caller) = select(app, caller, &query).await?;
+    let (selector, caller) = select(app, caller, call.query).await?;
     let (links, next) = find(app, &caller, selector, after).await?;
     let mut page = api::PublicLinkPage { links: Vec::new(), next: next.map(|next| next.to_string()) };
     for (link, (terms, binding)) in links {
@@ -137,18 +137,18 @@ fn parse_id(id: &str) -> Result<u64, Failure> {
 async fn resume(call: Call<'_>) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let id = parse_id(call.params.0)?;
-    let (_, caller) = select(app, caller, &call.query()?).await?;
+    let id = parse_id(call.name)?;
+    let (_, caller) = select(app, caller, call.query).await?;
     review::commit(app, &caller, ReviewChange::ResumePublicLink { id }).await
 }
 
 async fn revoke(call: Call<'_>) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
     app.whoami(&caller).await?;
-    let id = parse_id(call.params.0)?;
-    let (_, caller) = select(app, caller, &call.query()?).await?;
+    let id = parse_id(call.name)?;
+    let (_, caller) = select(app, caller, call.query).await?;
     let fingerprint = Fingerprint::new("revoke public link").with(&id.to_be_bytes()).finish();
-    let idempotency = call.idempotency_key()?.map(|key| Idempotency { key, fingerprint });
+    let idempotency = call.idempotency(fingerprint);
     app.deps.filer.commit(token(&caller), Action::RevokePublicLink { id, idempotency }).await?;
     Ok(())
 }
@@ -159,7 +159,7 @@ async fn select(
     caller: Authenticated,
     query: &Query,
 ) -> Result<(PublicLinkSelector, Authenticated), Failure> {
-    let Some(path) = query.text("path").filter(|path| !path.is_empty()) else {
+    let Some(path) = query.non_empty(api::PATH) else {
         return Ok((PublicLinkSelector::All, caller));
     };
     let (path, caller) = tree::open(app, caller, TreePath::parse_unencoded(path)?).await?;

@@ -26,11 +26,11 @@ pub(in crate::routes::presigned) async fn browse(
     target: &Target<'_>,
     query: &Query,
 ) -> Result<Reply, Failure> {
-    let view = View { visit, target, signature: query.text(SIGNATURE.name).unwrap_or_default() };
+    let view = View { visit, target, signature: query.text(SIGNATURE) };
     let body = match target.find(app, caller).await? {
         Some(file) if file.kind == EntryKind::File => view.file(&file),
         _ => {
-            let after = query.text(PAGE_AFTER.name);
+            let after = query.optional(PAGE_AFTER);
             let page = list_page(app, &caller, target.path.as_str(), after).await?;
             view.folder(&page, after.is_none())
         }
