@@ -6,6 +6,7 @@ use hay_command::{CommandError, Context, Exit};
 use hay_common::shell;
 use hay_common::units::pluralize;
 use hay_http_client::remote::RemotePath;
+use hay_http_client::route;
 use serde_json::json;
 
 use crate::support::display::{optional, print, table_of, text};
@@ -211,7 +212,7 @@ async fn delete_target(
         let no_terminal =
             "deleting a target deletes its rules, and there is no terminal to confirm on; add --yes";
         confirm(yes, &format!("Delete {summary}?"), no_terminal, "the target was not deleted")?;
-        context.client.delete_webhook_target(name).await?;
+        context.client.mutate(route(&api::DELETE_WEBHOOK_TARGET).at(name)).await?;
     }
     print(context.out, &json!({ "dry_run": dry_run, "target": target }), |_| {
         format!("{} {summary}", deleted(dry_run))

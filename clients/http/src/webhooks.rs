@@ -27,11 +27,6 @@ impl Client {
         self.call(route(&api::GET_WEBHOOK_SECRET).at(name)).await
     }
 
-    /// Deletes a target, if it exists, with its rules and its undelivered events.
-    pub async fn delete_webhook_target(&self, name: &str) -> Result<(), ApiError> {
-        self.mutate(route(&api::DELETE_WEBHOOK_TARGET).at(name)).await
-    }
-
     /// Lists the rules at and below a directory.
     pub async fn webhook_rules(&self, path: &RemotePath) -> Result<api::WebhookRules, ApiError> {
         self.call(route(&api::LIST_WEBHOOK_RULES).query("path", path.as_str())).await
