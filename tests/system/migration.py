@@ -67,6 +67,7 @@ class Forwarder(BaseHTTPRequestHandler):
         self.store.request(self.command, self.path, body or None, dict(self.headers))
         response = self.store.getresponse()
         exchange = SimpleNamespace(method=self.command, path=self.path, status=response.status)
+        exchange.request_headers = self.headers
         exchange.headers = {name.lower(): value for name, value in response.getheaders()}
         exchange.body = response.read()
         if hook := self.server.hook:

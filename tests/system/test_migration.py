@@ -118,7 +118,7 @@ def write_at_random(old, stopped):
 
 def nth_commit(number):
     commits = itertools.count(1)
-    return lambda exchange: "x-hay-original-time" in exchange.headers and next(commits) == number
+    return lambda exchange: "x-hay-original-time" in exchange.request_headers and next(commits) == number
 
 
 def copy_with_kills(migration, server):

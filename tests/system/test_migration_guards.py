@@ -377,12 +377,6 @@ def test_a_store_that_accepts_any_key_receives_no_write(migration, tenant):
     assert migration.target.methods == {"GET"}
 
 
-def test_a_write_whose_time_was_ignored_is_undone(migration, tenant):
-    migration.target.hook = lambda exchange: exchange.headers.pop("x-hay-original-time", None)
-    assert "upgrade" in migration.refusal()
-    assert tenant.keys("data") == []
-
-
 def test_unsafe_targets_and_sources_are_refused(migration, server, old, tenant):
     assert "both the source and the target" in migration.refusal(tenant=old.name)
     assert "S3 port" in migration.refusal(to=server.native_url, code=5)

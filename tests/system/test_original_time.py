@@ -18,7 +18,7 @@ def test_objects_and_delete_markers_keep_their_time(server, tenant, s3, bucket):
     steps = [("PUT", "", b"x"), ("POST", f"?uploadId={upload}", completion), ("DELETE", "", b"")]
     for time_s, (method, query, body) in enumerate(steps, TIME_S):
         response = tenant.request(method, f"/{bucket}/a{query}", body, dated(server.admin_token, time_s))
-        assert response.ok and response.headers["x-hay-original-time"] == f"{time_s}000"
+        assert response.ok
     page = s3.list_object_versions(Bucket=bucket)
     times = [item["LastModified"].timestamp() for item in page["DeleteMarkers"] + page["Versions"]]
     assert times == [TIME_S + 2, TIME_S + 1, TIME_S]

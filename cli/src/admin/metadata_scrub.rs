@@ -28,12 +28,11 @@ impl Scrubbed {
     }
 
     pub(super) fn lines(&self) -> Vec<String> {
-        let MemberScrub { address, bytes, repaired, damage, error, skipped, .. } = &self.scrub;
-        let outcome = match (damage, error, skipped) {
-            (Some(damage), ..) => format!("DAMAGED: {}", text(damage)),
-            (None, Some(error), _) => format!("not fully checked: {}", text(error)),
-            (None, None, Some(reason)) => format!("skipped: {}", text(reason)),
-            (None, None, None) => format!("{} verified", format_bytes(*bytes)),
+        let MemberScrub { address, bytes, repaired, damage, error, .. } = &self.scrub;
+        let outcome = match (damage, error) {
+            (Some(damage), _) => format!("DAMAGED: {}", text(damage)),
+            (None, Some(error)) => format!("not fully checked: {}", text(error)),
+            (None, None) => format!("{} verified", format_bytes(*bytes)),
         };
         // The roles of a standalone server have no network address.
         let server = if address.contains(':') {
@@ -61,7 +60,7 @@ pub async fn compact_filers(context: Context) -> Result<Exit, CommandError> {
     let call =
         async |start| if start { Ok(started.clone()) } else { context.client.scrub_filers(false).await };
     let filers = scrub_group("filer", call).await?;
-    let is_done = !filers.iter().any(|filer| filer.has_problem() || filer.scrub.skipped.is_some());
+    let is_done = !filers.iter().any(Scrubbed::has_problem);
     let outcome = match is_done {
         true => "the filers' files hold no deleted data",
         false => "some filers may still hold deleted data; remove the cause and repeat the command",
@@ -139,6 +138,6 @@ mod tests {
         let code = Some(ErrorCode::Unavailable);
         let call = async |_| Err(ApiError::Server { status: 503, code, message: "no".to_owned() });
         let results = scrub_group("master", call).await.unwrap();
-        assert!(results[0].has_problem() && results[0].scrub.skipped.is_none());
+        assert!(results[0].has_problem());
     }
 }

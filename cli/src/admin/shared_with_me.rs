@@ -36,13 +36,7 @@ pub async fn shared(args: SharedArgs, context: Context) -> Result<Exit, CommandE
     })
     .await;
     spinner.finish_and_clear();
-    let mut items = items.map_err(|error| match CommandError::from(error) {
-        error if error.exit == Exit::NotFound => CommandError {
-            message: "the server cannot list shared items; upgrade it, or check its address".to_owned(),
-            ..error
-        },
-        error => error,
-    })?;
+    let mut items = items?;
     items.sort_by(|a, b| (&a.kind, &a.path, &a.name).cmp(&(&b.kind, &b.path, &b.name)));
     print(context.out, &json!({ "items": items }), |_| {
         if items.is_empty() {

@@ -150,14 +150,11 @@ mod tests {
     use crate::admin::testing::{parse, sample_job, unpadded_lines};
 
     #[test]
-    fn json_reason_has_only_values_that_released_clients_accept() {
+    fn json_has_both_the_reason_and_the_exact_reason() {
         let job = Job { reason: Some(MoveReason::Drain), ..sample_job(JobState::Copying) };
-        let mut sent = json!(job);
+        let sent = json!(job);
         assert_eq!((&sent["reason"], &sent["exact_reason"]), (&json!("misplaced"), &json!("drain")));
-        assert_eq!(parse::<Job>(sent.clone()), job);
-        // A released gateway sends only `reason`.
-        sent.as_object_mut().unwrap().remove("exact_reason");
-        assert_eq!(parse::<Job>(sent).reason, Some(MoveReason::Misplaced));
+        assert_eq!(parse::<Job>(sent), job);
     }
 
     fn status(automatic: bool) -> TierStatus {

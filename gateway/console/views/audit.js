@@ -69,8 +69,7 @@ async function loadPage(tenant, { path, period, from, to, action, outcome, strea
   const items = [];
   let after = cursor?.after;
   for (let batch = 0; batch < BATCHES_MAX && items.length < PAGE_SIZE; batch++) {
-    const { records, order, next } = await call('GET audit', { query: { ...query, after }, signal });
-    if (order !== 'newest') throw new Error('The server cannot sort the log by time until its upgrade is complete.');
+    const { records, next } = await call('GET audit', { query: { ...query, after }, signal });
     const start = Math.max(0, records.map(keyOf).indexOf(cursor?.first ?? ''));
     for (const record of records.slice(start).filter(matches)) {
       if (items.length === PAGE_SIZE) return { items, next: { after, first: keyOf(record) } };

@@ -93,9 +93,8 @@ const TierCard = ({ usage, hasReads }) => {
 };
 
 /** @type {(job: Api.Job) => View} */
-function reasonOf({ exact_reason: exact, reason, problem }) {
-  const known = exact ?? reason;
-  return html`${known && REASONS[known]}${
+function reasonOf({ exact_reason: reason, problem }) {
+  return html`${reason && REASONS[reason]}${
     problem &&
     html`<p>
       <small><${Message} text=${messageOf(problem)} /></small>

@@ -157,7 +157,7 @@ impl PlaintextRemoval {
             members = filer.scrub_filers(false).await?;
         }
         for member in members {
-            if let Some(cause) = member.error.or(member.damage).or(member.skipped) {
+            if let Some(cause) = member.error.or(member.damage) {
                 let message = format!("cannot compact the metadata of filer {}: {cause}", member.address);
                 return Err(Failure::new(ErrorCode::Unavailable, message));
             }

@@ -65,7 +65,7 @@ pub(crate) async fn abandon(app: &App, volume: VolumeId) -> Result<bool, Failure
         app.deps.filer.fence_volume(volume).await.map_err(|Failure { code, message }| {
             let text = format!(
                 "volume {volume} was not abandoned, because the filers cannot stop writes into it ({message}); \
-                 check that they are ready, and upgrade them all"
+                 check that they are ready"
             );
             Failure::new(code, text)
         })?;

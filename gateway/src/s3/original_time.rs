@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue};
 use super::request::S3Request;
 use crate::config::S3Config;
 
-/// In Unix milliseconds. The response repeats it, because an older gateway would ignore it.
+/// In Unix milliseconds.
 pub(super) const HEADER: &str = "x-hay-original-time";
 pub(super) const TOKEN_HEADER: &str = "x-hay-administrator-token";
 

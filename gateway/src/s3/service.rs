@@ -141,9 +141,6 @@ async fn admit(
         }
         _ => response::error(&request.describe(failure)),
     });
-    if let Some(time) = request.headers.get(original_time::HEADER) {
-        reply.headers_mut().insert(original_time::HEADER, time.clone());
-    }
     // SDKs find a bucket's region with an unsigned request, and read it from the refusal.
     if is_head_bucket && reply.status() == StatusCode::FORBIDDEN {
         buckets::set_region(&mut reply);

@@ -93,7 +93,7 @@ async fn address_names_every_directory_of_a_process() {
 }
 
 #[test]
-fn wire_reason_has_only_names_that_released_gateways_accept() {
+fn job_keeps_its_exact_reason_on_the_wire() {
     let job = Job {
         id: Some(1),
         volume: VolumeId(1),
@@ -108,11 +108,5 @@ fn wire_reason_has_only_names_that_released_gateways_accept() {
         total_bytes: 0,
         problem: None,
     };
-    let sent = v1::Job::from(job.clone());
-    assert_eq!(sent.reason.as_deref(), Some("misplaced"));
-    assert_eq!(Job::try_from(sent.clone()).unwrap(), job);
-    for exact_reason in [None, Some("from a later release".to_owned())] {
-        let received = Job::try_from(v1::Job { exact_reason, ..sent.clone() }).unwrap();
-        assert_eq!(received.reason, Some(MoveReason::Misplaced));
-    }
+    assert_eq!(Job::try_from(v1::Job::from(job.clone())).unwrap(), job);
 }

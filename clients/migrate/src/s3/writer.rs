@@ -90,13 +90,14 @@ impl Writer {
         headers.insert("content-length", new.original.size.into());
         put_text(&mut headers, "content-md5", &STANDARD.encode(md5));
         let response = self.transport.send(Method::PUT, &new.object, headers, body).await?;
-        self.confirm(new, response.headers(), Some(etag_of(response.headers())?.to_string())).await
+        let etag = etag_of(response.headers())?.to_string();
+        Ok(written(new, response.headers(), Some(etag)))
     }
 
     pub async fn put_delete_marker(&self, new: &NewVersion<'_>) -> Result<Version> {
         let headers = self.commit_headers(new);
         let response = self.transport.call_once(Method::DELETE, &new.object, headers, Bytes::new()).await?;
-        self.confirm(new, response.headers(), None).await
+        Ok(written(new, response.headers(), None))
     }
 
     /// Deletes a version for good, unless another client has replaced it.
@@ -146,11 +147,11 @@ impl Writer {
             || self.transport.call(Method::POST, upload, self.commit_headers(new), document.clone());
         let mut response = complete().await?;
         // The response to a slow completion starts before the version's id is known.
-        if ![ORIGINAL_TIME, "x-amz-version-id"].iter().all(|name| response.headers().contains_key(*name)) {
+        if !response.headers().contains_key("x-amz-version-id") {
             response = complete().await?;
         }
         let etag = unquoted(&Element::parse_any(response.body())?.required("ETag")?.text);
-        self.confirm(new, response.headers(), Some(etag)).await
+        Ok(written(new, response.headers(), Some(etag)))
     }
 
     pub async fn abort_upload(&self, upload: &Resource) -> Result<()> {
@@ -171,22 +172,12 @@ impl Writer {
         }
         headers
     }
+}
 
-    /// Undoes a write whose time an older gateway has ignored, because no later pass would recognise it.
-    async fn confirm(
-        &self,
-        new: &NewVersion<'_>,
-        response: &HeaderMap,
-        etag: Option<String>,
-    ) -> Result<Version> {
-        let id = header(response, "x-amz-version-id").unwrap_or(NULL_ID).to_owned();
-        let written = Version { id, etag, ..*new.original };
-        if response.contains_key(ORIGINAL_TIME) {
-            return Ok(written);
-        }
-        self.remove(&new.object, &written).await?;
-        Err(Error::Refused("the target does not keep original times; upgrade all its servers".to_owned()))
-    }
+/// The version that the target has added.
+fn written(new: &NewVersion<'_>, response: &HeaderMap, etag: Option<String>) -> Version {
+    let id = header(response, "x-amz-version-id").unwrap_or(NULL_ID).to_owned();
+    Version { id, etag, ..*new.original }
 }
 
 fn etag_of(response: &HeaderMap) -> Result<ETag> {

@@ -204,12 +204,12 @@ impl FilerClient {
     /// Starts a scrub before which each filer removes deleted rows from its files.
     pub async fn compact_filers(&self) -> Result<Vec<MemberScrub>, Failure> {
         let request = Request::new(v1::ScrubMembersRequest { start: true, compact: true });
-        let reply = self.0.filer.scrub_filers(request).await;
-        if reply.as_ref().is_ok_and(|reply| !reply.get_ref().compact) {
+        let scrubs = members::scrubs(self.0.filer.scrub_filers(request).await)?;
+        if scrubs.is_empty() {
             let text = "the filers cannot compact metadata that is in PostgreSQL; run VACUUM FULL there";
             return Err(Failure::new(ErrorCode::PreconditionFailed, text));
         }
-        members::scrubs(reply)
+        Ok(scrubs)
     }
 
     /// Changes the filers' Raft group. `name` is a filer's id or address.

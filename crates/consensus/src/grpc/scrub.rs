@@ -22,8 +22,5 @@ pub async fn scrub_members(
         true => group.compact_members().await,
         false => group.scrub_members(request.start).await,
     };
-    Ok(v1::ScrubMembersReply {
-        members: members.into_iter().map(Into::into).collect(),
-        compact: request.compact,
-    })
+    Ok(v1::ScrubMembersReply { members: members.into_iter().map(Into::into).collect() })
 }

@@ -207,14 +207,14 @@ impl TryFrom<v1::ChangeMembersReply> for MembersChanged {
 
 impl From<MemberScrub> for v1::MemberScrub {
     fn from(scrub: MemberScrub) -> Self {
-        let MemberScrub { address, running, bytes, repaired, damage, error, skipped } = scrub;
-        Self { address, running, bytes, repaired, damage, error, skipped }
+        let MemberScrub { address, running, bytes, repaired, damage, error, skipped: _ } = scrub;
+        Self { address, running, bytes, repaired, damage, error }
     }
 }
 
 impl From<v1::MemberScrub> for MemberScrub {
     fn from(scrub: v1::MemberScrub) -> Self {
-        let v1::MemberScrub { address, running, bytes, repaired, damage, error, skipped } = scrub;
-        Self { address, running, bytes, repaired, damage, error, skipped }
+        let v1::MemberScrub { address, running, bytes, repaired, damage, error } = scrub;
+        Self { address, running, bytes, repaired, damage, error, skipped: None }
     }
 }

@@ -233,8 +233,7 @@ impl From<Job> for v1::Job {
             volume: job.volume.0,
             from: job.from.name().to_owned(),
             to: job.to.name().to_owned(),
-            reason: job.reason.map(|reason| reason.compatible().name().to_owned()),
-            exact_reason: job.reason.map(|reason| reason.name().to_owned()),
+            reason: job.reason.map(|reason| reason.name().to_owned()),
             state: job.state.name().to_owned(),
             id: job.id,
             from_coded: job.from_coded,
@@ -256,10 +255,7 @@ impl TryFrom<v1::Job> for Job {
             volume: VolumeId(job.volume),
             from: by_name("job.from", &Tier::ALL, Tier::name, &job.from)?,
             to: by_name("job.to", &Tier::ALL, Tier::name, &job.to)?,
-            reason: job
-                .exact_reason
-                .and_then(|name| reason(name).ok())
-                .or(job.reason.map(reason).transpose()?),
+            reason: job.reason.map(reason).transpose()?,
             state: by_name("job.state", &JobState::ALL, JobState::name, &job.state)?,
             id: job.id,
             from_coded: job.from_coded,

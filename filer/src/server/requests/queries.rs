@@ -52,14 +52,9 @@ impl Core {
         found
     }
 
-    /// Like [`Core::sign_in`]. Each of the user's credentials has its own groups.
+    /// Returns the user of a verified identity. Only the first use of a token, or a change of its groups, is a write.
     pub(crate) async fn token_sign_in(&self, request: TokenSignIn) -> Result<SignedIn, Failure> {
         self.await_version(self.base_version()).await?;
-        self.sign_in(Request::Token(request)).await
-    }
-
-    /// Returns the user of a verified identity. Only the first use of a token, or a change of its groups, is a write.
-    pub(crate) async fn sign_in(&self, request: Request) -> Result<SignedIn, Failure> {
         let tenant = match self.find_sign_in(request.clone()).await? {
             Found::Current(user) => return Ok(user),
             Found::Nothing { tenant, is_new_user: true } => {
@@ -71,10 +66,7 @@ impl Core {
             Found::Nothing { tenant, .. } | Found::Outdated(tenant, _) => tenant,
         };
         let new_user = PrincipalId::from_random(self.random.u128());
-        let op = match request.clone() {
-            Request::Shared(request) => Op::SignIn { request: Box::new(request), new_user },
-            Request::Token(request) => Op::TokenSignIn { tenant, request: Box::new(request), new_user },
-        };
+        let op = Op::TokenSignIn { tenant, request: Box::new(request.clone()), new_user };
         match self.propose(op).await? {
             Reply::Client(answer) => answer?,
             _ => return Err(unexpected_reply()),
@@ -90,16 +82,15 @@ impl Core {
     }
 
     pub(crate) async fn existing_sign_in(&self, request: TokenSignIn) -> Result<SignedIn, Failure> {
-        if let Found::Nothing { is_new_user: true, .. } =
-            self.find_sign_in(Request::Token(request.clone())).await?
-        {
+        if let Found::Nothing { is_new_user: true, .. } = self.find_sign_in(request.clone()).await? {
             return Err(Failure::new(ErrorCode::NotFound, "the rule has no user for this identity"));
         }
         self.token_sign_in(request).await
     }
 
-    async fn find_sign_in(&self, request: Request) -> Result<Found, Failure> {
-        let caller = Caller::new(TokenHash(request.sign_in().identity.token_hash()), None);
+    async fn find_sign_in(&self, request: TokenSignIn) -> Result<Found, Failure> {
+        let caller = Caller::new(TokenHash(request.sign_in.identity.token_hash()), None);
+        let request = Request::Token(request);
         self.read_as(caller, Attempt::READ, Effort::Small, move |rows| sign_in::find(rows, &request)).await
     }
 

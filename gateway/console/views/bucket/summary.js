@@ -26,8 +26,7 @@ async function loadAll(tenant, signal) {
 }
 
 /**
- * Loads the buckets of a tree's root, or the bucket at `path`, keyed by path. The page works without them, as it
- * must during an upgrade.
+ * Loads the buckets of a tree's root, or the bucket at `path`, keyed by path. The page works without them.
  * @param {string} path
  * @param {boolean} isWanted Whether the path is a readable root or bucket.
  * @returns {Map<string, Api.Bucket> | undefined}

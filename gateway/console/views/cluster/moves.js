@@ -63,8 +63,7 @@ function actions(job) {
 }
 
 /** @type {(job: Api.Job) => View} */
-function subject({ volume, exact_reason, reason }) {
-  const cause = exact_reason ?? reason;
+function subject({ volume, exact_reason: cause }) {
   return html`Volume ${volume}${cause && html`<p><small>${REASONS[cause]}</small></p>`}`;
 }
 

@@ -33,7 +33,7 @@ export async function loadTraits(path, below, signal) {
 }
 
 /**
- * Loads the traits of a path and of entries below it. The page works without them, as it must during an upgrade.
+ * Loads the traits of a path and of entries below it. The page works without them.
  * @param {string} path
  * @param {{ target?: string } | undefined} access Set once the path is known to be readable.
  * @param {Api.Entry[]} [entries]

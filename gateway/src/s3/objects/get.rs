@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hay_cluster_client::filer::HintUse;
 use hay_cluster_client::filer::s3::{
-    Checksum, ETag, ErrorFields, FoundObject, ObjectAspect, ObjectLookup, ObjectRef, S3Code, is_markup,
+    Checksum, ErrorFields, FoundObject, ObjectAspect, ObjectLookup, ObjectRef, S3Code, is_markup,
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_s3::checksum;
@@ -79,9 +79,7 @@ async fn get_once(request: &Arc<S3Request>, hints: HintUse) -> Result<Reply, Fai
         response.insert(name, value);
     }
     // The native API promises that its files never run scripts. A page that an S3 client stored may, as on S3.
-    // An older filer marks a native file only by its ETag.
-    let is_native = found.is_native || info.digests.etag == ETag::of_native(&info.content_hash);
-    if is_native && response.get(CONTENT_TYPE).is_some_and(|value| is_markup(value.as_bytes())) {
+    if found.is_native && response.get(CONTENT_TYPE).is_some_and(|value| is_markup(value.as_bytes())) {
         reply::entry::sandbox(response);
     }
     if let Some(checksum) = checksum.filter(|_| headers::wants_checksum(&request.headers)) {

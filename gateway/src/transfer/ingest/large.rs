@@ -410,10 +410,9 @@ impl<C: Uploader> BodyIngest<C> {
         }
         let (manifest, stored_bytes) = manifest_and_bytes.unzip();
         let discard = Discard { manifest, stored_bytes: stored_bytes.unwrap_or_default(), chunks };
-        let discarded = self.caller.discard(&self.writes, &self.session, discard).await;
-        if let (Err(_), Some(manifest)) = (discarded, manifest) {
-            // Fall back to the only command that filers of the previous release support.
-            self.abandon(manifest).await;
+        if let Err(failure) = self.caller.discard(&self.writes, &self.session, discard).await {
+            // The manifest will expire, and the reconciler finds the other chunks as orphans.
+            tracing::debug!(code = %failure.code, "cannot discard failed upload");
         }
     }
 
