@@ -1,7 +1,6 @@
 //! Transfers a chunk as a delta or compressed: block lists, reads of many ranges, and recipes.
 //!
 //! Each call returns `None` if the gateway declines the request, and the caller then transfers the whole chunk.
-//! Gateways differ during an upgrade, so that says nothing about the next request.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -11,7 +11,7 @@ use hay_common::tiers::ObjectName;
 pub struct Owner(pub u128);
 
 impl Owner {
-    /// Masters of a release that does not send its group id.
+    /// Masters whose group id is not known, as for the objects of earlier releases.
     pub const UNKNOWN: Self = Self(0);
 }
 

@@ -91,7 +91,6 @@ pub fn decode_audit_cursor(cursor: &[u8]) -> Result<Option<(Chain, u64)>, Failur
 const VERSION_FLIP: u128 = 0xc << 76;
 
 /// The id under which the records of a tenant's audited directories are chained, so that they evict no others.
-/// Released clients can verify further chains, but not a further stream.
 pub fn directory_log(tenant: TenantId) -> TenantId {
     TenantId::from_slice(&(tenant.0.as_u128() ^ VERSION_FLIP).to_be_bytes()).unwrap_or(tenant)
 }

@@ -196,7 +196,7 @@ async fn apply_migrations(client: &Client, is_citus: bool) -> Result<(), OpenErr
 /// Makes autovacuum remove deleted rows from each table and its indexes once they are 1% of it. With the default of
 /// 20%, a large table keeps millions, which every scan of their range passes. A table that has its own setting keeps it.
 ///
-/// This is no numbered migration, because older filers work with it and would refuse a newer schema.
+/// This is no numbered migration, because it may fail to get its locks. Every start tries it again.
 fn vacuum_settings() -> String {
     let tables = tables::names().map(|name| format!("to_regclass('{name}')")).collect::<Vec<_>>().join(", ");
     format!(

@@ -22,8 +22,8 @@ use super::failure::TransactionError;
 use super::sql::statements::Statement;
 use crate::limits::SHARED_INDEX_LOCK_TIMEOUT;
 
-/// The first state-machine version whose filers index what these do. Older filers also list the files that arrived
-/// after a share, so the index is rebuilt when this version becomes active.
+/// The first state-machine version with the present index. An earlier one also lists the files that arrived
+/// after a share, so it is rebuilt when this version becomes active.
 const MAINTAINED_SINCE: u8 = arrival::SINCE;
 
 /// All tables of the index.
@@ -74,7 +74,7 @@ async fn version_to_build(connection: &ClientWrapper) -> Result<Option<u8>, Tran
     Ok((!is_current).then_some(version))
 }
 
-/// Creates the tables, or empties those that older filers have written and queues their backfill.
+/// Creates the tables, or empties those of an earlier version and queues their backfill.
 pub(crate) async fn upgrade(connection: &ClientWrapper) -> Result<(), TransactionError> {
     let Some(version) = version_to_build(connection).await? else { return Ok(()) };
     // Commands would queue behind a table lock that waits for a long reader, such as `pg_dump`.

@@ -12,8 +12,7 @@
 //! checks the underlying key. Revoking a key therefore invalidates its temporary tokens with the commit. The
 //! mask hides the key's hash from the token's holder.
 //!
-//! A session token may continue with `-` and a payload in base64url, which the tag also covers. Older gateways
-//! refuse such a token.
+//! A session token may continue with `-` and a payload in base64url, which the tag also covers.
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;

@@ -132,7 +132,7 @@ async fn file_tier_is_the_coldest_chunk_tier() {
         let mut fake_state = services.0.lock();
         fake_state.manifest_chunks = chunks.to_vec();
         fake_state.volume_tiers.extend([(2, "warm"), (3, "cold")]);
-        // The server names no tier for chunk 1, like an older release. One cold chunk is promoted.
+        // The server names no tier for chunk 1. One cold chunk is promoted.
         fake_state.needle_tiers.extend([(0, "warm"), (last - 1, "hot"), (last, "cold")]);
     }
     let file = (u64::from((last + 1) * CHUNK_BYTES), Some(ManifestId::from_random(1)));

@@ -175,8 +175,8 @@ impl Layout {
             .count()
     }
 
-    /// The host that `directory` reports. `hay server` reports none until it needs to, because older releases
-    /// cannot read a master's record of hosts.
+    /// The host that `directory` reports. `hay server` reports none while it has no disks to spread replicas
+    /// or shards across.
     pub(super) fn host(&self, directory: &PlannedDirectory, shared: &SharedConfig) -> String {
         if shared.machine.is_empty() && !self.is_multi_disk {
             return String::new();

@@ -19,7 +19,7 @@ const HEADER_COMMENT: &str =
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Record {
-    /// Whether `DIR/coded` is in use. Omitted otherwise, because older releases refuse unknown fields.
+    /// Whether `DIR/coded` is in use. Omitted otherwise, as in the files of earlier releases.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub coded: bool,
     #[serde(default)]

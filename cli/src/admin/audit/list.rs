@@ -122,7 +122,7 @@ fn name_or_id(name: Option<&String>, id: Option<impl std::fmt::Display>) -> Stri
     name.map_or_else(|| optional(id), text)
 }
 
-/// Presigned URLs and public links are stored under the action of shares, which released clients can verify.
+/// Presigned URLs and public links are stored under the action of shares, and told apart by their detail.
 fn action_name(event: &api::AuditEvent) -> &str {
     match (event.action.as_str(), event.detail.split(' ').next()) {
         ("create_share", Some("presigned")) => "presign",

@@ -54,8 +54,8 @@ pub struct RequestContext {
 }
 
 impl RequestContext {
-    /// The key among `values` that marks a form upload, for its event. Older filers can decode it, and no policy
-    /// sees it, because an object's tags come from the object.
+    /// The key among `values` that marks a form upload, for its event. No policy sees it, because an object's
+    /// tags come from the object.
     pub const FORM_UPLOAD: ConditionKey = ConditionKey::ExistingObjectTag(String::new());
 
     /// Likewise, the key that marks a request with a presigned URL, for the audit log. Its value is the least
@@ -64,8 +64,7 @@ impl RequestContext {
         ConditionKey::ExistingObjectTag("presigned".to_owned())
     }
 
-    /// Likewise, the key with which an administrator addresses the settings of a bucket of `expected_owner`. An older
-    /// filer looks in the caller's own tenant, and so refuses the request.
+    /// Likewise, the key with which an administrator addresses the settings of a bucket of `expected_owner`.
     pub fn administered() -> ConditionKey {
         ConditionKey::ExistingObjectTag("administered".to_owned())
     }

@@ -109,7 +109,7 @@ pub enum ConditionKey {
     UserName,
     PrincipalArn,
     /// No condition tests this. It carries a session's policy to the filer, because the encoding of the rest of a
-    /// request is frozen. An older filer cannot decode it, and so never ignores it.
+    /// request is stored in the log, and cannot gain a field.
     Session(SessionPolicy),
     /// Likewise, the time at which another store wrote the new version. `administrator` is the hash of an
     /// administrator's token, because an old time lets lifecycle rules delete at once.

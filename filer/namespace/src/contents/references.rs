@@ -251,7 +251,7 @@ fn check_live(new_copy: &Copy) -> OpResult<()> {
 fn add_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new_copy: &Copy) -> OpResult<()> {
     check_live(new_copy)?;
     if fences::covers(context, new_copy)? {
-        // Gateways of every release store the bytes again after this code.
+        // Gateways store the bytes again after this code.
         let text = format!("content {hash} was stored in a volume that has been abandoned; try again");
         return refuse(ErrorCode::CopyGone, text);
     }

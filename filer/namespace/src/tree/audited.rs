@@ -131,7 +131,7 @@ pub(super) struct Auditor {
 
 impl Auditor {
     pub fn new(tenant: TenantId, actor: Option<Actor>) -> Self {
-        // Released clients cannot read a log with a stream that they do not know.
+        // The records are stored in this stream, and old logs must replay to the same ones.
         Self {
             chain: Chain { tenant, stream: Stream::CrossTenantChanges },
             actor,

@@ -26,7 +26,7 @@ pub(crate) struct KnownBuckets(Mutex<HashMap<(TokenHash, String), Known>>);
 impl Postgres {
     /// Finds the tree that the caller's requests address. `bucket` is empty except for S3.
     pub async fn route(self: &Arc<Self>, caller: Caller, bucket: &str) -> Result<Route, Failure> {
-        // A gateway would take `overloaded` for the reply of an older filer.
+        // A gateway takes `overloaded` for a filer that works, and would not try another.
         let unavailable = |failure: Failure| Failure::new(ErrorCode::Unavailable, failure.message);
         let home = self.tenant_of(caller.token).await.map_err(unavailable)?;
         let owner = self.known_bucket(caller.token, bucket).await.map(|location| location.tenant);

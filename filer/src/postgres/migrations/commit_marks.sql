@@ -1,5 +1,5 @@
--- What reveals a failover that lost commits (docs/design/postgresql.md). This is no numbered migration, because
--- older filers work beside it and would refuse a newer schema. Times are Unix milliseconds.
+-- What reveals a failover that lost commits (docs/design/postgresql.md). This is no numbered migration: a filer
+-- runs it at its start if the tables are missing or have no history. Times are Unix milliseconds.
 
 -- The latest transaction in each slot of each filer process.
 CREATE TABLE IF NOT EXISTS commit_marks (
@@ -22,5 +22,5 @@ CREATE TABLE IF NOT EXISTS commit_history (
 );
 INSERT INTO commit_history DEFAULT VALUES ON CONFLICT DO NOTHING;
 
--- The WAL timeline on which the filer last looked for its commits. Older filers leave it empty.
+-- The WAL timeline on which the filer last looked for its commits.
 ALTER TABLE filers ADD COLUMN IF NOT EXISTS timeline bigint;

@@ -53,7 +53,7 @@ fn queries_use_one_partition_or_the_gin_index() {
     });
 }
 
-/// Older filers send the writes one by one. In another order, the two could deadlock.
+/// Transactions that take their row locks in different orders could deadlock.
 #[test]
 fn combined_writes_run_in_their_order() {
     let address = Address::parse(&Server::shared().database(), None).unwrap();

@@ -80,7 +80,7 @@ pub async fn mark_restored(
     let result = task.await.map_err(|error| OpenError::Database(error.to_string()))?;
     let (bulk, backup, log_ms) = result.map_err(database_error)?;
     let mut lost = bulk.accept_loss(now_ms).await?;
-    // Older filers write no marks.
+    // A dump from an earlier release may have no marks.
     if lost.after_ms == 0 && log_ms < lost.before_ms {
         lost.after_ms = log_ms;
     }

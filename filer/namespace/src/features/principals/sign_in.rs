@@ -48,7 +48,7 @@ pub enum Found {
 /// A sign-in, in either of its forms.
 #[derive(Clone)]
 pub enum Request {
-    /// All credentials of the user get the groups of this token. Only a cluster with older servers uses this.
+    /// All credentials of the user get the groups of this token. Only old log entries have this form.
     Shared(SignIn),
     Token(TokenSignIn),
 }
@@ -211,7 +211,7 @@ fn plan(
         changes.credential = has_rule.then(|| Wanted::new(auth, row.sign_in_token(), &groups, &last, token));
         changes.last = recency.is_gt().then_some(LastSignInRow { issued_ms: token.issued_ms, ..last });
     } else if let Some(last) = last {
-        // An older gateway does not report the token's age.
+        // The log entry does not have the token's age, so every removal counts.
         groups.retain(|group| last.removals.iter().all(|(removed, _)| removed != group));
     }
     if !has_rule || recency.is_lt() {

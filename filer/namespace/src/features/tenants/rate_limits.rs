@@ -43,8 +43,7 @@ fn check(noun: &str, limit: Option<u64>, allowed: RangeInclusive<u64>, unit: &st
     )
 }
 
-/// The detail of the audit record. Its action is that of a quota, because released clients cannot verify a
-/// record whose action they do not know.
+/// The detail of the audit record. Its action is that of a quota, and old logs must replay to the same record.
 pub(super) fn describe(limits: &RateLimits) -> String {
     let all = [
         ("requests_per_s", limits.requests_per_s),

@@ -16,7 +16,7 @@ use crate::postgres::database::Postgres;
 const WRITERS: u8 = 3;
 const CONTENTS: u64 = 3;
 
-/// Applies a background command beside the writers. Every fifth runs exclusively, as on a released filer.
+/// Applies a background command beside the writers. Every fifth runs exclusively, so that both lock modes race.
 async fn apply_background(filer: &Arc<Postgres>, op: Op) -> Reply {
     static COUNT: AtomicU64 = AtomicU64::new(0);
     let count = COUNT.fetch_add(1, Ordering::Relaxed);
