@@ -2,11 +2,48 @@
 
 use std::str::FromStr;
 
+use clap::Arg;
+use hay_common::address::parse_listen_address;
 use hay_common::limits::{REPLICAS_MAX, STAGE_BYTES_MAX};
 use hay_common::model::Durability;
 use hay_common::units::parse_size;
 use hay_filer::PathIndexMode;
 use hay_volume_server::store::IndexMode;
+
+/// The variable and syntax of the settings whose type, default or meaning depends on the command, so that they
+/// cannot be fields of a shared group. A field takes one as in `#[arg(long, listen_setting())]`.
+pub(crate) trait VaryingSetting: Into<Arg> {
+    fn listen_setting(self) -> Arg {
+        self.into().env("HAY_LISTEN").value_name("ADDR").value_parser(parse_listen_address)
+    }
+
+    fn advertise_setting(self) -> Arg {
+        self.into().env("HAY_ADVERTISE")
+    }
+
+    fn peers_setting(self) -> Arg {
+        self.into().env("HAY_PEERS").value_delimiter(',')
+    }
+
+    fn masters_setting(self) -> Arg {
+        let flag = self.into().env("HAY_MASTERS").required(true);
+        flag.value_name("HOST:PORT,…").value_delimiter(',').value_parser(list_address)
+    }
+
+    fn cluster_key_setting(self) -> Arg {
+        self.into().env("HAY_CLUSTER_KEY").value_name("FILE")
+    }
+
+    fn free_space_reserve_setting(self) -> Arg {
+        self.into().env("HAY_FREE_SPACE_RESERVE").value_name("SIZE").value_parser(parse_size)
+    }
+
+    fn erasure_setting(self) -> Arg {
+        self.into().env("HAY_ERASURE").value_name("off|auto|K+M")
+    }
+}
+
+impl VaryingSetting for Arg {}
 
 /// Parses a replica count, for `--replicas` and `hay volume set-replicas`. The masters accept the same range.
 pub fn replica_count() -> clap::builder::RangedI64ValueParser<u8> {

@@ -8,7 +8,6 @@ use anyhow::Context;
 use futures::FutureExt;
 use hay_cluster_client::group::{Members, masters};
 use hay_cluster_client::{MasterClient, Peers, Remover, ReplicaReader, VolumeClient, Writer};
-use hay_common::address::parse_listen_address;
 use hay_consensus::{GrpcTransport, RaftEndpoint};
 use hay_filer::{
     CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PackerConfig, PostgresAddress, StartError,
@@ -30,7 +29,7 @@ use super::start::{Environment, run as run_role};
 use super::upgrade;
 use crate::directory::{DataDirectory, GatewayAddress, free_space_reserve};
 use crate::empty_metadata::{EmptyMetadataGuard, MetadataLocation};
-use crate::flags::list_address;
+use crate::flags::{VaryingSetting, list_address};
 use crate::signals::ShutdownSignals;
 
 /// Flags of `hay filer`.
@@ -60,16 +59,14 @@ The first start creates the tenant `default` and writes its administrator's toke
 DIR/credentials.toml. The token is the same on every filer.")]
 pub struct FilerArgs {
     /// Address to listen on for gRPC; port 0 picks a free port
-    #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, default_value = "127.0.0.1:7003", env = "HAY_LISTEN")]
+    #[arg(long, listen_setting(), default_value = "127.0.0.1:7003")]
     pub listen: SocketAddr,
     /// Addresses of all masters, used to locate volumes
-    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_MASTERS")]
-    #[arg(value_parser = list_address)]
+    #[arg(long, masters_setting())]
     pub masters: Vec<String>,
     /// Advertised addresses of all filers, including this one. Use the same list on each; omit it for a
     /// single filer
-    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', env = "HAY_PEERS")]
-    #[arg(value_parser = list_address)]
+    #[arg(long, peers_setting(), value_name = "HOST:PORT,…", value_parser = list_address)]
     pub peers: Vec<String>,
     /// Gateway URL to write to the credentials file
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8080", env = "HAY_GATEWAY")]

@@ -2,11 +2,13 @@
 
 use std::path::PathBuf;
 
+use crate::flags::VaryingSetting;
+
 /// The cluster key, which every separate role needs.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ClusterKeyFlag {
     /// Cluster key file from `hay cluster new-key`; the same for every process in the cluster
-    #[arg(long, value_name = "FILE", env = "HAY_CLUSTER_KEY")]
+    #[arg(long, cluster_key_setting())]
     pub cluster_key: PathBuf,
 }
 
@@ -14,6 +16,6 @@ pub struct ClusterKeyFlag {
 #[derive(Debug, Clone, clap::Args)]
 pub struct ServiceFlags {
     /// Address that other processes use to reach this one, if different from --listen
-    #[arg(long, value_name = "HOST:PORT", env = "HAY_ADVERTISE")]
+    #[arg(long, advertise_setting(), value_name = "HOST:PORT")]
     pub advertise: Option<String>,
 }

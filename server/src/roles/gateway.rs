@@ -11,7 +11,6 @@ use hay_cluster_client::group::{Members, filers, masters};
 use hay_cluster_client::{FilerClient, MasterClient, Peers, VolumeClient};
 use hay_common::disk::{DirLock, Disk};
 use hay_common::error::Remedy;
-use hay_common::units::parse_size;
 use hay_filer::TokenHash;
 use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners, READ_CACHE_BYTES};
 use hay_rpc::{Peer, Role, direct_volume};
@@ -26,7 +25,7 @@ use super::running::Running;
 use super::shared::{GatewayFlags, ProcessFlags};
 use super::start::{Environment, run as run_role};
 use crate::directory::SPILL_SUBDIR;
-use crate::flags::list_address;
+use crate::flags::{VaryingSetting, list_address};
 use crate::signals::ShutdownSignals;
 use crate::tiers::VolumeServers;
 
@@ -45,8 +44,7 @@ pub struct GatewayArgs {
     #[command(flatten)]
     pub gateway: Box<GatewayFlags>,
     /// Addresses of all masters
-    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_MASTERS")]
-    #[arg(value_parser = list_address)]
+    #[arg(long, masters_setting())]
     pub masters: Vec<String>,
     /// Addresses of all filers
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_FILERS")]
@@ -61,7 +59,7 @@ pub struct GatewayArgs {
     #[arg(long, value_name = "DIR", env = "HAY_SPILL_DIR")]
     pub spill_dir: Option<PathBuf>,
     /// Stop spilling uploads when the spill directory's disk has less free space than this
-    #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_size, env = "HAY_FREE_SPACE_RESERVE")]
+    #[arg(long, free_space_reserve_setting(), default_value = "1GiB")]
     pub free_space_reserve: u64,
     /// The cluster key.
     #[command(flatten)]

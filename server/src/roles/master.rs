@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use futures::FutureExt;
-use hay_common::address::parse_listen_address;
 use hay_consensus::{GrpcTransport, RaftEndpoint};
 use hay_master::{Master, MasterConfig, MasterCore, MasterDeps, MasterNetwork, StartError};
 use hay_rpc::{Role, serve_master, serve_raft, transport};
@@ -20,7 +19,7 @@ use super::shared::{DataFlags, MasterFlags, ProcessFlags};
 use super::start::{Environment, run as run_role};
 use super::upgrade;
 use crate::directory::DataDirectory;
-use crate::flags::list_address;
+use crate::flags::{VaryingSetting, list_address};
 use crate::signals::ShutdownSignals;
 use crate::tiers::TieringFlags;
 
@@ -41,12 +40,11 @@ Give all masters the same replica, repair and tiering settings, because the lead
 default, data is stored on only one server.")]
 pub struct MasterArgs {
     /// Address to listen on for gRPC; port 0 picks a free port
-    #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, default_value = "127.0.0.1:7001", env = "HAY_LISTEN")]
+    #[arg(long, listen_setting(), default_value = "127.0.0.1:7001")]
     pub listen: SocketAddr,
     /// Advertised addresses of all masters, including this one. Use the same list on each; omit it for a
     /// single master
-    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', env = "HAY_PEERS")]
-    #[arg(value_parser = list_address)]
+    #[arg(long, peers_setting(), value_name = "HOST:PORT,…", value_parser = list_address)]
     pub peers: Vec<String>,
     /// Settings of the master.
     #[command(flatten)]

@@ -23,7 +23,7 @@ use super::shared::{DataFlags, ProcessFlags, StorageFlags, VolumeFlags};
 use super::start::{Environment, run_with_disks};
 use super::upgrade;
 use crate::directory::DataDirectory;
-use crate::flags::list_address;
+use crate::flags::VaryingSetting;
 use crate::limits::DIRECTORY_PORT_STEP;
 use crate::signals::ShutdownSignals;
 use crate::tiers::{
@@ -47,11 +47,10 @@ Each directory has its own gRPC port and is listed as a server of its own. If a 
 further directory of that tier listens 200 ports higher.")]
 pub struct VolumeServerArgs {
     /// Address to listen on for gRPC; port 0 picks a free port
-    #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, default_value = "127.0.0.1:7002", env = "HAY_LISTEN")]
+    #[arg(long, listen_setting(), default_value = "127.0.0.1:7002")]
     pub listen: SocketAddr,
     /// Addresses of all masters
-    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_MASTERS")]
-    #[arg(value_parser = list_address)]
+    #[arg(long, masters_setting())]
     pub masters: Vec<String>,
     /// Settings of the volume servers.
     #[command(flatten)]
@@ -103,7 +102,7 @@ pub struct VolumeServerArgs {
     pub shares_process: bool,
     /// With any value but `off`, this server accepts shards of erasure-coded volumes. The masters' --erasure
     /// sets the scheme
-    #[arg(long, value_name = "off|auto|K+M", default_value = "off", env = "HAY_ERASURE", help_heading = TIERING)]
+    #[arg(long, erasure_setting(), default_value = "off", help_heading = TIERING)]
     pub erasure: Erasure,
 }
 

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use hay_common::address::parse_listen_address;
 use hay_common::tiers::Tier;
 
 use super::cluster_flags::{self, ClusterFlags};
 use super::drop_in_settings::DropInSettings;
+use crate::flags::VaryingSetting;
 use crate::roles::shared::{
     DataFlags, FilerFlags, GatewayFlags, MasterFlags, ProcessFlags, StorageFlags, VolumeFlags,
 };
@@ -57,7 +57,7 @@ pub struct Args {
     pub gateway: Box<GatewayFlags>,
     /// Offer read-only access to the volumes on this address, as a master would. `hay gateway --restored-dir` and
     /// `hay filer find-backup` take it as --masters, with DIR/cluster.key
-    #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, env = "HAY_LISTEN")]
+    #[arg(long, listen_setting())]
     pub listen: Option<SocketAddr>,
     /// The free space to keep.
     #[command(flatten)]

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use crate::flags::VaryingSetting;
 use crate::machine_address::MachineAddress;
 
 pub(super) const HEADING: &str = "Cluster";
@@ -11,12 +12,12 @@ pub(super) const HEADING: &str = "Cluster";
 pub struct ClusterFlags {
     /// Run as one machine of a cluster. List the 3 or 5 machines that hold the metadata, the same on each; any other
     /// machine joins as storage and a gateway. PORT defaults to 7001, and a machine also uses the next six
-    #[arg(long, value_name = "HOST[:PORT],…", value_delimiter = ',', env = "HAY_PEERS", help_heading = HEADING)]
+    #[arg(long, peers_setting(), value_name = "HOST[:PORT],…", help_heading = HEADING)]
     pub peers: Vec<MachineAddress>,
     /// Address at which the other machines reach this one [default: the entry of --peers that leads here]
-    #[arg(long, value_name = "HOST[:PORT]", env = "HAY_ADVERTISE", help_heading = HEADING)]
+    #[arg(long, advertise_setting(), value_name = "HOST[:PORT]", help_heading = HEADING)]
     pub advertise: Option<MachineAddress>,
     /// Key file from `hay cluster new-key`; the same on every machine [default: DIR/cluster.key]
-    #[arg(long, value_name = "FILE", env = "HAY_CLUSTER_KEY", help_heading = HEADING)]
+    #[arg(long, cluster_key_setting(), help_heading = HEADING)]
     pub cluster_key: Option<PathBuf>,
 }

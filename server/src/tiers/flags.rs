@@ -10,6 +10,7 @@ use hay_common::limits::{PROMOTE_READS_MAX, TENANT_WEIGHT_MAX};
 use hay_common::tiers::{Erasure, TieringPolicy};
 use hay_common::units::{self, has_unit, parse_duration, parse_size};
 
+use crate::flags::VaryingSetting;
 use crate::limits::{PROMOTED_PERCENT_MAX, TIER_BYTES_MIN};
 
 /// The help heading of the flags under `storage.tiers`.
@@ -110,7 +111,7 @@ pub struct TieringFlags {
     pub cold_after: Option<Duration>,
     /// Erasure-code idle volumes into K data and M parity shards, such as 4+2. `auto` chooses by the number of
     /// hosts [default: off]
-    #[arg(long, value_name = "off|auto|K+M", env = "HAY_ERASURE", help_heading = TIERING)]
+    #[arg(long, erasure_setting(), help_heading = TIERING)]
     pub erasure: Option<Erasure>,
     /// Idle time after which a volume is erasure-coded [default: --warm-after]
     #[arg(long, value_name = "TIME", value_parser = parse_idle_time, env = "HAY_ERASURE_AFTER", help_heading = TIERING)]

@@ -4,9 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use hay_common::address::parse_listen_address;
-use hay_common::units::parse_size;
 
-use crate::flags::{DurabilityFlag, LogFormatFlag};
+use crate::flags::{DurabilityFlag, LogFormatFlag, VaryingSetting};
 use crate::roles::internal_tls::InternalTlsFlags;
 use crate::traces::TraceFlags;
 
@@ -57,6 +56,6 @@ pub struct DataFlags {
 pub struct StorageFlags {
     /// Reject writes with 507 below this much free space; reads and deletes still work. Defaults to 1GiB or
     /// 1/1400 of the disk, whichever is larger
-    #[arg(long, value_name = "SIZE", value_parser = parse_size, env = "HAY_FREE_SPACE_RESERVE")]
+    #[arg(long, free_space_reserve_setting())]
     pub free_space_reserve: Option<u64>,
 }
