@@ -226,6 +226,14 @@ mod tests {
     }
 
     #[test]
+    fn administrators_only_read_the_status_and_change_the_filers() {
+        assert_eq!(roles(Rpc::FilerFilerStatus), [Gateway, Admin]);
+        assert_eq!(roles(Rpc::FilerChangeFilers), [Gateway, Admin]);
+        assert_eq!(roles(Rpc::FilerQuery), [Gateway, Filer]);
+        assert_eq!(roles(Rpc::FilerPerform), [Gateway, Filer]);
+    }
+
+    #[test]
     fn only_gateways_act_for_principals() {
         let other_methods =
             [Rpc::FilerFilerStatus, Rpc::FilerChangeFilers, Rpc::FilerPerform, Rpc::FilerQuery];

@@ -12,6 +12,7 @@ use hay_metadata::action::{Action, Command, Outcome};
 use hay_metadata::caller::{Caller, Idempotency, TokenHash};
 use hay_metadata::files::*;
 use hay_metadata::keys::{Access, EncryptedSecret, NewKey, NewSecret};
+use hay_metadata::lookup::ResolveItem;
 use hay_metadata::namespaces::{ChangeNamespace, NamespaceOp, NewMember, NewNamespace};
 use hay_metadata::permissions::{Grantee, PermissionChange, Relation, SetPermission};
 use hay_metadata::policies::{SetChunking, SetEncryption};
@@ -333,6 +334,65 @@ fn malformed_commands_are_rejected() {
     let other_group = valid.caller.clone().map(|caller| v1::Caller { group: 1, ..caller });
     assert_eq!(code(v1::Command { caller: other_group, ..valid.clone() }), ErrorCode::InvalidArgument);
     assert_eq!(code(v1::Command { action: Default::default(), ..valid }), ErrorCode::InvalidArgument);
+}
+
+#[test]
+fn malformed_caller_is_refused() {
+    let valid = v1::Caller::from(Caller::new(TokenHash([1; 32]), Some(id(2))));
+    assert!(Caller::try_from(valid.clone()).is_ok());
+    for caller in [
+        v1::Caller { token_hash: Default::default(), ..valid.clone() },
+        v1::Caller { token_hash: vec![1; 31].into(), ..valid.clone() },
+        v1::Caller { tree: vec![1; 17].into(), ..valid.clone() },
+        v1::Caller { peer: vec![1; 5].into(), ..valid },
+    ] {
+        let code = Caller::try_from(caller.clone()).unwrap_err().code;
+        assert_eq!(code, ErrorCode::InvalidArgument, "{caller:?}");
+    }
+}
+
+#[test]
+fn malformed_begin_is_refused() {
+    let valid = v1::BeginRequest::from(BeginPut {
+        caller: Caller::new(TokenHash([1; 32]), None),
+        put: put(NewContent::Empty),
+        content: None,
+        size: None,
+        ticket: Some((id(3), 4)),
+        md5: Some([5; 16]),
+    });
+    assert!(BeginPut::try_from(valid.clone()).is_ok());
+    for request in [
+        v1::BeginRequest { caller: None, ..valid.clone() },
+        v1::BeginRequest { put: Default::default(), ..valid.clone() },
+        v1::BeginRequest { session: vec![1; 15].into(), ..valid.clone() },
+        v1::BeginRequest { md5: vec![1; 15].into(), ..valid },
+    ] {
+        let code = BeginPut::try_from(request.clone()).err().map(|failure| failure.code);
+        assert_eq!(code, Some(ErrorCode::InvalidArgument), "{request:?}");
+    }
+}
+
+#[test]
+fn lookup_needs_a_caller_and_a_path_in_utf8() {
+    let caller = Some(Caller::new(TokenHash([1; 32]), None).into());
+    let valid = v1::ResolveItem { caller, path: "a".into(), ..Default::default() };
+    let refusal = |item| ResolveItem::try_from(item).err().map(|failure: Failure| failure.code);
+    assert_eq!(refusal(valid.clone()), None);
+    assert_eq!(refusal(v1::ResolveItem { caller: None, ..valid.clone() }), Some(ErrorCode::InvalidArgument));
+    assert_eq!(refusal(v1::ResolveItem { path: vec![0xff].into(), ..valid }), Some(ErrorCode::InvalidPath));
+}
+
+#[test]
+fn rechunked_upload_without_content_is_refused() {
+    let complete = Action::Upload(UploadOp::CompleteRechunked(CompleteRechunked {
+        upload: id(1),
+        path: "a".into(),
+        progress: UploadProgress { chunks: 2, bytes: 3, replaced: 4 },
+        content: NewContent::Empty,
+        client_metadata: String::new(),
+    }));
+    assert_eq!(decode_postcard(&to_postcard(&complete)), Err(ErrorCode::InvalidArgument));
 }
 
 #[test]
