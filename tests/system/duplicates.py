@@ -191,3 +191,8 @@ def damage(found):
             file.seek(offset)
             file.write(bytes(64))
     return len(found)
+
+
+def damage_start(server, data):
+    """Overwrites every unencrypted copy of the start of `data`, and returns their number."""
+    return damage(places(server.directory, data[:64]))

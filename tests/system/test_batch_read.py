@@ -10,6 +10,7 @@ import pytest
 import requests
 from bench.errors import BenchError
 
+from duplicates import damage_start
 from harness import MIB, Tenant, native, unique
 from test_access import audited
 
@@ -84,11 +85,7 @@ def test_ciphertext_and_corrupt_data_are_not_returned(new_server):
         )
         tenant.file("PUT", "damaged", data=data)
         tenant.file("PUT", "intact", data=b"intact")
-        for path in server.directory.rglob("*.vol"):
-            with path.open("r+b") as file:
-                if (offset := file.read().find(data[:64])) >= 0:
-                    file.seek(offset)
-                    file.write(bytes(64))
+        assert damage_start(server, data) >= 1
         assert_like_get(tenant, {f"{bucket}/k": 409, "damaged": 500, "intact": 200})
 
 

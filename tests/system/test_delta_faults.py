@@ -5,6 +5,7 @@ import signal
 
 import pytest
 
+from duplicates import damage_start
 from harness import MIB, Tenant
 from observed import eventually, metric
 from servers import hay_binary
@@ -198,24 +199,12 @@ def test_wrong_request_publishes_nothing(server, tenant):
     refusal(tenant, 412, "delta", json=request, headers={"If-None-Match": "*"})
 
 
-def damage(server, data):
-    """Overwrites every unencrypted copy of the start of `data`, and returns their number."""
-    count = 0
-    for path in server.directory.rglob("*.vol"):
-        with path.open("r+b") as file:
-            if (offset := file.read().find(data[:64])) >= 0:
-                file.seek(offset)
-                file.write(bytes(64))
-                count += 1
-    return count
-
-
 @pytest.mark.parametrize("data", [OLD, NEW], ids=["same", "edited"])
 def test_upload_heals_a_lost_file(new_server, tmp_path, data):
     with new_server() as server, Wire(Tenant(server), tmp_path) as wire:
         tenant = wire.key
         put(wire, OLD, "/f")
-        assert damage(server, OLD) == 1
+        assert damage_start(server, OLD) == 1
         tenant.admin("GET", "contents")
         assert [lost["path"] for lost in tenant.native("GET", "lost/").json()["files"]] == ["f"]
         assert_sent(wire, put(wire, data, "/f"), len(data))
@@ -227,7 +216,7 @@ def test_snapshot_with_lost_data_is_no_base(new_server, tmp_path):
         tenant = wire.key
         put(wire, OLD, "/d/f")
         tenant.native("POST", "snapshots", json={"path": "/d", "name": "before"})
-        assert damage(server, OLD) == 1
+        assert damage_start(server, OLD) == 1
         tenant.admin("GET", "contents")
         assert_sent(wire, put(wire, NEW, "/f", "--base", "/tenant:/@before/d/f"), len(NEW))
         assert holds(tenant, "f", NEW)
@@ -239,7 +228,7 @@ def test_encrypted_file_does_not_depend_on_its_plain_base(new_server, tmp_path):
         tenant.file("PUT", "plain", data=OLD)
         make_encrypted(tenant, "d")
         assert_sent(wire, put(wire, OLD + secret, "/d/f", "--base", "/plain"), 3 + len(secret))
-        assert (damage(server, OLD), damage(server, secret)) == (1, 0)
+        assert (damage_start(server, OLD), damage_start(server, secret)) == (1, 0)
         assert holds(tenant, "d/f", OLD + secret)
 
 

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from duplicates import damage_start
 from harness import MIB, Tenant, fails
 from observed import eventually
 from test_listing import hay
@@ -237,14 +238,13 @@ def test_only_an_administrator_with_a_valid_request_is_served(tenant):
     batch(tenant, "d/", after="?", expect=400)
 
 
-def test_unreadable_file_is_named_and_does_not_stop_the_others(server, tenant):
-    damaged, sound = (put(tenant, path, 20_000) for path in ("d/damaged", "d/sound"))
-    for path in volume_files(server):
-        if (offset := path.read_bytes().find(damaged[:32])) >= 0:
-            with path.open("r+b") as file:
-                file.seek(offset)
-                file.write(bytes(32))
-    set_policy(tenant, "d/", "tenant")
-    report = apply(tenant, "d", status=6)
-    assert (report.encrypted_bytes, report.unencrypted) == (len(sound), 1)
-    assert [failure["path"] for failure in report.failures] == [f"/tenant:{tenant.name}/d/damaged"]
+def test_unreadable_file_is_named_and_does_not_stop_the_others(new_server):
+    # The module's server compacts its volumes to erase earlier plaintext, which could undo the damage.
+    with new_server() as server:
+        tenant = Tenant(server)
+        damaged, sound = (put(tenant, path, 20_000) for path in ("d/damaged", "d/sound"))
+        assert damage_start(server, damaged) >= 1
+        set_policy(tenant, "d/", "tenant")
+        report = apply(tenant, "d", status=6)
+        assert (report.encrypted_bytes, report.unencrypted) == (len(sound), 1)
+        assert [failure["path"] for failure in report.failures] == [f"/tenant:{tenant.name}/d/damaged"]

@@ -4,6 +4,7 @@ import os
 
 from bench.errors import BenchError
 
+from duplicates import damage_start
 from harness import Tenant, fails, native
 
 
@@ -14,12 +15,7 @@ def test_lost_version_is_listed_abandoned_and_healed(new_server):
         s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
         version = s3.put_object(Bucket=bucket, Key="k", Body=old)["VersionId"]
         s3.put_object(Bucket=bucket, Key="k", Body=b"new")
-        for path in server.directory.rglob("*.vol"):
-            with path.open("r+b") as file:
-                offset = file.read().find(old[:64])
-                if offset >= 0:
-                    file.seek(offset)
-                    file.write(bytes(64))
+        assert damage_start(server, old) >= 1
 
         def admin(method, path):
             return native(server, server.admin_token, method, path).json()

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 import requests
 
+from duplicates import damage_start
 from harness import Tenant, unique
 from observed import eventually
 from sites import SIDES, Sites, remove, tree
@@ -287,10 +288,7 @@ def test_a_corrupt_file_is_reported_and_blocks_nothing(new_server, server, tmp_p
         data = os.urandom(20_000)
         sites.source.file("PUT", "data/corrupt", data=data)
         put(sites.source, "data/a", "data/z")
-        for path in source.directory.rglob("*.vol"):
-            with path.open("r+b") as file:
-                if (offset := file.read().find(data[:64])) >= 0:
-                    os.pwrite(file.fileno(), bytes(64), offset)
+        damage_start(source, data)
         sites.follow().settle(failing=["corrupt"])
         assert set(sites.copied()) == {"a", "z"}
 

@@ -3,9 +3,10 @@
 import os
 import shutil
 
+from duplicates import damage_start
 from harness import MIB
 from sites import Sites
-from test_delta_faults import damage, quota
+from test_delta_faults import quota
 from test_open_files import make_encrypted
 
 UP = ("up", "hay:/data")
@@ -98,5 +99,5 @@ def test_a_file_moved_into_an_encrypted_directory_does_not_depend_on_its_plainte
         make_encrypted(sites.source, "data/secret")
         (up / "plain").rename(up / "secret")
         assert sites.sync(sides=UP)["sent_bytes"] == 0
-        assert damage(server, data) == 1
+        assert damage_start(server, data) == 1
         assert sites.source.get("data", "secret/f") == data
