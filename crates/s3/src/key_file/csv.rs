@@ -2,8 +2,12 @@
 
 use super::{KeyPair, ambiguous_line, bare_secret, numbered_lines, within};
 
+/// AWS writes commas. A spreadsheet may save the file again with one of the others.
+const SEPARATORS: [char; 3] = [',', ';', '\t'];
+
 /// The positions of a key's two columns, and the number of all columns.
 pub(super) struct Columns {
+    separator: char,
     id: usize,
     secret: usize,
     count: usize,
@@ -13,9 +17,14 @@ impl Columns {
     /// Returns `None` unless the text starts with a header.
     pub(super) fn of(text: &str) -> Option<Self> {
         let (_, header) = numbered_lines(text).next()?;
-        let names = fields(header)?;
+        SEPARATORS.into_iter().find_map(|separator| Self::of_header(header, separator))
+    }
+
+    fn of_header(header: &str, separator: char) -> Option<Self> {
+        let names = fields(header, separator)?;
         let position = |wanted| names.iter().position(|name| name.eq_ignore_ascii_case(wanted));
         Some(Self {
+            separator,
             id: position("Access key ID")?,
             secret: position("Secret access key")?,
             count: names.len(),
@@ -23,16 +32,18 @@ impl Columns {
     }
 
     pub(super) fn parse(&self, text: &str) -> Result<Vec<KeyPair>, String> {
-        numbered_lines(text).skip(1).map(|(number, line)| self.key(number, line)).collect()
+        let is_empty = |line: &str| line.chars().all(|c| c == self.separator);
+        let rows = numbered_lines(text).skip(1).filter(|(_, line)| !is_empty(line));
+        rows.map(|(number, line)| self.key(number, line)).collect()
     }
 
     fn key(&self, number: usize, line: &str) -> Result<KeyPair, String> {
-        let row = fields(line).filter(|row| row.len() == self.count).unwrap_or_default();
+        let row = fields(line, self.separator).filter(|row| row.len() == self.count).unwrap_or_default();
         match (row.get(self.id), row.get(self.secret)) {
             (Some(id), Some(secret)) if bare_secret(secret) == secret => Ok(KeyPair::new(id, secret)),
             (Some(_), Some(_)) => Err(ambiguous_line(number)),
             _ => Err(format!(
-                "line {number} does not have the {} fields of the CSV header; check its commas and quotes, and \
+                "line {number} does not have the {} fields of the CSV header; check its separators and quotes, and \
                  remove any comment",
                 self.count
             )),
@@ -41,11 +52,11 @@ impl Columns {
 }
 
 /// Returns `None` if a field is only partly quoted.
-fn fields(line: &str) -> Option<Vec<String>> {
+fn fields(line: &str, separator: char) -> Option<Vec<String>> {
     let mut is_quoted = false;
     let is_separator = |c| {
         is_quoted ^= c == '"';
-        c == ',' && !is_quoted
+        c == separator && !is_quoted
     };
     line.split(is_separator).map(str::trim).map(unquote).collect()
 }

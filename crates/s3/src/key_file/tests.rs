@@ -37,6 +37,17 @@ fn every_form_is_read_however_it_was_saved() {
 }
 
 #[test]
+fn csv_that_a_spreadsheet_has_saved_is_read() {
+    for file in [
+        "Access key ID,Secret access key\napp,@\n,\n,",
+        "Access key ID;Secret access key\napp;\"@\"\n;",
+        "Access key ID\tSecret access key\napp\t@\n\t",
+    ] {
+        assert_eq!(keys(file, Ambiguous::Refuse).as_deref(), Ok("app:@"), "{file}");
+    }
+}
+
+#[test]
 fn a_trailing_comment_is_refused_in_every_form() {
     for file in FILES {
         for comment in [" # the shop", "\t#shop", "# shop", " ; shop", " // shop", " # a, b", " # \"shop\""] {
