@@ -8,11 +8,11 @@ use hay_common::ids::ContentHash;
 use hay_common::model::EntryKind;
 use http::header::CONTENT_TYPE;
 
-use super::client::{Client, json_body, parse_json};
+use super::client::{Client, parse_json};
 use super::error::ApiError;
 use super::files::{Attributes, Stored};
 use super::nodes::{FileVersion, Node, parse_etag, parse_time};
-use super::routes::route;
+use super::routes::{json_body, route};
 use crate::limits::{BATCH_RECORD_BYTES_MAX, JSON_BYTES_MAX};
 use crate::remote::RemotePath;
 

@@ -16,12 +16,10 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http_body_util::Full;
 use parking_lot::RwLock;
 use reqwest::{RequestBuilder, Response, Url};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::bandwidth::{Bandwidth, ThrottledBody};
 use super::error::ApiError;
-use super::open_files::WriteOptions;
 use super::pools::{CONNECT_TIMEOUT, Pools, root_cause};
 use super::proxy::{Foreign, LIMITS_ADVICE, is_from_gateway, older_gateway};
 use super::retries::RetryReporter;
@@ -29,6 +27,7 @@ use super::routes::{RawRoute, Route, route};
 use super::servers::Servers;
 use super::sso::Renewer;
 use super::tls;
+use super::write_options::WriteOptions;
 use crate::config::{Target, Token};
 use crate::limits::{ERROR_BYTES_MAX, JSON_BYTES_MAX};
 
@@ -485,11 +484,6 @@ fn bearer(token: &Token) -> http::HeaderValue {
     let mut value = http::HeaderValue::try_from(text).unwrap_or(http::HeaderValue::from_static(""));
     value.set_sensitive(true);
     value
-}
-
-/// Serializes a request body. The API's request types have no field that can fail to serialize.
-pub(super) fn json_body(request: &impl Serialize) -> Bytes {
-    serde_json::to_vec(request).unwrap_or_default().into()
 }
 
 /// Parses a reply. A type without data, such as `()`, accepts any.

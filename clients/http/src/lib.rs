@@ -93,6 +93,7 @@ mod uploads;
 mod usage;
 mod users;
 mod webhooks;
+mod write_options;
 
 pub use hay_api as api;
 
@@ -110,9 +111,9 @@ pub use fetch::{DOWNLOAD_QUEUE_PIECES, DownloadEvent, Fetched};
 pub use files::{Attributes, PutBody, Stored};
 pub use losses::LostFilter;
 pub use nodes::{FileVersion, Node, NodePage, Part, Precondition};
-pub use open_files::WriteOptions;
 pub use permissions::Grantee;
 pub use routes::{Route, route};
 pub use stat::Stat;
 pub use undo::UndoOperation;
 pub use usage::TreeSpace;
+pub use write_options::WriteOptions;

@@ -10,7 +10,6 @@ use hay_api::Endpoint;
 use http::Method;
 use serde::Serialize;
 
-use crate::client::json_body;
 use crate::remote::encode_query;
 
 /// An endpoint with its arguments, for [`Client::call`](crate::Client::call). `Body` is the type of the body that
@@ -118,6 +117,11 @@ impl Display for RawRoute {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.path_and_query)
     }
+}
+
+/// Serializes a request body. The API's request types have no field that can fail to serialize.
+pub(super) fn json_body(request: &impl Serialize) -> Bytes {
+    serde_json::to_vec(request).unwrap_or_default().into()
 }
 
 #[cfg(test)]

@@ -17,4 +17,5 @@ pub mod params;
 pub mod signature;
 pub mod sts;
 pub mod time;
+mod unsupported;
 pub mod xml;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use hay_common::error::Failure;
 use hay_metadata::s3::{S3Code, SessionPolicy};
 
-use crate::documents::policy::session;
+use crate::documents::policy::{is_placeholder_account, session};
 use crate::limits::{SESSION_NAME_BYTES_MAX, SESSION_SECONDS, SESSION_SECONDS_DEFAULT};
 use crate::params::Params;
 
@@ -28,11 +28,6 @@ pub struct SessionRequest<'p> {
     pub name: &'p str,
     pub duration: Duration,
     pub policy: Option<SessionPolicy>,
-}
-
-/// Whether an ARN's account is empty, or the twelve digits that some tools insist on.
-pub(crate) fn is_placeholder_account(account: &str) -> bool {
-    matches!(account.len(), 0 | 12) && account.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Returns the account and the name in a role's ARN.

@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderName};
 
 use crate::headers::text;
 use crate::limits::{ACL_GRANTS_MAX, SETTING_ID_BYTES_MAX};
-use crate::operation::unsupported;
+use crate::unsupported::unsupported;
 use crate::xml::{Element, XmlWriter};
 
 const ALL_USERS: &str = "http://acs.amazonaws.com/groups/global/AllUsers";

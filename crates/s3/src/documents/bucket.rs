@@ -8,7 +8,7 @@ use http::HeaderMap;
 use super::{acl, flag, tags};
 use crate::headers::text;
 use crate::limits::BUCKET_TAGS_MAX;
-use crate::operation::unsupported;
+use crate::unsupported::unsupported;
 use crate::xml::{Element, XmlWriter, malformed};
 
 const BLOCK_FIELDS: [&str; 4] =

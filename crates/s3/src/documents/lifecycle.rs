@@ -13,8 +13,8 @@ use super::tags;
 use crate::limits::{
     LIFECYCLE_PREFIX_BYTES_MAX, LIFECYCLE_RULES_MAX, NEWER_VERSIONS_MAX, OBJECT_TAGS_MAX, RULE_ID_CHARS_MAX,
 };
-use crate::operation::unsupported;
 use crate::time::{iso8601, parse_iso8601};
+use crate::unsupported::unsupported;
 use crate::xml::{Element, XmlWriter, malformed};
 
 const DAY_MS: u64 = 86_400_000;

@@ -6,8 +6,8 @@ use http::{HeaderMap, HeaderValue};
 
 use crate::headers::text;
 use crate::limits::RETENTION_YEARS_MAX;
-use crate::operation::unsupported;
 use crate::time::{iso8601, parse_iso8601};
+use crate::unsupported::unsupported;
 use crate::xml::{Element, XmlWriter, malformed};
 
 /// The text form of a mode.

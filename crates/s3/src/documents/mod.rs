@@ -17,7 +17,7 @@ use hay_metadata::s3::{Acl, S3Code, Setting, SettingKind, Versioning};
 use http::HeaderMap;
 
 use crate::limits::BUCKET_TAGS_MAX;
-use crate::operation::unsupported;
+use crate::unsupported::unsupported;
 
 /// Parses the request that sets a setting of `bucket`.
 pub fn parse_setting(

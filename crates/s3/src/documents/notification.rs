@@ -5,7 +5,7 @@ use hay_metadata::events::EventRule;
 use hay_metadata::s3::S3Code;
 
 use crate::limits::NOTIFICATION_RULES_MAX;
-use crate::operation::unsupported;
+use crate::unsupported::unsupported;
 use crate::xml::{Element, XmlWriter, malformed};
 
 const QUEUE: &str = "QueueConfiguration";

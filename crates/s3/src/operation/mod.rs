@@ -14,6 +14,7 @@ use crate::documents::lock;
 use crate::headers::text_of;
 use crate::minio;
 use crate::params::Params;
+use crate::unsupported::unsupported;
 
 pub use query::parse_query;
 
@@ -186,11 +187,6 @@ pub fn check_headers(headers: &HeaderMap) -> Result<(), Failure> {
 fn unsupported_header<T>(name: &str) -> Result<T, Failure> {
     unsupported(format_args!("the header {name:.64}"))
         .map_err(|failure| failure.with("Header", format_args!("{name:.64}")))
-}
-
-/// Fails with `NotImplemented`.
-pub fn unsupported<T>(feature: impl std::fmt::Display) -> Result<T, Failure> {
-    S3Code::NotImplemented.fail(format_args!("{feature} is not supported; docs/s3.md lists what is"))
 }
 
 #[cfg(test)]

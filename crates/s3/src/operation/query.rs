@@ -4,10 +4,11 @@ use hay_common::error::Failure;
 use hay_metadata::s3::SettingKind;
 use http::{HeaderMap, Method};
 
-use super::{ObjectSetting, unsupported};
+use super::ObjectSetting;
 use crate::address::Address;
 use crate::minio;
 use crate::params::Params;
+use crate::unsupported::unsupported;
 
 pub(super) const BUCKET_SETTINGS: [(&str, SettingKind); 11] = [
     ("versioning", SettingKind::Versioning),

@@ -10,8 +10,7 @@ use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use serde_json::Value;
 
-use super::{each_text, malformed, pattern};
-use crate::sts::is_placeholder_account;
+use super::{each_text, is_placeholder_account, malformed, pattern};
 
 pub(super) fn parse(json: &Value, has_variables: bool) -> Result<Vec<Condition>, Failure> {
     let not_an_object = || malformed("Condition must map operators to objects of keys and values");

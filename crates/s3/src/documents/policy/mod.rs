@@ -259,3 +259,8 @@ fn members_written(text: &str) -> usize {
 fn malformed(message: impl Display) -> Failure {
     S3Code::MalformedPolicy.failure(message)
 }
+
+/// Whether an ARN's account is empty, or the twelve digits that some tools insist on.
+pub(crate) fn is_placeholder_account(account: &str) -> bool {
+    matches!(account.len(), 0 | 12) && account.bytes().all(|byte| byte.is_ascii_digit())
+}
