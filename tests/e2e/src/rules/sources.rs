@@ -20,6 +20,8 @@ fn rules_source_files_have_at_most_600_lines() {
 #[test]
 fn rules_every_crate_uses_workspace_lints() {
     let manifests = files().into_iter().filter(|p| p.iter().count() > 1 && p.ends_with("Cargo.toml"));
+    // That crate has no code of its own.
+    let manifests = manifests.filter(|p| !p.starts_with("tests/features"));
     let violations = manifests.filter(|p| !read(p).contains("[lints]\nworkspace = true"));
     assert_none(
         violations.map(|p| p.display().to_string()).collect(),
