@@ -2,6 +2,7 @@
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
+use std::pin::{Pin, pin};
 
 use clap::Args;
 use hay_command::{CommandError, Context, Exit, Output};
@@ -118,6 +119,13 @@ pub fn random() -> Result<SharedRandom, CommandError> {
 
 /// Runs a command on a new async runtime.
 pub fn block_on(action: impl Future<Output = Result<Exit, CommandError>>) -> Result<Exit, CommandError> {
+    block_on_any(pin!(action))
+}
+
+/// The part of [`block_on`] that is compiled once for all commands.
+fn block_on_any(
+    action: Pin<&mut dyn Future<Output = Result<Exit, CommandError>>>,
+) -> Result<Exit, CommandError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
