@@ -7,6 +7,7 @@ use http::header::{CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, R
 use http::{HeaderName, HeaderValue, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
+use super::media_type::{PDF, is_pdf};
 use super::password::Visit;
 use super::target::Target;
 use super::{DOWNLOAD, ENTRY, PREVIEW, pages, record};
@@ -18,8 +19,6 @@ use crate::message::request::attributes::USER_METADATA_PREFIX;
 use crate::message::request::query::Query;
 use crate::routes::table::HttpRequest;
 use crate::routes::{archive, read};
-
-const PDF: &str = "application/pdf";
 
 pub(super) async fn download(
     app: &Arc<App>,
@@ -85,23 +84,6 @@ async fn content(
     }
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
     Ok(reply)
-}
-
-/// Returns the type without its parameters, unless it is one that clients send for any file.
-pub(super) fn specific_type(content_type: &str) -> Option<String> {
-    let media = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
-    match media.as_str() {
-        "" | "application/octet-stream" | "binary/octet-stream" | "application/x-www-form-urlencoded" => None,
-        _ => Some(media),
-    }
-}
-
-/// The name counts only without a specific type, as in the console.
-pub(super) fn is_pdf(name: &str, content_type: &str) -> bool {
-    match specific_type(content_type) {
-        Some(media) => media == PDF,
-        None => name.rsplit_once('.').is_some_and(|parts| parts.1.eq_ignore_ascii_case("pdf")),
-    }
 }
 
 /// Whether this is an image, audio or video type that cannot contain a script, as SVG can. A browser reads

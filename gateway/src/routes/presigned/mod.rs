@@ -2,6 +2,7 @@
 
 mod create;
 mod download;
+mod media_type;
 mod pages;
 mod password;
 mod policy;

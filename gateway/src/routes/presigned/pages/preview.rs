@@ -5,7 +5,7 @@ use hay_common::units::format_bytes;
 
 use super::html::Text;
 use crate::limits::LINK_PREVIEW_TEXT_BYTES_MAX;
-use crate::routes::presigned::download::{is_pdf, specific_type};
+use crate::routes::presigned::media_type::{is_pdf, specific_type};
 use crate::routes::presigned::target::name_of;
 
 #[derive(Clone, Copy)]
