@@ -5,8 +5,7 @@ use std::time::Duration;
 use super::{Heat, StripeId, StripeLayout};
 use crate::ids::{Epoch, NodeId, VolumeId};
 
-/// A volume server's tiering report. Servers of releases that cannot move volumes send none. Counters start
-/// at zero when the server starts.
+/// A volume server's tiering report. Counters start at zero when the server starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServerTiering {
     /// Identifies the process, which runs one volume server per tier directory. 0 if it runs only this one.

@@ -89,7 +89,7 @@ impl ReasonFields {
     }
 
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<MoveReason>, D::Error> {
-        Self::deserialize(deserializer).map(|fields| fields.exact_reason.or(fields.reason))
+        Self::deserialize(deserializer).map(|fields| fields.exact_reason)
     }
 }
 

@@ -150,15 +150,15 @@ impl ManifestBuilder {
         let is_published = put.as_ref().is_ok_and(|put| put.entry.manifest == Some(*manifest));
         if self.first_chunk.is_some() && !is_published {
             let (filer, caller) = (&app.deps.filer, token(&target.caller));
-            let mut abandoned = Err(());
-            if let Err(error) = &put {
-                let stored_bytes = rejected_bytes(error, stored_bytes.load(Ordering::Relaxed));
-                let discard = Discard { manifest: Some(*manifest), stored_bytes, chunks: Vec::new() };
-                abandoned = filer.discard(caller, session, discard).await.map_err(drop);
-            }
-            if abandoned.is_err()
-                && let Err(failure) = filer.abandon_manifest(caller, session, *manifest).await
-            {
+            let abandoned = match &put {
+                Ok(_) => filer.abandon_manifest(caller, session, *manifest).await,
+                Err(error) => {
+                    let stored_bytes = rejected_bytes(error, stored_bytes.load(Ordering::Relaxed));
+                    let discard = Discard { manifest: Some(*manifest), stored_bytes, chunks: Vec::new() };
+                    filer.discard(caller, session, discard).await
+                }
+            };
+            if let Err(failure) = abandoned {
                 // The manifest will expire anyway.
                 tracing::debug!(code = %failure.code, "cannot abandon unpublished manifest");
             }
