@@ -17,7 +17,7 @@ pub struct ServerJobs {
     pub role: String,
     /// Null for a master or filer if its group has no known leader, or if it has no address.
     pub address: Option<String>,
-    /// Empty if the server runs a release that does not report its jobs.
+    /// Empty if `error` is set.
     pub jobs: Vec<BackgroundJob>,
     /// Why the server's jobs could not be read.
     pub error: Option<String>,

@@ -173,7 +173,9 @@ fn operation_json(operation: &Operation, schemas: &mut Schemas) -> Value {
             fields.insert("security".into(), json!([]));
         }
         if let Some(content) = content(operation.body_type, &mut schemas.requests) {
-            fields.insert("requestBody".into(), json!({ "required": true, "content": content }));
+            // An overridden HEAD or DELETE has no body.
+            let is_required = operation.id != hay_api::TUS_OVERRIDE.definition.id;
+            fields.insert("requestBody".into(), json!({ "required": is_required, "content": content }));
         }
     }
     value

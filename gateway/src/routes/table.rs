@@ -136,6 +136,9 @@ impl Operation {
 ///
 /// After its [`Call`], a handler can take `path`, the parameter `{*path}`; `identity`, the caller's [`Whoami`]; and
 /// `body`, the parsed JSON. A closure, as for [`serve_custom!`], can arrange the arguments freely.
+///
+/// The dispatcher checks the role of an administrator or manager only for a handler that takes `identity` or `body`.
+/// Any other handler must check it, or send a request for which the filer does.
 macro_rules! serve {
     ($endpoint:ident, $handler:ident(call, identity, body)) => {
         serve!($endpoint, |call, identity, body| $handler(call, identity, body))

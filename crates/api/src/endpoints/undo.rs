@@ -27,7 +27,8 @@ pub static LIST_FORMER_GRANTS: Endpoint<(), FormerGrantPage> =
 pub static SET_TRASH: Endpoint<SetTrashRequest, ()> =
     Endpoint::put("/api/nfs/trash", "setTrash", AccessLevel::TenantWriter)
         .summary("Sets the trash period. Items that are already in the trash keep their expiry.")
-        .query(&[TREE]);
+        .query(&[TREE])
+        .idempotent();
 
 pub static EMPTY_TRASH: Endpoint<(), UndoResult> =
     Endpoint::delete("/api/nfs/trash", "emptyTrash", AccessLevel::TenantWriter)
