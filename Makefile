@@ -43,6 +43,8 @@ install: $(if $(SUDO_USER),,build) ## Install hay, man pages, completions and sy
 
 # As a prerequisite, the build would be skipped after another target had run it without PGO.
 package: PGO = 1
+# Only packages have a file of debug symbols. `make install` and the image strip them.
+package package-arm64: export CARGO_PROFILE_RELEASE_DEBUG = line-tables-only
 package: ## Write a tarball, a .deb and the debug symbols to target/package [PGO=0 is quicker]
 	@command -v dpkg-shlibdeps >/dev/null || { echo "dpkg-shlibdeps is missing: install the package dpkg-dev" >&2; exit 1; }
 	@$(MAKE) --no-print-directory build PGO='$(PGO)'

@@ -6,6 +6,8 @@ cd "$(dirname "$0")/.."
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 work=$target/pgo
 host=$(rustc --print host-tuple)
+# This binary goes into the packages, which have a file of debug symbols.
+export CARGO_PROFILE_RELEASE_DEBUG=line-tables-only
 
 if [ -n "${RUSTFLAGS+set}${CARGO_ENCODED_RUSTFLAGS+set}" ]; then
     echo "RUSTFLAGS would replace the flags of profile-guided optimisation; unset it, or pass PGO=0" >&2
