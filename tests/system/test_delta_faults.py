@@ -199,6 +199,25 @@ def test_wrong_request_publishes_nothing(server, tenant):
     refusal(tenant, 412, "delta", json=request, headers={"If-None-Match": "*"})
 
 
+def test_too_many_parts_are_refused_before_any_chunk_is_stored(new_server):
+    with new_server() as server:
+        tenant = Tenant(server)
+        tenant.file("PUT", "f", data=OLD)
+        request = first_chunk_of(tenant, "f")
+        parts = [{"source": "base", "offset": 100 * number, "length": 100} for number in range(258)]
+        chunks = metric(server, "hay_gateway_chunks_total")
+
+        too_many = request | {"parts": parts}
+        assert refusal(tenant, 413, "delta", json=too_many) == "too_large"
+        assert metric(server, "hay_gateway_chunks_total") == chunks
+        refusal(tenant.new_key(access="read"), 403, "delta", json=too_many)
+        refusal(Tenant(server), 404, "delta", json=too_many | {"base": f"/tenant:{tenant.name}/f"})
+
+        # With one part less, the file is built, and only its ETag is wrong.
+        assert refusal(tenant, 400, "delta", json=request | {"parts": parts[1:]}) == "digest_mismatch"
+        assert metric(server, "hay_gateway_chunks_total") != chunks
+
+
 @pytest.mark.parametrize("data", [OLD, NEW], ids=["same", "edited"])
 def test_upload_heals_a_lost_file(new_server, tmp_path, data):
     with new_server() as server, Wire(Tenant(server), tmp_path) as wire:

@@ -14,8 +14,8 @@ use hay_cluster_client::filer::leases::DeltaCheck;
 use hay_common::error::{ErrorCode, Failure};
 
 use super::compose::{
-    ByteSource, Segment, StatedDigests, Target, UploadEnd, WriteTerms, build_at, link_target,
-    retry_on_conflict, starts_with,
+    ByteSource, Segment, StatedDigests, Target, UploadEnd, WriteTerms, build_at, check_delta_segments,
+    link_target, retry_on_conflict, starts_with,
 };
 use super::copy::{ByteRange, CopySource, open_upload, select};
 use super::replaced::Replaced;
@@ -75,6 +75,7 @@ impl Delta {
 
     async fn build(&self, app: &Arc<App>, target: &Target, segments: &[Segment]) -> Result<Put, Failure> {
         Box::pin(check_write(app, target)).await?;
+        check_delta_segments(segments)?;
         let replaced = Replaced::find(app, target.caller, &target.put.path).await;
         let terms = match self.admit(app, target, replaced.as_ref()).await {
             Err(error) if matches!(error.code, ErrorCode::QuotaExceeded | ErrorCode::IsLink) => {

@@ -12,19 +12,18 @@ use hay_cluster_client::filer::{
 use hay_common::encryption::Encryption;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId};
-use hay_common::limits::{CHUNK_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX, UPLOAD_PIECE_BYTES_MIN};
+use hay_common::limits::{CHUNK_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
 use hay_common::manifest::RootBuilder;
 use hay_common::model::{Chunk, LocatedChunk, Md5};
 use tokio::task::JoinHandle;
 
 use super::base::verify_base;
+use super::chunk_count::{check_chunk_count, delta_chunks_max};
 use super::source::{ByteSource, ChunkIterator, Segment, SourceRange, read_into, zeros};
 use super::terms::WriteTerms;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::limits::{
-    APPENDED_CHUNK_BYTES_MIN, COMPOSE_PAGE_CONCURRENCY, COMPOSED_CHUNK_BYTES_MIN, DELTA_SHORT_CHUNKS_MAX,
-};
+use crate::limits::{APPENDED_CHUNK_BYTES_MIN, COMPOSE_PAGE_CONCURRENCY, COMPOSED_CHUNK_BYTES_MIN};
 use crate::memory::buffer::ChunkBuffer;
 use crate::memory::chunk::BufferedChunk;
 use crate::operations::resumable::FULL_CHUNK_BYTES;
@@ -340,18 +339,11 @@ impl ManifestBuilder {
     /// Assigns a chunk the next position in the file.
     fn assign_position(&mut self, chunk: Chunk) -> Result<Position, Failure> {
         let number = u32::try_from(self.root.chunk_count()).unwrap_or(u32::MAX);
-        // Chunks that are never merged could otherwise take far more metadata than the quota accounts for.
         let count_max = match self.writer.expected_hash {
-            Some(_) => (self.size.div_ceil(UPLOAD_PIECE_BYTES_MIN as u64) + DELTA_SHORT_CHUNKS_MAX)
-                .min(FILE_CHUNKS_MAX.into()),
+            Some(_) => delta_chunks_max(self.size),
             None => FILE_CHUNKS_MAX.into(),
         };
-        if u64::from(number) >= count_max {
-            return Err(Failure::new(
-                ErrorCode::TooLarge,
-                format!("the file exceeds the limit of {count_max} chunks"),
-            ));
-        }
+        check_chunk_count(u64::from(number) + 1, count_max)?;
         let position = Position { number, offset: self.root.size() };
         self.root.push(chunk);
         self.first_chunk.get_or_insert(chunk);

@@ -5,6 +5,7 @@
 //! copied, because one tenant's reference to a content does not entitle another to it.
 
 mod base;
+mod chunk_count;
 mod manifest;
 mod md5;
 mod prefix;
@@ -22,6 +23,7 @@ use hay_common::limits::FILE_BYTES_MAX;
 use hay_common::model::Md5;
 use hay_common::retry::RetryPolicy;
 
+pub(crate) use self::chunk_count::check_delta_segments;
 pub(crate) use self::manifest::Target;
 pub(crate) use self::md5::{read_md5, without_md5};
 pub(crate) use self::prefix::starts_with;
