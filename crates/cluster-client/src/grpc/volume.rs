@@ -12,7 +12,7 @@ use hay_common::model::{Codec, LeasedVolume};
 use hay_common::tiers::Tier;
 use hay_rpc::convert::{ConvertError, WireId, size_class, volume_state};
 use hay_rpc::v1::{self, append_part::Part};
-use hay_rpc::{BoxStream, DynVolume, in_process, set_timeout, to_failure};
+use hay_rpc::{BoxStream, DynVolume, in_process, set_timeout, to_failure, use_own_stream};
 use tonic::Request;
 
 use super::single_result;
@@ -156,7 +156,27 @@ pub(crate) async fn read_whole(
     }
     let request = Request::new(v1::ReadBatchRequest { items: vec![read_item(range, weight)] });
     let reply = server.read_batch(request).await.map_err(|status| to_failure(&status))?;
-    let result = single_result(reply.into_inner().results, "read_batch")?;
+    data_of(single_result(reply.into_inner().results, "read_batch")?, range)
+}
+
+/// Reads `ranges` in one call and returns a result for each.
+pub(crate) async fn read_batch(
+    server: &DynVolume,
+    ranges: &[NeedleRange],
+) -> Result<Vec<Result<Bytes, Failure>>, Failure> {
+    let items = ranges.iter().map(|range| read_item(*range, 1)).collect();
+    let mut request = Request::new(v1::ReadBatchRequest { items });
+    use_own_stream(&mut request);
+    let reply = server.read_batch(request).await.map_err(|status| to_failure(&status))?;
+    let results = reply.into_inner().results;
+    if results.len() != ranges.len() {
+        let text = format!("read_batch returned {} results for {} items", results.len(), ranges.len());
+        return Err(Failure::new(ErrorCode::Internal, text));
+    }
+    Ok(results.into_iter().zip(ranges).map(|(result, range)| data_of(result, *range)).collect())
+}
+
+fn data_of(result: v1::ReadResult, range: NeedleRange) -> Result<Bytes, Failure> {
     match result.failure {
         Some(failure) => Err(failure.into()),
         None if result.data.len() != range.length as usize => {

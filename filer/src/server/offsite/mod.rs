@@ -18,6 +18,7 @@ mod saved_key;
 mod scan;
 mod session;
 mod shipper;
+mod sweep;
 mod upload;
 
 use std::ops::Range;

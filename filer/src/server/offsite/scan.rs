@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hay_common::ids::{ContentHash, CopyId};
+use hay_common::ids::{ContentHash, CopyId, VolumeId};
 use hay_common::model::{CopyState, Location};
 use hay_common::offsite::ObjectId;
 use hay_namespace::offsite::{copies, is_shippable};
@@ -16,6 +16,7 @@ use hay_offsite::limits::{OBJECT_BYTES, OBJECTS_IN_FLIGHT_MAX};
 use hay_offsite::{DataListing, OffsiteError, extent};
 
 use super::query;
+use super::sweep::{Sweep, volumes_to_sweep};
 use super::upload::{PAGE_COPIES, Uploader, count_for};
 use crate::store::Effort;
 
@@ -39,7 +40,13 @@ pub(super) struct Scan {
     /// `None` at the end of a pass.
     cursor: Option<Key>,
     pending: Vec<(ContentHash, CopyRow)>,
-    pub scanned: u64,
+    /// The unfinished sweeps. They run before the scan continues, the last one first.
+    sweeps: Vec<Sweep>,
+    /// The volumes that have been given a sweep. None gets a second one.
+    swept: BTreeSet<VolumeId>,
+    /// The objects that the sweeps have written. They are newer than the listing.
+    uploaded: BTreeSet<ObjectId>,
+    scanned: u64,
     /// The count of unreadable copies at the start. The first pass counts those again.
     recounted: u64,
 }
@@ -62,18 +69,42 @@ impl Scan {
             is_repacking: false,
             cursor: Some(Key::new()),
             pending: Vec::new(),
+            sweeps: Vec::new(),
+            swept: BTreeSet::new(),
+            uploaded: BTreeSet::new(),
             scanned: 0,
             recounted,
         }
     }
 
+    pub fn describe(&self) -> String {
+        match self.sweeps.last() {
+            Some(sweep) => format!("copying existing contents: volume {}", sweep.volume),
+            None => format!("copying existing contents: {} examined", self.scanned),
+        }
+    }
+
     /// Returns whether the pass is complete. A step can be repeated after a failure.
     pub async fn step(&mut self, uploader: &Uploader<'_>) -> Result<bool, OffsiteError> {
+        if let Some(sweep) = self.sweeps.last_mut() {
+            Box::pin(sweep.step(uploader, &mut self.uploaded)).await?;
+            self.sweeps.pop_if(|sweep| sweep.is_over());
+            return Ok(false);
+        }
         let count = count_for(&self.pending, STEP_BYTES).min(PAGE_COPIES);
         match self.cursor.clone().filter(|_| count == self.pending.len()) {
             Some(from) => {
                 let (page, next) =
                     query(uploader.core, Effort::Large, move |rows| copies(rows, &from, PAGE_COPIES)).await?;
+                for volume in volumes_to_sweep(&page) {
+                    if self.swept.insert(volume) {
+                        self.sweeps.push(Sweep::new(volume));
+                    }
+                }
+                if !self.sweeps.is_empty() {
+                    // The sweeps change the rows, so the page is read again after them.
+                    return Ok(false);
+                }
                 self.scanned += page.len() as u64;
                 self.cursor = next;
                 page.into_iter().for_each(|(hash, row)| self.visit(hash, row));
@@ -104,7 +135,8 @@ impl Scan {
         let Some(content) = placed else { return self.pending.push((hash, row)) };
         let object = content.placement.object;
         let is_damaged = self.damaged.contains(&object);
-        if object.point >= self.unlisted_from && !is_damaged {
+        let is_unlisted = object.point >= self.unlisted_from || self.uploaded.contains(&object);
+        if is_unlisted && !is_damaged {
             return;
         }
         if let Err(cause) = self.listing.check(&content) {

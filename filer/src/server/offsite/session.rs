@@ -406,7 +406,7 @@ impl Session {
             Some(scan) => scan,
             None => self.begin_scan().await?,
         };
-        progress.set_detail(format!("copying existing contents: {} examined", scan.scanned));
+        progress.set_detail(scan.describe());
         let started = self.now();
         let is_complete = scan.step(&self.uploader()).await;
         if let Some((object, cause)) = scan.take_new_damage().filter(|_| self.state.head.is_some()) {

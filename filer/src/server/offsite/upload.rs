@@ -65,11 +65,9 @@ impl Uploader<'_> {
                 volumes.insert(volume, self.replicas.volume(volume).await);
             }
         }
-        let (mut rest, mut uploads) = (copies, Vec::new());
-        while !rest.is_empty() {
-            let (object, others) = rest.split_at(count_for(rest, OBJECT_BYTES).min(OBJECT_CONTENTS_MAX));
+        let mut uploads = Vec::new();
+        for object in split_into_groups(copies, OBJECT_BYTES, OBJECT_CONTENTS_MAX) {
             uploads.push(self.ship_object(object, &volumes));
-            rest = others;
         }
         stream::iter(uploads).buffer_unordered(OBJECTS_IN_FLIGHT_MAX).try_concat().await
     }
@@ -81,6 +79,15 @@ impl Uploader<'_> {
     ) -> Result<Vec<Shipped>, OffsiteError> {
         let reads: Vec<_> = copies.iter().map(|(hash, row)| self.read(*hash, row.copy, volumes)).collect();
         let data: Vec<_> = stream::iter(reads).buffered(OFFSITE_NEEDLES_IN_FLIGHT_MAX).try_collect().await?;
+        self.store_object(copies, data).await
+    }
+
+    /// Uploads one data object, and records the placements. `data` has `None` for each copy that is unreadable.
+    pub async fn store_object(
+        &self,
+        copies: &[(ContentHash, CopyRow)],
+        data: Vec<Option<Bytes>>,
+    ) -> Result<Vec<Shipped>, OffsiteError> {
         let (mut contents, mut shipped, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
         for (&(hash, row), data) in copies.iter().zip(data) {
             let record = Shipped { hash, copy: row.copy.id, placement: None };
@@ -130,6 +137,21 @@ impl Uploader<'_> {
         }
         Err(OffsiteError::other(format!("cannot read a content from the volumes: {}", failure.message)))
     }
+}
+
+/// Splits copies into consecutive groups, each of which ends when it reaches `bytes` or `count_max`.
+pub(super) fn split_into_groups(
+    mut rest: &[(ContentHash, CopyRow)],
+    bytes: usize,
+    count_max: usize,
+) -> Vec<&[(ContentHash, CopyRow)]> {
+    let mut groups = Vec::new();
+    while !rest.is_empty() {
+        let (group, others) = rest.split_at(count_for(rest, bytes).min(count_max));
+        groups.push(group);
+        rest = others;
+    }
+    groups
 }
 
 /// How many of the first copies it takes to reach `bytes`.

@@ -125,6 +125,14 @@ impl ReadReplicas for Servers {
         Box::pin(std::future::ready(Err(Failure::new(ErrorCode::Unavailable, "the merger lists nothing"))))
     }
 
+    fn read_batch<'a>(
+        &'a self,
+        _address: &'a str,
+        _needles: &'a [NeedleRange],
+    ) -> BoxFuture<'a, Result<Vec<Result<Bytes, Failure>>, Failure>> {
+        Box::pin(std::future::ready(Err(Failure::new(ErrorCode::Unavailable, "the mock reads no batches"))))
+    }
+
     fn read<'a>(&'a self, address: &'a str, needle: NeedleRange) -> BoxFuture<'a, Result<Bytes, Failure>> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         let found = self.needles.lock().get(&(address.to_owned(), needle.cookie.0)).cloned();

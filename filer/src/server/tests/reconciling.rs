@@ -71,6 +71,14 @@ impl ReadReplicas for Server {
         Box::pin(std::future::ready(Ok(info)))
     }
 
+    fn read_batch<'a>(
+        &'a self,
+        _address: &'a str,
+        _needles: &'a [NeedleRange],
+    ) -> BoxFuture<'a, Result<Vec<Result<Bytes, Failure>>, Failure>> {
+        Box::pin(std::future::ready(Err(Failure::new(ErrorCode::Unavailable, "the mock reads no batches"))))
+    }
+
     fn read<'a>(&'a self, _: &'a str, needle: NeedleRange) -> BoxFuture<'a, Result<Bytes, Failure>> {
         let exists = self.needles.lock().iter().any(|n| (n.key, n.cookie) == (needle.key, needle.cookie));
         let failure = Failure::new(*self.missing_needle_code.lock(), "injected failure");

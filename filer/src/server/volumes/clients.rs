@@ -66,6 +66,13 @@ pub trait ReadReplicas: Send + Sync {
     /// Reads a needle's data from the server at `address`.
     fn read<'a>(&'a self, address: &'a str, needle: NeedleRange) -> BoxFuture<'a, Result<Bytes, Failure>>;
 
+    /// Reads needles that fit in one message from the server at `address`, and returns a result for each.
+    fn read_batch<'a>(
+        &'a self,
+        address: &'a str,
+        needles: &'a [NeedleRange],
+    ) -> BoxFuture<'a, Result<Vec<Result<Bytes, Failure>>, Failure>>;
+
     /// Lists the next needles of a sealed volume on the server at `address`. Restarts from the first needle
     /// if the volume file was replaced.
     fn list<'a>(
@@ -95,6 +102,14 @@ impl ReadReplicas for hay_cluster_client::ReplicaReader {
 
     fn read<'a>(&'a self, address: &'a str, needle: NeedleRange) -> BoxFuture<'a, Result<Bytes, Failure>> {
         Box::pin(hay_cluster_client::ReplicaReader::read(self, address, needle))
+    }
+
+    fn read_batch<'a>(
+        &'a self,
+        address: &'a str,
+        needles: &'a [NeedleRange],
+    ) -> BoxFuture<'a, Result<Vec<Result<Bytes, Failure>>, Failure>> {
+        Box::pin(hay_cluster_client::ReplicaReader::read_batch(self, address, needles))
     }
 
     fn list<'a>(

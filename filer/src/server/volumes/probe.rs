@@ -7,6 +7,7 @@ use hay_cluster_client::volume::NeedleRange;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_common::model::{Copy, CopyState, Location};
+use hay_namespace::schema::values::CopyRow;
 
 use super::clients::ReadReplicas;
 
@@ -46,6 +47,30 @@ pub(crate) async fn read_copy(
     read_start(replicas, info, hash, copy, copy.stored_bytes).await
 }
 
+/// Reads small copies of one volume in one call to one replica, and returns a result for each. A failure shows nothing
+/// about the other replicas.
+pub(crate) async fn read_copies(
+    replicas: &dyn ReadReplicas,
+    info: &VolumeInfo,
+    copies: &[(ContentHash, CopyRow)],
+) -> Result<Vec<Result<Bytes, Failure>>, Failure> {
+    let member = info.members.iter().find(|member| member.alive && !member.filling);
+    let member = member.ok_or_else(|| no_replica(info))?;
+    let mut ranges = Vec::with_capacity(copies.len());
+    for (hash, CopyRow { copy, .. }) in copies {
+        let Location::Volume { volume, cookie } = copy.location else {
+            return Err(Failure::new(ErrorCode::Internal, "a copy of the batch is in no volume"));
+        };
+        let key = copy.codec.needle_key(hash);
+        ranges.push(NeedleRange { volume, key, cookie, offset: 0, length: copy.stored_bytes });
+    }
+    replicas.read_batch(&member.address, &ranges).await
+}
+
+fn no_replica(volume: &VolumeInfo) -> Failure {
+    Failure::new(ErrorCode::Unavailable, format!("volume {} has no available replica", volume.id))
+}
+
 async fn read_start(
     replicas: &dyn ReadReplicas,
     info: &VolumeInfo,
@@ -80,8 +105,7 @@ pub(crate) async fn list_needles(
     volume: &VolumeInfo,
     from: Option<ListCursor>,
 ) -> Result<ListedPage, Failure> {
-    let mut problem =
-        Failure::new(ErrorCode::Unavailable, format!("volume {} has no available replica", volume.id));
+    let mut problem = no_replica(volume);
     for member in volume.members.iter().filter(|member| member.alive && !member.filling) {
         match replicas.list(&member.address, volume.id, from).await {
             Ok(page) => return Ok(page),
