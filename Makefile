@@ -125,7 +125,7 @@ fuzz: ## Fuzz each parser for ten minutes, two at a time [T=TARGET FUZZ_SECONDS=
 	@sh scripts/setup-interop.sh fuzz
 	@sh scripts/fuzz.sh '$(FUZZ_SECONDS)' '$(FUZZ_JOBS)' $(T)
 
-bench: setup-bench $(if $(HAY_BINARY),,build) ## Compare with SeaweedFS, MinIO, nginx and rsync [ROWS=… BASELINE=HAY BENCH_LARGE=1 BENCH_ARGS=--help]
+bench: setup-bench $(if $(HAY_BINARY),,build) ## Compare with SeaweedFS, MinIO, Garage, nginx and rsync [ROWS=… BASELINE=HAY BENCH_LARGE=1 BENCH_ARGS=--help]
 	@python3 -B -m bench $(if $(HAY_BINARY),--hay '$(HAY_BINARY)') $(if $(BASELINE),--baseline '$(BASELINE)') \
 		$(if $(ROWS),--rows $(ROWS)) $(if $(filter-out 0,$(BENCH_LARGE)),--large) $(BENCH_ARGS)
 

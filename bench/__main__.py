@@ -26,6 +26,7 @@ from .rows import (
     MINIO_CLUSTER,
     MINIO_CODED,
     MINIO_MACHINES,
+    MINIO_S3_MACHINES,
     MIRROR,
     ROWS,
     SECTIONS,
@@ -109,6 +110,7 @@ def plan(
         "hay": arguments.hay.resolve(),
         "weed": ROOT / ".cache/seaweedfs/bin/weed",
         "minio": ROOT / ".cache/minio/bin/minio",
+        "garage": ROOT / ".cache/garage/bin/garage",
         "mc": ROOT / ".cache/mc/bin/mc",
         "rclone": ROOT / ".cache/rclone/bin/rclone",
         "rsync": Path("/usr/bin/rsync"),
@@ -135,7 +137,12 @@ def plan(
             raise BenchError(obstacle)
         progress(f"Leaving out the mounts, because {obstacle}")
         rows = [row for row in rows if row.section != "mount"]
-    distributed = MINIO_CLUSTER.launcher, MINIO_CODED.launcher, MINIO_MACHINES.launcher
+    distributed = (
+        MINIO_CLUSTER.launcher,
+        MINIO_CODED.launcher,
+        MINIO_MACHINES.launcher,
+        MINIO_S3_MACHINES.launcher,
+    )
     if any(side.system.launcher in distributed for row in rows for side in row.sides):
         try:
             network.provide_minio_host()

@@ -5,7 +5,7 @@ import hmac
 import time
 from contextlib import closing
 from dataclasses import dataclass, field, replace
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPConnection, HTTPException, HTTPResponse
 
 from .errors import BenchError, NotFoundError
 
@@ -53,6 +53,18 @@ def exchange(
     connection: HTTPConnection, method: str, target: str, body: bytes | None, headers: dict[str, str]
 ) -> bytes:
     """Like `send`, on a connection that stays open."""
+    answer, _ = respond(connection, method, target, body, headers)
+    return answer
+
+
+def respond(
+    connection: HTTPConnection,
+    method: str,
+    target: str,
+    body: bytes | memoryview | None,
+    headers: dict[str, str],
+) -> tuple[bytes, HTTPResponse]:
+    """Like `exchange`, for a caller that also needs the response's headers."""
     request = f"{method} {target} on {connection.host}:{connection.port}"
     try:
         connection.request(method, target, body, headers)
@@ -63,7 +75,7 @@ def exchange(
     if response.status // 100 != 2:
         kind = NotFoundError if response.status == 404 else BenchError
         raise kind(f"{request} returned {response.status}: {answer[:300]!r}")
-    return answer
+    return answer, response
 
 
 def _sign(

@@ -35,9 +35,15 @@ def path(number: int) -> str:
 
 
 def content(pool: bytes, number: int, size_bytes: int) -> bytes:
-    start = number * size_bytes % (len(pool) - size_bytes - 1)
-    body = bytearray(pool[start : start + size_bytes])
-    stamp = b"%09d" % number
-    for offset in range(0, size_bytes - len(stamp) + 1, STAMP_INTERVAL_BYTES):
-        body[offset : offset + len(stamp)] = stamp
+    body = bytearray(size_bytes)
+    fill(body, pool, number)
     return bytes(body)
+
+
+def fill(body: bytearray, pool: bytes, number: int) -> None:
+    """Overwrites `body` with the content of a file of its size, without allocating another buffer."""
+    start = number * len(body) % (len(pool) - len(body) - 1)
+    memoryview(body)[:] = memoryview(pool)[start : start + len(body)]
+    stamp = b"%09d" % number
+    for offset in range(0, len(body) - len(stamp) + 1, STAMP_INTERVAL_BYTES):
+        body[offset : offset + len(stamp)] = stamp

@@ -24,6 +24,8 @@ VERSIONS = {
     "postgres": ("PostgreSQL", "--version", r"\(PostgreSQL\) (\S+)"),
     "wrk": ("wrk", "--version", r"wrk \D*([\d.]+)"),
 }
+# conda-forge's builds of these programs do not print their version. For each: its name, and its package.
+CONDA_PACKAGES = {"mc": ("mc", "minio-client"), "garage": ("Garage", "garage")}
 
 TCP_THRESHOLDS = Path("/proc/sys/net/ipv4/tcp_mem")
 
@@ -37,8 +39,8 @@ def progress(message: str) -> None:
 
 def version(program: str, path: Path) -> str:
     """Haystore's version includes the commit from which it was built."""
-    if program == "mc":
-        return _mc_version(path)
+    if program in CONDA_PACKAGES:
+        return _conda_version(path, *CONDA_PACKAGES[program])
     name, argument, pattern = VERSIONS[program]
     try:
         finished = subprocess.run([path, argument], capture_output=True, text=True, check=False)
@@ -49,12 +51,13 @@ def version(program: str, path: Path) -> str:
     raise BenchError(f"{path} does not print a version of {name}; check the path")
 
 
-def _mc_version(path: Path) -> str:
-    """conda-forge's build does not print its version, but the name of the package's record has it."""
-    for record in path.parent.parent.glob("conda-meta/minio-client-*.json"):
-        if match := re.search(r"(\d{4})\.(\d+)\.(\d+)", record.name):
-            return f"mc {'-'.join(match.groups())}"
-    raise BenchError(f"mc is not installed at {path}; run `make bench`, which installs it")
+def _conda_version(path: Path, name: str, package: str) -> str:
+    """Reads the version from the name of the package's record. One that starts with a year is a date."""
+    for record in path.parent.parent.glob(f"conda-meta/{package}-*.json"):
+        if match := re.search(r"(\d+)\.(\d+)\.(\d+)", record.name):
+            separator = "-" if len(match[1]) == 4 else "."
+            return f"{name} {separator.join(match.groups())}"
+    raise BenchError(f"{name} is not installed at {path}; run `make bench`, which installs it")
 
 
 def describe(directory: Path, tools: list[str], pairs: int, slice_seconds: int, scale: float) -> Setup:

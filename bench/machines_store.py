@@ -4,17 +4,16 @@ import mmap
 import random
 import re
 from collections.abc import Iterable
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from . import contents, wrk
-from .client import Endpoint, send
+from .client import send
 from .errors import BenchError
 from .machine import progress
-from .processes import Group
-from .rows import KIB, MACHINES, MIB, MINIO_MACHINES_PARITY, Row, System
-from .store import FIRST_WRITE, Store
+from .rows import MACHINES, MINIO_MACHINES_PARITY, Row
+from .spread_store import SpreadStore
+from .store import FIRST_WRITE
 
 # The files whose redundancy is checked in each store.
 CHECKED_FILES = 4
@@ -61,50 +60,15 @@ def parse_replica_read_bytes(metrics: bytes) -> tuple[int, int]:
     return total(b"local"), total(b"remote")
 
 
-class MachinesStore(Store):
-    # Three large files. The earlier rows have warmed the same servers, and the page cache is filled directly.
-    warm_up_bytes_max = MACHINES * 16 * MIB
-
-    def __init__(
-        self, system: System, group: Group, endpoint: Endpoint, pool_file: Path, pool: bytes
-    ) -> None:
-        super().__init__(system.label, group, endpoint, pool_file, pool)
-        self.system = system
-        self.root_prefix = endpoint.prefix
-        self.size_bytes = 0
-        self.is_redundancy_checked = False
-
-    def prepare(self, row: Row, files: int) -> None:
-        """Stores the files that `row` reads. Each size has its own directory and numbering."""
-        if not self.size_bytes:
-            self.wait_for_volumes()
-        if row.size_bytes != self.size_bytes:
-            self.endpoint = replace(self.endpoint, prefix=f"{self.root_prefix}/{row.size_bytes}")
-            self.size_bytes = row.size_bytes
-            self.files = 0
-            self.next_write = FIRST_WRITE
-            self.is_redundancy_checked = False
-        self.fill(files, row.size_bytes)
-
-    def wait_for_volumes(self) -> None:
-        """Also waits until each machine serves what each other one has written."""
-        machines = self.endpoint.machines
-        for n, writer in enumerate(machines):
-            self.group.wait_for(partial(writer.send, "PUT", f"/ready-{n}", self.pool[-64 * KIB :]))
-            for reader in machines:
-                self.group.wait_for(partial(reader.send, "GET", f"/ready-{n}"))
+class MachinesStore(SpreadStore):
+    # The size of the files whose redundancy was last checked.
+    checked_size_bytes = 0
 
     def warm_up(self, row: Row) -> None:
         super().warm_up(row)
-        if not self.is_redundancy_checked:
+        if self.checked_size_bytes != row.size_bytes:
             self._check_redundancy(range(self.files) or range(FIRST_WRITE, self.next_write), row.size_bytes)
-            self.is_redundancy_checked = True
-
-    def read_evenly(self, size_bytes: int, connections: int) -> None:
-        settings = {"files": self.files, "size": size_bytes}
-        count = min(self.files, self.warm_up_bytes_max // size_bytes)
-        for machine in self.endpoint.machines:
-            wrk.run_counted(machine, "get.lua", connections, count, settings)
+            self.checked_size_bytes = row.size_bytes
 
     def run_slice(self, row: Row, seconds: int, seed: int) -> tuple[wrk.Summary, range]:
         before = sum(self.replica_read_bytes())
@@ -124,11 +88,6 @@ class MachinesStore(Store):
             return super().replica_read_bytes()
         metrics = (send(address, "GET", "/metrics") for address in self.group.addresses.values())
         return parse_replica_read_bytes(b"\n".join(metrics))
-
-    def _fetch(self, path: str) -> bytes:
-        """SeaweedFS's filers learn of each other's files only after the write has been acknowledged."""
-        fetch = partial(super()._fetch, path)
-        return self.group.wait_for(fetch) if self.system.program == "weed" else fetch()
 
     def _check_redundancy(self, numbers: range, size_bytes: int) -> None:
         root, replicas = self.group.directory, self.system.replicas

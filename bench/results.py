@@ -3,14 +3,14 @@
 import json
 import math
 from dataclasses import asdict, dataclass, field, replace
-from statistics import mean, median
+from statistics import geometric_mean, mean, median
 from typing import Literal
 
 from .aged_results import AgedResult
 from .errors import BenchError
 from .internet_results import InternetResult
 from .mirror_results import MirrorResult, Sizes
-from .rows import P99_SAMPLES_MIN, ROWS, Metric
+from .rows import BASELINE, P99_SAMPLES_MIN, ROWS, Metric
 
 # The share by which a ratio may differ from the quotient of the two medians that are shown with it.
 RATIO_TOLERANCE = 0.05
@@ -162,6 +162,12 @@ class RowResult:
 
     def without(self, label: str) -> RowResult:
         return replace(self, sides=[side for side in self.sides if side.label != label])
+
+
+def mean_lead(rows: list[RowResult]) -> float | None:
+    """The geometric mean of the throughput ratios to each row's fastest peer. An older binary is no peer."""
+    ratios = [[row.ratio(peer) for peer in row.without(BASELINE.label).sides[1:]] for row in rows]
+    return geometric_mean(map(min, ratios)) if ratios and all(ratios) else None
 
 
 @dataclass(frozen=True)

@@ -36,6 +36,7 @@ SECTIONS = (
     "server",
     "cluster",
     "machines",
+    "s3",
     "contents",
     "disk",
     "erasure",
@@ -124,6 +125,7 @@ PLAINTEXT_CLUSTER = System("Haystore without internal TLS", "haystore-plaintext-
 PLAINTEXT_CODED = replace(PLAINTEXT_CLUSTER, launcher="haystore-plaintext-coded")
 MINIO_MACHINES = System("MinIO", "minio-machines", "minio")
 LESS_REDUNDANT_MINIO = replace(MINIO_MACHINES, label="MinIO, less redundant: survives only one loss")
+MINIO_S3_MACHINES = System("MinIO", "minio-s3-machines", "minio")
 RSYNC = System("rsync", "rsync", "rsync")
 INTERNET_SYSTEMS = HAYSTORE_S3, SEAWEEDFS_S3, MINIO_S3, BASELINE_S3
 AGED_SYSTEMS = INTERNET_SYSTEMS
@@ -149,11 +151,11 @@ class Side:
 class Row:
     name: str
     title: str
-    method: Literal["GET", "PUT", "LIST", "CODE", "COPY"]
+    method: Literal["GET", "PUT", "HEAD", "DELETE", "LIST", "CODE", "COPY"]
     size_bytes: int
     # Rows with the same store share each system's server and its files. Within a store, reads have one
     # size, and come before writes in ascending order of `files`, so that the stated count is the store's.
-    # The section "machines" instead has a directory for each size.
+    # The sections "machines" and "s3" instead have a directory for each size.
     store: str
     sides: tuple[Side, ...]
     files: int = 0
@@ -165,6 +167,14 @@ class Row:
     is_text: bool = False
     change: Change | None = None
     workload: Workload | None = None
+    # In the section "s3": a GET of only this many bytes, a HEAD of keys that do not exist, a multipart PUT.
+    range_bytes: int = 0
+    is_missing: bool = False
+    parts: int = 0
+
+    @property
+    def body_bytes(self) -> int:
+        return self.range_bytes or self.size_bytes
 
     @property
     def slice_seconds_min(self) -> int:
@@ -238,6 +248,52 @@ def _machines_rows() -> list[Row]:
         for method in methods
     ]
     return rows + [_machines_row("GET", 16 * MIB, replicas, MORE_MACHINES) for replicas in REPLICA_COUNTS]
+
+
+def _s3_rows() -> list[Row]:
+    haystore = System("Haystore", "haystore-s3-machines", "hay")
+    sides = (
+        Side(haystore),
+        Side(System("SeaweedFS", "seaweedfs-s3-machines", "weed")),
+        Side(MINIO_S3_MACHINES),
+        Side(System("Garage", "garage-machines", "garage")),
+        Side(replace(BASELINE, launcher=haystore.launcher)),
+    )
+
+    def row(
+        name: str,
+        work: str,
+        method: Literal["GET", "PUT", "HEAD", "DELETE"],
+        size_bytes: int,
+        clients: int,
+        files: int = 0,
+    ) -> Row:
+        name = f"s3-machines-{name}"
+        title = f"{work}, {clients} client{'s' if clients > 1 else ''}"
+        # A row that writes gigabytes has its own servers, so that their disk space is freed after it.
+        store = name if method == "PUT" and size_bytes * clients >= MIB else "s3-machines"
+        return Row(name, title, method, size_bytes, store, sides, files, clients, section="s3")
+
+    def put(size_bytes: int, clients: int) -> Row:
+        name = f"put-{_size_suffix(size_bytes)}-c{clients}"
+        return row(name, f"{size_name(size_bytes)} PUT", "PUT", size_bytes, clients)
+
+    return [
+        row("get-16m", "16 MiB GET", "GET", 16 * MIB, 6, files=12),
+        replace(row("range", "GET of a 64 KiB range", "GET", 16 * MIB, 18, files=12), range_bytes=64 * KIB),
+        row("get-4k", "4 KiB GET", "GET", 4 * KIB, 18, files=1_000),
+        row("head", "HEAD", "HEAD", 4 * KIB, 18, files=1_000),
+        replace(row("missing", "HEAD of a missing key", "HEAD", 4 * KIB, 18, files=1_000), is_missing=True),
+        row("delete", "DELETE", "DELETE", 4 * KIB, 18, files=3_000),
+        put(4 * KIB, 18),
+        put(32 * KIB, 1),
+        put(200 * KIB, 1),
+        put(200 * KIB, 18),
+        put(2 * MIB, 6),
+        put(16 * MIB, 1),
+        put(16 * MIB, 3),
+        replace(row("multipart", "Multipart upload of 4 × 8 MiB", "PUT", 32 * MIB, 3), parts=4),
+    ]
 
 
 def _contents_rows(kind: Literal["text", "encrypted"], launcher: str) -> list[Row]:
@@ -469,6 +525,7 @@ ROWS = (
         section="cluster",
     ),
     *_machines_rows(),
+    *_s3_rows(),
     *_contents_rows("text", "haystore-cluster"),
     *_contents_rows("encrypted", "haystore-encrypted-cluster"),
     Row(
@@ -573,7 +630,7 @@ def disk_bytes_needed(row: Row, pairs: int, slice_seconds: int) -> int:
     if row.change or row.workload == "random":
         # Each side has a local copy, and up to three versions on its server.
         data = 4 * len(row.sides) * max(1, row.files) * row.size_bytes
-    elif row.method in ("GET", "LIST", "COPY"):
+    elif row.method in ("GET", "HEAD", "LIST", "COPY"):
         data = sum(2 * side.files * (row.size_bytes + KIB) for side in row.sides)
     elif row.section == "mount":
         # A slice writes a fixed amount, and there are no more slices than seconds.

@@ -26,9 +26,13 @@ from .processes import Group
 from .python_store import PythonStore
 from .results import RowResult, SideResult, Slice, Tail
 from .rows import AGED, INTERNET, MEMORY_LIMIT_BYTES, MIRROR, RSYNC, Row, Side, System, disk_bytes_needed
+from .s3_store import S3Store
 from .servers import LAUNCHERS, second_tenant
+from .spread_store import SpreadStore
 from .store import Store
 
+STARTS_MAX = 5
+SETTLE_AFTER_START_SECONDS_MAX = 10
 SETTLE_AFTER_FILL_SECONDS_MAX = 30
 SETTLE_AFTER_SLICE_SECONDS_MAX = 5
 # A row whose ratios disagree with its medians gets this many further pairs at a time, one in each order.
@@ -84,7 +88,7 @@ class Runner:
         else:
             with ExitStack() as pins:
                 sides = self._measure(row, pins)
-        return RowResult(row.name, _title(row), row.size_bytes, row.metric, sides)
+        return RowResult(row.name, _title(row), row.body_bytes, row.metric, sides)
 
     def _measure_distance(self, row: Row) -> dict[str, list[SideResult]]:
         clients = []
@@ -111,7 +115,7 @@ class Runner:
             label = side.system.label + (f", {side.files:,} files" if side.files != row.files else "")
             with _blaming(label):
                 store = self._store(row, side)
-                if isinstance(store, MachinesStore):
+                if isinstance(store, SpreadStore):
                     store.prepare(row, side.files)
                 elif isinstance(store, CodedStore):
                     store.prepare(row, side.is_degraded)
@@ -124,7 +128,7 @@ class Runner:
                 if row.condition == "busy":
                     store.add_busy_files()
                 store.settle(SETTLE_AFTER_FILL_SECONDS_MAX)
-                if row.method in ("GET", "LIST") and row.condition in ("warm", "cached", "busy"):
+                if row.method in ("GET", "HEAD", "LIST") and row.condition in ("warm", "cached", "busy"):
                     pins.enter_context(page_cache.pinned(store.group.directory))
                 if not row.workload:
                     store.warm_up(row)
@@ -214,22 +218,39 @@ class Runner:
     def _store(self, row: Row, side: Side) -> Store:
         name = store_name(side)
         if name not in self.stores:
-            limit_bytes = MEMORY_LIMIT_BYTES if row.condition == "limited" else 0
-            group = self.groups[name] = Group(self.directory / name, limit_bytes)
-            endpoint = LAUNCHERS[side.system.launcher](group, self.programs[side.system.program])
-            if side.system != RSYNC:
-                group.wait_for(lambda: endpoint.send("PUT", "/ready", b"ready"))
-            if row.section == "erasure":
-                coder = CODERS[side.system.program](group, endpoint, self.programs[side.system.program])
-                self.stores[name] = CodedStore(side.system.label, coder, self.pool_file, self.pool)
-            elif row.section == "machines":
-                self.stores[name] = MachinesStore(side.system, group, endpoint, self.pool_file, self.pool)
-            else:
-                pool_file, pool = self._text_pool if row.is_text else (self.pool_file, self.pool)
-                self.stores[name] = Store(side.system.label, group, endpoint, pool_file, pool)
-            if row.method == "COPY":
-                self.stores[name] = CopyStore(self.stores[name], self.programs[side.system.program])
+            start = self._start_idle if row.section == "s3" else self._start
+            start(name, row, side)
         return self.stores[name]
+
+    def _start_idle(self, name: str, row: Row, side: Side) -> None:
+        """SeaweedFS's cluster sometimes starts in a busy loop, which would take the cores from every system."""
+        for _ in range(STARTS_MAX):
+            self._start(name, row, side)
+            self.stores[name].wait_for_volumes()
+            if self.stores[name].settle(SETTLE_AFTER_START_SECONDS_MAX):
+                return
+            del self.stores[name]
+            self.groups.pop(name).remove()
+        raise BenchError(f"the servers did not become idle after any of {STARTS_MAX} starts")
+
+    def _start(self, name: str, row: Row, side: Side) -> None:
+        limit_bytes = MEMORY_LIMIT_BYTES if row.condition == "limited" else 0
+        group = self.groups[name] = Group(self.directory / name, limit_bytes)
+        endpoint = LAUNCHERS[side.system.launcher](group, self.programs[side.system.program])
+        if side.system != RSYNC:
+            group.wait_for(lambda: endpoint.send("PUT", "/ready", b"ready"))
+        if row.section == "erasure":
+            coder = CODERS[side.system.program](group, endpoint, self.programs[side.system.program])
+            self.stores[name] = CodedStore(side.system.label, coder, self.pool_file, self.pool)
+        elif row.section == "machines":
+            self.stores[name] = MachinesStore(side.system, group, endpoint, self.pool_file, self.pool)
+        elif row.section == "s3":
+            self.stores[name] = S3Store(side.system, group, endpoint, self.pool_file, self.pool)
+        else:
+            pool_file, pool = self._text_pool if row.is_text else (self.pool_file, self.pool)
+            self.stores[name] = Store(side.system.label, group, endpoint, pool_file, pool)
+        if row.method == "COPY":
+            self.stores[name] = CopyStore(self.stores[name], self.programs[side.system.program])
 
     @cached_property
     def _text_pool(self) -> tuple[Path, bytes]:

@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from . import commands, relay
+from . import commands, garage, relay
 from .client import Endpoint, send
 from .errors import BenchError
 from .network import MINIO_HOST
@@ -104,6 +104,11 @@ def haystore_s3(group: Group, hay: Path, flags: Sequence[str] = ()) -> Endpoint:
     address = free_address()
     native = _standalone(group, hay, ["--s3", address, *flags], {})
     group.addresses["hay"] = native.address
+    return _haystore_bucket(group, native, address)
+
+
+def _haystore_bucket(group: Group, native: Endpoint, address: str) -> Endpoint:
+    """Creates a key and the bucket, for the S3 API at `address`."""
     headers = {"Authorization": native.authorization, "Content-Type": "application/json"}
     key = json.loads(
         send(native.address, "POST", "/api/nfs/keys", b'{"name": "bench", "access": "write"}', headers)
@@ -215,9 +220,20 @@ def _machine_hosts(machines: int) -> list[str]:
 
 
 def haystore_machines(group: Group, hay: Path, machines: int, replicas: int) -> Endpoint:
+    flags = f"--replicas {replicas} --internal-tls required --read-cache-mb 0"
+    return _haystore_peers(group, hay, [flags] * machines)
+
+
+def haystore_s3_machines(group: Group, hay: Path) -> Endpoint:
+    addresses = [free_address(host) for host in _machine_hosts(MACHINES)]
+    native = _haystore_peers(group, hay, [f"--s3 {address}" for address in addresses])
+    return replace(_haystore_bucket(group, native, addresses[0]), other_addresses=tuple(addresses[1:]))
+
+
+def _haystore_peers(group: Group, hay: Path, flags_by_machine: list[str]) -> Endpoint:
     """One process for each machine. Those beyond the first three run only a volume server and a gateway."""
     group.run("new-key", [hay, "cluster", "new-key", "cluster.key"])
-    hosts = _machine_hosts(machines)
+    hosts = _machine_hosts(len(flags_by_machine))
     addresses = [free_address(host, HAYSTORE_MACHINE_PORTS) for host in hosts]
     gateways = [free_address(host) for host in hosts]
     for n, host in enumerate(hosts):
@@ -225,8 +241,7 @@ def haystore_machines(group: Group, hay: Path, machines: int, replicas: int) -> 
         group.addresses[name] = free_address(host)
         flags = f"--dir {name} --peers {','.join(addresses[:MACHINES])} --advertise {addresses[n]}"
         flags += f" --http {gateways[n]} --operations {group.addresses[name]} --cluster-key cluster.key"
-        flags += f" --replicas {replicas} --internal-tls required --read-cache-mb 0"
-        group.start(name, [hay, "server", *flags.split()])
+        group.start(name, [hay, "server", *flags.split(), *flags_by_machine[n].split()])
     for operations in group.addresses.values():
         group.wait_for(partial(send, operations, "GET", "/readyz"))
     return replace(haystore_endpoint(group, gateways[0]), other_addresses=tuple(gateways[1:]))
@@ -328,8 +343,8 @@ def seaweedfs_cluster(group: Group, weed: Path, is_coded: bool = False) -> Endpo
     return Endpoint(filer.rpartition(".")[0], "/bench", sync_query="?fsync=true")
 
 
-def seaweedfs_machines(group: Group, weed: Path, replicas: int) -> Endpoint:
-    """One `weed server` for each machine. The load goes to the filers, whose PUTs can ask for a sync."""
+def seaweedfs_machines(group: Group, weed: Path, replicas: int, is_s3: bool = False) -> Endpoint:
+    """One `weed server` for each machine. The load goes to the S3 gateways, or to the filers, which can sync a PUT."""
     hosts = _machine_hosts(MACHINES)
 
     def ports(host: str) -> dict[str, int]:
@@ -338,7 +353,7 @@ def seaweedfs_machines(group: Group, weed: Path, replicas: int) -> Endpoint:
 
     machines = {host: ports(host) for host in hosts}
     masters = [f"{host}:{machines[host]['master']}" for host in hosts]
-    _configure_seaweedfs_s3(group)
+    key = _configure_seaweedfs_s3(group)
     for n, host in enumerate(hosts):
         name = f"machine-{n}"
         (group.directory / name).mkdir()
@@ -361,7 +376,9 @@ def seaweedfs_machines(group: Group, weed: Path, replicas: int) -> Endpoint:
     # Volumes that were created earlier would leave out a machine.
     group.wait_for(require_volume_servers)
     _create_seaweedfs_volumes(group, masters[0], replicas)
-    first, *others = (f"{host}:{machines[host]['filer']}" for host in hosts)
+    first, *others = (f"{host}:{machines[host]['s3' if is_s3 else 'filer']}" for host in hosts)
+    if is_s3:
+        return replace(_s3_endpoint(group, first, key), other_addresses=tuple(others))
     return Endpoint(first, "/bench", sync_query="?fsync=true", other_addresses=tuple(others))
 
 
@@ -402,8 +419,9 @@ def minio(group: Group, program: Path, nodes: int = 1, parity: int = LOST_SERVER
     return Endpoint(signed.address, signed.prefix)
 
 
-def minio_machines(group: Group, program: Path) -> Endpoint:
-    endpoint = minio(group, program, MACHINES, MINIO_MACHINES_PARITY)
+def minio_machines(group: Group, program: Path, is_signed: bool = False) -> Endpoint:
+    start = minio_s3 if is_signed else minio
+    endpoint = start(group, program, MACHINES, MINIO_MACHINES_PARITY)
     # A node that has not yet connected to all drives would write fewer shards.
     for address in group.addresses.values():
         group.wait_for(partial(send, address, "GET", "/minio/health/cluster?maintenance=true"))
@@ -458,6 +476,11 @@ LAUNCHERS: dict[str, Callable[[Group, Path], Endpoint]] = {
         for replicas in REPLICA_COUNTS
     },
     "minio-machines": minio_machines,
+    "haystore-s3-machines": haystore_s3_machines,
+    # SeaweedFS's default is a single copy.
+    "seaweedfs-s3-machines": partial(seaweedfs_machines, replicas=1, is_s3=True),
+    "minio-s3-machines": partial(minio_machines, is_signed=True),
+    "garage-machines": partial(garage.start, hosts=_machine_hosts(MACHINES)),
     "haystore-coded": partial(haystore_cluster, is_coded=True),
     "haystore-plaintext-coded": partial(haystore_cluster, is_coded=True, has_tls=False),
     "seaweedfs-coded": partial(seaweedfs_cluster, is_coded=True),

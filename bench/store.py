@@ -93,15 +93,7 @@ class Store:
             return listing.list_all(self.endpoint, self.files), range(self.files)
         if row.method == "GET":
             return self._read(row, seconds, seed), range(self.files)
-        first = self.next_write
-        settings = self._put_settings(first, row.size_bytes, self.endpoint.sync_query)
-        summary = wrk.run_timed(self.endpoint, "put.lua", row.connections, seconds, settings, 0)
-        # wrk abandons one request on each connection at the end, and does not say which.
-        if sent := summary.sent_by_thread:
-            self.next_write += max(sent) * len(sent)
-            return summary, range(first, first + (min(sent) * len(sent) - row.connections) // 2)
-        self.next_write += int(summary.requests) + row.connections
-        return summary, range(first, first + int(summary.requests) // 2)
+        return self._write_timed(self.endpoint, row, seconds)
 
     def wire_bytes(self) -> int:
         """The bytes that have crossed the client's relays, if it has any."""
@@ -145,6 +137,17 @@ class Store:
             rate = others.result().requests * BUSY_FILE_BYTES / MIB / others.result().seconds
         progress(f"  {self.label}: the other clients read {rate:,.0f} MiB/s")
         return summary
+
+    def _write_timed(self, endpoint: Endpoint, row: Row, seconds: int) -> tuple[wrk.Summary, range]:
+        first = self.next_write
+        settings = self._put_settings(first, row.size_bytes, endpoint.sync_query)
+        summary = wrk.run_timed(endpoint, "put.lua", row.connections, seconds, settings, 0)
+        # wrk abandons one request on each connection at the end, and does not say which.
+        if sent := summary.sent_by_thread:
+            self.next_write += max(sent) * len(sent)
+            return summary, range(first, first + (min(sent) * len(sent) - row.connections) // 2)
+        self.next_write += int(summary.requests) + row.connections
+        return summary, range(first, first + int(summary.requests) // 2)
 
     def _write(self, numbers: range, size_bytes: int, connections: int, query: str) -> None:
         """Each machine receives an equal part."""

@@ -7,8 +7,10 @@ from .aged_results import AgedResult
 from .errors import BenchError
 from .internet_results import InternetResult
 from .mirror_results import MirrorResult
-from .results import Results, RowResult, Setup, SideResult
+from .results import Results, RowResult, Setup, SideResult, mean_lead
 from .rows import GIB, KIB, MIB, ROWS, SECTIONS
+
+_SECTION_OF_ROW = {row.name: row.section for row in ROWS}
 
 
 def throughput(row: RowResult, side: SideResult) -> str:
@@ -86,6 +88,9 @@ def render(results: Results) -> str:
     columns = [name for name in names if any(row.get(name) for row in rows)]
     lines = [f"| {' | '.join(columns)} |", "|---|" + "--:|" * (len(columns) - 1)]
     lines += [f"| {' | '.join(row.get(name, '') for name in columns)} |" for row in rows]
+    is_s3 = all(_SECTION_OF_ROW.get(row.name) == "s3" for row in results.rows)
+    if is_s3 and (lead := mean_lead(results.rows)):
+        lines += ["", f"Geometric mean of the ratios to each row's fastest peer: **{lead:.2f}**."]
     setup = results.setup
     is_timed = any(side.has_latency for row in results.rows for side in row.sides)
     counts = {row.pairs for row in results.rows}
@@ -145,8 +150,7 @@ def _with_caption(lines: list[str], setup: Setup, details: str) -> str:
 
 def render_sections(results: Results) -> str:
     """One table for each section, because the sections compare different systems."""
-    sections = {row.name: row.section for row in ROWS}
-    parts = ([row for row in results.rows if sections[row.name] == section] for section in SECTIONS)
+    parts = ([row for row in results.rows if _SECTION_OF_ROW[row.name] == section] for section in SECTIONS)
     tables = [render(Results(results.setup, rows)) for rows in parts if rows]
     if results.internet:
         tables.append(render_internet(results.setup, results.internet))

@@ -34,6 +34,14 @@ class Summary:
     max_us: int = 0
     latency_samples: int = 0
 
+    @staticmethod
+    def of(latency_seconds: list[float], seconds: float) -> Summary:
+        """Summarises the requests of a client other than wrk."""
+        ordered_us = sorted(round(each * 1e6) for each in latency_seconds)
+        count = len(ordered_us)
+        p99_us = ordered_us[(count - 1) * 99 // 100]
+        return Summary(count, seconds, p99_us, max_us=ordered_us[-1], latency_samples=count)
+
 
 def run_timed(
     endpoint: Endpoint, script: str, connections: int, seconds: int, settings: Settings, body_bytes: int

@@ -136,6 +136,7 @@ provide mc minio-client 2025.08.13.08.35.41
 provide duckdb duckdb-cli 1.5.1 duckdb-extension-httpfs=1.5.1
 if [ "$mode" = bench ]; then
     provide seaweedfs seaweedfs 4.18
+    provide garage garage 2.2.0
     set -- boto3==1.45.15 botocore==1.45.15 urllib3==2.8.1 fsspec==2027.1.0
     provide_with python-bench "$*" install_python_packages "$@"
     exit

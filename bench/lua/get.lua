@@ -1,5 +1,6 @@
 -- Reads random files among the `files` that are numbered from `first`. With `count`, reads that many, evenly
--- spaced, and checks each size.
+-- spaced, and checks each size. Otherwise, `range` reads only that many bytes at a random offset, and `status`
+-- checks each response's status and size.
 local common = require("common")
 
 function init(args)
@@ -16,8 +17,16 @@ function init(args)
   else
     -- With the same seed, all threads would read the same file at the same time.
     math.randomseed(settings.seed * settings.connections + thread_number)
+    local function check(status, body)
+      if status ~= settings.status or #body ~= (settings.range or settings.size) then
+        common.fail("status " .. status .. " with " .. #body .. " bytes: " .. body:sub(1, 300))
+      end
+    end
     common.drive(settings, function()
-      return settings.head("GET", first + math.random(0, files - 1)) .. "\r\n"
-    end)
+      local head = settings.head("GET", first + math.random(0, files - 1))
+      if not settings.range then return head .. "\r\n" end
+      local offset = math.random(0, settings.size - settings.range)
+      return head .. string.format("Range: bytes=%d-%d\r\n\r\n", offset, offset + settings.range - 1)
+    end, settings.status and check)
   end
 end

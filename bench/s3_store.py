@@ -1,0 +1,112 @@
+"""A running cluster that is measured through its S3 API. This chooses the client for each kind of request."""
+
+import math
+import random
+from functools import partial
+
+from . import bodiless, contents, uploads, wrk
+from .errors import BenchError, NotFoundError
+from .rows import MIB, Row
+from .spread_store import SpreadStore
+from .store import FILL_CONNECTIONS, SAMPLE_FILES
+
+# wrk abandons the last upload of each connection. From this size on, that would distort a slice.
+FINISHED_UPLOAD_BYTES_MIN = 16 * MIB
+DELETE_SECONDS_MAX = 60
+SETTLE_BEFORE_DELETE_SECONDS_MAX = 10
+
+
+def in_turn(parts: list[wrk.Summary]) -> wrk.Summary:
+    """Combines consecutive runs. Percentiles cannot be merged, so this takes the highest."""
+    return wrk.Summary(
+        sum(part.requests for part in parts),
+        sum(part.seconds for part in parts),
+        max(part.p99_us for part in parts),
+        max_us=max(part.max_us for part in parts),
+        latency_samples=min(part.latency_samples for part in parts),
+    )
+
+
+class S3Store(SpreadStore):
+    # The files that the next slice of DELETEs removes.
+    doomed = range(0)
+
+    def prepare(self, row: Row, files: int) -> None:
+        super().prepare(row, 0 if row.method == "DELETE" else files)
+
+    def warm_up(self, row: Row) -> None:
+        if row.method == "HEAD":
+            self.read_evenly(row.size_bytes, row.connections)
+        else:
+            super().warm_up(row)
+
+    def before_slice(self, row: Row) -> None:
+        if row.method == "DELETE":
+            self.doomed = range(self.next_write, self.next_write + row.files)
+            self.next_write = self.doomed.stop
+            self._write(self.doomed, row.size_bytes, FILL_CONNECTIONS, "")
+            # S3 also answers 204 for a key that does not exist.
+            self.verify_sample(self.doomed, row.size_bytes)
+            self.settle(SETTLE_BEFORE_DELETE_SECONDS_MAX)
+
+    def run_slice(self, row: Row, seconds: int, seed: int) -> tuple[wrk.Summary, range]:
+        if row.method == "GET":
+            return self._get(row, seconds, seed), range(self.files)
+        if row.method == "HEAD":
+            return self._head(row, seconds, seed), range(self.files)
+        if row.method == "DELETE":
+            return self._delete(row), range(0)
+        if row.size_bytes >= FINISHED_UPLOAD_BYTES_MIN:
+            summary = uploads.run(self.endpoint, row, self.pool, self.next_write, seconds)
+            written = range(self.next_write, self.next_write + int(summary.requests))
+            self.next_write = written.stop
+            return summary, written
+        if row.connections == 1:
+            # wrk's connection cannot change its machine, and the leader's is faster than the others.
+            machines = self.endpoint.machines
+            seconds_each = math.ceil(seconds / len(machines))
+            runs = [self._write_timed(machine, row, seconds_each) for machine in machines]
+            _, verifiable = random.choice(runs)
+            return in_turn([summary for summary, _ in runs]), verifiable
+        return super().run_slice(row, seconds, seed)
+
+    def _get(self, row: Row, seconds: int, seed: int) -> wrk.Summary:
+        settings = {"files": self.files, "seed": seed, "size": row.size_bytes}
+        if row.range_bytes:
+            settings["range"] = row.range_bytes
+        # Passing a large body to Lua would take CPU time from the servers. `wrk.parse_timed` checks those.
+        if row.body_bytes < wrk.LARGE_BODY_BYTES:
+            settings["status"] = 206 if row.range_bytes else 200
+        return wrk.run_timed(self.endpoint, "get.lua", row.connections, seconds, settings, row.body_bytes)
+
+    def _head(self, row: Row, seconds: int, seed: int) -> wrk.Summary:
+        suffix, status = (".missing", 404) if row.is_missing else ("", 200)
+        paths = [contents.path(number) + suffix for number in range(self.files)]
+        requests = [
+            [bodiless.encode(machine, "HEAD", path) for path in paths] for machine in self.endpoint.machines
+        ]
+        choose = random.Random(seed).choice
+        return bodiless.run(self.endpoint, row.connections, seconds, lambda n: choose(requests[n]), status)
+
+    def _delete(self, row: Row) -> wrk.Summary:
+        paths = [contents.path(number) for number in self.doomed]
+        remaining = [
+            [bodiless.encode(machine, "DELETE", path) for machine in self.endpoint.machines] for path in paths
+        ]
+
+        def next_request(machine: int) -> bytes | None:
+            return remaining.pop()[machine] if remaining else None
+
+        summary = bodiless.run(self.endpoint, row.connections, DELETE_SECONDS_MAX, next_request, 204)
+        if remaining:
+            raise BenchError(f"{len(remaining):,} files were not deleted within {DELETE_SECONDS_MAX} s")
+        for path in random.sample(paths, min(len(paths), SAMPLE_FILES)):
+            self.group.wait_for(partial(self._require_absent, path))
+        return summary
+
+    def _require_absent(self, path: str) -> None:
+        try:
+            random.choice(self.endpoint.machines).send("GET", path)
+        except NotFoundError:
+            return
+        raise BenchError(f"{path} still exists after its DELETE")
