@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hay_common::ids::{ContentHash, CopyId, VolumeId};
+use hay_common::ids::{ContentHash, CopyId};
 use hay_common::model::{CopyState, Location};
 use hay_common::offsite::ObjectId;
 use hay_namespace::offsite::{copies, is_shippable};
@@ -16,7 +16,7 @@ use hay_offsite::limits::{OBJECT_BYTES, OBJECTS_IN_FLIGHT_MAX};
 use hay_offsite::{DataListing, OffsiteError, extent};
 
 use super::query;
-use super::sweep::{Sweep, volumes_to_sweep};
+use super::sweep::Sweeps;
 use super::upload::{PAGE_COPIES, Uploader, count_for};
 use crate::store::Effort;
 
@@ -25,8 +25,8 @@ const STEP_BYTES: usize = 2 * OBJECTS_IN_FLIGHT_MAX * OBJECT_BYTES;
 
 pub(super) struct Scan {
     listing: DataListing,
-    /// Objects from this point on may be newer than the listing.
-    unlisted_from: u32,
+    /// Objects from this point on may be newer than the listing. `None` before a timeline's first point.
+    unlisted_from: Option<u32>,
     /// The objects in which an audit has found damage. All their contents are shipped again.
     damaged: BTreeSet<ObjectId>,
     /// The oldest missing or truncated object that has not been reported yet.
@@ -40,12 +40,7 @@ pub(super) struct Scan {
     /// `None` at the end of a pass.
     cursor: Option<Key>,
     pending: Vec<(ContentHash, CopyRow)>,
-    /// The unfinished sweeps. They run before the scan continues, the last one first.
-    sweeps: Vec<Sweep>,
-    /// The volumes that have been given a sweep. None gets a second one.
-    swept: BTreeSet<VolumeId>,
-    /// The objects that the sweeps have written. They are newer than the listing.
-    uploaded: BTreeSet<ObjectId>,
+    sweeps: Sweeps,
     scanned: u64,
     /// The count of unreadable copies at the start. The first pass counts those again.
     recounted: u64,
@@ -54,7 +49,7 @@ pub(super) struct Scan {
 impl Scan {
     pub fn new(
         listing: DataListing,
-        unlisted_from: u32,
+        unlisted_from: Option<u32>,
         damaged: BTreeSet<ObjectId>,
         recounted: u64,
     ) -> Self {
@@ -69,39 +64,36 @@ impl Scan {
             is_repacking: false,
             cursor: Some(Key::new()),
             pending: Vec::new(),
-            sweeps: Vec::new(),
-            swept: BTreeSet::new(),
-            uploaded: BTreeSet::new(),
+            sweeps: Sweeps::default(),
             scanned: 0,
             recounted,
         }
     }
 
     pub fn describe(&self) -> String {
-        match self.sweeps.last() {
-            Some(sweep) => format!("copying existing contents: volume {}", sweep.volume),
+        match self.sweeps.current_volume() {
+            Some(volume) => format!("copying existing contents: volume {volume}"),
             None => format!("copying existing contents: {} examined", self.scanned),
         }
     }
 
     /// Returns whether the pass is complete. A step can be repeated after a failure.
     pub async fn step(&mut self, uploader: &Uploader<'_>) -> Result<bool, OffsiteError> {
-        if let Some(sweep) = self.sweeps.last_mut() {
-            Box::pin(sweep.step(uploader, &mut self.uploaded)).await?;
-            self.sweeps.pop_if(|sweep| sweep.is_over());
+        let is_sweeping = self.sweeps.current_volume().is_some();
+        // The pending copies go first, because a sweep could ship them too.
+        if is_sweeping && self.pending.is_empty() {
+            Box::pin(self.sweeps.step(uploader)).await?;
             return Ok(false);
         }
         let count = count_for(&self.pending, STEP_BYTES).min(PAGE_COPIES);
-        match self.cursor.clone().filter(|_| count == self.pending.len()) {
+        match self.cursor.clone().filter(|_| !is_sweeping && count == self.pending.len()) {
             Some(from) => {
                 let (page, next) =
                     query(uploader.core, Effort::Large, move |rows| copies(rows, &from, PAGE_COPIES)).await?;
-                for volume in volumes_to_sweep(&page) {
-                    if self.swept.insert(volume) {
-                        self.sweeps.push(Sweep::new(volume));
-                    }
+                if self.may_sweep() {
+                    self.sweeps.plan(&page);
                 }
-                if !self.sweeps.is_empty() {
+                if self.sweeps.current_volume().is_some() {
                     // The sweeps change the rows, so the page is read again after them.
                     return Ok(false);
                 }
@@ -117,6 +109,12 @@ impl Scan {
             }
         }
         Ok(self.cursor.is_none() && self.pending.is_empty())
+    }
+
+    /// After a timeline's first point, only unreadable copies are neither queued nor placed. Scans are frequent while
+    /// those exist, and each would list their volumes again.
+    fn may_sweep(&self) -> bool {
+        self.unlisted_from.is_none() && !self.is_repacking
     }
 
     fn visit(&mut self, hash: ContentHash, row: CopyRow) {
@@ -135,7 +133,8 @@ impl Scan {
         let Some(content) = placed else { return self.pending.push((hash, row)) };
         let object = content.placement.object;
         let is_damaged = self.damaged.contains(&object);
-        let is_unlisted = object.point >= self.unlisted_from || self.uploaded.contains(&object);
+        let is_unlisted = self.unlisted_from.is_some_and(|point| object.point >= point)
+            || self.sweeps.uploaded.contains(&object);
         if is_unlisted && !is_damaged {
             return;
         }

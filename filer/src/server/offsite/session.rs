@@ -388,7 +388,7 @@ impl Session {
 
     async fn begin_scan(&self) -> Result<Scan, OffsiteError> {
         // Before a timeline's first point, placements may name the objects of another bucket.
-        let unlisted_from = self.state.head.map_or(u32::MAX, |_| self.state.next_point);
+        let unlisted_from = self.state.head.is_some().then_some(self.state.next_point);
         let damaged = self.state.repair.as_ref().map(Repair::damaged_objects).unwrap_or_default();
         let listing = self.target.repository.list_data().await?;
         Ok(Scan::new(listing, unlisted_from, damaged, self.state.row.unreadable))

@@ -5,6 +5,7 @@
 //! afterwards, tries all replicas for those that are left, and decides whether they are lost.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -13,7 +14,7 @@ use hay_cluster_client::replicas::{ListCursor, ListedNeedle};
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, VolumeId};
 use hay_common::limits::{RPC_BULK_PART_BYTES, SMALL_CONTENT_BYTES_MAX};
-use hay_common::model::{CopyState, Location};
+use hay_common::model::{CopyState, Location, VolumeState};
 use hay_common::offsite::ObjectId;
 use hay_namespace::command::offsite::Shipped;
 use hay_namespace::offsite::is_shippable;
@@ -33,9 +34,59 @@ use crate::store::Effort;
 const UNSHIPPED_COPIES_MIN: usize = 64;
 /// The needles of one query, and of one read.
 const BATCH_NEEDLES: usize = 128;
+/// The first copy usually follows a restart, after which a replica refuses listings until a master has confirmed it.
+/// All sweeps of a scan share these retries, so that many offline volumes delay it no longer than one.
+const RETRIES_MAX: u32 = 10;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The sweeps of one scan.
+#[derive(Default)]
+pub(super) struct Sweeps {
+    /// The last one runs first.
+    unfinished: Vec<Sweep>,
+    /// The volumes that have been given a sweep. None gets a second one.
+    swept: BTreeSet<VolumeId>,
+    /// The objects that the sweeps have written.
+    pub uploaded: BTreeSet<ObjectId>,
+    retries: u32,
+}
+
+impl Sweeps {
+    /// Adds the sweeps that one page of the scan calls for.
+    pub fn plan(&mut self, page: &[(ContentHash, CopyRow)]) {
+        for volume in volumes_to_sweep(page) {
+            if self.swept.insert(volume) {
+                self.unfinished.push(Sweep::new(volume));
+            }
+        }
+    }
+
+    /// Returns `None` if all sweeps are over.
+    pub fn current_volume(&self) -> Option<VolumeId> {
+        self.unfinished.last().map(|sweep| sweep.volume)
+    }
+
+    /// An unavailable volume is no error. After an error, the step can be repeated.
+    pub async fn step(&mut self, uploader: &Uploader<'_>) -> Result<(), OffsiteError> {
+        let Some(sweep) = self.unfinished.last_mut() else { return Ok(()) };
+        let step = sweep.step(uploader, &mut self.uploaded).await?;
+        if let Step::Unavailable(failure) = step {
+            if self.retries < RETRIES_MAX && !is_lost(&failure) {
+                self.retries += 1;
+                tokio::time::sleep(RETRY_DELAY).await;
+            } else {
+                sweep.give_up(&failure.message);
+            }
+        }
+        if sweep.is_over() {
+            self.unfinished.pop();
+        }
+        Ok(())
+    }
+}
 
 /// Returns the volumes that are worth a sweep, judging by one page of the scan.
-pub(super) fn volumes_to_sweep(page: &[(ContentHash, CopyRow)]) -> BTreeSet<VolumeId> {
+fn volumes_to_sweep(page: &[(ContentHash, CopyRow)]) -> BTreeSet<VolumeId> {
     let mut volumes = Vec::new();
     for (hash, row) in page {
         if let Location::Volume { volume, .. } = row.copy.location
@@ -54,8 +105,14 @@ fn is_small_and_unshipped(hash: &ContentHash, row: &CopyRow) -> bool {
         && is_shippable(hash, &row.copy)
 }
 
-pub(super) struct Sweep {
-    pub volume: VolumeId,
+enum Step {
+    Done,
+    /// The volume could not be looked up or listed, and the sweep is unchanged.
+    Unavailable(Failure),
+}
+
+struct Sweep {
+    volume: VolumeId,
     /// `None` before the first page of needles, and after the last.
     cursor: Option<ListCursor>,
     has_more_pages: bool,
@@ -63,42 +120,44 @@ pub(super) struct Sweep {
 }
 
 impl Sweep {
-    pub fn new(volume: VolumeId) -> Self {
+    fn new(volume: VolumeId) -> Self {
         Self { volume, cursor: None, has_more_pages: true, pending: Vec::new() }
     }
 
-    pub fn is_over(&self) -> bool {
+    fn is_over(&self) -> bool {
         !self.has_more_pages && self.pending.is_empty()
     }
 
-    /// Adds the objects that it writes to `uploaded`. An unavailable volume ends the sweep, and is no error. After an
-    /// error, the step can be repeated.
-    pub async fn step(
+    /// Adds the objects that it writes to `uploaded`.
+    async fn step(
         &mut self,
         uploader: &Uploader<'_>,
         uploaded: &mut BTreeSet<ObjectId>,
-    ) -> Result<(), OffsiteError> {
-        match uploader.replicas.volume(self.volume).await {
-            Ok(info) if self.pending.is_empty() => self.list_page(uploader, &info).await?,
-            Ok(info) => self.ship_pending(uploader, &info, uploaded).await?,
-            Err(failure) => self.give_up(&failure),
+    ) -> Result<Step, OffsiteError> {
+        let info = match uploader.replicas.volume(self.volume).await {
+            Ok(info) => info,
+            Err(failure) => return Ok(Step::Unavailable(failure)),
+        };
+        if info.state == VolumeState::Writable {
+            self.give_up("it is not sealed");
+        } else if self.pending.is_empty() {
+            return self.list_page(uploader, &info).await;
+        } else {
+            self.ship_pending(uploader, &info, uploaded).await?;
         }
-        Ok(())
+        Ok(Step::Done)
     }
 
-    fn give_up(&mut self, failure: &Failure) {
-        tracing::debug!(volume = %self.volume, reason = %failure.message, "volume not read in stored order");
+    fn give_up(&mut self, reason: &str) {
+        tracing::debug!(volume = %self.volume, reason, "volume not read in stored order");
         self.has_more_pages = false;
         self.pending.clear();
     }
 
-    async fn list_page(&mut self, uploader: &Uploader<'_>, info: &VolumeInfo) -> Result<(), OffsiteError> {
+    async fn list_page(&mut self, uploader: &Uploader<'_>, info: &VolumeInfo) -> Result<Step, OffsiteError> {
         let page = match list_needles(uploader.replicas, info, self.cursor).await {
             Ok(page) => page,
-            Err(failure) => {
-                self.give_up(&failure);
-                return Ok(());
-            }
+            Err(failure) => return Ok(Step::Unavailable(failure)),
         };
         let volume = self.volume;
         let mut copies = Vec::new();
@@ -112,7 +171,7 @@ impl Sweep {
         self.pending = copies;
         self.cursor = page.next;
         self.has_more_pages = page.next.is_some();
-        Ok(())
+        Ok(Step::Done)
     }
 
     async fn ship_pending(
@@ -137,7 +196,7 @@ impl Sweep {
                     let placements = records.iter().filter_map(|record| record.placement);
                     uploaded.extend(placements.map(|placement| placement.object));
                 }
-                Outcome::VolumeUnavailable(failure) => self.give_up(&failure),
+                Outcome::VolumeUnavailable(failure) => self.give_up(&failure.message),
             }
         }
         Ok(())
