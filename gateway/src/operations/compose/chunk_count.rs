@@ -22,7 +22,7 @@ pub(super) fn check_chunk_count(count: u64, count_max: u64) -> Result<(), Failur
 /// Refuses a delta that is certain to have too many chunks, because no two of its segments share one. The sources'
 /// own chunks may add more, which only building the file shows.
 pub(crate) fn check_delta_segments(segments: &[Segment]) -> Result<(), Failure> {
-    let size: u64 = segments.iter().map(Segment::size).sum();
+    let size = segments.iter().map(Segment::size).fold(0, u64::saturating_add);
     let count_min: u64 = segments.iter().map(|segment| segment.size().div_ceil(CHUNK_BYTES_MAX as u64)).sum();
     check_chunk_count(count_min, delta_chunks_max(size))
 }
