@@ -3,6 +3,7 @@
 pub(crate) mod authentication;
 pub(crate) mod callers;
 mod link_guesses;
+pub(crate) mod md5_cache;
 pub(crate) mod passwords;
 pub(crate) mod path_locks;
 pub(crate) mod rereads;
@@ -43,6 +44,7 @@ use crate::transfer::ingest::boundaries::GearTable;
 use crate::transfer::ingest::hashing::HashWorkers;
 use crate::transfer::ingest::path::WritePath;
 use link_guesses::LinkGuesses;
+use md5_cache::Md5Cache;
 use passwords::Passwords;
 use path_locks::PathLocks;
 use rereads::Rereads;
@@ -73,6 +75,7 @@ pub(crate) struct App {
     pub(crate) records: Arc<Records>,
     /// Resumable uploads that are being reread, to verify a digest or to rechunk them.
     pub(crate) rereads: Rereads,
+    pub(crate) md5_cache: Md5Cache,
     /// Per-file locks for PATCH.
     pub(crate) patch_locks: PathLocks,
     pub(crate) passwords: Passwords,
@@ -142,6 +145,7 @@ impl App {
             records: Records::new(config.records.clone(), &deps, admission.tallies()),
             admission,
             rereads: Rereads::new(clock.clone()),
+            md5_cache: Md5Cache::default(),
             patch_locks: PathLocks::default(),
             passwords: Passwords::new(clock),
             link_guesses: LinkGuesses::new(clock.clone()),

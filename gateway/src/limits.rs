@@ -320,6 +320,8 @@ pub const RECHUNK_CONCURRENCY: usize = 8;
 /// Largest resumable upload that is reread at completion only for its MD5. That takes seconds, within the
 /// timeouts of proxies.
 pub const UPLOAD_MD5_BYTES_MAX: u64 = 2 << 30;
+/// Files whose unfinished MD5 a gateway keeps, and likewise uploads. Each takes a few hundred bytes.
+pub const MD5_STATES_MAX: usize = 4096;
 
 // ---- server-side copy, concatenation and patching ----
 

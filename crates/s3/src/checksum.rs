@@ -176,8 +176,10 @@ impl Declared {
 }
 
 /// A digest being computed.
+#[derive(Clone)]
 pub struct Hasher(State);
 
+#[derive(Clone)]
 enum State {
     Md5(md5::Md5),
     /// With the length of the digest in bytes.

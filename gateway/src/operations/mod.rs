@@ -16,6 +16,7 @@ pub(crate) mod copy;
 pub(crate) mod delta;
 pub(crate) mod entries;
 pub(crate) mod fingerprint;
+pub(crate) mod md5_states;
 pub(crate) mod patch;
 pub(crate) mod put;
 pub(crate) mod put_new;

@@ -22,6 +22,17 @@ enum State {
     Busy(JoinHandle<Box<Hasher>>),
 }
 
+/// An MD5 that has consumed some bytes and can be continued.
+#[derive(Clone)]
+pub(crate) struct Md5State(Box<Hasher>);
+
+impl Md5State {
+    /// Returns the MD5 of the bytes so far.
+    pub(crate) fn digest(&self) -> Option<Md5> {
+        Hasher::clone(&self.0).finish().try_into().ok()
+    }
+}
+
 impl FileMd5 {
     /// Ignores the data and yields no MD5.
     pub(crate) const OFF: Self = Self(State::Off);
@@ -52,8 +63,17 @@ impl FileMd5 {
         Ok(())
     }
 
-    pub(crate) async fn finish(mut self) -> Result<Option<Md5>, Failure> {
-        Ok(self.take_hasher().await?.and_then(|hasher| hasher.finish().try_into().ok()))
+    pub(crate) fn resume(state: Md5State) -> Self {
+        Self(State::Idle(state.0))
+    }
+
+    /// Waits until all bytes are hashed, and returns the state for [`FileMd5::resume`].
+    pub(crate) async fn pause(mut self) -> Result<Option<Md5State>, Failure> {
+        Ok(self.take_hasher().await?.map(Md5State))
+    }
+
+    pub(crate) async fn finish(self) -> Result<Option<Md5>, Failure> {
+        Ok(self.pause().await?.and_then(|state| state.digest()))
     }
 
     async fn take_hasher(&mut self) -> Result<Option<Box<Hasher>>, Failure> {
