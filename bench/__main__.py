@@ -10,7 +10,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from . import aged, chart, fuse, internet, machine, mirror, network, table
+from . import aged, fuse, internet, machine, mirror, network, table
 from .errors import BenchError
 from .internet_results import InternetResult, Load
 from .machine import progress
@@ -25,7 +25,6 @@ from .rows import (
     INTERNET_SYSTEMS,
     MINIO_CLUSTER,
     MINIO_CODED,
-    MINIO_MACHINES,
     MINIO_S3_MACHINES,
     MIRROR,
     ROWS,
@@ -40,11 +39,6 @@ from .servers import postgres_programs
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGE = ROOT / "docs/benchmarks.md"
-# For the sections that have a chart: its file, its description and what draws it.
-CHARTS = {
-    "server": ("benchmarks.svg", "Bar chart of the table below", chart.render),
-    "cluster": ("benchmarks-cluster.svg", "The ratios of the table below, by file size", chart.render_ratios),
-}
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -137,12 +131,7 @@ def plan(
             raise BenchError(obstacle)
         progress(f"Leaving out the mounts, because {obstacle}")
         rows = [row for row in rows if row.section != "mount"]
-    distributed = (
-        MINIO_CLUSTER.launcher,
-        MINIO_CODED.launcher,
-        MINIO_MACHINES.launcher,
-        MINIO_S3_MACHINES.launcher,
-    )
+    distributed = MINIO_CLUSTER.launcher, MINIO_CODED.launcher, MINIO_S3_MACHINES.launcher
     if any(side.system.launcher in distributed for row in rows for side in row.sides):
         try:
             network.provide_minio_host()
@@ -272,12 +261,7 @@ def write_docs(results: Results, *, needs_large: bool) -> None:
             progress(f"The {section} section is unchanged, because {missing[0]} was not measured")
             continue
         part = Results(results.setup, [measured[row.name] for row in rows if row.name in measured])
-        text = table.render(part)
-        if section in CHARTS:
-            name, description, draw = CHARTS[section]
-            PAGE.with_name(name).write_text(draw(part), encoding="utf-8")
-            text = f"![{description}]({name})\n\n{text}"
-        write_section(section, text)
+        write_section(section, table.render(part))
     shown = results.internet.without(BASELINE.label) if results.internet else None
     expected = [system for system in INTERNET_SYSTEMS if system.label != BASELINE.label]
     if shown and len(shown.systems) == len(expected) and not shown.load.is_shortened:

@@ -43,7 +43,6 @@ SECTIONS = (
     "python",
     "mount",
     "other",
-    "copy",
     "distance",
     "edits",
 )
@@ -81,8 +80,7 @@ PLAINTEXT_BYTES_MIN = MIB
 # The sizes of the clusters that have one process for each machine. The larger one shows the local share falling.
 MACHINES = 3
 MORE_MACHINES = 5
-REPLICA_COUNTS = 2, 3
-# MinIO's parity is at most half of its drives, so three nodes never survive the loss of two.
+# MinIO's default for three drives.
 MINIO_MACHINES_PARITY = 1
 
 
@@ -93,23 +91,18 @@ class System:
     launcher: str
     # A key of the programs that `__main__` locates. A side whose program is not given is left out.
     program: str
-    # The number of machines that must hold each file, in the table with one process for each machine.
-    replicas: int = 0
 
 
 HAYSTORE = System("Haystore", "haystore", "hay")
 POSTGRES = System("Haystore", "haystore-postgres", "hay")
 ROCKSDB = replace(HAYSTORE, label="Haystore on RocksDB")
-THREE_FILERS = System("Haystore", "haystore-three-filers", "hay")
 CLUSTER = System("Haystore", "haystore-cluster", "hay")
 CACHED_CLUSTER = System("Haystore", "haystore-cached-cluster", "hay")
 BASELINE = System("Baseline", "haystore", "baseline")
 BASELINE_POSTGRES = System("Baseline", "haystore-postgres", "baseline")
-BASELINE_THREE_FILERS = System("Baseline", "haystore-three-filers", "baseline")
 BASELINE_CLUSTER = System("Baseline", "haystore-cluster", "baseline")
 SEAWEEDFS = System("SeaweedFS, inline", "seaweedfs", "weed")
 SEAWEEDFS_VOLUMES = System("SeaweedFS", "seaweedfs", "weed")
-MINIO = System("MinIO", "minio", "minio")
 SEAWEEDFS_CLUSTER = System("SeaweedFS", "seaweedfs-cluster", "weed")
 MINIO_CLUSTER = System("MinIO", "minio-cluster", "minio")
 NGINX = System("nginx", "nginx", "nginx")
@@ -123,8 +116,6 @@ BASELINE_S3 = System("Baseline", "haystore-s3", "baseline")
 BASELINE_CODED = System("Baseline", "haystore-coded", "baseline")
 PLAINTEXT_CLUSTER = System("Haystore without internal TLS", "haystore-plaintext-cluster", "hay")
 PLAINTEXT_CODED = replace(PLAINTEXT_CLUSTER, launcher="haystore-plaintext-coded")
-MINIO_MACHINES = System("MinIO", "minio-machines", "minio")
-LESS_REDUNDANT_MINIO = replace(MINIO_MACHINES, label="MinIO, less redundant: survives only one loss")
 MINIO_S3_MACHINES = System("MinIO", "minio-s3-machines", "minio")
 RSYNC = System("rsync", "rsync", "rsync")
 INTERNET_SYSTEMS = HAYSTORE_S3, SEAWEEDFS_S3, MINIO_S3, BASELINE_S3
@@ -151,11 +142,11 @@ class Side:
 class Row:
     name: str
     title: str
-    method: Literal["GET", "PUT", "HEAD", "DELETE", "LIST", "CODE", "COPY"]
+    method: Literal["GET", "PUT", "HEAD", "DELETE", "LIST", "CODE"]
     size_bytes: int
     # Rows with the same store share each system's server and its files. Within a store, reads have one
     # size, and come before writes in ascending order of `files`, so that the stated count is the store's.
-    # The sections "machines" and "s3" instead have a directory for each size.
+    # The section "s3" instead has a directory for each size.
     store: str
     sides: tuple[Side, ...]
     files: int = 0
@@ -175,13 +166,6 @@ class Row:
     @property
     def body_bytes(self) -> int:
         return self.range_bytes or self.size_bytes
-
-    @property
-    def slice_seconds_min(self) -> int:
-        """In a shorter slice, a slower system might finish one upload per connection, or none."""
-        if self.method == "PUT" and self.size_bytes >= 64 * MIB:
-            return 6
-        return 3 if self.method == "PUT" and self.size_bytes > MIB and self.section == "machines" else 1
 
 
 _S3_SIDES = Side(HAYSTORE_S3), Side(SEAWEEDFS_S3), Side(MINIO_S3), Side(BASELINE_S3)
@@ -220,34 +204,13 @@ def _cluster_rows(size_bytes: int) -> tuple[Row, Row]:
     return row("GET", min(2_000, 256 * MIB // size_bytes)), row("PUT", 0)
 
 
-def _machines_row(method: Literal["GET", "PUT"], size_bytes: int, replicas: int, machines: int) -> Row:
-    # More concurrent uploads would leave too much unfinished at the end of a slice.
-    large_connections = 2 if method == "GET" else 1
-    connections = machines * (6 if size_bytes <= MIB else large_connections)
-    name = f"machines-{method.lower()}-{_size_suffix(size_bytes)}-r{replicas}"
-    title = f"{replicas} replicas: {size_name(size_bytes)} {method}, {connections} clients"
-    sides = [Side(System("Haystore", f"haystore-{machines}-machines-{replicas}-replicas", "hay", replicas))]
-    if machines == MACHINES:
-        sides.append(Side(System("SeaweedFS", f"seaweedfs-machines-{replicas}-replicas", "weed", replicas)))
-        is_as_redundant = replicas - 1 <= MINIO_MACHINES_PARITY
-        sides.append(Side(MINIO_MACHINES if is_as_redundant else LESS_REDUNDANT_MINIO))
-    else:
-        name, title = f"{name}-on-{machines}", f"{machines} machines, {title}"
-    files = min(1_000, 192 * MIB // size_bytes) if method == "GET" else 0
-    # A cluster serves all sizes, because SeaweedFS takes 20 s to start.
-    store = f"r{replicas}"
-    return Row(name, title, method, size_bytes, store, tuple(sides), files, connections, section="machines")
-
-
-def _machines_rows() -> list[Row]:
-    methods: tuple[Literal["GET", "PUT"], ...] = "GET", "PUT"
-    rows = [
-        _machines_row(method, size_bytes, replicas, MACHINES)
-        for replicas in REPLICA_COUNTS
-        for size_bytes in (4 * KIB, 16 * MIB)
-        for method in methods
-    ]
-    return rows + [_machines_row("GET", 16 * MIB, replicas, MORE_MACHINES) for replicas in REPLICA_COUNTS]
+def _machines_row(machines: int) -> Row:
+    size_bytes = 16 * MIB
+    connections = 2 * machines
+    name = f"machines-{machines}"
+    title = f"{machines} machines: {size_name(size_bytes)} GET, {connections} clients"
+    sides = (Side(replace(HAYSTORE, launcher=f"haystore-{machines}-machines")),)
+    return Row(name, title, "GET", size_bytes, name, sides, 12, connections, section="machines")
 
 
 def _s3_rows() -> list[Row]:
@@ -428,37 +391,6 @@ _OTHER_ROWS = (
         "postgres",
         (Side(POSTGRES), Side(ROCKSDB), Side(BASELINE_POSTGRES)),
     ),
-    Row(
-        "three-filers",
-        "4 KiB PUT, three filers, two replicas; CPU of the filers",
-        "PUT",
-        4 * KIB,
-        "three-filers",
-        (Side(THREE_FILERS), Side(BASELINE_THREE_FILERS)),
-        metric="cpu",
-    ),
-    Row(
-        "put-4m",
-        "4 MiB PUT, 4 clients",
-        "PUT",
-        4 * MIB,
-        "4m",
-        (Side(HAYSTORE), Side(MINIO), Side(BASELINE)),
-        connections=4,
-    ),
-    Row("s3-get-4k", "S3: 4 KiB GET", "GET", 4 * KIB, "s3-4k", _S3_SIDES, files=2_000),
-    Row("s3-put-4k", "S3: 4 KiB PUT", "PUT", 4 * KIB, "s3-4k", _S3_SIDES),
-    Row(
-        "s3-get-64m",
-        "S3: 64 MiB GET, 2 clients",
-        "GET",
-        64 * MIB,
-        "s3-64m",
-        _S3_SIDES,
-        files=4,
-        connections=2,
-    ),
-    Row("s3-put-64m", "S3: 64 MiB PUT, 2 clients", "PUT", 64 * MIB, "s3-64m", _S3_SIDES, connections=2),
     Row("s3-list-50k", "S3: keys listed", "LIST", KIB, "s3-list", _S3_SIDES, files=50_000),
     Row("s3-list-1m", "S3: keys listed", "LIST", KIB, "s3-list", _S3_SIDES, files=1_000_000, is_large=True),
 )
@@ -496,11 +428,7 @@ ROWS = (
     ),
     Row("put-4k", "4 KiB PUT", "PUT", 4 * KIB, "4k", (Side(HAYSTORE), Side(SEAWEEDFS), Side(BASELINE))),
     *_cluster_rows(4 * KIB),
-    *_cluster_rows(64 * KIB),
-    *_cluster_rows(256 * KIB),
-    *_cluster_rows(MIB),
     *_cluster_rows(16 * MIB),
-    *_cluster_rows(64 * MIB),
     Row(
         "cached-get",
         "Cached 1 MiB GET",
@@ -524,7 +452,8 @@ ROWS = (
         condition="busy",
         section="cluster",
     ),
-    *_machines_rows(),
+    _machines_row(MACHINES),
+    _machines_row(MORE_MACHINES),
     *_s3_rows(),
     *_contents_rows("text", "haystore-cluster"),
     *_contents_rows("encrypted", "haystore-encrypted-cluster"),
@@ -583,17 +512,6 @@ ROWS = (
     _distant_mount_row("find", "`find`", 16 * KIB, files=1_000),
     _distant_mount_row("untar", "`tar -x`", 16 * KIB, files=60),
     *(replace(row, section="other") for row in _OTHER_ROWS),
-    Row(
-        "copy-tree",
-        "`hay cp -r`, 4 KiB",
-        "COPY",
-        4 * KIB,
-        "copy",
-        (Side(HAYSTORE), Side(BASELINE)),
-        files=5_000,
-        metric="time",
-        section="copy",
-    ),
     *_distance_rows("overwrite", "1 GiB, one byte overwritten"),
     *_distance_rows("insert", "1 GiB, one byte inserted"),
     *_distance_rows("append", f"1 GiB, {size_name(APPENDED_BYTES)} appended"),
@@ -626,11 +544,11 @@ def resolve(row: Row, programs: set[str], scale: float) -> Row:
 
 def disk_bytes_needed(row: Row, pairs: int, slice_seconds: int) -> int:
     """A generous estimate for a resolved row, including logs, compaction and the servers' free-space reserves."""
-    seconds_per_side = pairs * max(slice_seconds, row.slice_seconds_min)
+    seconds_per_side = pairs * slice_seconds
     if row.change or row.workload == "random":
         # Each side has a local copy, and up to three versions on its server.
         data = 4 * len(row.sides) * max(1, row.files) * row.size_bytes
-    elif row.method in ("GET", "HEAD", "LIST", "COPY"):
+    elif row.method in ("GET", "HEAD", "LIST"):
         data = sum(2 * side.files * (row.size_bytes + KIB) for side in row.sides)
     elif row.section == "mount":
         # A slice writes a fixed amount, and there are no more slices than seconds.

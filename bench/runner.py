@@ -13,7 +13,6 @@ from pathlib import Path
 from . import aged, aged_stores, contents, distance, distant_mount, internet, machine, mirror, page_cache
 from .aged_results import AgedResult
 from .coded_store import CodedStore
-from .copy_store import CopyStore
 from .erasure import CODERS
 from .errors import BenchError
 from .internet_results import Load, SystemResult
@@ -249,8 +248,6 @@ class Runner:
         else:
             pool_file, pool = self._text_pool if row.is_text else (self.pool_file, self.pool)
             self.stores[name] = Store(side.system.label, group, endpoint, pool_file, pool)
-        if row.method == "COPY":
-            self.stores[name] = CopyStore(self.stores[name], self.programs[side.system.program])
 
     @cached_property
     def _text_pool(self) -> tuple[Path, bytes]:
@@ -269,7 +266,7 @@ class Runner:
         before = counters()
         wire_bytes_before = store.wire_bytes()
         local_before, remote_before = store.replica_read_bytes()
-        summary, numbers = store.run_slice(row, max(self.slice_seconds, row.slice_seconds_min), seed)
+        summary, numbers = store.run_slice(row, self.slice_seconds, seed)
         ended = time.monotonic()
         is_settled = store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
         settle_seconds = time.monotonic() - ended

@@ -22,12 +22,11 @@ from .rows import (
     MACHINES,
     MINIO_MACHINES_PARITY,
     MORE_MACHINES,
-    REPLICA_COUNTS,
     SERVER_DISTANCE_MS,
 )
 
-# The number of volumes that SeaweedFS creates at a time, by their number of replicas.
-SEAWEEDFS_FIRST_VOLUMES = {1: 7, 2: 6, 3: 3}
+# The number of volumes that SeaweedFS creates at a time.
+SEAWEEDFS_FIRST_VOLUMES = 7
 # SeaweedFS reads another server's shard only if its gRPC port is this far above its HTTP port.
 SEAWEEDFS_GRPC_OFFSET = 10_000
 # The filer writes its change log to volumes. At the default size, too few would fit on a small disk.
@@ -149,24 +148,22 @@ def _s3_endpoint(group: Group, address: str, key: tuple[str, str], bucket: str =
 def haystore_cluster(
     group: Group,
     hay: Path,
-    filer_count: int = 1,
     has_read_cache: bool = False,
     is_coded: bool = False,
     has_tls: bool = True,
     is_encrypted: bool = False,
     is_delayed: bool = False,
 ) -> Endpoint:
-    """A master, the volume servers, the filers and a gateway. If there are several filers, only they are metered."""
+    """A master, the volume servers, a filer and a gateway."""
     group.run("new-key", [hay, "cluster", "new-key", "cluster.key"])
-    master, gateway = free_address(), free_address()
-    filers = {free_address(): free_address() for _ in range(filer_count)}
+    master, filer, gateway = free_address(), free_address(), free_address()
 
     def start(role: str, name: str, flags: str) -> None:
         command = [hay, role, *flags.split(), "--cluster-key", "cluster.key"]
         command += [] if has_tls else ["--internal-tls", "off"]
         # A baseline may not know the flag.
         environment = {"HAY_READ_CACHE_MB": "0"} if role == "gateway" and not has_read_cache else {}
-        group.start(name, command, environment=environment, is_metered=role == "filer" or filer_count == 1)
+        group.start(name, command, environment=environment)
 
     def advertised(address: str) -> str:
         return relay.delay(group, address, SERVER_DISTANCE_MS).address if is_delayed else address
@@ -177,8 +174,6 @@ def haystore_cluster(
     # On a nearly full disk, the policy would code the volumes before their slice.
     coding += " --pressure-percent 99 --relief-percent 98"
     start("master", "master", f"--dir master --listen {master} --replicas 2 {coding if is_coded else ''}")
-    filer_addresses = {filer: advertised(filer) for filer in filers}
-    peers = ",".join(filer_addresses.values())
     for n in range(CODED_SERVERS if is_coded else 3):
         name = f"volume-server-{n}"
         address = free_address()
@@ -188,27 +183,14 @@ def haystore_cluster(
             group.addresses[name] = free_address()
             flags += f" {erasure} --host host-{n} --operations {group.addresses[name]}"
         start("volume-server", name, flags)
-    for n, (filer, operations) in enumerate(filers.items()):
-        flags = (
-            f"--dir filer-{n} --listen {filer} --operations {operations} --masters {master} --peers {peers}"
-        )
-        start(
-            "filer", f"filer-{n}", f"{flags} --advertise {filer_addresses[filer]} --gateway http://{gateway}"
-        )
-    flags = f"--http {gateway} --masters {master} --filers {peers} --spill-dir gateway"
+    filer_address = advertised(filer)
+    flags = f"--dir filer --listen {filer} --masters {master} --peers {filer_address}"
+    start("filer", "filer", f"{flags} --advertise {filer_address} --gateway http://{gateway}")
+    flags = f"--http {gateway} --masters {master} --filers {filer_address} --spill-dir gateway"
     if is_encrypted:
         group.run("new-master-key", [hay, "encryption", "new-master-key", "master.key"])
         flags += " --master-key-file master.key"
     start("gateway", "gateway", flags)
-
-    def require_staging() -> None:
-        metrics = b"\n".join(send(operations, "GET", "/metrics") for operations in filers.values())
-        if not re.search(rb"^hay_filer_stage_bytes_max\S* [1-9]", metrics, re.MULTILINE):
-            raise BenchError("the filers do not stage small files")
-
-    # A single filer tolerates fewer failures than two replicas, and so stages nothing.
-    if filer_count > 1:
-        group.wait_for(require_staging)
     endpoint = haystore_endpoint(group, gateway)
     if is_encrypted:
         commands.run([hay, "encryption", "set", "/", "content"], endpoint, group.directory)
@@ -219,8 +201,8 @@ def _machine_hosts(machines: int) -> list[str]:
     return [f"127.0.0.{n + 1}" for n in range(machines)]
 
 
-def haystore_machines(group: Group, hay: Path, machines: int, replicas: int) -> Endpoint:
-    flags = f"--replicas {replicas} --internal-tls required --read-cache-mb 0"
+def haystore_machines(group: Group, hay: Path, machines: int) -> Endpoint:
+    flags = "--replicas 2 --internal-tls required --read-cache-mb 0"
     return _haystore_peers(group, hay, [flags] * machines)
 
 
@@ -306,12 +288,12 @@ def seaweedfs(group: Group, weed: Path, more_flags: str = "") -> Endpoint:
     return Endpoint(f"127.0.0.1:{ports['filer.port']}", "/bench", sync_query="?fsync=true")
 
 
-def _create_seaweedfs_volumes(group: Group, master: str, replicas: int = 1) -> None:
+def _create_seaweedfs_volumes(group: Group, master: str) -> None:
     """The first assignment creates the volumes. That takes ten seconds, during which concurrent writes fail."""
 
     def require_volumes() -> None:
         layouts = json.loads(send(master, "GET", "/dir/status"))["Topology"]["Layouts"] or []
-        if sum(len(layout["writables"] or []) for layout in layouts) < SEAWEEDFS_FIRST_VOLUMES[replicas]:
+        if sum(len(layout["writables"] or []) for layout in layouts) < SEAWEEDFS_FIRST_VOLUMES:
             raise BenchError("SeaweedFS has not created its volumes")
 
     group.wait_for(lambda: send(master, "GET", "/dir/assign"))
@@ -343,8 +325,8 @@ def seaweedfs_cluster(group: Group, weed: Path, is_coded: bool = False) -> Endpo
     return Endpoint(filer.rpartition(".")[0], "/bench", sync_query="?fsync=true")
 
 
-def seaweedfs_machines(group: Group, weed: Path, replicas: int, is_s3: bool = False) -> Endpoint:
-    """One `weed server` for each machine. The load goes to the S3 gateways, or to the filers, which can sync a PUT."""
+def seaweedfs_machines(group: Group, weed: Path) -> Endpoint:
+    """One `weed server` for each machine, with its S3 gateway."""
     hosts = _machine_hosts(MACHINES)
 
     def ports(host: str) -> dict[str, int]:
@@ -358,8 +340,7 @@ def seaweedfs_machines(group: Group, weed: Path, replicas: int, is_s3: bool = Fa
         name = f"machine-{n}"
         (group.directory / name).mkdir()
         flags = f"{SEAWEEDFS_SERVER_FLAGS} -dir={name} -ip={host} -ip.bind={host}"
-        # The last digit is the number of further copies, on other servers of the rack.
-        flags += f" -master.peers={','.join(masters)} -master.defaultReplication=00{replicas - 1}"
+        flags += f" -master.peers={','.join(masters)}"
         flags += f" -filer.localSocket={name}/filer.sock"
         flags += f" -s3 -s3.config=s3.json -s3.port.iceberg=0 -s3.localSocket={name}/s3.sock"
         for role, port in machines[host].items():
@@ -375,11 +356,9 @@ def seaweedfs_machines(group: Group, weed: Path, replicas: int, is_s3: bool = Fa
 
     # Volumes that were created earlier would leave out a machine.
     group.wait_for(require_volume_servers)
-    _create_seaweedfs_volumes(group, masters[0], replicas)
-    first, *others = (f"{host}:{machines[host]['s3' if is_s3 else 'filer']}" for host in hosts)
-    if is_s3:
-        return replace(_s3_endpoint(group, first, key), other_addresses=tuple(others))
-    return Endpoint(first, "/bench", sync_query="?fsync=true", other_addresses=tuple(others))
+    _create_seaweedfs_volumes(group, masters[0])
+    first, *others = (f"{host}:{machines[host]['s3']}" for host in hosts)
+    return replace(_s3_endpoint(group, first, key), other_addresses=tuple(others))
 
 
 def minio_s3(group: Group, program: Path, nodes: int = 1, parity: int = LOST_SERVERS) -> Endpoint:
@@ -405,9 +384,9 @@ def minio_s3(group: Group, program: Path, nodes: int = 1, parity: int = LOST_SER
     return _s3_endpoint(group, addresses[0], (user, password))
 
 
-def minio(group: Group, program: Path, nodes: int = 1, parity: int = LOST_SERVERS) -> Endpoint:
+def minio(group: Group, program: Path, nodes: int) -> Endpoint:
     """MinIO for unsigned requests."""
-    signed = minio_s3(group, program, nodes, parity)
+    signed = minio_s3(group, program, nodes)
     statement = {
         "Effect": "Allow",
         "Principal": {"AWS": ["*"]},
@@ -419,9 +398,8 @@ def minio(group: Group, program: Path, nodes: int = 1, parity: int = LOST_SERVER
     return Endpoint(signed.address, signed.prefix)
 
 
-def minio_machines(group: Group, program: Path, is_signed: bool = False) -> Endpoint:
-    start = minio_s3 if is_signed else minio
-    endpoint = start(group, program, MACHINES, MINIO_MACHINES_PARITY)
+def minio_machines(group: Group, program: Path) -> Endpoint:
+    endpoint = minio_s3(group, program, MACHINES, MINIO_MACHINES_PARITY)
     # A node that has not yet connected to all drives would write fewer shards.
     for address in group.addresses.values():
         group.wait_for(partial(send, address, "GET", "/minio/health/cluster?maintenance=true"))
@@ -461,25 +439,13 @@ LAUNCHERS: dict[str, Callable[[Group, Path], Endpoint]] = {
     "haystore-cluster-delayed": partial(haystore_cluster, is_delayed=True),
     "haystore-encrypted-cluster-delayed": partial(haystore_cluster, is_encrypted=True, is_delayed=True),
     "haystore-cached-cluster": partial(haystore_cluster, has_read_cache=True),
-    "haystore-three-filers": partial(haystore_cluster, filer_count=3),
     "seaweedfs-cluster": seaweedfs_cluster,
     "minio-cluster": partial(minio, nodes=4),
-    **{
-        f"haystore-{machines}-machines-{replicas}-replicas": partial(
-            haystore_machines, machines=machines, replicas=replicas
-        )
-        for machines in (MACHINES, MORE_MACHINES)
-        for replicas in REPLICA_COUNTS
-    },
-    **{
-        f"seaweedfs-machines-{replicas}-replicas": partial(seaweedfs_machines, replicas=replicas)
-        for replicas in REPLICA_COUNTS
-    },
-    "minio-machines": minio_machines,
+    f"haystore-{MACHINES}-machines": partial(haystore_machines, machines=MACHINES),
+    f"haystore-{MORE_MACHINES}-machines": partial(haystore_machines, machines=MORE_MACHINES),
     "haystore-s3-machines": haystore_s3_machines,
-    # SeaweedFS's default is a single copy.
-    "seaweedfs-s3-machines": partial(seaweedfs_machines, replicas=1, is_s3=True),
-    "minio-s3-machines": partial(minio_machines, is_signed=True),
+    "seaweedfs-s3-machines": seaweedfs_machines,
+    "minio-s3-machines": minio_machines,
     "garage-machines": partial(garage.start, hosts=_machine_hosts(MACHINES)),
     "haystore-coded": partial(haystore_cluster, is_coded=True),
     "haystore-plaintext-coded": partial(haystore_cluster, is_coded=True, has_tls=False),
@@ -487,7 +453,6 @@ LAUNCHERS: dict[str, Callable[[Group, Path], Endpoint]] = {
     "minio-coded": partial(minio, nodes=CODED_SERVERS),
     "seaweedfs": seaweedfs,
     "seaweedfs-public": seaweedfs_public,
-    "minio": minio,
     "haystore-s3": haystore_s3,
     "seaweedfs-s3": seaweedfs_s3,
     "minio-s3": minio_s3,

@@ -72,7 +72,7 @@ class Load(unittest.TestCase):
         held: dict[str, tuple[float, int]] = {}
         for row in ROWS:
             for side in resolve(row, programs, 1).sides:
-                name = store_name(side) + (f"/{row.size_bytes}" if row.section in ("machines", "s3") else "")
+                name = store_name(side) + (f"/{row.size_bytes}" if row.section == "s3" else "")
                 files, size_bytes = held.get(name, (0, row.size_bytes))
                 if row.method == "GET" and not row.change:
                     self.assertLessEqual(files, side.files, row.name)

@@ -1,11 +1,10 @@
-"""Statistics, the table and the chart."""
+"""Statistics and the table."""
 
 import unittest
 from dataclasses import replace
 from typing import get_args
-from xml.etree import ElementTree
 
-from bench import chart, table
+from bench import table
 from bench.errors import BenchError
 from bench.mirror_results import MirrorResult, Sizes
 from bench.results import Results, RowResult, Setup, SideResult, Slice, merge
@@ -107,7 +106,7 @@ class Output(unittest.TestCase):
         self.assertIn("Slices: 3 to 5 of 1 s.", table.render(Results(SETUP, [longer, ROW])))
 
     def test_each_section_has_its_own_table(self) -> None:
-        rows = [replace(ROW, name=name) for name in ("get-4k", "put-4k", "put-4m")]
+        rows = [replace(ROW, name=name) for name in ("get-4k", "put-4k", "postgres-get")]
         self.assertEqual(table.render_sections(Results(SETUP, rows)).count("| Work |"), 2)
         self.assertEqual(table.render_sections(Results(SETUP, [])), "")
 
@@ -132,19 +131,3 @@ class Output(unittest.TestCase):
         self.assertEqual(table.insert(page, "disk", "new\n"), f"top\n{begin}\n\nnew\n\n{end}\nbottom\n")
         self.assertRaises(BenchError, table.insert, f"{end}\n{begin}\n", "disk", "new\n")
         self.assertRaises(BenchError, table.insert, page, "cluster", "new\n")
-
-    def test_ratio_chart_has_logarithmic_axes(self) -> None:
-        def row(size_bytes: int, peer_requests: int) -> RowResult:
-            sides = [side("Haystore", 400), side("MinIO", peer_requests)]
-            return RowResult(f"cluster-get-{size_bytes}", "", size_bytes, "throughput", sides)
-
-        rows = [row(4 * KIB, 100), row(64 * KIB, 200), row(MIB, 400), ROW]
-        shapes = ElementTree.fromstring(chart.render_ratios(Results(SETUP, rows)))
-        line = next(shape for shape in shapes if shape.get("class") == "MinIO GET")
-        equal = next(shape for shape in shapes if shape.get("class") == "equal")
-        self.assertEqual((line.get("points"), equal.get("y1")), ("70,130 310,200 550,270", "270"))
-
-    def test_chart_is_xml_with_proportional_bars(self) -> None:
-        shapes = ElementTree.fromstring(chart.render(Results(SETUP, [ROW])))
-        widths = {shape.get("class"): shape.get("width") for shape in shapes}
-        self.assertEqual((widths["own"], widths["peer"]), ("267", "400"))

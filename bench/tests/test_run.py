@@ -12,7 +12,7 @@ from unittest.mock import Mock, patch
 from bench import __main__ as command
 from bench.errors import BenchError
 from bench.results import Results
-from bench.rows import AGED, GIB, INTERNET, MIRROR, ROWS, SECTIONS, disk_bytes_needed
+from bench.rows import AGED, GIB, INTERNET, MIRROR, ROWS, SECTIONS
 from bench.runner import Runner
 
 from .test_report import ROW, SETUP, side
@@ -44,18 +44,12 @@ class Run(unittest.TestCase):
         self.assertEqual(self.pairs_taken(own, peer, pairs_max=5), 5)
         self.assertEqual(self.pairs_taken(own, peer, free_bytes=GIB), 3)
 
-    def test_the_disk_estimate_covers_a_slice_that_its_row_lengthens(self) -> None:
-        (row,) = (row for row in ROWS if row.name == "cluster-put-64m")
-        shortest = disk_bytes_needed(row, 3, row.slice_seconds_min)
-        self.assertEqual(disk_bytes_needed(row, 3, 1), shortest)
-        self.assertGreater(disk_bytes_needed(row, 3, row.slice_seconds_min + 1), shortest)
-
     def test_the_page_has_exactly_the_generated_sections(self) -> None:
         marked = re.findall(r"<!-- make bench (\w+): begin", command.PAGE.read_text(encoding="utf-8"))
         self.assertCountEqual(marked, [*SECTIONS, INTERNET, MIRROR, AGED])
 
     def test_a_finished_table_is_written_when_a_later_row_fails_or_is_interrupted(self) -> None:
-        rows = [row for row in ROWS if row.section in ("python", "copy")]
+        rows = [row for row in ROWS if row.name in ("python-get", "mount-write")]
         for error, status in (BenchError("refused"), 1), (KeyboardInterrupt(), 130):
             with (
                 patch("sys.argv", ["bench", "--dir", str(self.directory)]),
