@@ -5,10 +5,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use crc_fast::CrcAlgorithm;
 use hay_common::error::Failure;
+use hay_common::hashing::Md5;
 use hay_metadata::s3::ChecksumAlgorithm::{Crc32, Crc32c, Crc64Nvme, Sha1, Sha256};
 use hay_metadata::s3::{Checksum, ChecksumAlgorithm, ETag, S3Code};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use md5::Digest;
 
 use crate::headers::text_of;
 
@@ -181,7 +181,7 @@ pub struct Hasher(State);
 
 #[derive(Clone)]
 enum State {
-    Md5(md5::Md5),
+    Md5(Md5),
     /// With the length of the digest in bytes.
     Crc(Box<crc_fast::Digest>, usize),
     Sha1(Box<ring::digest::Context>),
@@ -200,7 +200,7 @@ impl Hasher {
     }
 
     pub fn md5() -> Self {
-        Self(State::Md5(md5::Md5::new()))
+        Self(State::Md5(Md5::new()))
     }
 
     /// Whether this is a CRC, which costs about as much as copying the data.
@@ -242,17 +242,17 @@ fn crc_digest(crc: u64, bytes: usize) -> Vec<u8> {
 
 /// Returns the MD5 of `data`.
 pub fn md5(data: &[u8]) -> [u8; 16] {
-    md5::Md5::digest(data).into()
+    Md5::digest(data)
 }
 
 /// Returns the ETag of an object with these parts.
 pub fn multipart_etag<'a>(parts: impl IntoIterator<Item = &'a ETag>) -> ETag {
-    let (mut hasher, mut count) = (md5::Md5::new(), 0u16);
+    let (mut hasher, mut count) = (Md5::new(), 0u16);
     for part in parts {
-        hasher.update(part.digest);
+        hasher.update(&part.digest);
         count = count.saturating_add(1);
     }
-    ETag { digest: hasher.finalize().into(), parts: count }
+    ETag { digest: hasher.finalize(), parts: count }
 }
 
 /// Returns the checksum of the parts' digests.

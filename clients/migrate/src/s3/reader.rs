@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use hay_common::hashing::Md5;
 use hay_metadata::s3::Tags;
 use hay_s3::documents::tags;
 use hay_s3::headers::put_text;
@@ -11,7 +12,6 @@ use hay_s3::limits::OBJECT_TAGS_MAX;
 use http::{HeaderMap, Method};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use md5::{Digest, Md5};
 
 use super::request::Resource;
 use super::transport::{Body, Endpoint, Environment, Transport, empty_body};
@@ -84,7 +84,7 @@ impl Reader {
                 hasher.update(&piece);
             }
         }
-        Ok(hasher.finalize().into())
+        Ok(hasher.finalize())
     }
 
     async fn open(&self, object: &Resource, etag: &str, range: &Range<u64>) -> Result<Incoming> {
