@@ -26,7 +26,7 @@ struct Service {
 }
 
 impl Service {
-    /// Whether it has the method `Read`, which `reads` implements.
+    /// Whether it has the methods that `reads` and `appends` implement.
     fn is_volume(&self) -> bool {
         self.name == "Volume"
     }
@@ -199,7 +199,9 @@ fn write_remote(out: &mut String, service: &Service) -> std::fmt::Result {
         )
     };
     let streams = service.methods.iter().any(|m| m.sends_stream || m.returns_stream);
-    let (bulk_field, bulk_init, bulk) = if streams {
+    let (bulk_field, bulk_init, bulk) = if service.is_volume() {
+        (", bulk: Channel".to_owned(), ", bulk".to_owned(), "bulk")
+    } else if streams {
         (format!(", bulk: {client}<Channel>"), format!(", bulk: {}", configured("bulk")), "bulk")
     } else {
         (String::new(), String::new(), "_bulk")
@@ -243,6 +245,13 @@ fn write_remote(out: &mut String, service: &Service) -> std::fmt::Result {
             (false, true) => {
                 writeln!(out, "        self.bulk.clone().{function}(attach_request_id(request)).await.map(boxed)")?;
             }
+            (true, false) if service.is_volume() => writeln!(
+                out,
+                "        let (request, failed) = outbound(attach_request_id(request));
+                let call = appends::send(self.bulk.clone(), appends::{}_PATH, request);
+                reset_on_failure(call, failed).await",
+                function.to_uppercase()
+            )?,
             (true, returns_stream) => {
                 writeln!(out, "        let mut client = self.bulk.clone();")?;
                 writeln!(out, "        let (request, failed) = outbound(attach_request_id(request));")?;

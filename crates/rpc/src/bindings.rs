@@ -17,7 +17,7 @@ use super::multiplex::{Dispatch, Dispatcher, Multiplexer};
 use super::reads::ReadChannels;
 use super::sign::{ClientLayer, Credentials, attach_request_id};
 use super::transport::Channels;
-use super::{BoxStream, DynFiler, DynMaster, DynRaft, DynVolume, Guard, Peer, UnaryChannel};
+use super::{BoxStream, DynFiler, DynMaster, DynRaft, DynVolume, Guard, Peer, UnaryChannel, appends};
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::v1;
 

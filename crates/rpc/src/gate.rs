@@ -16,7 +16,7 @@ use tonic::server::NamedService;
 
 use super::multiplex::{self, Dispatcher};
 use super::tls::CertifiedRoles;
-use super::{DynVolume, Guard, Peer, reads};
+use super::{DynVolume, Guard, Peer, appends, reads};
 
 /// The multiplexing method, which every service has and the gate handles itself
 /// (`haystore/v1/multiplex.proto`).
@@ -32,7 +32,7 @@ pub struct Gate<S> {
     service: S,
     guard: Arc<Guard>,
     dispatcher: Dispatcher,
-    /// The service itself, if it is a volume server. Its reads bypass tonic.
+    /// The service itself, if it is a volume server. Its streams of data bypass tonic.
     volume: Option<DynVolume>,
 }
 
@@ -68,9 +68,14 @@ where
             }
             Ok((peer, _)) => {
                 request.extensions_mut().insert(Verified(peer));
-                return match self.volume.as_ref().filter(|_| request.uri().path() == reads::READ_PATH) {
-                    Some(volume) => Either::Right(reads::serve(volume.clone(), request).map(Ok).boxed()),
-                    None => Either::Left(self.service.call(request)),
+                return match (&self.volume, request.uri().path()) {
+                    (Some(volume), reads::READ_PATH) => {
+                        Either::Right(reads::serve(volume.clone(), request).map(Ok).boxed())
+                    }
+                    (Some(volume), appends::APPEND_PATH | appends::REPLICATE_PATH) => {
+                        Either::Right(appends::serve(volume.clone(), request).map(Ok).boxed())
+                    }
+                    _ => Either::Left(self.service.call(request)),
                 };
             }
             Err(status) => status.into_http(),

@@ -7,6 +7,7 @@
 //! to a task that the service owns, and the handler only awaits the result.
 
 pub mod api;
+mod appends;
 mod bindings;
 mod call_metrics;
 mod cluster_key;
@@ -24,6 +25,7 @@ mod layer;
 pub mod lease;
 mod limits;
 mod multiplex;
+mod parts;
 pub mod permissions;
 pub mod protocol;
 mod read_only;
@@ -74,6 +76,10 @@ pub use status::{CODE_KEY, LEADER_KEY, leader_of, to_failure, to_status, with_le
 pub use stopwatch::{Phase, PhaseGuard, PhaseTimes, Stopwatch};
 pub use unary::UnaryChannel;
 pub use unavailable::Unavailable;
+
+/// A request extension that asks a filer to answer a read as a follower. Only an in-process call can carry it.
+#[derive(Debug, Clone, Copy)]
+pub struct AsFollower;
 
 /// Generated messages and service traits. Use them only in a crate's `grpc` module.
 #[allow(

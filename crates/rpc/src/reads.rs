@@ -1,24 +1,20 @@
-//! Both ends of `Volume.Read`, which carries the data of all large downloads.
-//!
-//! On the wire this is ordinary gRPC. tonic would copy the data into a send buffer and into a receive buffer. Here a
-//! part's data is its own HTTP/2 frame, and both ends pass it on as it is.
+//! Both ends of `Volume.Read`, which carries the data of all large downloads, as described in `parts`.
 
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use hay_common::limits::RPC_BULK_PART_BYTES;
 use http_body::{Body as _, Frame};
 use prost::Message;
 use tonic::body::Body;
 use tonic::codec::Codec;
-use tonic::codegen::http::header::{CONTENT_TYPE, HeaderValue, TE};
-use tonic::codegen::http::{self, StatusCode, Uri};
+use tonic::codegen::http::{self, StatusCode};
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::multiplex::{CONTENT_TYPE_GRPC, HEAD_BYTES, put, trailers};
+use super::multiplex::{put, trailers};
+use super::parts::{Received, grpc_request, grpc_response, head_before};
 use super::unary::Reply;
 use super::{BoxStream, DynVolume, SizedCodec, UnaryChannel};
 use crate::limits::MESSAGE_BYTES_MAX;
@@ -49,11 +45,8 @@ impl ReadChannels {
         let is_short = (1..=RPC_BULK_PART_BYTES).contains(&(item.length as usize));
         let mut message = BytesMut::new();
         put(&mut message, &item);
-        let mut request = http::Request::new(Body::new(http_body_util::Full::new(message.freeze())));
-        (*request.method_mut(), *request.uri_mut()) = (http::Method::POST, Uri::from_static(READ_PATH));
-        *request.headers_mut() = metadata.into_headers();
-        request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
-        request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(CONTENT_TYPE_GRPC));
+        let request =
+            grpc_request(READ_PATH, metadata, Body::new(http_body_util::Full::new(message.freeze())));
         let response = if is_short { &self.short } else { &self.long }.clone().send(request).await?;
         if let Some(status) = Status::from_header_map(response.headers()) {
             return Err(status);
@@ -84,70 +77,9 @@ async fn next_part(body: &mut Reply, received: &mut Received) -> Result<Option<R
         };
         return match trailers.as_ref().and_then(Status::from_header_map) {
             Some(status) if status.code() != Code::Ok => Err(status),
-            Some(_) if received.length.is_none() && !received.has_remaining() => Ok(None),
+            Some(_) if received.is_empty() => Ok(None),
             _ => Err(Status::unavailable("the reply ended early")),
         };
-    }
-}
-
-/// The data frames that have not been decoded yet. None is empty.
-#[derive(Default)]
-struct Received {
-    frames: VecDeque<Bytes>,
-    bytes: usize,
-    /// The length of the next message, once its head has been removed.
-    length: Option<usize>,
-}
-
-impl Received {
-    fn add(&mut self, frame: Bytes) {
-        self.bytes += frame.len();
-        self.frames.extend(Some(frame).filter(|frame| !frame.is_empty()));
-    }
-
-    fn next_part(&mut self) -> Result<Option<ReadPart>, Status> {
-        if self.length.is_none() && self.bytes >= HEAD_BYTES {
-            let (is_compressed, length) = (self.get_u8() != 0, self.get_u32() as usize);
-            if is_compressed || length > MESSAGE_BYTES_MAX {
-                return Err(Status::out_of_range(format!(
-                    "a part of {length} bytes is too large or compressed"
-                )));
-            }
-            self.length = Some(length);
-        }
-        let Some(length) = self.length.take_if(|length| *length <= self.bytes) else { return Ok(None) };
-        ReadPart::decode(self.take(length)).map(Some).map_err(|error| Status::internal(error.to_string()))
-    }
-}
-
-impl Buf for Received {
-    fn remaining(&self) -> usize {
-        self.bytes
-    }
-
-    fn chunk(&self) -> &[u8] {
-        self.frames.front().map_or(&[], |frame| frame)
-    }
-
-    fn advance(&mut self, mut count: usize) {
-        self.bytes -= count;
-        while let Some(frame) = self.frames.pop_front_if(|frame| frame.len() <= count) {
-            count -= frame.len();
-        }
-        self.frames.front_mut().into_iter().for_each(|frame| frame.advance(count));
-    }
-
-    /// Copies only bytes that span frames.
-    fn copy_to_bytes(&mut self, count: usize) -> Bytes {
-        if let Some(bytes) =
-            self.frames.front().filter(|frame| frame.len() >= count).map(|frame| frame.slice(..count))
-        {
-            self.advance(count);
-            return bytes;
-        }
-        let mut joined = Vec::with_capacity(count);
-        joined.put(self.take(count));
-        joined.into()
     }
 }
 
@@ -164,9 +96,7 @@ pub(crate) async fn serve(volume: DynVolume, request: http::Request<Body>) -> ht
         Ok(parts) => Some(parts.into_inner()),
         Err(status) => return status.into_http(),
     };
-    let mut response = http::Response::new(Body::new(PartsBody { parts, data: None }));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(CONTENT_TYPE_GRPC));
-    response
+    grpc_response(Body::new(PartsBody { parts, data: None }))
 }
 
 struct PartsBody {
@@ -202,19 +132,16 @@ impl http_body::Body for PartsBody {
     }
 }
 
-/// Returns the bytes of a message that come before its data, and the data. Fields may be in any order.
+/// Returns the bytes of a message that come before its data, and the data.
 fn encode(mut part: ReadPart) -> (Bytes, Bytes) {
     let data = std::mem::take(&mut part.data);
-    let mut fields = part.encode_to_vec();
-    fields.put_u8(DATA_KEY);
-    prost::encoding::encode_varint(data.len() as u64, &mut fields);
-    let length = (fields.len() + data.len()) as u32;
-    ([&[0], &length.to_be_bytes()[..], &fields].concat().into(), data)
+    (head_before(part.encode_to_vec(), DATA_KEY, &data), data)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::multiplex::HEAD_BYTES;
 
     fn part(length: usize, crc32c: Option<u32>) -> ReadPart {
         ReadPart { data: (0..length).map(|n| n as u8).collect(), crc32c, codec: crc32c.map_or(0, |_| 3) }
@@ -226,9 +153,9 @@ mod tests {
         let (head, data) = encode(sent.clone());
         assert_eq!(ReadPart::decode(&[&head[HEAD_BYTES..], &data].concat()[..]).unwrap(), sent);
         received.add(head);
-        assert_eq!(received.next_part().unwrap(), None);
+        assert_eq!(received.next_part::<ReadPart>().unwrap(), None);
         received.add(data);
-        let decoded = received.next_part().unwrap().unwrap();
+        let decoded: ReadPart = received.next_part().unwrap().unwrap();
         assert_eq!((decoded.data.as_ptr(), &decoded), (sent.data.as_ptr(), &sent));
     }
 
@@ -241,9 +168,13 @@ mod tests {
             let (mut received, mut decoded) = (Received::default(), Vec::new());
             for frame in stream.chunks(frame_bytes).flat_map(|frame| [frame, &[]]) {
                 received.add(Bytes::copy_from_slice(frame));
-                decoded.extend(std::iter::from_fn(|| received.next_part().unwrap()));
+                decoded.extend(std::iter::from_fn(|| received.next_part::<ReadPart>().unwrap()));
             }
-            assert_eq!((&decoded[..], received.bytes), (&sent[..], 0), "frames of {frame_bytes} bytes");
+            assert_eq!(
+                (&decoded[..], received.is_empty()),
+                (&sent[..], true),
+                "frames of {frame_bytes} bytes"
+            );
         }
     }
 
@@ -252,7 +183,7 @@ mod tests {
         for bytes in [&[0, 0xff, 0, 0, 0][..], &[1, 0, 0, 0, 0], &[0, 0, 0, 0, 2, DATA_KEY, 9, 0, 0]] {
             let mut received = Received::default();
             received.add(Bytes::copy_from_slice(bytes));
-            assert!(received.next_part().is_err(), "{bytes:?}");
+            assert!(received.next_part::<ReadPart>().is_err(), "{bytes:?}");
         }
     }
 }
