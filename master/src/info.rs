@@ -20,6 +20,8 @@ pub struct WriteLease {
     pub fallback: Vec<LeasedVolume>,
     /// Whether moves to a slower tier will free space if all these volumes are full.
     pub demoting: bool,
+    /// Whether the holder may prefer the volumes of its own machine.
+    pub is_even: bool,
 }
 
 /// The status of one replica of a volume.

@@ -176,6 +176,11 @@ pub const SURPLUS_SCRUBS_PER_SERVER: usize = 8;
 pub const BALANCE_START_POINTS: f64 = 0.10;
 /// It also starts when a server holds less than half of its share, and lacks at least this much.
 pub const BALANCE_START_SHORTFALL_BYTES: u64 = 1 << 30;
+/// Writers stop preferring their own machine once a server differs from its share of the data by this fraction of it,
+/// and by `LOCAL_WRITES_SKEW_BYTES`. Both are below the conditions that start balancing.
+pub const LOCAL_WRITES_SKEW_SHARE: f64 = 0.04;
+/// See `LOCAL_WRITES_SKEW_SHARE`.
+pub const LOCAL_WRITES_SKEW_BYTES: u64 = BALANCE_START_SHORTFALL_BYTES / 2;
 /// Automatic balancing stops at this difference in utilisation, or at `BALANCE_AUTO_STOP_SHARE` if that is
 /// smaller. Both are well below the start conditions.
 pub const BALANCE_AUTO_STOP_POINTS: f64 = 0.05;

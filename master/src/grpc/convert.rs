@@ -229,6 +229,7 @@ pub(super) fn encode_lease(lease: WriteLease) -> v1::WriteLease {
         volumes: lease.volumes.into_iter().map(Into::into).collect(),
         fallback: lease.fallback.into_iter().map(Into::into).collect(),
         demoting: lease.demoting,
+        is_even: lease.is_even,
         token: lease.token,
         ttl_ms: u64::try_from(lease.ttl.as_millis()).unwrap_or(u64::MAX),
     }

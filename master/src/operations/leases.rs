@@ -91,7 +91,7 @@ impl MasterCore {
         }
     }
 
-    fn grant(&self, Selection { volumes, fallback, demoting }: Selection) -> WriteLease {
+    fn grant(&self, Selection { volumes, fallback, demoting, is_even }: Selection) -> WriteLease {
         let ttl_ms = u64::try_from(WRITE_LEASE_TTL.as_millis()).unwrap_or(u64::MAX);
         let token = LeaseToken {
             cluster: self.key.cluster(),
@@ -99,6 +99,13 @@ impl MasterCore {
             expires_ms: self.clock.wall_ms().saturating_add(ttl_ms),
         };
         metrics::counter!("hay_master_leases_total").increment(1);
-        WriteLease { token: token.sign(&self.key), volumes, ttl: WRITE_LEASE_TTL, fallback, demoting }
+        WriteLease {
+            token: token.sign(&self.key),
+            volumes,
+            ttl: WRITE_LEASE_TTL,
+            fallback,
+            demoting,
+            is_even,
+        }
     }
 }

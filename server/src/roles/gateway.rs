@@ -158,7 +158,8 @@ pub(crate) async fn start(
         }
     };
     let master_members = master_members.admitted_by(env.followed.masters(&credentials));
-    let master_client = MasterClient::start(
+    let master_client = MasterClient::start_beside(
+        local.iter().flat_map(|volumes| volumes.slots()).map(|slot| slot.address.clone()).collect(),
         masters(master_members, &credentials, clock.clone(), random.clone()),
         clock.clone(),
         random.clone(),

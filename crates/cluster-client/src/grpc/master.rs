@@ -27,7 +27,8 @@ pub(crate) async fn lease_write(master: &DynMaster, avoid: Vec<VolumeId>) -> Res
     };
     let (volumes, fallback) = (decode(lease.volumes)?, decode(lease.fallback)?);
     // `demoting` means that volumes are moving to a colder tier, which will free space.
-    Ok(WriteLease { volumes, fallback, demoting: lease.demoting, token: lease.token, ttl_ms: lease.ttl_ms })
+    let v1::WriteLease { demoting, is_even, token, ttl_ms, .. } = lease;
+    Ok(WriteLease { volumes, fallback, demoting, is_even, token, ttl_ms })
 }
 
 pub(crate) async fn volume_map(

@@ -6,6 +6,8 @@
 //! A volume's *rank* is the highest penalty among its servers, and lower ranks are preferred. Besides its
 //! main volumes, a lease may list fallback volumes of the next colder tier. They are chosen only if they rank
 //! better than every main volume of their size class.
+//!
+//! Any replica accepts an append and forwards it, so a replica in this process becomes its volume's primary.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -42,6 +44,8 @@ const RETRY: RetryPolicy = RetryPolicy {
 /// The current lease, and the volumes and servers to avoid.
 pub(crate) struct Leases {
     clock: SharedClock,
+    /// The addresses of the volume servers in this process.
+    local: Vec<String>,
     current: ArcSwap<Current>,
     /// Round-robin counter for large contents.
     round_robin: AtomicUsize,
@@ -144,8 +148,11 @@ struct Volumes {
 }
 
 impl Volumes {
-    fn new(volumes: Vec<LeasedVolume>, token: &Bytes) -> Self {
-        let writable = |volume| Writable { volume: Arc::new(volume), token: token.clone() };
+    fn new(volumes: Vec<LeasedVolume>, token: &Bytes, local: &[String]) -> Self {
+        let writable = |mut volume: LeasedVolume| {
+            volume.replicas.sort_by_key(|address| !local.contains(address));
+            Writable { volume: Arc::new(volume), token: token.clone() }
+        };
         let writables = volumes.into_iter().map(writable);
         let (small, large) = writables.partition(|w: &Writable| w.volume.class == SizeClass::Small);
         Self { small, large }
@@ -163,14 +170,17 @@ impl Volumes {
 struct Current {
     main: Volumes,
     fallback: Volumes,
+    /// See [`WriteLease::is_even`].
+    is_even: bool,
     /// Monotonic time at which the lease was received.
     received_at: Duration,
 }
 
 impl Current {
-    fn from_lease(lease: WriteLease, received_at: Duration) -> Self {
-        let WriteLease { volumes, fallback, token, .. } = lease;
-        Self { main: Volumes::new(volumes, &token), fallback: Volumes::new(fallback, &token), received_at }
+    fn from_lease(lease: WriteLease, local: &[String], received_at: Duration) -> Self {
+        let WriteLease { volumes, fallback, token, is_even, .. } = lease;
+        let [main, fallback] = [volumes, fallback].map(|volumes| Volumes::new(volumes, &token, local));
+        Self { main, fallback, is_even, received_at }
     }
 }
 
@@ -185,9 +195,10 @@ fn rank(penalties: &[(Penalty, Duration)], volume: &LeasedVolume, now: Duration)
 }
 
 impl Leases {
-    pub(crate) fn new(clock: SharedClock) -> Self {
+    pub(crate) fn new(local: Vec<String>, clock: SharedClock) -> Self {
         Self {
             clock,
+            local,
             current: ArcSwap::default(),
             round_robin: AtomicUsize::default(),
             avoided: ArcSwap::default(),
@@ -241,20 +252,31 @@ impl Leases {
             let fallback = self.usable(&current.fallback, class);
             let (fallback_rank, best_fallback) = self.best_ranked(&fallback);
             if fallback_rank < main_rank {
-                return self.pick_among(&best_fallback, class);
+                return self.pick_among(best_fallback.iter(), class);
             }
         }
-        self.pick_among(&best_main, class)
+        let is_local = |w: &&Writable| w.volume.replicas.iter().any(|address| self.local.contains(address));
+        let local = best_main.iter().filter(is_local);
+        match current.is_even && local.clone().next().is_some() {
+            true => self.pick_among(local, class),
+            false => self.pick_among(best_main.iter(), class),
+        }
     }
 
-    fn pick_among(&self, volumes: &[Writable], class: SizeClass) -> Option<Writable> {
+    fn pick_among<'a>(
+        &self,
+        mut volumes: impl Iterator<Item = &'a Writable> + Clone,
+        class: SizeClass,
+    ) -> Option<Writable> {
         let index = match class {
             // Small appends share a sync only within one volume. Using two at a time would halve the batches
             // and double the syncs. The masters spread load by starting each lease with a different volume.
             SizeClass::Small => 0,
-            SizeClass::Large => self.round_robin.fetch_add(1, Ordering::Relaxed) % volumes.len().max(1),
+            SizeClass::Large => {
+                self.round_robin.fetch_add(1, Ordering::Relaxed) % volumes.clone().count().max(1)
+            }
         };
-        volumes.get(index).cloned()
+        volumes.nth(index).cloned()
     }
 
     /// The volumes of `class` that are not being skipped.
@@ -489,7 +511,7 @@ impl Leases {
                 }
                 lease.volumes.iter().chain(&lease.fallback).for_each(|volume| locations.learn_leased(volume));
                 self.is_demoting.store(lease.demoting, Ordering::Relaxed);
-                let current = Arc::new(Current::from_lease(lease, self.clock.monotonic()));
+                let current = Arc::new(Current::from_lease(lease, &self.local, self.clock.monotonic()));
                 self.current.store(current.clone());
                 // Volumes that failed during the call are still skipped, so the new lease may not be usable.
                 // The fallback does not count, so that writes return to the main tier soon.

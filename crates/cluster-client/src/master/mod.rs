@@ -43,7 +43,18 @@ impl MasterClient {
     /// Creates a client and starts the tasks that renew the write lease and follow the volume map. Requires a
     /// tokio runtime.
     pub fn start(master: DynMaster, clock: SharedClock, random: SharedRandom) -> Self {
-        let leases = Arc::new(Leases::new(clock.clone()));
+        Self::start_beside(Vec::new(), master, clock, random)
+    }
+
+    /// Like [`Self::start`], for a process that has the volume servers at the addresses `local`. Its appends go through
+    /// them where possible, so that their bytes cross the network once less.
+    pub fn start_beside(
+        local: Vec<String>,
+        master: DynMaster,
+        clock: SharedClock,
+        random: SharedRandom,
+    ) -> Self {
+        let leases = Arc::new(Leases::new(local, clock.clone()));
         let locations = Arc::new(Locations::new(clock));
         let mut tasks = JoinSet::new();
         let (renewal_leases, renewal_locations) = (leases.clone(), locations.clone());

@@ -27,6 +27,8 @@ pub struct WriteLease {
     pub fallback: Vec<LeasedVolume>,
     /// Moving volumes to a colder tier will free space, so a write to full disks should wait.
     pub demoting: bool,
+    /// The servers are evenly used, so a writer may prefer the volumes of its own machine.
+    pub is_even: bool,
     /// Signed token that covers all the volumes and their epochs.
     pub token: Bytes,
     /// Time until the lease should be replaced.

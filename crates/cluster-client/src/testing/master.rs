@@ -24,6 +24,7 @@ pub(crate) struct FakeMaster {
     /// The volumes that a lease lists as its fallback.
     pub fallback: Mutex<BTreeSet<u32>>,
     pub demoting: AtomicBool,
+    pub is_uneven: AtomicBool,
     pub ttl_ms: AtomicU64,
     pub leases: AtomicUsize,
     pub fetches: AtomicUsize,
@@ -51,6 +52,7 @@ impl FakeMaster {
             volumes: Mutex::new(volumes.into_iter().map(|id| (id, "here:1".to_owned())).collect()),
             fallback: Mutex::default(),
             demoting: AtomicBool::new(false),
+            is_uneven: AtomicBool::new(false),
             ttl_ms: AtomicU64::new(60_000),
             leases: AtomicUsize::new(0),
             fetches: AtomicUsize::new(0),
@@ -184,6 +186,7 @@ impl Master for FakeMaster {
             volumes,
             fallback,
             demoting: self.demoting.load(Ordering::SeqCst),
+            is_even: !self.is_uneven.load(Ordering::SeqCst),
             token: "lease".into(),
             ttl_ms: self.ttl_ms.load(Ordering::SeqCst),
         };

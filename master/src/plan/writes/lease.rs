@@ -10,6 +10,7 @@ use hay_common::space::describe_full;
 use hay_common::tiers::Tier as StorageTier;
 
 use super::reduced::reduced_placement;
+use crate::limits::{LOCAL_WRITES_SKEW_BYTES, LOCAL_WRITES_SKEW_SHARE};
 use crate::live::LiveNode;
 use crate::plan::facts::eligibility::{Excluded, excluded, has_some_space};
 use crate::plan::facts::replicas::{is_reduced, must_close};
@@ -82,6 +83,8 @@ pub struct Selection {
     pub fallback: Vec<LeasedVolume>,
     /// Demotion will free space if all these volumes are full.
     pub demoting: bool,
+    /// The servers that take writes are evenly used, so a writer may prefer those of its own machine.
+    pub is_even: bool,
 }
 
 /// Like [`select`]. If tiering is automatic, `volumes` are in the fastest tier that has space.
@@ -89,6 +92,7 @@ pub fn select_with_fallback(view: &View<'_>, avoid: &[VolumeId], rotation: usize
     let mut chosen = Selection { demoting: is_demoting(view), ..Selection::default() };
     let is_tiered = view.tiering().is_some();
     let domains = domains_by_tier(view);
+    let mut servers = BTreeSet::new();
     for size in SIZE_CLASSES {
         let mut by_primary: BTreeMap<NodeId, Vec<Candidate>> = BTreeMap::new();
         for (id, volume) in view.state.open_volumes() {
@@ -109,9 +113,23 @@ pub fn select_with_fallback(view: &View<'_>, avoid: &[VolumeId], rotation: usize
         let count_max = WRITE_LEASE_VOLUMES_MAX / SIZE_CLASSES.len() - usize::from(fallback.is_some());
         chosen.fallback.extend(fallback.map(|candidate| candidate.leased.clone()));
         candidates.retain(|candidate| Some(candidate.rank) == best);
+        servers.extend(candidates.iter().flat_map(|candidate| &candidate.nodes).copied());
         chosen.volumes.extend(pick_least_overlapping(candidates, count_max));
     }
+    let servers = servers.into_iter().filter_map(|node| view.live.node(node));
+    let usage: Vec<_> = servers.map(|server| (server.volumes.bytes(), server.total_bytes)).collect();
+    chosen.is_even = is_even(&usage);
     chosen
+}
+
+/// Whether each server holds about its share, given the used bytes and the capacity of each.
+fn is_even(usage: &[(u64, u64)]) -> bool {
+    let used: f64 = usage.iter().map(|(bytes, _)| *bytes as f64).sum();
+    let total_capacity: f64 = usage.iter().map(|(_, capacity)| *capacity as f64).sum();
+    usage.iter().all(|(bytes, capacity)| {
+        let share = used * *capacity as f64 / total_capacity.max(1.0);
+        (*bytes as f64 - share).abs() <= (share * LOCAL_WRITES_SKEW_SHARE).max(LOCAL_WRITES_SKEW_BYTES as f64)
+    })
 }
 
 struct Candidate {
@@ -150,7 +168,7 @@ fn full_member<'a>(view: &View<'a>, volume: &Volume) -> Option<(NodeId, &'a Live
 
 /// Why writers get `storage_full`, if they do. Writers wait instead while demotion frees space.
 pub fn storage_full(view: &View<'_>) -> Option<String> {
-    let Selection { volumes, fallback, demoting } = select_with_fallback(view, &[], 0);
+    let Selection { volumes, fallback, demoting, .. } = select_with_fallback(view, &[], 0);
     let describe = |server: &str, free_bytes, reserve_bytes| {
         describe_full(&format!("volume server {server}"), free_bytes, reserve_bytes)
     };
@@ -305,4 +323,19 @@ fn last_failure(view: &View<'_>) -> String {
     let last = reports.max_by_key(|report| report.at);
     let address = |node: NodeId| view.state.peer(node).address;
     last.map(|report| format!("{} reported: {}", address(report.reporter), report.reason)).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_even;
+
+    #[test]
+    fn usage_is_even_while_each_server_holds_about_its_share() {
+        let is_even_gib = |usage: [(u64, u64); 3]| is_even(&usage.map(|(used, all)| (used << 30, all << 30)));
+        assert!(is_even(&[(600 << 20, 1 << 40), (0, 1 << 40)]), "a nearly empty cluster");
+        assert!(is_even_gib([(100, 1000), (104, 1000), (200, 2000)]));
+        assert!(!is_even_gib([(112, 1000), (100, 1000), (100, 1000)]));
+        assert!(!is_even_gib([(100, 1000), (100, 1000), (100, 2000)]));
+        assert!(!is_even_gib([(2, 1000), (2, 1000), (0, 1000)]));
+    }
 }
