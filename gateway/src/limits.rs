@@ -18,10 +18,15 @@ pub const CORS_PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(600);
 pub const HTTP_JSON_BYTES_MAX: usize = 64 * KIB;
 /// Largest body that counts as small. It is received before any filer call, in a memory pool of its own.
 pub const SMALL_BODY_BYTES_MAX: usize = 64 * KIB;
-/// Maximum number of threads that compute digests of S3 bodies. Further bodies are hashed by their receivers.
-pub const S3_HASH_WORKERS_MAX: usize = 8;
+/// The same for a signed S3 request with a declared length. It is below the smallest content-defined chunk.
+pub const S3_SMALL_BODY_BYTES_MAX: usize = 256 * KIB;
+/// Maximum number of digests of S3 bodies that have a thread, or collect bytes for one. Further bodies are hashed by
+/// their receivers.
+pub const S3_HASH_WORKERS_MAX: usize = 16;
+/// Bytes that are collected before such a thread starts.
+pub const S3_HASH_BATCH_BYTES: usize = 256 * KIB;
 /// Bytes queued for one of those threads at which reception pauses.
-pub const S3_HASH_QUEUE_BYTES_MAX: usize = 2048 * KIB;
+pub const S3_HASH_QUEUE_BYTES_MAX: usize = MIB;
 /// The least that a queued frame counts towards [`S3_HASH_QUEUE_BYTES_MAX`].
 pub const S3_HASH_FRAME_BYTES_MIN: usize = 16 * KIB;
 /// Chunks in flight per upload.
@@ -62,8 +67,14 @@ pub(crate) const RANGE_CHARGE_BYTES_MIN: u64 = 8 * KIB as u64;
 pub(crate) const CHARGED_WORK_TIME_MAX: Duration = Duration::from_secs(5);
 /// Transfer permits of an archive or a batch read, each of which buffers several small files.
 pub const MULTI_FILE_TRANSFER_PERMITS: usize = 4;
-/// Small files that each archive reads ahead.
-pub const ARCHIVE_PREFETCH_FILES: usize = 4;
+/// Entries in one batch of an archive. The filer's reply must fit in one message, even if all files are staged.
+pub(crate) const ARCHIVE_BATCH_ENTRIES_MAX: usize = 64;
+/// Total size of the files in such a batch. A larger file is streamed.
+pub(crate) const ARCHIVE_BATCH_BYTES_MAX: usize = MIB;
+/// Batches that an archive holds at once.
+pub(crate) const ARCHIVE_BATCHES_MAX: usize = 4;
+/// Total size of the files that any archive may read ahead regardless of the download budget.
+pub(crate) const ARCHIVE_OWN_BYTES_MAX: usize = 3 * DOWNLOAD_PIECE_BYTES;
 /// Memory for the indexes of the zip archives in flight. Each entry takes about 100 bytes. Tenants within their
 /// equal share can take as much again.
 pub const ARCHIVE_INDEX_BYTES_MAX: usize = 16 * MIB;
@@ -118,6 +129,8 @@ pub const DOWNLOAD_FAST_BYTES_PER_S: u64 = 10 * MIB as u64;
 pub const UPLOAD_FAST_BYTES_PER_S: u64 = 4 * MIB as u64;
 /// Concurrent reads from one server of the cold tier, which is what that server sends to its bucket at once.
 pub const COLD_READS_MAX: usize = 64;
+/// How many of them one call with several ranges counts as, which is what the server sends at once for that call.
+pub(crate) const COLD_READS_PER_CALL_MAX: usize = 8;
 /// Response data that the kernel accepts beyond what it has sent. Without this limit, it would buffer several MiB
 /// for each slow client, which would make that client look fast.
 pub const TCP_UNSENT_BYTES_MAX: u32 = 256 * KIB as u32;

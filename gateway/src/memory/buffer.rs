@@ -93,7 +93,13 @@ impl ChunkBuffer {
             let reusable = reusable_capacity(size_max).filter(|bytes| {
                 self.spilled.is_none() && (*bytes == size_max || self.allocation.can_round_up(*bytes))
             });
-            let size = step.min(reusable.unwrap_or(size_max)).max(needed);
+            let mut size = step.min(reusable.unwrap_or(size_max)).max(needed);
+            // A fast client will fill its chunk soon, and each further step would copy it to new pages.
+            if let Some(whole) =
+                reusable.filter(|bytes| needed > MIB && self.allocation.can_fill_soon(*bytes))
+            {
+                size = whole.max(needed);
+            }
             self.allocation.grow(size).await?;
             let is_worth_switching = size > SMALL_BODY_BYTES_MAX && self.tail.len() < MIB;
             // A spare buffer for the whole chunk saves the page faults and copies of the remaining steps.

@@ -15,7 +15,7 @@ use crate::encryption::format::ContentKey;
 pub(crate) struct BufferedChunk {
     /// The chunk's bytes, as received until they are encoded for storage.
     pub(crate) data: Bytes,
-    /// The SHA-256 of the received bytes, if checking the client's digest has computed it.
+    /// The SHA-256 of the received bytes, if it was computed while they arrived.
     pub(crate) known_hash: Option<ContentHash>,
     /// The current encoding of `data`.
     pub(crate) codec: Codec,

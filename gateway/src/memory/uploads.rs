@@ -332,6 +332,11 @@ impl Allocation {
         self.inner().state.lock().ledger.can_round_up(self.memory_guard.id, bytes)
     }
 
+    /// Whether the client is fast, and memory is plentiful enough to give it `bytes` early.
+    pub(crate) fn can_fill_soon(&self, bytes: usize) -> bool {
+        !self.is_lagging && self.can_round_up(bytes)
+    }
+
     /// Takes a spare buffer of `capacity` bytes, if there is one and no other body is waiting for the memory.
     /// The reservation must not be larger than that.
     pub(crate) fn take_spare(&mut self, capacity: usize) -> Option<Vec<u8>> {

@@ -8,7 +8,7 @@ use hay_common::chunking::Chunking;
 use hay_common::error::{ErrorCode, Failure};
 
 use crate::app::App;
-use crate::limits::{CDC_FILE_BYTES_MAX, SMALL_BODY_BYTES_MAX};
+use crate::limits::CDC_FILE_BYTES_MAX;
 use crate::tasks::run_detached;
 use crate::transfer::ingest::body::ByteStream;
 use crate::transfer::ingest::chunk::{Chunker, Start};
@@ -68,7 +68,7 @@ pub(crate) async fn store_file<W: FileWrite>(
     options: StoreOptions,
 ) -> Result<Outcome<W>, StoreError> {
     let length = body.declared_length();
-    if length.is_none_or(|length| length <= SMALL_BODY_BYTES_MAX as u64) {
+    if length.is_none_or(|length| length <= body.small_bytes_max() as u64) {
         let start =
             read_start(app, &mut write, &mut body, options.verify_first).await.map_err(|failure| {
                 let is_denied = matches!(failure.code, ErrorCode::Unauthenticated | ErrorCode::Forbidden);

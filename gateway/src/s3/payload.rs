@@ -26,7 +26,7 @@ use http_body::{Body, Frame};
 
 use super::auth::Identity;
 use crate::app::App;
-use crate::limits::{DOWNLOAD_PIECE_BYTES, SMALL_BODY_BYTES_MAX};
+use crate::limits::{DOWNLOAD_PIECE_BYTES, S3_HASH_BATCH_BYTES};
 use crate::memory::downloads::attach_guard;
 use crate::message::unread::RequestBody;
 use crate::transfer::ingest::body::BodyReader;
@@ -321,8 +321,8 @@ impl Inner {
         ready!(self.digests.poll_capacity(cx));
         while let Some(data) = ready!(self.poll_decoded(cx))? {
             self.received += data.len() as u64;
-            // A small body is hashed faster than a worker starts.
-            let is_large = self.declared_length.unwrap_or(self.received) > SMALL_BODY_BYTES_MAX as u64;
+            // A body of one batch would gain nothing from a worker.
+            let is_large = self.declared_length.unwrap_or(self.received) > S3_HASH_BATCH_BYTES as u64;
             self.digests.push(&data, is_large.then_some(&self.app.writes.hash_workers));
             match self.declared_length {
                 Some(length) if self.received > length => return Poll::Ready(Err(wrong_length())),

@@ -11,6 +11,7 @@ use hay_s3::limits::PUT_BYTES_MAX;
 
 use super::encryption::{CustomerWrite, StoredBody};
 use super::write::{Goal, Write};
+use crate::limits::S3_SMALL_BODY_BYTES_MAX;
 use crate::operations::store::{StoreOptions, store_file};
 use crate::s3::payload::Payload;
 use crate::s3::request::S3Request;
@@ -84,10 +85,16 @@ async fn store(
         ..StoreOptions::default()
     };
     let cipher = customer.as_ref().map(CustomerWrite::cipher).transpose()?;
-    let signed = payload.signed_content().filter(|_| cipher.is_none());
+    let signed =
+        payload.signed_content().filter(|body| cipher.is_none() && body.size as usize <= CHUNK_BYTES_MAX);
+    let is_short = payload.declared_length().is_some_and(|length| length <= S3_SMALL_BODY_BYTES_MAX as u64);
     let (reader, verdict) = payload.into_reader_with(|payload| StoredBody::new(payload, cipher));
-    let body =
-        Chunker::new(reader, request.app.writes.uploads.clone(), CHUNK_BYTES_MAX).with_verified_body(signed);
+    let body = Chunker::new(reader, request.app.writes.uploads.clone(), CHUNK_BYTES_MAX);
+    let mut body = if signed.is_some() { body.with_verified_body(signed) } else { body.hashing_on_arrival() };
+    // The search for duplicates checks access too, so a caller who has proved a key needs no check before it.
+    if is_short && !request.is_anonymous {
+        body = body.with_small_bytes_max(S3_SMALL_BODY_BYTES_MAX);
+    }
     let write = Write { request: Arc::clone(request), goal, check, verdict: verdict.clone(), customer };
     let stored = store_file(&request.app, write, body, options).await;
     let (written, digests) = stored.map_err(|error| verdict.explain(error.failure))?;

@@ -2,6 +2,8 @@
 //! upload budget.
 
 use bytes::Bytes;
+use hay_common::hashing::Sha256;
+use hay_common::ids::ContentHash;
 use hay_common::model::Chunk;
 use http_body::Body;
 
@@ -21,7 +23,7 @@ const SCAN_BYTES_PER_YIELD: usize = 64 << 10;
 pub(crate) enum Start {
     /// The whole body.
     Small(BufferedChunk),
-    /// The body exceeds [`SMALL_BODY_BYTES_MAX`]. Continue with [`Chunker::next`].
+    /// The body exceeds [`Chunker::small_bytes_max`]. Continue with [`Chunker::next`].
     Large,
 }
 
@@ -39,6 +41,9 @@ pub(crate) struct Chunker<B> {
     finder: Option<BoundaryFinder>,
     /// See [`Chunker::with_verified_body`].
     verified_body: Option<Chunk>,
+    /// The hash of the current chunk. See [`Chunker::hashing_on_arrival`].
+    hasher: Option<Sha256>,
+    small_bytes_max: usize,
     /// Whether the current chunk is complete.
     at_boundary: bool,
 }
@@ -60,6 +65,8 @@ where
             chunk_bytes,
             finder,
             verified_body: None,
+            hasher: None,
+            small_bytes_max: SMALL_BODY_BYTES_MAX,
             at_boundary: false,
         }
     }
@@ -70,9 +77,26 @@ where
         Self { verified_body, ..self }
     }
 
+    /// Hashes the bytes as they arrive, so that a chunk can be stored as soon as it is complete. This suits a body that
+    /// waits for its MD5 anyway. Otherwise it is faster to hash several chunks at once. Excludes [`Chunker::prepend`].
+    pub(crate) fn hashing_on_arrival(self) -> Self {
+        Self { hasher: Some(Sha256::new()), ..self }
+    }
+
+    /// Raises the size up to which a body is small. It must stay below the smallest content-defined chunk.
+    pub(crate) fn with_small_bytes_max(self, small_bytes_max: usize) -> Self {
+        Self { small_bytes_max, ..self }
+    }
+
+    /// The size up to which a body is received before its write is planned.
+    pub(crate) fn small_bytes_max(&self) -> usize {
+        self.small_bytes_max
+    }
+
+    /// Adds the hash if `chunk` is the verified body.
     fn add_known_hash(&self, chunk: BufferedChunk) -> BufferedChunk {
         let whole_body = self.verified_body.filter(|body| body.size as usize == chunk.data.len());
-        BufferedChunk { known_hash: whole_body.map(|body| body.hash), ..chunk }
+        BufferedChunk { known_hash: whole_body.map(|body| body.hash).or(chunk.known_hash), ..chunk }
     }
 
     /// Switches to content-defined chunking. Must be called before more than a small body has been read.
@@ -85,7 +109,7 @@ where
     /// # Errors
     /// See [`BodyError`].
     pub(crate) async fn start(&mut self) -> Result<Start, BodyError> {
-        let limit = SMALL_BODY_BYTES_MAX.min(self.chunk_bytes);
+        let limit = self.small_bytes_max.min(self.chunk_bytes);
         let Some(first) = self.reader.next(None).await? else {
             return Ok(Start::Small(BufferedChunk::new(Bytes::new(), None, None)));
         };
@@ -185,6 +209,9 @@ where
     /// Moves the first `bytes` of `pending` into the current chunk. They must fit.
     async fn buffer_pending(&mut self, bytes: usize) -> Result<(), BodyError> {
         let mut part = self.pending.split_to(bytes);
+        if let Some(hasher) = &mut self.hasher {
+            hasher.update(&part);
+        }
         let pending_bytes = self.pending.len();
         let expected_bytes = self.reader.remaining().and_then(|r| usize::try_from(r).ok());
         let expected_bytes = expected_bytes.map(|r| r.saturating_add(pending_bytes));
@@ -197,11 +224,9 @@ where
     async fn finish(&mut self) -> Result<BufferedChunk, BodyError> {
         let current = self.current.take().unwrap_or_else(|| ChunkBuffer::new(&self.memory));
         let (data, allocation) = current.finish().await.map_err(|cause| self.reader.buffer_error(cause))?;
-        Ok(self.add_known_hash(BufferedChunk::new(
-            allocation.to_recyclable_bytes(data),
-            Some(allocation),
-            None,
-        )))
+        let known_hash = self.hasher.as_mut().map(|hasher| ContentHash(std::mem::take(hasher).finalize()));
+        let chunk = BufferedChunk::new(allocation.to_recyclable_bytes(data), Some(allocation), None);
+        Ok(self.add_known_hash(BufferedChunk { known_hash, ..chunk }))
     }
 
     /// Releases the current chunk when it is no longer needed, since nothing would poll it for spill
@@ -274,8 +299,9 @@ mod tests {
             let mut bytes = vec![0; edges[seed as usize % edges.len()]];
             random.fill(&mut bytes);
             let declared_length = (seed % 2 == 0).then_some(bytes.len() as u64);
-            let (mut chunker, gauge) =
+            let (chunker, gauge) =
                 chunker(random_frames(&bytes, random.as_ref()), declared_length, chunk_bytes);
+            let mut chunker = chunker.hashing_on_arrival();
             let mut chunks = Vec::new();
             match chunker.start().await.unwrap() {
                 Start::Small(chunk) => {
@@ -286,6 +312,7 @@ mod tests {
                     assert!(bytes.len() > SMALL_BODY_BYTES_MAX, "seed {seed}");
                     while let Some(chunk) = chunker.next().await.unwrap() {
                         assert!(gauge.held() >= chunk.data.len() as u64, "seed {seed}");
+                        assert_eq!(chunk.known_hash.unwrap().0, Sha256::digest(&chunk.data), "seed {seed}");
                         chunks.push(chunk.data.to_vec());
                     }
                 }

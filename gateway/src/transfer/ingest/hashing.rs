@@ -1,7 +1,8 @@
 //! Computes a body's digests beside its reception.
 //!
 //! MD5 is the slowest step of a large upload, and one body cannot be split between threads. Each slow digest
-//! therefore gets its own worker on the blocking pool, which runs until its queue is empty.
+//! therefore gets its own worker on the blocking pool, which runs until its queue is empty. A worker starts only
+//! for a batch of frames, because waking a thread costs about as much as hashing one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,11 +11,13 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use hay_s3::checksum::Hasher;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::limits::{S3_HASH_FRAME_BYTES_MIN, S3_HASH_QUEUE_BYTES_MAX, S3_HASH_WORKERS_MAX};
+use crate::limits::{
+    S3_HASH_BATCH_BYTES, S3_HASH_FRAME_BYTES_MIN, S3_HASH_QUEUE_BYTES_MAX, S3_HASH_WORKERS_MAX,
+};
 
-/// One permit per running worker, which bounds the queued bytes of all bodies.
+/// One permit per digest that has queued bytes, which bounds the queued bytes of all bodies.
 pub(crate) struct HashWorkers(Arc<Semaphore>);
 
 impl Default for HashWorkers {
@@ -31,6 +34,8 @@ struct State {
     hasher: Option<Hasher>,
     queue: VecDeque<Bytes>,
     queued_bytes: usize,
+    /// Held while a batch is collected. Its worker then takes it.
+    permit: Option<OwnedSemaphorePermit>,
     /// The receiver, if it waits for the worker.
     waker: Option<Waker>,
 }
@@ -42,24 +47,32 @@ fn charge(data: &Bytes) -> usize {
 
 impl QueuedHasher {
     pub(crate) fn new(hasher: Hasher) -> Self {
-        let state = State { hasher: Some(hasher), queue: VecDeque::new(), queued_bytes: 0, waker: None };
+        let state = State {
+            hasher: Some(hasher),
+            queue: VecDeque::new(),
+            queued_bytes: 0,
+            permit: None,
+            waker: None,
+        };
         Self(Arc::new(Mutex::new(state)))
     }
 
     /// Adds the next bytes. They are hashed at once unless one of `workers` is available.
     pub(crate) fn push(&self, data: &Bytes, workers: Option<&HashWorkers>) {
         let mut state = self.0.lock();
-        let mut permit = None;
-        if let Some(hasher) = &mut state.hasher {
+        if let State { hasher: Some(hasher), permit: permit @ None, .. } = &mut *state {
             let workers = workers.filter(|_| !hasher.is_crc());
-            permit = workers.and_then(|workers| Arc::clone(&workers.0).try_acquire_owned().ok());
+            *permit = workers.and_then(|workers| Arc::clone(&workers.0).try_acquire_owned().ok());
             if permit.is_none() {
                 return hasher.update(data);
             }
         }
         state.queued_bytes += charge(data);
         state.queue.push_back(data.clone());
-        if let Some(hasher) = state.hasher.take() {
+        if state.queued_bytes >= S3_HASH_BATCH_BYTES
+            && let Some(hasher) = state.hasher.take()
+        {
+            let permit = state.permit.take();
             drop(state);
             let shared = Arc::clone(&self.0);
             tokio::task::spawn_blocking(move || {
@@ -79,7 +92,7 @@ impl QueuedHasher {
         Poll::Pending
     }
 
-    /// Waits until all bytes are hashed.
+    /// Waits until no worker runs.
     pub(crate) fn poll_idle(&self, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.0.lock();
         if state.hasher.is_some() {
@@ -91,7 +104,10 @@ impl QueuedHasher {
 
     /// Returns the digest, once [`QueuedHasher::poll_idle`] is ready.
     pub(crate) fn finish(self) -> Option<Vec<u8>> {
-        self.0.lock().hasher.take().map(Hasher::finish)
+        let mut state = self.0.lock();
+        let mut hasher = state.hasher.take()?;
+        state.queue.drain(..).for_each(|data| hasher.update(&data));
+        Some(hasher.finish())
     }
 }
 
@@ -110,4 +126,27 @@ fn drain(shared: &Mutex<State>, mut hasher: Hasher) {
         }
     }
     state.hasher = Some(hasher);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn digest_is_independent_of_batches_and_free_workers() {
+        let workers = HashWorkers::default();
+        let bytes: Bytes = (0..3 * S3_HASH_QUEUE_BYTES_MAX + 5).map(|n| (n % 251) as u8).collect();
+        for length in [1, S3_HASH_BATCH_BYTES - 1, S3_HASH_BATCH_BYTES + 1, bytes.len()] {
+            let hasher = QueuedHasher::new(Hasher::md5());
+            for (number, start) in (0..length).step_by(30_000).enumerate() {
+                poll_fn(|cx| hasher.poll_capacity(cx)).await;
+                let frame = bytes.slice(start..length.min(start + 30_000));
+                hasher.push(&frame, (number % 7 != 3).then_some(&workers));
+            }
+            poll_fn(|cx| hasher.poll_idle(cx)).await;
+            assert_eq!(hasher.finish().unwrap(), hay_s3::checksum::md5(&bytes[..length]), "{length} bytes");
+        }
+    }
 }
