@@ -46,6 +46,7 @@ pub(crate) struct Leases {
     clock: SharedClock,
     /// The addresses of the volume servers in this process.
     local: Vec<String>,
+    started_at: Duration,
     current: ArcSwap<Current>,
     /// Round-robin counter for large contents.
     round_robin: AtomicUsize,
@@ -197,6 +198,7 @@ fn rank(penalties: &[(Penalty, Duration)], volume: &LeasedVolume, now: Duration)
 impl Leases {
     pub(crate) fn new(local: Vec<String>, clock: SharedClock) -> Self {
         Self {
+            started_at: clock.monotonic(),
             clock,
             local,
             current: ArcSwap::default(),
@@ -255,12 +257,15 @@ impl Leases {
                 return self.pick_among(best_fallback.iter(), class);
             }
         }
-        let is_local = |w: &&Writable| w.volume.replicas.iter().any(|address| self.local.contains(address));
-        let local = best_main.iter().filter(is_local);
+        let local = best_main.iter().filter(|w| self.is_local(&w.volume));
         match current.is_even && local.clone().next().is_some() {
             true => self.pick_among(local, class),
             false => self.pick_among(best_main.iter(), class),
         }
+    }
+
+    fn is_local(&self, volume: &LeasedVolume) -> bool {
+        volume.replicas.iter().any(|address| self.local.contains(address))
     }
 
     fn pick_among<'a>(
@@ -508,6 +513,10 @@ impl Leases {
                 let mut pause = Duration::from_millis(lease.ttl_ms / 2);
                 if self.clear_full_penalties(&lease, requested_at) {
                     pause = pause.min(FULL_REPORT_DELAY);
+                }
+                // The first leases may predate the volumes of this process's servers.
+                if !self.local.is_empty() && !lease.volumes.iter().any(|volume| self.is_local(volume)) {
+                    pause = pause.min(requested_at.saturating_sub(self.started_at).max(LEASE_REFRESH_AGE));
                 }
                 lease.volumes.iter().chain(&lease.fallback).for_each(|volume| locations.learn_leased(volume));
                 self.is_demoting.store(lease.demoting, Ordering::Relaxed);
