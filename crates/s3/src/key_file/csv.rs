@@ -1,12 +1,13 @@
 //! The CSV files of AWS's console: a header, and one key on each line.
 
-use super::{KeyPair, ambiguous_line, bare_secret, numbered_lines, within};
+use super::{COMMENT_MARKERS, KeyPair, ambiguous_line, bare_secret, numbered_lines, within};
 
 /// AWS writes commas. A spreadsheet may save the file again with one of the others.
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
 
 /// The positions of a key's two columns, and the number of all columns.
 pub(super) struct Columns {
+    header_line: usize,
     separator: char,
     id: usize,
     secret: usize,
@@ -16,14 +17,17 @@ pub(super) struct Columns {
 impl Columns {
     /// Returns `None` unless the text starts with a header.
     pub(super) fn of(text: &str) -> Option<Self> {
-        let (_, header) = numbered_lines(text).next()?;
-        SEPARATORS.into_iter().find_map(|separator| Self::of_header(header, separator))
+        let (number, _) = numbered_lines(text).next()?;
+        // Lines are not trimmed, because a tab at either end separates an empty field.
+        let header = text.lines().nth(number - 1)?;
+        SEPARATORS.into_iter().find_map(|separator| Self::of_header(number, header, separator))
     }
 
-    fn of_header(header: &str, separator: char) -> Option<Self> {
+    fn of_header(header_line: usize, header: &str, separator: char) -> Option<Self> {
         let names = fields(header, separator)?;
         let position = |wanted| names.iter().position(|name| name.eq_ignore_ascii_case(wanted));
         Some(Self {
+            header_line,
             separator,
             id: position("Access key ID")?,
             secret: position("Secret access key")?,
@@ -32,9 +36,16 @@ impl Columns {
     }
 
     pub(super) fn parse(&self, text: &str) -> Result<Vec<KeyPair>, String> {
-        let is_empty = |line: &str| line.chars().all(|c| c == self.separator);
-        let rows = numbered_lines(text).skip(1).filter(|(_, line)| !is_empty(line));
+        let lines = (1..).zip(text.lines()).skip(self.header_line);
+        let rows = lines.filter(|(_, line)| self.is_row(line.trim()));
         rows.map(|(number, line)| self.key(number, line)).collect()
+    }
+
+    /// A line that starts with the separator is a row whose first field is empty, even if that is a semicolon.
+    fn is_row(&self, line: &str) -> bool {
+        let is_empty = line.chars().all(|c| c == self.separator);
+        let is_comment = line.starts_with(COMMENT_MARKERS) && !line.starts_with(self.separator);
+        !is_empty && !is_comment
     }
 
     fn key(&self, number: usize, line: &str) -> Result<KeyPair, String> {

@@ -11,6 +11,8 @@ use hay_common::text_file;
 
 use crate::limits::KEY_FILE_BYTES_MAX;
 
+const COMMENT_MARKERS: [char; 2] = ['#', ';'];
+
 const TEMPORARY: &str = "it has a session token, so the key is temporary; import a permanent key";
 
 /// An access key id and its secret, neither of which has been validated.
@@ -71,7 +73,7 @@ fn within(quote: char, text: &str) -> Option<&str> {
 /// The lines that are neither empty nor comments, with their numbers.
 fn numbered_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = (1..).zip(text.lines().map(str::trim));
-    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(['#', ';']))
+    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(COMMENT_MARKERS))
 }
 
 fn ambiguous_line(number: usize) -> String {

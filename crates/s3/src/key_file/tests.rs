@@ -48,6 +48,15 @@ fn csv_that_a_spreadsheet_has_saved_is_read() {
 }
 
 #[test]
+fn csv_row_may_start_with_an_empty_field() {
+    for separator in [",", ";", "\t"] {
+        let file = "User name,Access key ID,Secret access key\nb,app,\"@\"\n# old\n,other,\"@\"";
+        let file = file.replace(',', separator);
+        assert_eq!(keys(&file, Ambiguous::Refuse).as_deref(), Ok("app:@\nother:@"), "{file}");
+    }
+}
+
+#[test]
 fn a_trailing_comment_is_refused_in_every_form() {
     for file in FILES {
         for comment in [" # the shop", "\t#shop", "# shop", " ; shop", " // shop", " # a, b", " # \"shop\""] {
@@ -73,6 +82,7 @@ fn refusals_give_the_reason() {
         ("# keys\napp:\"@\"", "line 2 has a comment or quotes"),
         ("Access key ID,Secret access key", "contains no key"),
         ("Access key ID,Secret access key\napp,\"@", "line 2 does not have the 2 fields"),
+        ("Access key ID;Secret access key\n;app;\"@\"", "line 2 does not have the 2 fields"),
         ("access_key = app\naccess_token = x\nsecret_key = @", "temporary"),
         ("MINIO_ACCESS_KEY=app\nSECRET_KEY=@", "lacks its id or its secret"),
         (r#"{"Credentials": {"SecretAccessKey": "@", "SessionToken": "x"}}"#, "temporary"),
