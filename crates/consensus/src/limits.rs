@@ -65,6 +65,18 @@ pub const PROPOSAL_LOST_GRACE: Duration = Duration::from_secs(1);
 pub const COMMIT_ANNOUNCE_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a read waits for a quorum to confirm leadership.
 pub const READ_CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the leader waits for one follower to confirm reads, before it asks all voters.
+pub const READ_WITNESS_TIMEOUT: Duration = Duration::from_millis(10);
+/// How long the leader then prefers another follower.
+pub const READ_WITNESS_PAUSE: Duration = Duration::from_secs(10);
+/// How long a follower's reads wait for the leader's commit index, and again for that entry to be applied.
+pub const FOLLOWER_READ_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long a follower refuses reads after such a timeout, so that they do not all wait for one.
+pub const FOLLOWER_READ_PAUSE: Duration = Duration::from_secs(1);
+/// A follower serves no reads while its wall clock differs from the leader's by more than this.
+pub const FOLLOWER_READ_SKEW_MS_MAX: u64 = 1_000;
+/// Maximum notes from followers that wait for the leader's application. The oldest are dropped.
+pub const NOTES_WAITING_MAX: usize = 16;
 /// Initial retry delay for an unreachable member. It doubles with each attempt.
 pub const RAFT_BACKOFF_FIRST: Duration = Duration::from_millis(25);
 /// Maximum retry delay for an unreachable member.

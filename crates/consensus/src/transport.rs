@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use hay_common::error::{ErrorCode, Failure};
@@ -38,6 +39,10 @@ pub enum CallKind {
     Probe,
     /// The same with a large request and reply.
     LargeProbe,
+    /// Asks whether the receiver has the sender's vote, and for its commit index.
+    ReadIndex,
+    /// A note from a follower's application to the leader's.
+    Note,
 }
 
 /// A message body with its sender and intended receiver. Any other receiver rejects it.
@@ -148,3 +153,24 @@ pub trait Transport: Send + Sync + 'static {
 }
 
 pub type SharedTransport = Arc<dyn Transport>;
+
+/// Transport for a single-member group. Every call fails.
+pub(crate) struct NoTransport;
+
+impl Transport for NoTransport {
+    fn call(
+        &self,
+        address: &str,
+        _kind: CallKind,
+        _envelope: Envelope,
+        _timeout: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
+        let reason = format!("cannot reach {address:?}: this server runs a single-member group");
+        std::future::ready(Err(TransportError::Unreachable(reason))).boxed()
+    }
+
+    fn snapshot(&self, address: &str, _parts: Parts) -> BoxFuture<'static, Result<Acks, TransportError>> {
+        let reason = format!("cannot reach {address:?}: this server runs a single-member group");
+        std::future::ready(Err(TransportError::Unreachable(reason))).boxed()
+    }
+}

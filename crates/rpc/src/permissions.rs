@@ -85,6 +85,8 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::RaftRejoin
         | Rpc::RaftScrub
         | Rpc::RaftProbe
+        | Rpc::RaftReadIndex
+        | Rpc::RaftNote
         | Rpc::RaftJoin => &[Master, Filer],
     }
 }
@@ -146,6 +148,8 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
         | Rpc::RaftRejoin
         | Rpc::RaftScrub
         | Rpc::RaftProbe
+        | Rpc::RaftReadIndex
+        | Rpc::RaftNote
         | Rpc::RaftJoin
         | Rpc::MasterRepairVolume
         | Rpc::MasterChangeMasters

@@ -2,6 +2,7 @@
 
 mod archive;
 pub(crate) mod change_members;
+mod follower;
 mod hand_over;
 mod integrity;
 pub(crate) mod member_scrub;
@@ -21,7 +22,7 @@ use futures::future::try_join_all;
 use hay_common::disk::DirLock;
 use hay_common::ids::MemberId;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use self::receive::Receiver;
@@ -35,9 +36,11 @@ use crate::storage::open::stop_threads;
 use crate::storage::snapshot::PinnedSnapshot;
 use crate::storage::types::{ApplyProgress, Raft};
 use crate::tasks::barrier::WaitingRead;
+use crate::tasks::follower_reads::FollowerRead;
 use crate::tasks::integrity::Guardian;
 use crate::tasks::members::Members;
 use crate::tasks::proposer::{BatchDelay, ProposalCounters, QueuedCommand};
+use crate::tasks::read_index::ReadIndex;
 use crate::transport::{Acks, CallKind, Envelope, IncomingParts};
 
 /// How long a shutdown waits for queued commands to finish.
@@ -66,6 +69,9 @@ pub(crate) struct Inner {
     /// `None` once the group shuts down.
     pub(crate) proposals: Mutex<Option<mpsc::Sender<QueuedCommand>>>,
     pub(crate) reads: Mutex<Option<mpsc::Sender<WaitingRead>>>,
+    pub(crate) follower_reads: mpsc::Sender<FollowerRead>,
+    pub(crate) read_index: ReadIndex,
+    pub(crate) notes: broadcast::Sender<Bytes>,
     pub(crate) batch_delay: Arc<BatchDelay>,
     pub(crate) proposer: Mutex<Option<JoinHandle<()>>>,
     /// Closes when the proposer has answered its last command.

@@ -135,6 +135,16 @@ impl Receiver {
                 drop(self.group_id_store.check_and_pin(envelope.group_id).await?);
                 Ok(group.inner.network.probes.answer(envelope.from.0, &envelope.body)?)
             }
+            CallKind::ReadIndex => {
+                drop(self.group_id_store.check_and_pin(envelope.group_id).await?);
+                group.handle_read_index(&envelope).await
+            }
+            CallKind::Note => {
+                drop(self.group_id_store.check_and_pin(envelope.group_id).await?);
+                // The application need not listen.
+                let _ = group.inner.notes.send(envelope.body);
+                Ok(Bytes::new())
+            }
             CallKind::Append => {
                 let guard = self.group_id_store.check_and_pin(envelope.group_id).await?;
                 let request = wire::decode_append(envelope.body)?;

@@ -15,7 +15,7 @@ use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
 use openraft::{BasicNode, RaftSnapshotBuilder};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{broadcast, mpsc, watch};
 
 use super::member_scrub::{MemberScrubs, collect_warnings};
 use super::receive::{Permits, Receiver};
@@ -24,7 +24,8 @@ use super::{Group, Inner, sync_periodically};
 use crate::config::GroupConfig;
 use crate::error::{StartError, raft_failed};
 use crate::limits::{
-    LOG_ENTRIES_KEPT, LOG_ENTRIES_PURGED_MIN, PROBE_INTERVAL_HEARTBEATS, RAFT_PEERS_MAX, READS_WAITING_MAX,
+    LOG_ENTRIES_KEPT, LOG_ENTRIES_PURGED_MIN, NOTES_WAITING_MAX, PROBE_INTERVAL_HEARTBEATS, RAFT_PEERS_MAX,
+    READS_WAITING_MAX,
 };
 use crate::machine::StateMachine;
 use crate::network::candidacy::ElectionFlags;
@@ -44,13 +45,15 @@ use crate::tasks::bootstrap::Bootstrapper;
 use crate::tasks::compaction::LogCompactor;
 use crate::tasks::discovery::{Discoveries, Discovery};
 use crate::tasks::election::{ElectionTimer, connect_to_members, restart_blocked_elections};
+use crate::tasks::follower_reads::serve_follower_reads;
 use crate::tasks::free_space::FreeSpaceWatch;
 use crate::tasks::integrity::{Guardian, GuardianState};
 use crate::tasks::leadership::{Leadership, Publisher};
 use crate::tasks::members::Members;
 use crate::tasks::proposer::{BatchDelay, ProposalCounters, Proposer};
+use crate::tasks::read_index::ReadIndex;
 use crate::tasks::stand_down::Monitor;
-use crate::transport::{Acks, CallKind, Envelope, Parts, SharedTransport, Transport, TransportError};
+use crate::transport::{NoTransport, SharedTransport};
 
 /// External dependencies of a group member.
 #[derive(Clone)]
@@ -401,6 +404,14 @@ fn assemble(
     let (ready, tenure) = (publisher.ready.subscribe(), publisher.tenure_term.subscribe());
     let (proposals, proposal_queue) = mpsc::channel(PROPOSALS_QUEUED_MAX);
     let (reads, read_queue) = mpsc::channel(READS_WAITING_MAX);
+    let (follower_reads, follower_queue) = mpsc::channel(READS_WAITING_MAX);
+    let read_index = ReadIndex {
+        raft: raft.clone(),
+        network: network.clone(),
+        log: log.clone(),
+        progress: applier.progress(),
+        ready: ready.clone(),
+    };
     let members = Members {
         group: name.clone(),
         member,
@@ -504,7 +515,8 @@ fn assemble(
     let (running, proposer_running) = watch::channel(());
     let proposer = tokio::spawn(proposer.run(proposal_queue).map(move |()| drop(running)));
     let mut tasks = vec![
-        tokio::spawn(confirm_reads(name.clone(), raft.clone(), ready.clone(), read_queue)),
+        tokio::spawn(confirm_reads(read_index.clone(), read_queue)),
+        tokio::spawn(serve_follower_reads(read_index.clone(), follower_queue)),
         tokio::spawn(leadership.watch(publisher)),
         tokio::spawn(election_timer.run()),
         tokio::spawn(monitor.run()),
@@ -534,6 +546,9 @@ fn assemble(
         proposals: Mutex::new(Some(proposals)),
         batch_delay,
         reads: Mutex::new(Some(reads)),
+        follower_reads,
+        read_index,
+        notes: broadcast::Sender::new(NOTES_WAITING_MAX),
         proposer: Mutex::new(Some(proposer)),
         proposer_running,
         has_resigned: false.into(),
@@ -563,25 +578,4 @@ fn raft_config(config: &GroupConfig) -> Result<openraft::Config, StartError> {
         ..openraft::Config::default()
     };
     raft.validate().map_err(|e| StartError::Config(format!("group {}: {e}", config.name)))
-}
-
-/// Transport for a single-member group. Every call fails.
-struct NoTransport;
-
-impl Transport for NoTransport {
-    fn call(
-        &self,
-        address: &str,
-        _kind: CallKind,
-        _envelope: Envelope,
-        _timeout: Duration,
-    ) -> BoxFuture<'static, Result<bytes::Bytes, TransportError>> {
-        let reason = format!("cannot reach {address:?}: this server runs a single-member group");
-        std::future::ready(Err(TransportError::Unreachable(reason))).boxed()
-    }
-
-    fn snapshot(&self, address: &str, _parts: Parts) -> BoxFuture<'static, Result<Acks, TransportError>> {
-        let reason = format!("cannot reach {address:?}: this server runs a single-member group");
-        std::future::ready(Err(TransportError::Unreachable(reason))).boxed()
-    }
 }

@@ -170,6 +170,17 @@ impl Raft for RaftEndpoint {
     async fn probe(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftReply>, Status> {
         self.call(CallKind::Probe, request).await
     }
+
+    async fn read_index(
+        &self,
+        request: Request<v1::RaftEnvelope>,
+    ) -> Result<Response<v1::RaftReply>, Status> {
+        self.call(CallKind::ReadIndex, request).await
+    }
+
+    async fn note(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftReply>, Status> {
+        self.call(CallKind::Note, request).await
+    }
 }
 
 fn forbidden(text: String) -> Status {

@@ -154,6 +154,8 @@ impl Transport for GrpcTransport {
                 CallKind::Rejoin => service.rejoin(request).await,
                 CallKind::Scrub => service.scrub(request).await,
                 CallKind::Probe | CallKind::LargeProbe => service.probe(request).await,
+                CallKind::ReadIndex => service.read_index(request).await,
+                CallKind::Note => service.note(request).await,
             };
             let response =
                 response.map(|response| response.into_inner().body).map_err(|status| decode_error(&status));

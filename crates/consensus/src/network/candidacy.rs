@@ -7,6 +7,8 @@ use hay_common::ids::MemberId;
 use openraft::raft::{VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 
+use crate::storage::types::LogId;
+
 /// The part of the election state that openraft does not keep.
 #[derive(Default)]
 pub(crate) struct ElectionFlags {
@@ -20,6 +22,8 @@ pub(crate) struct ElectionFlags {
     pub(crate) hears_leader: AtomicBool,
     /// The index of the last committed entry, as the leader last reported it. `None` until a leader has called.
     pub(crate) leader_commit: Mutex<Option<u64>>,
+    /// The highest commit index that this member has sent to a follower. openraft may send one before it stores it.
+    pub(crate) announced_commit: Mutex<Option<LogId>>,
     /// Whether other voters would lead better, as the probes show.
     pub(crate) is_sick: AtomicBool,
     /// Whether this member is sick, or is short of space while another voter is not.
@@ -40,6 +44,11 @@ impl Drop for Silence<'_> {
 }
 
 impl ElectionFlags {
+    pub(crate) fn record_announced(&self, committed: Option<LogId>) {
+        let mut announced = self.announced_commit.lock();
+        *announced = committed.max(*announced);
+    }
+
     pub(crate) fn may_campaign(&self) -> bool {
         !self.awaits_group.load(Ordering::Relaxed)
             && !self.awaits_discovery.load(Ordering::Relaxed)
@@ -91,7 +100,7 @@ mod tests {
     use openraft::CommittedLeaderId;
 
     use super::*;
-    use crate::storage::types::{LogId, Vote};
+    use crate::storage::types::Vote;
 
     #[test]
     fn refused_vote_hides_log_position() {

@@ -1,8 +1,8 @@
 //! Decides when the leader tells a follower its commit index.
 //!
 //! openraft announces every commit, in a message of its own if no entries are waiting, and the follower then
-//! applies one entry at a time. Followers serve no reads, so under concurrent writes the leader repeats an
-//! earlier commit index instead, which is always safe. After the last write, a heartbeat carries the current one.
+//! applies one entry at a time. Under concurrent writes the leader therefore repeats an earlier commit index instead,
+//! which is always safe. After the last write, a heartbeat carries the current one. A follower with reads asks for it.
 
 use std::time::Duration;
 

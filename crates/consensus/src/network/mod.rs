@@ -136,8 +136,8 @@ impl Network {
             tokio::time::timeout(timeout, self.transport.call(address, kind, envelope, timeout)).await;
         let response = response.unwrap_or(Err(TransportError::TimedOut));
         let error = response.as_ref().err();
-        // A member that cannot replicate still answers the regular poll for its warnings.
-        if !matches!(kind, CallKind::Scrub) {
+        // A member that cannot replicate still answers these calls.
+        if !matches!(kind, CallKind::Scrub | CallKind::ReadIndex | CallKind::Note) {
             self.record_result(member, address, error);
         }
         wire::decode(&response?).map_err(malformed)
@@ -343,6 +343,7 @@ impl RaftNetwork<Types> for PeerClient {
             Plan::Send(committed) => rpc.leader_commit = committed,
             Plan::Skip => return Ok(AppendEntriesResponse::Success),
         }
+        self.network.election.record_announced(rpc.leader_commit);
         let timeout = self.network.timeout_for(self.target, option.hard_ttl());
         if rpc.entries.is_empty() {
             return within(timeout, self.call(CallKind::Append, wire::encode_append(&rpc), timeout)).await;

@@ -1,5 +1,5 @@
-//! Randomized linearizability tests. Clients write and read while members are killed, partitioned and
-//! delayed, and leaders stand down.
+//! Randomized linearizability tests. Clients write, and read from leaders and followers, while members are killed,
+//! partitioned and delayed, and leaders stand down.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -26,6 +26,7 @@ const FAULTS_MAX: usize = 300;
 struct SharedState {
     clock: AtomicU64,
     stopping: AtomicBool,
+    has_follower_reads: AtomicBool,
     history: Mutex<Vec<Operation>>,
     members: Mutex<Vec<Option<(Group, Journal)>>>,
 }
@@ -72,7 +73,14 @@ async fn client(shared: Arc<SharedState>, name: u32, seed: u64) {
                 Err(_) => Some((None, OperationKind::Append(command, None))),
             }
         } else {
-            let read = group.read_barrier().await.map(|()| journal.commands().len());
+            let barrier = match group.follower_barrier().await {
+                Ok(()) => {
+                    shared.has_follower_reads.store(true, Ordering::SeqCst);
+                    Ok(())
+                }
+                Err(_) => group.read_barrier().await,
+            };
+            let read = barrier.map(|()| journal.commands().len());
             read.ok().map(|length| (Some(shared.now()), OperationKind::Read(length)))
         };
         match operation {
@@ -142,6 +150,8 @@ async fn run(seed: u64) {
     let shared = Arc::new(SharedState::default());
     shared.update_members(&cluster);
     let clients: Vec<_> = (0..4).map(|name| tokio::spawn(client(shared.clone(), name, seed))).collect();
+    eventually("a read on a follower", || shared.has_follower_reads.load(Ordering::SeqCst).then_some(()))
+        .await;
     let mut faults = 0;
     while faults < FAULTS_MIN || shared.completed() < COMPLETED_MIN {
         assert!(faults < FAULTS_MAX, "seed {seed}: only {} operations completed", shared.completed());

@@ -12,6 +12,7 @@ mod disks;
 mod distance;
 mod elections;
 mod failover;
+mod follower_reads;
 mod forced_recovery;
 mod grpc;
 mod histories;
