@@ -393,6 +393,8 @@ pub const HINT_QUEUE_MAX: usize = 4_096;
 pub const HINT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Retry interval of that job after a failure. No client waits for it.
 pub const HINT_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// How long a follower leaves a token's reads to the leader after one of them needed an audit record.
+pub const FOLLOWER_REFERRAL_TTL: Duration = Duration::from_secs(1);
 
 /// A sealed volume is sparse if its live bytes are below this fraction (1/n) of the largest new volume.
 pub const SPARSE_VOLUME_DIVISOR: u64 = 8;

@@ -102,6 +102,7 @@ def test_one_faulty_machine(fault, new_cluster, rows):
 
     with Load(cluster) as load:
         require_service(cluster, load)
+        cluster.require_follower_reads()
         faulty = fault.inject(cluster)
         start = time.monotonic()
         sound = cluster.others(faulty)
@@ -110,6 +111,7 @@ def test_one_faulty_machine(fault, new_cluster, rows):
             status_lines.update(cluster.status(faulty).lines)
         end = time.monotonic()
         recover(cluster, load)
+        cluster.require_follower_reads()
 
     problems += [f"the status blamed the quorum: {line}" for line in status_lines if "no quorum" in line]
     stalls = report.sound_stalls(load, sound, start, end)

@@ -88,6 +88,16 @@ def test_only_machines_with_a_replica_read_locally(cluster):
     assert all(grown["local"] >= size_bytes for grown in holders), growths
 
 
+def test_followers_answer_reads_with_the_latest_writes(cluster):
+    stock = Stock(cluster, [100])
+
+    def read_after_write(machine):
+        stock.write(cluster.others(machine)[0], count=1)
+        stock.verify(machine)
+
+    cluster.require_follower_reads(read_after_write)
+
+
 def test_a_member_is_refused_with_another_key_or_without_peers(cluster):
     machine = cluster.machines[2]
     cluster.stop(machine)

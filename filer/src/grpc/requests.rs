@@ -31,6 +31,7 @@ use hay_rpc::convert::encode_named;
 
 use super::replies;
 use crate::server::Filer;
+use crate::server::requests::follower::ReadAs;
 use crate::store::Effort::{Large, Small};
 
 type EncodedReply<'a> = BoxFuture<'a, Result<Bytes, Failure>>;
@@ -46,7 +47,8 @@ where
 }
 
 impl Filer {
-    pub(super) fn answer(&self, caller: Caller, request: AnyRequest) -> EncodedReply<'_> {
+    /// Only listings and manifests are read as `role`. All other requests need the leader.
+    pub(super) fn answer(&self, role: ReadAs, caller: Caller, request: AnyRequest) -> EncodedReply<'_> {
         let core = &self.core;
         let token = caller.token;
         match request {
@@ -54,10 +56,10 @@ impl Filer {
                 core.whoami(token, query.action.as_deref(), query.allow_managers).await.map(replies::whoami)
             }),
             AnyRequest::ListQuery(request) => reply(request, |query| {
-                core.list(caller, query).map_ok(|(entries, more)| Page { entries, more })
+                core.list(role, caller, query).map_ok(|(entries, more)| Page { entries, more })
             }),
             AnyRequest::ManifestQuery(request) => reply(request, |query| {
-                core.read_manifest(caller, query.manifest, query.first_number, query.count)
+                core.read_manifest(role, caller, query.manifest, query.first_number, query.count)
             }),
             AnyRequest::OwnedQuery(request) => {
                 reply(request, |query| core.find_owned_contents(caller, query))

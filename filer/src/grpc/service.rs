@@ -17,7 +17,7 @@ use hay_namespace::schema::values::Answer;
 use hay_rpc::convert::{WireId, decode_caller, decode_request, from_postcard, optional, to_postcard};
 use hay_rpc::permissions::authorize_request;
 use hay_rpc::v1;
-use hay_rpc::{Peer, Role, to_status, with_leader};
+use hay_rpc::{AsFollower, Peer, Role, to_status, with_leader};
 use tonic::{Request, Response, Status};
 
 use super::commands::{ReplyContext, decode_command};
@@ -25,6 +25,7 @@ use super::replies;
 use crate::server::Filer;
 use crate::server::core::{AddressedCommand, check_batch_size};
 use crate::server::dispatch::commands::BeginOutcome;
+use crate::server::requests::follower::ReadAs;
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -61,8 +62,10 @@ impl v1::filer_server::Filer for Filer {
     }
 
     async fn resolve_batch(&self, request: Request<v1::ResolveBatchRequest>) -> Reply<v1::ResolveBatchReply> {
+        let role = read_as(&request);
         let items = request.into_inner().items.into_iter().map(TryInto::try_into).collect();
-        let results = self.core.resolve_all(items).await.map_err(|failure| self.error_status(failure))?;
+        let results =
+            self.core.resolve_all(role, items).await.map_err(|failure| self.error_status(failure))?;
         let resolved = |(entry, chunks, tree)| (Resolved { entry, chunks }, tree);
         let items = results.into_iter().map(|result| result.map(resolved).into()).collect();
         Ok(Response::new(v1::ResolveBatchReply { items }))
@@ -81,8 +84,9 @@ impl v1::filer_server::Filer for Filer {
     }
 
     async fn query_s3(&self, request: Request<v1::QueryS3Request>) -> Reply<v1::QueryS3Reply> {
+        let role = read_as(&request);
         let (token, query) = decode(request)?;
-        self.reply(self.core.query_s3(token, query).await)
+        self.reply(self.core.query_s3(role, token, query).await)
     }
 
     async fn open_sessions(&self, request: Request<v1::OpenSessionsRequest>) -> Reply<v1::OpenSessionsReply> {
@@ -163,6 +167,10 @@ impl v1::filer_server::Filer for Filer {
     }
 }
 
+fn read_as<Q>(request: &Request<Q>) -> ReadAs {
+    request.extensions().get::<AsFollower>().map_or(ReadAs::Leader, |_| ReadAs::Follower)
+}
+
 fn decode<Q, T: TryFrom<Q, Error = Failure>>(request: Request<Q>) -> Result<T, Status> {
     request.into_inner().try_into().map_err(to_status)
 }
@@ -199,11 +207,12 @@ impl Filer {
     ) -> Result<v1::QueryReply, Failure> {
         // The guard names the peer of every call. Only tests and benchmarks, which stand in for a gateway, bypass it.
         let role = message.extensions().get::<Peer>().map_or(Role::Gateway, |peer| peer.role);
+        let read_as = read_as(&message);
         let message = message.into_inner();
         let caller = decode_caller(message.caller)?;
         let request = decode_request(&message.request)?;
         authorize_request(role, method, request.description())?;
-        Ok(v1::QueryReply { reply: self.answer(caller, request).await? })
+        Ok(v1::QueryReply { reply: self.answer(read_as, caller, request).await? })
     }
 
     async fn begin_put(&self, begin: BeginPut) -> Result<v1::BeginReply, Failure> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{ManifestId, SessionId, TenantId};
+use hay_common::ids::{SessionId, TenantId};
 use hay_common::limits::RPC_BATCH_ITEMS_MAX;
 use hay_common::model::{EntryInfo, LocatedChunk};
 use hay_common::random::SharedRandom;
@@ -17,7 +17,6 @@ use hay_namespace::command::{Caller, ClientCommand, Details, Op, Proposal, Reply
 use hay_namespace::limits::SESSION_TTL;
 use hay_namespace::query::{self, ClusterTotals, TokenInfo};
 use hay_namespace::refusal::Refusal;
-use hay_namespace::rows::Rows;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -35,6 +34,7 @@ use super::state::gc_status::GcStatus;
 use super::state::hints::HintQueue;
 use super::state::losses::LossAudit;
 use super::state::offsite::OffsiteState;
+use super::state::referrals::Referrals;
 use super::state::staging::Staging;
 use super::volumes::clients::VolumeClients;
 use crate::store::Effort;
@@ -83,6 +83,7 @@ pub(crate) struct Core {
     pub staging: Staging,
     pub offsite: OffsiteState,
     pub hint_queue: HintQueue,
+    pub referrals: Referrals,
     pub conversion_leases: ConversionLeases,
     pub bucket_sizes: BucketSizes,
     pub loss_audit: LossAudit,
@@ -170,19 +171,6 @@ impl Core {
         let attempt = if operation.is_some() { Attempt::ADMINISTER } else { Attempt::READ };
         self.audit_state.count_denial_in(Caller::from(&token), attempt, operation.unwrap_or_default(), &info);
         info
-    }
-
-    /// Returns a range of a manifest's chunks.
-    pub async fn read_manifest(
-        &self,
-        caller: Caller,
-        id: ManifestId,
-        first_number: u32,
-        count: u32,
-    ) -> Result<Vec<LocatedChunk>, Failure> {
-        self.backend.read_barrier().await?;
-        let read = move |rows: &dyn Rows| query::read_manifest(rows, caller, id, first_number, count);
-        self.reader.query_for(caller.into(), Effort::Small, read).await
     }
 
     /// Opens sessions and returns their remaining lifetime in milliseconds. This may use the free-space

@@ -28,7 +28,7 @@ use super::jobs::drainer::Drainer;
 use super::jobs::feed_expiry::FeedExpiry;
 use super::jobs::feed_poller::FeedPoller;
 use super::jobs::free_space::FreeSpaceCheck;
-use super::jobs::hint_refresher::HintRefresher;
+use super::jobs::hint_refresher::{HintRefresher, receive_hints};
 use super::jobs::lifecycle::Lifecycle;
 use super::jobs::losses::{FaultPoller, LossAuditor};
 use super::jobs::manifest_dedup::ManifestDedup;
@@ -50,6 +50,7 @@ use super::state::free_space::FreeSpaceReserve;
 use super::state::hints::HintQueue;
 use super::state::losses::LossAudit;
 use super::state::offsite::OffsiteState;
+use super::state::referrals::Referrals;
 use super::state::staging::Staging;
 use super::volumes::clients::ReadReplicas;
 use crate::postgres::database::Postgres;
@@ -258,6 +259,7 @@ impl Filer {
             staging: Staging::default(),
             offsite: OffsiteState::new(config.offsite.clone()),
             hint_queue: HintQueue::default(),
+            referrals: Referrals::default(),
             bucket_sizes: BucketSizes::new(),
             loss_audit: LossAudit::default(),
         });
@@ -289,6 +291,7 @@ impl Filer {
         self.start_job(SavedSets::new(core(), self.config.applies_lifecycle));
         self.start_job(ManifestDedup::new(core()));
         self.start_job(HintRefresher::new(core()));
+        self.spawn_until_stop(receive_hints(core()));
         if self.config.applies_lifecycle {
             self.start_job(Lifecycle::new(core(), self.config.s3_lifecycle_day));
         }

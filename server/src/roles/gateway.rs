@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use futures::FutureExt;
-use hay_cluster_client::group::{Members, filers, masters};
+use hay_cluster_client::group::{LocalFiler, Members, filers_with_local, masters};
 use hay_cluster_client::{FilerClient, MasterClient, Peers, VolumeClient};
 use hay_common::disk::{DirLock, Disk};
 use hay_common::error::Remedy;
@@ -82,7 +82,8 @@ async fn serve(args: GatewayArgs, env: Environment, stop: ShutdownSignals) -> an
         format!("cannot listen on {}; choose another address with --http", args.gateway.http)
     })?;
     let token = TokenHash(env.key.seeds().first_tokens().stored);
-    let Started { running, ready, traffic, greeting } = start(&args, &env, listener, token, None).await?;
+    let Started { running, ready, traffic, greeting } =
+        start(&args, &env, listener, token, None, None).await?;
     let for_traffic = Some(operations::Purpose::Traffic(traffic));
     operations::serve_with_check(&args.process, "gateway", env.metrics, ready, for_traffic).await?;
     greeting.print();
@@ -122,13 +123,14 @@ impl Greeting {
 }
 
 /// Serves HTTP on `listener`. `token` is the administrator's token for the initial keys and buckets. `local` has the
-/// volume servers of this process, which the gateway calls directly.
+/// volume servers of this process. The gateway calls them and `local_filer` directly.
 pub(crate) async fn start(
     args: &GatewayArgs,
     env: &Environment,
     listener: TcpListener,
     token: TokenHash,
     local: Option<&VolumeServers>,
+    local_filer: Option<LocalFiler>,
 ) -> anyhow::Result<Started> {
     let shared_config = args.gateway.config(&env.clock)?;
     let initial_setup = args.restored_dir.is_none().then(|| args.gateway.s3.initial_setup()).transpose()?;
@@ -153,7 +155,7 @@ pub(crate) async fn start(
         None => {
             let members = Members::from_addresses(&args.filers).context("--filers")?;
             let members = members.admitted_by(env.followed.filers(&credentials));
-            let filers = filers(members, &credentials, clock.clone(), random.clone());
+            let filers = filers_with_local(members, local_filer, &credentials, clock.clone(), random.clone());
             (FilerClient::remote(filers, clock.clone(), random.clone()), None)
         }
     };

@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import tempfile
 import tomllib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -299,6 +299,19 @@ class Cluster:
         assert len(terms) == 2 * len(self.machines), terms
         return terms
 
+    def require_follower_reads(self, read: Callable[[Machine], None] = lambda _: None) -> None:
+        """Waits until each filer that does not lead has answered an S3 read. `read` sends one through a machine."""
+        if self.form is Form.ROLES:
+            return
+        for machine in self.others(self.leader("filer")):
+            before = s3_reads_answered(machine)
+
+            def has_answered(machine: Machine = machine, before: float = before) -> bool:
+                read(machine)
+                return s3_reads_answered(machine) > before
+
+            eventually(has_answered)
+
     def _commands(self, machine: Machine) -> dict[str, list[str]]:
         common = (machine.address, machine.directory, machine.peers)
         if self.form is Form.ROLES:
@@ -308,6 +321,16 @@ class Cluster:
         if machine.peers and isinstance(self.network, Loopback):
             flags += f" --advertise {machine.peer}"
         return layout.server(*common, flags)
+
+
+def s3_reads_answered(machine: Machine) -> float:
+    """The number of S3 queries that the filer of a `hay server` has answered without an error."""
+    text = requests.get(f"{machine.operations_url}/metrics", timeout=60).text
+
+    def total(name: str) -> float:
+        return sum(map(float, re.findall(rf'^{name}\{{.*"query_s3".*\}} (\S+)$', text, re.MULTILINE)))
+
+    return total("hay_rpc_calls_total") - total("hay_rpc_failures_total")
 
 
 def host(member: dict) -> str:

@@ -28,6 +28,7 @@ use hay_rpc::convert::decode_reply;
 use hay_rpc::v1;
 use hay_rpc::{DynFiler, Phase};
 
+use crate::group::follower_request;
 use crate::grpc::into_reply;
 use session::SessionPool;
 
@@ -141,8 +142,10 @@ impl FilerClient {
     /// The part of `call` that is compiled only once. It is boxed, so that it does not enlarge its callers' futures.
     fn call_any(&self, caller: Caller, request: AnyRequest) -> BoxFuture<'_, Result<Bytes, Failure>> {
         let method = request.description().method;
+        let suits_follower = matches!(request, AnyRequest::ListQuery(_) | AnyRequest::ManifestQuery(_));
         let send = move |message| async move {
-            let message = tonic::Request::new(message);
+            let message =
+                if suits_follower { follower_request(message) } else { tonic::Request::new(message) };
             let reply = match method {
                 Method::Query => self.0.filer.query(message),
                 Method::Changes => self.0.filer.changes(message),

@@ -7,19 +7,22 @@
 mod split;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use futures::future::BoxFuture;
 use hay_common::clock::SharedClock;
 use hay_common::limits::{RAFT_CHANGE_TIMEOUT, RPC_TIMEOUT};
 use hay_common::random::SharedRandom;
 use hay_rpc::v1;
 use hay_rpc::v1::filer_server::Filer;
-use hay_rpc::{Credentials, DynFiler, Role, remote_filer};
+use hay_rpc::{AsFollower, Credentials, DynFiler, Role, remote_filer};
 use tonic::{Request, Response, Status};
 
 use self::split::check_one_group;
 use super::inquiry::probe_reply;
+use super::local::{LocalFiler, SuitsFollower};
 use super::routing::{RouteKey, Router};
-use super::{Members, request_factory};
+use super::{Group, Members, Reply, request_factory, should_fail_over};
 
 /// Returns a filer service that routes calls to the leader among `members`, or by tenant if they share a
 /// database.
@@ -29,17 +32,57 @@ pub fn filers(
     clock: SharedClock,
     random: SharedRandom,
 ) -> DynFiler {
-    let make_client = |channels, credentials| -> Arc<dyn Filer> { remote_filer(channels, credentials) };
-    Arc::new(Filers(Router::new(members.into_group(
-        credentials.clone(),
-        Role::Filer,
-        make_client,
-        clock,
-        random,
-    ))))
+    filers_with_local(members, None, credentials, clock, random)
 }
 
-struct Filers(Arc<Router>);
+/// Like [`filers`], but calls `local` directly, and offers it the reads that a follower can answer.
+pub fn filers_with_local(
+    members: Members,
+    local: Option<LocalFiler>,
+    credentials: &Credentials,
+    clock: SharedClock,
+    random: SharedRandom,
+) -> DynFiler {
+    let make_client = |channels, credentials| -> Arc<dyn Filer> { remote_filer(channels, credentials) };
+    let group = members.into_group(credentials.clone(), Role::Filer, make_client, clock, random);
+    Arc::new(Filers::new(group, local))
+}
+
+struct Filers {
+    router: Arc<Router>,
+    /// The index of this process's member of the Raft group.
+    local_member: Option<usize>,
+}
+
+impl Filers {
+    fn new(group: Group<dyn Filer>, local: Option<LocalFiler>) -> Self {
+        let local_member = local.and_then(|LocalFiler { address, service, is_in_group }| {
+            group.call_directly(&address, service).filter(|_| is_in_group)
+        });
+        Self { router: Router::new(group), local_member }
+    }
+
+    /// Offers a marked read to the local filer, unless that is the presumed leader. Returns `None` if the leader must
+    /// answer. The outcome says nothing about who leads, so it is not recorded.
+    async fn read_locally<Q: Clone + Sync, R>(
+        &self,
+        request: &Request<Q>,
+        call: impl for<'m> FnOnce(&'m (dyn Filer + 'static), Request<Q>) -> BoxFuture<'m, Reply<R>> + Send,
+    ) -> Option<Reply<R>> {
+        let group = &self.router.group;
+        let index = self.local_member.filter(|index| *index != group.current.load(Ordering::Relaxed))?;
+        request.extensions().get::<SuitsFollower>()?;
+        let member = group.members.load().get(index)?.clone();
+        let filer = member.direct.get()?;
+        let mut copy = Request::new(request.get_ref().clone());
+        copy.extensions_mut().insert(AsFollower);
+        let attempt = group.if_admitted(&member.address, call(filer.as_ref(), copy));
+        match tokio::time::timeout(group.attempt_timeout, attempt).await.ok()? {
+            Err(status) if should_fail_over(&status) => None,
+            reply => Some(reply),
+        }
+    }
+}
 
 /// Returns a request's [`RouteKey`]. A call without one may depend on the leader's memory.
 macro_rules! route_key {
@@ -72,8 +115,11 @@ macro_rules! calls {
                     &self,
                     request: Request<v1::$request>,
                 ) -> Result<Response<v1::$reply>, Status> {
-                    let chosen = self.0.choose(route_key!(request.get_ref() $(, $key)?)).await?;
-                    self.0.call(chosen, |filer| filer.$method(request)).await
+                    if let Some(reply) = self.read_locally(&request, |filer, copy| filer.$method(copy)).await {
+                        return reply;
+                    }
+                    let chosen = self.router.choose(route_key!(request.get_ref() $(, $key)?)).await?;
+                    self.router.call(chosen, |filer| filer.$method(request)).await
                 }
             )*
 
@@ -82,7 +128,7 @@ macro_rules! calls {
                 request: Request<v1::FilerStatusRequest>,
             ) -> Result<Response<v1::FilerStatusReply>, Status> {
                 let (with_sizes, is_probe) = (request.get_ref().with_sizes, request.get_ref().probe.is_some());
-                let (group, next_request) = (&self.0.group, request_factory(request));
+                let (group, next_request) = (&self.router.group, request_factory(request));
                 if with_sizes {
                     // Reading the sample may take longer than the default timeout.
                     return group.call_round_within(RPC_TIMEOUT, |filer| filer.filer_status(next_request())).await;
@@ -98,10 +144,10 @@ macro_rules! calls {
                 request: Request<v1::CheckVolumeRequest>,
             ) -> Result<Response<v1::CheckVolumeReply>, Status> {
                 if request.get_ref().remove {
-                    check_one_group(&self.0.group).await?;
+                    check_one_group(&self.router.group).await?;
                 }
                 let next_request = request_factory(request);
-                self.0.group.call_round_within(RPC_TIMEOUT, |filer| filer.check_volume(next_request())).await
+                self.router.group.call_round_within(RPC_TIMEOUT, |filer| filer.check_volume(next_request())).await
             }
 
             async fn check_contents(
@@ -109,7 +155,7 @@ macro_rules! calls {
                 request: Request<v1::CheckContentsRequest>,
             ) -> Result<Response<v1::CheckContentsReply>, Status> {
                 let next_request = request_factory(request);
-                self.0.group.call_round_within(RPC_TIMEOUT, |filer| filer.check_contents(next_request())).await
+                self.router.group.call_round_within(RPC_TIMEOUT, |filer| filer.check_contents(next_request())).await
             }
 
             async fn losses(
@@ -117,7 +163,7 @@ macro_rules! calls {
                 request: Request<v1::LossesRequest>,
             ) -> Result<Response<v1::LossesReply>, Status> {
                 let next_request = request_factory(request);
-                self.0.group.call_round_within(RPC_TIMEOUT, |filer| filer.losses(next_request())).await
+                self.router.group.call_round_within(RPC_TIMEOUT, |filer| filer.losses(next_request())).await
             }
 
             async fn scrub_filers(
@@ -125,7 +171,7 @@ macro_rules! calls {
                 request: Request<v1::ScrubMembersRequest>,
             ) -> Result<Response<v1::ScrubMembersReply>, Status> {
                 let next_request = request_factory(request);
-                self.0.group.call_round_within(RPC_TIMEOUT, |filer| filer.scrub_filers(next_request())).await
+                self.router.group.call_round_within(RPC_TIMEOUT, |filer| filer.scrub_filers(next_request())).await
             }
 
             async fn change_filers(
@@ -133,7 +179,7 @@ macro_rules! calls {
                 request: Request<v1::ChangeMembersRequest>,
             ) -> Result<Response<v1::ChangeMembersReply>, Status> {
                 let next_request = request_factory(request);
-                let group = &self.0.group;
+                let group = &self.router.group;
                 group.call_round_within(RAFT_CHANGE_TIMEOUT, |filer| filer.change_filers(next_request())).await
             }
         }
@@ -149,4 +195,47 @@ calls! {
     query(QueryRequest) -> QueryReply by request;
     changes(QueryRequest) -> QueryReply by request;
     perform(QueryRequest) -> QueryReply by request;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::OnceLock;
+
+    use hay_common::clock::ManualClock;
+    use hay_common::error::ErrorCode;
+    use hay_common::random::SeededRandom;
+
+    use super::super::{Member, follower_request};
+    use super::*;
+    use crate::testing::FakeFiler;
+
+    #[tokio::test]
+    async fn local_filer_gets_marked_reads_as_a_follower_and_all_calls_as_the_leader() {
+        let [leader, over_grpc, direct] = [(); 3].map(|()| FakeFiler::new());
+        let member = |name: &str, filer: &Arc<FakeFiler>| Member::new(name.to_owned(), filer.served());
+        let members = vec![member("a:1", &leader), member("b:1", &over_grpc)];
+        let group = Group::new(members, ManualClock::at(1000), SeededRandom::shared(7));
+        let service = Arc::new(OnceLock::new());
+        let local = LocalFiler { address: "b:1".to_owned(), service: service.clone(), is_in_group: true };
+        let filers = Filers::new(group, Some(local));
+        // Returns the number of calls that each filer has received for this one.
+        let calls = async |request: Request<v1::ResolveBatchRequest>| {
+            let _ = filers.resolve_batch(request).await;
+            [&leader, &over_grpc, &direct].map(|filer| filer.calls.swap(0, Ordering::SeqCst))
+        };
+        let marked = || follower_request(v1::ResolveBatchRequest::default());
+        let unmarked = || Request::new(v1::ResolveBatchRequest::default());
+
+        assert_eq!(calls(marked()).await, [1, 0, 0], "the local filer has not started");
+        service.get_or_init(|| direct.served());
+        assert_eq!(calls(marked()).await, [0, 0, 1]);
+        assert_eq!(calls(unmarked()).await, [1, 0, 0]);
+        *direct.failure.lock() = Some(ErrorCode::NotLeader);
+        assert_eq!(calls(marked()).await, [1, 0, 1], "the follower refuses");
+
+        *direct.failure.lock() = None;
+        *leader.failure.lock() = Some(ErrorCode::NotLeader);
+        assert_eq!(calls(unmarked()).await, [1, 0, 0]);
+        assert_eq!(calls(unmarked()).await, [0, 0, 1], "the local filer leads");
+    }
 }

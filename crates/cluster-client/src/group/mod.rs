@@ -1,5 +1,5 @@
 //! Presents the members of a Raft group as one service. A call goes to the member that answered last, and
-//! fails over to the others if that member is down or not the leader. The in-process binding has one member
+//! fails over to the others if that member is down or not the leader. A single server has one member
 //! and does not use this.
 //!
 //! Redirects to a leader outside the configured list are followed and remembered, because the membership may
@@ -8,6 +8,7 @@
 mod admission;
 mod filers;
 mod inquiry;
+mod local;
 mod masters;
 mod routing;
 
@@ -27,10 +28,13 @@ use hay_rpc::transport::{AddressError, Channels, check_address};
 use hay_rpc::{Credentials, Phase, Role, dial, leader_of, to_failure, to_status};
 use tonic::{Request, Response, Status};
 
+use self::local::Direct;
 use crate::limits::{GROUP_LEARNED_MAX, GROUP_NEWER_WAIT};
 
 pub use admission::Admission;
-pub use filers::filers;
+pub use filers::{filers, filers_with_local};
+pub use local::LocalFiler;
+pub(crate) use local::follower_request;
 pub use masters::masters;
 
 /// Backoff between rounds in which every member failed, as during an election or a sole member's restart.
@@ -141,14 +145,23 @@ fn request_factory<Q: Clone>(request: Request<Q>) -> impl Fn() -> Request<Q> {
 /// A member's address and client.
 struct Member<S: ?Sized> {
     address: String,
-    service: Arc<S>,
+    remote: Arc<S>,
+    direct: Direct<S>,
     /// The last call to this member failed with `unavailable`.
     is_unresponsive: AtomicBool,
 }
 
 impl<S: ?Sized> Member<S> {
-    fn new(address: String, service: Arc<S>) -> Arc<Self> {
-        Arc::new(Self { address, service, is_unresponsive: AtomicBool::new(false) })
+    fn new(address: String, remote: Arc<S>) -> Arc<Self> {
+        Self::with_direct(address, remote, Direct::default())
+    }
+
+    fn with_direct(address: String, remote: Arc<S>, direct: Direct<S>) -> Arc<Self> {
+        Arc::new(Self { address, remote, direct, is_unresponsive: AtomicBool::new(false) })
+    }
+
+    fn service(&self) -> &S {
+        self.direct.get().unwrap_or(&self.remote)
     }
 
     fn is_unresponsive(&self) -> bool {
@@ -197,6 +210,16 @@ impl<S: ?Sized + Send + Sync> Group<S> {
 
     fn index_of(&self, address: &str) -> Option<usize> {
         self.members.load().iter().position(|member| member.address == address)
+    }
+
+    /// Makes the calls to the configured member at `address` use `direct` once that is set. Returns its index.
+    fn call_directly(&self, address: &str, direct: Direct<S>) -> Option<usize> {
+        let index = self.index_of(address)?;
+        let mut members = Vec::clone(&self.members.load());
+        let member = members.get_mut(index)?;
+        *member = Member::with_direct(address.to_owned(), member.remote.clone(), direct);
+        self.members.store(Arc::new(members));
+        Some(index)
     }
 
     /// Records the outcome of a call to `member`, at index `index`. `failover_cause` is the error that
@@ -322,7 +345,7 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         let members = self.members.load_full();
         let index = index % members.len().max(1);
         let member = members.get(index).ok_or_else(unavailable)?;
-        let call = self.if_admitted(&member.address, call(member.service.as_ref()));
+        let call = self.if_admitted(&member.address, call(member.service()));
         let reply = match members.len() {
             // A sole member gets no failover timeout, since there is no alternative.
             1 => call.await,
@@ -351,10 +374,8 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         version: impl Fn(&R) -> u64 + Send + Sync,
     ) -> Reply<R> {
         let members = self.members.load_full();
-        let mut replies: FuturesUnordered<_> = members
-            .iter()
-            .map(|member| self.if_admitted(&member.address, call(member.service.as_ref())))
-            .collect();
+        let mut replies: FuturesUnordered<_> =
+            members.iter().map(|member| self.if_admitted(&member.address, call(member.service()))).collect();
         let mut last_error = unavailable();
         let first_good = async {
             while let Some(reply) = replies.next().await {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use hay_common::error::Failure;
-use hay_common::model::EntryInfo;
+use hay_common::ids::ManifestId;
+use hay_common::model::{EntryInfo, LocatedChunk};
 use hay_metadata::lookup::ResolveItem;
 use hay_metadata::s3::ANONYMOUS;
 use hay_namespace::command::denials::Attempt;
@@ -16,6 +17,7 @@ use hay_namespace::refusal::{OpResult, Refusal};
 use hay_namespace::rows::{Rows, RowsError};
 
 use crate::server::core::{Core, Resolved, ResolvedEntry, check_batch_size};
+use crate::server::requests::follower::ReadAs;
 use crate::server::state::hints::HintQueue;
 use crate::store::{Effort, to_failure};
 
@@ -52,16 +54,17 @@ impl Core {
     /// Resolves paths, all in one snapshot.
     pub async fn resolve_all(
         &self,
+        role: ReadAs,
         items: Vec<Result<ResolveItem, Failure>>,
     ) -> Result<Vec<Resolved>, Failure> {
         check_batch_size(items.len())?;
-        self.backend.read_barrier().await?;
         let items = Arc::new(items);
         let requests = items.clone();
         let hint_queue = self.hint_queue.clone();
         // Gateways send one item per call.
         let token = requests.iter().flatten().next().map_or(ANONYMOUS, |item| item.caller.token);
-        let (resolved, audited): (Vec<Resolved>, _) = self
+        self.barrier_as(role, token).await?;
+        let (resolved, audited): (Vec<Resolved>, Vec<_>) = self
             .reader
             .lookup(
                 token.into(),
@@ -76,6 +79,12 @@ impl Core {
                 },
             )
             .await?;
+        for failure in resolved.iter().filter_map(|resolved| resolved.as_ref().err()) {
+            role.check_failure(failure)?;
+        }
+        if !audited.is_empty() {
+            self.check_may_audit(role, token)?;
+        }
         for (item, resolved) in requests.iter().zip(&resolved) {
             if let (Ok(item), Err(failure)) = (item, resolved) {
                 let (tenant, path) = (item.tenant.as_deref(), &item.path);
@@ -90,13 +99,37 @@ impl Core {
     }
 
     /// Returns a page of a listing, and whether there are more entries.
-    pub async fn list(&self, caller: Caller, request: ListQuery) -> Result<(Vec<EntryInfo>, bool), Failure> {
-        self.backend.read_barrier().await?;
+    pub async fn list(
+        &self,
+        role: ReadAs,
+        caller: Caller,
+        request: ListQuery,
+    ) -> Result<(Vec<EntryInfo>, bool), Failure> {
+        self.barrier_as(role, caller.token).await?;
         let path = request.directory.clone();
         let list = move |rows: &dyn Rows| query::list(rows, caller, &request);
         let found = self.reader.query_for(caller.into(), Effort::Large, list).await;
         if let Err(failure) = &found {
+            role.check_failure(failure)?;
             self.count_denied_lookup(caller, Attempt::READ, None, &path, failure).await;
+        }
+        found
+    }
+
+    /// Returns a range of a manifest's chunks.
+    pub async fn read_manifest(
+        &self,
+        role: ReadAs,
+        caller: Caller,
+        id: ManifestId,
+        first_number: u32,
+        count: u32,
+    ) -> Result<Vec<LocatedChunk>, Failure> {
+        self.barrier_as(role, caller.token).await?;
+        let read = move |rows: &dyn Rows| query::read_manifest(rows, caller, id, first_number, count);
+        let found = self.reader.query_for(caller.into(), Effort::Small, read).await;
+        if let Err(failure) = &found {
+            role.check_failure(failure)?;
         }
         found
     }

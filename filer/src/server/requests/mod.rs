@@ -9,6 +9,7 @@ pub(crate) mod conversion;
 pub(crate) mod cross_tenant;
 pub(crate) mod encryption;
 pub(crate) mod feed;
+pub(crate) mod follower;
 mod permissions;
 pub(crate) mod queries;
 pub(crate) mod reports;

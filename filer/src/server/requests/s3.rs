@@ -19,6 +19,7 @@ use crate::server::backend::Backend;
 use crate::server::core::{Core, unexpected_reply};
 use crate::server::reader::Requester;
 use crate::server::requests::audit::audited;
+use crate::server::requests::follower::ReadAs;
 use crate::server::state::hints::HintQueue;
 use crate::store::Effort;
 
@@ -45,10 +46,10 @@ impl QueryHost for Host<'_> {
 
 impl Core {
     /// Answers a query from one snapshot.
-    pub async fn query_s3(&self, token: TokenHash, query: S3Query) -> Result<S3Reply, Failure> {
+    pub async fn query_s3(&self, role: ReadAs, token: TokenHash, query: S3Query) -> Result<S3Reply, Failure> {
         // The activation may add the rows of buckets.
         self.await_version(self.base_version()).await?;
-        self.backend.read_barrier().await?;
+        self.barrier_as(role, token).await?;
         let query = Arc::new(query);
         let run = {
             let (query, hint_queue) = (query.clone(), self.hint_queue.clone());
@@ -76,15 +77,18 @@ impl Core {
         let (mut reply, foreign_read) = match result {
             Ok(found) => found,
             Err(failure) => {
+                role.check_failure(&failure)?;
                 let (attempt, key) = (read_attempt(&query.op), query.op.key().unwrap_or_default());
                 Box::pin(self.count_denied_s3(token, attempt, &query.bucket, key, &failure)).await;
                 return Err(failure);
             }
         };
         if let Some(read) = foreign_read {
+            self.check_may_audit(role, token)?;
             Box::pin(self.audit_read(token, query.context.has(&RequestContext::presigned()), read)).await?;
         }
         if let S3Reply::WriteCheck(check) = &mut reply {
+            role.require_leader()?;
             self.reserve.check()?;
             check.stage_bytes_max = self.staging.bytes_max();
         }

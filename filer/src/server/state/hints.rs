@@ -27,6 +27,12 @@ impl HintQueue {
         self.0.lock().is_empty()
     }
 
+    /// Removes a batch of any tenants' files.
+    pub(crate) fn pop_files(&self) -> Vec<FilePath> {
+        let mut files = self.0.lock();
+        std::iter::from_fn(|| files.pop_first()).take(HINT_BATCH_MAX).collect()
+    }
+
     /// Removes a batch of one tenant's files, and returns the command that corrects their hints.
     pub(crate) fn pop_batch(&self) -> Option<Op> {
         let mut files = self.0.lock();

@@ -12,4 +12,5 @@ pub(crate) mod gc_status;
 pub(crate) mod hints;
 pub(crate) mod losses;
 pub(crate) mod offsite;
+pub(crate) mod referrals;
 pub(crate) mod staging;

@@ -1,9 +1,11 @@
 //! Tests of a Raft group of filers in one process: redirects, failover, joining and forced recovery.
 
 use hay_common::cluster::MembersChange;
+use hay_common::ids::TenantId;
 use hay_common::random::SharedRandom;
 use hay_consensus::memory_network::MemoryNetwork;
-use hay_rpc::{leader_of, to_failure};
+use hay_namespace::schema::hints::FilePath;
+use hay_rpc::{AsFollower, leader_of, to_failure};
 
 use super::*;
 use crate::FilerNetwork;
@@ -109,6 +111,57 @@ async fn command_applies_once_across_failover_and_followers_redirect() {
         "the retry gets the stored reply"
     );
     assert_eq!(status(&filers[second]).await.tenants[0].files, 1);
+    for filer in filers {
+        filer.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_answers_reads_and_leaves_their_records_to_the_leader() {
+    let dirs: Vec<_> = ADDRESSES.iter().map(|_| tempfile::tempdir().unwrap()).collect();
+    let memory_network = MemoryNetwork::new(SeededRandom::shared(6));
+    let mut filers = Vec::new();
+    for (n, dir) in dirs.iter().enumerate() {
+        let random = SeededRandom::shared(n as u64 + 50);
+        filers.push(join(dir.path(), &memory_network, ADDRESSES[n], &ADDRESSES, random).await);
+    }
+    let first = leader(&filers).await;
+    let (leader, follower) = (&filers[first], &filers[(first + 1) % 3]);
+    leader.bootstrap_once("default", TOKEN, false).await.unwrap();
+    open_session(leader).await;
+    commit(leader, vec![command(1, Action::PutFile(put("d/file", with_copy(1, 100))))]).await;
+    let resolve = async |caller: Caller, path: &'static str| {
+        let item = v1::ResolveItem {
+            caller: Some(caller.into()),
+            path: path.into(),
+            chunks: 1,
+            ..Default::default()
+        };
+        let mut request = Request::new(v1::ResolveBatchRequest { items: vec![item] });
+        request.extensions_mut().insert(AsFollower);
+        let reply = follower.resolve_batch(request).await;
+        reply.map(|reply| reply.into_inner().items.remove(0)).map_err(|status| to_failure(&status).code)
+    };
+    let owner = Caller::from(&TOKEN);
+    let served =
+        async |path| eventually("the follower serves", async || resolve(owner, path).await.ok()).await;
+    assert!(served("d/file").await.entry.is_some());
+    assert_eq!(code(&served("absent").await.failure), Some("not_found"));
+
+    let unknown = Caller::from(&crate::TokenHash([99; 32]));
+    assert_eq!(resolve(unknown, "d/file").await, Err(ErrorCode::NotLeader), "a denial");
+    let tenant = TenantId::from_wire("tenant", &status(leader).await.tenants[0].tenant).unwrap();
+    let audit = administration(Change::AuditDirectory { tenant, path: "d/".to_owned(), is_on: true });
+    assert_eq!(code(&commit(leader, vec![command(2, audit)]).await[0].failure), None);
+    served("absent").await;
+    assert_eq!(resolve(owner, "d/file").await, Err(ErrorCode::NotLeader), "an audited read");
+    assert!(follower.core.audit_state.denials.lock().is_empty());
+
+    let mut notes = leader.group().unwrap().notes();
+    let stale = FilePath { tenant, path: "d/file".to_owned() };
+    follower.core.hint_queue.push(stale.clone());
+    let note = tokio::time::timeout(Duration::from_secs(30), notes.recv()).await.unwrap().unwrap();
+    assert_eq!(note, to_postcard(&vec![stale]));
     for filer in filers {
         filer.shutdown().await.unwrap();
     }

@@ -20,6 +20,7 @@ use hay_real_postgres::Postgres as Server;
 
 use super::*;
 use crate::server::core::AddressedCommand;
+use crate::server::requests::follower::ReadAs;
 use crate::store::Effort;
 use crate::store::lookups::recorded;
 
@@ -73,7 +74,7 @@ impl Tenants {
 async fn locate(filer: &Filer, token: TokenHash, path: &str, hints: HintUse) -> Copy {
     let chunks = ChunkRange { count: 1, hints, ..ChunkRange::default() };
     let item = ResolveItem { caller: Caller::new(token, None), path: path.to_owned(), chunks, tenant: None };
-    filer.core.resolve_all(vec![Ok(item)]).await.unwrap().remove(0).unwrap().1[0].copy
+    filer.core.resolve_all(ReadAs::Leader, vec![Ok(item)]).await.unwrap().remove(0).unwrap().1[0].copy
 }
 
 async fn wait_for_row<R: Row + Send + 'static>(

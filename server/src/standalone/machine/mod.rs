@@ -1,7 +1,8 @@
 //! `hay server --peers`: one *machine* of a cluster, which runs the separate [roles](crate::roles) in one process.
 //!
-//! The roles call masters and filers by gRPC, as separate processes do, and share the directory's lock, the metrics and
-//! the memory limit. They start concurrently, so that a member which waits for its group delays no other role.
+//! The gateway calls this machine's filer and volume servers directly. All other calls use gRPC, as between separate
+//! processes. The roles share the directory's lock, the metrics and the memory limit. They start concurrently, so that a
+//! member which waits for its group delays no other role.
 
 mod join;
 mod locate;
@@ -10,14 +11,15 @@ mod settings;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, ensure};
 use futures::channel::mpsc;
 use futures::{FutureExt, StreamExt, stream};
+use hay_cluster_client::group::LocalFiler;
 use hay_common::clock::SystemClock;
 use hay_filer::TokenHash;
-use hay_rpc::Role;
+use hay_rpc::{DynFiler, Peer, Role, direct_filer};
 use tokio::net::TcpSocket;
 
 use self::readiness::Readiness;
@@ -69,6 +71,8 @@ struct Machine<'a> {
     env: &'a Environment,
     directory: DataDirectory,
     readiness: Arc<Readiness>,
+    /// The gateway's binding of this machine's filer, once that has started.
+    filer: Arc<OnceLock<DynFiler>>,
     /// Takes each role that has started.
     started: mpsc::UnboundedSender<anyhow::Result<Running>>,
 }
@@ -135,7 +139,7 @@ async fn serve(
     crate::rotation::check_key(env.disk.as_ref(), &directory, &env.key)?;
 
     let (started, roles) = mpsc::unbounded();
-    let machine = Machine { settings, env, directory, readiness, started };
+    let machine = Machine { settings, env, directory, readiness, filer: Arc::default(), started };
     let starting = machine.start(master_port, &filer_args, tiers, http);
     let failure = starting.into_stream().filter_map(async |result| result.err().map(Err));
     let filers = settings.peers(PortOffset::Filer);
@@ -204,7 +208,12 @@ impl Machine<'_> {
         }
         let env = self.env.with_role(&args.process, Role::Filer)?;
         let port = bind(args.listen, &args.service, &env).await?;
+        let guard = env.guard.clone();
         self.add(Box::pin(filer::start(args, env, &self.directory, port, &self.readiness.filer)).await?);
+        if let Some(filer) = self.readiness.filer.started.get() {
+            let caller = Peer { role: Role::Gateway, node: self.env.new_node() };
+            self.filer.get_or_init(|| direct_filer(filer.clone(), guard, caller));
+        }
         Ok(())
     }
 
@@ -223,7 +232,13 @@ impl Machine<'_> {
         let args = self.settings.gateway(reserve_bytes);
         let listener = http.listen(HTTP_BACKLOG).map_err(|error| self.settings.args.bind_error(&error))?;
         let token = self.administrator_token();
-        let gateway = Box::pin(gateway::start(&args, &env, listener, token, Some(&storage.volumes))).await?;
+        let filer = self.settings.is_peer().then(|| LocalFiler {
+            address: self.settings.address.of(PortOffset::Filer),
+            service: self.filer.clone(),
+            is_in_group: self.settings.args.filer.path_index_mode.embedded().is_some(),
+        });
+        let gateway =
+            Box::pin(gateway::start(&args, &env, listener, token, Some(&storage.volumes), filer)).await?;
         self.add(gateway.running);
         self.readiness.gateway.get_or_init(|| gateway.ready);
         self.readiness.traffic.get_or_init(|| gateway.traffic);

@@ -29,7 +29,7 @@ pub(super) async fn check_one_group(group: &Group<dyn Filer>) -> Result<(), Stat
 
 async fn view_of<'a>(group: &Group<dyn Filer>, member: &'a Member<dyn Filer>) -> Option<View<'a>> {
     let request = || Request::new(v1::FilerStatusRequest::default());
-    let reply = match member.service.filer_status(request()).await {
+    let reply = match member.service().filer_status(request()).await {
         Ok(reply) => reply,
         // A follower names its leader, which need not be among the known filers.
         Err(status) => {
