@@ -4,9 +4,9 @@ import os
 
 import pytest
 
-from harness import MIB, Tenant
+from harness import MIB, Tenant, unique
 from test_access import grant, link, put_policy, statement
-from test_audited_directories import read_paths, setting
+from test_audited_directories import read_paths, records, setting
 from test_batch_write import contents, record, store
 from test_delta_faults import import_from, quota, refusal
 from test_feed import page, seen
@@ -174,6 +174,37 @@ def test_links_other_trees_and_snapshots(server, tenant, wire):
     wire.hay("cp", "-r", "/tenant:/@before/named", "/saved")
     for key, directory in [(tenant, "linked"), (owner, "d/back"), (tenant, "saved")]:
         assert_copied(key, directory)
+
+
+def test_batches_in_a_shared_namespace(tenant, wire):
+    top = f"shared/{unique('space')}"
+    tenant.native("POST", "namespaces", json={"path": f"/{top}"})
+    store(tenant, below(f"{top}/d") | {"d/a": b"own"})
+    wire.hay("cp", "-r", f"/{top}/d", f"/{top}/e")
+    assert_batched(wire)
+    assert_copied(tenant, f"{top}/e")
+    inside = (f"{top}/d/a", f"{top}/x")
+    for pair in [("d/a", f"{top}/y"), (f"{top}/d/a", "y"), ("d/a", "y")]:
+        refusal(tenant, 412, "batch/copy", json=batch(inside, pair))
+    assert contents(tenant, [f"{top}/x", f"{top}/y", "y"]) == {}
+
+
+def test_batches_in_a_granted_tree_are_checked_and_recorded(server, tenant, wire):
+    owner = Tenant(server)
+    store(owner, below("view") | {"edit/f": b"", "secret": b"secret"})
+    link(owner, "/view/", tenant)
+    link(owner, "/edit/", tenant, "editor")
+    top = f"tenant:{owner.name}"
+    first = (f"{top}/view/a", f"{top}/edit/first")
+    for status, source, target in [(404, "secret", "edit/x"), (403, "edit/f", "view/x")]:
+        refusal(tenant, status, "batch/copy", json=batch(first, (f"{top}/{source}", f"{top}/{target}")))
+    wire.hay("cp", "-r", f"/{top}/view", f"/{top}/edit/copy")
+    assert_batched(wire)
+    for action, directory in [("read", "view"), ("write", "edit/copy")]:
+        assert sorted(path for path, _ in records(owner, action, "outcome")) == list(below(directory))
+    assert_copied(owner, "edit/copy")
+    quota(owner, hard_bytes=250_000)
+    refusal(tenant, 413, "batch/copy", json=batch((f"{top}/view/b", f"{top}/edit/second")))
 
 
 def test_quota_counts_the_whole_batch(tenant, wire):

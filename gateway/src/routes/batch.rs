@@ -17,8 +17,8 @@ use std::time::Duration;
 use futures::StreamExt;
 use hay_api as api;
 use hay_api::BATCH_MEDIA_TYPE;
-use hay_cluster_client::filer::HintUse;
 use hay_cluster_client::filer::leases::WriteOptions;
+use hay_cluster_client::filer::{HintUse, Intent};
 use hay_cluster_client::run_in_task;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
@@ -32,7 +32,7 @@ use tokio::sync::mpsc;
 
 use super::chunks::file_chunk_json;
 use super::table::{HttpRequest, Operation, serve_raw};
-use super::tree;
+use super::tree::BatchTrees;
 use crate::admission::Admission;
 use crate::admission::pace::Speed;
 use crate::app::App;
@@ -88,7 +88,8 @@ async fn read_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest)
         cached.iter().map(|hash| hash.parse::<ContentHash>()).collect::<Result<_, _>>().map_err(|_| {
             HttpError::new(ErrorCode::InvalidArgument, "each item of `cached` must be a hexadecimal SHA-256")
         })?;
-    let batch = Arc::new(Batch { app: Arc::clone(app), caller, cached });
+    let trees = BatchTrees::new(caller, Intent::Read);
+    let batch = Arc::new(Batch { app: Arc::clone(app), caller, trees, cached });
     let stream = spawn_producer(1, |sender| async move {
         let _paths_memory = paths_memory;
         batch.send_records(paths, sender).await
@@ -139,6 +140,7 @@ pub(super) fn describe_failure(caller: &Authenticated, failure: Failure) -> (u16
 struct Batch {
     app: Arc<App>,
     caller: Authenticated,
+    trees: BatchTrees,
     cached: HashSet<ContentHash>,
 }
 
@@ -222,7 +224,7 @@ impl Batch {
     async fn find(&self, path: &str, hints: HintUse) -> Result<FoundEntry, Failure> {
         // The filer does not know when a token expires.
         self.caller.check_not_expired(self.app.deps.clock.as_ref())?;
-        let lookup = tree::lookup(&self.app, self.caller, TreePath::parse_unencoded(path)?).await?;
+        let lookup = self.trees.lookup(&self.app, TreePath::parse_unencoded(path)?).await?;
         let found = look_up(&self.app, lookup, ChunkPage::at(0).hints(hints)).await?;
         let Some(file) = found.filter(|found| found.entry.kind == EntryKind::File) else {
             return Err(Failure::new(

@@ -1,4 +1,4 @@
-//! Copies many files in one commit.
+//! Copies many files within one tree in one commit.
 
 use std::collections::HashSet;
 
@@ -11,7 +11,7 @@ use hay_common::limits::BATCH_COPY_FILES_MAX;
 use super::batch::{read_paths, refuse_file_headers};
 use super::call::respond;
 use super::table::{Operation, RawCall, serve_raw};
-use super::tree;
+use super::tree::BatchTrees;
 use crate::admission::Admission;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -37,14 +37,10 @@ async fn copy_batch(RawCall { app, caller, request, .. }: RawCall<'_>) -> Result
         ));
     }
     let mut fingerprint = Fingerprint::new("copy batch").with(&[u8::from(body.keep_existing)]);
-    let mut files = Vec::new();
     for api::BatchCopyFile { from, to } in &body.files {
         fingerprint = fingerprint.with(from.as_bytes()).with(to.as_bytes());
-        files.push((
-            own_path(app, caller, from, Intent::Read).await?,
-            own_path(app, caller, to, Intent::Write).await?,
-        ));
     }
+    let (files, caller) = open_paths(app, caller, &body.files).await?;
     check_independent(&files)?;
     let idempotency = idempotency::key(&request.head.headers)?
         .map(|key| Idempotency { key, fingerprint: fingerprint.finish() });
@@ -80,13 +76,27 @@ fn check_independent(files: &[(String, String)]) -> Result<(), Failure> {
     }
 }
 
-/// Parses a path, which must be in the caller's own tree.
-async fn own_path(app: &App, caller: Authenticated, text: &str, intent: Intent) -> Result<String, Failure> {
-    let (path, caller) = tree::open_for(app, caller, TreePath::parse_unencoded(text)?, intent).await?;
-    match caller.tree() {
-        None => Ok(path.into_string()),
-        Some(_) => Err(needs_single_copies(&format!("{text:?} is not in the caller's own tree"))),
+/// Returns each source and target within the tree that has them all, and the caller in that tree.
+async fn open_paths(
+    app: &App,
+    caller: Authenticated,
+    files: &[api::BatchCopyFile],
+) -> Result<(Vec<(String, String)>, Authenticated), Failure> {
+    let sources = BatchTrees::new(caller, Intent::Read);
+    let targets = BatchTrees::new(caller, Intent::Write);
+    let mut first_writer = None;
+    let mut paths = Vec::new();
+    for file in files {
+        let (from, reader) = sources.open(app, TreePath::parse_unencoded(&file.from)?).await?;
+        let (to, writer) = targets.open(app, TreePath::parse_unencoded(&file.to)?).await?;
+        let tree = first_writer.get_or_insert(writer).tree();
+        if reader.tree() != tree || writer.tree() != tree {
+            let cause = format!("the copy of {:?} involves a second tree", file.from);
+            return Err(needs_single_copies(&cause));
+        }
+        paths.push((from.into_string(), to.into_string()));
     }
+    Ok((paths, first_writer.unwrap_or(caller)))
 }
 
 fn needs_single_copies(cause: &str) -> Failure {

@@ -1,6 +1,7 @@
 //! Reports the labels of files, and parses those of a write.
 
 use hay_api as api;
+use hay_cluster_client::filer::Intent;
 use hay_cluster_client::filer::labels::{FileLabels, LABELS_QUERY_PATHS_MAX, Labels, NewLabels};
 use hay_cluster_client::filer::requests::LabelsAt;
 use hay_cluster_client::filer::s3::S3Code;
@@ -13,7 +14,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::batch::read_paths;
 use super::call::respond;
 use super::table::{Operation, RawCall, serve_raw};
-use super::tree;
+use super::tree::BatchTrees;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
 use crate::message::reply::{HttpError, Reply};
@@ -35,9 +36,10 @@ async fn read_labels(RawCall { app, caller, request, .. }: RawCall<'_>) -> Resul
         return Err(HttpError::new(ErrorCode::TooLarge, message));
     }
     let _permit = app.admission.request_permit().await?;
+    let trees = BatchTrees::new(caller, Intent::Read);
     let mut opened = Vec::new();
     for path in &body.paths {
-        opened.push(open(app, caller, path).await?);
+        opened.push(open(app, &trees, path).await?);
     }
     let tree_of = |file: &Option<(String, Authenticated)>| file.as_ref().map(|(_, caller)| caller.tree());
     let mut list = api::LabelsList::default();
@@ -49,17 +51,19 @@ async fn read_labels(RawCall { app, caller, request, .. }: RawCall<'_>) -> Resul
         let paths = group.iter().flatten().map(|(path, _)| path.clone()).collect();
         list.files.extend(query(app, caller, paths).await?.into_iter().map(|file| file.map(file_json)));
     }
+    // The query audits no denial. Opening the path by itself does, which `trees` may have skipped.
+    for ((path, opened), file) in body.paths.iter().zip(&opened).zip(&list.files) {
+        if opened.is_some() && file.is_none() {
+            open(app, &BatchTrees::new(caller, Intent::Read), path).await?;
+        }
+    }
     Ok(respond(&api::READ_LABELS, list))
 }
 
 /// Returns the path within its tree, or `None` if it is invalid or the caller has no access to that tree.
-async fn open(
-    app: &App,
-    caller: Authenticated,
-    path: &str,
-) -> Result<Option<(String, Authenticated)>, Failure> {
+async fn open(app: &App, trees: &BatchTrees, path: &str) -> Result<Option<(String, Authenticated)>, Failure> {
     let Ok(path) = TreePath::parse_unencoded(path) else { return Ok(None) };
-    match tree::open(app, caller, path).await {
+    match trees.open(app, path).await {
         Ok((path, caller)) => Ok(Some((path.into_string(), caller))),
         Err(failure) if failure.code.remedy() == Remedy::FixRequest => Ok(None),
         Err(failure) => Err(failure),

@@ -1,8 +1,11 @@
 //! Determines which tree a path refers to: the caller's own, another tenant's or a shared namespace.
 
+use std::collections::HashMap;
+
 use hay_cluster_client::filer::requests::{FollowMount, OpenTree};
 use hay_cluster_client::filer::{Intent, Tenant, TenantSelector};
 use hay_common::error::{ErrorCode, Failure};
+use parking_lot::Mutex;
 
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
@@ -87,6 +90,44 @@ pub(super) async fn open_for(
         }
         Some((tree, below)) => Ok((path.rebase_on_mount(below).in_source(source), caller.in_tree(tree))),
         None => Ok((path.in_source(source), caller)),
+    }
+}
+
+/// Opens the paths of one batch, and asks the filer only once for each tenant and mount. This grants nothing, because
+/// later calls name the tree by ID, and each checks access to its path.
+pub(super) struct BatchTrees {
+    caller: Authenticated,
+    intent: Intent,
+    /// The caller in each tree, by the tenant and mount prefix that leads there.
+    opened: Mutex<HashMap<String, Authenticated>>,
+}
+
+impl BatchTrees {
+    pub(super) fn new(caller: Authenticated, intent: Intent) -> Self {
+        Self { caller, intent, opened: Mutex::default() }
+    }
+
+    /// See [`open_for`].
+    pub(super) async fn open(&self, app: &App, path: TreePath) -> Result<(TreePath, Authenticated), Failure> {
+        // An address selects its tree by its original path, and cannot be changed.
+        if !path.is_address() {
+            let expected = path.clone().assuming_mount();
+            if let Some(caller) = self.opened.lock().get(&expected.tree_prefix()) {
+                return Ok((expected, *caller));
+            }
+        }
+        let (path, caller) = Box::pin(open_for(app, self.caller, path, self.intent)).await?;
+        self.opened.lock().insert(path.tree_prefix(), caller);
+        Ok((path, caller))
+    }
+
+    /// See [`lookup`].
+    pub(super) async fn lookup(&self, app: &App, path: TreePath) -> Result<Lookup, Failure> {
+        if path.depth_below_mounts().is_none() {
+            return lookup(app, self.caller, path).await;
+        }
+        let (path, caller) = self.open(app, path).await?;
+        Ok(Lookup::new(path.into_string(), caller))
     }
 }
 

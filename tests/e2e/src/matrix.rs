@@ -362,10 +362,6 @@ fn expected_outcome(call: &Call<'_>, caller: usize) -> Outcome {
         (true, "user") if call.id != "getBucket" => return E403,
         _ => {}
     }
-    // A batch copies only within the caller's own tree.
-    if (call.id, CALLERS[caller]) == ("copyBatch", "admin") {
-        return Outcome::Declined;
-    }
     // The sample's directory has no fence to claim.
     if call.id == "claimFence" && row[caller] == Yes {
         return Outcome::Declined;

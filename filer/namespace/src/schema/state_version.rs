@@ -96,6 +96,7 @@
 /// Version 29 adds the arrival times of moved entries, the fences of mirror targets, and a trash for deletes in a shared
 /// namespace. It binds links to files, gives grants a start, records what each applied document lists, keeps the names of
 /// removed actors, and queues moved files for encryption. It also narrows the default link policy and enforces every denial.
+/// It copies batches within other trees than the caller's own ([`crate::undo::FOREIGN_COPY_SINCE`]).
 pub const STATE_VERSION: u8 = 29;
 
 /// First state-machine version in which a public upload link can have the path of a directory.

@@ -116,6 +116,15 @@ impl TreePath {
         Self { text: path, mount, ..self }
     }
 
+    /// Rebases a path below the mount directory as if its namespace were mounted.
+    pub(crate) fn assuming_mount(self) -> Self {
+        let Some(below) = self.text.strip_prefix(MOUNT_DIRECTORY).filter(|below| !below.is_empty()) else {
+            return self;
+        };
+        let rest = below.split_once('/').map_or("", |(_, rest)| rest).to_owned();
+        self.rebase_on_mount(rest)
+    }
+
     /// The directory that contains the path. A root is its own parent.
     pub(crate) fn parent(&self) -> Self {
         let mut parent = self.clone().without_trailing_slash();

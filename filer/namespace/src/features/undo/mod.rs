@@ -36,6 +36,8 @@ pub use crate::tree::saved::sweep::due_tasks;
 
 /// First state-machine version that copies many files in one command.
 pub const COPY_SINCE: u8 = 19;
+/// First state-machine version in which that command can copy within a tree that is not the caller's own.
+pub const FOREIGN_COPY_SINCE: u8 = 29;
 
 /// Marks a cursor of `EmptyTrash` that has not reached the trash items yet.
 const AMONG_HANDLES: u64 = 1 << 63;
