@@ -82,3 +82,6 @@ pub const LOGOUT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Maximum number of requests that `hay volume abandon` has in flight.
 pub const ABANDON_REQUESTS_MAX: usize = 16;
+
+/// Entries of a recursive listing that `hay tree` holds in memory.
+pub const TREE_READ_AHEAD_ENTRIES_MAX: usize = 50_000;

@@ -92,6 +92,29 @@ def test_denied_listing_is_not_bypassed(server, tenant, s3, bucket):
     other.file("GET", "in/layoffs/ann", expect=404)
 
 
+def test_listings_are_denied_by_their_own_prefix_in_both_apis(tenant, s3, bucket, wire):
+    for key in ["hr/pay", "open/plan"]:
+        s3.put_object(Bucket=bucket, Key=key)
+    in_hr = statement("Deny", "*", "s3:ListBucket", bucket, Condition={"StringLike": {"s3:prefix": "hr/*"}})
+    put_policy(s3, bucket, in_hr)
+    assert "hr/pay" in tenant.keys(bucket)
+    assert "pay" in wire.run("tree", f"/{bucket}")
+    assert wire.statuses("GET list/") == [200, 200]
+
+    covering = {
+        "StringEqualsIfExists": {"s3:prefix": ["", "h", "hr"]},
+        "StringNotEquals": {"s3:delimiter": "/"},
+    }
+    put_policy(s3, bucket, in_hr, statement("Deny", "*", "s3:ListBucket", bucket, Condition=covering))
+    with fails("AccessDenied"):
+        s3.list_objects_v2(Bucket=bucket)
+    tenant.native("GET", f"list/{bucket}/", params={"recursive": "true"}, expect=403)
+
+    # Each directory can still be listed by itself.
+    put_policy(s3, bucket, statement("Deny", "*", "s3:ListBucket", bucket, Condition=covering))
+    assert "plan" in wire.run("tree", f"/{bucket}")
+
+
 def test_denial_leaves_other_operations_alone(tenant, s3, bucket, hay):  # noqa: F811
     def allowed(path, permission, **more):
         params = {"path": f"/{bucket}/{path}", "permission": permission, **more}

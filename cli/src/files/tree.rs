@@ -1,6 +1,6 @@
 //! `hay tree`.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::io::{self, BufWriter, Write};
 
 use hay_api::{Entry, EntryPage};
@@ -16,6 +16,7 @@ use serde::Serialize;
 use super::list::{is_directory, label};
 use crate::files::json_list::JsonList;
 use crate::flags::TreeArgs;
+use crate::limits::TREE_READ_AHEAD_ENTRIES_MAX;
 use hay_transfer::store::scan::{self, Scan, Start};
 
 /// Prints a directory and its descendants as a tree.
@@ -74,12 +75,14 @@ async fn write_json(args: &TreeArgs, client: &Client, out: &mut impl Write) -> R
     Ok(json.end_with_total(out, &counts)?)
 }
 
-/// Lists each directory separately. A branch is drawn differently if it is the last of its directory, which
-/// a recursive listing would reveal only after the whole branch. Memory holds one page for each level.
+/// A branch is drawn differently if it is the last of its directory, which a recursive listing reveals only after the
+/// whole branch. A directory that is too large to read ahead is therefore listed separately, one page at a time.
 async fn draw(args: &TreeArgs, client: &Client, out: &mut impl Write) -> Result<(), CommandError> {
     let path = RemotePath::parse_argument(&args.path)?;
     let depth_max = args.depth.unwrap_or(usize::MAX).min(PATH_DEPTH_MAX);
     let (mut levels, mut counts) = (Vec::new(), Counts::default());
+    // A recursive listing has no depth limit, and could fetch far more than is drawn.
+    let mut read_ahead = ReadAhead { is_enabled: args.depth.is_none(), directories: HashMap::new() };
     match scan::start(client, &path, "", false).await? {
         Start::File(entry) => {
             writeln!(out, "{}", path.display())?;
@@ -87,6 +90,7 @@ async fn draw(args: &TreeArgs, client: &Client, out: &mut impl Write) -> Result<
         }
         Start::Directory(page) => {
             writeln!(out, "{}", path.as_directory().display())?;
+            let page = read_ahead.list(client, &path.as_directory()).await.unwrap_or(page);
             levels.extend((depth_max > 0).then(|| Level::new(path.as_directory(), String::new(), page)));
         }
     }
@@ -100,13 +104,78 @@ async fn draw(args: &TreeArgs, client: &Client, out: &mut impl Write) -> Result<
         counts.add(&entry);
         let indent = format!("{}{below}", level.indent);
         if entry.kind == EntryKind::Directory && levels.len() < depth_max {
-            out.flush()?;
             let directory = RemotePath::parse(&entry.path)?;
-            let page = list_if_exists(client, &directory, None).await?;
+            let page = match read_ahead.take(&entry.path) {
+                Some(page) => page,
+                None => {
+                    out.flush()?;
+                    match read_ahead.list(client, &directory).await {
+                        Some(page) => page,
+                        None => list_if_exists(client, &directory, None).await?,
+                    }
+                }
+            };
             levels.push(Level::new(directory, indent, page));
         }
     }
     Ok(writeln!(out, "\n{}", counts.line())?)
+}
+
+/// The directories that a recursive listing has covered completely.
+struct ReadAhead {
+    is_enabled: bool,
+    /// The entries of each directory, by its path.
+    directories: HashMap<String, Vec<Entry>>,
+}
+
+impl ReadAhead {
+    fn take(&mut self, path: &str) -> Option<EntryPage> {
+        self.directories.remove(path).map(|entries| EntryPage { entries, next: None })
+    }
+
+    /// Reads ahead below `directory`. Returns its own entries, unless it must be listed separately.
+    async fn list(&mut self, client: &Client, directory: &RemotePath) -> Option<EntryPage> {
+        if !self.is_enabled {
+            return None;
+        }
+        let mut listing = EntryPage { entries: Vec::new(), next: None };
+        loop {
+            // A bucket's policy can deny only recursive listings. Any other error recurs in the separate listing.
+            let Ok(page) = client.list(directory, true, listing.next.as_deref()).await else {
+                self.is_enabled = false;
+                return None;
+            };
+            listing.entries.extend(page.entries);
+            listing.next = page.next;
+            if listing.next.is_none() || listing.entries.len() >= TREE_READ_AHEAD_ENTRIES_MAX {
+                break;
+            }
+        }
+        let Some(first) = listing.entries.first() else { return Some(listing) };
+        let path = parent(first).to_owned();
+        self.directories = complete_directories(listing);
+        self.take(&path)
+    }
+}
+
+/// Groups the start of a recursive listing by directory, and omits the directories that continue after it.
+fn complete_directories(listing: EntryPage) -> HashMap<String, Vec<Entry>> {
+    let cut = listing.next.and(listing.entries.last()).map(|last| last.path.clone());
+    let mut directories: HashMap<String, Vec<Entry>> = HashMap::new();
+    for entry in listing.entries {
+        if entry.kind == EntryKind::Directory {
+            directories.insert(entry.path.clone(), Vec::new());
+        }
+        directories.entry(parent(&entry).to_owned()).or_default().push(entry);
+    }
+    if let Some(cut) = cut {
+        directories.retain(|path, _| !cut.starts_with(path.as_str()));
+    }
+    directories
+}
+
+fn parent(entry: &Entry) -> &str {
+    entry.path.trim_end_matches('/').trim_end_matches(|c| c != '/')
 }
 
 /// A directory that is being drawn.
@@ -146,5 +215,27 @@ async fn list_if_exists(
             Ok(EntryPage { entries: Vec::new(), next: None })
         }
         listed => listed.map_err(|error| CommandError::from(error).about(&directory.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_complete_directories_are_read_ahead() {
+        let sizes = |next: Option<&str>| {
+            let entries = ["a/", "a/empty/", "a/f", "b/", "b/c/", "b/c/f", "b/d/"].map(|path| {
+                let kind = if path.ends_with('/') { "directory" } else { "file" };
+                json!({ "name": "", "path": path, "type": kind, "size": 0, "modified": "" })
+            });
+            let listing = serde_json::from_value(json!({ "entries": entries, "next": next })).unwrap();
+            let directories = complete_directories(listing);
+            ["", "a/", "a/empty/", "b/", "b/c/", "b/d/"].map(|path| directories.get(path).map(Vec::len))
+        };
+        assert_eq!(sizes(None), [2, 2, 0, 2, 1, 0].map(Some));
+        assert_eq!(sizes(Some("b/d/")), [None, Some(2), Some(0), None, Some(1), None]);
     }
 }
