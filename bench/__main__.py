@@ -15,7 +15,7 @@ from .errors import BenchError
 from .internet_results import InternetResult, Load
 from .machine import progress
 from .mirror_sites import MIRRORS, Sites
-from .results import Results, merge
+from .results import Results, mean_lead, merge
 from .rows import (
     AGED,
     AGED_SYSTEMS,
@@ -39,6 +39,7 @@ from .servers import postgres_programs
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGE = ROOT / "docs/benchmarks.md"
+README = ROOT / "README.md"
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -63,7 +64,7 @@ def parse_arguments() -> argparse.Namespace:
         help="multiply the numbers of files and of slow clients, and the large files, by this, for a smoke run",
     )
     option("--dir", type=Path, default=Path("/var/tmp"), help="where to keep the data (default: /var/tmp)")
-    option("--no-docs", action="store_true", help="leave docs/ unchanged, as a scaled run does")
+    option("--no-docs", action="store_true", help="write no tables, as in a scaled run")
     option("--report", nargs="+", type=Path, metavar="JSON", help="measure nothing; combine saved results")
     internet_options = parser.add_argument_group("the internet table")
     for flag, default, unit, text in (
@@ -262,6 +263,8 @@ def write_docs(results: Results, *, needs_large: bool) -> None:
             continue
         part = Results(results.setup, [measured[row.name] for row in rows if row.name in measured])
         write_section(section, table.render(part))
+        if section == "s3" and mean_lead(part.rows):
+            write_section(section, table.render_readme(part.rows), README)
     shown = results.internet.without(BASELINE.label) if results.internet else None
     expected = [system for system in INTERNET_SYSTEMS if system.label != BASELINE.label]
     if shown and len(shown.systems) == len(expected) and not shown.load.is_shortened:
@@ -279,9 +282,9 @@ def write_docs(results: Results, *, needs_large: bool) -> None:
         progress(f"The {AGED} section is unchanged, because not every system was measured")
 
 
-def write_section(section: str, text: str) -> None:
-    PAGE.write_text(table.insert(PAGE.read_text(encoding="utf-8"), section, text), encoding="utf-8")
-    progress(f"Wrote the {section} section of {PAGE.relative_to(ROOT)}")
+def write_section(section: str, text: str, page: Path = PAGE) -> None:
+    page.write_text(table.insert(page.read_text(encoding="utf-8"), section, text), encoding="utf-8")
+    progress(f"Wrote the {section} section of {page.relative_to(ROOT)}")
 
 
 def main() -> int:

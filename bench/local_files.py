@@ -1,6 +1,7 @@
-"""Creates, edits and compares the local files of the distance table."""
+"""Creates, edits and compares the local files that clients transfer."""
 
 import filecmp
+import itertools
 import os
 import shutil
 from pathlib import Path
@@ -8,6 +9,9 @@ from pathlib import Path
 from . import contents
 from .errors import BenchError
 from .rows import APPENDED_BYTES, MIB, Change
+
+# Every machine that builds Haystore has thousands of headers here.
+REAL_FILES = Path("/usr/include")
 
 
 def write_random(file: Path, size_bytes: int) -> None:
@@ -20,6 +24,17 @@ def write_random(file: Path, size_bytes: int) -> None:
 def write_tree(directory: Path, files: int, size_bytes: int) -> None:
     for number in range(files):
         write_random(Path(f"{directory}{contents.path(number)}"), size_bytes)
+
+
+def copy_real_tree(directory: Path, files: int) -> None:
+    """If the machine has too few files, further subdirectories repeat them."""
+    sources = sorted(path for path in REAL_FILES.rglob("*") if path.is_file())
+    if not sources:
+        raise BenchError(f"{REAL_FILES} has no files; install the C library's headers")
+    for number, source in zip(range(files), itertools.cycle(sources)):
+        target = directory / str(number // len(sources)) / source.relative_to(REAL_FILES)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(source, target)
 
 
 def edit(file: Path, old: Path, change: Change) -> None:

@@ -126,8 +126,8 @@ class MinioSites(Sites):
 
     def start_mirror(self) -> None:
         path = self.source.prefix + ROOT
-        environment = _mc_alias("source", self.source, self.source.address)
-        environment |= _mc_alias("target", self.target, self.link_to(self.target.address).address)
+        environment = commands.mc_alias("source", self.source, self.source.address)
+        environment |= commands.mc_alias("target", self.target, self.link_to(self.target.address).address)
         # The flag is only a limit. mc adds GOMAXPROCS workers every four seconds.
         environment["GOMAXPROCS"] = str(MC_WORKERS)
         words = f"mirror --watch --overwrite --remove --max-workers={MC_WORKERS} source{path} target{path}"
@@ -137,15 +137,12 @@ class MinioSites(Sites):
         """S3 has no rename, so this copies and deletes each object."""
         path = f"source{self.source.prefix}{ROOT}"
         command = [self.program, "mv", "--recursive", f"{path}/{old}/", f"{path}/{new}/"]
-        self.group.run("mv", command, environment=_mc_alias("source", self.source, self.source.address))
+        self.group.run(
+            "mv", command, environment=commands.mc_alias("source", self.source, self.source.address)
+        )
 
     def list_target(self, directory: str) -> bytes:
         return self.target.send("GET", f"?list-type=2&prefix={ROOT.lstrip('/')}%2F{directory}%2F")
-
-
-def _mc_alias(name: str, endpoint: Endpoint, address: str) -> dict[str, str]:
-    assert endpoint.s3_key
-    return {f"MC_HOST_{name}": f"http://{':'.join(endpoint.s3_key)}@{address}", "MC_UPDATE": "off"}
 
 
 MIRRORS: tuple[type[Sites], ...] = HaystoreSites, SeaweedfsSites, MinioSites

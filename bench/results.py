@@ -2,6 +2,7 @@
 
 import json
 import math
+from collections.abc import Callable
 from dataclasses import asdict, dataclass, field, replace
 from statistics import geometric_mean, mean, median
 from typing import Literal
@@ -38,6 +39,8 @@ class Slice:
     max_us: int = 0
     # The number of requests that `p99_us` and `max_us` summarise.
     latency_samples: int = 0
+    # For S3 reads on several machines: the part of the CPU time that the leading filer's machine used.
+    leader_cpu_seconds: float = 0
 
     @property
     def rate(self) -> float:
@@ -46,6 +49,10 @@ class Slice:
     @property
     def cpu_us(self) -> float:
         return self.cpu_seconds * 1e6 / self.requests
+
+    @property
+    def leader_cpu_us(self) -> float:
+        return self.leader_cpu_seconds * 1e6 / self.requests
 
 
 @dataclass(frozen=True)
@@ -95,6 +102,9 @@ class SideResult:
     def cpu_us(self) -> float:
         return median(each.cpu_us for each in self.slices)
 
+    def median_of(self, figure: Callable[[Slice], float]) -> float:
+        return median(map(figure, self.slices))
+
     @property
     def local_share(self) -> float | None:
         """The share of the bytes that came from local replicas, over all slices."""
@@ -121,6 +131,17 @@ class RowResult:
         """The median over the pairs of the first side's figure divided by the peer's."""
         pairs = zip(self._figures(self.sides[0]), self._figures(peer), strict=True)
         return median(own / other for own, other in pairs)
+
+    def ratio_of(self, figure: Callable[[Slice], float], peer: SideResult) -> float | None:
+        """Like `ratio`, for any figure. A pair in which the peer lacks the figure does not count."""
+        pairs = zip(self.sides[0].slices, peer.slices, strict=True)
+        ratios = [figure(own) / figure(other) for own, other in pairs if figure(other)]
+        return median(ratios) if ratios else None
+
+    @property
+    def lead(self) -> float | None:
+        """The throughput ratio to the fastest peer. An older binary is no peer."""
+        return min(map(self.ratio, self.without(BASELINE.label).sides[1:]), default=None)
 
     def agrees(self, peer: SideResult) -> bool:
         """Whether the ratio is close to the quotient of the medians, and does not name the opposite leader."""
@@ -165,9 +186,9 @@ class RowResult:
 
 
 def mean_lead(rows: list[RowResult]) -> float | None:
-    """The geometric mean of the throughput ratios to each row's fastest peer. An older binary is no peer."""
-    ratios = [[row.ratio(peer) for peer in row.without(BASELINE.label).sides[1:]] for row in rows]
-    return geometric_mean(map(min, ratios)) if ratios and all(ratios) else None
+    """The geometric mean of the rows' leads, if every row has a peer."""
+    leads = [row.lead for row in rows if row.lead]
+    return geometric_mean(leads) if leads and len(leads) == len(rows) else None
 
 
 @dataclass(frozen=True)

@@ -33,10 +33,11 @@ Workload = Literal["random", "find", "untar"]
 Condition = Literal["warm", "cached", "busy", "restarted", "limited"]
 # The parts of docs/benchmarks.md. Each is rewritten when all of its rows have been measured.
 SECTIONS = (
+    "s3",
+    "features",
     "server",
     "cluster",
     "machines",
-    "s3",
     "contents",
     "disk",
     "erasure",
@@ -67,8 +68,11 @@ SERVER_DISTANCE_MS = 2
 MOUNT_DISTANCE_MS = 20
 RANDOM_READS = 100
 RANDOM_READ_BYTES = 4 * KIB
-# The length of the distance table's short append.
+# The length of a short append, and how many the table of features times.
 APPENDED_BYTES = 4 * KIB
+APPENDS = 100
+# The round trip that is added between a server and the bucket of its cold tier.
+BUCKET_DISTANCE_MS = 20
 # The link of the table of edits, in each direction, and what an edit changes in a database and in an archive.
 EDITS_BYTES_PER_S = 100_000_000 // 8
 CHANGED_ROWS = 50
@@ -134,8 +138,10 @@ class Side:
     library: Literal["haystore", "boto3"] | None = None
     # The program and further flags of a mount that is used instead of wrk.
     mount: tuple[str, ...] = ()
-    # The client program in the distance table, if it is not the server's program.
+    # The client program, if it is not the server's program.
     client: str = ""
+    # In the section "features", a key of `features.JOBS`.
+    work: str = ""
 
 
 @dataclass(frozen=True)
@@ -215,12 +221,14 @@ def _machines_row(machines: int) -> Row:
 
 def _s3_rows() -> list[Row]:
     haystore = System("Haystore", "haystore-s3-machines", "hay")
+    # The two binaries differ least, so their slices are next to each other.
     sides = (
         Side(haystore),
-        Side(System("SeaweedFS", "seaweedfs-s3-machines", "weed")),
+        Side(replace(BASELINE, launcher=haystore.launcher)),
+        # SeaweedFS takes 20 s to start and stores only one copy, so it keeps its servers for all rows.
+        Side(System("SeaweedFS", "seaweedfs-s3-machines", "weed"), store="s3-machines"),
         Side(MINIO_S3_MACHINES),
         Side(System("Garage", "garage-machines", "garage")),
-        Side(replace(BASELINE, launcher=haystore.launcher)),
     )
 
     def row(
@@ -234,7 +242,7 @@ def _s3_rows() -> list[Row]:
         name = f"s3-machines-{name}"
         title = f"{work}, {clients} client{'s' if clients > 1 else ''}"
         # A row that writes gigabytes has its own servers, so that their disk space is freed after it.
-        store = name if method == "PUT" and size_bytes * clients >= MIB else "s3-machines"
+        store = name if method == "PUT" and size_bytes >= MIB else "s3-machines"
         return Row(name, title, method, size_bytes, store, sides, files, clients, section="s3")
 
     def put(size_bytes: int, clients: int) -> Row:
@@ -247,7 +255,7 @@ def _s3_rows() -> list[Row]:
         row("get-4k", "4 KiB GET", "GET", 4 * KIB, 18, files=1_000),
         row("head", "HEAD", "HEAD", 4 * KIB, 18, files=1_000),
         replace(row("missing", "HEAD of a missing key", "HEAD", 4 * KIB, 18, files=1_000), is_missing=True),
-        row("delete", "DELETE", "DELETE", 4 * KIB, 18, files=3_000),
+        row("delete", "DELETE", "DELETE", 4 * KIB, 18, files=2_000),
         put(4 * KIB, 18),
         put(32 * KIB, 1),
         put(200 * KIB, 1),
@@ -256,6 +264,42 @@ def _s3_rows() -> list[Row]:
         put(16 * MIB, 1),
         put(16 * MIB, 3),
         replace(row("multipart", "Multipart upload of 4 × 8 MiB", "PUT", 32 * MIB, 3), parts=4),
+    ]
+
+
+def _feature_rows() -> list[Row]:
+    def reference(work: str, label: str, client: str = "") -> Side:
+        return Side(replace(HAYSTORE_S3, label=label), work=work, client=client)
+
+    def row(work: str, title: str, compared: Side, size_bytes: int = 4 * KIB, files: int = 0) -> Row:
+        name = f"features-{work}"
+        sides = Side(HAYSTORE_S3, work=work), Side(BASELINE_S3, work=work), compared
+        return Row(name, title, "PUT", size_bytes, name, sides, files, metric="time", section="features")
+
+    put = reference("put", "One PUT")
+    small_puts = reference("small-puts", "As many PUTs of that size")
+    own_copy = reference("cp-own", "In one's own tree")
+    own_reads = reference("read-own", "In one's own tree")
+    rclone = reference("rclone", f"rclone, {RCLONE_TRANSFERS} transfers", "rclone")
+    large_bytes = 128 * MIB
+    large = size_name(large_bytes)
+    files = 5_000
+    return [
+        row("chunked", f"Chunked upload of {large}", put, large_bytes),
+        row("tus-5m", f"tus upload of {large}, in pieces of 5 MB", put, large_bytes),
+        row("tus-64k", f"tus upload of {large}, in pieces of 64 KiB", put, large_bytes),
+        row("append", f"{APPENDS} appends of {size_name(APPENDED_BYTES)} to 7 MiB", small_puts, 7 * MIB),
+        row("cp-within", "`hay cp -r` within a shared namespace", own_copy, files=files),
+        row("cp-into", "`hay cp -r` into a shared namespace", own_copy, files=files),
+        row(
+            "cold-zip", f"Zip of a cold folder, {BUCKET_DISTANCE_MS} ms from the bucket", rclone, files=1_000
+        ),
+        row("read-link", "First reads through a link", own_reads, files=files),
+        row("read-namespace", "First reads in a shared namespace", own_reads, files=files),
+        row("hay-put", f"`hay put` of {large}", reference("mc-put", "`mc put`", "mc"), large_bytes),
+        row("hay-cat", f"`hay cat` of {large}", reference("mc-cat", "`mc cat`", "mc"), large_bytes),
+        row("tree", "`hay tree`", reference("ls", "`hay ls -R`"), files=files),
+        row("archive", "`hay archive`", reference("tar", "`tar` of local files"), files=files),
     ]
 
 
@@ -396,6 +440,8 @@ _OTHER_ROWS = (
 )
 
 ROWS = (
+    *_s3_rows(),
+    *_feature_rows(),
     Row(
         "get-50k",
         "1 KiB GET",
@@ -454,7 +500,6 @@ ROWS = (
     ),
     _machines_row(MACHINES),
     _machines_row(MORE_MACHINES),
-    *_s3_rows(),
     *_contents_rows("text", "haystore-cluster"),
     *_contents_rows("encrypted", "haystore-encrypted-cluster"),
     Row(
@@ -535,10 +580,11 @@ def resolve(row: Row, programs: set[str], scale: float) -> Row:
     sides = tuple(
         replace(side, files=scaled(side.files or row.files), store=side.store or row.store)
         for side in row.sides
-        if programs.issuperset([side.system.program, *side.mount[:1]])
+        if programs.issuperset([side.system.program, side.client or side.system.program, *side.mount[:1]])
     )
     # A row with a single large file scales its size instead.
-    size_bytes = scaled(row.size_bytes) if (row.change or row.workload) and not row.files else row.size_bytes
+    has_one_file = (row.change or row.workload or row.section == "features") and not row.files
+    size_bytes = scaled(row.size_bytes) if has_one_file else row.size_bytes
     return replace(row, sides=sides, files=scaled(row.files), size_bytes=size_bytes)
 
 
@@ -548,6 +594,9 @@ def disk_bytes_needed(row: Row, pairs: int, slice_seconds: int) -> int:
     if row.change or row.workload == "random":
         # Each side has a local copy, and up to three versions on its server.
         data = 4 * len(row.sides) * max(1, row.files) * row.size_bytes
+    elif row.section == "features":
+        # Each slice stores one file or one tree, and perhaps a temporary copy.
+        data = 2 * len(row.sides) * pairs * max(1, row.files) * row.size_bytes
     elif row.method in ("GET", "HEAD", "LIST"):
         data = sum(2 * side.files * (row.size_bytes + KIB) for side in row.sides)
     elif row.section == "mount":

@@ -15,6 +15,8 @@ from .aged_results import AgedResult
 from .coded_store import CodedStore
 from .erasure import CODERS
 from .errors import BenchError
+from .feature_store import ColdSite, Site, TimedWork
+from .features import JOBS
 from .internet_results import Load, SystemResult
 from .machine import progress
 from .machines_store import MachinesStore
@@ -49,6 +51,28 @@ def store_name(side: Side) -> str:
 def _title(row: Row) -> str:
     count = f", {row.files:,} " + ("at a time" if row.method == "CODE" else "files")
     return row.title + (count if row.files else "")
+
+
+def _prepare(store: Store, row: Row, side: Side, pins: ExitStack) -> None:
+    """Stores the row's files and warms the servers up."""
+    if isinstance(store, SpreadStore):
+        store.prepare(row, side.files)
+    elif isinstance(store, CodedStore):
+        store.prepare(row, side.is_degraded)
+    elif row.workload:
+        distant_mount.fill(store, row)
+    else:
+        store.wait_for_volumes()
+        store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
+        store.fill(0 if row.method == "PUT" else side.files, row.size_bytes)
+    if row.condition == "busy":
+        store.add_busy_files()
+    store.settle(SETTLE_AFTER_FILL_SECONDS_MAX)
+    if row.method in ("GET", "HEAD", "LIST") and row.condition in ("warm", "cached", "busy"):
+        pins.enter_context(page_cache.pinned(store.group.directory))
+    if not row.workload:
+        store.warm_up(row)
+    store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
 
 
 class Runner:
@@ -114,27 +138,13 @@ class Runner:
             label = side.system.label + (f", {side.files:,} files" if side.files != row.files else "")
             with _blaming(label):
                 store = self._store(row, side)
-                if isinstance(store, SpreadStore):
-                    store.prepare(row, side.files)
-                elif isinstance(store, CodedStore):
-                    store.prepare(row, side.is_degraded)
-                elif row.workload:
-                    distant_mount.fill(store, row)
+                if isinstance(store, Site):
+                    store = TimedWork(store, JOBS[side.work])
                 else:
-                    store.wait_for_volumes()
-                    store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
-                    store.fill(0 if row.method == "PUT" else side.files, row.size_bytes)
-                if row.condition == "busy":
-                    store.add_busy_files()
-                store.settle(SETTLE_AFTER_FILL_SECONDS_MAX)
-                if row.method in ("GET", "HEAD", "LIST") and row.condition in ("warm", "cached", "busy"):
-                    pins.enter_context(page_cache.pinned(store.group.directory))
-                if not row.workload:
-                    store.warm_up(row)
-                store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
+                    _prepare(store, row, side, pins)
             if side.library:
                 store = PythonStore(store, side.library)
-            program = side.mount[0] if side.mount else side.system.program
+            program = side.mount[0] if side.mount else side.client or side.system.program
             if side.mount:
                 kind = distant_mount.DistantMount if row.workload else MountStore
                 store = pins.enter_context(closing(kind(store, self.programs[program], side.mount)))
@@ -235,6 +245,11 @@ class Runner:
     def _start(self, name: str, row: Row, side: Side) -> None:
         limit_bytes = MEMORY_LIMIT_BYTES if row.condition == "limited" else 0
         group = self.groups[name] = Group(self.directory / name, limit_bytes)
+        if side.work:
+            kind = ColdSite if row.name == "features-cold-zip" else Site
+            programs = self.programs | {"hay": self.programs[side.system.program]}
+            self.stores[name] = kind(side.system.label, group, programs, self.pool_file, self.pool)
+            return
         endpoint = LAUNCHERS[side.system.launcher](group, self.programs[side.system.program])
         if side.system != RSYNC:
             group.wait_for(lambda: endpoint.send("PUT", "/ready", b"ready"))
@@ -263,6 +278,7 @@ class Runner:
             return [*servers, children.ru_utime + children.ru_stime, machine.steal_seconds()]
 
         store.before_slice(row)
+        leader_cpu_before = store.leader_cpu_seconds()
         before = counters()
         wire_bytes_before = store.wire_bytes()
         local_before, remote_before = store.replica_read_bytes()
@@ -271,6 +287,7 @@ class Runner:
         is_settled = store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
         settle_seconds = time.monotonic() - ended
         cpu, all_cpu, wrk_cpu, steal = (now - then for then, now in zip(before, counters(), strict=True))
+        leader_cpu = store.leader_cpu_seconds() - leader_cpu_before
         local, remote = store.replica_read_bytes() if row.method == "GET" else (local_before, remote_before)
         store.verify_sample(numbers, row.size_bytes)
         sent, machines = summary.sent_by_thread, len(store.endpoint.machines)
@@ -290,6 +307,7 @@ class Runner:
             remote - remote_before,
             summary.max_us,
             summary.latency_samples,
+            leader_cpu,
         )
 
 

@@ -1,35 +1,31 @@
 """A running cluster that is measured through its S3 API. This chooses the client for each kind of request."""
 
-import math
 import random
+import re
 from functools import partial
 
 from . import bodiless, contents, uploads, wrk
+from .client import send
 from .errors import BenchError, NotFoundError
 from .rows import MIB, Row
 from .spread_store import SpreadStore
 from .store import FILL_CONNECTIONS, SAMPLE_FILES
 
 # wrk abandons the last upload of each connection. From this size on, that would distort a slice.
-FINISHED_UPLOAD_BYTES_MIN = 16 * MIB
+FINISHED_UPLOAD_BYTES_MIN = MIB
 DELETE_SECONDS_MAX = 60
 SETTLE_BEFORE_DELETE_SECONDS_MAX = 10
 
 
-def in_turn(parts: list[wrk.Summary]) -> wrk.Summary:
-    """Combines consecutive runs. Percentiles cannot be merged, so this takes the highest."""
-    return wrk.Summary(
-        sum(part.requests for part in parts),
-        sum(part.seconds for part in parts),
-        max(part.p99_us for part in parts),
-        max_us=max(part.max_us for part in parts),
-        latency_samples=min(part.latency_samples for part in parts),
-    )
+def leads_filers(metrics: bytes) -> bool:
+    return bool(re.search(rb'^hay_leader\{[^}]*role="filer"[^}]*\} 1$', metrics, re.MULTILINE))
 
 
 class S3Store(SpreadStore):
     # The files that the next slice of DELETEs removes.
     doomed = range(0)
+    # The process of Haystore's leading filer, during a slice of reads.
+    leader: str | None = None
 
     def prepare(self, row: Row, files: int) -> None:
         super().prepare(row, 0 if row.method == "DELETE" else files)
@@ -41,6 +37,8 @@ class S3Store(SpreadStore):
             super().warm_up(row)
 
     def before_slice(self, row: Row) -> None:
+        has_leader = self.system.program in ("hay", "baseline") and row.method in ("GET", "HEAD")
+        self.leader = self.group.wait_for(self._find_leader) if has_leader else None
         if row.method == "DELETE":
             self.doomed = range(self.next_write, self.next_write + row.files)
             self.next_write = self.doomed.stop
@@ -56,19 +54,27 @@ class S3Store(SpreadStore):
             return self._head(row, seconds, seed), range(self.files)
         if row.method == "DELETE":
             return self._delete(row), range(0)
-        if row.size_bytes >= FINISHED_UPLOAD_BYTES_MIN:
+        # A single connection of wrk would reach only one machine.
+        if row.size_bytes >= FINISHED_UPLOAD_BYTES_MIN or row.connections == 1:
             summary = uploads.run(self.endpoint, row, self.pool, self.next_write, seconds)
             written = range(self.next_write, self.next_write + int(summary.requests))
             self.next_write = written.stop
             return summary, written
-        if row.connections == 1:
-            # wrk's connection cannot change its machine, and the leader's is faster than the others.
-            machines = self.endpoint.machines
-            seconds_each = math.ceil(seconds / len(machines))
-            runs = [self._write_timed(machine, row, seconds_each) for machine in machines]
-            _, verifiable = random.choice(runs)
-            return in_turn([summary for summary, _ in runs]), verifiable
         return super().run_slice(row, seconds, seed)
+
+    def leader_cpu_seconds(self) -> float:
+        return self.group.cpu_seconds(names=[self.leader]) if self.leader else 0
+
+    def verify_sample(self, numbers: range, size_bytes: int) -> None:
+        if self.leader and self._find_leader() != self.leader:
+            raise BenchError("the filers changed their leader during a slice")
+        super().verify_sample(numbers, size_bytes)
+
+    def _find_leader(self) -> str:
+        for name, address in self.group.addresses.items():
+            if leads_filers(send(address, "GET", "/metrics")):
+                return name
+        raise BenchError("no filer leads")
 
     def _get(self, row: Row, seconds: int, seed: int) -> wrk.Summary:
         settings = {"files": self.files, "seed": seed, "size": row.size_bytes}

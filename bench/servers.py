@@ -99,9 +99,11 @@ def haystore_postgres(group: Group, hay: Path) -> Endpoint:
     return _standalone(group, hay, ["--path-index-mode", "postgres"], {"HAY_POSTGRES_URL": url})
 
 
-def haystore_s3(group: Group, hay: Path, flags: Sequence[str] = ()) -> Endpoint:
+def haystore_s3(
+    group: Group, hay: Path, flags: Sequence[str] = (), environment: dict[str, str] | None = None
+) -> Endpoint:
     address = free_address()
-    native = _standalone(group, hay, ["--s3", address, *flags], {})
+    native = _standalone(group, hay, ["--s3", address, *flags], environment or {})
     group.addresses["hay"] = native.address
     return _haystore_bucket(group, native, address)
 

@@ -8,7 +8,7 @@ from . import wrk
 from .client import Endpoint
 from .processes import Group
 from .rows import KIB, MACHINES, MIB, Row, System
-from .store import FIRST_WRITE, Store
+from .store import Store
 
 
 class SpreadStore(Store):
@@ -24,14 +24,13 @@ class SpreadStore(Store):
         self.size_bytes = 0
 
     def prepare(self, row: Row, files: int) -> None:
-        """Stores the files that `row` reads. Each size has its own directory and numbering."""
+        """Stores the files that `row` reads. Each size has its own directory."""
         if not self.size_bytes:
             self.wait_for_volumes()
         if row.size_bytes != self.size_bytes:
             self.endpoint = replace(self.endpoint, prefix=f"{self.root_prefix}/{row.size_bytes}")
             self.size_bytes = row.size_bytes
             self.files = 0
-            self.next_write = FIRST_WRITE
         self.fill(files, row.size_bytes)
 
     def wait_for_volumes(self) -> None:

@@ -103,6 +103,10 @@ class Store:
         """The bytes read from local and from remote replicas, if the system counts them."""
         return 0, 0
 
+    def leader_cpu_seconds(self) -> float:
+        """The CPU time of the machine whose filer leads, if the slice measures that."""
+        return 0
+
     def verify_sample(self, numbers: range, size_bytes: int) -> None:
         count = min(len(numbers), SAMPLE_FILES, max(1, SAMPLE_BYTES // size_bytes))
         self._verify(random.sample(numbers, count), size_bytes)

@@ -1,6 +1,7 @@
 """Formats results as Markdown."""
 
 import textwrap
+from operator import attrgetter
 
 from . import aged_results, internet_table, mirror_results
 from .aged_results import AgedResult
@@ -8,9 +9,15 @@ from .errors import BenchError
 from .internet_results import InternetResult
 from .mirror_results import MirrorResult
 from .results import Results, RowResult, Setup, SideResult, mean_lead
-from .rows import GIB, KIB, MIB, ROWS, SECTIONS
+from .rows import BASELINE, GIB, KIB, MIB, ROWS, SECTIONS
 
 _SECTION_OF_ROW = {row.name: row.section for row in ROWS}
+_README_ROWS = {
+    "s3-machines-get-4k",
+    "s3-machines-put-4k-c18",
+    "s3-machines-get-16m",
+    "s3-machines-put-16m-c3",
+}
 
 
 def throughput(row: RowResult, side: SideResult) -> str:
@@ -19,8 +26,12 @@ def throughput(row: RowResult, side: SideResult) -> str:
     return f"{side.rate:,.0f}/s"
 
 
+def _microseconds(figure_us: float) -> str:
+    return f"{figure_us:,.0f} µs" if figure_us < 10_000 else f"{figure_us / 1000:,.1f} ms"
+
+
 def cpu(side: SideResult) -> str:
-    return f"{side.cpu_us:,.0f} µs" if side.cpu_us < 10_000 else f"{side.cpu_us / 1000:,.1f} ms"
+    return _microseconds(side.cpu_us)
 
 
 def _time(side: SideResult) -> str:
@@ -47,13 +58,17 @@ def _own_cpu(row: RowResult) -> str:
     return "" if row.metric == "p99" else cpu(row.sides[0])
 
 
+def _ratio(row: RowResult, peer: SideResult) -> str:
+    mark = "" if row.agrees(peer) else "≈"
+    return f"{mark}{row.ratio(peer):.2f}"
+
+
 def _comparison(row: RowResult, peer: SideResult) -> str:
     """The peer's figure and the ratio, in bold if the peer is ahead. A lead in latency alone is added."""
     own_tail, tail = row.tail(row.sides[0]), row.tail(peer)
     figures = {"cpu": f"CPU {cpu(peer)}", "p99": str(tail), "time": _time(peer)}
     figure = figures.get(row.metric, throughput(row, peer))
-    mark = "" if row.agrees(peer) else "≈"
-    cell = f"{figure} ({mark}{row.ratio(peer):.2f})"
+    cell = f"{figure} ({_ratio(row, peer)})"
     if row.is_behind(peer):
         return f"**{cell}**"
     if (
@@ -65,7 +80,19 @@ def _comparison(row: RowResult, peer: SideResult) -> str:
     return cell
 
 
+def _feature_cells(row: RowResult) -> dict[str, str]:
+    own, *references = row.without(BASELINE.label).sides
+    cells = {"Work": row.title, own.label: f"{own.seconds:.3f} s"}
+    for reference in references:
+        cells["Reference"] = reference.label
+        cells["Its time"] = f"{reference.seconds:.3f} s"
+        cells["Ratio"] = _ratio(row, reference)
+    return cells
+
+
 def _cells(row: RowResult) -> dict[str, str]:
+    if _SECTION_OF_ROW.get(row.name) == "features":
+        return _feature_cells(row)
     own, *peers = row.sides
     if row.metric == "time":
         cells = {"Work": row.title, own.label: _time(own)}
@@ -78,16 +105,23 @@ def _cells(row: RowResult) -> dict[str, str]:
         }
     if own.local_share is not None:
         cells["Local reads"] = f"{own.local_share:.0%}"
-    return cells | {peer.label: _comparison(row, peer) for peer in peers}
+    cells |= {peer.label: _comparison(row, peer) for peer in peers}
+    if _SECTION_OF_ROW.get(row.name) == "s3" and row.lead:
+        cells["Ratio to the fastest peer"] = f"{row.lead:.2f}"
+    return cells
 
 
-def render(results: Results) -> str:
-    """One line for each row and one column for each system. Empty columns are left out."""
-    rows = [_cells(row) for row in results.rows]
+def _lines(rows: list[dict[str, str]]) -> list[str]:
+    """Each row has its cells by column. Empty columns are left out."""
     names = dict.fromkeys(name for row in rows for name in row)
     columns = [name for name in names if any(row.get(name) for row in rows)]
     lines = [f"| {' | '.join(columns)} |", "|---|" + "--:|" * (len(columns) - 1)]
-    lines += [f"| {' | '.join(row.get(name, '') for name in columns)} |" for row in rows]
+    return lines + [f"| {' | '.join(row.get(name, '') for name in columns)} |" for row in rows]
+
+
+def render(results: Results) -> str:
+    """One line for each row and one column for each system."""
+    lines = _lines([_cells(row) for row in results.rows])
     is_s3 = all(_SECTION_OF_ROW.get(row.name) == "s3" for row in results.rows)
     if is_s3 and (lead := mean_lead(results.rows)):
         lines += ["", f"Geometric mean of the ratios to each row's fastest peer: **{lead:.2f}**."]
@@ -105,6 +139,33 @@ def render(results: Results) -> str:
     if imbalances:
         details += f" The busiest machine received at most {max(imbalances):.0%} more requests than the mean."
     return _with_caption(lines, setup, details)
+
+
+def render_readme(rows: list[RowResult]) -> str:
+    """A few rows of the section "s3", and the mean of all. Each peer's column names its version."""
+    table = []
+    for row in (row for row in rows if row.name in _README_ROWS):
+        own, *peers = row.sides
+        cells = {"S3 request": row.title.partition(",")[0], own.label: throughput(row, own)}
+        for peer in peers:
+            figure = throughput(row, peer)
+            cells[peer.version] = f"**{figure}**" if row.is_behind(peer) else figure
+        table.append(cells | {"Ratio to the fastest peer": f"{row.lead:.2f}"})
+    mean = {
+        "S3 request": f"Geometric mean of {len(rows)} kinds",
+        "Ratio to the fastest peer": f"{mean_lead(rows):.2f}",
+    }
+    return "\n".join(_lines([*table, mean])) + "\n"
+
+
+def _baseline_cells(row: RowResult, baseline: SideResult) -> dict[str, str]:
+    cells = {"Baseline → new": row.title, "Throughput": f"{row.ratio_of(attrgetter('rate'), baseline):.2f}×"}
+    for column, name in ("CPU", "cpu_us"), ("CPU of the leading filer's machine", "leader_cpu_us"):
+        figure = attrgetter(name)
+        if (ratio := row.ratio_of(figure, baseline)) is not None:
+            old, new = (_microseconds(side.median_of(figure)) for side in (baseline, row.sides[0]))
+            cells[column] = f"{old} → {new} ({ratio:.2f}×)"
+    return cells
 
 
 def render_internet(setup: Setup, result: InternetResult) -> str:
@@ -152,6 +213,13 @@ def render_sections(results: Results) -> str:
     """One table for each section, because the sections compare different systems."""
     parts = ([row for row in results.rows if _SECTION_OF_ROW[row.name] == section] for section in SECTIONS)
     tables = [render(Results(results.setup, rows)) for rows in parts if rows]
+    if compared := [
+        _baseline_cells(row, side)
+        for row in results.rows
+        for side in row.sides
+        if side.label == BASELINE.label
+    ]:
+        tables.append("\n".join(_lines(compared)) + "\n")
     if results.internet:
         tables.append(render_internet(results.setup, results.internet))
     if results.mirrors:
@@ -167,5 +235,5 @@ def insert(page: str, section: str, text: str) -> str:
     before, has_begin, rest = page.partition(begin)
     _, has_end, after = rest.partition(end)
     if not has_begin or not has_end:
-        raise BenchError(f"the benchmarks page lacks the lines {begin} and {end}; add them")
+        raise BenchError(f"the page lacks the lines {begin} and {end}; add them")
     return f"{before}{begin}\n\n{text}\n{end}{after}"

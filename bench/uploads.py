@@ -1,11 +1,11 @@
-"""A client for large S3 uploads, whole or in parts. Unlike wrk, it finishes every upload that it starts."""
+"""A client for S3 uploads, whole or in parts. Unlike wrk, it finishes every upload that it starts."""
 
 import html
 import itertools
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 from urllib.parse import quote
 
@@ -23,12 +23,18 @@ def run(endpoint: Endpoint, row: Row, pool: bytes, first: int, seconds: int) -> 
     latencies: list[float] = []
 
     def client(body: bytearray) -> None:
-        while time.monotonic() < started + seconds:
-            number = next(numbers)
-            contents.fill(body, pool, number)
-            sent_at = time.monotonic()
-            _upload(machines[number % len(machines)], contents.path(number), memoryview(body), row.parts)
-            latencies.append(time.monotonic() - sent_at)
+        with ExitStack() as stack:
+            connections = [
+                stack.enter_context(closing(HTTPConnection(machine.address, timeout=TIMEOUT_SECONDS)))
+                for machine in machines
+            ]
+            while time.monotonic() < started + seconds:
+                number = next(numbers)
+                turn = number % len(machines)
+                contents.fill(body, pool, number)
+                sent_at = time.monotonic()
+                _upload(connections[turn], machines[turn], contents.path(number), memoryview(body), row.parts)
+                latencies.append(time.monotonic() - sent_at)
 
     bodies = [bytearray(row.size_bytes) for _ in range(row.connections)]
     started = time.monotonic()
@@ -58,24 +64,22 @@ def require_completed(answer: bytes) -> None:
         raise BenchError(f"a multipart upload was not completed: {answer[:300]!r}")
 
 
-def _upload(machine: Endpoint, path: str, body: memoryview, parts: int) -> None:
-    with closing(HTTPConnection(machine.address, timeout=TIMEOUT_SECONDS)) as connection:
+def _upload(connection: HTTPConnection, machine: Endpoint, path: str, body: memoryview, parts: int) -> None:
+    def send(method: str, query: str, payload: bytes | memoryview) -> tuple[bytes, str]:
+        target = machine.prefix + path + query
+        headers = machine.headers(method, target, None)
+        answer, response = respond(connection, method, target, payload, headers)
+        return answer, response.getheader("ETag", "")
 
-        def send(method: str, query: str, payload: bytes | memoryview) -> tuple[bytes, str]:
-            target = machine.prefix + path + query
-            headers = machine.headers(method, target, None)
-            answer, response = respond(connection, method, target, payload, headers)
-            return answer, response.getheader("ETag", "")
-
-        if not parts:
-            send("PUT", "", body)
-            return
-        created, _ = send("POST", "?uploads=", b"")
-        upload = upload_query(created)
-        etags = []
-        for n in range(parts):
-            part = body[len(body) * n // parts : len(body) * (n + 1) // parts]
-            _, etag = send("PUT", f"?partNumber={n + 1}&{upload}", part)
-            etags.append(etag)
-        answer, _ = send("POST", f"?{upload}", completion(etags))
-        require_completed(answer)
+    if not parts:
+        send("PUT", "", body)
+        return
+    created, _ = send("POST", "?uploads=", b"")
+    upload = upload_query(created)
+    etags = []
+    for n in range(parts):
+        part = body[len(body) * n // parts : len(body) * (n + 1) // parts]
+        _, etag = send("PUT", f"?partNumber={n + 1}&{upload}", part)
+        etags.append(etag)
+    answer, _ = send("POST", f"?{upload}", completion(etags))
+    require_completed(answer)

@@ -88,7 +88,8 @@ class Load(unittest.TestCase):
         self.assertRaises(BenchError, worst_loss, shards("aabbcc"), 4)
 
     def test_resolve_scales_counts_and_drops_sides_without_a_program(self) -> None:
-        row = resolve(ROWS[0], {"hay", "weed"}, 0.01)
+        (small_reads,) = (row for row in ROWS if row.name == "get-50k")
+        row = resolve(small_reads, {"hay", "weed"}, 0.01)
         self.assertEqual(
             [(side.system.program, side.files) for side in row.sides], [("hay", 500), ("weed", 500)]
         )

@@ -10,6 +10,7 @@ from pathlib import Path
 from unittest.mock import Mock, patch
 
 from bench import __main__ as command
+from bench import table
 from bench.errors import BenchError
 from bench.results import Results
 from bench.rows import AGED, GIB, INTERNET, MIRROR, ROWS, SECTIONS
@@ -47,6 +48,16 @@ class Run(unittest.TestCase):
     def test_the_page_has_exactly_the_generated_sections(self) -> None:
         marked = re.findall(r"<!-- make bench (\w+): begin", command.PAGE.read_text(encoding="utf-8"))
         self.assertCountEqual(marked, [*SECTIONS, INTERNET, MIRROR, AGED])
+        self.assertIn(
+            "(new table)", table.insert(command.README.read_text(encoding="utf-8"), "s3", "(new table)")
+        )
+
+    def test_the_s3_rows_alone_write_their_table_and_the_readmes(self) -> None:
+        rows = [replace(ROW, name=row.name) for row in ROWS if row.section == "s3"]
+        with patch.object(command, "write_section") as write_section:
+            command.write_docs(Results(SETUP, rows), needs_large=False)
+        written = [(call.args[0], *call.args[2:]) for call in write_section.call_args_list]
+        self.assertEqual(written, [("s3",), ("s3", command.README)])
 
     def test_a_finished_table_is_written_when_a_later_row_fails_or_is_interrupted(self) -> None:
         rows = [row for row in ROWS if row.name in ("python-get", "mount-write")]

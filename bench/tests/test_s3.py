@@ -4,17 +4,16 @@ import random
 import tempfile
 import unittest
 from dataclasses import replace
-from itertools import groupby
 from pathlib import Path
 from unittest.mock import Mock, patch
 
 from bench import bodiless, contents, table, uploads
 from bench.client import Endpoint
 from bench.errors import BenchError
-from bench.results import Results, mean_lead
+from bench.results import Results, SideResult, Slice, mean_lead
 from bench.rows import BASELINE, KIB, MACHINES, MIB, ROWS, resolve
 from bench.runner import STARTS_MAX, Runner
-from bench.s3_store import S3Store, in_turn
+from bench.s3_store import S3Store, leads_filers
 from bench.servers import LAUNCHERS
 from bench.wrk import Summary
 
@@ -27,14 +26,17 @@ class Rows(unittest.TestCase):
     def test_every_row_has_all_systems_and_clients_that_the_machines_can_share(self) -> None:
         for row in S3_ROWS:
             programs = [each.system.program for each in row.sides if each.system.launcher in LAUNCHERS]
-            self.assertEqual(programs, ["hay", "weed", "minio", "garage", "baseline"])
+            self.assertEqual(programs, ["hay", "baseline", "weed", "minio", "garage"])
             self.assertTrue(row.connections == 1 or row.connections % MACHINES == 0, row.name)
             self.assertEqual(len(resolve(row, {"hay", "baseline"}, 1).sides), 2)
 
-    def test_no_store_returns_to_a_size_and_so_writes_the_same_contents_again(self) -> None:
-        for store in {row.store for row in S3_ROWS}:
-            sizes = [size for size, _ in groupby(row.size_bytes for row in S3_ROWS if row.store == store)]
-            self.assertCountEqual(sizes, set(sizes), store)
+    def test_a_store_that_returns_to_a_size_does_not_write_the_same_contents_again(self) -> None:
+        store = S3Store(S3_ROWS[0].sides[0].system, Mock(), Endpoint("", ""), Path(), b"")
+        store.next_write += 100
+        unused = store.next_write
+        for row in S3_ROWS:
+            store.prepare(row, 0)
+        self.assertEqual(store.next_write, unused)
 
     def test_names_are_unique(self) -> None:
         self.assertEqual(len({row.name for row in ROWS}), len(ROWS))
@@ -97,12 +99,23 @@ class Report(unittest.TestCase):
         summary = Summary.of([n / 1e6 for n in range(1000, 0, -1)], 2)
         self.assertEqual(summary, Summary(1000, 2, 990, max_us=1000, latency_samples=1000))
 
-    def test_consecutive_runs_add_their_requests_and_keep_the_worst_latency(self) -> None:
-        runs = [
-            Summary(10, 1, 5, max_us=9, latency_samples=10),
-            Summary(30, 1, 7, max_us=8, latency_samples=30),
-        ]
-        self.assertEqual(in_turn(runs), Summary(40, 2, 7, max_us=9, latency_samples=10))
+    def test_only_a_leading_filer_makes_its_machine_the_leader(self) -> None:
+        metrics = b'hay_leader{role="master"} %d\nhay_leader{role="filer"} %d\n'
+        self.assertTrue(leads_filers(metrics % (0, 1)))
+        self.assertFalse(leads_filers(metrics % (1, 0)))
+
+    def test_a_baseline_is_compared_in_throughput_and_cpu_time(self) -> None:
+        own = SideResult("Own", "", [Slice(2000, 1, 0, 1, leader_cpu_seconds=0.2)])
+        old = SideResult(BASELINE.label, "", [Slice(1000, 1, 0, 1, leader_cpu_seconds=0.5)])
+        text = table.render_sections(Results(SETUP, [replace(ROW, sides=[own, old])]))
+        self.assertIn("| 2.00× | 1,000 µs → 500 µs (0.50×) | 500 µs → 100 µs (0.20×) |", text)
+
+    def test_the_readme_has_four_rows_and_the_mean_of_all(self) -> None:
+        rows = [replace(ROW, name=row.name, sides=[side("Own", 100), side("A", 200)]) for row in S3_ROWS]
+        lines = table.render_readme(rows).splitlines()
+        self.assertEqual(lines[0], "| S3 request | Own | A 1.0 | Ratio to the fastest peer |")
+        self.assertEqual(lines[2:-1], ["| 4 KiB GET | 100/s | **200/s** | 0.50 |"] * 4)
+        self.assertEqual(lines[-1], f"| Geometric mean of {len(rows)} kinds |  |  | 0.50 |")
 
     def test_the_mean_takes_the_fastest_peer_of_each_row_and_ignores_the_baseline(self) -> None:
         own = side("Own", 800)
