@@ -2,6 +2,7 @@
 
 pub(crate) mod authentication;
 pub(crate) mod callers;
+pub(crate) mod fragment_cache;
 mod link_guesses;
 pub(crate) mod md5_cache;
 pub(crate) mod passwords;
@@ -43,6 +44,7 @@ use crate::transfer::download::weights::Weights;
 use crate::transfer::ingest::boundaries::GearTable;
 use crate::transfer::ingest::hashing::HashWorkers;
 use crate::transfer::ingest::path::WritePath;
+use fragment_cache::FragmentCache;
 use link_guesses::LinkGuesses;
 use md5_cache::Md5Cache;
 use passwords::Passwords;
@@ -76,6 +78,7 @@ pub(crate) struct App {
     /// Resumable uploads that are being reread, to verify a digest or to rechunk them.
     pub(crate) rereads: Rereads,
     pub(crate) md5_cache: Md5Cache,
+    pub(crate) fragment_cache: FragmentCache,
     /// Per-file locks for PATCH.
     pub(crate) patch_locks: PathLocks,
     pub(crate) passwords: Passwords,
@@ -146,6 +149,7 @@ impl App {
             admission,
             rereads: Rereads::new(clock.clone()),
             md5_cache: Md5Cache::default(),
+            fragment_cache: FragmentCache::default(),
             patch_locks: PathLocks::default(),
             passwords: Passwords::new(clock),
             link_guesses: LinkGuesses::new(clock.clone()),

@@ -333,8 +333,16 @@ pub const RECHUNK_CONCURRENCY: usize = 8;
 /// Largest resumable upload that is reread at completion only for its MD5. That takes seconds, within the
 /// timeouts of proxies.
 pub const UPLOAD_MD5_BYTES_MAX: u64 = 2 << 30;
-/// Files whose unfinished MD5 a gateway keeps, and likewise uploads. Each takes a few hundred bytes.
+/// Files whose unfinished MD5 a gateway keeps. Each takes a few hundred bytes.
 pub const MD5_STATES_MAX: usize = 4096;
+/// Uploads whose MD5 a gateway computes while their data arrives. Each takes 36 bytes per chunk.
+pub const MD5_UPLOADS_MAX: usize = 256;
+/// How many pieces of such an upload may arrive before an earlier one. Hashing stops at the others.
+pub const MD5_EARLY_PIECES_MAX: usize = 64;
+/// Bytes of the fragments of sequential uploads that a gateway keeps until they are merged.
+pub const FRAGMENT_CACHE_BYTES_MAX: usize = 32 * MIB;
+/// The least that a fragment counts towards [`FRAGMENT_CACHE_BYTES_MAX`].
+pub const FRAGMENT_CHARGE_BYTES_MIN: usize = 4 * KIB;
 
 // ---- server-side copy, concatenation and patching ----
 

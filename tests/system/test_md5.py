@@ -53,6 +53,17 @@ def test_upload_in_chunks(tenant, s3, bucket, chunking):
     assert etag(s3, bucket, "k") == md5(data)
 
 
+def test_chunk_that_is_replaced_after_it_was_hashed(tenant, s3, bucket):
+    size = 256 << 10
+    chunks = [os.urandom(size) for _ in range(3)]
+    start = {"path": f"{bucket}/k", "chunk_size": size}
+    route = "upload/" + tenant.native("POST", "upload/init", json=start).json()["upload_id"]
+    for number, data in [(0, bytes(size)), (1, chunks[1]), (0, chunks[0]), (2, chunks[2])]:
+        tenant.native("PUT", f"{route}/chunk/{number}", data=data)
+    tenant.native("POST", f"{route}/complete")
+    assert etag(s3, bucket, "k") == md5(b"".join(chunks))
+
+
 def test_client_may_state_the_md5_of_an_upload(tenant, s3, bucket):
     route = send_in_reverse(tenant, f"{bucket}/k", b"data")
     assert tenant.native("GET", route).headers["x-haystore-want-md5"] == "?1"

@@ -16,6 +16,8 @@ use super::files::{Attributes, Stored};
 use super::routes::route;
 use crate::remote::RemotePath;
 
+const WANT_MD5: &str = "x-haystore-want-md5";
+
 impl Client {
     /// Starts an upload and returns its id. `sizes` are those of the file and of a chunk, in bytes.
     pub async fn begin_upload(
@@ -85,7 +87,7 @@ impl Client {
 
     /// Whether the gateway wants the MD5 of an upload's file. See [`Client::complete_upload_with_md5`].
     pub async fn wants_md5(&self, id: &str) -> Result<bool, ApiError> {
-        self.status_has_header(id, "x-haystore-want-md5").await
+        self.status_has_header(id, WANT_MD5).await
     }
 
     /// Whether an open upload is of the kind that [`Client::begin_chunks_upload`] starts.
@@ -114,7 +116,8 @@ impl Client {
         }
     }
 
-    /// Uploads one chunk. Sending it again is harmless.
+    /// Uploads one chunk. Sending it again is harmless. The caller should state the MD5 at completion, or the gateway
+    /// must read the file for it.
     pub async fn send_chunk(
         &self,
         id: &str,
@@ -125,7 +128,7 @@ impl Client {
         let route = route(&api::WRITE_CHUNK).at(id).at(number);
         self.with_retries(|| async {
             let request = self.request(&route).header("x-haystore-sha256", hash.to_string());
-            let request = request.header(CONTENT_TYPE, "application/octet-stream");
+            let request = request.header(CONTENT_TYPE, "application/octet-stream").header(WANT_MD5, "?0");
             self.send_buffered(request, bytes.clone()).await.map(drop)
         })
         .await

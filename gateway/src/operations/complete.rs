@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::resumable::data::{Target, add_to_upload, buffer_failure, last_chunk, verify_upload_digest};
 use super::resumable::ranges::incomplete_error;
 use super::resumable::rechunk::{Rechunking, is_out_of_space};
-use super::resumable::{FULL_CHUNK_BYTES, UploadHandle, UploadNote, already_complete, path_of};
+use super::resumable::{FULL_CHUNK_BYTES, UploadHandle, UploadNote, already_complete, md5, path_of};
 use crate::app::App;
 use crate::app::rereads::client_disconnected;
 use crate::identity::auth::token;
@@ -115,7 +115,10 @@ pub(crate) async fn complete(
         } else {
             let reread = Box::pin(async {
                 let data = [ByteSource::upload(handle, &upload).whole()];
-                let md5 = read_md5(app, &data, UPLOAD_MD5_BYTES_MAX).await?;
+                let md5 = match md5::finish(app, handle, &upload, hash).await {
+                    Some(md5) => Some(md5),
+                    None => read_md5(app, &data, UPLOAD_MD5_BYTES_MAX).await?,
+                };
                 Ok::<_, Failure>(commit(md5).await)
             });
             match app.rereads.run(handle.id, disconnected, reread).await? {

@@ -19,7 +19,7 @@ use super::ranges::{NamedFile, Purpose, RangeSource, charged_bytes};
 use super::resumable::UploadHandle;
 use super::resumable::data::next_part;
 use super::store::StoreError;
-use super::uploads::store_piece;
+use super::uploads::{Md5Source, store_piece};
 use crate::admission::{Admission, Direction};
 use crate::app::App;
 use crate::memory::downloads::attach_guard;
@@ -65,7 +65,7 @@ impl RecipeChunk {
             // Prefer the assembler's error, which explains a truncated chunk.
             biased;
             Err(failure) = assembling => return Err(while_receiving(failure)),
-            stored = store_piece(app, self.upload, self.number, chunker, Some(self.sha256)) => stored?,
+            stored = store_piece(app, self.upload, self.number, chunker, Some(self.sha256), Md5Source::Client) => stored?,
         }
         Ok(assembler.input.waited)
     }

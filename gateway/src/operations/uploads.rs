@@ -18,7 +18,7 @@ use crate::operations::complete;
 use crate::operations::complete::Completed;
 use crate::operations::compose::StatedDigests;
 use crate::operations::resumable::append::{Appended, append, append_atomically};
-use crate::operations::resumable::{UploadHandle, UploadNote, begin, piece};
+use crate::operations::resumable::{UploadHandle, UploadNote, begin, md5, piece};
 use crate::tasks::run_detached;
 use crate::transfer::ingest::body::ByteStream;
 use crate::transfer::ingest::chunk::Chunker;
@@ -101,6 +101,15 @@ pub(crate) async fn append_body(
     Err(StoreError { upload_offset: Some(end), ..while_receiving(failure) })
 }
 
+/// Who computes the MD5 of an upload in pieces.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Md5Source {
+    /// The gateway, as the pieces arrive.
+    Gateway,
+    /// The client, which will state it. If it does not, completion rereads the data.
+    Client,
+}
+
 /// Adds or replaces a piece.
 pub(crate) async fn store_piece(
     app: &Arc<App>,
@@ -108,6 +117,7 @@ pub(crate) async fn store_piece(
     number: u64,
     body: Chunker<impl ByteStream>,
     sha256: Option<[u8; 32]>,
+    md5_source: Md5Source,
 ) -> Result<(), StoreError> {
     let upload = handle.open(app).await?;
     let (offset, max_bytes) = piece::piece_bounds(&upload, number)?;
@@ -115,8 +125,13 @@ pub(crate) async fn store_piece(
         piece::check_length(&upload, length, max_bytes)?;
     }
     let task_app = Arc::clone(app);
-    let work =
-        async move { piece::store(&task_app, &handle, &upload, offset, max_bytes, sha256, body).await };
+    let work = async move {
+        let only_chunk = piece::store(&task_app, &handle, &upload, offset, max_bytes, sha256, body).await?;
+        if md5_source == Md5Source::Gateway {
+            md5::advance(&task_app, &handle, &upload, offset..offset + max_bytes, only_chunk);
+        }
+        Ok::<_, Failure>(())
+    };
     run_detached(&app.tasks, work).await?.map_err(|failure| StoreError::while_receiving(app, failure))
 }
 

@@ -35,9 +35,10 @@ use crate::operations::compose::StatedDigests;
 use crate::operations::fingerprint::Fingerprint;
 use crate::operations::resumable::ranges::received;
 use crate::operations::resumable::{UploadHandle, UploadNote, begin};
-use crate::operations::uploads;
+use crate::operations::uploads::{self, Md5Source};
 
-/// With the value `?1`, tells the client that stating the file's MD5 at completion spares a reread.
+/// With the value `?1`, tells the client that stating the file's MD5 at completion spares the gateway that work.
+/// A client that will do so sends `?0` with each chunk.
 const WANT_MD5: &str = "x-haystore-want-md5";
 /// With the value `?1`, marks an upload whose client chooses the chunk boundaries.
 const STATED_CHUNKS: &str = "x-haystore-stated-chunks";
@@ -151,7 +152,12 @@ async fn chunk(
     let number: u64 =
         number.parse().map_err(|_| invalid_argument(format!("{number:?} is not a valid chunk number")))?;
     let digest = digest::declared(&head.headers)?;
-    uploads::store_piece(app, handle, number, app.writes.receive(body, head.version), digest).await?;
+    let md5_source = match head.headers.get(WANT_MD5) {
+        Some(value) if value == "?0" => Md5Source::Client,
+        _ => Md5Source::Gateway,
+    };
+    let body = app.writes.receive(body, head.version);
+    uploads::store_piece(app, handle, number, body, digest, md5_source).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 

@@ -5,23 +5,23 @@ use hay_common::ids::{PrincipalId, UploadId};
 use hay_common::limits::CHUNK_BYTES_MAX;
 
 use super::*;
-use crate::operations::resumable::UploadHandle;
 use crate::operations::resumable::append::{Appended, append, append_atomically};
+use crate::operations::resumable::{UploadHandle, md5};
 use crate::transfer::ingest::digest::Digest as DeclaredDigest;
 
 fn end_offset(manifest_chunks: &[LocatedChunk]) -> u64 {
     manifest_chunks.last().map_or(0, |last| last.offset + u64::from(last.chunk.size))
 }
 
-/// Simulates the filer adding fragments to an upload that is shorter than one chunk.
+/// Simulates the filer adding chunks to a sequential upload.
 pub(super) fn add_chunks(manifest_chunks: &mut Vec<LocatedChunk>, command: AddChunks) {
     assert_eq!(
         command.expected_bytes,
         Some(end_offset(manifest_chunks)),
         "a fragment starts at the end of the upload"
     );
-    if command.offset == 0 {
-        manifest_chunks.clear();
+    if command.offset.is_multiple_of(CHUNK_BYTES_MAX as u64) {
+        manifest_chunks.retain(|located| located.offset < command.offset);
     }
     assert_eq!(command.offset, end_offset(manifest_chunks));
     let ChunkSource::Inline(chunks) = command.chunks else { panic!("expected inline chunks") };
@@ -48,8 +48,18 @@ struct SequentialUpload {
 impl SequentialUpload {
     fn new() -> Self {
         let services = FakeServices::default();
-        let app = app_with(&services, GatewayConfig { compress: false, ..GatewayConfig::default() });
-        Self { services, app, sent: Vec::new() }
+        let config = GatewayConfig { compress: false, computes_md5: true, ..GatewayConfig::default() };
+        Self { app: app_with(&services, config), services, sent: Vec::new() }
+    }
+
+    /// Returns the MD5 that the gateway has for the upload, if the file is to consist of `chunks`.
+    async fn md5(&self, chunks: &[Chunk]) -> Option<[u8; 16]> {
+        let (handle, upload) = self.upload();
+        md5::finish(&self.app, &handle, &upload, content_hash(chunks)).await
+    }
+
+    fn chunks(&self) -> Vec<Chunk> {
+        self.services.0.lock().manifest_chunks.iter().map(|located| located.chunk).collect()
     }
 
     fn upload(&self) -> (UploadHandle, Upload) {
@@ -130,6 +140,10 @@ async fn truncated_bodies_keep_all_received_bytes() {
             if random.u32().is_multiple_of(16) {
                 sequential.services.0.lock().commit_failures.push_back(ErrorCode::CopyGone);
             }
+            // As if another gateway had stored the fragments, which must then be read.
+            if seed % 2 == 0 {
+                sequential.app.fragment_cache.take(UploadId::from_random(9), std::iter::empty());
+            }
             let received_bytes = sequential.sent.len();
             let appended = sequential.send(&bytes, declared_length, None).await;
             assert_eq!(
@@ -178,4 +192,42 @@ async fn failed_append_reports_the_offset_reached() {
     sequential.services.0.lock().append_failures.extend([ErrorCode::StorageFull; 20]);
     let appended = sequential.send(&[2; 10_000], 10_000, None).await;
     assert_eq!((appended.end, appended.error.map(|f| f.code)), (10_000, Some(ErrorCode::StorageFull)));
+}
+
+#[tokio::test]
+async fn chunks_are_merged_and_hashed_without_a_read() {
+    let mut sequential = SequentialUpload::new();
+    let mut bytes = vec![0; 2 * CHUNK_BYTES_MAX];
+    SeededRandom::shared(1).fill(&mut bytes);
+    for body in bytes.chunks(5_000_000) {
+        assert_eq!(sequential.send(body, body.len(), None).await.error, None);
+    }
+    assert_eq!(sequential.md5(&sequential.chunks()).await, Some(hay_s3::checksum::md5(&bytes)));
+    assert_eq!(sequential.services.0.lock().reads.len(), 0);
+}
+
+#[tokio::test]
+async fn md5_is_finished_by_reading_and_only_for_the_hashed_chunks() {
+    let bytes = vec![7; CHUNK_BYTES_MAX + 100];
+    for is_replaced in [false, true] {
+        let mut sequential = SequentialUpload::new();
+        sequential.send(&bytes, bytes.len(), None).await;
+        let mut chunks = sequential.chunks();
+        if is_replaced {
+            chunks[0].hash = sha256(b"other");
+        }
+        assert_eq!(sequential.md5(&chunks).await, (!is_replaced).then(|| hay_s3::checksum::md5(&bytes)));
+    }
+}
+
+#[tokio::test]
+async fn last_chunk_of_a_rejected_body_is_reported_to_the_filer() {
+    let mut sequential = SequentialUpload::new();
+    sequential.services.0.lock().commit_failures.push_back(ErrorCode::QuotaExceeded);
+    let bytes = vec![7; CHUNK_BYTES_MAX + 100];
+    let appended = sequential.send(&bytes, bytes.len(), None).await;
+    assert_eq!((appended.end, appended.error.map(|f| f.code)), (0, Some(ErrorCode::QuotaExceeded)));
+    let fake_state = sequential.services.0.lock();
+    // The filer knows the first chunk from the command that it refused.
+    assert_eq!((fake_state.needles.len(), fake_state.reported_copies), (2, 1));
 }

@@ -55,6 +55,10 @@ pub static WRITE_CHUNK: Endpoint<Binary, ()> =
         .headers(&[
             Parameter::text("X-Haystore-Sha256", "Hexadecimal SHA-256 that the chunk must have."),
             Parameter::text("Content-Digest", "SHA-256 of the chunk in the form `sha-256=:BASE64:`."),
+            Parameter::text(
+                "X-Haystore-Want-Md5",
+                "`?0` if the client will state the file's MD5, so that the gateway need not compute it.",
+            ),
         ])
         .errors(&[
             NotFound,

@@ -6,16 +6,19 @@
 
 use std::sync::Arc;
 
-use hay_cluster_client::filer::{Session, Upload};
+use bytes::Bytes;
+use hay_cluster_client::filer::{ChunkRef, Session, Upload};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::REFS_PER_ROW_MAX;
+use tokio_util::sync::CancellationToken;
 
 use super::data::{Target, add_to_upload, last_chunk};
+use super::md5::{self, PlainChunk};
 use super::piece::receive;
 use super::{FULL_CHUNK_BYTES, UploadHandle, path_of};
 use crate::app::App;
 use crate::memory::chunk::BufferedChunk;
-use crate::transfer::ingest::body::ByteStream;
+use crate::transfer::ingest::body::{BodyError, ByteStream};
 use crate::transfer::ingest::chunk::Chunker;
 use crate::transfer::ingest::digest::Digest;
 use crate::transfer::ingest::large::BodyIngest;
@@ -67,57 +70,128 @@ pub(crate) async fn append(
         chunker.prepend(last_chunk(app, &handle.caller, upload).await?);
     }
     let session = app.deps.filer.session().await?;
-    let mut state = AppendState { app, handle, upload, session, offset, end: received_bytes };
+    let writer = ChunkWriter { app, handle, upload, session };
+    let mut position = Position { offset, end: received_bytes };
     let mut unstored_chunk = None;
-    loop {
+    let error = loop {
         // Receive the next chunk while the previous one is being stored.
-        let incoming = async { Ok::<_, Failure>(chunker.next().await) };
-        let error = match tokio::try_join!(incoming, state.store(unstored_chunk.take())) {
-            Ok((Ok(Some(chunk)), ())) => {
-                unstored_chunk = Some(chunk);
-                continue;
-            }
-            Ok((Ok(None), ())) => return Ok(Appended { end: state.end, error: None }),
-            Ok((Err(error), ())) => {
-                let partial_chunk = chunker.take_partial().await;
-                state.store(partial_chunk).await.err().unwrap_or_else(|| error.into())
-            }
-            Err(failure) => failure,
+        let (follows_chunk, failed) = (unstored_chunk.is_some(), CancellationToken::new());
+        let chunk_end = position.offset + FULL_CHUNK_BYTES;
+        let storing = async {
+            writer.store(&mut position, unstored_chunk.take()).await.inspect_err(|_| failed.cancel())
         };
-        return Ok(Appended { end: state.end, error: Some(error) });
-    }
+        let incoming = async {
+            let Some(buffered) = failed.run_until_cancelled(chunker.next()).await.transpose()?.flatten()
+            else {
+                return Ok::<_, BodyError>(Incoming::Nothing);
+            };
+            if !follows_chunk || buffered.at_boundary {
+                return Ok(Incoming::Chunk(buffered));
+            }
+            // The client waits for both chunks, so the body's last is written beside the one before it.
+            let position = Position { offset: chunk_end, end: chunk_end };
+            Ok(Incoming::Last(writer.write(position, buffered).await))
+        };
+        match tokio::join!(storing, incoming) {
+            (Ok(()), Ok(Incoming::Chunk(buffered))) => unstored_chunk = Some(buffered),
+            (Ok(()), Ok(Incoming::Nothing)) => break None,
+            (Ok(()), Ok(Incoming::Last(Ok(written)))) => {
+                break writer.add(&mut position, written).await.err();
+            }
+            (Ok(()), Err(error)) => {
+                let partial_chunk = chunker.take_partial().await;
+                break writer.store(&mut position, partial_chunk).await.err().or_else(|| Some(error.into()));
+            }
+            (Err(failure), Ok(Incoming::Last(Ok(written)))) => {
+                writer.discard(written.reference).await;
+                break Some(failure);
+            }
+            (Err(failure), _) | (Ok(()), Ok(Incoming::Last(Err(failure)))) => break Some(failure),
+        }
+    };
+    Ok(Appended { end: position.end, error })
 }
 
-/// The state of an append in progress.
-struct AppendState<'a> {
-    app: &'a App,
-    handle: &'a UploadHandle,
-    upload: &'a Upload,
-    session: Arc<Session>,
+/// What follows the chunk that is being stored.
+enum Incoming {
+    /// The body has ended, or storing has failed.
+    Nothing,
+    Chunk(BufferedChunk),
+    Last(Result<Box<WrittenChunk>, Failure>),
+}
+
+/// How far an append has come.
+#[derive(Clone, Copy)]
+struct Position {
     /// Offset of the next chunk.
     offset: u64,
     /// Current size of the upload. Exceeds `offset` until the first chunk has replaced the partial one.
     end: u64,
 }
 
-impl AppendState<'_> {
-    async fn store(&mut self, buffered: Option<BufferedChunk>) -> Result<(), Failure> {
-        let Some(mut buffered) = buffered else { return Ok(()) };
-        let end = self.offset + buffered.data.len() as u64;
+/// A chunk that is in a volume, but not yet in the upload.
+struct WrittenChunk {
+    reference: ChunkRef,
+    buffered: BufferedChunk,
+    /// For a fragment, a copy of its bytes.
+    fragment: Option<Bytes>,
+}
+
+/// Stores the chunks of one append.
+struct ChunkWriter<'a> {
+    app: &'a Arc<App>,
+    handle: &'a UploadHandle,
+    upload: &'a Upload,
+    session: Arc<Session>,
+}
+
+impl ChunkWriter<'_> {
+    async fn store(&self, position: &mut Position, buffered: Option<BufferedChunk>) -> Result<(), Failure> {
         // The chunk may contain only bytes that were already stored.
-        if end <= self.end {
-            return Ok(());
-        }
-        self.app.meters.received_bytes.increment(end - self.end);
-        let chunk = chunk_of(hash_of(&buffered).await?, &buffered.data)?;
-        let destination = Destination::adding(path_of(self.upload), end - self.end);
+        let has_new_bytes =
+            |buffered: &BufferedChunk| position.offset + buffered.data.len() as u64 > position.end;
+        let Some(buffered) = buffered.filter(has_new_bytes) else { return Ok(()) };
+        let written = self.write(*position, buffered).await?;
+        self.add(position, written).await
+    }
+
+    async fn write(
+        &self,
+        position: Position,
+        mut buffered: BufferedChunk,
+    ) -> Result<Box<WrittenChunk>, Failure> {
+        let end = position.offset + buffered.data.len() as u64;
+        self.app.meters.received_bytes.increment(end - position.end);
+        let is_fragment = !buffered.at_boundary && self.upload.size != Some(end);
+        // The copy is made while another thread hashes the bytes.
+        let copy = async { is_fragment.then(|| Bytes::copy_from_slice(&buffered.data)) };
+        let (hash, fragment) = tokio::join!(biased; hash_of(&buffered), copy);
+        let chunk = chunk_of(hash?, &buffered.data)?;
+        let destination = Destination::adding(path_of(self.upload), end - position.end);
         let reference =
             reuse_or_append(&self.app.writes, &self.handle.caller, chunk, destination, &mut buffered).await?;
-        let target = Target { upload: self.handle.id, offset: self.offset, expected_size: Some(self.end) };
-        add_to_upload(&self.app.writes, &self.handle.caller, &self.session, target, reference, &mut buffered)
-            .await?;
-        (self.offset, self.end) = (end, end);
+        Ok(Box::new(WrittenChunk { reference, buffered, fragment }))
+    }
+
+    async fn add(&self, position: &mut Position, written: Box<WrittenChunk>) -> Result<(), Failure> {
+        let Self { app, handle, upload, session } = self;
+        let WrittenChunk { reference, mut buffered, fragment } = *written;
+        let target = Target { upload: handle.id, offset: position.offset, expected_size: Some(position.end) };
+        add_to_upload(&app.writes, &handle.caller, session, target, reference, &mut buffered).await?;
+        let end = position.offset + u64::from(reference.chunk.size);
+        // The plaintext of encrypted data does not outlive its request.
+        if let Some(data) = fragment.filter(|_| buffered.required_encryption.is_none()) {
+            app.fragment_cache.push(handle.id, reference.chunk, data);
+        }
+        md5::advance(app, handle, upload, position.offset..end, PlainChunk::of(reference.chunk, &buffered));
+        *position = Position { offset: end, end };
         Ok(())
+    }
+
+    /// Reports a chunk that will not be added, so that it is collected.
+    async fn discard(&self, reference: ChunkRef) {
+        let ingest = BodyIngest::new(&self.app.writes, self.handle.caller, Arc::clone(&self.session), None);
+        ingest.discard(None, vec![reference]).await;
     }
 }
 
@@ -152,7 +226,9 @@ pub(crate) async fn append_atomically(
         size_max,
         ..BodyIngest::new(&app.writes, handle.caller, app.deps.filer.session().await?, path_of(upload))
     };
-    receive(ingest, &mut chunker, Target { upload: handle.id, offset, expected_size: Some(received_bytes) })
-        .await?;
-    Ok(Appended { end: received_bytes + declared_length.unwrap_or_default(), error: None })
+    let target = Target { upload: handle.id, offset, expected_size: Some(received_bytes) };
+    let only_chunk = receive(ingest, &mut chunker, target).await?;
+    let end = received_bytes + declared_length.unwrap_or_default();
+    md5::advance(app, handle, upload, offset..end, only_chunk);
+    Ok(Appended { end, error: None })
 }

@@ -7,7 +7,7 @@ use hay_cluster_client::filer::{AddChunks, ChunkRef, ChunkSource, ManifestQuery,
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::hashing::Sha256;
 use hay_common::ids::{ManifestId, UploadId};
-use hay_common::limits::{REFS_PER_ROW_MAX, RPC_STREAM_DEPTH};
+use hay_common::limits::{CHUNK_BYTES_MAX, REFS_PER_ROW_MAX, RPC_STREAM_DEPTH};
 use hay_common::model::{Chunk, LocatedChunk};
 use tokio::sync::mpsc;
 
@@ -188,7 +188,7 @@ pub(crate) async fn verify_upload_digest(
     check_digest(Some(digest), found)
 }
 
-/// Reads the fragments of a sequential upload's partial last chunk into one buffer.
+/// Collects the fragments of a sequential upload's partial last chunk in one buffer.
 ///
 /// # Errors
 /// Fails if there is no memory for the chunk or it cannot be read.
@@ -199,18 +199,24 @@ pub(crate) async fn last_chunk(
 ) -> Result<ChunkBuffer, Failure> {
     let (full_chunks, bytes) =
         (upload.progress.bytes / FULL_CHUNK_BYTES, (upload.progress.bytes % FULL_CHUNK_BYTES) as usize);
-    let mut buffer = ChunkBuffer::new(&app.writes.uploads);
-    // Reserve everything first, because a task that holds download memory must never wait for upload memory.
-    buffer.reserve(bytes).await.map_err(buffer_failure)?;
     let count = u32::try_from(REFS_PER_ROW_MAX).unwrap_or(u32::MAX);
     let first = u32::try_from(full_chunks).unwrap_or(u32::MAX);
     let query = ManifestQuery { manifest: manifest_of(upload), first_number: first, count };
     let fragments = app.deps.filer.call(token(caller), query).await?;
-    let source = source_of(upload);
-    for located in fragments {
-        let mut reader = reader(app, caller, &source, located);
-        while let Some(mut part) = next_part(&mut reader).await? {
-            buffer.fill_from(&mut part, bytes, None).await.map_err(buffer_failure)?;
+    let mut buffer = ChunkBuffer::new(&app.writes.uploads);
+    if let Some(cached) = app.fragment_cache.take(upload.id, fragments.iter().map(|located| located.chunk)) {
+        for mut data in cached {
+            buffer.fill_from(&mut data, CHUNK_BYTES_MAX, None).await.map_err(buffer_failure)?;
+        }
+    } else {
+        // Reserve everything first, because a task that holds download memory must never wait for upload memory.
+        buffer.reserve(bytes).await.map_err(buffer_failure)?;
+        let source = source_of(upload);
+        for located in fragments {
+            let mut reader = reader(app, caller, &source, located);
+            while let Some(mut part) = next_part(&mut reader).await? {
+                buffer.fill_from(&mut part, bytes, None).await.map_err(buffer_failure)?;
+            }
         }
     }
     match buffer.len() == bytes {

@@ -7,6 +7,7 @@
 
 pub(crate) mod append;
 pub(crate) mod data;
+pub(crate) mod md5;
 pub(crate) mod piece;
 pub(crate) mod ranges;
 pub(crate) mod rechunk;

@@ -9,6 +9,7 @@ use hay_common::ids::ManifestId;
 use hay_common::limits::FILE_BYTES_MAX;
 
 use super::data::{Target, add_to_upload};
+use super::md5::PlainChunk;
 use super::{UploadHandle, path_of};
 use crate::app::App;
 use crate::identity::auth::token;
@@ -53,17 +54,19 @@ pub(crate) fn check_length(upload: &Upload, length: u64, size_max: u64) -> Resul
 }
 
 /// Receives a body and adds it to an upload atomically. Must run in its own task, like [`BodyIngest::run`].
+/// Returns the body's only chunk, if that is still in memory.
 pub(super) async fn receive(
     ingest: BodyIngest,
     chunker: &mut Chunker<impl ByteStream>,
     target: Target,
-) -> Result<(), Failure> {
+) -> Result<Option<PlainChunk>, Failure> {
     let manifest = ManifestId::from_random(ingest.writes.deps.random.u128());
     let outcome = ingest.run(manifest, chunker).await?;
     let BodyIngest { writes, caller, session, .. } = &ingest;
     if let Some(mut single_chunk) = outcome.single_chunk {
         let buffered = &mut single_chunk.received_chunk.chunk;
-        return add_to_upload(writes, caller, session, target, single_chunk.reference, buffered).await;
+        add_to_upload(writes, caller, session, target, single_chunk.reference, buffered).await?;
+        return Ok(PlainChunk::of(single_chunk.reference.chunk, buffered));
     }
     if outcome.referenced_chunks == 0 {
         return Err(Failure::new(ErrorCode::InvalidArgument, "a chunk must not be empty"));
@@ -73,10 +76,10 @@ pub(super) async fn receive(
     if let Err(error) = &added {
         ingest.discard(Some((manifest, rejected_bytes(error, outcome.stored_bytes))), Vec::new()).await;
     }
-    added
+    added.map(|()| None)
 }
 
-/// Receives the piece at `offset`, which has at most `size_max` bytes.
+/// Receives the piece at `offset`, which has at most `size_max` bytes. Returns what [`receive`] does.
 ///
 /// # Errors
 /// Returns any error from the body, the volume servers or the filer. The upload is then unchanged.
@@ -88,7 +91,7 @@ pub(crate) async fn store(
     size_max: u64,
     digest: Option<[u8; 32]>,
     mut chunker: Chunker<impl ByteStream>,
-) -> Result<(), Failure> {
+) -> Result<Option<PlainChunk>, Failure> {
     let ingest = BodyIngest {
         declared_length: chunker.declared_length(),
         digest: digest.map(Digest::Sha256),

@@ -90,7 +90,9 @@ impl Rechunking {
             digest: upload.digest.map(Digest::Sha256),
             ..BodyIngest::new(&app.writes, handle.caller, self.session, path_of(upload))
         };
-        let (data, md5) = (UploadData::of(upload), FileMd5::new(&app.writes));
+        let known_md5 = super::md5::finish(app, handle, upload, fixed_chunk_hash).await;
+        let md5 = if known_md5.is_some() { FileMd5::OFF } else { FileMd5::new(&app.writes) };
+        let data = UploadData::of(upload);
         let mut outcome = Box::pin(store_again(app, &ingest, data, manifest, Some(self.finder), md5)).await?;
         let note = UploadNote {
             fixed_chunk_hash: fixed_chunk_hash.to_string(),
@@ -103,7 +105,14 @@ impl Rechunking {
                 let put = app
                     .deps
                     .filer
-                    .complete_rechunked_upload(caller, session, upload, content, note, outcome.md5)
+                    .complete_rechunked_upload(
+                        caller,
+                        session,
+                        upload,
+                        content,
+                        note,
+                        known_md5.or(outcome.md5),
+                    )
                     .await;
                 put.and_then(|put| check_content_hash(put, hash))
             }
