@@ -7,12 +7,15 @@ use std::io::{self, Read};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use hay_common::buffers::Buffers;
 use hay_common::codec::Encoder;
-use hay_common::hashing::{ContentHasher, content_hash};
+use hay_common::hashing::{ContentHasher, Md5, content_hash};
 use hay_common::ids::ContentHash;
+use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_http_client::Piece;
 use hay_transfer_types::Progress;
 use rustix::fs::OFlags;
@@ -24,6 +27,9 @@ const PIECE_BYTES: usize = 256 << 10;
 /// The number of samples that show whether a file is compressible.
 const SAMPLES: u64 = 4;
 const SAMPLE_BYTES: u64 = 16 << 10;
+
+/// The buffers of chunks that have been sent. The next chunk is read at once, so two are enough.
+static CHUNK_BUFFERS: LazyLock<Buffers> = LazyLock::new(|| Buffers::new(CHUNK_BYTES_MAX, 2));
 
 /// Why a local file cannot be uploaded.
 #[derive(Debug, thiserror::Error)]
@@ -141,11 +147,31 @@ impl OpenFile {
 
     /// Reads exactly `length` bytes at `offset`. Blocks.
     pub fn read_at(&self, offset: u64, length: usize) -> Result<Bytes, SourceError> {
+        if length == CHUNK_BYTES_MAX {
+            let mut buffer = CHUNK_BUFFERS.filled();
+            self.fill(&mut buffer, offset)?;
+            return Ok(CHUNK_BUFFERS.lend(buffer, 0..length));
+        }
         let mut buffer = vec![0; length];
-        match self.file.read_exact_at(&mut buffer, offset) {
-            Ok(()) => Ok(buffer.into()),
+        self.fill(&mut buffer, offset)?;
+        Ok(buffer.into())
+    }
+
+    /// Hashes `length` bytes at `offset`, in pieces that stay in the processor's cache. Blocks.
+    pub fn add_to_md5(&self, md5: &mut Md5, offset: u64, length: usize) -> Result<(), SourceError> {
+        let mut buffer = vec![0; PIECE_BYTES];
+        for start in (0..length).step_by(PIECE_BYTES) {
+            buffer.truncate(length - start);
+            self.fill(&mut buffer, offset + start as u64)?;
+            md5.update(&buffer);
+        }
+        Ok(())
+    }
+
+    fn fill(&self, buffer: &mut [u8], offset: u64) -> Result<(), SourceError> {
+        match self.file.read_exact_at(buffer, offset) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(SourceError::Changed),
-            Err(error) => Err(error.into()),
+            read => Ok(read?),
         }
     }
 

@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hay_common::error::ErrorCode;
+use hay_common::hashing::Md5;
 use hay_common::ids::ContentHash;
 use hay_common::manifest;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Attributes, Client, Recipe};
 use hay_transfer_types::Progress;
-use md5::{Digest, Md5};
 
 use super::base_blocks::BaseBlocks;
 use super::destination::{Destination, UploadError, blocking, compare};
@@ -235,10 +235,10 @@ pub(super) async fn md5_of(
     for number in 0..open_file.len().div_ceil(CHUNK_BYTES) as usize {
         let (open_file, (offset, length)) =
             (open_file.clone(), chunk_extent(open_file.len(), CHUNK_BYTES, number));
-        let add = move || Ok::<_, SourceError>(md5.chain_update(open_file.read_at(offset, length)?));
+        let add = move || open_file.add_to_md5(&mut md5, offset, length).map(|()| md5);
         md5 = blocking(add).await??;
     }
-    Ok(Some(md5.finalize().into()))
+    Ok(Some(md5.finalize()))
 }
 
 /// The offset and length of chunk `number` in a file of `size` bytes.

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use hay_common::hashing::Md5;
 use hay_common::hashing::content_hash;
 use hay_common::ids::ContentHash;
 use hay_common::limits::CHUNK_BYTES_MAX;
@@ -21,7 +22,6 @@ use hay_common::manifest;
 use hay_common::model::Chunk;
 use hay_http_client::{ApiError, Client, Compression};
 use hay_transfer_types::Progress;
-use md5::{Digest, Md5};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
@@ -148,9 +148,13 @@ async fn send_all(
         chunks.extend(pieces.iter().map(|piece| Chunk { hash: piece.1, size: piece.0.len() as u32 }));
         in_flight.spawn(send(number, pieces.clone(), progress.clone()));
         progress.advance(size as u64);
-        if let Some(hasher) = md5.take() {
+        if let Some(mut hasher) = md5.take() {
             let bytes = block.clone();
-            md5 = Some(blocking(move || hasher.chain_update(bytes)).await?);
+            let add = move || {
+                hasher.update(&bytes);
+                hasher
+            };
+            md5 = Some(blocking(add).await?);
         }
         if size < CHUNK_BYTES_MAX {
             break;
@@ -178,7 +182,7 @@ async fn send_all(
     }
     let (hash, size) =
         (manifest::content_hash(&chunks), chunks.iter().map(|chunk| u64::from(chunk.size)).sum());
-    let md5 = md5.map(|md5| md5.finalize().into());
+    let md5 = md5.map(Md5::finalize);
     compare(hash, &client.complete_upload_with_md5(upload.id, hash, size, md5).await?)?;
     Ok(size)
 }
