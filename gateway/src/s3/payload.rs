@@ -8,6 +8,7 @@ mod digests;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -26,7 +27,7 @@ use http_body::{Body, Frame};
 
 use super::auth::Identity;
 use crate::app::App;
-use crate::limits::{DOWNLOAD_PIECE_BYTES, S3_HASH_BATCH_BYTES};
+use crate::limits::{DOWNLOAD_PIECE_BYTES, S3_HASH_BATCH_BYTES, UPLOAD_FAST_BYTES_PER_S};
 use crate::memory::downloads::attach_guard;
 use crate::message::unread::RequestBody;
 use crate::transfer::ingest::body::BodyReader;
@@ -53,6 +54,8 @@ struct Inner {
     declared_length: Option<u64>,
     expects_continue: bool,
     received: u64,
+    /// Monotonic time at which the payload was created.
+    started_at: Duration,
     /// The bytes that complete the declared length. They are held back until the checks have passed.
     last: Option<Bytes>,
     digests: BodyDigests,
@@ -147,6 +150,7 @@ impl Payload {
             declared_length,
             expects_continue: false,
             received: 0,
+            started_at: app.deps.clock.monotonic(),
             last: None,
             digests: BodyDigests::default(),
             verdict: None,
@@ -316,14 +320,20 @@ impl Inner {
         Poll::Ready(Ok(None))
     }
 
+    /// A body of one batch would gain nothing from a worker. A slow one would keep it from others while it collects
+    /// its batches.
+    fn needs_workers(&self) -> bool {
+        let elapsed = self.app.deps.clock.monotonic().saturating_sub(self.started_at);
+        let is_fast = self.received as f64 >= UPLOAD_FAST_BYTES_PER_S as f64 * elapsed.as_secs_f64();
+        is_fast && self.declared_length.unwrap_or(self.received) > S3_HASH_BATCH_BYTES as u64
+    }
+
     /// Returns the next bytes that may be passed on, or the digests once the body has passed its checks.
     fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<Result<Step, Failure>> {
         ready!(self.digests.poll_capacity(cx));
         while let Some(data) = ready!(self.poll_decoded(cx))? {
             self.received += data.len() as u64;
-            // A body of one batch would gain nothing from a worker.
-            let is_large = self.declared_length.unwrap_or(self.received) > S3_HASH_BATCH_BYTES as u64;
-            self.digests.push(&data, is_large.then_some(&self.app.writes.hash_workers));
+            self.digests.push(&data, self.needs_workers().then_some(&self.app.writes.hash_workers));
             match self.declared_length {
                 Some(length) if self.received > length => return Poll::Ready(Err(wrong_length())),
                 Some(length) if self.received == length => self.last = Some(data),

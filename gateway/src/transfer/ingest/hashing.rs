@@ -57,13 +57,17 @@ impl QueuedHasher {
         Self(Arc::new(Mutex::new(state)))
     }
 
-    /// Adds the next bytes. They are hashed at once unless one of `workers` is available.
+    /// Adds the next bytes. They are hashed at once unless one of `workers` is available. Without `workers`, a batch
+    /// that is being collected is hashed too, which frees its worker.
     pub(crate) fn push(&self, data: &Bytes, workers: Option<&HashWorkers>) {
         let mut state = self.0.lock();
-        if let State { hasher: Some(hasher), permit: permit @ None, .. } = &mut *state {
-            let workers = workers.filter(|_| !hasher.is_crc());
-            *permit = workers.and_then(|workers| Arc::clone(&workers.0).try_acquire_owned().ok());
+        if let State { hasher: Some(hasher), queue, queued_bytes, permit, .. } = &mut *state {
+            let (workers, held) = (workers.filter(|_| !hasher.is_crc()), permit.take());
+            *permit =
+                workers.and_then(|workers| held.or_else(|| Arc::clone(&workers.0).try_acquire_owned().ok()));
             if permit.is_none() {
+                *queued_bytes = 0;
+                queue.drain(..).for_each(|earlier| hasher.update(&earlier));
                 return hasher.update(data);
             }
         }
@@ -134,6 +138,16 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn body_that_slows_down_frees_its_worker() {
+        let (workers, hasher) = (HashWorkers::default(), QueuedHasher::new(Hasher::md5()));
+        hasher.push(&Bytes::from_static(b"fast"), Some(&workers));
+        assert_eq!(workers.0.available_permits(), S3_HASH_WORKERS_MAX - 1);
+        hasher.push(&Bytes::from_static(b"slow"), None);
+        assert_eq!(workers.0.available_permits(), S3_HASH_WORKERS_MAX);
+        assert_eq!(hasher.finish().unwrap(), hay_s3::checksum::md5(b"fastslow"));
+    }
+
     #[tokio::test]
     async fn digest_is_independent_of_batches_and_free_workers() {
         let workers = HashWorkers::default();
@@ -143,7 +157,7 @@ mod tests {
             for (number, start) in (0..length).step_by(30_000).enumerate() {
                 poll_fn(|cx| hasher.poll_capacity(cx)).await;
                 let frame = bytes.slice(start..length.min(start + 30_000));
-                hasher.push(&frame, (number % 7 != 3).then_some(&workers));
+                hasher.push(&frame, (number % 20 != 3).then_some(&workers));
             }
             poll_fn(|cx| hasher.poll_idle(cx)).await;
             assert_eq!(hasher.finish().unwrap(), hay_s3::checksum::md5(&bytes[..length]), "{length} bytes");
