@@ -78,7 +78,7 @@ where
     }
 
     /// Hashes the bytes as they arrive, so that a chunk can be stored as soon as it is complete. This suits a body that
-    /// waits for its MD5 anyway. Otherwise it is faster to hash several chunks at once. Excludes [`Chunker::prepend`].
+    /// waits for its MD5 anyway. Otherwise it is faster to hash several chunks at once.
     pub(crate) fn hashing_on_arrival(self) -> Self {
         Self { hasher: Some(Sha256::new()), ..self }
     }
@@ -175,11 +175,14 @@ where
 
     /// Starts the first chunk with the contents of `buffer`, which must be shorter than a chunk.
     pub(crate) fn prepend(&mut self, buffer: ChunkBuffer) {
-        self.current = Some(buffer);
+        // The hasher has not seen these bytes.
+        (self.current, self.hasher) = (Some(buffer), None);
     }
 
     /// Returns the partial chunk of an interrupted body, if its data is still available.
     pub(crate) async fn take_partial(&mut self) -> Option<BufferedChunk> {
+        // The hasher may have seen bytes that the buffer had no memory for.
+        self.hasher = None;
         match self.current {
             Some(_) => self.finish().await.ok(),
             None => None,
