@@ -59,6 +59,8 @@ impl Group {
                 self.read_barrier().await.ok()?;
             }
         }
-        Some(Agreement { committed: index.committed()?, wall_ms: index.network.clock.wall_ms() })
+        let committed = index.committed()?;
+        index.network.election.record_announced(Some(committed));
+        Some(Agreement { committed, wall_ms: index.network.clock.wall_ms() })
     }
 }

@@ -145,9 +145,9 @@ impl Group {
         if !self.inner.health.serves_reads() {
             return Err(ReadError::NotLeader { group: group(), leader: self.other_leader() });
         }
-        if self.is_only_voter_and_leader() {
+        if self.is_only_voter_and_leader() && !self.inner.read_index.may_trail_follower() {
             // No other member can have committed anything, and replies are sent only after their commands are
-            // applied.
+            // applied. A voter that was just removed may have served reads from entries that are not applied here.
             return Ok(());
         }
         if self.has_resigned() || self.inner.network.election.is_silent() {

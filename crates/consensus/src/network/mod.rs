@@ -137,7 +137,7 @@ impl Network {
         let response = response.unwrap_or(Err(TransportError::TimedOut));
         let error = response.as_ref().err();
         // A member that cannot replicate still answers these calls.
-        if !matches!(kind, CallKind::Scrub | CallKind::ReadIndex | CallKind::Note) {
+        if !matches!(kind, CallKind::Scrub | CallKind::ReadIndex) {
             self.record_result(member, address, error);
         }
         wire::decode(&response?).map_err(malformed)

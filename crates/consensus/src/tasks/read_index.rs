@@ -54,7 +54,24 @@ impl ReadIndex {
     /// The last entry that this member, or a follower at its word, may have applied.
     pub(crate) fn committed(&self) -> Option<LogId> {
         let stored = *self.log.shared.committed.lock();
-        stored.max(*self.network.election.announced_commit.lock())
+        // After a restart or a received snapshot, the stored index can be behind the state.
+        stored.max(self.announced()).max(self.applied())
+    }
+
+    /// Whether a follower may have applied, at this member's word, an entry that this member has not.
+    pub(crate) fn may_trail_follower(&self) -> bool {
+        self.announced().is_some_and(|announced| Some(announced) > self.applied())
+    }
+
+    fn announced(&self) -> Option<LogId> {
+        *self.network.election.announced_commit.lock()
+    }
+
+    fn applied(&self) -> Option<LogId> {
+        match *self.progress.borrow() {
+            ApplyProgress::At(applied) => applied,
+            ApplyProgress::Failed => None,
+        }
     }
 
     pub(crate) fn is_voter(&self, member: u64) -> bool {

@@ -1,5 +1,7 @@
 //! Reads on followers. `histories` has them under random faults.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures::future::try_join_all;
 
@@ -10,7 +12,7 @@ impl Cluster {
     async fn read_on_follower(&self, n: usize) -> Vec<String> {
         let served = async {
             while self.group(n).follower_barrier().await.is_err() {
-                tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+                tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
         tokio::time::timeout(TIMEOUT, served).await.expect("the follower never serves a read");
@@ -33,9 +35,11 @@ async fn follower_sees_acknowledged_writes_or_refuses() {
         assert!(group.follower_barrier().await.is_err(), "the leader is no follower");
 
         let address = |n: usize| cluster.slots[n].address.as_str();
-        cluster.network.cut(address(leader), address(follower));
+        cluster.network.drop_calls_to(address(follower));
         group.propose(Bytes::from_static(b"missed")).await.unwrap();
         assert!(cluster.group(follower).follower_barrier().await.is_err(), "it lacks an entry");
+        cluster.network.cut(address(leader), address(follower));
+        assert!(cluster.group(follower).follower_barrier().await.is_err(), "it gets no reply");
         cluster.network.heal();
         assert_eq!(cluster.read_on_follower(follower).await.last().unwrap(), "missed");
 
@@ -44,6 +48,28 @@ async fn follower_sees_acknowledged_writes_or_refuses() {
         assert!(cluster.group(damaged).follower_barrier().await.is_err(), "it is damaged");
         cluster.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_serves_reads_from_a_received_snapshot() {
+    let mut cluster = Cluster::bootstrapped(3, 9).await;
+    let leader = cluster.leader().await;
+    let (follower, others) = ((leader + 1) % 3, [leader, (leader + 2) % 3]);
+    cluster.kill(follower).await;
+    cluster.write_among(&others, "missed").await;
+    // No entry follows the snapshot, so openraft stores no commit index on the follower.
+    let group = cluster.group(leader);
+    let last = group.fresh_snapshot().await.unwrap().0.meta.last_log_id.unwrap().index;
+    let purged = async {
+        while !cluster.has_purged(leader, last - 1) {
+            group.inner.raft.trigger().purge_log(last).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, purged).await.expect("the log is never purged");
+    cluster.start(follower).await;
+    assert_eq!(cluster.read_on_follower(follower).await.last().unwrap(), "missed");
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
