@@ -90,7 +90,7 @@ pub(crate) async fn append(
             }
             // The client waits for both chunks, so the body's last is written beside the one before it.
             let position = Position { offset: chunk_end, end: chunk_end };
-            Ok(Incoming::Last(writer.write(position, buffered).await))
+            Ok(Incoming::Last(Box::pin(writer.write(position, buffered)).await))
         };
         match tokio::join!(storing, incoming) {
             (Ok(()), Ok(Incoming::Chunk(buffered))) => unstored_chunk = Some(buffered),
@@ -151,7 +151,7 @@ impl ChunkWriter<'_> {
         let has_new_bytes =
             |buffered: &BufferedChunk| position.offset + buffered.data.len() as u64 > position.end;
         let Some(buffered) = buffered.filter(has_new_bytes) else { return Ok(()) };
-        let written = self.write(*position, buffered).await?;
+        let written = Box::pin(self.write(*position, buffered)).await?;
         self.add(position, written).await
     }
 
