@@ -3,6 +3,7 @@
 //!
 //! A *run* is a group of neighbouring ranges that one request fetches.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -181,14 +182,20 @@ impl Cold {
         Ok(stubs)
     }
 
-    /// Fetches and verifies a range of each stub's data. Neighbours in one object share a request.
+    /// Fetches and verifies a range of each stub's data. Neighbours in one object share a request, in whatever
+    /// order they are given, because a gateway does not know the stored order.
     pub async fn fetch(
         &self,
         volume: VolumeId,
         ranges: &[(Stub, Range<usize>)],
     ) -> Vec<Result<Needle, ColdError>> {
-        let fetches: Vec<_> = runs(ranges).map(|run| self.fetch_run(volume, run)).collect();
-        stream::iter(fetches).buffered(BUCKET_REQUESTS_CONCURRENT_MAX).concat().await
+        let mut numbered: Vec<_> = ranges.iter().cloned().enumerate().collect();
+        numbered.sort_by_key(|(_, (stub, range))| (stub.object, stub.extent(range).start));
+        let (positions, sorted): (Vec<_>, Vec<_>) = numbered.into_iter().unzip();
+        let fetches: Vec<_> = runs(&sorted).map(|run| self.fetch_run(volume, run)).collect();
+        let fetched = stream::iter(fetches).buffered(BUCKET_REQUESTS_CONCURRENT_MAX).concat().await;
+        let by_position: BTreeMap<_, _> = positions.into_iter().zip(fetched).collect();
+        by_position.into_values().collect()
     }
 
     /// Fetches one run, and updates the findings.
