@@ -202,7 +202,7 @@ def test_upload_that_began_before_the_revocation_stores_nothing(server, tenant, 
 
 
 def test_revocation_cuts_off_an_archive(server, tenant):
-    # The first file fills all buffers, and the others exceed the prefetching.
+    # The first file fills all buffers, and the others are not read before it has been sent.
     tenant.native("POST", "concat", json={"path": "docs/a", "parts": [{"zeros": 64 * MIB}]})
     for number in range(5):
         tenant.file("PUT", f"docs/b{number}", data=b"x")

@@ -163,15 +163,12 @@ impl ReplicaReader {
     }
 
     /// Reads ranges that fit in one message from the server at `address`, and returns a result for each. Ranges that
-    /// follow each other in a cold or coded volume share a read.
+    /// are neighbours in a cold or coded volume share a read.
     pub async fn read_batch(
         &self,
         address: &str,
         ranges: &[NeedleRange],
     ) -> Result<Vec<Result<Bytes, Failure>>, Failure> {
-        let server = self.peers.volume(address)?;
-        let results = grpc::volume::read_batch(&server, ranges).await?;
-        self.peers.count_read(address, results.iter().flatten().map(Bytes::len).sum());
-        Ok(results)
+        self.volumes.read_batch_from(address, ranges).await
     }
 }

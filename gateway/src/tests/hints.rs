@@ -34,7 +34,7 @@ pub(super) fn resolve(
 }
 
 /// Describes a file with `text` as its only chunk, in the needle with this cookie.
-fn file(text: &str, cookie: u32) -> Resolved {
+pub(super) fn file(text: &str, cookie: u32) -> Resolved {
     let chunk = Chunk { hash: sha256(text.as_bytes()), size: text.len() as u32 };
     let copy = Copy {
         id: CopyId::from_random(u128::from(cookie)),

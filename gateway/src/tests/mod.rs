@@ -1,5 +1,6 @@
 //! Tests of the whole gateway on fake services, which can fail or stall at a chosen step.
 
+mod archives;
 mod changes;
 mod compressed;
 mod deleted;

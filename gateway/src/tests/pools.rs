@@ -49,5 +49,5 @@ async fn reads_from_a_cold_server_are_shared_fairly() {
     services.0.lock().volume_tiers.insert(1, "cold");
     let replicas = app(&services).deps.master.locate(VolumeId(1)).await.unwrap();
     let reads = ColdReads::new(runtime_clock());
-    assert_pool_is_fair(LightWait::OneRelease, async || reads.take(&replicas).await).await;
+    assert_pool_is_fair(LightWait::OneRelease, async || reads.take(&replicas, 1).await).await;
 }

@@ -63,6 +63,8 @@ pub(super) struct FakeState {
     /// If set, path lookups fail with this code.
     pub(super) resolve_failure: Option<ErrorCode>,
     pub(super) lookups: super::hints::Lookups,
+    /// If set, it answers listings and path lookups.
+    pub(super) directory: Option<super::archives::Directory>,
     /// Each open read stream holds a clone.
     pub(super) open_reads: Arc<()>,
     /// Length of each unary read.
@@ -219,6 +221,9 @@ impl FakeServices {
                 let rest = fake_state.manifest_chunks.iter().skip(query.first_number as usize);
                 encode_named(&Vec::from_iter(rest.take(query.count as usize)))
             }
+            AnyRequest::ListQuery(query) => {
+                encode_named(&fake_state.directory.as_ref().unwrap().list(&query))
+            }
             AnyRequest::OwnedQuery(query) => {
                 let is_owned = |hash: &ContentHash| fake_state.owned_hashes.contains(&hash.0.to_vec());
                 let owned: Vec<bool> = query.hashes.iter().map(is_owned).collect();
@@ -303,6 +308,9 @@ impl Filer for FakeServices {
         &self,
         call: Request<v1::ResolveBatchRequest>,
     ) -> RpcResult<v1::ResolveBatchReply> {
+        if let Some(directory) = &mut self.0.lock().directory {
+            return Ok(Response::new(directory.resolve(call.into_inner())));
+        }
         super::hints::resolve(&mut self.0.lock(), call.get_ref()).map_err(|code| to_status(failure(code)))
     }
     async fn open_sessions(&self, _: Request<v1::OpenSessionsRequest>) -> RpcResult<v1::OpenSessionsReply> {

@@ -115,11 +115,11 @@ async fn cold_read_does_not_wait_for_the_backlog_of_two_other_tenants() {
     let app = app(&services);
     let (cold, hot) = (app.deps.master.locate(VolumeId(1)).await, app.deps.master.locate(VolumeId(2)).await);
     let (cold, hot) = (cold.unwrap(), hot.unwrap());
-    let turn = |tenant| Box::pin(as_tenant(tenant, app.reads.cold_reads.take(&cold)));
+    let turn = |tenant| Box::pin(as_tenant(tenant, app.reads.cold_reads.take(&cold, 1)));
     let mut held: Vec<_> = (0..COLD_READS_MAX as u128).map(|n| turn(n % 2).now_or_never().unwrap()).collect();
     let mut waiting: Vec<_> = [0, 1, 0, 1, 9].map(turn).into();
     assert!(waiting.iter_mut().all(|turn| turn.now_or_never().is_none()));
-    assert!(app.reads.cold_reads.take(&hot).now_or_never().is_some(), "other tiers do not wait");
+    assert!(app.reads.cold_reads.take(&hot, 1).now_or_never().is_some(), "other tiers do not wait");
     held.pop();
     assert!(waiting.pop().unwrap().now_or_never().is_some());
 }

@@ -5,9 +5,9 @@ use hay_common::ids::{ContentHash, TenantId};
 use hay_metadata::caller::Caller;
 use hay_metadata::lookup::{ChunkRange, IncomingBytes, OwnedContents, OwnedQuery, ResolveItem, Resolved};
 use hay_rpc::v1;
-use tonic::Request;
 
-use super::FilerClient;
+use super::{FilerClient, is_unanswered};
+use crate::group::follower_request;
 use crate::grpc::{into_reply, single_result};
 
 impl FilerClient {
@@ -29,8 +29,38 @@ impl FilerClient {
         // cloning one allocates for every field.
         self.with_retries(&item, |item| async move {
             let request = v1::ResolveBatchRequest { items: vec![item.clone().into()] };
-            let reply = into_reply(self.0.filer.resolve_batch(Request::new(request)).await)?;
+            let reply = into_reply(self.0.filer.resolve_batch(follower_request(request)).await)?;
             single_result(reply.items, "resolve_batch")?.try_into()
+        })
+        .await
+    }
+
+    /// Like `resolve`, for several paths in one call and one snapshot. Each path succeeds or fails by itself. The
+    /// replies must fit in one message.
+    pub async fn resolve_all(
+        &self,
+        caller: Caller,
+        paths: &[String],
+        chunks: ChunkRange,
+    ) -> Result<Vec<Result<Resolved, Failure>>, Failure> {
+        self.with_retries((), |()| async move {
+            let item =
+                |path: &String| ResolveItem { caller, path: path.clone(), chunks, tenant: None }.into();
+            let request = v1::ResolveBatchRequest { items: paths.iter().map(item).collect() };
+            let items = into_reply(self.0.filer.resolve_batch(follower_request(request)).await)?.items;
+            if items.len() != paths.len() {
+                let text =
+                    format!("resolve_batch returned {} results for {} items", items.len(), paths.len());
+                return Err(Failure::new(ErrorCode::Internal, text));
+            }
+            let mut results = Vec::with_capacity(items.len());
+            for item in items {
+                match <(Resolved, Option<TenantId>)>::try_from(item) {
+                    Err(failure) if is_unanswered(&failure) => return Err(failure),
+                    result => results.push(result.map(|(resolved, _)| resolved)),
+                }
+            }
+            Ok(results)
         })
         .await
     }

@@ -163,8 +163,9 @@ pub(crate) async fn read_whole(
 pub(crate) async fn read_batch(
     server: &DynVolume,
     ranges: &[NeedleRange],
+    weight: u32,
 ) -> Result<Vec<Result<Bytes, Failure>>, Failure> {
-    let items = ranges.iter().map(|range| read_item(*range, 1)).collect();
+    let items = ranges.iter().map(|range| read_item(*range, weight)).collect();
     let mut request = Request::new(v1::ReadBatchRequest { items });
     use_own_stream(&mut request);
     let reply = server.read_batch(request).await.map_err(|status| to_failure(&status))?;

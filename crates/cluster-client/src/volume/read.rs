@@ -1,10 +1,10 @@
 //! Reads needles, with failover and hedging across replicas.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use hay_common::error::{ErrorCode, Failure};
@@ -99,6 +99,47 @@ impl VolumeClient {
         let data = grpc::volume::read_whole(&self.peers.volume(address)?, range, self.weight).await?;
         self.peers.count_read(address, data.len());
         Ok(data)
+    }
+
+    /// Reads non-empty ranges of one volume that fit in one message, with one call to each replica. Each range goes to
+    /// the replica that a single read would try first, so that its heat adds up there. There is no failover: a range
+    /// that was not read is `None`, and the caller reads it singly.
+    pub async fn read_batch(
+        &self,
+        addresses: &ReplicaAddresses,
+        ranges: &[NeedleRange],
+    ) -> Vec<Option<Bytes>> {
+        let mut results = vec![None; ranges.len()];
+        let mut by_replica: BTreeMap<&String, Vec<_>> = BTreeMap::new();
+        for (range, result) in ranges.iter().zip(&mut results) {
+            if let Some(address) = self.peers.order(addresses, range.key).first() {
+                by_replica.entry(address).or_default().push((*range, result));
+            }
+        }
+        let is_only_replica = addresses.all().len() == 1;
+        let mut calls = Vec::new();
+        for (address, items) in by_replica {
+            let (ranges, results): (Vec<_>, Vec<_>) = items.into_iter().unzip();
+            calls.push(async move {
+                let call = self.read_batch_from(address, &ranges);
+                let reads = self.with_failover_timeout(address, is_only_replica, call).await;
+                for (result, read) in results.into_iter().zip(reads.unwrap_or_default()) {
+                    *result = read.ok();
+                }
+            });
+        }
+        join_all(calls).await;
+        results
+    }
+
+    pub(crate) async fn read_batch_from(
+        &self,
+        address: &str,
+        ranges: &[NeedleRange],
+    ) -> Result<Vec<Result<Bytes, Failure>>, Failure> {
+        let results = grpc::volume::read_batch(&self.peers.volume(address)?, ranges, self.weight).await?;
+        self.peers.count_read(address, results.iter().flatten().map(Bytes::len).sum());
+        Ok(results)
     }
 
     /// Returns the tier that a read of the needle would touch now, without reading it or counting as a read.

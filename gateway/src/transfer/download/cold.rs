@@ -12,7 +12,7 @@ use hay_rpc::Phase;
 use parking_lot::Mutex;
 
 use crate::admission::current_owner;
-use crate::limits::COLD_READS_MAX;
+use crate::limits::{COLD_READS_MAX, COLD_READS_PER_CALL_MAX};
 
 pub(crate) struct ColdReads {
     /// By the lowest address among a volume's servers.
@@ -25,8 +25,8 @@ impl ColdReads {
         Self { pools: Mutex::default(), clock }
     }
 
-    /// Waits for the turn of one read, if the volume is cold.
-    pub(crate) async fn take(&self, replicas: &ReplicaAddresses) -> Option<Permit> {
+    /// Waits for the turn of one call that reads this many `ranges`, if the volume is cold.
+    pub(crate) async fn take(&self, replicas: &ReplicaAddresses, ranges: usize) -> Option<Permit> {
         if !replicas.is_cold() {
             return None;
         }
@@ -45,6 +45,6 @@ impl ColdReads {
         };
         let _waiting = Phase::Volumes.enter();
         // Boxed, so that it does not enlarge the future of every read.
-        Some(Box::pin(pool.take(current_owner(), 1)).await)
+        Some(Box::pin(pool.take(current_owner(), ranges.min(COLD_READS_PER_CALL_MAX))).await)
     }
 }

@@ -72,7 +72,7 @@ where
 }
 
 /// Spawns a task whose calls and memory count for the current request.
-pub(super) fn spawn_in_request<T: Send + 'static>(
+pub(crate) fn spawn_in_request<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> AbortOnDropHandle<T> {
     AbortOnDropHandle::new(match hay_rpc::RequestContext::current() {

@@ -1,6 +1,7 @@
 //! Reads a range of one chunk, with retries and failover between replicas and copies.
 
 mod ahead;
+mod batch;
 mod cached;
 mod encoded;
 
@@ -32,6 +33,7 @@ use crate::limits::READ_RETRY_TIMEOUT;
 use crate::memory::downloads::PartMemory;
 pub(crate) use ahead::DownloadContext;
 use ahead::EarlyReads;
+pub(crate) use batch::read_together;
 
 /// Backoff for a temporarily unreadable range, for up to [`READ_RETRY_TIMEOUT`]. The location may be stale,
 /// or the only live server may be restarting.
@@ -47,8 +49,8 @@ const DAMAGED_ATTEMPTS_MAX: u32 = 4;
 /// How long a response waits for a damaged copy to be reported to the filer.
 const DAMAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a read stream stays open for a stalled receiver.
-const STALLED_READ_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long a stalled receiver keeps its open read stream and its early reads.
+pub(crate) const STALLED_READ_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Fails if an operator has abandoned the chunk's copy.
 pub(crate) fn check_not_abandoned(located: &LocatedChunk) -> Result<(), Failure> {
@@ -105,6 +107,8 @@ pub(crate) struct Reader<'a, C = Authenticated> {
     successor: Option<Box<Self>>,
     /// `None` until the read cache has been asked. The reference is weak, so that a stalled client holds no memory.
     cached: Option<Weak<CachedNeedle>>,
+    /// The whole needle, if it was read together with others.
+    preloaded: Option<Bytes>,
     /// The frame table of a compressed chunk, once it has been read.
     frames: Option<Frames>,
     /// If nonzero, selects the single replica to try next after a decoding failure.
@@ -131,6 +135,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
             early: EarlyReads::default(),
             successor: None,
             cached: None,
+            preloaded: None,
             frames: None,
             replica_index: 0,
             is_unverified: source.is_hinted,
@@ -325,7 +330,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
     }
 
     async fn read_part(&mut self, replicas: &ReplicaAddresses, range: NeedleRange) -> Result<Bytes, Failure> {
-        let _turn = self.reads.cold_reads.take(replicas).await;
+        let _turn = self.reads.cold_reads.take(replicas, 1).await;
         self.volumes().read_whole(replicas, range).await
     }
 
@@ -521,7 +526,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
 async fn read(reads: &ReadPath, volumes: VolumeClient, range: NeedleRange) -> Result<Data, Failure> {
     let replicas = reads.deps.master.locate(range.volume).await?;
     // A cold server has fetched the whole range by the time that it sends the first part.
-    let _turn = reads.cold_reads.take(&replicas).await;
+    let _turn = reads.cold_reads.take(&replicas, 1).await;
     volumes.read(&replicas, range).await
 }
 

@@ -11,9 +11,13 @@ use crate::transfer::download::cache::{CachedNeedle, Key};
 use crate::transfer::download::downloader::Downloader;
 
 impl<C: Downloader> Reader<'_, C> {
-    /// Returns this range of the stored data if the needle is cached. A reader counts as one read, however many
-    /// ranges it needs.
+    /// Returns this range of the stored data if the needle is preloaded or cached. A reader counts as one read,
+    /// however many ranges it needs.
     pub(super) async fn cached_bytes(&mut self, stored: Range<u32>) -> Option<Bytes> {
+        if let Some(needle) = &self.preloaded {
+            // A slice would keep the bytes of the needle's neighbours in memory.
+            return needle.get(stored.start as usize..stored.end as usize).map(Bytes::copy_from_slice);
+        }
         self.cached_needle().await?.read(stored)
     }
 
