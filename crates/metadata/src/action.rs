@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::caller::{Caller, Idempotency};
 use crate::checks::{check_upload, drop_copies_outside_volumes};
 use crate::files::{
-    AddReferences, ChunkRef, Compose, Delete, Discard, MakeDirectory, NewContent, Put, PutFile, PutStaged,
-    Rename, UpdateMetadata,
+    AddReferences, ChunkRef, Compose, Delete, Discard, Extension, MakeDirectory, NewContent, Put, PutFile,
+    PutStaged, Rename, UpdateMetadata,
 };
 use crate::labels::NewLabels;
 use crate::leases::{LeaseAnswer, LeaseOp};
@@ -102,6 +102,10 @@ pub enum Action {
     AddCreditedReferences { request: AddReferences, credit_bytes: u64 },
     /// Sets, releases or claims the fence of a mirror's target.
     MirrorFence(Box<ChangeFence>),
+    /// Replaces the end of a file. Fails with `copy_gone` if the whole file must be built with [`Action::Compose`].
+    Append(PutFile, Box<Extension>),
+    /// Like [`Action::Append`], with the bytes of the last chunk included in the command.
+    AppendStaged(PutStaged, Box<Extension>),
 }
 
 impl Action {
@@ -110,6 +114,8 @@ impl Action {
         match self {
             Self::PutFile(file)
             | Self::PutStaged(PutStaged { file, .. })
+            | Self::Append(file, _)
+            | Self::AppendStaged(PutStaged { file, .. }, _)
             | Self::Compose(Compose { file, .. }) => file.content.drop_copy_outside_volumes(),
             Self::AddReferences(request) | Self::AddCreditedReferences { request, .. } => {
                 drop_copies_outside_volumes(&mut request.chunks);
@@ -151,7 +157,17 @@ impl Action {
         match self {
             Self::PutFile(file)
             | Self::PutStaged(PutStaged { file, .. })
+            | Self::Append(file, _)
+            | Self::AppendStaged(PutStaged { file, .. }, _)
             | Self::Compose(Compose { file, .. }) => Some(&mut file.labels),
+            _ => None,
+        }
+    }
+
+    /// The native put whose bytes the action carries.
+    pub fn staged_put_mut(&mut self) -> Option<&mut PutStaged> {
+        match self {
+            Self::PutStaged(put) | Self::AppendStaged(put, _) => Some(put),
             _ => None,
         }
     }
@@ -160,6 +176,7 @@ impl Action {
     pub fn chunks(&self) -> &[ChunkRef] {
         match self {
             Self::PutFile(PutFile { content: NewContent::Chunk(chunk), .. })
+            | Self::Append(PutFile { content: NewContent::Chunk(chunk), .. }, _)
             | Self::Compose(Compose { file: PutFile { content: NewContent::Chunk(chunk), .. }, .. }) => {
                 std::slice::from_ref(chunk)
             }

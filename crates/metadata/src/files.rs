@@ -176,6 +176,24 @@ pub struct Compose {
     pub sources: Vec<SourceFile>,
 }
 
+/// Makes a put an append. The new file has the first chunks of the file that it replaces, then those of `manifest`,
+/// and then the put's own chunk, if it has one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Extension {
+    /// The file that the put replaces.
+    pub source: SourceFile,
+    /// At least 1.
+    pub kept_chunks: u32,
+    /// Becomes the new file's manifest. If it exists, it is unpublished, and starts where the kept chunks end.
+    pub manifest: ManifestId,
+}
+
+impl Extension {
+    /// Most chunks that one command copies or checks, which bounds the delay of other commands. Those in a shared leaf
+    /// count only where encryption is required. The state machine depends on this value.
+    pub const CHUNKS_MAX: u32 = 4_096;
+}
+
 /// A source file, as the gateway read it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceFile {

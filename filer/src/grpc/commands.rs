@@ -44,7 +44,7 @@ pub(super) fn decode_command(command: v1::Command) -> Result<AddressedCommand, F
 /// oversized API key secret.
 fn apply_limits(action: &mut Action) -> Result<(), Failure> {
     match action {
-        Action::PutStaged(put) => put.staged_bytes_max = STAGED_BYTES_MAX,
+        Action::PutStaged(put) | Action::AppendStaged(put, _) => put.staged_bytes_max = STAGED_BYTES_MAX,
         Action::Rename(rename) => rename.batch_size = RENAME_BATCH_ENTRIES_MAX as u32,
         Action::Sharing(sharing) => match &mut sharing.change {
             SharingChange::Import(import) => import.batch_size = IMPORT_BATCH_MAX,
@@ -89,6 +89,8 @@ impl ReplyContext {
         let entry = match action {
             Action::PutFile(file)
             | Action::PutStaged(PutStaged { file, .. })
+            | Action::Append(file, _)
+            | Action::AppendStaged(PutStaged { file, .. }, _)
             | Action::Compose(Compose { file, .. })
             | Action::Upload(
                 UploadOp::Begin(BeginUpload { file, .. }) | UploadOp::Join(JoinUploads { file, .. }),

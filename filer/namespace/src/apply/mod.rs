@@ -24,7 +24,7 @@ use crate::features::principals::sign_in::Request;
 use crate::features::principals::{credentials, sign_in};
 use crate::features::session::{self, Admission};
 use crate::features::{
-    charging, compose, conversion, directory_quotas, events, leases, links, mirror_fences, offsite,
+    append, charging, compose, conversion, directory_quotas, events, leases, links, mirror_fences, offsite,
     presigned, public_links, refused, review, shares, staging, tenants, undo, uploads,
 };
 use crate::rows::log_state::{next_log_time, supported_log_row};
@@ -424,6 +424,13 @@ fn apply_action(
         Action::Sharing(request) => shares::change(context, command.token, auth, request),
         Action::Upload(request) => uploads::change(context, auth, request),
         Action::Compose(request) => compose::compose(context, command.token, requester, request),
+        Action::Append(file, extension) => {
+            append::append(context, command.token, requester, file, &file.content, extension)
+        }
+        Action::AppendStaged(request, extension) => {
+            let last = staging::stage_content(context, auth, request, None)?;
+            append::append(context, command.token, requester, &request.file, &last, extension)
+        }
         Action::Discard(request) => refused::discard(context, &command.token, auth, request),
         Action::Administer(request) => tenants::administer(context, &command.token, auth, request),
         Action::Lease(op) => leases::apply(context, command.token, requester, op).map(Answer::Lease),

@@ -31,10 +31,10 @@ pub fn add_packed_keys(proposal: &Proposal, out: &mut Vec<Key>) {
 
 /// Adds the keys of an action's new copies, which the command checks for existence.
 pub fn add_new_copy_keys(action: &Action, out: &mut Vec<Key>) {
-    if let Action::PutStaged(PutStaged { file, copy, .. }) = action
-        && let NewContent::Chunk(chunk) = &file.content
+    if let Action::PutStaged(put) | Action::AppendStaged(put, _) = action
+        && let NewContent::Chunk(chunk) = &put.file.content
     {
-        out.push(keys::copy(&chunk.chunk.hash, *copy));
+        out.push(keys::copy(&chunk.chunk.hash, put.copy));
     }
     if let Action::S3(command) = action
         && let Some(ObjectData::Staged(staged)) = command.op.data()
@@ -62,6 +62,8 @@ pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
     match action {
         Action::PutFile(put)
         | Action::PutStaged(PutStaged { file: put, .. })
+        | Action::Append(put, _)
+        | Action::AppendStaged(PutStaged { file: put, .. }, _)
         | Action::Compose(Compose { file: put, .. }) => {
             if let Action::Compose(compose) = action {
                 compose

@@ -361,7 +361,7 @@ impl Row for Proposal {
 
     fn content_bytes(&self) -> usize {
         match client_command(self).map(|command| &command.action) {
-            Some(Action::PutStaged(put)) => put.data.length() as usize,
+            Some(Action::PutStaged(put) | Action::AppendStaged(put, _)) => put.data.length() as usize,
             _ => 0,
         }
     }

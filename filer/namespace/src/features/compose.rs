@@ -77,15 +77,15 @@ fn inherit_labels(
     Ok(())
 }
 
-struct CheckedSource {
+pub(super) struct CheckedSource {
     /// The revocable share that it came from.
-    share: Option<ShareId>,
+    pub(super) share: Option<ShareId>,
     /// Set if the new file inherits them.
     labels: Option<Labels>,
 }
 
 /// Checks that a source is unchanged and that the caller may read it. `target` is the tree of the new `file`.
-fn check_source(
+pub(super) fn check_source(
     context: &Context<'_, '_>,
     token: TokenHash,
     target: TenantId,

@@ -1,5 +1,6 @@
 //! The commands and queries of the native API that build on trees and contents.
 
+pub(crate) mod append;
 pub mod charging;
 pub mod compose;
 pub mod conversion;

@@ -57,6 +57,18 @@ pub(crate) fn put_staged(
     auth: &TokenRow,
     request: &PutStaged,
 ) -> OpResult<Answer> {
+    let file = FilePath { tenant: auth.tenant, path: request.file.path.clone() };
+    let content = stage_content(context, auth, request, Some(file))?;
+    put_file(context, auth, &request.file, &content)
+}
+
+/// Stages the bytes of a put if they are needed, and returns its chunk. `file` gets a location hint when they are packed.
+pub(crate) fn stage_content(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    request: &PutStaged,
+    file: Option<FilePath>,
+) -> OpResult<NewContent> {
     let NewContent::Chunk(ChunkRef { chunk, new_copy: None }) = request.file.content else {
         return refuse(
             ErrorCode::InvalidArgument,
@@ -64,7 +76,6 @@ pub(crate) fn put_staged(
         );
     };
     let required = encryption::required_mode(context.batch, auth.tenant, Some(&request.file.path))?;
-    let file = Some(FilePath { tenant: auth.tenant, path: request.file.path.clone() });
     let (copy, codec, data) = (request.copy, request.codec, request.data.clone());
     let row = StagedRow { hash: chunk.hash, copy, codec, data, file };
     let staged = stage_if_needed(context, auth.tenant, chunk.size, required, row, request.staged_bytes_max);
@@ -72,7 +83,7 @@ pub(crate) fn put_staged(
         // An error of the target is final, so it spares the gateway from storing the bytes in a volume.
         check_target(context.batch, auth.tenant, &request.file)?;
     }
-    put_file(context, auth, &request.file, &NewContent::Chunk(ChunkRef { chunk, new_copy: staged? }))
+    Ok(NewContent::Chunk(ChunkRef { chunk, new_copy: staged? }))
 }
 
 /// Returns the new copy of a put that carries its bytes, or `None` if the tenant's copy serves. The content has

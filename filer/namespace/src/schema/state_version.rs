@@ -97,8 +97,13 @@
 /// namespace. It binds links to files, gives grants a start, records what each applied document lists, keeps the names of
 /// removed actors, and queues moved files for encryption. It also narrows the default link policy and enforces every denial.
 /// It copies batches within other trees than the caller's own ([`crate::undo::FOREIGN_COPY_SINCE`]).
-pub const STATE_VERSION: u8 = 29;
+///
+/// Version 30 adds the commands of [`APPEND_SINCE`].
+pub const STATE_VERSION: u8 = 30;
 
+/// First state-machine version that appends to a file in one command, and that shares the leaves of a resumable upload
+/// when it completes.
+pub const APPEND_SINCE: u8 = 30;
 /// First state-machine version in which a public upload link can have the path of a directory.
 pub const FOLDER_UPLOADS_SINCE: u8 = 27;
 /// First state-machine version in which an unpublished manifest can have chunks that do not count against the quota.

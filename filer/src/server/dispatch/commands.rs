@@ -94,10 +94,11 @@ impl Core {
         }
         let AddressedCommand { mut command, tree, details, options, is_link } = match addressed.command.action
         {
-            Action::PutStaged(_) => self.admit_staged(addressed).await?,
+            Action::PutStaged(_) | Action::AppendStaged(..) => self.admit_staged(addressed).await?,
             _ => addressed,
         };
         let labels = command.action.take_labels();
+        // The refusal of an append can have other causes than the limit on staged bytes.
         let is_staged = matches!(&command.action, Action::PutStaged(put) if put.data.length() > 0);
         let Description { paths, record, handling, .. } = describe(&command.action);
         let may_leave_manifest = handling.may_leave_manifest;

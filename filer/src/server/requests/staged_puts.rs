@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hay_common::error::Failure;
 use hay_common::ids::SessionId;
 use hay_common::staged::StagedData;
-use hay_namespace::command::{Action, Caller, ClientCommand, Condition};
+use hay_namespace::command::{Caller, Condition};
 use hay_namespace::query::check_put;
 use hay_namespace::rows::Rows;
 use hay_namespace::staging::{PutStaged, certainly_fits_quota};
@@ -15,43 +15,36 @@ use hay_namespace::staging::{PutStaged, certainly_fits_quota};
 use crate::server::core::{AddressedCommand, Core};
 use crate::store::Effort;
 
-/// The put must not become a `PutFile`, which would rely on a copy that no gateway has verified.
-fn without_bytes(put: PutStaged) -> Action {
-    Action::PutStaged(PutStaged { data: StagedData::new(Bytes::new()), ..put })
-}
-
 impl Core {
     /// Prepares a staged put for the log. The bytes are dropped if they are too large, corrupt or not
     /// encrypted as required. The command then still succeeds if the tenant's copy is staged, or if it is a
     /// retry of a command that was applied.
     pub(crate) async fn admit_staged(
         &self,
-        addressed: AddressedCommand,
+        mut addressed: AddressedCommand,
     ) -> Result<AddressedCommand, Failure> {
         let caller = addressed.caller();
-        let AddressedCommand { command, tree, details, options, is_link } = addressed;
-        let ClientCommand { token, session, sequence, action } = command;
-        let action = match action {
-            Action::PutStaged(put) if put.data.length() > self.staging.bytes_max() => without_bytes(put),
-            Action::PutStaged(put) if put.data.verified().is_none() => {
-                tracing::warn!(path = %put.file.path, "staged bytes failed their checksum; dropped");
-                without_bytes(put)
+        let command_id = (addressed.command.session, addressed.command.sequence);
+        if let Some(put) = addressed.command.action.staged_put_mut() {
+            if !self.may_log_bytes(caller, put).await {
+                // The put must not become a `PutFile`, which would rely on a copy that no gateway has verified.
+                put.data = StagedData::new(Bytes::new());
+            } else if put.data.length() > 0 {
+                self.admit(caller, put, command_id).await?;
             }
-            Action::PutStaged(put) if !self.meets_encryption_policy(caller, &put).await => without_bytes(put),
-            action => action,
-        };
-        if let Action::PutStaged(put) = &action
-            && put.data.length() > 0
-        {
-            self.admit(caller, put, (session, sequence)).await?;
         }
-        Ok(AddressedCommand {
-            is_link,
-            command: ClientCommand { token, session, sequence, action },
-            tree,
-            details,
-            options,
-        })
+        Ok(addressed)
+    }
+
+    async fn may_log_bytes(&self, caller: Caller, put: &PutStaged) -> bool {
+        if put.data.length() > self.staging.bytes_max() {
+            return false;
+        }
+        if put.data.verified().is_none() {
+            tracing::warn!(path = %put.file.path, "staged bytes failed their checksum; dropped");
+            return false;
+        }
+        self.meets_encryption_policy(caller, put).await
     }
 
     /// Rejects a put that would fail, before its bytes enter every filer's log. The common case is one

@@ -25,7 +25,10 @@ const ANY_VIEWER: Needs<'static> = Needs::One(AnywhereInTree(Relation::VIEWER));
 
 pub fn describe(action: &Action) -> Description<'_> {
     match action {
-        Action::PutFile(file) | Action::PutStaged(PutStaged { file, .. }) => put(file),
+        Action::PutFile(file)
+        | Action::PutStaged(PutStaged { file, .. })
+        | Action::Append(file, _)
+        | Action::AppendStaged(PutStaged { file, .. }, _) => put(file),
         // The operation checks the sources.
         Action::Compose(compose) => {
             let mut description = put(&compose.file);

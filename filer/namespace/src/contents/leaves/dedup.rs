@@ -5,14 +5,15 @@ use hay_common::ids::{ContentHash, ManifestId, TenantId};
 use hay_common::limits::{MANIFEST_FANOUT, REFS_PER_ROW_MAX};
 use hay_common::manifest::{Child, Node};
 use hay_common::model::Chunk;
+use hay_metadata::files::Extension;
 
-use super::refs_number;
+use super::{is_large, refs_number};
 use crate::command::{Context, Reply};
 use crate::contents::references;
 use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::keys::{self, Key};
 use crate::schema::leaves::{LeafDedupRow, LeafRow, Part, leaf_dedup, leaf_id};
-use crate::schema::values::{ManifestRow, ManifestState, RefsRow, Row};
+use crate::schema::values::{APPEND_SINCE, ManifestRow, ManifestState, RefsRow, Row};
 
 /// A run of chunks that are stored in the file's own manifest rows.
 struct ChunkRun {
@@ -25,7 +26,7 @@ struct ChunkRun {
     overflow: Vec<Chunk>,
 }
 
-fn total_bytes(chunks: &[Chunk]) -> u64 {
+pub(super) fn total_bytes(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
 }
 
@@ -63,6 +64,20 @@ pub(crate) fn dedup_leaf(
         context.batch.remove(key);
     }
     Ok(Reply::Progress { done: count.into(), more: end < chunk_count })
+}
+
+/// Converts a newly published file without waiting for the job, if one command may. A resumable upload has a row for
+/// each chunk, which an append would otherwise have to repack.
+pub(crate) fn dedup_now(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    id: ManifestId,
+    chunk_count: u32,
+) -> Result<(), RowsError> {
+    if context.version >= APPEND_SINCE && is_large(chunk_count) && chunk_count <= Extension::CHUNKS_MAX {
+        while let Reply::Progress { done: 1.., more: true } = dedup_leaf(context, tenant, id)? {}
+    }
+    Ok(())
 }
 
 /// Reads `count` chunks starting at chunk `first_chunk`, which must begin a row. Returns `None` if the rows
@@ -146,13 +161,13 @@ fn share_leaf(
     Ok(true)
 }
 
-fn leaf_hash(chunks: &[Chunk]) -> ContentHash {
+pub(super) fn leaf_hash(chunks: &[Chunk]) -> ContentHash {
     let child = |chunk: &Chunk| Child { hash: chunk.hash, size: chunk.size.into() };
     Node { level: 0, children: chunks.iter().map(child).collect() }.hash()
 }
 
 /// Writes chunks in full rows, starting at a chunk number and byte offset.
-fn write_rows(
+pub(super) fn write_rows(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     id: ManifestId,

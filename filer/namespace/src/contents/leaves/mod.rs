@@ -7,6 +7,7 @@
 //! The *tail* is the chunks after the last leaf.
 
 mod dedup;
+mod head;
 
 use hay_common::ids::{ManifestId, TenantId};
 use hay_common::limits::MANIFEST_FANOUT;
@@ -18,7 +19,8 @@ use crate::schema::keys::{self, Family};
 use crate::schema::leaves::{LeafDedupRow, Part, leaf_dedup, parse_leaf_dedup};
 use crate::schema::values::{RefsRow, Row};
 
-pub(crate) use dedup::dedup_leaf;
+pub(crate) use dedup::{dedup_leaf, dedup_now};
+pub(crate) use head::Head;
 
 /// First state-machine version with shared manifest leaves.
 pub const SINCE: u8 = 4;

@@ -12,7 +12,7 @@ use super::{
     CompleteRechunked, CompleteUpload, EXPIRES_WITH_UPLOAD, UploadProgress, load_in_progress, received_totals,
 };
 use crate::command::{ChunkRef, Context, NewContent, PutFile};
-use crate::contents::leaves::row_before;
+use crate::contents::leaves::{self, row_before};
 use crate::contents::{encryption, manifest, open_uploads, quota, references};
 use crate::limits::UPLOAD_RESULT_RETENTION;
 use crate::rows::{OpResult, refuse};
@@ -38,6 +38,7 @@ pub(super) fn complete(
     let content = content_of(&upload_key, only_chunk, &request.progress, request.root);
     let answer =
         publish_file(context, auth, upload_key.manifest(), &row.file, &content, min_encryption, row.counted)?;
+    leaves::dedup_now(context, auth.tenant, upload_key.manifest(), request.progress.chunks)?;
     replace_with_result(context, &upload_key, row, answer);
     Ok(answer)
 }

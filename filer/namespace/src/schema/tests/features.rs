@@ -5,6 +5,7 @@
 
 use hay_metadata::caller::Connection;
 
+use crate::schema::tests::events::check_bytes;
 use crate::schema::tests::*;
 use crate::schema::{leaves, shares};
 
@@ -182,11 +183,21 @@ fn golden_compose() {
         modified_ms: 5,
     }];
     let (token, session) = (TokenHash([0xab; 32]), sample_id(SessionId::from_random));
+    let extension =
+        Box::new(Extension { source: sources[0].clone(), kept_chunks: 300, manifest: manifest() });
+    let data = StagedData::new(Vec::new().into());
+    let copy = sample_id(CopyId::from_random);
+    let staged = PutStaged { file: file.clone(), copy, codec: Codec::PLAIN, data, staged_bytes_max: 300 };
+    let append = Action::Append(file.clone(), extension.clone());
     let action = Action::Compose(Compose { file, sources });
     let command = ClientCommand { token, session, sequence: 7, action };
     let sample_file = format!("0161 00000000 00 00 10{M} ac02 00 00");
     let expected = format!("010500{h}10{M}07 0c {sample_file} 01 00 0161 10{M} {h} 05").replace(' ', "");
     check(Proposal { wall_ms: 5, op: Op::Client(command) }, &expected);
+    let sample_extension = format!("00 0161 10{M} {h} 05 ac02 10{M}");
+    check_bytes(&append, &format!("1c {sample_file} {sample_extension}"));
+    let expected = format!("1d {sample_file} 10{M} 00 0000 ac02 {sample_extension}");
+    check_bytes(&Action::AppendStaged(staged, extension), &expected);
 }
 
 #[test]

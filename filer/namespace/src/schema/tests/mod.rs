@@ -13,7 +13,7 @@ use hay_common::ids::{
 };
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
 use hay_common::staged::StagedData;
-use hay_metadata::files::{Compose, Discard, PutStaged, SourceFile};
+use hay_metadata::files::{Compose, Discard, Extension, PutStaged, SourceFile};
 use hay_metadata::keys::{NewKey, NewSecret};
 use hay_metadata::principals::{PrincipalChange, PrincipalRef};
 use hay_metadata::shares::{CreateLink, Sharing, SharingChange};

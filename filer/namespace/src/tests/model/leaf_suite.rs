@@ -7,7 +7,9 @@
 //! first. `view` runs a query on the stored rows.
 
 use hay_common::limits::{MANIFEST_FANOUT, REFS_PER_ROW_MAX};
+use hay_metadata::files::Extension;
 
+use super::compose_suite::copy_of;
 use super::multi_tenant::{MultiTenant, share_of, tenant_id, token, with_error_code};
 use super::*;
 use crate::contents::leaves::next_to_dedup;
@@ -112,6 +114,57 @@ impl<'e> LeafHistory<'e> {
         self.store(1, &path, File { leaves, tail }, batch_size);
     }
 
+    fn copy_file(&mut self, from: &str, to: &str) {
+        self.last_id += 1;
+        let file =
+            PutFile { entry_id: EntryId::from_random(self.last_id << 70), ..put(to, NewContent::Empty) };
+        let compose = view(self.driver.engine, |rows| copy_of(rows, token(1), from, file.clone()));
+        self.driver.act(1, Action::Compose(compose)).unwrap();
+        self.files.insert((1, to.to_owned()), self.files[&(1, from.to_owned())].clone());
+    }
+
+    /// Replaces the last few chunks of a file, which may lie in a leaf, and adds one.
+    fn append(&mut self, path: &str) {
+        let mut file = self.files[&(1, path.to_owned())].clone();
+        file.tail += 1;
+        let contents = file.contents();
+        let kept_count = contents.len() - self.rng.random_range(1..=4);
+        let chunks: Vec<Chunk> = contents.iter().map(|content| chunk(*content)).collect();
+        let to_chunk_ref = |content: &u64| ChunkRef {
+            chunk: chunk(*content),
+            new_copy: Some(copy(u128::from(*content) + 100_000)),
+        };
+        let mut added: Vec<ChunkRef> = contents[kept_count..].iter().map(to_chunk_ref).collect();
+        let last = NewContent::Chunk(added.pop().unwrap());
+        self.last_id += 1;
+        let manifest = ManifestId::from_random(self.last_id << 70);
+        let kept_chunks = kept_count as u32;
+        if !added.is_empty() {
+            let first_offset = chunks[..kept_count].iter().map(|chunk| u64::from(chunk.size)).sum();
+            let add = AddReferences { manifest, first_number: kept_chunks, first_offset, chunks: added };
+            self.driver.act(1, Action::AddReferences(add)).unwrap();
+        }
+        let mut compose = view(self.driver.engine, |rows| copy_of(rows, token(1), path, put(path, last)));
+        let extension = Box::new(Extension { source: compose.sources.remove(0), kept_chunks, manifest });
+        let answer = self.driver.act(1, Action::Append(put(path, last), extension));
+        let Ok(Answer::Put { content, .. }) = answer else { panic!("{answer:?}") };
+        assert_eq!(content.hash(), Some(content_hash(&chunks)));
+        self.files.insert((1, path.to_owned()), file);
+    }
+
+    /// Appends to a random file. Half of the time, a copy keeps its old manifest.
+    fn append_to_random_file(&mut self) {
+        let path = format!("f{}", self.rng.random_range(0..FILES));
+        if !self.files.contains_key(&(1, path.clone())) {
+            return;
+        }
+        let is_copied = self.rng.random();
+        if is_copied {
+            self.copy_file(&path, "copy");
+        }
+        self.append(&path);
+    }
+
     fn remove(&mut self, tenant: u8, path: &str) {
         self.driver.act(tenant, delete(path, NOT_RECURSIVE)).unwrap();
         self.files.remove(&(tenant, path.to_owned()));
@@ -211,7 +264,7 @@ impl<'e> LeafHistory<'e> {
 pub fn run_leaf_history(engine: &mut dyn Engine, seed: u64, steps: usize) {
     let mut leaf_history = LeafHistory::new(engine, seed);
     for _ in 0..steps {
-        match leaf_history.rng.random_range(0..12) {
+        match leaf_history.rng.random_range(0..15) {
             0..3 => leaf_history.store_random_file(),
             3 => {
                 let first_file = leaf_history.files.keys().next().cloned();
@@ -223,6 +276,7 @@ pub fn run_leaf_history(engine: &mut dyn Engine, seed: u64, steps: usize) {
             9 | 10 => {
                 leaf_history.driver.op(Op::Drain);
             }
+            11..14 => leaf_history.append_to_random_file(),
             _ => {
                 let crash = leaf_history.rng.random();
                 leaf_history.driver.engine.restart(crash);

@@ -341,6 +341,8 @@ impl Model {
             | Action::Review(_)
             | Action::ReplaceCopy(_)
             | Action::AddCreditedReferences { .. }
+            | Action::Append(..)
+            | Action::AppendStaged(..)
             | Action::RecordSession(_)
             | Action::UpdateMetadata(_)
             | Action::Discard(_) => panic!("histories cover one tenant and complete files only"),
