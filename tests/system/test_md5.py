@@ -120,6 +120,25 @@ def test_copies_and_edits(tenant, s3, bucket, size):
     assert re.fullmatch("[0-9a-f]{32}-1" if size > 8 * MIB else md5(patched + b"end"), etag(s3, bucket, "k"))
 
 
+def test_appends_continue_the_md5(tenant, s3, bucket):
+    path, data = f"{bucket}/log", os.urandom(2 * MIB)
+    tenant.file("PUT", path, data=data)
+    # New last chunks are staged, merged, stored in a volume, and taken from a temporary upload.
+    for size in [1, 63, 2_000, 20_000, 100_000, MIB, 5]:
+        if size == 20_000:
+            tenant.file("PUT", f"{bucket}/copy", headers={"x-haystore-copy-source": path})
+            copied = data
+        elif size == 5:
+            tenant.file("PATCH", path, data=b"edit", headers={"Content-Range": "bytes 0-3/*"})
+            data = b"edit" + data[4:]
+        added = os.urandom(size)
+        tenant.file("PATCH", path, data=added, params={"append": "true"})
+        data += added
+        assert etag(s3, bucket, "log") == md5(data), size
+    assert tenant.file("GET", path).content == data
+    assert tenant.file("GET", f"{bucket}/copy").content == copied
+
+
 def test_import_keeps_the_md5(server, tenant, bucket):
     tenant.file("PUT", f"{bucket}/k", data=b"shared")
     reference = tenant.native("POST", "shares", json={"path": f"{bucket}/"}).json()["share_ref"]

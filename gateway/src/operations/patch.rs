@@ -23,7 +23,9 @@ use crate::identity::auth::{Authenticated, token};
 use crate::limits::{COMPOSED_CHUNK_BYTES_MIN, SMALL_BODY_BYTES_MAX};
 use crate::memory::chunk::BufferedChunk;
 use crate::operations::complete::ContentHashBuilder;
-use crate::operations::compose::{ByteSource, Segment, Target, build_file, retry_on_conflict, without_md5};
+use crate::operations::compose::{
+    Append, ByteSource, Segment, Target, build_file, retry_on_conflict, without_md5,
+};
 use crate::operations::resumable::{UploadHandle, begin};
 use crate::tasks::run_detached;
 use crate::transfer::ingest::body::ByteStream;
@@ -31,7 +33,7 @@ use crate::transfer::ingest::chunk::{Chunker, Start};
 use crate::transfer::ingest::digest::{Digest, check_digest};
 use crate::transfer::ingest::replay::{hash_body, stored_response};
 use crate::transfer::ingest::store::hash_of;
-use crate::transfer::ingest::write::FileWrite;
+use crate::transfer::ingest::write::{FileWrite, Policy};
 
 /// Lifetime of the temporary upload that holds a large body, in case it is never aborted.
 const TEMPORARY_UPLOAD_TTL: Duration = Duration::from_secs(24 * 3600);
@@ -163,16 +165,21 @@ pub(crate) async fn patch_file(
             let target = target(app, &destination, write.path(), position, hashed.size, Some(hashed.hash))?;
             return Ok(stored_response(&app.writes, &target.caller, &target.put).await?);
         }
-        let is_encrypted = matches!(begun, BeginResult::Proceed { required_encryption: Some(_), .. });
+        let policy = match begun {
+            BeginResult::Proceed { required_encryption, stage_bytes_max, .. } => {
+                Policy { encryption: required_encryption.map(Box::new), stage_bytes_max }
+            }
+            BeginResult::Finished(_) => Policy::default(),
+        };
         let data = Box::pin(PatchBody::receive(
             app,
             destination.caller,
-            is_encrypted.then(|| write.path()),
+            policy.encryption.is_some().then(|| write.path()),
             body,
             sha256,
         ))
         .await?;
-        let put = Box::pin(apply_patch(app, &destination, write.path(), position, &data)).await;
+        let put = Box::pin(apply_patch(app, &destination, write.path(), position, &data, &policy)).await;
         if let PatchBody::Uploaded(handle, _) = &data {
             abort_upload(app, handle).await;
         }
@@ -217,6 +224,7 @@ async fn apply_patch(
     path: &str,
     position: Position,
     data: &PatchBody,
+    policy: &Policy,
 ) -> Result<Put, Failure> {
     let content = match destination.idempotency_key {
         Some(_) => Some(data.content_hash(app).await?),
@@ -226,7 +234,7 @@ async fn apply_patch(
     let _permit = app.admission.request_permit().await?;
     let tree = app.tree_of(&target.caller).await?;
     let _file_lock = app.patch_locks.acquire((tree, path.to_owned())).await;
-    Box::pin(retry_on_conflict(app, &target, || try_patch(app, &target, position, data))).await
+    Box::pin(retry_on_conflict(app, &target, || try_patch(app, &target, position, data, policy))).await
 }
 
 async fn try_patch(
@@ -234,6 +242,7 @@ async fn try_patch(
     target: &Target,
     position: Position,
     data: &PatchBody,
+    policy: &Policy,
 ) -> Result<Put, Failure> {
     let range = ChunkRange::default();
     let entry = match app.deps.filer.resolve(token(&target.caller), target.put.path.clone(), range).await {
@@ -265,27 +274,36 @@ async fn try_patch(
         let segments = [head, data.segment(), source.slice(end, entry.size)];
         segments.into_iter().filter(|segment| !segment.is_empty()).collect()
     };
-    let mut user_metadata = without_md5(entry.user_metadata);
+    let mut user_metadata = without_md5(entry.user_metadata.clone());
     // Without the time that a client stored, the file shows the time of this change.
     user_metadata.retain(|(name, _)| name != "mtime");
-    let put =
-        target.put.clone().with_attributes(Attributes { content_type: entry.content_type, user_metadata });
+    let put = target
+        .put
+        .clone()
+        .with_attributes(Attributes { content_type: entry.content_type.clone(), user_metadata });
     let caller = match target.caller.edit_options() {
         Some(options) => {
             target.caller.with_options(Some(WriteOptions { is_append: position == Position::End, ..options }))
         }
         None => target.caller,
     };
-    let (target, versions) = (Target { caller, put }, [version]);
+    let target = Target { caller, put };
+    let versions = std::slice::from_ref(&version);
     if position == Position::End {
         let is_small = entry.size + data.size() <= COMPOSED_CHUNK_BYTES_MIN as u64;
-        match build_file(app, &target, &segments_after(source.extended()), &versions).await {
+        let append =
+            Append { app, target: &target, policy, entry: &entry, source: &source, version: &version };
+        let appended = match Box::pin(append.run(&data.segment())).await.transpose() {
+            Some(appended) => appended,
+            None => build_file(app, &target, &segments_after(source.extended()), versions).await,
+        };
+        match appended {
             // A file of one chunk needs no quota for the version that it replaces.
             Err(failure) if failure.code == ErrorCode::QuotaExceeded && is_small => {}
             result => return result,
         }
     }
-    build_file(app, &target, &segments_after(source.slice(0, start)), &versions).await
+    build_file(app, &target, &segments_after(source.slice(0, start)), versions).await
 }
 
 /// Creates the missing file for an append. If another request creates it first, `source_changed` triggers a

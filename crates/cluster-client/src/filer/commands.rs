@@ -12,8 +12,8 @@ use hay_common::model::Md5;
 use hay_metadata::action::{Action, Command, Outcome};
 use hay_metadata::caller::{Caller, Idempotency};
 use hay_metadata::files::{
-    AddReferences, BeginPut, BeginResult, Compose, Delete, Deleted, Discard, MakeDirectory, NewContent, Put,
-    PutFile, PutStaged, SourceFile,
+    AddReferences, BeginPut, BeginResult, Compose, Delete, Deleted, Discard, Extension, MakeDirectory,
+    NewContent, Put, PutFile, PutStaged, SourceFile,
 };
 use hay_metadata::permissions::SetPermission;
 use hay_metadata::shares::{ImportProgress, ImportShared, Sharing, SharingChange};
@@ -117,11 +117,7 @@ impl FilerClient {
                 return Err(refusal);
             }
         }
-        let text = format!(
-            "the outcome of the request's first attempt is unknown, and a retry was refused ({}); try again",
-            refusal.message
-        );
-        Err(Failure::new(ErrorCode::Unavailable, text))
+        Err(unknown_outcome(&refusal))
     }
 
     /// Sends a command once, and updates [`FilerClient::stage_bytes_max`] from the reply.
@@ -213,6 +209,40 @@ impl FilerClient {
     ) -> Result<Put, Failure> {
         let compose = Compose { file: PutFile { content, ..put }, sources };
         put_result(self.commit_file_with(caller, ticket, Action::Compose(compose), md5).await?)
+    }
+
+    /// Replaces the end of a file. The content of `put` is its new last chunk, or empty.
+    ///
+    /// After `copy_gone`, nothing was done, and the caller must build the whole file. Other failures are as for
+    /// [`FilerClient::compose`].
+    pub async fn append(
+        &self,
+        caller: Caller,
+        ticket: &Ticket,
+        put: PutFile,
+        extension: Box<Extension>,
+        md5: Option<Md5>,
+    ) -> Result<Put, Failure> {
+        match self.commit_file_with(caller, ticket, Action::Append(put, extension), md5).await {
+            // The caller would continue with other tickets, and might append twice.
+            Err(refusal) if refusal.code == ErrorCode::CopyGone && ticket.is_in_doubt() => {
+                Err(unknown_outcome(&refusal))
+            }
+            outcome => put_result(outcome?),
+        }
+    }
+
+    /// Like [`FilerClient::append`], with the chunk's bytes in the command. After `copy_gone`, the caller must continue
+    /// with [`FilerClient::append`] and the same ticket.
+    pub async fn append_staged(
+        &self,
+        caller: Caller,
+        ticket: &Ticket,
+        put: PutStaged,
+        extension: Box<Extension>,
+        md5: Option<Md5>,
+    ) -> Result<Put, Failure> {
+        put_result(self.commit_file_with(caller, ticket, Action::AppendStaged(put, extension), md5).await?)
     }
 
     /// Adds references to an unpublished manifest. Fails as [`FilerClient::commit_with`] does.
@@ -420,6 +450,14 @@ impl FilerClient {
 /// Builds the message that every retry sends unchanged.
 fn encode_command(caller: Caller, ticket: &Ticket, action: Action, md5: Option<Md5>) -> v1::Command {
     Command { caller, session: ticket.session(), sequence: ticket.sequence(), action, md5 }.into()
+}
+
+fn unknown_outcome(refusal: &Failure) -> Failure {
+    let text = format!(
+        "the outcome of the request's first attempt is unknown, and a retry was refused ({}); try again",
+        refusal.message
+    );
+    Failure::new(ErrorCode::Unavailable, text)
 }
 
 fn put_result(outcome: Outcome) -> Result<Put, Failure> {

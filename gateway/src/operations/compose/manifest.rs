@@ -20,10 +20,11 @@ use tokio::task::JoinHandle;
 use super::base::verify_base;
 use super::chunk_count::{check_chunk_count, delta_chunks_max};
 use super::source::{ByteSource, ChunkIterator, Segment, SourceRange, read_into, zeros};
+use super::tail::is_merged_by_append;
 use super::terms::WriteTerms;
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
-use crate::limits::{APPENDED_CHUNK_BYTES_MIN, COMPOSE_PAGE_CONCURRENCY, COMPOSED_CHUNK_BYTES_MIN};
+use crate::limits::{COMPOSE_PAGE_CONCURRENCY, COMPOSED_CHUNK_BYTES_MIN};
 use crate::memory::buffer::ChunkBuffer;
 use crate::memory::chunk::BufferedChunk;
 use crate::operations::resumable::FULL_CHUNK_BYTES;
@@ -52,20 +53,11 @@ fn is_reusable(size: u32, is_whole: bool, is_at_seam: bool) -> bool {
     is_whole && (!is_at_seam || size as usize >= COMPOSED_CHUNK_BYTES_MIN)
 }
 
-/// Whether an append merges a chunk with all that follows it: `old_bytes` of the file, and the `added_bytes`.
-///
-/// Each small chunk at the end stays at least as large as all later ones together. A file thus has about ten of them
-/// at most, and a byte is rewritten only when its chunk doubles.
-fn is_merged_by_append(size: u32, old_bytes: u64, added_bytes: u64) -> bool {
-    let (size, full) = (u64::from(size), COMPOSED_CHUNK_BYTES_MIN as u64);
-    size < full && old_bytes < full && size < (old_bytes + added_bytes).max(APPENDED_CHUNK_BYTES_MIN)
-}
-
 /// A chunk's number and offset in the new file.
 #[derive(Debug, Clone, Copy, Default)]
-struct Position {
-    number: u32,
-    offset: u64,
+pub(super) struct Position {
+    pub(super) number: u32,
+    pub(super) offset: u64,
 }
 
 /// Context for the filer commands that build the new file.
@@ -88,6 +80,8 @@ pub(super) struct ManifestBuilder {
     writer: Arc<FileWriter>,
     /// Final size of the file in bytes.
     size: u64,
+    /// Where this builder's chunks start. An append leaves the earlier ones to the filer.
+    start: Position,
     root: RootBuilder,
     first_chunk: Option<Chunk>,
     last_chunk: Option<Chunk>,
@@ -124,6 +118,7 @@ impl ManifestBuilder {
         Self {
             writer: Arc::new(writer),
             size,
+            start: Position::default(),
             root: RootBuilder::new(),
             first_chunk: None,
             last_chunk: None,
@@ -143,6 +138,37 @@ impl ManifestBuilder {
             Ok(()) => self.publish(versions).await,
             Err(failure) => Err(failure),
         };
+        self.finish(put).await
+    }
+
+    pub(super) fn manifest(&self) -> ManifestId {
+        self.writer.manifest
+    }
+
+    /// Adds the end of a file from `start` on: the `merged` chunks of `source`, and then `added`. Returns the last
+    /// chunk instead of storing it, if it is new and not full. The caller publishes the file, and calls `finish`.
+    pub(super) async fn add_tail(
+        &mut self,
+        start: Position,
+        source: &ByteSource,
+        merged: Vec<LocatedChunk>,
+        added: &Segment,
+    ) -> Result<Option<(Chunk, BufferedChunk)>, Failure> {
+        self.start = start;
+        for located in merged {
+            let end = located.chunk.size;
+            self.copy(source, ChunkSlice { located, start: 0, end }).await?;
+        }
+        self.add_segments(std::slice::from_ref(added)).await?;
+        self.wait_for_store().await?;
+        match self.buffer.take() {
+            Some(buffer) => into_chunk(buffer).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Abandons the manifest, unless `put` has published it.
+    pub(super) async fn finish(mut self, put: Result<Put, Failure>) -> Result<Put, Failure> {
         // Wait for any reference in flight before abandoning the manifest.
         let _ = self.wait_for_store().await;
         let FileWriter { app, target, session, manifest, stored_bytes, .. } = self.writer.as_ref();
@@ -306,7 +332,7 @@ impl ManifestBuilder {
             return Ok(buffer);
         }
         let mut buffer = ChunkBuffer::new(&self.writer.app.writes.uploads);
-        let remaining = self.size.saturating_sub(self.root.size());
+        let remaining = self.size.saturating_sub(self.start.offset + self.root.size());
         buffer.reserve(remaining.min(CHUNK_BYTES_MAX as u64) as usize).await.map_err(buffer_failure)?;
         Ok(buffer)
     }
@@ -338,13 +364,14 @@ impl ManifestBuilder {
 
     /// Assigns a chunk the next position in the file.
     fn assign_position(&mut self, chunk: Chunk) -> Result<Position, Failure> {
-        let number = u32::try_from(self.root.chunk_count()).unwrap_or(u32::MAX);
+        let number =
+            u32::try_from(u64::from(self.start.number) + self.root.chunk_count()).unwrap_or(u32::MAX);
         let count_max = match self.writer.expected_hash {
             Some(_) => delta_chunks_max(self.size),
             None => FILE_CHUNKS_MAX.into(),
         };
         check_chunk_count(u64::from(number) + 1, count_max)?;
-        let position = Position { number, offset: self.root.size() };
+        let position = Position { number, offset: self.start.offset + self.root.size() };
         self.root.push(chunk);
         self.first_chunk.get_or_insert(chunk);
         self.last_chunk = Some(chunk);
@@ -537,23 +564,6 @@ impl FileWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn appends_cost_a_small_multiple_and_leave_few_chunks() {
-        for line in [100, 3_000, 200_000] {
-            let (mut chunks, mut written, lines) = (Vec::<u64>::new(), 0, (8 << 20) / line);
-            for _ in 0..lines {
-                let is_merged =
-                    |at: &usize| is_merged_by_append(chunks[*at] as u32, chunks[at + 1..].iter().sum(), line);
-                let first = (0..chunks.len()).find(is_merged).unwrap_or(chunks.len());
-                let merged = chunks.drain(first..).sum::<u64>() + line;
-                chunks.push(merged);
-                written += merged;
-                assert!(chunks.iter().filter(|size| **size < COMPOSED_CHUNK_BYTES_MIN as u64).count() <= 11);
-            }
-            assert!(written < 16 * lines * line, "lines of {line} bytes: {written} bytes written");
-        }
-    }
 
     #[test]
     fn only_small_chunks_at_seams_are_rewritten() {

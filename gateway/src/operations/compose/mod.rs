@@ -4,12 +4,14 @@
 //! a reference, and no data moves. Partial chunks are read and stored again. Between trees all data is
 //! copied, because one tenant's reference to a content does not entitle another to it.
 
+mod append;
 mod base;
 mod chunk_count;
 mod manifest;
 mod md5;
 mod prefix;
 mod source;
+mod tail;
 mod terms;
 
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use hay_common::limits::FILE_BYTES_MAX;
 use hay_common::model::Md5;
 use hay_common::retry::RetryPolicy;
 
+pub(crate) use self::append::Append;
 pub(crate) use self::chunk_count::check_delta_segments;
 pub(crate) use self::manifest::Target;
 pub(crate) use self::md5::{read_md5, without_md5};

@@ -3,23 +3,20 @@
 
 use std::sync::Arc;
 
-use hay_cluster_client::filer::s3::{ObjectData, StagedChunk};
+use hay_cluster_client::filer::s3::ObjectData;
 use hay_cluster_client::filer::{ChunkRef, NewContent, Ticket};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::CopyId;
 use hay_common::model::Chunk;
-use hay_common::staged::StagedData;
 
 use super::digest::check_digest;
 use super::md5::FileMd5;
 use super::path::WritePath;
-use super::store::{chunk_of, encode, hash_of};
+use super::store::{chunk_of, encode_staged, hash_of};
 use super::verify::may_reuse;
 use super::write::{
     ComputedDigests, FileWrite, Outcome, Policy, SmallPlan, commit_chunk, is_retryable, new_ticket,
     retry_ticket,
 };
-use crate::encryption::format::ciphertext_bytes;
 use crate::memory::chunk::BufferedChunk;
 use crate::tasks::run_detached;
 
@@ -79,20 +76,11 @@ impl<W: FileWrite> SmallWrite<W> {
     /// Commits the file together with its bytes, if `policy` allows that. Returns `None` if nothing was done,
     /// and the ticket is then ready for another attempt.
     async fn try_staged(&mut self, writes: &WritePath, policy: Policy) -> Result<Option<W::Reply>, Failure> {
-        let (chunk, bytes) = (self.chunk, self.chunk.size as usize);
-        let stored_bytes_max = if policy.encryption.is_some() { ciphertext_bytes(bytes) } else { bytes };
-        self.buffered.required_encryption = policy.encryption;
-        if bytes == 0 || stored_bytes_max > policy.stage_bytes_max as usize {
+        let chunk = self.chunk;
+        let Some(staged) = encode_staged(writes, chunk, &mut self.buffered, &policy).await? else {
             return Ok(None);
-        }
-        encode(writes, &chunk, &mut self.buffered).await?;
-        let data = ObjectData::Staged(StagedChunk {
-            chunk,
-            copy: CopyId::from_random(writes.deps.random.u128()),
-            codec: self.buffered.codec,
-            data: StagedData::new(self.buffered.data.clone()),
-            staged_bytes_max: 0,
-        });
+        };
+        let data = ObjectData::Staged(staged);
         let error = match self.write.commit(writes, &self.ticket, chunk.hash, data, &self.digests).await {
             Ok(reply) => {
                 writes.meters.staged_chunks.increment(1);

@@ -2,16 +2,20 @@
 
 use bytes::Bytes;
 use hay_cluster_client::filer::ChunkRef;
+use hay_cluster_client::filer::s3::StagedChunk;
 use hay_cluster_client::writer::APPEND_RETRY;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::hashing::Sha256;
 use hay_common::ids::{ContentHash, CopyId};
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::model::{Chunk, Copy, CopyState, Location};
+use hay_common::staged::StagedData;
 
 use super::path::WritePath;
 use super::uploader::{Destination, Uploader};
 use super::verify::may_reuse;
+use super::write::Policy;
+use crate::encryption::format::ciphertext_bytes;
 use crate::memory::chunk::BufferedChunk;
 
 /// Larger chunks are hashed on the blocking pool. Hashing 64 KiB takes about 40 µs, as does the handoff.
@@ -152,6 +156,32 @@ where
         tokio::time::sleep(pause).await;
         reference = append(writes, reference.chunk, buffered).await?;
     }
+}
+
+/// Encodes a chunk so that a command can carry it, if `policy` allows that.
+///
+/// # Errors
+/// As [`encode`].
+pub(crate) async fn encode_staged(
+    writes: &WritePath,
+    chunk: Chunk,
+    buffered: &mut BufferedChunk,
+    policy: &Policy,
+) -> Result<Option<StagedChunk>, Failure> {
+    let bytes = chunk.size as usize;
+    let stored_bytes_max = if policy.encryption.is_some() { ciphertext_bytes(bytes) } else { bytes };
+    buffered.required_encryption.clone_from(&policy.encryption);
+    if bytes == 0 || stored_bytes_max > policy.stage_bytes_max as usize {
+        return Ok(None);
+    }
+    encode(writes, &chunk, buffered).await?;
+    Ok(Some(StagedChunk {
+        chunk,
+        copy: CopyId::from_random(writes.deps.random.u128()),
+        codec: buffered.codec,
+        data: StagedData::new(buffered.data.clone()),
+        staged_bytes_max: 0,
+    }))
 }
 
 /// Compresses and encrypts a chunk for storage.
