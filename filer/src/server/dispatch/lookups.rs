@@ -61,7 +61,7 @@ impl Core {
         let items = Arc::new(items);
         let requests = items.clone();
         let hint_queue = self.hint_queue.clone();
-        // The items of a call have one caller. This token only chooses the queue.
+        // The items of a call have one caller.
         let token = requests.iter().flatten().next().map_or(ANONYMOUS, |item| item.caller.token);
         self.barrier_as(role, token).await?;
         let (resolved, audited): (Vec<Resolved>, Vec<_>) = self
