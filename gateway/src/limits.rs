@@ -339,9 +339,11 @@ pub const MD5_STATES_MAX: usize = 4096;
 pub const MD5_UPLOADS_MAX: usize = 256;
 /// How many pieces of such an upload may arrive before an earlier one. Hashing stops at the others.
 pub const MD5_EARLY_PIECES_MAX: usize = 64;
-/// Bytes of the fragments of sequential uploads that a gateway keeps until they are merged.
-pub const FRAGMENT_CACHE_BYTES_MAX: usize = 32 * MIB;
-/// The least that a fragment counts towards [`FRAGMENT_CACHE_BYTES_MAX`].
+/// Uploads that are hashed in the background at once. Tenants within their equal share can add as many again.
+pub const MD5_TASKS_MAX: usize = 16;
+/// Size of the cache of sequential uploads' fragments, as a percentage of the chunk budget, to which it adds.
+pub const FRAGMENT_CACHE_PERCENT: usize = 25;
+/// The least that a fragment counts towards the size of that cache.
 pub const FRAGMENT_CHARGE_BYTES_MIN: usize = 4 * KIB;
 
 // ---- server-side copy, concatenation and patching ----

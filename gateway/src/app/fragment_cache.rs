@@ -6,7 +6,7 @@ use hay_common::model::Chunk;
 use lru::LruCache;
 use parking_lot::Mutex;
 
-use crate::limits::{FRAGMENT_CACHE_BYTES_MAX, FRAGMENT_CHARGE_BYTES_MIN};
+use crate::limits::FRAGMENT_CHARGE_BYTES_MIN;
 
 type Fragments = Vec<(Chunk, Bytes)>;
 
@@ -15,26 +15,25 @@ pub(crate) struct FragmentCache(Mutex<State>);
 struct State {
     uploads: LruCache<UploadId, Fragments>,
     charged_bytes: usize,
+    bytes_max: usize,
 }
 
 fn charge(fragments: &[(Chunk, Bytes)]) -> usize {
     fragments.iter().map(|(_, data)| data.len().max(FRAGMENT_CHARGE_BYTES_MIN)).sum()
 }
 
-impl Default for FragmentCache {
-    fn default() -> Self {
-        Self(Mutex::new(State { uploads: LruCache::unbounded(), charged_bytes: 0 }))
-    }
-}
-
 impl FragmentCache {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self(Mutex::new(State { uploads: LruCache::unbounded(), charged_bytes: 0, bytes_max }))
+    }
+
     /// Adds an upload's next fragment. `data` must not keep a larger buffer alive.
     pub(crate) fn push(&self, upload: UploadId, chunk: Chunk, data: Bytes) {
         let fragment = [(chunk, data)];
         let mut state = self.0.lock();
         state.charged_bytes += charge(&fragment);
         state.uploads.get_or_insert_mut(upload, Vec::new).extend(fragment);
-        while state.charged_bytes > FRAGMENT_CACHE_BYTES_MAX
+        while state.charged_bytes > state.bytes_max
             && let Some((_, evicted)) = state.uploads.pop_lru()
         {
             state.charged_bytes -= charge(&evicted);
@@ -60,7 +59,8 @@ mod tests {
 
     #[test]
     fn only_the_listed_fragments_are_returned_and_old_uploads_are_evicted() {
-        let (cache, upload) = (FragmentCache::default(), UploadId::from_random);
+        let bytes_max = 4 * FRAGMENT_CHARGE_BYTES_MIN;
+        let (cache, upload) = (FragmentCache::new(bytes_max), UploadId::from_random);
         let chunk = |byte| Chunk { hash: ContentHash([byte; 32]), size: 1 };
         for (listed, is_hit) in [(&[1, 2][..], true), (&[1], false), (&[1, 3], false), (&[1, 2, 3], false)] {
             cache.push(upload(1), chunk(1), Bytes::from_static(b"a"));
@@ -68,7 +68,7 @@ mod tests {
             let taken = cache.take(upload(1), listed.iter().copied().map(chunk));
             assert_eq!(taken.map(|parts| parts.concat()), is_hit.then(|| b"ab".to_vec()), "{listed:?}");
         }
-        let half = Bytes::from(vec![0; FRAGMENT_CACHE_BYTES_MAX / 2]);
+        let half = Bytes::from(vec![0; bytes_max / 2]);
         (1..=3).for_each(|id| cache.push(upload(id), chunk(1), half.clone()));
         let kept = [1, 2, 3].map(|id| cache.take(upload(id), [chunk(1)].into_iter()).is_some());
         assert_eq!((kept, cache.0.lock().charged_bytes), ([false, true, true], 0));

@@ -5,12 +5,14 @@ use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::sync::Arc;
 
+use hay_common::clock::SharedClock;
 use hay_common::ids::{ContentHash, EntryId, UploadId};
 use hay_common::model::Chunk;
+use hay_fair::FairPool;
 use lru::LruCache;
 use parking_lot::Mutex;
 
-use crate::limits::{MD5_EARLY_PIECES_MAX, MD5_STATES_MAX, MD5_UPLOADS_MAX};
+use crate::limits::{MD5_EARLY_PIECES_MAX, MD5_STATES_MAX, MD5_TASKS_MAX, MD5_UPLOADS_MAX};
 use crate::transfer::ingest::md5::Md5State;
 
 /// The bytes that a file had at one time.
@@ -24,14 +26,17 @@ pub(crate) struct FileVersion {
 pub(crate) struct Md5Cache {
     pub(crate) files: Mutex<LruCache<FileVersion, Md5State>>,
     pub(crate) uploads: Mutex<LruCache<UploadId, Arc<UploadMd5>>>,
+    /// One unit per task that hashes an upload. Such a task outlives its request's permit.
+    pub(crate) tasks: FairPool,
 }
 
-impl Default for Md5Cache {
-    fn default() -> Self {
+impl Md5Cache {
+    pub(crate) fn new(clock: SharedClock) -> Self {
         let capacity = |count| NonZeroUsize::new(count).unwrap_or(NonZeroUsize::MIN);
         Self {
             files: Mutex::new(LruCache::sparse(capacity(MD5_STATES_MAX))),
             uploads: Mutex::new(LruCache::sparse(capacity(MD5_UPLOADS_MAX))),
+            tasks: FairPool::elastic(MD5_TASKS_MAX, MD5_TASKS_MAX, clock),
         }
     }
 }

@@ -133,7 +133,7 @@ struct Position {
 struct WrittenChunk {
     reference: ChunkRef,
     buffered: BufferedChunk,
-    /// For a fragment, a copy of its bytes.
+    /// For a fragment, its bytes before any encoding.
     fragment: Option<Bytes>,
 }
 
@@ -163,10 +163,8 @@ impl ChunkWriter<'_> {
         let end = position.offset + buffered.data.len() as u64;
         self.app.meters.received_bytes.increment(end - position.end);
         let is_fragment = !buffered.at_boundary && self.upload.size != Some(end);
-        // The copy is made while another thread hashes the bytes.
-        let copy = async { is_fragment.then(|| Bytes::copy_from_slice(&buffered.data)) };
-        let (hash, fragment) = tokio::join!(biased; hash_of(&buffered), copy);
-        let chunk = chunk_of(hash?, &buffered.data)?;
+        let fragment = is_fragment.then(|| buffered.data.clone());
+        let chunk = chunk_of(hash_of(&buffered).await?, &buffered.data)?;
         let destination = Destination::adding(path_of(self.upload), end - position.end);
         let reference =
             reuse_or_append(&self.app.writes, &self.handle.caller, chunk, destination, &mut buffered).await?;
@@ -181,7 +179,7 @@ impl ChunkWriter<'_> {
         let end = position.offset + u64::from(reference.chunk.size);
         // The plaintext of encrypted data does not outlive its request.
         if let Some(data) = fragment.filter(|_| buffered.required_encryption.is_none()) {
-            app.fragment_cache.push(handle.id, reference.chunk, data);
+            app.fragment_cache.push(handle.id, reference.chunk, Bytes::copy_from_slice(&data));
         }
         md5::advance(app, handle, upload, position.offset..end, PlainChunk::of(reference.chunk, &buffered));
         *position = Position { offset: end, end };

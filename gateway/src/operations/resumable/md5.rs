@@ -17,6 +17,7 @@ use hay_common::model::{Chunk, Codec, Md5};
 
 use super::data::{next_part, reader, source_of};
 use super::{FULL_CHUNK_BYTES, UploadHandle, manifest_of, path_of};
+use crate::admission::current_owner;
 use crate::app::App;
 use crate::app::md5_cache::HashedChunks;
 use crate::limits::UPLOAD_MD5_BYTES_MAX;
@@ -62,10 +63,12 @@ pub(crate) fn advance(
     if hashed.size_bytes >= running.arrivals.lock().end() {
         return;
     }
+    // Without a permit, a later request or the completion catches up.
+    let Ok(permit) = app.md5_cache.tasks.try_take(current_owner(), 1) else { return };
     let first = first.filter(|_| stored.start == hashed.size_bytes);
     let (task_app, handle, upload) = (Arc::clone(app), *handle, upload.clone());
-    // The task keeps the request's permit, which limits how many run.
     spawn_detached(&app.tasks, async move {
+        let _permit = permit;
         if let Some(plain) = first {
             let mut md5 = resume(&task_app, &hashed);
             md5.update(&plain.data).await?;
