@@ -16,7 +16,9 @@ use crate::features::uploads::{
     AddChunks, BeginUpload, ChunkSource, CompleteUpload, UploadOp, UploadProgress,
 };
 use crate::model::upload_history::{UploadHistory, part, split_into_chunks};
+use crate::schema::keys::Family;
 use crate::schema::uploads::UploadMode;
+use crate::schema::values::APPEND_SINCE;
 
 mod quota;
 
@@ -129,6 +131,25 @@ fn upload_parameters_are_validated() {
         ),
     ] {
         assert_eq!(world.act(add_chunks(1, offset, chunks)), expected, "from byte {offset}");
+    }
+}
+
+#[test]
+fn completion_shares_leaves_only_from_the_version_with_appends() {
+    let chunks: Vec<_> =
+        (0..MANIFEST_FANOUT as u64 + 3).map(|number| part(number, PIECE_BYTES.into())).collect();
+    // A shared leaf takes one row and 16 for its chunks, and the tail takes one.
+    for (version, expected_rows) in [(APPEND_SINCE - 1, chunks.len()), (APPEND_SINCE, 1 + 16 + 1)] {
+        let mut world = World::new();
+        world.op(Op::ActivateVersion { version });
+        world.begin_upload(begin(1, "a", PIECES_MODE, None)).unwrap();
+        for (number, chunk) in (0..).zip(&chunks) {
+            world.act(add_chunks(1, number * u64::from(PIECE_BYTES), vec![*chunk])).unwrap();
+        }
+        world.act(complete(1, "a", &chunks)).unwrap();
+        assert_eq!(world.rows.range(keys::all(Family::Refs)).count(), expected_rows, "version {version}");
+        assert_eq!(world.counters().references, chunks.len() as u64);
+        check_invariants(&world.rows);
     }
 }
 
