@@ -61,7 +61,7 @@ pub const RAFT_MEMBERS_MAX: usize = 16;
 pub const RAFT_PEERS_MAX: usize = 16;
 /// How long a member that has lost leadership waits for the outcome of its last proposal.
 pub const PROPOSAL_LOST_GRACE: Duration = Duration::from_secs(1);
-/// Minimum interval at which a follower learns the commit index while several clients write.
+/// Minimum interval at which a follower learns the commit index while writes are frequent.
 pub const COMMIT_ANNOUNCE_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a read waits for a quorum to confirm leadership.
 pub const READ_CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,7 +1,7 @@
 //! Decides when the leader tells a follower its commit index.
 //!
 //! openraft announces every commit, in a message of its own if no entries are waiting, and the follower then
-//! applies one entry at a time. Under concurrent writes the leader therefore repeats an earlier commit index instead,
+//! applies one entry at a time. Under frequent writes the leader therefore repeats an earlier commit index instead,
 //! which is always safe. After the last write, a heartbeat carries the current one. A follower with reads asks for it.
 
 use std::time::Duration;
@@ -33,8 +33,10 @@ pub(crate) struct CommitPacer {
     /// The newest commit index that was sent, and when, on the monotonic clock.
     announced: Option<LogId>,
     announced_at: Duration,
-    /// Whether the last entries that were sent held several commands.
+    /// Whether the last entries that were sent held several commands, or closely followed those before.
     is_busy: bool,
+    /// When those entries were sent.
+    appended_at: Option<Duration>,
     /// The last entry of the previous call, if that call had entries and succeeded.
     acknowledged: Option<LogId>,
 }
@@ -45,7 +47,11 @@ impl CommitPacer {
         let has_advanced = committed > std::mem::replace(&mut self.offered, committed);
         let has_entries = !request.entries.is_empty();
         if has_entries {
-            self.is_busy = request.entries.iter().map(command_count).sum::<usize>() > 1;
+            let follows_closely = self
+                .appended_at
+                .replace(now)
+                .is_some_and(|at| now.saturating_sub(at) < COMMIT_ANNOUNCE_INTERVAL);
+            self.is_busy = follows_closely || request.entries.iter().map(command_count).sum::<usize>() > 1;
         }
         let may_wait = self.is_busy
             && self.acknowledged.is_some()
@@ -130,9 +136,14 @@ mod tests {
     }
 
     #[test]
-    fn lone_writer_is_not_delayed() {
+    fn occasional_write_is_announced_at_once_and_a_series_is_not() {
         assert_eq!(after_entry(1).plan(&empty(2, 2), START), send(2));
-        assert_eq!(after_entry(8).plan(&append(3, 1), START), send(2));
+        for (at, expected) in [(START, Plan::Skip), (START + COMMIT_ANNOUNCE_INTERVAL, send(3))] {
+            let mut pacer = after_entry(1);
+            pacer.plan(&append(3, 1), at);
+            pacer.on_acknowledged(Some(id(3)));
+            assert_eq!(pacer.plan(&empty(3, 3), at), expected);
+        }
     }
 
     #[test]
