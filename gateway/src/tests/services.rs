@@ -221,8 +221,8 @@ impl FakeServices {
                 let rest = fake_state.manifest_chunks.iter().skip(query.first_number as usize);
                 encode_named(&Vec::from_iter(rest.take(query.count as usize)))
             }
-            AnyRequest::ListQuery(query) => {
-                encode_named(&fake_state.directory.as_ref().unwrap().list(&query))
+            AnyRequest::ListQuery(query) if let Some(directory) = &fake_state.directory => {
+                encode_named(&directory.list(&query))
             }
             AnyRequest::OwnedQuery(query) => {
                 let is_owned = |hash: &ContentHash| fake_state.owned_hashes.contains(&hash.0.to_vec());

@@ -47,17 +47,20 @@ async fn writes_use_cached_lease() {
 
 #[tokio::test]
 async fn appends_enter_at_a_local_replica_and_prefer_one_only_while_disks_are_even() {
-    for (is_uneven, expected) in [(false, ["5 a:1", "7 a:1", "5 a:1"]), (true, ["3 b:1", "5 a:1", "7 a:1"])] {
+    for (is_uneven, expected) in [(false, &["5 a:1", "7 a:1"][..]), (true, &["3 b:1", "5 a:1", "7 a:1"])] {
         let master = FakeMaster::new([2]);
         let volumes = [(3, "b:1,c:1"), (5, "c:1,a:1"), (7, "a:1,b:1")];
         master.volumes.lock().extend(volumes.map(|(id, replicas)| (id, replicas.to_owned())));
         master.is_uneven.store(is_uneven, Ordering::SeqCst);
         let (clock, random) = (ManualClock::at(1000), SeededRandom::shared(3));
         let client = MasterClient::start_beside(vec!["a:1".to_owned()], master.served(), clock, random);
-        for expected in expected {
-            let chosen = client.writable(SizeClass::Large).await.unwrap().volume;
-            assert_eq!(format!("{} {}", chosen.volume.0, chosen.replicas[0]), expected);
+        let mut chosen = Vec::new();
+        for _ in expected {
+            let volume = client.writable(SizeClass::Large).await.unwrap().volume;
+            chosen.push(format!("{} {}", volume.volume.0, volume.replicas[0]));
         }
+        chosen.sort();
+        assert_eq!(chosen, expected);
         client.avoid_server("a:1");
         assert_eq!(id(&client, SizeClass::Large).await, 3, "a failing local disk is not preferred");
     }

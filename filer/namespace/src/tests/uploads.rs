@@ -144,7 +144,8 @@ fn completion_shares_leaves_only_from_the_version_with_appends() {
         world.op(Op::ActivateVersion { version });
         world.begin_upload(begin(1, "a", PIECES_MODE, None)).unwrap();
         for (number, chunk) in (0..).zip(&chunks) {
-            world.act(add_chunks(1, number * u64::from(PIECE_BYTES), vec![*chunk])).unwrap();
+            let command = world.command(add_chunks(1, number * u64::from(PIECE_BYTES), vec![*chunk]));
+            world.send(&command).unwrap();
         }
         world.act(complete(1, "a", &chunks)).unwrap();
         assert_eq!(world.rows.range(keys::all(Family::Refs)).count(), expected_rows, "version {version}");
