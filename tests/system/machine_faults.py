@@ -16,7 +16,7 @@ import pytest
 
 from harness import native
 from machines import expectations, growth, report
-from machines.cluster import LOGS, Machine, temporary_cluster
+from machines.cluster import LOGS, host, temporary_cluster
 from machines.expectations import SETTLE_SECONDS, wait_for
 from machines.faults import FAULTS, SLOW_SYNC_SECONDS, drop_calls
 from machines.layout import Form
@@ -170,7 +170,14 @@ def test_abandon_refuses_volumes_that_gateways_reach(new_cluster):
     with Load(cluster) as load:
         require_service(cluster, load)
         leader = cluster.leader("master")
-        holder = max(cluster.others(leader), key=Machine.volume_bytes)
+
+        def find_holder():
+            """The first leases may name only the leader's machine."""
+            used = [volume for volume in cluster.volumes() if volume["needles"]]
+            hosts = {host(member) for volume in used for member in volume["members"]}
+            return next((machine for machine in cluster.others(leader) if machine.address in hosts), None)
+
+        holder = eventually(find_holder)
         drop_calls(cluster, holder, leader, "master")
         eventually(lambda: holder.address in cluster.status(leader).dead_volume_servers)
 
