@@ -35,6 +35,35 @@ pub(crate) fn compose(
     requester: &Requester,
     request: &Compose,
 ) -> OpResult<Answer> {
+    compose_with(context, requester, request, |context, source| {
+        check_source(context, token, requester.auth.tenant, source, &request.file)
+    })
+}
+
+/// Like [`compose`], if the sources are in the requester's tree, and this command has authorised reading them.
+pub(crate) fn compose_authorized(
+    context: &mut Context<'_, '_>,
+    requester: &Requester,
+    request: &Compose,
+) -> OpResult<Answer> {
+    compose_with(context, requester, request, |context, source| {
+        check_authorized_source(
+            context,
+            context.batch,
+            requester,
+            requester.auth.tenant,
+            source,
+            &request.file,
+        )
+    })
+}
+
+fn compose_with(
+    context: &mut Context<'_, '_>,
+    requester: &Requester,
+    request: &Compose,
+    check: impl Fn(&Context<'_, '_>, &SourceFile) -> OpResult<CheckedSource>,
+) -> OpResult<Answer> {
     let auth = &requester.auth;
     if request.sources.len() > COMPOSED_PARTS_MAX {
         let text =
@@ -43,7 +72,7 @@ pub(crate) fn compose(
     }
     let mut source_share = None;
     for source in &request.sources {
-        let checked = check_source(context, token, auth.tenant, source, &request.file)?;
+        let checked = check(context, source)?;
         if let Some(labels) = checked.labels {
             inherit_labels(context, requester, &request.file.path, labels)?;
         }
@@ -101,6 +130,19 @@ pub(super) fn check_source(
         None => context.batch,
     };
     requester.authorize(rows, RequiredAccess::Read(&source.path), context.wall_ms.max(context.log_ms))?;
+    check_authorized_source(context, rows, &requester, target, source, file)
+}
+
+/// The checks of [`check_source`] that follow its access check. `rows` are those of the requester's tree.
+fn check_authorized_source(
+    context: &Context<'_, '_>,
+    rows: &dyn Rows,
+    requester: &Requester,
+    target: TenantId,
+    source: &SourceFile,
+    file: &PutFile,
+) -> OpResult<CheckedSource> {
+    let tenant = requester.auth.tenant;
     let entry = readable_entry(rows, &requester.auth, &source.path)?.filter(|entry| entry.id == source.entry);
     let is_unchanged = |entry: &EntryRow| {
         entry.content.hash() == Some(source.hash) && entry.modified_ms == source.modified_ms
@@ -118,7 +160,7 @@ pub(super) fn check_source(
         );
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    let mut denials = Denials::new(rows, &requester);
+    let mut denials = Denials::new(rows, requester);
     denials.check(S3Action::GetObject, &source.path, Some(&entry))?;
     let source_share = entry.source_share();
     check_import_readable(rows, source_share, requester.is_foreign())?;

@@ -18,7 +18,7 @@ use crate::command::description::{Record, Written};
 use crate::command::{Context, CrossTenantRead, TokenHash};
 use crate::contents::imports::check_import_readable;
 use crate::contents::quota;
-use crate::features::compose::compose;
+use crate::features::compose::compose_authorized;
 use crate::limits::{COPY_WORK_MAX, DENIAL_STEPS_PER_FILE};
 use crate::rows::{OpResult, Rows, add_path_keys, entry_at, refuse};
 use crate::schema::values::{Content, EntryRow};
@@ -84,7 +84,7 @@ pub(super) fn copy_files(
         }
         context.details.md5 = md5;
         context.labels = (context.version >= labels::SINCE).then_some(NewLabels::OfSource);
-        let answer = compose(context, token, requester, &copy)?;
+        let answer = compose_authorized(context, requester, &copy)?;
         if let Some(tree) = foreign_tree {
             record_read(context, &CrossTenantRead { tree, path: from.clone(), entry: source_id })?;
             record_write(context, tree, token, Record::Write(to, Written::File), &answer)?;
