@@ -99,8 +99,13 @@
 /// It copies batches within other trees than the caller's own ([`crate::undo::FOREIGN_COPY_SINCE`]).
 ///
 /// Version 30 adds the commands of [`APPEND_SINCE`].
-pub const STATE_VERSION: u8 = 30;
+///
+/// Version 31 adds the rules of [`SERVICE_SINCE`].
+pub const STATE_VERSION: u8 = 31;
 
+/// First state-machine version with narrow tokens, provisioners, metered traffic, event rules for all tenants, uploads that
+/// borrow quota, and links that follow a renamed directory.
+pub const SERVICE_SINCE: u8 = 31;
 /// First state-machine version that appends to a file in one command, and that shares the leaves of a resumable upload
 /// when it completes.
 pub const APPEND_SINCE: u8 = 30;
