@@ -37,6 +37,16 @@ Examples:
 Storing 1 GiB for two hours counts as 2 GiB·h. Days are in UTC. Records are kept for 400 days by default
 (the server's --usage-retention). Only administrators can report on other tenants.")]
     Report(UsageReportArgs),
+    /// Export the usage of all tenants and shared namespaces, including deleted ones
+    #[command(after_help = "\
+Examples:
+  hay usage export
+  hay usage export --from 2026-12-01 --to 2026-12-31 --csv > december.csv
+  hay usage export --json | jq '[.name, .total.sent_bytes]'
+
+The table has each tenant's totals. CSV and JSON also have each day, and JSON is one line for each tenant.
+For administrators, and for provisioners, who get their own tenants.")]
+    Export(PeriodArgs),
     /// Show or set how tenants are charged for contents they have in common
     #[command(after_help = "\
 Examples:
@@ -73,6 +83,13 @@ a path. Administrators only.")]
 pub struct UsageReportArgs {
     /// Tenant name or id; defaults to your own
     pub tenant: Option<String>,
+    #[command(flatten)]
+    pub period: PeriodArgs,
+}
+
+/// The days and the format of a report or an export.
+#[derive(Debug, Clone, Args)]
+pub struct PeriodArgs {
     /// First day, e.g. 2026-12-01; defaults to the first of the month
     #[arg(long, value_name = "DAY", value_parser = parse_date)]
     pub from: Option<String>,
@@ -84,11 +101,21 @@ pub struct UsageReportArgs {
     pub csv: bool,
 }
 
+impl PeriodArgs {
+    fn check_format(&self, out: Output) -> Result<(), CommandError> {
+        match self.csv && out.json() {
+            true => Err(CommandError::usage("--csv and --json cannot be used together")),
+            false => Ok(()),
+        }
+    }
+}
+
 /// Runs a subcommand of `hay usage`.
 pub async fn run(command: Option<UsageCommand>, context: Context) -> Result<Exit, CommandError> {
     match command {
         None => show(context).await,
         Some(UsageCommand::Report(args)) => report(args, context).await,
+        Some(UsageCommand::Export(period)) => export(period, context).await,
         Some(UsageCommand::Charging { mode }) => charging(mode, context).await,
         Some(UsageCommand::Content { content }) => show_content(&content, context).await,
     }
@@ -141,11 +168,10 @@ pub fn print_usage(
 
 /// Prints a tenant's usage report.
 async fn report(args: UsageReportArgs, context: Context) -> Result<Exit, CommandError> {
-    if args.csv && context.out.json() {
-        return Err(CommandError::usage("--csv and --json cannot be used together"));
-    }
-    let (tenant, from, to) = (args.tenant.as_deref(), args.from.as_deref(), args.to.as_deref());
-    if args.csv {
+    let period = args.period;
+    period.check_format(context.out)?;
+    let (tenant, from, to) = (args.tenant.as_deref(), period.from.as_deref(), period.to.as_deref());
+    if period.csv {
         let csv = context.client.usage_report_csv(tenant, from, to).await?;
         std::io::stdout().lock().write_all(csv.as_bytes())?;
         return Ok(Exit::Ok);
@@ -156,17 +182,51 @@ async fn report(args: UsageReportArgs, context: Context) -> Result<Exit, Command
         context.out.value(&report)?;
         return Ok(Exit::Ok);
     }
-    let mut rows = table(&["DAY", "STORED", "CHARGED", "SIZE", "FILES", "IMPORTED", "IMPORTED BY OTHERS"]);
+    let mut rows = usage_table("DAY");
     rows.add_rows(report.days.iter().map(|day| row(&day.day, &day.usage)));
     rows.add_row(row("total", &report.total));
-    context.out.line(rows.trim_fmt())?;
-    context
-        .out
-        .note("\nSTORED and CHARGED are byte-hours, which grow with time: 1 GiB kept for a day is 24 GiB·h.");
+    print_usage_table(&rows, context.out)
+}
+
+/// Prints the usage of all tenants. CSV and JSON appear page by page.
+async fn export(period: PeriodArgs, context: Context) -> Result<Exit, CommandError> {
+    period.check_format(context.out)?;
+    let mut page = context.client.export_usage(period.from.as_deref(), period.to.as_deref(), None).await?;
+    if period.csv {
+        std::io::stdout().lock().write_all(api::ExportedUsage::csv_header().as_bytes())?;
+    }
+    let mut rows = usage_table("TENANT");
+    loop {
+        for tenant in &page.tenants {
+            if period.csv {
+                std::io::stdout().lock().write_all(tenant.csv_rows().as_bytes())?;
+            } else if context.out.json() {
+                let line = serde_json::to_string(tenant).map_err(std::io::Error::from)?;
+                writeln!(std::io::stdout().lock(), "{line}")?;
+            } else {
+                let name = tenant.name.as_deref().map_or_else(|| tenant.tenant.to_string(), escape_controls);
+                let label = if tenant.deleted { format!("{name} (deleted)") } else { name };
+                rows.add_row(row(&label, &tenant.total));
+            }
+        }
+        let Some(next) = &page.next else { break };
+        page = context.client.export_usage(Some(&page.from), Some(&page.to), Some(next)).await?;
+    }
+    if period.csv || context.out.json() { Ok(Exit::Ok) } else { print_usage_table(&rows, context.out) }
+}
+
+fn usage_table(first_column: &str) -> comfy_table::Table {
+    let storage = ["STORED", "CHARGED", "SIZE", "FILES", "IMPORTED", "IMPORTED BY OTHERS"];
+    table(&[&[first_column][..], &storage, &["REQUESTS", "SENT", "RECEIVED", "MODE"]].concat())
+}
+
+fn print_usage_table(rows: &comfy_table::Table, out: Output) -> Result<Exit, CommandError> {
+    out.line(rows.trim_fmt())?;
+    out.note("\nSTORED and CHARGED are byte-hours, which grow with time: 1 GiB kept for a day is 24 GiB·h.");
     Ok(Exit::Ok)
 }
 
-fn row(label: &str, usage: &api::PeriodUsage) -> [String; 7] {
+fn row(label: &str, usage: &api::PeriodUsage) -> [String; 11] {
     let byte_hours = |hours| format!("{}·h", format_bytes(u64::try_from(hours).unwrap_or(u64::MAX)));
     [
         label.to_owned(),
@@ -176,6 +236,10 @@ fn row(label: &str, usage: &api::PeriodUsage) -> [String; 7] {
         usage.files.to_string(),
         format_bytes(usage.shared_in_bytes),
         format_bytes(usage.shared_out_bytes),
+        usage.requests.to_string(),
+        format_bytes(usage.sent_bytes),
+        format_bytes(usage.received_bytes),
+        escape_controls(&usage.charging),
     ]
 }
 
@@ -242,11 +306,12 @@ mod tests {
     #[test]
     fn byte_hours_beyond_64_bits_are_parsed() {
         let total = r#"{"stored_byte_hours":36893488147419103232,"charged_byte_hours":2048,
-            "bytes":1024,"files":2,"shared_in_bytes":0,"shared_out_bytes":5}"#;
+            "bytes":1024,"files":2,"shared_in_bytes":0,"shared_out_bytes":5,
+            "charging":"full","requests":3,"sent_bytes":4,"received_bytes":6,"tier_bytes":null}"#;
         let total: api::PeriodUsage = serde_json::from_str(total).unwrap();
         assert_eq!(total.stored_byte_hours, 1 << 65);
         let row = row("total", &total);
         assert_eq!(row[0], "total");
-        assert_eq!(row[2..], ["2.0 KiB·h", "1.0 KiB", "2", "0 B", "5 B"]);
+        assert_eq!(row[2..], ["2.0 KiB·h", "1.0 KiB", "2", "0 B", "5 B", "3", "4 B", "6 B", "full"]);
     }
 }

@@ -28,6 +28,8 @@ const OTHER_ARGUMENTS: &[(&str, &str)] = &[
     ("permission grant", "to"),
     ("permission revoke", "to"),
     ("tenant rename", "to"),
+    ("usage export", "from"),
+    ("usage export", "to"),
     ("usage report", "from"),
     ("usage report", "to"),
     ("volume move", "to"),

@@ -146,6 +146,20 @@ impl Client {
         self.call(report_route(tenant, from, to, "json")).await
     }
 
+    /// Returns a page of the usage of all tenants and shared namespaces. Pass a page's `from`, `to` and `next` to get
+    /// the following one.
+    pub async fn export_usage(
+        &self,
+        from: Option<&str>,
+        to: Option<&str>,
+        after: Option<&str>,
+    ) -> Result<api::UsageExport, ApiError> {
+        self.call(
+            route(&api::EXPORT_USAGE).optional("from", from).optional("to", to).optional("after", after),
+        )
+        .await
+    }
+
     /// Returns the charging policy.
     pub async fn charging(&self) -> Result<api::ChargingStatus, ApiError> {
         self.call(route(&api::GET_CHARGING)).await

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::timestamp::Timestamp;
+use crate::volumes::TierBytes;
 
 /// Usage over a period, rounded down to integers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -24,6 +25,17 @@ pub struct PeriodUsage {
     pub shared_in_bytes: u64,
     /// Bytes imported by other tenants.
     pub shared_out_bytes: u64,
+    /// The charging policy that was in force: `full`, `first_owner`, `split`, or `unknown` for a time without a record.
+    /// Several are joined in their order, as in `full+split`.
+    pub charging: String,
+    pub requests: u64,
+    /// Bytes in the bodies of responses.
+    pub sent_bytes: u64,
+    /// Bytes in the bodies of requests.
+    pub received_bytes: u64,
+    /// An estimate of the size of the tenant's files in each tier, made once a day. A total has the latest one. Null if
+    /// there is none, or the caller is no administrator.
+    pub tier_bytes: Option<TierBytes>,
 }
 
 /// Usage on one day in UTC.
@@ -47,6 +59,11 @@ impl<'de> Deserialize<'de> for DailyUsage {
             files: u64,
             shared_in_bytes: u64,
             shared_out_bytes: u64,
+            charging: String,
+            requests: u64,
+            sent_bytes: u64,
+            received_bytes: u64,
+            tier_bytes: Option<TierBytes>,
         }
         let flat = Flat::deserialize(deserializer)?;
         let usage = PeriodUsage {
@@ -56,6 +73,11 @@ impl<'de> Deserialize<'de> for DailyUsage {
             files: flat.files,
             shared_in_bytes: flat.shared_in_bytes,
             shared_out_bytes: flat.shared_out_bytes,
+            charging: flat.charging,
+            requests: flat.requests,
+            sent_bytes: flat.sent_bytes,
+            received_bytes: flat.received_bytes,
+            tier_bytes: flat.tier_bytes,
         };
         Ok(Self { day: flat.day, usage })
     }
@@ -67,9 +89,34 @@ pub struct UsageReport {
     pub tenant: TenantId,
     /// The tenant's name, or null if the tenant has been deleted and fully removed.
     pub name: Option<String>,
+    /// The last policy that was in force in the period, or the current one if that is unknown. Each day states its own.
     pub charging: Charging,
     pub from: String,
     pub to: String,
+    pub days: Vec<DailyUsage>,
+    /// The total over all days, summed before rounding.
+    pub total: PeriodUsage,
+}
+
+/// A page of the usage of all tenants and shared namespaces, ordered by ID.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UsageExport {
+    pub from: String,
+    pub to: String,
+    pub tenants: Vec<ExportedUsage>,
+    /// Pass this as `after`, with this page's `from` and `to`, to get the next page. Null on the last page.
+    pub next: Option<String>,
+}
+
+/// The usage of one tenant or shared namespace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ExportedUsage {
+    pub tenant: TenantId,
+    /// The last name. That of a shared namespace is `shared/NAME`. Null if an older release removed the tenant.
+    pub name: Option<String>,
+    /// `tenant`, `namespace`, or `unknown` without a name.
+    pub kind: String,
+    pub deleted: bool,
     pub days: Vec<DailyUsage>,
     /// The total over all days, summed before rounding.
     pub total: PeriodUsage,
@@ -172,6 +219,11 @@ mod tests {
             files: 4,
             shared_in_bytes: 5,
             shared_out_bytes: 6,
+            charging: "full".to_owned(),
+            requests: 7,
+            sent_bytes: 8,
+            received_bytes: 9,
+            tier_bytes: Some(TierBytes { hot: 1, warm: 0, cold: 2 }),
         };
         let day = DailyUsage { day: "2026-01-31".to_owned(), usage };
         let text = serde_json::to_string(&day).unwrap();

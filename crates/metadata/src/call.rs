@@ -128,6 +128,7 @@ request_table! {
     requests::FindUpload => uploads::UploadStatus, Perform, ByTenant, Gateways;
     requests::OwnUploads => Paged<uploads::Upload>, Perform, ByTenant, Gateways;
     requests::AllUploads => Paged<uploads::Upload>, Perform, ByTenant, Gateways;
+    requests::OtherUploads => Paged<uploads::OtherUpload>, Perform, ByTenant, Gateways;
     requests::UploadChunks => uploads::ChunksPage, Perform, ByTenant, Gateways;
 
     // The trash, snapshots and versions
@@ -169,6 +170,8 @@ request_table! {
     // Admission and routing in the gateway
     requests::FindRoute => requests::Route, Query, ToLeader, Gateways;
     requests::TenantStates => Vec<tenants::TenantState>, Query, ToLeader, Gateways;
+    requests::RefusePrivileged => (), Query, ToLeader, Gateways;
+    requests::StoredWeights => Vec<tenants::StoredWeight>, Query, ToLeader, Gateways;
     requests::TenantOfCaller => Option<tenants::CallerTenant>, Query, ToLeader, Gateways;
     requests::DescribeCaller => Option<(tenants::CallerTenant, activity::Sender, Option<keys::KeyState>)>, Query, ToLeader, Gateways;
     requests::ReportActivity => (), Query, ToLeader, Gateways;
@@ -178,6 +181,8 @@ request_table! {
 
     // Usage and quotas
     usage::Period => usage::UsageReport, Query, ToLeader, Gateways;
+    usage::ExportQuery => usage::ExportPage, Query, ToLeader, Gateways;
+    usage::TrafficReport => (), Perform, ToLeader, Gateways;
     requests::ChargingStatus => usage::ChargingState, Query, ToLeader, Gateways;
     requests::ContentUsage => usage::ContentReport, Query, ToLeader, Gateways;
     usage::SharedQuery => WithCursor<usage::SharedContent>, Query, ToLeader, Gateways;

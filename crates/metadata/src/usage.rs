@@ -1,9 +1,14 @@
 //! Usage reports, charging, the tenants that reference a content, and contents imported through shares.
 
+use std::collections::BTreeMap;
+
 use hay_common::charging::Charging;
 use hay_common::ids::{ContentHash, CopyId, TenantId};
 use hay_common::model::Copy;
 use serde::{Deserialize, Serialize};
+
+/// The tenants in one [`TrafficReport`].
+pub const TRAFFIC_REPORT_TENANTS_MAX: usize = 256;
 
 /// The tenant and range of days to report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,10 +27,84 @@ pub struct UsageReport {
     pub tenant: TenantId,
     /// The tenant's name. `None` once a deleted tenant's data is all gone.
     pub name: Option<String>,
-    /// The current charging mode.
+    /// The last charging mode that was in force in the period. If that is unknown, the one in force now.
     pub charging: Charging,
     /// The start time and usage of each day that has a record. Today's entry covers the time until now.
     pub days: Vec<(u64, DailyUsage)>,
+    /// The details of each of these days, by its start time.
+    pub details: BTreeMap<u64, DayDetails>,
+}
+
+/// What a report states about a day besides the tenant's meter.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct DayDetails {
+    /// The charging modes that were in force, in order. `None` stands for a time without a record.
+    pub modes: Vec<Option<Charging>>,
+    pub traffic: Traffic,
+    /// Only administrators get it.
+    pub tiers: Option<TierEstimate>,
+}
+
+/// A tenant's requests, and the bytes of their bodies as the gateways see them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Traffic {
+    pub requests: u64,
+    pub sent_bytes: u64,
+    pub received_bytes: u64,
+}
+
+impl Traffic {
+    pub fn add(&mut self, other: &Self) {
+        self.requests = self.requests.saturating_add(other.requests);
+        self.sent_bytes = self.sent_bytes.saturating_add(other.sent_bytes);
+        self.received_bytes = self.received_bytes.saturating_add(other.received_bytes);
+    }
+}
+
+/// The traffic that a gateway has served and not reported before. It counts once, however often it is sent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrafficReport {
+    /// A random id of the gateway's process.
+    pub gateway: u64,
+    /// Starts at 1. A gateway sends the next report only after the filer has confirmed this one.
+    pub sequence: u64,
+    /// When the gateway made the report, by its own clock.
+    pub made_ms: u64,
+    pub tenants: Vec<(TenantId, Traffic)>,
+}
+
+/// A tenant's file bytes, divided between the tiers in the proportions of a sample of its contents.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TierEstimate {
+    pub hot_bytes: u64,
+    pub warm_bytes: u64,
+    pub cold_bytes: u64,
+}
+
+/// A query for a page of the usage of all tenants and shared namespaces that the caller may export.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExportQuery {
+    /// Any time within the first day, in ms.
+    pub from_ms: u64,
+    /// Any time within the last day, in ms.
+    pub to_ms: u64,
+    /// The previous page's [`ExportPage::next`].
+    pub after: Option<TenantId>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExportPage {
+    /// Ordered by id.
+    pub tenants: Vec<ExportedTenant>,
+    pub next: Option<TenantId>,
+}
+
+/// A tenant or a shared namespace in an export.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExportedTenant {
+    /// Its name is `None` only if an older release removed the tenant.
+    pub report: UsageReport,
+    pub is_deleted: bool,
 }
 
 /// A tenant's usage for one day, or for the day so far.

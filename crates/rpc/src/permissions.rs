@@ -32,6 +32,8 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         // Verification and compaction jobs that an operator requests. They cost disk time but never remove a
         // live needle.
         Rpc::VolumeChore => &[Gateway, Admin],
+        // An administrator promotes a directory.
+        Rpc::VolumePinNeedles => &[Gateway],
         // Only the metadata shows which needles are unreferenced.
         Rpc::VolumeDeleteBatch => &[Filer],
 
@@ -121,6 +123,7 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
         | Rpc::VolumeChore
         | Rpc::VolumeDeleteBatch
         | Rpc::VolumeShard
+        | Rpc::VolumePinNeedles
         | Rpc::FilerBegin
         | Rpc::FilerCommitBatch
         | Rpc::FilerResolveBatch
@@ -255,17 +258,18 @@ mod tests {
              NamespaceSelector SharedWithMeQuery Period ChargingStatus ContentUsage SharedQuery \
              EncryptionAt ChunkingAt EncryptionStatus GetOffsiteStatus ReadOffsite SavedQuery VersionsQuery \
              SignInUser WasCreated WebhookTargets EventRules FindRoute TreeQuota CheckPublicLink \
-             TraitsQuery DeletedQuery SearchQuery TenantStates TenantOfCaller OffsiteRequest \
+             TraitsQuery DeletedQuery SearchQuery TenantStates TenantOfCaller RefusePrivileged OffsiteRequest \
              FormerGrantsQuery WriteCheck CheckSignIn DescribeCaller ReportActivity GetActivity \
              HistoryQuery AuditedDirectories QueuedBytes LinkAllowanceAt KeyStates ReportKeyUses \
              ReportForwarding BucketBehindProxy ReviewQuery ListPublicLinks BucketsQuery QuotaAt \
              KeysWithPolicies KeyPolicyText ConversionQuery DeltaCheck LabelsAt MirrorFenceAt Declarations \
-             InitialKeys BackgroundRequest",
+             InitialKeys ExportQuery BackgroundRequest StoredWeights",
             &[Gateway],
             true,
         ),
         (
-            "OwnedQuery FindUpload OwnUploads AllUploads UploadChunks MaintainKeys Backups ReadBackup",
+            "TrafficReport \
+             OwnedQuery FindUpload OwnUploads AllUploads OtherUploads UploadChunks MaintainKeys Backups ReadBackup",
             &[Gateway],
             false,
         ),

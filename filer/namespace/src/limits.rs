@@ -44,6 +44,10 @@ pub const SESSIONS_MAX: u64 = 4_096;
 pub const SESSION_IDLE_MIN: Duration = Duration::from_secs(3600);
 /// An unpublished manifest is abandoned after this long without a new batch of chunks.
 pub const MANIFEST_TTL: Duration = Duration::from_secs(24 * 3600);
+/// The uploads of a tree that may borrow quota at one time. A write to a full quota may read the rows of all.
+pub const LOANS_MAX: usize = 64;
+/// The parts of one upload that may borrow quota while they are still arriving.
+pub const LOAN_MANIFESTS_MAX: usize = 64;
 /// Chunk references of unused manifests that one `Drain` command releases.
 pub const DRAIN_BATCH_MAX: usize = 1_024;
 /// Largest step of log time in one tick.
@@ -122,6 +126,10 @@ pub const GROUPS_PER_TENANT_MAX: usize = 1_000;
 pub const USAGE_DAYS_CLOSED_MAX: u64 = 400;
 /// Days in one usage report.
 pub const USAGE_REPORT_DAYS_MAX: u64 = 1_100;
+/// Days of all tenants in one page of an export of usage. A page has at least one tenant.
+pub const USAGE_EXPORT_PAGE_DAYS_MAX: usize = 4_096;
+/// Changes of the charging mode that are remembered.
+pub const CHARGING_HISTORY_MAX: usize = 1_000;
 /// Tenants in the report on one content.
 pub const CONTENT_TENANTS_MAX: usize = 10_000;
 /// Tenants in one status report.
@@ -173,8 +181,12 @@ pub const WEBHOOK_NAME_BYTES_MAX: usize = 63;
 pub const WEBHOOK_URL_BYTES_MAX: usize = 2_048;
 /// Tenants that a webhook target can name.
 pub const WEBHOOK_AUDIENCE_MAX: usize = 32;
-/// Pairs of tree and webhook target in a store. The leader runs a task for each.
+/// Cursors that the deletion of a target removes in one command, and that a store could have before version 31.
 pub const WEBHOOK_CURSORS_MAX: usize = 1_000;
+/// Encoded size of the event rules for all tenants, which are copied into cursors.
+pub const EVENT_RULES_FOR_ALL_BYTES_MAX: usize = 4_096;
+/// Copies of replaced or deleted rules for all tenants that a cursor keeps for their undelivered events.
+pub const WEBHOOK_ENDED_RULES_MAX: usize = 64;
 /// Events in one request to a webhook target.
 pub const WEBHOOK_BATCH_MAX: usize = 100;
 /// Change records that the deliverer reads at once.
@@ -399,10 +411,15 @@ pub const LINK_CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
 /// Maximum number of different sets of groups among a user's unexpired credentials.
 pub const CREDENTIALS_PER_USER_MAX: usize = 1_000;
-/// Number of a tree's latest directory renames that its trash and snapshots can follow.
+/// Number of a tree's latest directory renames that its trash and snapshots, and the links into it, can follow.
 pub const DIRECTORY_MOVES_KEPT: u64 = 65_536;
 /// Maximum number of renamed directories above a saved entry that are followed.
 pub const DIRECTORY_MOVES_FOLLOWED_MAX: usize = 32;
+/// Maximum number of lookups with which a request follows the renames of linked directories. A rename takes one for each
+/// directory in the path.
+pub const LINK_RENAME_LOOKUPS_MAX: usize = 512;
+/// Maximum number of stored weights that the status of the tiers lists.
+pub const WEIGHTS_REPORTED_MAX: usize = 10_000;
 /// How long a credential is kept after its last token has expired.
 pub const CREDENTIAL_GRACE: Duration = Duration::from_secs(24 * 3600);
 /// A step of a restore ends once the directories that it has checked for renames have this many segments in total.

@@ -10,9 +10,10 @@ use hay_metadata::backups::{Backup, BackupsChange};
 use hay_metadata::call::{AnyRequest, Request};
 use hay_metadata::caller::{Caller, TokenHash};
 use hay_metadata::lookup::Page;
+use hay_namespace::charging::export::export;
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::directory_quotas::{enclosing_quota, quota_of};
-use hay_namespace::events::query::{rules, targets};
+use hay_namespace::events::query::{rules, rules_for_all, targets};
 use hay_namespace::feed::history::history;
 use hay_namespace::leases::{check_delta, check_write};
 use hay_namespace::mirror_fences::fence_of;
@@ -25,7 +26,7 @@ use hay_namespace::rows::Rows;
 use hay_namespace::savings::queued_bytes;
 use hay_namespace::tenants::{declarations, key_policy, key_state, was_created};
 use hay_namespace::undo::query::{attributed_saved, deleted, former_grants, versions};
-use hay_namespace::uploads::query as uploads;
+use hay_namespace::uploads::{list_others, query as uploads};
 use hay_namespace::{audited, conversion, offsite, review};
 use hay_rpc::convert::encode_named;
 
@@ -52,9 +53,9 @@ impl Filer {
         let core = &self.core;
         let token = caller.token;
         match request {
-            AnyRequest::Identify(request) => reply(request, |query| async move {
-                core.whoami(token, query.action.as_deref(), query.allow_managers).await.map(replies::whoami)
-            }),
+            AnyRequest::Identify(request) => {
+                reply(request, |query| async move { core.whoami(token, &query).await.map(replies::whoami) })
+            }
             AnyRequest::ListQuery(request) => reply(request, |query| {
                 core.list(role, caller, query).map_ok(|(entries, more)| Page { entries, more })
             }),
@@ -105,6 +106,11 @@ impl Filer {
                 let list = move |rows: &dyn Rows| uploads::list_all(rows, caller, query.after, query.limit);
                 core.read_as(caller, Attempt::READ, Large, list)
                     .map_ok(|page| replies::page(page, replies::upload))
+            }),
+            AnyRequest::OtherUploads(request) => reply(request, |query| {
+                let list =
+                    move |rows: &dyn Rows| list_others(rows, caller, query.after.as_ref(), query.limit);
+                core.read_as(caller, Attempt::READ, Large, list)
             }),
             AnyRequest::UploadChunks(request) => reply(request, |query| {
                 core.read_as(caller, Attempt::READ, Large, move |rows| {
@@ -213,6 +219,8 @@ impl Filer {
             AnyRequest::TenantStates(request) => {
                 reply(request, |query| core.states_of_tenants(query.tenants))
             }
+            AnyRequest::RefusePrivileged(request) => reply(request, |_| core.refuse_privileged(token)),
+            AnyRequest::StoredWeights(request) => reply(request, |_| core.stored_weights(caller)),
             AnyRequest::TenantOfCaller(request) => reply(request, |_| core.tenant_of_caller(caller)),
             AnyRequest::DescribeCaller(request) => {
                 reply(request, |query| core.describe_caller(caller, query.bucket))
@@ -225,6 +233,10 @@ impl Filer {
             AnyRequest::BucketBehindProxy(request) => reply(request, |_| core.bucket_behind_proxy(caller)),
 
             AnyRequest::Period(request) => reply(request, |period| core.usage_report(token, period)),
+            AnyRequest::ExportQuery(request) => {
+                reply(request, |query| core.admin_read(token, Large, move |rows| export(rows, &token, query)))
+            }
+            AnyRequest::TrafficReport(request) => reply(request, |report| core.record_traffic(report)),
             AnyRequest::ChargingStatus(request) => {
                 reply(request, |_| core.charging(token).map_ok(|row| replies::charging(&row)))
             }
@@ -251,6 +263,9 @@ impl Filer {
             }),
             AnyRequest::WebhookTargets(request) => {
                 reply(request, |_| core.admin_read(token, Large, move |rows| targets(rows, &token)))
+            }
+            AnyRequest::EventRules(request) if request.all_tenants => {
+                reply(request, |_| core.admin_read(token, Large, move |rows| rules_for_all(rows, &token)))
             }
             AnyRequest::EventRules(request) => reply(request, |_| {
                 core.read_as(caller, Attempt::ADMINISTER, Large, move |rows| rules(rows, caller))

@@ -19,7 +19,7 @@ use super::verify::{cause_of, snapshot_database, verify};
 use crate::limits::{INSPECT_PREFIX_BYTES_MAX, INSPECT_RANGES_MAX};
 
 /// The kinds of rows, each with the first family that belongs to it.
-const KINDS: [(Family, &str); 27] = [
+const KINDS: [(Family, &str); 32] = [
     (Family::Format, "counters and global state"),
     (Family::Tenant, "tenants, keys and users"),
     (Family::Entry, "paths"),
@@ -47,6 +47,11 @@ const KINDS: [(Family, &str); 27] = [
     (Family::KeyPolicy, "policies of keys, and declarations"),
     (Family::DirectoryQuota, "quotas of directories"),
     (Family::MirrorFences, "fences of mirrors"),
+    (Family::DayCounts, "traffic and tiers of tenants"),
+    (Family::RulesForAll, "webhooks"),
+    (Family::Provisioning, "provisioners"),
+    (Family::Loan, "quota that uploads borrow"),
+    (Family::FormerPath, "renames that links follow"),
 ];
 
 /// The families whose rows are described with their tenant, whose id follows the family byte.

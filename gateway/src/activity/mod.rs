@@ -1,7 +1,8 @@
-//! Counts the requests of each caller, for `hay top` and for the metrics by tenant.
+//! Counts the requests of each caller, for `hay top`, for the metrics by tenant and for usage reports.
 
 pub(crate) mod reports;
 mod series;
+pub(crate) mod traffic;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,26 +18,35 @@ use parking_lot::Mutex;
 use tokio::time::MissedTickBehavior;
 
 use series::TenantSeries;
+use traffic::{TrafficCounter, TrafficCounters};
 
 /// What one sender has done since the last report.
 pub(crate) struct Tally {
     pub(crate) sender: Sender,
     pub(crate) counts: Mutex<Counts>,
+    /// That of the sender's tenant.
+    pub(crate) traffic: Option<TrafficCounter>,
 }
 
 /// The tallies that a known caller or a running request refers to.
 #[derive(Default)]
-pub(crate) struct Tallies(Mutex<BTreeMap<Sender, Arc<Tally>>>);
+pub(crate) struct Tallies {
+    by_sender: Mutex<BTreeMap<Sender, Arc<Tally>>>,
+    pub(crate) traffic: TrafficCounters,
+}
 
 impl Tallies {
     pub(crate) fn of(&self, sender: Sender) -> Arc<Tally> {
-        let new = |sender: &Sender| Arc::new(Tally { sender: sender.clone(), counts: Mutex::default() });
-        Arc::clone(self.0.lock().entry(sender).or_insert_with_key(new))
+        let new = |sender: &Sender| {
+            let traffic = sender.tenant.map(|tenant| self.traffic.of(tenant));
+            Arc::new(Tally { sender: sender.clone(), counts: Mutex::default(), traffic })
+        };
+        Arc::clone(self.by_sender.lock().entry(sender).or_insert_with_key(new))
     }
 
     fn take_rows(&self) -> Vec<ActivityRow> {
         let mut rows = Vec::new();
-        self.0.lock().retain(|sender, tally| {
+        self.by_sender.lock().retain(|sender, tally| {
             // Read first, because an unused tally cannot change any more.
             let is_used = Arc::strong_count(tally) > 1;
             let counts = std::mem::take(&mut *tally.counts.lock());

@@ -36,6 +36,8 @@ pub(crate) enum OperationName {
 pub(crate) struct NotedError {
     /// As the client gets it.
     pub(crate) code: &'static str,
+    /// The status that the error has as an HTTP response.
+    pub(crate) status: u16,
     /// Set only for a fault of the server. Other messages can quote the request's credentials.
     pub(crate) server_fault: Option<String>,
 }
@@ -46,7 +48,7 @@ impl Notes {
         // S3 clients probe for features.
         let is_server_fault = status >= 500 && status != http::StatusCode::NOT_IMPLEMENTED;
         self.error =
-            Some(NotedError { code, server_fault: is_server_fault.then(|| failure.message.clone()) });
+            Some(NotedError { code, status, server_fault: is_server_fault.then(|| failure.message.clone()) });
     }
 
     /// A form's sender is known only after a part of its body.

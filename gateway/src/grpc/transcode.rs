@@ -179,6 +179,17 @@ async fn to_grpc_reply(method: &MethodDescriptor, reply: Reply) -> Result<Bytes,
     let internal = |error: &dyn std::fmt::Display| {
         HttpError::new(ErrorCode::Internal, format!("cannot convert the response to gRPC: {error}"))
     };
+    // An export can be too large to collect.
+    if reply
+        .headers()
+        .get(http::header::CONTENT_TYPE)
+        .is_some_and(|kind| kind.as_bytes().starts_with(b"text/csv"))
+    {
+        return Err(HttpError::new(
+            ErrorCode::InvalidArgument,
+            "CSV is available only over HTTP; omit `format`",
+        ));
+    }
     let body = reply.into_body().collect().await.map_err(|error| internal(&error))?.to_bytes();
     if body.is_empty() {
         return Ok(Bytes::new());

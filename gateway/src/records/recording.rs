@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_cluster_client::filer::Connection;
 use hay_cluster_client::filer::activity::Counts;
+use hay_cluster_client::filer::{Connection, Traffic};
 use hay_common::date::rfc3339;
 use hay_common::error::Failure;
 use hay_rpc::traces::Span;
@@ -14,8 +14,8 @@ use http::{HeaderMap, Method, StatusCode, Uri};
 
 use super::Records;
 use super::record::{Record, Times, bounded, readable_path, without_signature};
-use crate::admission::Admission;
 use crate::admission::notes::{NotedError, Notes, OperationName};
+use crate::admission::{Admission, RequestKind};
 use crate::limits::{SLOW_TRANSFER_BYTES_PER_S, THROTTLED_AFTER};
 
 /// The status of a request that got no response, as nginx writes it.
@@ -161,6 +161,16 @@ impl Recording {
         }
     }
 
+    /// Whether the request counts for its tenant's usage. Only its outcome shows that: the gateway remembers the tenant
+    /// of a revoked key for a while, and S3 answers a wrong signature with 403.
+    fn is_metered(&self, notes: &Notes) -> bool {
+        // A refused gRPC call has the status 200.
+        let refusal = notes.error.as_ref().filter(|_| notes.sent_bytes == 0);
+        let status = refusal.map_or(self.status, |error| error.status);
+        let is_free = matches!(status, 401 | 403 | 429 | 500..);
+        !is_free && self.admission.kind() != RequestKind::Administration
+    }
+
     /// The message for the server's log, if the request belongs there.
     fn warning(&self, notes: &Notes, total: Duration) -> Option<&'static str> {
         let allowance =
@@ -182,12 +192,17 @@ impl Drop for Recording {
         let total = now.saturating_sub(self.arrival.at);
         let mut notes = std::mem::take(&mut *self.admission.notes.lock());
         if !self.is_complete && !notes.is_long_poll {
-            notes.error.get_or_insert(NotedError { code: "connection_closed", server_fault: None });
+            let closed = NotedError { code: "connection_closed", status: NO_RESPONSE, server_fault: None };
+            notes.error.get_or_insert(closed);
         }
         let tally = notes.tally.as_ref().unwrap_or(&self.records.unidentified);
         if !self.arrival.is_routine {
             let counts = self.count(&notes, total.saturating_sub(client_time), admission_time);
             tally.counts.lock().add(&counts);
+            if let Some(traffic) = tally.traffic.as_ref().filter(|_| self.is_metered(&notes)) {
+                let Notes { sent_bytes, received_bytes, .. } = notes;
+                traffic.lock().add(&Traffic { requests: 1, sent_bytes, received_bytes });
+            }
         }
         let warning = self
             .warning(&notes, total)

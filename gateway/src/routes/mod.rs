@@ -45,6 +45,7 @@ mod namespaces;
 mod offsite;
 mod open_files;
 pub(crate) mod openapi;
+mod other_uploads;
 mod page;
 mod patch;
 mod permissions;
@@ -71,9 +72,11 @@ mod undeclared;
 mod undo;
 mod uploads;
 mod usage;
+mod usage_reports;
 mod users;
 mod volumes;
 mod webhooks;
+mod weights;
 mod write_reply;
 
 use std::sync::{Arc, LazyLock};
@@ -93,6 +96,7 @@ use crate::message::reply::{HttpError, Reply};
 use crate::message::request::query::Query;
 use crate::message::request::write_options;
 use crate::message::unread::RequestBody;
+use crate::routes::presigned::use_token;
 use crate::routes::table::{Handler, HttpRequest, Operation, RawCall, Route, RouteMatch, Table};
 use hay_cluster_client::filer::Connection;
 use hay_common::error::{ErrorCode, Failure};
@@ -148,6 +152,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Sharing", shared_with_me::operations()),
         ("Sharing", s3_settings::operations()),
         ("Access review", review::operations()),
+        ("Usage and charges", usage_reports::operations()),
         ("Usage and charges", usage::operations()),
         ("Encryption", encryption::operations()),
         ("Audit log", audit::operations()),
@@ -161,6 +166,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Cluster", jobs::operations()),
         ("Cluster", offsite::operations()),
         ("Tiers", tiers::operations()),
+        ("Tiers", weights::operations()),
         ("Cluster", consistency::operations()),
         ("Cluster", losses::operations()),
         ("Cluster", backups::operations()),
@@ -224,10 +230,15 @@ async fn admit(
         Some(found) if found.route.is_presigned() => {
             presigned::authenticate(app, admission, found.params.0, request)?
         }
+        _ if use_token::has_token(&request.head.headers) => use_token::authenticate(app, admission, request)?,
         _ => app.authenticate(&request.head.headers).await?,
     };
     let operation = found.and_then(|found| found.route.operation(&request.head.method));
-    let kind = operation.map_or(RequestKind::Other, Operation::request_kind);
+    let kind = match operation.map_or(RequestKind::Other, Operation::request_kind) {
+        // An administrator's narrow token must not escape the rate limits.
+        RequestKind::Administration if caller.narrowing().is_some() => RequestKind::Other,
+        kind => kind,
+    };
     app.admission
         .admit(admission, Api::Native, Some(Subject::Caller(&caller)), kind, !request.body.is_end_stream())
         .await?;
@@ -262,6 +273,9 @@ async fn check_request(
     operation: &Operation,
     request: &mut HttpRequest,
 ) -> Result<Query, HttpError> {
+    if let Some(narrowing) = caller.narrowing() {
+        Box::pin(use_token::admit(app, caller, narrowing.scope, operation, request)).await?;
+    }
     undeclared::check_query(operation, request.head.uri.query())?;
     if undeclared::may_have_body(operation, &request.body) {
         // The gateway waits only for a client whose token is valid.

@@ -1,156 +1,32 @@
-//! Routes for usage reports, the charging policy, content references and contents exchanged through shares.
-
-use std::fmt::Write;
+//! Routes for the charging policy, content references and contents exchanged through shares.
 
 use hay_api as api;
+use hay_api::tree_label;
 use hay_cluster_client::filer::requests::{ChargingStatus, ContentUsage};
 use hay_cluster_client::filer::{
-    Change, ChunkRange, ContentReport, DailyUsage, Period, SharedContent, SharedQuery, Side, UsageReport,
-    Whoami,
+    Change, ChunkRange, ContentReport, SharedContent, SharedQuery, Side, Whoami,
 };
-use hay_common::date::rfc3339;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{ContentHash, TenantId};
+use hay_common::ids::ContentHash;
 use hay_common::limits::REFS_PER_ROW_MAX;
 use hay_common::model::{Copy, CopyState, EntryKind, Location};
-use http::StatusCode;
 
 use super::call::Call;
-use super::namespaces;
-use super::table::{Operation, serve, serve_custom};
-use super::tree::{self, find_tenant};
-use crate::app::App;
-use crate::identity::auth::{Authenticated, token};
-use crate::message::reply;
-use crate::message::reply::{HttpError, Reply};
-use crate::message::request::expiry::parse_expiry;
+use super::table::{Operation, serve};
+use super::tree;
+use crate::identity::auth::token;
+use crate::message::reply::HttpError;
 use crate::message::request::invalid_argument;
 use crate::message::request::path::TreePath;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        serve_custom!(GET_USAGE_REPORT, |call| report(call)),
         serve!(GET_CHARGING, charging(call)),
         serve!(SET_CHARGING, set_charging(call, identity, body)),
         serve!(LIST_CONTENTS_OF_FILE, file_contents(call)),
         serve!(GET_CONTENT, content(call)),
         serve!(LIST_SHARED_CONTENTS, shared_contents(call)),
     ]
-}
-
-const MS_PER_HOUR: u128 = 3_600_000;
-
-fn period_usage_json(day: &DailyUsage) -> api::PeriodUsage {
-    api::PeriodUsage {
-        stored_byte_hours: day.stored / MS_PER_HOUR,
-        charged_byte_hours: day.charged / MS_PER_HOUR,
-        bytes: day.bytes,
-        files: day.files,
-        shared_in_bytes: day.shared_in,
-        shared_out_bytes: day.shared_out,
-    }
-}
-
-/// Formats the date of a timestamp, as in 2026-12-31.
-fn date(ms: u64) -> String {
-    rfc3339(ms).split('T').next().unwrap_or_default().to_owned()
-}
-
-/// Parses a date and returns its last millisecond.
-fn parse_day(text: &str) -> Result<u64, Failure> {
-    match text.len() {
-        // `parse_expiry` maps a date to the midnight that ends it.
-        10 => Ok(parse_expiry(text)?.saturating_sub(1)),
-        _ => Err(invalid_argument(format!("{text:?} is not a date such as 2026-12-31"))),
-    }
-}
-
-fn total(days: &[(u64, DailyUsage)]) -> DailyUsage {
-    let days = || days.iter().map(|(_, day)| day);
-    let last = days().next_back();
-    DailyUsage {
-        stored: days().map(|day| day.stored).sum(),
-        charged: days().map(|day| day.charged).sum(),
-        bytes: last.map_or(0, |day| day.bytes),
-        files: last.map_or(0, |day| day.files),
-        shared_in: days().map(|day| day.shared_in).sum(),
-        shared_out: days().map(|day| day.shared_out).sum(),
-    }
-}
-
-fn usage_report_json(report: &UsageReport, from_ms: u64, to_ms: u64) -> api::UsageReport {
-    let day = |(start_ms, day): &(u64, DailyUsage)| api::DailyUsage {
-        day: date(*start_ms),
-        usage: period_usage_json(day),
-    };
-    api::UsageReport {
-        tenant: report.tenant,
-        name: report.name.clone(),
-        charging: report.charging,
-        from: date(from_ms),
-        to: date(to_ms),
-        days: report.days.iter().map(day).collect(),
-        total: period_usage_json(&total(&report.days)),
-    }
-}
-
-/// Formats the report as CSV. It holds only numbers, dates and an ID, so a spreadsheet cannot mistake a cell
-/// for a formula.
-fn report_csv(report: &UsageReport) -> String {
-    let head =
-        "tenant,day,stored_byte_hours,charged_byte_hours,bytes,files,shared_in_bytes,shared_out_bytes\n";
-    let mut table = head.to_owned();
-    let days = report.days.iter().map(|(start_ms, day)| (date(*start_ms), period_usage_json(day)));
-    for (day, usage) in days.chain([("total".to_owned(), period_usage_json(&total(&report.days)))]) {
-        let api::PeriodUsage { stored_byte_hours, charged_byte_hours, bytes, files, .. } = usage;
-        let (shared_in, shared_out) = (usage.shared_in_bytes, usage.shared_out_bytes);
-        let numbers =
-            format!("{stored_byte_hours},{charged_byte_hours},{bytes},{files},{shared_in},{shared_out}");
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(table, "{},{day},{numbers}", report.tenant);
-    }
-    table
-}
-
-async fn report(call: Call<'_>) -> Result<Reply, HttpError> {
-    let Call { app, caller, .. } = call;
-    let to_ms =
-        call.query.non_empty(api::LAST_DAY).map_or_else(|| Ok(app.deps.clock.wall_ms()), parse_day)?;
-    let from_ms = match call.query.non_empty(api::FIRST_DAY) {
-        Some(text) => parse_day(text)?,
-        None => parse_day(&format!("{}01", date(to_ms).get(..8).unwrap_or_default()))?,
-    };
-    let as_csv = match call.query.non_empty(api::FORMAT) {
-        None | Some("json") => false,
-        Some("csv") => true,
-        Some(_) => return Err(invalid_argument("`format` must be json or csv").into()),
-    };
-    let tenant = match call.query.non_empty(api::TENANT) {
-        None => None,
-        // An ID also works for a removed tenant, of which only the usage history remains.
-        Some(name) => match name.parse() {
-            Ok(id) => Some(id),
-            Err(_) => Some(resolve_tenant(app, &caller, name).await?),
-        },
-    };
-    let period = Period { tenant, from_ms, to_ms };
-    let report = app.deps.filer.call(token(&caller), period).await?;
-    Ok(match as_csv {
-        true => reply::text(StatusCode::OK, "text/csv; charset=utf-8", report_csv(&report)),
-        false => reply::json(StatusCode::OK, &usage_report_json(&report, from_ms, to_ms)),
-    })
-}
-
-/// Resolves a tenant name or a shared namespace's path. Any caller may name its own tenant.
-async fn resolve_tenant(app: &App, caller: &Authenticated, name: &str) -> Result<TenantId, Failure> {
-    if let Some(namespace) = namespaces::at_path(app, caller, name).await? {
-        return Ok(namespace);
-    }
-    let identity = app.whoami(caller).await?;
-    if identity.tenant_name == name {
-        return Ok(identity.principal.tenant);
-    }
-    Ok(find_tenant(app, caller, name).await?.usage.tenant)
 }
 
 async fn charging(Call { app, caller, .. }: Call<'_>) -> Result<api::ChargingStatus, HttpError> {
@@ -195,18 +71,12 @@ async fn file_contents(call: Call<'_>) -> Result<api::ContentHashPage, HttpError
     })
 }
 
-/// Returns `tenant:NAME` for a tenant, or the mount path for a shared namespace.
-fn label(name: Option<&str>, id: TenantId) -> String {
-    match name {
-        Some(name) if name.contains('/') => format!("/{name}"),
-        Some(name) => format!("tenant:{name}"),
-        None => format!("tenant:{id}"),
-    }
-}
-
 fn content_json(hash: &ContentHash, report: &ContentReport) -> api::Content {
-    let labelled: Vec<_> =
-        report.tenants.iter().map(|tenant| (label(tenant.name.as_deref(), tenant.tenant), tenant)).collect();
+    let labelled: Vec<_> = report
+        .tenants
+        .iter()
+        .map(|tenant| (tree_label(tenant.name.as_deref(), tenant.tenant), tenant))
+        .collect();
     let copy = |copy: &Copy| api::ContentCopy {
         id: copy.id,
         volume: match copy.location {
@@ -287,13 +157,12 @@ mod tests {
     use hay_common::charging::Charging;
     use hay_common::ids::Cookie;
     use hay_common::ids::CopyId;
+    use hay_common::ids::TenantId;
     use hay_common::ids::VolumeId;
     use hay_common::model::Codec;
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
-
-    const DAY_MS: u64 = 86_400_000;
 
     fn id(n: u128) -> TenantId {
         TenantId::from_random(n << 64)
@@ -343,42 +212,7 @@ mod tests {
             ],
         });
         assert_eq!(value, expected);
-        assert_eq!(label(Some("shared/x"), id(3)), "/shared/x");
-        assert_eq!(label(None, id(3)), format!("tenant:{}", id(3)));
-    }
-
-    #[test]
-    fn report_sums_before_rounding() {
-        // Half a byte-hour on each day.
-        let day = |n, stored| {
-            let usage =
-                DailyUsage { stored, charged: 0, bytes: n + 1, files: 1, shared_in: 3, shared_out: 0 };
-            (20_000 * DAY_MS + n * DAY_MS, usage)
-        };
-        let days = vec![day(0, 1_800_000), day(1, (1 << 100) + 1_800_000)];
-        let report = UsageReport { tenant: id(1), name: None, charging: Charging::Full, days };
-        let without_remainder = (1_u128 << 100) / MS_PER_HOUR;
-        let total = ((1_u128 << 100) + 3_600_000) / MS_PER_HOUR;
-        let id = id(1);
-        let expected = format!(
-            "tenant,day,stored_byte_hours,charged_byte_hours,bytes,files,shared_in_bytes,shared_out_bytes\n\
-             {id},2024-10-04,0,0,1,1,3,0\n{id},2024-10-05,{},0,2,1,3,0\n{id},total,{total},0,2,1,6,0\n",
-            ((1_u128 << 100) + 1_800_000) / MS_PER_HOUR
-        );
-        assert!(total > without_remainder);
-        assert_eq!(report_csv(&report), expected);
-        let text =
-            serde_json::to_string(&usage_report_json(&report, 20_000 * DAY_MS, 20_001 * DAY_MS)).unwrap();
-        assert!(text.contains(&format!("\"total\":{{\"stored_byte_hours\":{total},")), "{text}");
-        let value: Value = serde_json::from_str(&text).unwrap();
-        assert_eq!((&value["from"], &value["days"][1]["day"]), (&json!("2024-10-04"), &json!("2024-10-05")));
-    }
-
-    #[test]
-    fn day_accepts_only_plain_dates() {
-        assert_eq!(parse_day("2024-10-04").map(date), Ok("2024-10-04".to_owned()));
-        for invalid in ["2024-10-04T00:00:00Z", "", "2024-13-04", "yesterday!"] {
-            assert_eq!(parse_day(invalid).unwrap_err().code, ErrorCode::InvalidArgument, "{invalid}");
-        }
+        assert_eq!(tree_label(Some("shared/x"), id(3)), "/shared/x");
+        assert_eq!(tree_label(None, id(3)), format!("tenant:{}", id(3)));
     }
 }

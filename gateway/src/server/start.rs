@@ -5,12 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::accept::Listeners;
 use super::tls::Acceptor;
+use crate::activity::traffic::TrafficReporter;
 use crate::config::{GatewayConfig, GatewayDeps, S3Config};
 use crate::jobs::backup_schedule::ScheduledBackups;
 use crate::jobs::encryption::BackgroundEncryption;
@@ -91,9 +93,10 @@ impl Gateway {
         }
         let jobs = run_background_jobs(Arc::clone(&app), shutdown.clone());
         let serving = server::accept::run(Arc::clone(&app), listeners, tls, shutdown.clone());
-        let task = tokio::spawn(async move {
-            tokio::join!(serving, jobs);
-        });
+        let task = tokio::spawn(report_traffic_during(
+            Arc::clone(&app),
+            futures::future::join(serving, jobs).map(drop).boxed(),
+        ));
         tracing::info!(%address, https = is_https, "gateway listening");
         Ok(Self { address, s3_address, app, shutdown, task })
     }
@@ -146,6 +149,17 @@ impl Gateway {
         }
         self.app.records.flush().await;
     }
+}
+
+/// Unlike the background jobs, these reports continue through the grace period, and once more after the last request.
+async fn report_traffic_during(app: Arc<app::App>, serving: BoxFuture<'static, ()>) {
+    let counters = &app.admission.tallies().traffic;
+    let mut reporter = TrafficReporter::new(app.deps.random.u64(), app.deps.clock.clone());
+    tokio::select! {
+        () = serving => {}
+        () = reporter.report_periodically(counters, &app.deps.filer) => {}
+    }
+    reporter.report_at_stop(counters, &app.deps.filer).await;
 }
 
 pub(crate) async fn spill_dir(

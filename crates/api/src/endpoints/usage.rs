@@ -35,6 +35,18 @@ pub static GET_USAGE_REPORT: Endpoint<(), UsageReport> =
         .query(&[TENANT, FIRST_DAY, LAST_DAY, FORMAT])
         .errors(&[NotFound]);
 
+pub static EXPORT_USAGE: Endpoint<(), UsageExport> = Endpoint::get(
+    "/api/nfs/usage/export",
+    "exportUsage",
+    AccessLevel::Provisioner,
+)
+.summary(
+    "Returns the usage of all tenants and shared namespaces, including deleted ones. JSON comes in pages, \
+             and CSV in one response.",
+)
+.other_responses(&[(200, BodyType::Bytes("text/csv"))])
+.query(&[FIRST_DAY, LAST_DAY, FORMAT, AFTER]);
+
 pub static GET_CHARGING: Endpoint<(), ChargingStatus> =
     Endpoint::get("/api/nfs/usage/charging", "getCharging", AccessLevel::Administrator)
         .summary("Returns the charging policy.");

@@ -10,7 +10,7 @@ use crate::access::authentication::{authenticate_signer, require_write};
 use crate::access::buckets::{self, Denials};
 use crate::access::invitation::check_not_reserved;
 use crate::access::link_policy;
-use crate::access::{audit, permissions};
+use crate::access::{audit, permissions, scope};
 use crate::command::description::{Description, describe};
 use crate::command::{
     Action, Audited, Bootstrap, Bootstrapped, ClientCommand, Context, Details, Op, Proposal, Reply,
@@ -45,11 +45,12 @@ use crate::tree::{
 /// # Errors
 /// Fails only if rows cannot be read. The command is then neither applied nor refused.
 pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsError> {
-    let LogTimeRow { ms: mut log_ms, version, ship_epoch } = supported_log_row(batch, batch.max_version())?;
+    let log_row = supported_log_row(batch, batch.max_version())?;
+    let LogTimeRow { ms: mut log_ms, version, ship_epoch, rules_epoch } = log_row;
     if log_ms == 0 {
         // The very first command sets the log time, so that no expiry is computed from 1970.
         log_ms = proposal.wall_ms;
-        batch.put(keys::log_time(), &LogTimeRow { ms: log_ms, version, ship_epoch });
+        batch.put(keys::log_time(), &LogTimeRow { ms: log_ms, ..log_row });
     }
     let wall_ms = proposal.wall_ms;
     batch.set_clock(wall_ms);
@@ -60,6 +61,7 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
         log_ms,
         version,
         ship_epoch,
+        rules_epoch,
         audited_caller: None,
         across_tenants: false,
         details: Details::default(),
@@ -69,10 +71,12 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
         actor: Actor::System,
         client_address: None,
         is_link: false,
+        scope: None,
         mirror_run: None,
         operation: ObjectOperation::Put,
         counters: None,
         deferred_releases: Vec::new(),
+        changed_quotas: Vec::new(),
     };
     let reply = dispatch(&mut context, &proposal.op);
     context.batch.set_overlay(None);
@@ -99,7 +103,8 @@ fn finish(context: &mut Context<'_, '_>, proposal: &Proposal) -> Result<(), Rows
     if client_command(proposal).is_none() {
         counter::update(context)?;
     }
-    saved::capture::preserve_changed(context)
+    saved::capture::preserve_changed(context)?;
+    tree::quota_events::record(context)
 }
 
 fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> {
@@ -170,6 +175,7 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
             audit::record_reads(context, *tree, reads, "presigned URL or public link")
         }
         Op::Meter(request) => charging::apply(context, request),
+        Op::RecordTraffic(report) => charging::traffic::record(context, report),
         Op::KeyMaintenance(result) => encryption::apply_key_maintenance(context, result),
         Op::ReencryptSecrets(secrets) => tenants::store_reencrypted(context, secrets),
         Op::Conversion(step) => {
@@ -210,6 +216,10 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
         }
         Op::ThroughLink(op) => {
             context.is_link = true;
+            dispatch(context, op)
+        }
+        Op::Scoped(scope, op) => {
+            context.scope = Some(*scope);
             dispatch(context, op)
         }
         Op::FromMirror(run, op) => {
@@ -355,6 +365,7 @@ fn apply_client_command(
         Admission::New(admitted) => admitted,
     };
     let description = describe(&command.action);
+    scope::check_action(context, &requester, &command.action)?;
     check_action(context, &requester, &description)?;
     let answer = requester.redact(apply_action(context, command, &requester))?;
     if let Some(tree) = tree {
@@ -422,7 +433,10 @@ fn apply_action(
             Ok(answer)
         }
         Action::Sharing(request) => shares::change(context, command.token, auth, request),
-        Action::Upload(request) => uploads::change(context, auth, request),
+        Action::Upload(request) => {
+            let uploader = scope::as_uploader(context.scope, auth);
+            uploads::change(context, &uploader, request)
+        }
         Action::Compose(request) => compose::compose(context, command.token, requester, request),
         Action::Append(file, extension) => {
             append::append(context, command.token, requester, file, &file.content, extension)
@@ -440,6 +454,10 @@ fn apply_action(
         Action::Presigned(event) => {
             presigned::record(context, auth, event)?;
             public_links::policy::check_presigned(context, requester, event).map(|()| Answer::Done)
+        }
+        Action::NarrowToken(event) => {
+            presigned::record_token(context, auth, event)?;
+            public_links::policy::check_presigned(context, requester, &event.grant).map(|()| Answer::Done)
         }
         Action::CreatePublicLink { event, label, .. } => {
             public_links::create(context, command.token, requester, event, label, None)
@@ -486,6 +504,7 @@ fn activate_version(context: &mut Context<'_, '_>, version: u8) -> Result<Reply,
     if context.version < FILES_SINCE && version >= FILES_SINCE {
         public_links::upgrade::bind_links(context)?;
     }
+    tree::event_cursors::on_activation(context, version)?;
     buckets::on_activation(context, version);
     Ok(Reply::Progress { done: is_raised.into(), more: false })
 }
@@ -509,6 +528,8 @@ fn bootstrap(context: &mut Context<'_, '_>, request: &Bootstrap) -> OpResult<Boo
         None => {
             let (principal, access) = (request.principal, Access::Write);
             let row = TokenRow { administrator: true, ..TokenRow::new(principal, tenant, access) };
+            // A provisioner could otherwise revoke this key.
+            tenants::provisioners::detach(context, tenant, name)?;
             context.batch.put(key, &row);
             row
         }

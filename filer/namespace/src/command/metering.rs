@@ -2,6 +2,7 @@
 
 use hay_common::charging::Charging;
 use hay_common::ids::{ContentHash, TenantId};
+use hay_metadata::usage::TierEstimate;
 use serde::{Deserialize, Serialize};
 
 use crate::schema::charging::RoundCursor;
@@ -20,6 +21,8 @@ pub enum Metering {
         /// Maximum number of rows to remove.
         max: u32,
     },
+    /// Records today's estimates of the tenants' bytes in each tier.
+    EstimateTiers { estimates: Vec<(TenantId, TierEstimate)> },
 }
 
 /// The charges that the background job computed for a range of contents.

@@ -25,6 +25,8 @@ use hay_metadata::labels::NewLabels;
 use hay_metadata::leases::WriteOptions;
 use hay_metadata::policies::KeyMaintenance;
 use hay_metadata::principals::{SignIn, TokenSignIn};
+use hay_metadata::scope::Scope;
+use hay_metadata::usage::TrafficReport;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -250,6 +252,10 @@ pub enum Op {
     FromMirror(u64, Box<Op>),
     /// Stores a result of the background encryption. See [`crate::schema::conversion::SINCE`].
     Conversion(ConversionStep),
+    /// Adds a gateway's traffic to today's usage. See [`crate::schema::values::SERVICE_SINCE`].
+    RecordTraffic(TrafficReport),
+    /// A native command from the holder of a narrow token that the caller created.
+    Scoped(Scope, Box<Op>),
 }
 
 /// What the gateway knows about a native command besides its action.
@@ -267,6 +273,7 @@ impl Op {
             Self::Audited(audited) => audited.op.inner(),
             Self::AcrossTenants(op)
             | Self::ThroughLink(op)
+            | Self::Scoped(_, op)
             | Self::FromMirror(_, op)
             | Self::Detailed(_, op)
             | Self::WithLabels(_, op)

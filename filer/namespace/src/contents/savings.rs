@@ -22,10 +22,10 @@ use crate::schema::values::{ContentRefRow, CopyRow, Counters, GcCountersRow, Row
 
 /// An unmarked copy of file data.
 #[derive(Debug, Clone, Copy)]
-struct SampledCopy {
-    hash: ContentHash,
-    id: CopyId,
-    stored_bytes: u64,
+pub(crate) struct SampledCopy {
+    pub hash: ContentHash,
+    pub id: CopyId,
+    pub stored_bytes: u64,
 }
 
 /// Returns the size of all files, and of the copies that they reference.
@@ -120,7 +120,7 @@ fn scan(rows: &dyn Rows, max: usize) -> Result<(Vec<SampledCopy>, bool), RowsErr
 
 /// Selects up to `max` copies, each with its weight: the stored bytes that it represents. If there are more,
 /// it selects a copy at every nth byte, so that many small copies do not hide a few large ones.
-fn select(copies: &[SampledCopy], max: usize) -> Vec<(SampledCopy, u64)> {
+pub(crate) fn select(copies: &[SampledCopy], max: usize) -> Vec<(SampledCopy, u64)> {
     let total_bytes: u64 = copies.iter().map(|copy| copy.stored_bytes).sum();
     let step = if copies.len() <= max { 1 } else { total_bytes.div_ceil(max as u64).max(1) };
     let mut remainder = 0;
@@ -185,7 +185,7 @@ fn sum(
 }
 
 /// Returns `bytes * numerator / denominator`, or `None` if the denominator is 0.
-fn scale(bytes: u64, numerator: u64, denominator: u64) -> Option<u64> {
+pub(crate) fn scale(bytes: u64, numerator: u64, denominator: u64) -> Option<u64> {
     let scaled = (u128::from(bytes) * u128::from(numerator)).checked_div(denominator.into())?;
     Some(u64::try_from(scaled).unwrap_or(u64::MAX))
 }

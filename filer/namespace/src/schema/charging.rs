@@ -20,7 +20,7 @@ pub fn charging() -> Key {
 
 /// The key of a tenant's usage for the day that began at `day_ms`.
 pub fn usage_day(day_ms: u64, tenant: TenantId) -> Key {
-    key(Family::UsageDay, &[&day_ms.to_be_bytes(), tenant.as_bytes()])
+    super::invoices::tenant_day(Family::UsageDay, day_ms, tenant)
 }
 
 /// All contents that a tenant references.

@@ -252,14 +252,22 @@ pub enum Family {
     LastRename = 0xb6,
     /// {tenant}{kind}{directory id or number} → where a directory was renamed to: see [`super::moves`].
     DirectoryMove = 0xb7,
+    /// {tenant}{kind}{old path's hash and number, or number} → a directory's rename: see [`super::former_paths`].
+    FormerPath = 0xe4,
 
     // ---- webhooks: see [`super::events`] ----
     /// {name} → a URL that can receive events.
     WebhookTarget = 0xb8,
     /// {tenant} → its event rules.
     EventRules = 0xb9,
-    /// {target}{0}{tenant} → how far the tenant's feed has been delivered.
+    /// {target}{0}{tenant} → how far the tenant's feed has been delivered, while changes wait.
     WebhookCursor = 0xba,
+    /// {partition} → the event rules for all tenants.
+    RulesForAll = 0xd8,
+    /// {target}{0}{tenant} → empty: the tenant has rules of its own for the target.
+    WebhookUser = 0xd9,
+    /// {target} → the number of changes that it has missed.
+    WebhookLosses = 0xda,
 
     // ---- names that are used only once: see [`super::tenants`] ----
     /// {token hash} → empty: an earlier secret of an imported key.
@@ -310,4 +318,26 @@ pub enum Family {
     // ---- the targets of mirrors: see [`super::mirror_fences`] ----
     /// {tenant} → the fenced directories of its tree.
     MirrorFences = 0xce,
+
+    // ---- what invoices need besides the meters: see [`super::invoices`] ----
+    /// {start of day}{tenant} → the tenant's traffic on that day, and its bytes in each tier.
+    DayCounts = 0xd4,
+    /// {start of day}{gateway} → the last report of traffic that the gateway made on that day.
+    TrafficSequence = 0xd5,
+    /// → the times at which the charging modes came into force.
+    ChargingHistory = 0xd6,
+    /// {tenant} → the name of a deleted tenant, of which only usage records remain.
+    RemovedTenant = 0xd7,
+
+    // ---- provisioners: see [`super::provisioning`] ----
+    /// {tenant} → that it is a provisioner, or the provisioner that it belongs to.
+    Provisioning = 0xdc,
+    /// {provisioner}{tenant name} → one of its tenants.
+    ProvisionedName = 0xdd,
+    /// {provisioner}{tenant} → empty: one of its tenants, which may have been deleted.
+    ProvisionedTenant = 0xde,
+
+    // ---- quota that uploads borrow: see [`super::loans`] ----
+    /// {tenant}{upload} → the path of the file that the upload will replace.
+    Loan = 0xe0,
 }

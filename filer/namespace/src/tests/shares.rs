@@ -357,7 +357,8 @@ fn imports_survive_tenant_deletion() {
     // Nothing remains of the deleted tenants except audit records, usage records and the index of imports.
     let retained_families = [Family::AuditChain, Family::AuditRecord, Family::AuditExpiry, Family::UsageDay];
     let former_names = [Family::FormerName, Family::FormerNameOrder, Family::FormerNameExpiry];
-    let retained_families = [&retained_families[..], &former_names, &[Family::SharedContent]].concat();
+    let retained_families =
+        [&retained_families[..], &former_names, &[Family::SharedContent, Family::RemovedTenant]].concat();
     let leftover = dump(driver.engine).into_keys().find(|key| {
         !retained_families.iter().any(|family| *family as u8 == key[0])
             && [1, 3]

@@ -11,6 +11,7 @@ use futures::future::try_join_all;
 use futures::join;
 use hay_common::error::Failure;
 use hay_namespace::apply::apply;
+use hay_namespace::command::metering::Metering;
 use hay_namespace::command::{ClientCommand, Op, Reply, client_command};
 use hay_namespace::rows::{Batch, Rows, RowsError};
 use hay_namespace::schema::keys::{self, Key};
@@ -340,12 +341,18 @@ impl Transaction {
     }
 }
 
-/// Whether the command is upkeep that is simply repeated if it is lost. An idle store commits these too, and a
-/// failover that lost nothing else must need no operator.
+/// Whether the command is upkeep that is simply repeated if it is lost, or traffic, whose loss only lowers an invoice. A
+/// store without writes commits these too, and a failover that lost nothing else must need no operator.
 fn is_expendable(op: &Op) -> bool {
     matches!(
         op,
-        Op::Tick | Op::Expire | Op::OpenSessions { .. } | Op::RecordKeyUses(_) | Op::RefreshHints { .. }
+        Op::Tick
+            | Op::Expire
+            | Op::OpenSessions { .. }
+            | Op::RecordKeyUses(_)
+            | Op::RecordTraffic(_)
+            | Op::Meter(Metering::EstimateTiers { .. })
+            | Op::RefreshHints { .. }
     )
 }
 

@@ -203,6 +203,7 @@ impl Postgres {
                 | Op::RecordLegacyDenials { .. }
                 | Op::RecordDenials { .. }
                 | Op::RecordKeyUses(_)
+                | Op::RecordTraffic(_)
                 | Op::RecordRead(_)
                 | Op::RecordLinkReads { .. }
                 | Op::RecordReads { .. }

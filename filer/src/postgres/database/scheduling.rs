@@ -82,6 +82,7 @@ impl Postgres {
             | Op::Meter(_)
             | Op::RecordDenials { .. }
             | Op::RecordKeyUses(_)
+            | Op::RecordTraffic(_)
             | Op::RecordLegacyDenials { .. } => LockMode::Background,
             _ if self.is_distributed() => LockMode::Background,
             // After a backup begins or a version is activated, for example, no older transaction may commit.

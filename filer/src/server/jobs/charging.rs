@@ -7,6 +7,7 @@ use hay_common::error::Failure;
 use hay_jobs::{Job, Next, Progress};
 
 use super::leadership::{Assignment, STANDBY, standby_if_deposed};
+use super::tier_estimates::TierEstimator;
 use crate::limits::USAGE_POLL_INTERVAL;
 use crate::partitions::CHARGING;
 use crate::server::core::Core;
@@ -16,11 +17,18 @@ pub(in crate::server) struct ChargingJob {
     core: Arc<Core>,
     assignment: Assignment,
     metered: MeteredUpTo,
+    tiers: TierEstimator,
 }
 
 impl ChargingJob {
     pub fn new(core: Arc<Core>) -> Self {
-        Self { assignment: Assignment::watch(&core), core, metered: None }
+        Self { assignment: Assignment::watch(&core), core, metered: None, tiers: TierEstimator::default() }
+    }
+
+    async fn step(&mut self, progress: &Progress) -> Result<Next, Failure> {
+        self.core.update_accounts(&mut self.metered, progress).await?;
+        let pause = self.tiers.step(&self.core).await?;
+        Ok(pause.map_or(Next::Idle(USAGE_POLL_INTERVAL), Next::Throttle))
     }
 }
 
@@ -31,10 +39,10 @@ impl Job for ChargingJob {
     async fn run(&mut self, progress: &Progress) -> Result<Next, Failure> {
         if !self.assignment.held().contains(CHARGING) {
             self.metered = None;
+            self.tiers = TierEstimator::default();
             return Ok(STANDBY);
         }
-        let result = self.core.update_accounts(&mut self.metered, progress).await;
-        standby_if_deposed(result.map(|()| Next::Idle(USAGE_POLL_INTERVAL)), USAGE_POLL_INTERVAL)
+        standby_if_deposed(self.step(progress).await, USAGE_POLL_INTERVAL)
     }
 
     async fn wakeup(&mut self) {

@@ -24,3 +24,4 @@ pub(super) mod rename_mover;
 mod report;
 pub(super) mod saved_sets;
 pub(super) mod ticker;
+mod tier_estimates;

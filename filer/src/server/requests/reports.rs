@@ -1,9 +1,10 @@
-//! What gateways report about their requests: the uses of keys, their activity, and proxies that they do not trust.
+//! What gateways report about their requests: the uses of keys, traffic, activity, and proxies that they do not trust.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::activity::{ActivityRow, ClusterActivity};
 use hay_metadata::caller::Caller;
 use hay_metadata::keys::{KEY_USES_PER_REPORT_MAX, KeyUse};
+use hay_metadata::usage::{TRAFFIC_REPORT_TENANTS_MAX, TrafficReport};
 use hay_namespace::command::Op;
 use hay_namespace::rows::Rows;
 use hay_namespace::s3::bucket_testing_connections;
@@ -19,6 +20,16 @@ impl Core {
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
         self.propose_step(Op::RecordKeyUses(uses)).await?;
+        Ok(())
+    }
+
+    pub(crate) async fn record_traffic(&self, report: TrafficReport) -> Result<(), Failure> {
+        if report.tenants.len() > TRAFFIC_REPORT_TENANTS_MAX {
+            let text =
+                format!("a report may have the traffic of at most {TRAFFIC_REPORT_TENANTS_MAX} tenants");
+            return Err(Failure::new(ErrorCode::InvalidArgument, text));
+        }
+        self.propose_step(Op::RecordTraffic(report)).await?;
         Ok(())
     }
 

@@ -11,7 +11,9 @@ use hay_common::limits::{
 };
 use serde_json::{Value, json};
 
-use crate::limits::{BATCH_PATHS_MAX, PRESIGNED_TTL_MAX, PUBLIC_LINK_TTL_MAX, SHARE_TENANTS_MAX};
+use crate::limits::{
+    BATCH_PATHS_MAX, NARROW_TOKEN_TTL_MAX, PRESIGNED_TTL_MAX, PUBLIC_LINK_TTL_MAX, SHARE_TENANTS_MAX,
+};
 
 // The filer enforces this limit. An end-to-end test checks that the document matches the filer.
 const NAMESPACE_MEMBERS_MAX: usize = 100;
@@ -48,7 +50,7 @@ fn name() -> Value {
 fn fields() -> Vec<(&'static str, Value)> {
     let paths = "Archiving.path Joining.path JoinedPart.path NewChunking.path NewEncryption.path NewGrant.path \
                  NewImport.target_path NewLink.source NewLink.target NewShare.path NewUpload.path \
-                 PresignRequest.path PublicLinkRequest.path Renaming.from Renaming.to";
+                 NarrowTokenRequest.path PresignRequest.path PublicLinkRequest.path Renaming.from Renaming.to";
     vec![
         (paths, path()),
         ("NewTenant.name NewName.name NewKey.name NewUser.name NewGroup.name", name()),
@@ -80,12 +82,16 @@ fn fields() -> Vec<(&'static str, Value)> {
             "Joining.metadata MetadataUpdate.set NewUpload.metadata",
             json!({ "maxProperties": USER_METADATA_PAIRS_MAX }),
         ),
-        ("JoinedPart.zeros NewUpload.total_size", json!({ "maximum": FILE_BYTES_MAX })),
+        (
+            "JoinedPart.zeros NarrowTokenRequest.max_size NewUpload.total_size",
+            json!({ "maximum": FILE_BYTES_MAX }),
+        ),
         (
             "NewUpload.chunk_size",
             json!({ "minimum": UPLOAD_PIECE_BYTES_MIN, "maximum": UPLOAD_PIECE_BYTES_MAX }),
         ),
         ("NewUpload.ttl", json!({ "minimum": 1, "maximum": UPLOAD_TTL_MAX.as_secs() })),
+        ("NarrowTokenRequest.expires_in", json!({ "minimum": 1, "maximum": NARROW_TOKEN_TTL_MAX.as_secs() })),
         ("PresignRequest.expires_in", json!({ "minimum": 1, "maximum": PRESIGNED_TTL_MAX.as_secs() })),
         (
             "PublicLinkRequest.expires_in LinkPolicyChange.max_lifetime",
@@ -146,7 +152,7 @@ pub(super) fn parameter_schema(operation: &str, location: &str, name: &str) -> V
         (_, _, "Upload-Complete") => pattern(r"^\?[01]$"),
         ("checkPermission", _, "permission") => pattern(PERMISSION),
         ("createVolumes", _, "class") => pattern("^(small|large)$"),
-        ("getUsageReport", _, "format") => pattern("^(json|csv)$"),
+        ("getUsageReport" | "exportUsage", _, "format") => pattern("^(json|csv)$"),
         _ => Value::Null,
     };
     let mut schema = json!({ "type": "string" });

@@ -22,11 +22,19 @@ use crate::schema::values::{Row, UsageRow};
 
 pub mod apportion;
 pub mod contents;
+pub mod export;
+mod history;
+mod removed;
 pub mod report;
 mod revoked;
 pub mod shared;
+pub mod tiers;
+pub(crate) mod traffic;
 
 pub use crate::rows::meter::SINCE;
+
+/// The families whose keys begin with a day, and which expire together.
+const DAILY_FAMILIES: [Family; 3] = [Family::UsageDay, Family::DayCounts, Family::TrafficSequence];
 
 /// Applies a command of the metering job.
 pub(crate) fn apply(context: &mut Context<'_, '_>, request: &Metering) -> Result<Reply, RowsError> {
@@ -34,6 +42,7 @@ pub(crate) fn apply(context: &mut Context<'_, '_>, request: &Metering) -> Result
         Metering::Run { tenants } => advance_meters(context, tenants),
         Metering::Apportion(batch) => record_charges(context, batch),
         Metering::Expire { kept_ms, max } => expire(context, *kept_ms, *max),
+        Metering::EstimateTiers { estimates } => tiers::record(context, estimates),
     }
 }
 
@@ -87,8 +96,7 @@ fn record_charges(context: &mut Context<'_, '_>, batch: &ChargeBatch) -> Result<
         Next::Same => Some(RoundCursor { part: round_cursor.part.saturating_add(1), ..round_cursor }),
         Next::From(from) => Some(RoundCursor { from: *from, part: 0, ..round_cursor }),
         Next::End => {
-            (state.effective_round, state.effective_mode, state.effective_since_ms) =
-                (round_cursor.round, *mode, context.log_ms);
+            bring_into_force(context, &mut state, round_cursor.round)?;
             None
         }
         Next::Restart => Some(start_round(&mut state)),
@@ -103,6 +111,18 @@ fn start_round(state: &mut ChargingRow) -> RoundCursor {
     RoundCursor { round: state.last_started, from: ContentHash([0; 32]), part: 0 }
 }
 
+/// Makes the configured mode, and the result of `round`, apply from now on.
+fn bring_into_force(
+    context: &mut Context<'_, '_>,
+    state: &mut ChargingRow,
+    round: u64,
+) -> Result<(), RowsError> {
+    history::record(context, state)?;
+    (state.effective_round, state.effective_mode, state.effective_since_ms) =
+        (round, state.mode, context.log_ms);
+    Ok(())
+}
+
 /// Sets the charging mode. `full` applies immediately. Other modes apply once the round that this starts has
 /// completed.
 pub(crate) fn set(context: &mut Context<'_, '_>, mode: Charging) -> Result<(), RowsError> {
@@ -112,8 +132,8 @@ pub(crate) fn set(context: &mut Context<'_, '_>, mode: Charging) -> Result<(), R
     if mode != Charging::Full {
         state.cursor = Some(start_round(&mut state));
     } else if state.effective_mode != Charging::Full {
-        (state.effective_round, state.effective_mode, state.effective_since_ms) =
-            (start_round(&mut state).round, mode, context.log_ms);
+        let round = start_round(&mut state).round;
+        bring_into_force(context, &mut state, round)?;
     }
     context.batch.put(charging(), &state);
     Ok(())
@@ -153,12 +173,13 @@ fn due_until(rows: &dyn Rows, kept_ms: u64) -> Result<Option<u64>, RowsError> {
 
 /// Whether any daily rows have expired. Checking first avoids proposing a command, which costs an fsync.
 pub fn is_due(rows: &dyn Rows, kept_ms: u64) -> Result<bool, RowsError> {
-    match due_until(rows, kept_ms)? {
-        Some(until_ms) => {
-            Ok(first(rows, &keys::until(Family::UsageDay, until_ms), Order::Forward)?.is_some())
+    let Some(until_ms) = due_until(rows, kept_ms)? else { return Ok(false) };
+    for family in DAILY_FAMILIES {
+        if first(rows, &keys::until(family, until_ms), Order::Forward)?.is_some() {
+            return Ok(true);
         }
-        None => Ok(false),
     }
+    Ok(false)
 }
 
 fn expire(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> Result<Reply, RowsError> {
@@ -166,8 +187,15 @@ fn expire(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> Result<Reply
         return Ok(Reply::Progress { done: 0, more: false });
     };
     let max = max as usize;
-    let expired_keys =
-        collect_keys(context.batch, &keys::until(Family::UsageDay, until_ms), Order::Forward, max)?;
+    let mut expired_keys = Vec::new();
+    for family in DAILY_FAMILIES {
+        let range = keys::until(family, until_ms);
+        let found = collect_keys(context.batch, &range, Order::Forward, max - expired_keys.len())?;
+        if family == Family::UsageDay {
+            removed::expire_names(context, &found)?;
+        }
+        expired_keys.extend(found);
+    }
     let done = expired_keys.len();
     expired_keys.into_iter().for_each(|key| context.batch.remove(key));
     Ok(Reply::Progress { done: done as u64, more: done == max })
@@ -180,6 +208,7 @@ pub(crate) fn close_meter(context: &mut Context<'_, '_>, tenant: TenantId) -> Re
         advance_meter(context, tenant, &mut usage)?;
         if let Some((day_ms, day)) = meter::current_day(&usage) {
             context.batch.put(usage_day(day_ms, tenant), &day);
+            removed::keep_name(context, tenant, day_ms)?;
         }
     }
     Ok(())
