@@ -173,6 +173,18 @@ pub const HEAT_SAVE_EVERY: Duration = Duration::from_secs(60);
 pub const PROMOTED_SEGMENTS: u64 = 32;
 /// A segment of promoted copies is evicted at this age, which removes the bytes of deleted needles.
 pub const PROMOTED_SEGMENT_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Pinned copies, which an operator has promoted, take at most this fraction of the cache.
+pub const PINNED_CACHE_DIVISOR: u64 = 2;
+/// Pinned copies share a segment if their times end at most this far apart.
+pub const PINNED_SEGMENT_SPREAD: Duration = Duration::from_secs(3600);
+/// With this many segments that are not full, pinned copies share one whatever their times.
+pub const PINNED_PARTIAL_SEGMENTS_MAX: usize = 16;
+/// A call that pins needles starts no further reads after this time.
+pub const PIN_CALL_TIME: Duration = Duration::from_secs(2);
+/// Like `FETCH_GAP_BYTES_MAX`, for needles that are pinned. No client waits for them, so requests count more than bytes.
+pub const PIN_GAP_BYTES_MAX: u64 = MIB as u64;
+/// Concurrent bucket requests while needles are pinned.
+pub const PIN_REQUESTS_CONCURRENT_MAX: usize = 4;
 /// Maximum needles waiting to be promoted. Further ones are skipped until they are read again.
 pub const PROMOTIONS_WAITING_MAX: usize = 1_024;
 /// A waiting promotion keeps data up to this size in memory. Larger needles are read again.

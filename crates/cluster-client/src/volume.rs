@@ -1,6 +1,7 @@
 //! Appends needles to leased volumes and reads them from any replica.
 
 mod jobs;
+mod pin;
 mod read;
 mod verify;
 

@@ -211,6 +211,7 @@ impl FakeServices {
                     tenant_name: "acme".into(),
                     user: None,
                     is_manager: false,
+                    is_provisioner: false,
                     access: None,
                 })
             }
@@ -450,6 +451,9 @@ impl Volume for FakeServices {
         unimplemented_call()
     }
     async fn chore(&self, _: Request<v1::VolumeJobRequest>) -> RpcResult<v1::VolumeJobReply> {
+        unimplemented_call()
+    }
+    async fn pin_needles(&self, _: Request<v1::PinNeedlesRequest>) -> RpcResult<v1::PinNeedlesReply> {
         unimplemented_call()
     }
     async fn shard(&self, _: Request<v1::ShardRequest>) -> RpcResult<v1::ShardReply> {

@@ -94,5 +94,6 @@ forward! {
     list_needles(v1::ListNeedlesRequest) -> v1::ListNeedlesReply;
     chore(v1::VolumeJobRequest) -> v1::VolumeJobReply;
     delete_batch(v1::DeleteBatchRequest) -> v1::DeleteBatchReply;
+    pin_needles(v1::PinNeedlesRequest) -> v1::PinNeedlesReply;
     shard(v1::ShardRequest) -> v1::ShardReply;
 }

@@ -3,6 +3,7 @@
 mod append;
 mod delete;
 mod maintenance;
+mod pin;
 mod read;
 mod replicate;
 pub(crate) mod shard;
@@ -98,6 +99,13 @@ impl Volume for VolumeServer {
         let results = self.delete_needles(request.into_inner()).await.map_err(to_status)?;
         let result = |result: Result<(), _>| v1::DeleteResult { failure: result.err().map(Into::into) };
         Ok(Response::new(v1::DeleteBatchReply { results: results.into_iter().map(result).collect() }))
+    }
+
+    async fn pin_needles(
+        &self,
+        request: Request<v1::PinNeedlesRequest>,
+    ) -> Result<Response<v1::PinNeedlesReply>, Status> {
+        self.serve_pin(request.into_inner()).await.map(Response::new).map_err(to_status)
     }
 
     async fn shard(&self, request: Request<v1::ShardRequest>) -> Result<Response<v1::ShardReply>, Status> {

@@ -289,13 +289,20 @@ impl Cold {
 }
 
 /// Splits ranges into runs that follow each other closely in one object.
-pub(super) fn runs(mut rest: &[(Stub, Range<usize>)]) -> impl Iterator<Item = &[(Stub, Range<usize>)]> {
+pub(super) fn runs(ranges: &[(Stub, Range<usize>)]) -> impl Iterator<Item = &[(Stub, Range<usize>)]> {
+    runs_with_gap(ranges, FETCH_GAP_BYTES_MAX)
+}
+
+pub(super) fn runs_with_gap(
+    mut rest: &[(Stub, Range<usize>)],
+    gap_bytes_max: u64,
+) -> impl Iterator<Item = &[(Stub, Range<usize>)]> {
     std::iter::from_fn(move || {
         let (first, range) = rest.first()?;
         let Range { start, mut end } = first.extent(range);
         let follows = |(stub, range): &&(Stub, Range<usize>)| {
             let next = stub.extent(range);
-            let is_close = (end..=end + FETCH_GAP_BYTES_MAX).contains(&next.start);
+            let is_close = (end..=end + gap_bytes_max).contains(&next.start);
             end = next.end;
             stub.object == first.object && is_close && end - start <= FETCH_BYTES_MAX
         };

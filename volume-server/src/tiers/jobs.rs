@@ -68,6 +68,7 @@ struct PromotionJob {
 
 impl PromotionJob {
     fn new(tiers: Arc<Tiers>, cache: Arc<Promoted>) -> Self {
+        cache.set_hot_store(&tiers.store);
         let decayed_at = tiers.clock.monotonic();
         Self { tiers, cache, batch: Vec::new(), decayed_at, has_failed: false, held: None }
     }

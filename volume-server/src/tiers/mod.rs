@@ -2,6 +2,7 @@
 //!
 //! - *Heat* is a decaying score of how much a volume is read. The masters use it to choose the volume's tier.
 //! - A *promoted copy* is a cached copy, on the hot tier, of a frequently read warm or cold needle.
+//! - A *pinned* copy is one that an operator has promoted. It is not evicted before its time ends.
 //! - A *stub* is a small needle that points to data in the cold tier's bucket.
 //! - An *index* is the copy of an object's stubs in the bucket.
 //! - A *claim* is an object by which a server shows that it, and no copy of it, writes to the bucket.
@@ -21,6 +22,7 @@ mod history;
 mod index;
 pub(crate) mod jobs;
 mod monitor;
+mod pin;
 mod promoted;
 mod references;
 mod restore;

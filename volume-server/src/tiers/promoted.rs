@@ -1,13 +1,17 @@
 //! The cache of *promoted copies*: hot-tier copies of frequently read needles. The warm and cold servers of one
 //! process share it.
 //!
-//! The cache is a separate store with async durability, whose volumes are called *segments*. The oldest segment is
-//! evicted first, and those of its needles that have been read are appended to the newest. See docs/design/tiers.md.
+//! The cache is a separate store with async durability, whose volumes are called *segments*. The oldest segment that
+//! is not pinned is evicted first, and those of its needles that have been read are appended to the newest. See
+//! docs/design/tiers.md.
 //!
 //! For a needle without a copy, the history counts the reads towards its promotion. For one with a copy, it counts
 //! the needle's *credit*: the reads since its promotion, less one for each eviction that has spared it.
 
 mod erase;
+mod pins;
+#[cfg(test)]
+mod tests;
 
 use std::cmp::Reverse;
 use std::path::PathBuf;
@@ -27,6 +31,7 @@ use hay_common::tiers::{Heat, HeatSettings};
 use hay_needle::record_len;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 
+use self::pins::Pins;
 use super::history::History;
 use super::{NeedleId, Tiers};
 use crate::limits::{
@@ -52,6 +57,20 @@ pub(super) struct Promotion {
     buffered: Option<Needle>,
 }
 
+/// A copy that is about to enter the cache, and the server that holds its needle.
+struct NewCopy {
+    id: NeedleId,
+    origin: Weak<Tiers>,
+    needle: NewNeedle,
+}
+
+impl NewCopy {
+    fn new(id: NeedleId, origin: Weak<Tiers>, needle: Needle) -> Option<Self> {
+        let (key, cookie) = name_of(id);
+        Some(Self { id, origin, needle: new_needle(key, cookie, needle)? })
+    }
+}
+
 /// Disposable copies of frequently read needles.
 pub struct Promoted {
     store: Arc<Store>,
@@ -67,6 +86,13 @@ pub struct Promoted {
     queue: mpsc::Sender<Promotion>,
     waiting: Mutex<mpsc::Receiver<Promotion>>,
     budget: Arc<Semaphore>,
+    pins: ArcSwap<Pins>,
+    /// The volumes whose disk the cache is on.
+    hot_store: ArcSwap<Weak<Store>>,
+    /// Held by the call that pins needles. Lock it before `admitting`.
+    pub(super) pinning: Arc<Mutex<()>>,
+    /// Held while segments are evicted, created or pinned. Lock it before `appending`.
+    admitting: Mutex<()>,
     /// Held from the check that a needle exists until its copy is appended, so that no erasure comes between.
     appending: Mutex<()>,
     /// The stores whose needles may have copies.
@@ -113,6 +139,7 @@ impl Promoted {
         let (queue, waiting) = mpsc::channel(PROMOTIONS_WAITING_MAX);
         Ok(Arc::new(Self {
             segments: ArcSwap::from_pointee(store.infos().iter().map(|info| info.id).collect()),
+            pins: ArcSwap::from_pointee(Pins::load(&store)),
             store: Arc::new(store),
             clock,
             capacity_bytes,
@@ -122,6 +149,9 @@ impl Promoted {
             queue,
             waiting: Mutex::new(waiting),
             budget: Arc::new(Semaphore::new(TIER_READS_BYTES_MAX)),
+            hot_store: ArcSwap::from_pointee(Weak::new()),
+            pinning: Arc::default(),
+            admitting: Mutex::default(),
             appending: Mutex::default(),
             origins: ArcSwapOption::empty(),
             is_disabled: AtomicBool::new(false),
@@ -198,7 +228,7 @@ impl Promoted {
         self.admission_count.store(admission_count, Ordering::Relaxed);
         if admission_count > 0
             && self.history.add(name_of(id), score) >= admission_count
-            && u64::from(length) <= self.capacity_bytes / 8
+            && self.accepts_length(length)
             && let Ok(slot) = self.queue.try_reserve()
         {
             let (origin, full_needle) = source();
@@ -212,6 +242,10 @@ impl Promoted {
                     .map(copy),
             });
         }
+    }
+
+    pub(super) fn accepts_length(&self, length: u32) -> bool {
+        u64::from(length) <= self.capacity_bytes / 8
     }
 
     /// Waits until promotions are queued, and moves one batch of them to `batch`. Cancel safe.
@@ -233,42 +267,43 @@ impl Promoted {
     /// Evicts segments that are too old, and copies the queued needles. Returns the bytes written, including
     /// those that evictions appended again.
     pub(super) async fn promote(&self, queued: Vec<Promotion>) -> Result<u64, String> {
-        let mut written = self.evict_for(0).await?;
-        let (mut batch, mut sources) = (Vec::<NewNeedle>::new(), Vec::new());
+        let mut written = self.admit(Vec::new(), None).await?;
+        let mut batch = Vec::<NewCopy>::new();
         let mut queued = queued.into_iter().peekable();
         while let Some(Promotion { id, origin, buffered }) = queued.next() {
-            let (key, cookie) = name_of(id);
-            if !batch.iter().any(|needle| (needle.key, needle.cookie) == (key, cookie))
-                && self.locate(id).await.is_none()
-            {
+            if !batch.iter().any(|copy| copy.id == id) && self.locate(id).await.is_none() {
                 let needle = match (buffered, origin.upgrade()) {
                     (None, Some(origin)) => origin.read_whole(id).await,
                     (buffered, _) => buffered,
                 };
-                if let Some(needle) = needle.and_then(|needle| new_needle(key, cookie, needle)) {
-                    batch.push(needle);
-                    sources.push((id, origin));
-                }
+                batch.extend(needle.and_then(|needle| NewCopy::new(id, origin, needle)));
             }
-            let bytes = batch_bytes(&batch);
+            let bytes = copies_bytes(&batch);
             if bytes >= MIB as u64 || bytes > 0 && queued.peek().is_none() {
-                let count = batch.len() as u64;
-                written += bytes + self.evict_for(bytes).await?;
-                let _appending = self.appending.lock().await;
-                let mut existing = Vec::new();
-                for (needle, (id, origin)) in
-                    std::mem::take(&mut batch).into_iter().zip(std::mem::take(&mut sources))
-                {
-                    let is_deleted = match origin.upgrade() {
-                        Some(origin) => origin.store.locate(id.volume, id.key, id.cookie).await.is_err(),
-                        None => false,
-                    };
-                    existing.extend((!is_deleted).then_some(needle));
-                }
-                existing.iter().for_each(|needle| self.history.set((needle.key, needle.cookie), 0));
-                self.append(existing).await?;
-                metrics::counter!("hay_tier_promotions_total").increment(count);
+                written += self.admit(std::mem::take(&mut batch), None).await?;
             }
+        }
+        Ok(written)
+    }
+
+    /// Evicts as needed, and appends the copies whose needles still exist. Returns the bytes written.
+    async fn admit(&self, copies: Vec<NewCopy>, pinned_until_ms: Option<u64>) -> Result<u64, String> {
+        let _admitting = self.admitting.lock().await;
+        let (bytes, count) = (copies_bytes(&copies), copies.len() as u64);
+        let written = bytes + self.evict_for(bytes).await?;
+        if count > 0 {
+            let _appending = self.appending.lock().await;
+            let mut existing = Vec::new();
+            for NewCopy { id, origin, needle } in copies {
+                let is_deleted = match origin.upgrade() {
+                    Some(origin) => origin.store.locate(id.volume, id.key, id.cookie).await.is_err(),
+                    None => false,
+                };
+                existing.extend((!is_deleted).then_some(needle));
+            }
+            existing.iter().for_each(|needle| self.history.set((needle.key, needle.cookie), 0));
+            self.append(existing, pinned_until_ms).await?;
+            metrics::counter!("hay_tier_promotions_total").increment(count);
         }
         metrics::gauge!("hay_tier_promoted_bytes").set(self.used_bytes() as f64);
         Ok(written)
@@ -284,12 +319,13 @@ impl Promoted {
         // Each eviction frees a quarter of a segment or more, so this many rounds free most of the cache.
         for _ in 0..8 * PROMOTED_SEGMENTS {
             let infos = self.store.infos();
-            let Some(oldest) = infos.first() else { break };
+            let (pins, now_ms) = (self.pins.load_full(), self.clock.wall_ms());
+            let Some(oldest) = infos.iter().find(|info| !pins.is_pinned(info.id, now_ms)) else { break };
             // Leave space for the needles that an eviction keeps, and for index checkpoints.
             let largest = infos.iter().map(|info| info.size_bytes).max().unwrap_or(0);
             let used: u64 = infos.iter().map(|info| info.size_bytes + 32 * info.needles + (16 << 10)).sum();
             let is_full = used + bytes + largest + MIB as u64 > self.capacity_bytes;
-            let age = Duration::from_millis(self.clock.wall_ms().saturating_sub(oldest.created_ms));
+            let age = Duration::from_millis(now_ms.saturating_sub(oldest.created_ms));
             if !is_full && age < PROMOTED_SEGMENT_AGE_MAX {
                 break;
             }
@@ -326,7 +362,8 @@ impl Promoted {
         let (mut kept_bytes, mut batch) = (0, Vec::new());
         let mut appending = self.appending.lock().await;
         for (credit, (key, cookie, length)) in names {
-            if credit == 0 || kept_bytes + record_len(length) > segment.size_bytes / 4 * 3 {
+            let is_too_much = kept_bytes + record_len(length) > segment.size_bytes / 4 * 3;
+            if credit == 0 || is_too_much || self.pinned_segment(key, cookie).await.is_some() {
                 // The needle has been popular, so one more read soon brings it back.
                 self.history.set((key, cookie), readmission_count);
                 continue;
@@ -341,13 +378,13 @@ impl Promoted {
                     .and_then(|needle| new_needle(key, cookie, needle)),
             );
             if batch.len() >= BATCH_NEEDLES || batch_bytes(&batch) >= MIB as u64 {
-                self.append(std::mem::take(&mut batch)).await?;
+                self.append(std::mem::take(&mut batch), None).await?;
                 // Let waiting erasures run.
                 drop(appending);
                 appending = self.appending.lock().await;
             }
         }
-        self.append(batch).await.map(|()| kept_bytes)
+        self.append(batch, None).await.map(|()| kept_bytes)
     }
 
     async fn drop_segment(&self, id: VolumeId) -> Result<(), String> {
@@ -359,23 +396,30 @@ impl Promoted {
         )
     }
 
-    /// Appends to the newest segment, or to a new one if that is full.
-    async fn append(&self, needles: Vec<NewNeedle>) -> Result<(), String> {
+    /// Appends to the newest segment of the needles' kind, pinned or not, or to a new one if that does not suit.
+    async fn append(&self, needles: Vec<NewNeedle>, pinned_until_ms: Option<u64>) -> Result<(), String> {
         if needles.is_empty() {
             return Ok(());
         }
-        let newest = self.store.infos().pop();
-        let has_space = |info: &VolumeInfo| {
+        let (infos, pins) = (self.store.infos(), self.pins.load_full());
+        let newest = infos.iter().rfind(|info| pins.contains(info.id) == pinned_until_ms.is_some());
+        let is_partial = |info: &VolumeInfo| info.size_bytes < self.segment_bytes();
+        let partial_segments = infos.iter().filter(|info| is_partial(info)).count();
+        let suits = |info: &VolumeInfo| {
             info.state == VolumeState::Writable
                 && info.read_only.is_none()
-                && info.size_bytes < self.segment_bytes()
+                && is_partial(info)
+                && pinned_until_ms.is_none_or(|until_ms| pins.may_share(info.id, until_ms, partial_segments))
         };
         let id = match newest {
-            Some(info) if has_space(&info) => info.id,
+            Some(info) if suits(info) => info.id,
             full => {
-                let id = VolumeId(full.as_ref().map_or(0, |info| info.id.0) + 1);
+                let full = full.map(|info| info.id);
+                let id = VolumeId(infos.last().map_or(0, |info| info.id.0) + 1);
+                // A dropped segment may have had this id.
+                self.change_pins(|pins| pins.remove(id)).await?;
                 self.blocking(move |store| {
-                    full.map_or(Ok(()), |info| store.seal(info.id, EPOCH))?;
+                    full.map_or(Ok(()), |full| store.seal(full, EPOCH))?;
                     store.refresh_space();
                     store.create(id, EPOCH, SizeClass::Large)
                 })
@@ -384,6 +428,9 @@ impl Promoted {
                 id
             }
         };
+        if let Some(until_ms) = pinned_until_ms {
+            self.change_pins(|pins| pins.extend(id, until_ms)).await?;
+        }
         let mut errors = self.store.append(id, needles).await.into_iter().filter_map(Result::err);
         errors
             .find(|error| !matches!(error, AppendError::Exists { .. }))
@@ -418,122 +465,6 @@ fn batch_bytes(batch: &[NewNeedle]) -> u64 {
     batch.iter().map(|needle| record_len(needle.length)).sum()
 }
 
-#[cfg(test)]
-mod tests {
-    use hay_common::clock::ManualClock;
-    use hay_common::disk::RealDisk;
-    use hay_common::random::SeededRandom;
-    use hay_common::tiers::TieringPolicy;
-    use hay_simulated_disk::{Choices, SimulatedDisk};
-
-    use super::*;
-
-    const CAPACITY_BYTES: u64 = 8 << 20;
-
-    fn id(n: u32) -> NeedleId {
-        NeedleId { volume: VolumeId(1), key: NeedleKey(u128::from(n) << 32), cookie: Cookie(n) }
-    }
-
-    /// Reads each needle `reads` times, and then promotes those that are due.
-    async fn read(cache: &Promoted, needles: std::ops::Range<u32>, reads: u64) {
-        for n in needles {
-            let needle = Needle { codec: 0, length: 16_000, data: vec![n as u8; 16_000].into() };
-            let settings = TieringPolicy::default().heat_settings();
-            cache.count_miss(id(n), reads * Heat::READ, needle.length, &settings, || {
-                (Weak::new(), Some(&needle))
-            });
-            let queued = cache.waiting.lock().await.try_recv().into_iter().collect();
-            cache.promote(queued).await.unwrap();
-            assert!(cache.used_bytes() <= CAPACITY_BYTES);
-        }
-    }
-
-    async fn cached(cache: &Promoted, needles: std::ops::Range<u32>) -> usize {
-        let mut count = 0;
-        for n in needles {
-            let found = cache.read(id(n), Span::ALL).await;
-            assert!(found.as_ref().is_none_or(|found| found.data == vec![n as u8; 16_000]));
-            count += usize::from(found.is_some());
-        }
-        count
-    }
-
-    #[tokio::test]
-    async fn erasure_reaches_duplicates_and_volumes_that_left_before_a_restart() {
-        let dir = tempfile::tempdir().unwrap();
-        let (cluster, clock, random) =
-            (ClusterId::from_random(1), ManualClock::at(1), SeededRandom::shared(1));
-        let path = dir.path().join("cache");
-        let open = || {
-            Promoted::open(
-                path.clone(),
-                8 * CAPACITY_BYTES,
-                0,
-                cluster,
-                RealDisk::shared(),
-                clock.clone(),
-                random.clone(),
-            )
-            .unwrap()
-        };
-        let on_disk = |n: u8| {
-            let files =
-                std::fs::read_dir(&path).unwrap().map(|file| std::fs::read(file.unwrap().path()).unwrap());
-            files.filter(|bytes| bytes.as_chunks().0.contains(&[n; 64])).count()
-        };
-        let cache = open();
-        read(&cache, 1..4, 50).await;
-        let departed = NeedleId { volume: VolumeId(2), ..id(4) };
-        let needle = Needle { codec: 0, length: 16_000, data: vec![4; 16_000].into() };
-        let (key, cookie) = name_of(departed);
-        cache.append(new_needle(key, cookie, needle).into_iter().collect()).await.unwrap();
-        // An eviction that is interrupted before it drops the segment.
-        let first = VolumeInfo { size_bytes: CAPACITY_BYTES, ..cache.store.infos().remove(0) };
-        (1..4).for_each(|n| cache.count_hit(id(n), Heat::READ));
-        cache.append_most_read(&first).await.unwrap();
-        cache.close().await;
-        drop(cache);
-        assert_eq!([1, 2, 3, 4].map(on_disk), [2, 2, 2, 1]);
-
-        let cache = open();
-        cache.erase(VolumeId(1), &[(id(2).key, id(2).cookie)]).await.unwrap();
-        assert_eq!([1, 2, 3, 4].map(on_disk), [2, 0, 2, 1]);
-        let config = StoreConfig { reserve_bytes: 0, ..StoreConfig::new(dir.path().join("warm"), cluster) };
-        let origin =
-            Arc::new(Store::open(config, RealDisk::shared(), clock.clone(), random.clone()).unwrap());
-        origin.create(VolumeId(1), EPOCH, SizeClass::Small).unwrap();
-        cache.set_origins([&origin].into_iter());
-        let mut last_held = None;
-        cache.erase_departed(&mut last_held).await.unwrap();
-        assert_eq!(([1, 2, 3, 4].map(on_disk), cached(&cache, 1..4).await), ([2, 0, 2, 0], 2));
-        assert!(origin.remove_empty_volume(VolumeId(1)).unwrap());
-        cache.erase_departed(&mut last_held).await.unwrap();
-        assert_eq!([1, 2, 3, 4].map(on_disk), [0; 4]);
-    }
-
-    #[tokio::test]
-    async fn full_cache_keeps_popular_needles_and_admits_new_ones() {
-        let (disk, cluster) = (SimulatedDisk::new(Choices::first()).start(), ClusterId::from_random(1));
-        let cache = Promoted::open(
-            "/d".into(),
-            CAPACITY_BYTES,
-            0,
-            cluster,
-            disk,
-            ManualClock::at(1),
-            SeededRandom::shared(1),
-        )
-        .unwrap();
-        read(&cache, 0..100, 50).await;
-        read(&cache, 100..200, 1).await;
-        assert_eq!(cached(&cache, 100..200).await, 0);
-        (0..100).for_each(|n| cache.count_hit(id(n), 50 * Heat::READ));
-        read(&cache, 1_000..2_000, 2).await;
-        assert_eq!(cached(&cache, 1_000..1_500).await, 0);
-        read(&cache, 3_000..3_150, 2).await;
-        assert_eq!(cached(&cache, 3_000..3_150).await, 150);
-        assert!(cached(&cache, 0..100).await >= 70, "an eviction spares up to three quarters of a segment");
-        read(&cache, 0..100, 1).await;
-        assert_eq!(cached(&cache, 0..100).await, 100, "one read brings the others back");
-    }
+fn copies_bytes(copies: &[NewCopy]) -> u64 {
+    copies.iter().map(|copy| record_len(copy.needle.length)).sum()
 }

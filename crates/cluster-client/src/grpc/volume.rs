@@ -1,5 +1,7 @@
 //! Volume server calls and the conversions of their messages.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use crc32c::crc32c_append;
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
@@ -9,7 +11,7 @@ use hay_common::limits::{
     LIST_NEEDLES_PAGE_MAX, RPC_BULK_PART_BYTES, RPC_MULTIPLEXED_BYTES_MAX, RPC_TIMEOUT,
 };
 use hay_common::model::{Codec, LeasedVolume};
-use hay_common::tiers::Tier;
+use hay_common::tiers::{PinOutcome, Tier};
 use hay_rpc::convert::{ConvertError, WireId, size_class, volume_state};
 use hay_rpc::v1::{self, append_part::Part};
 use hay_rpc::{BoxStream, DynVolume, in_process, set_timeout, to_failure, use_own_stream};
@@ -194,6 +196,27 @@ pub(crate) async fn locate(server: &DynVolume, range: NeedleRange) -> Result<Opt
     let reply = server.read_batch(request).await.map_err(|status| to_failure(&status))?;
     let result = single_result(reply.into_inner().results, "read_batch")?;
     result.failure.map_or(Ok(Tier::from_label(&result.tier)), |failure| Err(failure.into()))
+}
+
+/// Has the server keep promoted copies of needles, and returns an outcome for each.
+pub(crate) async fn pin(
+    server: &DynVolume,
+    volume: VolumeId,
+    names: &[(NeedleKey, Cookie)],
+    duration: Duration,
+) -> Result<Vec<PinOutcome>, Failure> {
+    let needles = names.iter().map(|(key, cookie)| v1::NeedleName { key: key.to_wire(), cookie: cookie.0 });
+    let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    let mut request =
+        Request::new(v1::PinNeedlesRequest { volume: volume.0, needles: needles.collect(), duration_ms });
+    use_own_stream(&mut request);
+    let reply = server.pin_needles(request).await.map_err(|status| to_failure(&status))?.into_inner();
+    let outcomes: Vec<_> = reply.outcomes().map(PinOutcome::try_from).collect::<Result<_, _>>()?;
+    if outcomes.len() != names.len() {
+        let text = format!("pin_needles returned {} results for {} items", outcomes.len(), names.len());
+        return Err(Failure::new(ErrorCode::Internal, text));
+    }
+    Ok(outcomes)
 }
 
 /// Has the server read a range and verify its checksums. Returns why it could not, if so. An error means that the

@@ -202,6 +202,13 @@ impl Volume for FakeVolume {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
+    async fn pin_needles(
+        &self,
+        _: Request<hay_rpc::v1::PinNeedlesRequest>,
+    ) -> Result<Response<hay_rpc::v1::PinNeedlesReply>, Status> {
+        Err(Status::unimplemented("this server has no promoted copies"))
+    }
+
     async fn shard(
         &self,
         _: Request<hay_rpc::v1::ShardRequest>,

@@ -22,7 +22,7 @@ pub use reports::{
     ServerTiering, VolumeTiering,
 };
 pub use shards::{IndexSource, ShardCommand, ShardId, ShardReport, StripeId, StripeLayout, StripeSummary};
-pub use status::{Job, JobAction, JobList, JobState, MoveReason, TierStatus, TierUsage};
+pub use status::{Job, JobAction, JobList, JobState, MoveReason, TierSavings, TierStatus, TierUsage};
 
 /// The start of the [`ServerTiering::bucket_problem`] of a server whose bucket works but lacks all its objects.
 /// Masters recognise the problem by this text, so it must not change.
@@ -80,6 +80,18 @@ impl fmt::Display for Tier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.name())
     }
+}
+
+/// What became of a request to *pin* a needle: to keep a promoted copy of it for a given time. Better outcomes sort
+/// first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PinOutcome {
+    Pinned,
+    /// The server has no cache, or no space for further pinned copies.
+    NoSpace,
+    Unreadable,
+    /// The call's time was used up. Ask again.
+    Pending,
 }
 
 /// The thresholds of automatic tiering. docs/tiering.md describes each.

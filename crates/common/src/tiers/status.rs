@@ -199,12 +199,22 @@ pub struct TierUsage {
     pub read_share: f64,
 }
 
+/// The space that the tiers save, compared with keeping the replicas of all volumes in the hot tier.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TierSavings {
+    /// In the hot tier, after subtracting its promoted copies and shards.
+    pub hot_bytes: u64,
+    /// On the disks of all tiers together. A bucket is not a disk.
+    pub disk_bytes: u64,
+}
+
 /// The status of all tiers. Counters run from each volume server's start.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TierStatus {
     /// Whether data changes tier automatically.
     pub automatic: bool,
     pub tiers: Vec<TierUsage>,
+    pub saved: TierSavings,
     /// Number of moves in progress.
     pub jobs: u32,
     pub moved_bytes: u64,

@@ -160,6 +160,13 @@ impl Volume for FakeService {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
+    async fn pin_needles(
+        &self,
+        _: Request<crate::v1::PinNeedlesRequest>,
+    ) -> Result<Response<crate::v1::PinNeedlesReply>, Status> {
+        Err(Status::unimplemented("this server has no promoted copies"))
+    }
+
     async fn shard(
         &self,
         _: Request<crate::v1::ShardRequest>,

@@ -7,7 +7,8 @@ use hay_common::disk::SyncTimes;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::tiers::{
     BucketUse, Cleanup, CleanupKind, DiskReport, FailedDisk, Heat, HeatSettings, Job, JobAction, JobList,
-    JobState, MoveOptions, MoveReason, SalvageSource, ServerTiering, Tier, TierStatus, TierUsage,
+    JobState, MoveOptions, MoveReason, PinOutcome, SalvageSource, ServerTiering, Tier, TierSavings,
+    TierStatus, TierUsage,
 };
 
 use super::{ConvertError, WireId, array, optional, unknown};
@@ -227,6 +228,31 @@ pub fn job_action(field: &'static str, value: i32) -> Result<JobAction, ConvertE
     }
 }
 
+impl From<PinOutcome> for v1::PinOutcome {
+    fn from(outcome: PinOutcome) -> Self {
+        match outcome {
+            PinOutcome::Pinned => Self::Pinned,
+            PinOutcome::NoSpace => Self::NoSpace,
+            PinOutcome::Unreadable => Self::Unreadable,
+            PinOutcome::Pending => Self::Pending,
+        }
+    }
+}
+
+impl TryFrom<v1::PinOutcome> for PinOutcome {
+    type Error = ConvertError;
+
+    fn try_from(outcome: v1::PinOutcome) -> Result<Self, ConvertError> {
+        match outcome {
+            v1::PinOutcome::Pinned => Ok(Self::Pinned),
+            v1::PinOutcome::NoSpace => Ok(Self::NoSpace),
+            v1::PinOutcome::Unreadable => Ok(Self::Unreadable),
+            v1::PinOutcome::Pending => Ok(Self::Pending),
+            v1::PinOutcome::Unspecified => Err(unknown("pin_needles.outcomes", outcome as i32)),
+        }
+    }
+}
+
 impl From<Job> for v1::Job {
     fn from(job: Job) -> Self {
         Self {
@@ -321,6 +347,8 @@ impl From<TierStatus> for v1::TierStatusReply {
     fn from(status: TierStatus) -> Self {
         Self {
             tiers: status.tiers.into_iter().map(Into::into).collect(),
+            saved_hot_bytes: status.saved.hot_bytes,
+            saved_disk_bytes: status.saved.disk_bytes,
             automatic: status.automatic,
             jobs: status.jobs,
             moved_bytes: status.moved_bytes,
@@ -337,6 +365,7 @@ impl TryFrom<v1::TierStatusReply> for TierStatus {
     fn try_from(status: v1::TierStatusReply) -> Result<Self, ConvertError> {
         Ok(Self {
             tiers: status.tiers.into_iter().map(TierUsage::try_from).collect::<Result<_, _>>()?,
+            saved: TierSavings { hot_bytes: status.saved_hot_bytes, disk_bytes: status.saved_disk_bytes },
             automatic: status.automatic,
             jobs: status.jobs,
             moved_bytes: status.moved_bytes,

@@ -6,13 +6,15 @@ use std::collections::BTreeMap;
 
 use hay_common::cluster::ServerUsage;
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::tiers::{EMPTY_BUCKET_PROBLEM, ServerTiering, Tier, TierStatus, TierUsage};
+use hay_common::tiers::{EMPTY_BUCKET_PROBLEM, ServerTiering, Tier, TierSavings, TierStatus, TierUsage};
 
 use super::coding::erasure_status;
 use crate::limits::STATUS_VOLUMES_MAX;
+use crate::plan::facts::replicas::reports;
 use crate::plan::facts::space::pressured;
 use crate::plan::moves::tiers::{Scope, plan_tiers};
 use crate::plan::view::View;
+use crate::state::Volume;
 
 pub fn tier_status(view: &View<'_>) -> TierStatus {
     let reporting = |node: &NodeId| view.live.is_reporting(*node, view.now);
@@ -32,12 +34,42 @@ pub fn tier_status(view: &View<'_>) -> TierStatus {
     TierStatus {
         automatic: view.tiering().is_some(),
         tiers,
+        saved: savings(view),
         erasure: erasure_status(view),
         jobs: count(view.state.moves.jobs.len()),
         moved_bytes: total(|tiering| tiering.moved_bytes),
         bucket_requests: total(|tiering| tiering.bucket_requests),
         problems,
     }
+}
+
+/// Compares the space that the warm and cold volumes take with that of their replicas in the hot tier.
+fn savings(view: &View<'_>) -> TierSavings {
+    let is_demoted = |volume: &Volume| volume.class.tier.tier().is_some_and(|tier| tier != Tier::Hot);
+    let demoted = view.state.volumes.iter().filter(|(_, volume)| is_demoted(volume));
+    let as_replicas: u64 = demoted.map(|(id, volume)| bytes_as_replicas(view, *id, volume)).sum();
+    let hot_nodes = servers(view, Tier::Hot).filter(|node| view.live.is_reporting(*node, view.now));
+    let hot_extras = hot_nodes.filter_map(|node| {
+        let promoted_bytes = server_usage(view, node)?.promoted_bytes;
+        Some(promoted_bytes + view.live.node(node)?.shards.bytes)
+    });
+    let hot_bytes = as_replicas.saturating_sub(hot_extras.sum());
+    let slower = servers(view, Tier::Warm).chain(servers(view, Tier::Cold));
+    let on_disks = slower.filter(|node| !view.state.is_bucket_server(*node));
+    let slower_bytes = on_disks.filter_map(|node| server_usage(view, node)).map(|usage| usage.used_bytes);
+    TierSavings { hot_bytes, disk_bytes: hot_bytes.saturating_sub(slower_bytes.sum()) }
+}
+
+/// The space that a volume would take after a move to the hot tier.
+fn bytes_as_replicas(view: &View<'_>, id: VolumeId, volume: &Volume) -> u64 {
+    if let Some(stripe) = view.state.stripe(id) {
+        return stripe.data_bytes.unwrap_or(0) * u64::from(stripe.replicas);
+    }
+    let sizes = reports(view, id, volume)
+        .map(|report| report.tiering.bucket.as_ref().map_or(report.size_bytes, |bucket| bucket.stored_bytes));
+    // A single server lowers the count of a volume that it demotes.
+    let replicas = volume.class.replicas.max(view.state.configuration.replicas);
+    sizes.max().unwrap_or(0) * u64::from(replicas)
 }
 
 fn count(count: usize) -> u32 {

@@ -163,6 +163,13 @@ impl Volume for InterceptedServer {
         self.inner.chore(request).await
     }
 
+    async fn pin_needles(
+        &self,
+        request: Request<hay_rpc::v1::PinNeedlesRequest>,
+    ) -> Result<Response<hay_rpc::v1::PinNeedlesReply>, Status> {
+        self.inner.pin_needles(request).await
+    }
+
     async fn delete_batch(
         &self,
         request: Request<DeleteBatchRequest>,

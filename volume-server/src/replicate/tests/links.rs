@@ -172,6 +172,10 @@ impl Volume for Link {
         Ok(reply)
     }
 
+    async fn pin_needles(&self, request: Request<v1::PinNeedlesRequest>) -> Reply<v1::PinNeedlesReply> {
+        self.deliver(|server_core| async move { server_core.pin_needles(request).await }).await
+    }
+
     async fn delete_batch(&self, request: Request<v1::DeleteBatchRequest>) -> Reply<v1::DeleteBatchReply> {
         self.deliver(|server_core| async move { server_core.delete_batch(request).await }).await
     }
