@@ -404,6 +404,12 @@ pub const WEIGHT_CACHE_TTL: Duration = Duration::from_secs(60);
 pub const WEIGHT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Concurrent internal calls while looking up the tiers of one file.
 pub const FILE_TIER_CALLS_MAX: usize = 16;
+/// Entries, and also chunks, in a page of a directory's tiers or promotion.
+pub const TIER_PAGE_ITEMS_MAX: usize = hay_common::limits::LIST_NEEDLES_PAGE_MAX;
+/// A page of a directory's tiers ends after this many bytes of files.
+pub const TIER_PAGE_BYTES: u64 = 16 << 30;
+/// The same for a page of its promotion, which reads them.
+pub const PROMOTION_PAGE_BYTES: u64 = 256 << 20;
 /// Volume IDs listed in the response about a file's tiers.
 pub const FILE_TIER_VOLUMES_MAX: usize = 256;
 /// Volume servers that one listing of background jobs queries concurrently.
@@ -419,6 +425,8 @@ pub const LOST_SERVER_TIMEOUT: Duration = Duration::from_secs(3);
 pub const PRESIGNED_TTL_DEFAULT: Duration = Duration::from_secs(3600);
 /// Longest lifetime of a presigned URL.
 pub const PRESIGNED_TTL_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Longest lifetime of a narrow token.
+pub const NARROW_TOKEN_TTL_MAX: Duration = Duration::from_secs(12 * 3600);
 /// Lifetime of a public link if the request names none.
 pub const PUBLIC_LINK_TTL_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Entries on one page of a public link's folder.

@@ -1,8 +1,13 @@
-//! `hay tier status`, `show` and `plan`.
+//! `hay tier …`.
+
+mod directories;
+
+use std::time::Duration;
 
 use clap::Subcommand;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
+use hay_common::error::ErrorCode;
 use hay_common::text::escape_controls;
 use hay_common::tiers::{ErasureStatus, JobList, Tier, TierStatus, TierUsage};
 use hay_common::units::format_bytes;
@@ -14,26 +19,44 @@ use crate::support::display::{comma_separated, print, print_unsorted, table, tex
 /// `hay tier …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum TierCommand {
-    /// Show each tier's capacity, use and share of reads, erasure coding, and any problems
+    /// Show each tier's capacity, use and share of reads, the space saved, and any problems
     #[command(after_help = "\
 Examples:
   hay tier status
   hay tier status --json | jq .tiers
 
 Promoted copies are part of the hot tier's use, and their reads count as hot. Counters run from each
-server's start. Administrators only. See docs/tiering.md for the settings.")]
+server's start. The savings compare with keeping all replicas in the hot tier.
+Administrators only. See docs/tiering.md for the settings.")]
     Status,
-    /// Show the coldest tier that a read of a file would touch now
+    /// Show the tiers that a read of a file or directory would touch now
     #[command(after_help = "\
 Examples:
   hay tier show /photos/cat.jpg
+  hay tier show /photos
   hay tier show /tenant:acme/backup.tar --json | jq -r .tier
 
 The chunks of a large file can be in different tiers. A chunk with a promoted copy is hot, whichever tier
 its volume is in. This command does not count as a read. Administrators only.")]
     Show {
-        /// Path of a stored file
+        /// Path of a stored file or directory
         path: String,
+    },
+    /// Copy a directory's present contents into the hot tier's cache, and keep them there for a time
+    #[command(after_help = "\
+Examples:
+  hay tier promote /reports/2025 --for 7d
+  hay tier promote /tenant:acme/videos --for 12h --json
+
+Every replica keeps a copy, also across restarts. Such copies take at most half of each cache. No volume
+moves, and later files are not promoted. Repeat the command to continue it or to extend the time; it reads
+only what has no copy. The exit code is 6 if some bytes did not fit or were unreadable. Administrators only.")]
+    Promote {
+        /// Path of a stored directory
+        path: String,
+        /// How long the copies stay at least, up to 31d; this cannot be shortened later
+        #[arg(long = "for", value_name = "TIME", value_parser = directories::promotion_time)]
+        duration: Duration,
     },
     /// List the volumes that would move now, and why
     #[command(after_help = "\
@@ -71,11 +94,16 @@ pub async fn run(command: TierCommand, context: Context) -> Result<Exit, Command
         }
         TierCommand::Show { path } => {
             let path = RemotePath::parse_argument(&path)?;
-            let file = client
-                .file_tier(&path)
-                .await
-                .map_err(|error| CommandError::from(error).about(&path.display()))?;
-            print(out, &file, file_text)
+            match client.file_tier(&path).await {
+                Ok(file) => print(out, &file, file_text),
+                Err(error) if error.code() == Some(ErrorCode::IsDirectory) => {
+                    directories::show(&path, &client, out).await
+                }
+                Err(error) => Err(CommandError::from(error).about(&path.display())),
+            }
+        }
+        TierCommand::Promote { path, duration } => {
+            directories::promote(&RemotePath::parse_argument(&path)?, duration, &client, out).await
         }
     }
 }
@@ -87,6 +115,8 @@ fn status_text(status: &TierStatus) -> String {
     if !status.automatic {
         lines.push(TIERING_OFF.to_owned());
     }
+    let [hot, disks] = [status.saved.hot_bytes, status.saved.disk_bytes].map(format_bytes);
+    lines.push(format!("space saved        {hot} in the hot tier, {disks} on all disks"));
     lines.push(format!("moves in progress  {}", status.jobs));
     lines.push(format!("moved so far       {}", format_bytes(status.moved_bytes)));
     lines.push(format!("bucket requests    {}", status.bucket_requests));
@@ -143,7 +173,7 @@ fn file_text(file: &api::FileTier) -> String {
 
 #[cfg(test)]
 mod tests {
-    use hay_common::tiers::{Job, JobState, MoveReason};
+    use hay_common::tiers::{Job, JobState, MoveReason, TierSavings};
     use serde_json::json;
 
     use super::*;
@@ -173,6 +203,7 @@ mod tests {
         TierStatus {
             automatic,
             tiers: vec![hot, cold],
+            saved: TierSavings { hot_bytes: 700, disk_bytes: 500 },
             jobs: 2,
             moved_bytes: 900,
             bucket_requests: 5,
@@ -188,6 +219,7 @@ mod tests {
             "hot 1 4 600 B (75 %) 800 B 100 B 7 87.5 %",
             "cold 1 4 600 B unlimited - 1 12.5 %",
             "",
+            "space saved 700 B in the hot tier, 500 B on all disks",
             "moves in progress 2",
             "moved so far 900 B",
             "bucket requests 5",

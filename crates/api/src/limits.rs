@@ -12,6 +12,8 @@ pub const BACKUP_RETENTION_MAX: Duration = Duration::from_secs(10 * 366 * 24 * 3
 pub const BACKUP_RETENTION_S_DEFAULT: usize = 7 * 24 * 3600;
 /// Maximum time that a request may wait for the next change.
 pub const CHANGES_WAIT_MAX: Duration = Duration::from_secs(60);
+/// Longest time for which a directory is promoted. A promotion cannot be ended early.
+pub const PROMOTION_TIME_MAX: Duration = Duration::from_secs(31 * 24 * 3600);
 /// Changes in a page of a path's history.
 pub const HISTORY_PAGE_MAX: usize = 1_000;
 /// Default size of such a page.

@@ -211,7 +211,7 @@ pub struct VolumeMaintenance {
 
 /// The bytes of a file that a read would get from each tier. Data that is cached in the hot tier, or still
 /// held in the filer's metadata, counts as hot.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TierBytes {
     pub hot: u64,
     pub warm: u64,

@@ -2,6 +2,7 @@
 //! logged with its caller.
 
 use hay_api as api;
+use hay_cluster_client::filer::requests::StoredWeights;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::EntryKind;
 use hay_common::tiers::{Job, JobAction, JobList, Tier};
@@ -10,9 +11,12 @@ use super::admin::volume_id;
 use super::call::Call;
 use super::table::{Operation, serve};
 use super::tree;
-use crate::limits::FILE_TIER_VOLUMES_MAX;
+use crate::identity::auth::token;
+use crate::limits::{FILE_TIER_VOLUMES_MAX, PROMOTION_PAGE_BYTES, TIER_PAGE_BYTES};
 use crate::message::reply::HttpError;
 use crate::message::request::path::TreePath;
+use crate::operations::directory_chunks::{Cursor, DirectoryChunks, directory_chunks};
+use crate::operations::promotion;
 use crate::operations::read::{ChunkPage, FoundEntry, Lookup, look_up};
 use crate::transfer::download::tiers::FileTiers;
 
@@ -20,6 +24,8 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         serve!(GET_TIER_STATUS, status(call)),
         serve!(GET_FILE_TIER, file(call)),
+        serve!(GET_DIRECTORY_TIERS, directory(call)),
+        serve!(PROMOTE_DIRECTORY, promote(call)),
         serve!(GET_TIER_PLAN, jobs(call, true)),
         serve!(MOVE_VOLUME, move_volume(call)),
         serve!(LIST_JOBS, jobs(call, false)),
@@ -31,9 +37,10 @@ pub(super) fn operations() -> Vec<Operation> {
 
 async fn status(Call { app, caller, .. }: Call<'_>) -> Result<api::TierReport, HttpError> {
     app.administrator(&caller).await?;
+    let stored = app.deps.filer.call(token(&caller), StoredWeights {}).await?;
     Ok(api::TierReport {
         status: app.deps.master.tier_status().await?,
-        tenant_weights: app.reads.weights.configured(),
+        tenant_weights: app.reads.weights.in_force(stored),
         default_weight: app.reads.weights.default_weight(),
     })
 }
@@ -74,14 +81,50 @@ async fn file(call: Call<'_>) -> Result<api::FileTier, HttpError> {
     let Some(FoundEntry { entry, chunks, caller, .. }) =
         found.filter(|found| found.entry.kind == EntryKind::File)
     else {
-        return Err(HttpError::new(ErrorCode::IsDirectory, "a directory has no tier; name one of its files"));
+        return Err(HttpError::new(
+            ErrorCode::IsDirectory,
+            "the path is a directory; use /api/nfs/tiers/directory",
+        ));
     };
     let tiers = FileTiers::find(&app.reads, &caller, entry.size, entry.manifest, chunks).await?;
-    let [hot, warm, cold] = [Tier::Hot, Tier::Warm, Tier::Cold].map(|tier| tiers.bytes_in(tier));
     Ok(api::FileTier {
         path: format!("/{}", requested_path.trim_start_matches('/')),
         tier: tiers.coldest(),
-        bytes: api::TierBytes { hot, warm, cold },
+        bytes: tier_bytes(&tiers),
         volumes: tiers.volumes().take(FILE_TIER_VOLUMES_MAX).collect(),
     })
+}
+
+fn tier_bytes(tiers: &FileTiers) -> api::TierBytes {
+    let [hot, warm, cold] = Tier::ALL.map(|tier| tiers.bytes_in(tier));
+    api::TierBytes { hot, warm, cold }
+}
+
+/// The page of the directory that the parameters `path` and `after` select.
+async fn selected_page(call: Call<'_>, page_bytes: u64) -> Result<DirectoryChunks, Failure> {
+    let cursor = Cursor::parse(call.query.text(api::AFTER))?;
+    let (path, caller) = tree::open(call.app, call.caller, call.selected_path()?).await?;
+    directory_chunks(call.app, caller, path.into_string(), cursor, page_bytes).await
+}
+
+async fn directory(call: Call<'_>) -> Result<api::DirectoryTiers, HttpError> {
+    call.app.administrator(&call.caller).await?;
+    let page = Box::pin(selected_page(call, TIER_PAGE_BYTES)).await?;
+    let tiers = FileTiers::of_chunks(&call.app.reads, &page.chunks).await?;
+    Ok(api::DirectoryTiers {
+        files: page.files,
+        bytes: tier_bytes(&tiers),
+        unreadable_bytes: page.unreadable_bytes,
+        volumes: tiers.volumes().take(FILE_TIER_VOLUMES_MAX).collect(),
+        next: page.next.map(|cursor| cursor.to_string()),
+    })
+}
+
+async fn promote(call: Call<'_>) -> Result<api::DirectoryPromotion, HttpError> {
+    let admin_id = call.app.administrator(&call.caller).await?.principal.id;
+    let duration = call.query.duration(api::PROMOTION_SECONDS);
+    let page = Box::pin(selected_page(call, PROMOTION_PAGE_BYTES)).await?;
+    let path = call.query.text(api::PATH);
+    tracing::info!(by = %admin_id, path, files = page.files, seconds = duration.as_secs(), "promotion requested");
+    Ok(promotion::promote(call.app, page, duration).await?)
 }

@@ -48,7 +48,7 @@ const CALLERS: [&str; 14] = [
 
 /// The expected response for each access level and caller.
 #[rustfmt::skip]
-const RULES: [(&str, [Outcome; 14]); 10] = [
+const RULES: [(&str, [Outcome; 14]); 12] = [
     // Columns: anonymous, unknown, suspended, outsider, importer, member, user, viewer, editor, owner,
     // reader, tenant, manager, admin.
     ("open",          [Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes]),
@@ -64,6 +64,9 @@ const RULES: [(&str, [Outcome; 14]); 10] = [
     ("tenant",        [E401, E401, E403, Yes,  Yes,  Yes,  E403, E403, E403, E403, Yes,  Yes,  Yes,  Yes]),
     ("tenant-writer", [E401, E401, E403, Yes,  Yes,  Yes,  E403, E403, E403, E403, E403, Yes,  Yes,  Yes]),
     ("manager",       [E401, E401, E403, E403, E403, E403, E403, E403, E403, E403, E403, E403, Yes,  Yes]),
+    // `tests/system/test_provisioners.py` calls every operation as a provisioner.
+    ("key-manager",   [E401, E401, E403, E403, E403, E403, E403, E403, E403, E403, E403, E403, Yes,  Yes]),
+    ("provisioner",   [E401, E401, E403, E403, E403, E403, E403, E403, E403, E403, E403, E403, E403, Yes]),
     ("administrator", [E401, E401, E403, E403, E403, E403, E403, E403, E403, E403, E403, E403, E403, Yes]),
 ];
 
@@ -99,6 +102,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("joinFiles.path", "tenant:matrix-a/common/file"),
     ("createShare.path", "nothing/here"),
     ("createTenant.name", "matrix-made"),
+    ("createProvisioner.name", "matrix-made-provisioner"),
     ("createKey.user", "matrix-none"),
     ("access_key_id", "matrix-CALLER"),
     ("secret_access_key", "Hs5dW1uJ0gKe6AoP3yNf"),
@@ -123,6 +127,8 @@ const SAMPLES: &[(&str, &str)] = &[
     ("bucket", "common"),
     ("getDirectoryQuota.path", "tenant:matrix-a/common"),
     ("setDirectoryQuota.path", "nothing/here"),
+    ("getDirectoryTiers.path", "tenant:matrix-a/common"),
+    ("promoteDirectory.path", "tenant:matrix-a/common"),
     ("getFence.path", "tenant:matrix-a/common"),
     ("setFence.path", "tenant:matrix-a/common"),
     ("claimFence.path", "tenant:matrix-a/common"),

@@ -5,6 +5,7 @@ use std::io::Write;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::ids::VolumeId;
+use hay_common::tiers::Tier;
 use hay_common::units::{format_bytes, format_time};
 use serde_json::json;
 
@@ -13,9 +14,34 @@ use crate::admin::coding;
 use crate::support::display::{optional, print, table, text, variant_name};
 use crate::support::paging::next_volume_cursor;
 
-/// Lists all volumes, or only the sealed ones that need repair.
-pub async fn volume_list(needing_repair: bool, context: Context) -> Result<Exit, CommandError> {
-    let mut rows = table(&["ID", "CLASS", "STATE", "EPOCH", "NEEDLES", "SIZE", "GARBAGE", "MEMBERS"]);
+/// The values of `--tier`.
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub enum TierFilter {
+    Hot,
+    Warm,
+    Coded,
+    Cold,
+}
+
+impl TierFilter {
+    fn matches(self, volume: &api::Volume) -> bool {
+        let tier = Tier::from_label(&volume.tier);
+        match self {
+            Self::Hot => tier == Some(Tier::Hot),
+            Self::Warm => tier == Some(Tier::Warm),
+            Self::Coded => volume.coding.is_some(),
+            Self::Cold => tier == Some(Tier::Cold),
+        }
+    }
+}
+
+/// Lists all volumes, or only the sealed ones that need repair, or those of one tier.
+pub async fn volume_list(
+    needing_repair: bool,
+    tier: Option<TierFilter>,
+    context: Context,
+) -> Result<Exit, CommandError> {
+    let mut rows = table(&["ID", "CLASS", "STATE", "EPOCH", "NEEDLES", "SIZE", "GARBAGE", "TIER", "MEMBERS"]);
     let as_json = context.out.json();
     let (mut after, mut is_first) = (VolumeId(0), true);
     if as_json {
@@ -23,7 +49,7 @@ pub async fn volume_list(needing_repair: bool, context: Context) -> Result<Exit,
     }
     loop {
         let page = context.client.volumes(after, needing_repair).await?;
-        for volume in &page.volumes {
+        for volume in page.volumes.iter().filter(|volume| tier.is_none_or(|tier| tier.matches(volume))) {
             if as_json {
                 let comma = if std::mem::take(&mut is_first) { "" } else { "," };
                 write!(std::io::stdout().lock(), "{comma}{}", json!(volume))?;
@@ -44,7 +70,7 @@ pub async fn volume_list(needing_repair: bool, context: Context) -> Result<Exit,
     Ok(Exit::Ok)
 }
 
-fn row(volume: &api::Volume) -> [String; 8] {
+fn row(volume: &api::Volume) -> [String; 9] {
     let members = volume.members.iter().map(replica_label).collect::<Vec<_>>().join(", ");
     [
         text(volume.id),
@@ -54,6 +80,7 @@ fn row(volume: &api::Volume) -> [String; 8] {
         text(volume.needles),
         format_bytes(volume.size_bytes),
         format_bytes(volume.garbage_bytes),
+        text(&volume.tier),
         match &volume.coding {
             Some(coding) => format!("{}; index on {members}", coding::volume_summary(coding)),
             None => members,

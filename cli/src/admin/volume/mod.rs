@@ -18,6 +18,7 @@ use hay_http_client::Maintenance;
 
 use self::balance::BalanceArgs;
 use self::create::SizeClassFlag;
+use self::list::TierFilter;
 use self::maintenance::{MaintenanceArgs, volume_maintenance};
 use self::moves::MoveArgs;
 use self::repair::RepairArgs;
@@ -28,11 +29,16 @@ use crate::support::prompt::{Confirmation, dry_run_help};
 #[derive(Debug, Clone, Subcommand)]
 pub enum VolumeCommand {
     /// List volumes
-    #[command(after_help = "Examples:\n  hay volume list\n  hay volume list --unhealthy")]
+    #[command(
+        after_help = "Examples:\n  hay volume list\n  hay volume list --unhealthy\n  hay volume list --tier cold"
+    )]
     List {
         /// List only volumes that are under-replicated or unreadable, or have divergent replicas
         #[arg(long)]
         unhealthy: bool,
+        /// List only the volumes in this tier; coded volumes are also warm
+        #[arg(long)]
+        tier: Option<TierFilter>,
     },
     /// Show a volume and its replicas or shards
     #[command(after_help = "Example:\n  hay volume show 3")]
@@ -165,7 +171,7 @@ Compaction verifies all the data it reads, so the exit codes are those of `hay v
 /// Runs a subcommand of `hay volume`.
 pub async fn run(command: VolumeCommand, context: Context) -> Result<Exit, CommandError> {
     match command {
-        VolumeCommand::List { unhealthy } => list::volume_list(unhealthy, context).await,
+        VolumeCommand::List { unhealthy, tier } => list::volume_list(unhealthy, tier, context).await,
         VolumeCommand::Show { id } => list::volume_show(id, context).await,
         VolumeCommand::Repair(args) => repair::repair(&args, context).await,
         VolumeCommand::Create { class, count } => create::volume_create(class, count, context).await,

@@ -4,6 +4,7 @@ use hay_common::error::ErrorCode::*;
 use hay_common::limits::VOLUMES_PER_CREATE_MAX;
 use hay_common::tiers::{Job, JobList};
 
+use crate::limits::PROMOTION_TIME_MAX;
 use crate::*;
 
 pub const FROM: Parameter = Parameter::text("from", "The previous page's `next`.");
@@ -28,6 +29,11 @@ pub const DESTINATION: Parameter = Parameter::text(
     "`hot`, `warm`, `coded` or `cold`, or the ID or address of the volume server that receives one replica.",
 )
 .required();
+pub const PROMOTION_SECONDS: Parameter =
+    Parameter::seconds("seconds", 1, PROMOTION_TIME_MAX, "How long the copies stay at least.").required();
+const DIRECTORY_IN_ANY_TREE: Parameter = PATH
+    .describe("The directory's path. The prefix `tenant:NAME/` selects another tenant's tree.")
+    .required();
 pub const OLDER: Parameter =
     Parameter::flag("older", "Also deletes orphans that are older than the metadata.");
 
@@ -84,6 +90,31 @@ pub static GET_FILE_TIER: Endpoint<(), FileTier> =
             .describe("The file's path. The prefix `tenant:NAME/` selects another tenant's tree.")
             .required()])
         .errors(&[NotFound, IsDirectory, NotDirectory, ShareWithdrawn, LinkRevoked, LinkDangling, Corrupt]);
+
+pub static GET_TENANT_WEIGHT: Endpoint<(), TenantWeight> =
+    Endpoint::get("/api/nfs/tiers/weights/{tenant}", "getTenantWeight", AccessLevel::Administrator)
+        .summary("Returns a tenant's weight in tiering decisions.")
+        .errors(&[NotFound]);
+
+pub static SET_TENANT_WEIGHT: Endpoint<SetTenantWeightRequest, TenantWeight> =
+    Endpoint::put("/api/nfs/tiers/weights/{tenant}", "setTenantWeight", AccessLevel::Administrator)
+        .summary("Stores or removes a tenant's weight, which overrides the gateways' settings.")
+        .errors(&[NotFound]);
+
+pub static GET_DIRECTORY_TIERS: Endpoint<(), DirectoryTiers> =
+    Endpoint::get("/api/nfs/tiers/directory", "getDirectoryTiers", AccessLevel::Administrator)
+        .summary("Returns the tiers of one page of the files below a directory. Does not count as a read.")
+        .query(&[DIRECTORY_IN_ANY_TREE, AFTER])
+        .errors(&[NotFound, NotDirectory, LinkRevoked, LinkDangling, Corrupt]);
+
+pub static PROMOTE_DIRECTORY: Endpoint<(), DirectoryPromotion> =
+    Endpoint::post("/api/nfs/tiers/promote", "promoteDirectory", AccessLevel::Administrator)
+        .summary(
+            "Copies one page of the files below a directory into the hot tier's cache, and keeps them there. \
+             Repeating a request is safe.",
+        )
+        .query(&[DIRECTORY_IN_ANY_TREE, PROMOTION_SECONDS, AFTER])
+        .errors(&[NotFound, NotDirectory, LinkRevoked, LinkDangling]);
 
 pub static GET_TIER_PLAN: Endpoint<(), JobList> =
     Endpoint::get("/api/nfs/tiers/plan", "getTierPlan", AccessLevel::Administrator)

@@ -68,6 +68,13 @@ impl FileTiers {
         }
     }
 
+    /// Examines chunks of any files.
+    pub(crate) async fn of_chunks(reads: &ReadPath, chunks: &[LocatedChunk]) -> Result<Self, Failure> {
+        let mut tiers = Self::default();
+        tiers.add(reads, chunks).await?;
+        Ok(tiers)
+    }
+
     /// The coldest tier that holds any of the bytes. An empty file is hot.
     pub(crate) fn coldest(&self) -> Tier {
         self.bytes.keys().max().copied().unwrap_or(Tier::Hot)
@@ -113,7 +120,7 @@ impl FileTiers {
             // The file exists, so a missing needle must not look like a missing file.
             Err(failure) if failure.code == ErrorCode::NotFound => {
                 let message = format!(
-                    "chunk {} of the file is missing from volume {}; run `hay fsck --cluster`",
+                    "chunk {} of a file is missing from volume {}; run `hay fsck --cluster`",
                     located.number, needle.volume
                 );
                 Err(Failure::new(ErrorCode::Corrupt, message))
@@ -129,7 +136,7 @@ async fn run_all<T>(calls: Vec<impl Future<Output = Result<T, Failure>>>) -> Res
 }
 
 /// Returns the needle that holds a chunk, or `None` if the chunk is staged.
-fn needle(located: &LocatedChunk) -> Option<NeedleRange> {
+pub(crate) fn needle(located: &LocatedChunk) -> Option<NeedleRange> {
     let LocatedChunk { chunk, copy, .. } = located;
     let Location::Volume { volume, cookie } = copy.location else { return None };
     let key = copy.codec.needle_key(&chunk.hash);
