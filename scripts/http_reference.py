@@ -35,6 +35,8 @@ CALLERS = {
     "tenant": "the tenant's own keys, its managers and administrators",
     "tenant-writer": "the tenant's own keys, its managers and administrators, with write access",
     "manager": "the tenant's managers and administrators",
+    "key-manager": "the tenant's managers, its provisioner and administrators",
+    "provisioner": "administrators, and provisioners for their own tenants",
     "administrator": "administrators",
 }
 
@@ -100,8 +102,8 @@ def constraints(schema: Json) -> Iterator[str]:
             yield f"at most {high:,}{unit}"
         elif low:
             yield f"at least {low:,}{unit}"
-    if schema.get("default") is not None:
-        yield f"default `{json.dumps(schema['default'])}`"
+    if (default := schema.get("x-haystore-default", schema.get("default"))) is not None:
+        yield f"default `{json.dumps(default)}`"
 
 
 def type_cell(schema: Json, required: bool) -> str:
@@ -122,6 +124,8 @@ def operation_blocks(operation: Json) -> Iterator[str]:
         f"Operation: `{operation['operationId']}`",
         f"Callers: {CALLERS[operation['x-haystore-access']]}",
     ]
+    if narrow := operation.get("x-haystore-narrow-access"):
+        facts.append("Narrow tokens: " + ", ".join(f"`{access}`" for access in narrow))
     if "requestBody" in operation:
         facts.append(f"Body: {body(operation['requestBody'])}")
     responses, errors = [], []

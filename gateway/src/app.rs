@@ -122,6 +122,8 @@ impl App {
             stopping: stopping.clone(),
             tasks: tasks.clone(),
         };
+        let admission =
+            AdmissionControl::new(config.capacities(), config.refuse_privileged, &deps.filer, clock);
         let reads = ReadPath {
             deps: deps.clone(),
             downloads: DownloadMemory::new(config.download_budget_bytes, buffers.clone(), clock),
@@ -130,8 +132,8 @@ impl App {
             chunk_codec,
             secrets: Arc::clone(&secrets),
             weights: Weights::new(&config),
+            stored_weights: config.uses_stored_weights.then(|| admission.stored_weights()),
         };
-        let admission = AdmissionControl::new(config.capacities(), &deps.filer, clock);
         let backlog_kib = HTTP2_BACKLOG_BYTES / KIB;
         Arc::new(Self {
             credentials: Credentials::new(&config.oidc, &deps.key, clock, &deps.random),

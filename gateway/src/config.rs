@@ -48,6 +48,8 @@ pub struct GatewayConfig {
     pub certificate: Option<Arc<ReloadingCertificate>>,
     /// Whether S3 requests from other machines may carry secrets over plain HTTP.
     pub allow_plain_http: bool,
+    /// Whether the credentials of administrators and provisioners are refused.
+    pub refuse_privileged: bool,
     /// Origins whose pages may call the native API. If it is empty, no CORS headers are sent.
     pub cors_origins: Vec<CorsOrigin>,
     /// The proxies whose headers give a client's address and scheme.
@@ -99,6 +101,8 @@ pub struct GatewayConfig {
     pub tenant_weights: Vec<(String, u32)>,
     /// The weight of tenants that `tenant_weights` does not list.
     pub default_weight: u32,
+    /// Whether a weight that is stored with a tenant overrides these.
+    pub uses_stored_weights: bool,
     /// When to store metadata backups in the volumes. With `None`, this gateway takes none by itself.
     pub backups: Option<BackupSchedule>,
     /// Settings of the S3 API.
@@ -126,6 +130,7 @@ impl Default for GatewayConfig {
             metrics_open: false,
             certificate: None,
             allow_plain_http: false,
+            refuse_privileged: false,
             cors_origins: Vec::new(),
             trusted_proxies: Vec::new(),
             oidc: OidcConfig::default(),
@@ -149,6 +154,7 @@ impl Default for GatewayConfig {
             shutdown_grace: SHUTDOWN_GRACE,
             tenant_weights: Vec::new(),
             default_weight: 1,
+            uses_stored_weights: true,
             backups: None,
             s3: S3Config::default(),
             computes_md5: false,

@@ -20,6 +20,7 @@ pub(super) async fn fill_in(
         Some(_) if caller.administrator => {
             "an administrator must give the tenant and then the name".to_owned()
         }
+        Some(_) if caller.provisioner => "a provisioner must give the tenant and then the name".to_owned(),
         Some(name) if name == caller.tenant_name => format!("{name} is your tenant; add the name after it"),
         _ => {
             *tenant = caller.tenant_name;
@@ -37,6 +38,7 @@ pub(super) async fn displace(first: &mut String, context: &Context) -> Result<Op
     }
     let caller = context.client.whoami().await?;
     let is_tenant = caller.administrator
+        || caller.provisioner
         || first.is_empty()
         || *first == caller.tenant_name
         || first.eq_ignore_ascii_case(&caller.tenant.to_string());

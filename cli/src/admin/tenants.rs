@@ -12,6 +12,7 @@ use serde_json::json;
 use super::quota::{Count, QuotaArgs, with_limits};
 use super::rate_limits::{self, RateLimitArgs};
 use super::usage::print_usage;
+use super::weights::{self, NewWeight};
 use crate::support::display::{optional, print, table_of, text};
 use crate::support::paging::all_pages;
 use crate::support::prompt::{Confirmation, confirm, dry_run_help};
@@ -56,6 +57,32 @@ Until the tenant has a key, only administrators can use its tree, by prefixing p
         /// Keep deleted and overwritten files for this long, e.g. 30d; they count against the quota
         #[arg(long, value_name = "PERIOD", value_parser = parse_trash_period)]
         trash: Option<u64>,
+        /// Let this tenant's own keys create tenants, and manage their keys and quotas
+        #[arg(long)]
+        provisioner: bool,
+    },
+    /// Assign a tenant to a provisioner
+    #[command(after_help = "\
+Example:
+  hay tenant create shop --provisioner
+  hay tenant assign acme shop
+
+The provisioner can then create keys for the tenant, and so read its files. It can also delete the tenant.")]
+    Assign {
+        /// Tenant name
+        name: String,
+        /// Name of the provisioner
+        provisioner: String,
+    },
+    /// Take a tenant from its provisioner
+    #[command(after_help = "\
+Example:
+  hay tenant unassign acme
+
+The keys that the provisioner has created stay valid; see `hay key list acme`.")]
+    Unassign {
+        /// Tenant name
+        name: String,
     },
     /// Show or set a tenant's quota
     #[command(after_help = "\
@@ -97,6 +124,22 @@ Omitted limits stay as they are. A change takes effect within about two seconds.
         /// The limits to set.
         #[command(flatten)]
         limits: RateLimitArgs,
+    },
+    /// Show or set how much a tenant's reads count in tiering decisions
+    #[command(after_help = "\
+Examples:
+  hay tenant weight acme
+  hay tenant weight acme 4
+  hay tenant weight acme none
+
+A higher weight gives the tenant more of the hot tier. With 0, tiering ignores its reads. This weight
+overrides those in the gateways' settings. A change takes effect within about two seconds.")]
+    Weight {
+        /// Tenant name
+        name: String,
+        /// From 0 to 64; `none` returns to the gateways' settings
+        #[arg(value_parser = weights::parse)]
+        weight: Option<NewWeight>,
     },
     /// Suspend a tenant: reject its keys but keep its data
     #[command(after_help = "\
@@ -156,9 +199,14 @@ pub async fn run(command: TenantCommand, context: Context) -> Result<Exit, Comma
     match command {
         TenantCommand::List { deleted } => list(deleted, context).await,
         TenantCommand::Show { name } => show(&name, context).await,
-        TenantCommand::Create { name, trash } => create(&name, trash, context).await,
+        TenantCommand::Create { name, trash, provisioner } => {
+            create(&name, trash, provisioner, context).await
+        }
+        TenantCommand::Assign { name, provisioner } => assign(&name, Some(&provisioner), context).await,
+        TenantCommand::Unassign { name } => assign(&name, None, context).await,
         TenantCommand::Quota { name, limits, count } => quota(&name, limits, count, context).await,
         TenantCommand::Limit { name, limits } => rate_limits::run(&name, limits, context).await,
+        TenantCommand::Weight { name, weight } => weights::run(&name, weight, context).await,
         TenantCommand::Suspend { name } => suspend(&name, context).await,
         TenantCommand::Resume { name } => resume(&name, context).await,
         TenantCommand::Rename { name, to } => rename(&name, &to, context).await,
@@ -213,6 +261,12 @@ async fn show(name: &str, context: Context) -> Result<Exit, CommandError> {
     if let Some(since) = &tenant.suspended {
         context.out.line(format_args!("suspended     {since}"))?;
     }
+    if tenant.is_provisioner {
+        context.out.line("role          provisioner")?;
+    }
+    if let Some(provisioner) = tenant.provisioner {
+        context.out.line(format_args!("provisioner   {provisioner}"))?;
+    }
     context.out.line(format_args!("id            {}", tenant.id))?;
     Ok(Exit::Ok)
 }
@@ -226,8 +280,16 @@ pub fn parse_trash_period(text: &str) -> Result<u64, String> {
     }
 }
 
-async fn create(name: &str, trash_s: Option<u64>, context: Context) -> Result<Exit, CommandError> {
-    let tenant = context.client.create_tenant(name).await?;
+async fn create(
+    name: &str,
+    trash_s: Option<u64>,
+    is_provisioner: bool,
+    context: Context,
+) -> Result<Exit, CommandError> {
+    let tenant = match is_provisioner {
+        true => context.client.create_provisioner(name).await?,
+        false => context.client.create_tenant(name).await?,
+    };
     if let Some(period_s) = trash_s {
         let set = context.client.set_trash(&RemotePath::parse(&format!("tenant:{name}/"))?, period_s).await;
         let subject = "the tenant was created, but its trash is off until `hay trash period` sets it";
@@ -235,6 +297,17 @@ async fn create(name: &str, trash_s: Option<u64>, context: Context) -> Result<Ex
     }
     print(context.out, &tenant, |tenant| {
         format!("created tenant {}; create a key for it with `hay key create`", text(&tenant.usage.name))
+    })
+}
+
+async fn assign(name: &str, provisioner: Option<&str>, context: Context) -> Result<Exit, CommandError> {
+    let tenant = context.client.set_provisioner(name, provisioner).await?;
+    print(context.out, &tenant, |tenant| {
+        let name = text(&tenant.usage.name);
+        match provisioner {
+            Some(provisioner) => format!("tenant {name} belongs to provisioner {}", text(provisioner)),
+            None => format!("tenant {name} belongs to no provisioner; its keys stay valid"),
+        }
     })
 }
 

@@ -19,6 +19,7 @@ pub async fn whoami(context: Context) -> Result<Exit, CommandError> {
     let identity = context.client.whoami().await?;
     let role = match identity {
         api::Whoami { administrator: true, .. } => "administrator",
+        api::Whoami { provisioner: true, .. } => "provisioner",
         api::Whoami { user: None, .. } => "tenant",
         api::Whoami { manager: true, .. } => "manager",
         api::Whoami { .. } => "member",

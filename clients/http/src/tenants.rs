@@ -24,6 +24,22 @@ impl Client {
         self.mutate(route).await
     }
 
+    /// Creates a tenant whose own keys create and manage other tenants.
+    pub async fn create_provisioner(&self, name: &str) -> Result<api::Tenant, ApiError> {
+        let request = api::CreateTenantRequest { name: name.to_owned() };
+        self.mutate(route(&api::CREATE_PROVISIONER).json(&request)).await
+    }
+
+    /// Assigns a tenant to a provisioner, or to none.
+    pub async fn set_provisioner(
+        &self,
+        tenant: &str,
+        provisioner: Option<&str>,
+    ) -> Result<api::Tenant, ApiError> {
+        let request = api::SetProvisionerRequest { provisioner: provisioner.map(str::to_owned) };
+        self.mutate(route(&api::SET_PROVISIONER).at(tenant).json(&request)).await
+    }
+
     /// Checks that a tenant can be deleted, and returns it.
     pub async fn delete_tenant_dry_run(&self, tenant: &str) -> Result<api::Tenant, ApiError> {
         self.call(route(&api::DELETE_TENANT).at(tenant).query("dry_run", true).expecting()).await

@@ -6,6 +6,7 @@ use hay_common::error::ErrorCode;
 use http::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
+use crate::narrow_tokens::NarrowAccess;
 use crate::parameters::{IDEMPOTENCY_KEY, Parameter};
 
 /// An operation of the HTTP API, with the JSON types of its request's body and of its reply. Either is `()` if
@@ -37,6 +38,8 @@ pub struct Definition {
     pub is_lenient: bool,
     /// See [`Endpoint::api_key_only`].
     pub needs_api_key: bool,
+    /// See [`Endpoint::narrow`].
+    pub narrow_access: &'static [NarrowAccess],
     /// The status of the usual response.
     pub status: u16,
     pub reply_type: BodyType,
@@ -66,6 +69,7 @@ impl<Body: JsonSchema, Reply: JsonSchema> Endpoint<Body, Reply> {
             body_type: BodyType::of::<Body>(),
             is_lenient: false,
             needs_api_key: false,
+            narrow_access: &[],
             status: if matches!(reply_type, BodyType::Empty) { 204 } else { 200 },
             reply_type,
             other_responses: &[],
@@ -150,6 +154,12 @@ impl<Body: JsonSchema, Reply: JsonSchema> Endpoint<Body, Reply> {
         self
     }
 
+    /// Accepts narrow tokens with one of these kinds of access. By default, an endpoint refuses them all.
+    pub(crate) const fn narrow(mut self, access: &'static [NarrowAccess]) -> Self {
+        self.definition.narrow_access = access;
+        self
+    }
+
     /// Adds request headers.
     pub(crate) const fn headers(mut self, headers: &'static [Parameter]) -> Self {
         self.definition.headers.extend(headers);
@@ -224,6 +234,10 @@ pub enum AccessLevel {
     TenantWriter,
     /// The tenant's managers and administrators.
     Manager,
+    /// Like `Manager`, and also the tenant's provisioner.
+    KeyManager,
+    /// Administrators, and provisioners for their own tenants.
+    Provisioner,
     /// Cluster administrators.
     Administrator,
 }
@@ -241,6 +255,8 @@ impl AccessLevel {
             Self::Tenant => "tenant",
             Self::TenantWriter => "tenant-writer",
             Self::Manager => "manager",
+            Self::KeyManager => "key-manager",
+            Self::Provisioner => "provisioner",
             Self::Administrator => "administrator",
         }
     }

@@ -18,6 +18,9 @@ pub struct Whoami {
     pub user: Option<String>,
     /// Whether the user is a manager of the tenant.
     pub manager: bool,
+    /// Whether the key is one of a provisioner's own keys.
+    #[serde(default)]
+    pub provisioner: bool,
     /// Whether the key may only read, or also write.
     pub access: Option<Access>,
 }

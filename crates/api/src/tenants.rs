@@ -60,6 +60,11 @@ pub struct Tenant {
     pub deleted: Option<Timestamp>,
     /// When the tenant was suspended, or null if it is active.
     pub suspended: Option<Timestamp>,
+    /// Whether the tenant's own keys create and manage other tenants.
+    #[serde(default)]
+    pub is_provisioner: bool,
+    /// The provisioner that the tenant belongs to, or null.
+    pub provisioner: Option<TenantId>,
     /// The bytes that count against the quota, including uploads in progress. Present only if the quota counts
     /// distinct bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,6 +93,15 @@ pub struct DeletedTenant {
 #[serde(deny_unknown_fields)]
 pub struct CreateTenantRequest {
     pub name: String,
+}
+
+/// Assigns a tenant to a provisioner.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Assignment")]
+#[serde(deny_unknown_fields)]
+pub struct SetProvisionerRequest {
+    /// The provisioner's name or ID. Omitted or null means none.
+    pub provisioner: Option<String>,
 }
 
 /// Renames a tenant.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::leases::WriteOptions;
 
 use crate::keys::Access;
+use crate::scope::Scope;
 
 /// SHA-256 of a bearer token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -36,12 +37,14 @@ pub struct Caller {
     /// Whether the request has only a presigned URL or a public link of the token's holder.
     #[serde(skip)]
     pub is_link: bool,
+    /// Set if the request has only a narrow token of the token's holder.
+    pub scope: Option<Scope>,
 }
 
 impl Caller {
     /// A caller whose connection is unknown.
     pub const fn new(token: TokenHash, tree: Option<TenantId>) -> Self {
-        Self { token, tree, connection: None, options: None, is_link: false }
+        Self { token, tree, connection: None, options: None, is_link: false, scope: None }
     }
 }
 
@@ -87,6 +90,8 @@ pub struct Whoami {
     pub user: Option<String>,
     /// Whether the user is a manager of the tenant.
     pub is_manager: bool,
+    /// Whether the token is one of a provisioner's own keys.
+    pub is_provisioner: bool,
     /// Whether the token may write.
     pub access: Option<Access>,
 }

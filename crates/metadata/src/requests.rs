@@ -18,6 +18,7 @@ use crate::policies::{KeyMaintenance, KeysQuery};
 use crate::presigned::PublicLinkQuery;
 use crate::principals::TokenSignIn;
 use crate::tenants::InitialItem;
+use crate::uploads::OtherUploadId;
 
 /// Returns the principal that the caller's token authenticates.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -26,7 +27,13 @@ pub struct Identify {
     pub action: Option<String>,
     /// Whether the managers of a tenant may take that action too.
     pub allow_managers: bool,
+    /// Whether provisioners may take that action too.
+    pub allow_provisioners: bool,
 }
+
+/// Fails if the caller's token is unknown, or is an administrator's or a provisioner's. The denial is audited.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct RefusePrivileged {}
 
 /// Reads a page of a tree's change feed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -86,6 +93,13 @@ pub struct OwnUploads {
 pub struct AllUploads {
     /// The last upload of the previous page, with the principal that started it.
     pub after: Option<(PrincipalId, UploadId)>,
+    pub limit: usize,
+}
+
+/// Lists the tree's uploads that are not resumable ones. Needs a manager of the tree.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct OtherUploads {
+    pub after: Option<OtherUploadId>,
     pub limit: usize,
 }
 
@@ -196,7 +210,11 @@ pub struct WebhookTargets {}
 
 /// The event rules of the caller's tree.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct EventRules {}
+pub struct EventRules {
+    /// Asks for the administrators' rules for all trees instead.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_tenants: bool,
+}
 
 /// Which filer should serve the caller's requests. Access is not checked, so the reply must not leave the gateway.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -251,6 +269,10 @@ pub struct TenantStates {
 /// is admitting will be.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TenantOfCaller {}
+
+/// The stored weights of all tenants. Requires an administrator.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct StoredWeights {}
 
 /// The caller's tenant, names and key, or `None` if its token is refused. No denial is audited.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -107,6 +107,12 @@ pub enum Change {
     SetDirectoryQuota { tenant: TenantId, path: String, limit_bytes: Option<u64> },
     /// Records what a document lists, and disables or enables it.
     Declare(Box<Declare>),
+    /// Creates a tenant whose own keys hold the provisioner role. No tenant gains or loses that role later.
+    CreateProvisioner { name: String, tenant: TenantId, root: EntryId },
+    /// Assigns a tenant to a provisioner, or to none.
+    SetProvisioner { tenant: TenantId, provisioner: Option<TenantId> },
+    /// Sets or removes a tenant's weight in tiering decisions.
+    SetWeight { tenant: TenantId, weight: Option<u32> },
 }
 
 /// What the filer must know of a [`Change`] without applying it.
@@ -132,7 +138,9 @@ impl Change {
     pub fn effect(&self) -> ChangeEffect {
         use ChangeReply::{Done, Principal, Secret, Tenant};
         match self {
-            Self::CreateTenant { .. } => ChangeEffect { grows: true, reply: Tenant },
+            Self::CreateTenant { .. } | Self::CreateProvisioner { .. } => {
+                ChangeEffect { grows: true, reply: Tenant }
+            }
             Self::DeleteTenant { .. }
             | Self::SuspendTenant { .. }
             | Self::ResumeTenant { .. }
@@ -162,6 +170,8 @@ impl Change {
             | Self::Chunking(_)
             | Self::Events(_)
             | Self::SetRateLimits { .. }
+            | Self::SetWeight { .. }
+            | Self::SetProvisioner { .. }
             | Self::SetQuotaCount { .. }
             | Self::AuditDirectory { .. }
             | Self::SetLinkPolicy { .. }
@@ -206,12 +216,22 @@ pub struct RateLimits {
     pub write_bytes_per_s: Option<u64>,
 }
 
-/// What a gateway must know about a tenant to pace its requests and to end its transfers.
+/// What a gateway must know about a tenant to pace its requests, weigh its reads and end its transfers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantState {
     /// Also true for a deleted tenant.
     pub is_suspended: bool,
     pub limits: RateLimits,
+    /// The stored weight, which overrides those in the gateway's settings.
+    pub weight: Option<u32>,
+}
+
+/// A weight that is stored with its tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredWeight {
+    pub tenant: TenantId,
+    pub name: String,
+    pub weight: u32,
 }
 
 /// The tenant that a gateway counts a caller's requests against.
@@ -220,6 +240,7 @@ pub struct CallerTenant {
     pub id: TenantId,
     /// Whether the caller is a cluster administrator.
     pub is_administrator: bool,
+    pub is_provisioner: bool,
     pub state: TenantState,
 }
 
@@ -251,6 +272,14 @@ pub struct Tenant {
     pub deleted_ms: Option<u64>,
     /// When the tenant was suspended, if it is.
     pub suspended_ms: Option<u64>,
+    pub provisioning: Option<Provisioning>,
+}
+
+/// A tenant's relation to provisioners. A provisioner cannot belong to another, so the role never spreads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Provisioning {
+    Provisioner,
+    ProvisionedBy(TenantId),
 }
 
 /// A tenant's usage and quota.

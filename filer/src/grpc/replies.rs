@@ -50,6 +50,7 @@ pub(super) fn whoami(info: TokenInfo) -> Whoami {
         tenant_name: info.tenant_name,
         user: info.user,
         is_manager: row.user == Some(Role::Manager),
+        is_provisioner: row.provisioner,
         access: Some(row.access),
     }
 }
@@ -73,6 +74,7 @@ pub(super) fn tenant(info: TenantInfo) -> Tenant {
         created_ms: info.created_ms,
         deleted_ms: info.deleted_ms,
         suspended_ms: info.suspended_ms,
+        provisioning: info.provisioning,
     }
 }
 

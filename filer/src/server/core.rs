@@ -11,12 +11,15 @@ use hay_common::limits::RPC_BATCH_ITEMS_MAX;
 use hay_common::model::{EntryInfo, LocatedChunk};
 use hay_common::random::SharedRandom;
 use hay_metadata::leases::WriteOptions;
+use hay_metadata::scope::Scope;
+use hay_metadata::requests::Identify;
 use hay_metadata::status::{MergerStatus, ReconcilerTotals, StorageSizes};
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{Caller, ClientCommand, Details, Op, Proposal, Reply, TokenHash};
 use hay_namespace::limits::SESSION_TTL;
 use hay_namespace::query::{self, ClusterTotals, TokenInfo};
 use hay_namespace::refusal::Refusal;
+use hay_namespace::schema::values::TokenRow;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -99,6 +102,7 @@ pub struct AddressedCommand {
     pub options: Option<WriteOptions>,
     /// See [`Caller::is_link`].
     pub is_link: bool,
+    pub scope: Option<Scope>,
 }
 
 impl AddressedCommand {
@@ -109,6 +113,7 @@ impl AddressedCommand {
             connection: self.details.connection,
             options: self.options,
             is_link: self.is_link,
+            scope: self.scope,
         }
     }
 }
@@ -146,28 +151,12 @@ impl Core {
         }
     }
 
-    /// Identifies a token's holder. If `operation` is given, also requires an administrator or,
-    /// with `allow_managers`, a manager of the tenant.
-    pub async fn whoami(
-        &self,
-        token: TokenHash,
-        operation: Option<&str>,
-        allow_managers: bool,
-    ) -> Result<TokenInfo, Failure> {
+    /// Identifies a token's holder. If the request names an action, also requires a role that may take it.
+    pub async fn whoami(&self, token: TokenHash, request: &Identify) -> Result<TokenInfo, Failure> {
         self.backend.read_barrier().await?;
+        let operation = request.action.as_deref();
         let info = self.reader.identify(token, query::whoami).await;
-        let info = info.and_then(|info| match operation {
-            Some(_) if allow_managers && info.principal.manages(info.principal.tenant) => Ok(info),
-            Some(_) if allow_managers => {
-                let text = "this operation requires a cluster administrator or a manager of the tenant";
-                Err(Failure::new(ErrorCode::Forbidden, text))
-            }
-            Some(_) if !info.principal.administrator => {
-                let text = "this operation requires a cluster administrator";
-                Err(Failure::new(ErrorCode::Forbidden, text))
-            }
-            _ => Ok(info),
-        });
+        let info = info.and_then(|info| require_role(&info.principal, request).map(|()| info));
         let attempt = if operation.is_some() { Attempt::ADMINISTER } else { Attempt::READ };
         self.audit_state.count_denial_in(Caller::from(&token), attempt, operation.unwrap_or_default(), &info);
         info
@@ -195,6 +184,26 @@ impl Core {
     pub async fn storage_sizes(&self) -> Result<StorageSizes, Failure> {
         self.reader.query(Effort::Large, hay_namespace::savings::storage_sizes).await
     }
+}
+
+fn require_role(auth: &TokenRow, request: &Identify) -> Result<(), Failure> {
+    let is_allowed = request.action.is_none()
+        || auth.administrator
+        || (request.allow_managers && auth.manages(auth.tenant))
+        || (request.allow_provisioners && auth.provisioner);
+    if is_allowed {
+        return Ok(());
+    }
+    let others = match (request.allow_managers, request.allow_provisioners) {
+        (true, true) => " or a manager of the tenant, or its provisioner",
+        (true, false) => " or a manager of the tenant",
+        (false, true) => " or a provisioner",
+        (false, false) => "",
+    };
+    Err(Failure::new(
+        ErrorCode::Forbidden,
+        format!("this operation requires a cluster administrator{others}"),
+    ))
 }
 
 /// Rejects a batch with too many items.

@@ -118,7 +118,7 @@ fn begin_request(put: PutFile) -> v1::BeginRequest {
     BeginPut { caller: Caller::from(&TOKEN), put, content, size: None, ticket: None, md5: None }.into()
 }
 
-const WHOAMI: Identify = Identify { action: None, allow_managers: false };
+const WHOAMI: Identify = Identify { action: None, allow_managers: false, allow_provisioners: false };
 
 fn changes(since: Since) -> NextChanges {
     NextChanges { query: ChangesQuery { since, prefix: String::new(), limit: 10 }, wait: Duration::ZERO }

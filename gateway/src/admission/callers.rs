@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use hay_cluster_client::FilerClient;
 use hay_cluster_client::filer::activity::{Sender, link_holder};
-use hay_cluster_client::filer::requests::{DescribeCaller, TenantOfCaller};
+use hay_cluster_client::filer::requests::{DescribeCaller, RefusePrivileged, TenantOfCaller};
 use hay_cluster_client::filer::s3::ANONYMOUS;
 use hay_cluster_client::filer::{
     Caller, CallerTenant, KeyState, KeyUse, TENANT_STATES_MAX, TokenHash, is_key_use_due,
 };
 use hay_common::clock::SharedClock;
-use hay_common::error::Failure;
+use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -67,6 +67,7 @@ impl Subject<'_> {
 pub(super) struct KnownCaller {
     pub(super) account: Arc<Account>,
     pub(super) is_administrator: bool,
+    is_provisioner: bool,
     /// A token can be revoked, and an identity or a bucket's name can pass to another tenant.
     expires_at: Duration,
     names: Arc<Names>,
@@ -81,6 +82,10 @@ struct Names {
 }
 
 impl KnownCaller {
+    pub(super) fn is_privileged(&self) -> bool {
+        self.is_administrator || self.is_provisioner
+    }
+
     pub(super) fn key_name(&self) -> Option<Arc<str>> {
         self.names.key.clone()
     }
@@ -88,6 +93,20 @@ impl KnownCaller {
     pub(super) fn tally(&self, subject: Subject<'_>) -> Arc<Tally> {
         let is_link = matches!(subject, Subject::Caller(caller) if caller.is_presigned());
         Arc::clone(if is_link { &self.names.links } else { &self.names.own })
+    }
+}
+
+/// Gives the read path the stored weights of the tenants that have been admitted.
+pub(crate) struct StoredWeights(pub(super) Arc<Callers>);
+
+impl StoredWeights {
+    pub(crate) fn of(&self, caller: &Authenticated) -> Option<u32> {
+        let now = self.0.clock.monotonic();
+        let mut known = self.0.known.lock();
+        let known = known.get_mut(&Subject::Caller(caller).cache_key())?;
+        // An expired entry stays expired, but is retained for as long as a download asks for it.
+        known.expires_at = known.expires_at.max(now);
+        *known.account.weight.lock()
     }
 }
 
@@ -132,13 +151,32 @@ impl Callers {
         let account = self.active_account(tenant.id);
         account.update(tenant.state);
         let expires_at = self.clock.monotonic() + CALLER_TENANT_TTL;
-        let caller = KnownCaller { account, is_administrator: tenant.is_administrator, expires_at, names };
+        let caller = KnownCaller {
+            account,
+            is_administrator: tenant.is_administrator,
+            is_provisioner: tenant.is_provisioner,
+            expires_at,
+            names,
+        };
         let mut known = self.known.lock();
         if known.len() >= CALLER_CACHE_ENTRIES_MAX {
             known.clear();
         }
         known.insert(subject.cache_key(), caller.clone());
         Ok(Some(caller))
+    }
+
+    pub(super) async fn refuse_privileged(&self, caller: &Authenticated) -> Result<(), Failure> {
+        // The question is about the key, so it omits the scope of a narrow token.
+        let key = Caller::from(&TokenHash(caller.token_hash()));
+        let checked = self.filer.call(key, RefusePrivileged {}).await;
+        checked.map_err(|failure| match failure.code {
+            // A visitor learns nothing about the key.
+            ErrorCode::Unauthenticated if caller.is_presigned() => {
+                Failure::new(failure.code, "this link is no longer valid; ask for a new one")
+            }
+            _ => caller.explain_failure(failure),
+        })
     }
 
     async fn identify(&self, subject: Subject<'_>) -> Result<Option<(CallerTenant, Arc<Names>)>, Failure> {

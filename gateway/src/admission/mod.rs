@@ -4,7 +4,8 @@
 //! A request holds a *request permit* while the gateway sets its pace. It holds a *transfer permit* instead
 //! while the client does: if it has a body, a streamed response or a long poll.
 //!
-//! Attribution affects only scheduling. The filer still authorises every request.
+//! Attribution affects only scheduling. The filer still authorises every request. Every credential passes here,
+//! whatever its port, so this is also where a gateway refuses privileged ones.
 
 mod accounts;
 mod callers;
@@ -28,11 +29,12 @@ use hay_rpc::Phase;
 
 use crate::activity::Tallies;
 use crate::activity::reports::Reports;
+use crate::identity::auth::Authenticated;
 use crate::limits::{ADMINISTRATOR_LOOKUP_TIMEOUT, RESERVE_FACTOR, UNCOUNTED_RESPONSE_BYTES_MAX};
 use callers::{Callers, KnownCaller};
 
 pub(crate) use accounts::{Api, Direction};
-pub(crate) use callers::Subject;
+pub(crate) use callers::{StoredWeights, Subject};
 pub(crate) use limit::{Limit, Overload};
 pub(crate) use meter::{Meter, Suspended};
 pub(crate) use request::{Admission, RequestKind, current_owner, current_sender};
@@ -63,13 +65,19 @@ pub(crate) struct AdmissionControl {
     pub(crate) watchers: Limit,
     /// Takes the place of `requests` for administration, so that no tenant can lock the operator out.
     pub(crate) administration: Limit,
-    callers: Callers,
+    callers: Arc<Callers>,
+    refuses_privileged: bool,
     /// Each upload in progress holds a clone.
     uploads: Arc<()>,
 }
 
 impl AdmissionControl {
-    pub(crate) fn new(capacities: Capacities, filer: &FilerClient, clock: &SharedClock) -> Self {
+    pub(crate) fn new(
+        capacities: Capacities,
+        refuses_privileged: bool,
+        filer: &FilerClient,
+        clock: &SharedClock,
+    ) -> Self {
         let counted = |name, capacity| Limit::new(name, capacity, RESERVE_FACTOR * capacity, clock);
         // A transfer can occupy a connection. With the reserve, they leave a sixteenth of the connections free.
         let transfers = capacities.transfers.min(capacities.connections.div_ceil(2));
@@ -78,9 +86,14 @@ impl AdmissionControl {
             transfers: Limit::new("transfers", transfers, transfers * 7 / 8, clock),
             watchers: counted("watchers", CHANGES_LONG_POLLS_MAX),
             administration: counted("administration", capacities.requests),
-            callers: Callers::new(filer.clone(), clock.clone()),
+            callers: Arc::new(Callers::new(filer.clone(), clock.clone())),
+            refuses_privileged,
             uploads: Arc::default(),
         }
+    }
+
+    pub(crate) fn stored_weights(&self) -> StoredWeights {
+        StoredWeights(Arc::clone(&self.callers))
     }
 
     /// Attributes a request to the tenant of `subject`, and waits briefly for its permit. A request may be
@@ -89,7 +102,8 @@ impl AdmissionControl {
     /// A caller whose token is refused is admitted without a tenant. Its handler reports and audits the refusal.
     ///
     /// # Errors
-    /// Returns `overloaded` if a limit is reached, or the error of an unreachable filer.
+    /// Returns `overloaded` if a limit is reached, the error of an unreachable filer, or that of
+    /// [`Self::check_unprivileged`].
     pub(crate) async fn admit(
         &self,
         admission: &Admission,
@@ -105,6 +119,13 @@ impl AdmissionControl {
             Some((subject, None)) => Box::pin(self.look_up(admission, subject, kind)).await?,
         };
         note_sender(admission, caller.as_ref().zip(subject));
+        // A token never gains a privileged role, so an outdated answer that it has none is still right.
+        if self.refuses_privileged
+            && let Some(Subject::Caller(sender)) = subject
+            && caller.as_ref().is_none_or(KnownCaller::is_privileged)
+        {
+            Box::pin(self.check_unprivileged(sender)).await?;
+        }
         let is_administrator = caller.as_ref().is_some_and(|caller| caller.is_administrator);
         let kind = match kind {
             RequestKind::Administration if !is_administrator => RequestKind::Other,
@@ -133,6 +154,18 @@ impl AdmissionControl {
         }
         admission.hold_request_permit(self.request_limit(kind).take(owner, 1).await?);
         Ok(())
+    }
+
+    /// On a gateway that refuses privileged credentials, has the filer check the caller. Any other gateway accepts all.
+    ///
+    /// # Errors
+    /// Returns `forbidden` for an administrator or a provisioner, and `unauthenticated` for an unknown token.
+    pub(crate) async fn check_unprivileged(&self, caller: &Authenticated) -> Result<(), Failure> {
+        if !self.refuses_privileged {
+            return Ok(());
+        }
+        let _permit = self.request_permit().await?;
+        self.callers.refuse_privileged(caller).await
     }
 
     /// Asks the filer. If that fails, an outdated answer is better than none: a request without a tenant would

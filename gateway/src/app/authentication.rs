@@ -1,6 +1,6 @@
 //! Identifies and authorises callers, with the help of the filer.
 
-use hay_cluster_client::filer::requests::SignInUser;
+use hay_cluster_client::filer::requests::{Identify, SignInUser};
 use hay_cluster_client::filer::{NO_CALLER, RuleMatch, SignIn, SignedIn, TokenSignIn, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use http::HeaderMap;
@@ -143,5 +143,19 @@ impl App {
     /// Requires a tenant manager or a cluster administrator, and returns the caller's identity.
     pub(crate) async fn manager(&self, caller: &Authenticated) -> Result<Whoami, Failure> {
         self.deps.filer.manager(token(caller)).await.map_err(explain_filer_outage)
+    }
+
+    /// Requires a provisioner or a cluster administrator. The filer checks which tenants a provisioner reaches.
+    pub(crate) async fn provisioner(&self, caller: &Authenticated) -> Result<Whoami, Failure> {
+        let request =
+            Identify { action: Some(String::new()), allow_managers: false, allow_provisioners: true };
+        self.deps.filer.call(token(caller), request).await.map_err(explain_filer_outage)
+    }
+
+    /// Like [`App::provisioner`], but also accepts a tenant manager.
+    pub(crate) async fn key_manager(&self, caller: &Authenticated) -> Result<Whoami, Failure> {
+        let request =
+            Identify { action: Some(String::new()), allow_managers: true, allow_provisioners: true };
+        self.deps.filer.call(token(caller), request).await.map_err(explain_filer_outage)
     }
 }

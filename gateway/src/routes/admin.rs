@@ -53,6 +53,7 @@ async fn whoami(Call { app, caller, .. }: Call<'_>) -> Result<api::Whoami, HttpE
         administrator: identity.principal.administrator,
         user: identity.user,
         manager: identity.is_manager,
+        provisioner: identity.is_provisioner,
         access: identity.access.map(super::keys::access_json),
     })
 }

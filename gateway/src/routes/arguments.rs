@@ -41,12 +41,14 @@ pub(super) async fn parse_and_run(
     }
 }
 
-/// Verifies the token, and the role if the endpoint is for administrators or managers. The filer checks the other
+/// Verifies the token, and the role of an administrator, provisioner or manager. The filer checks the other
 /// access levels when it serves the request.
 async fn identify(operation: &Operation, Call { app, caller, .. }: Call<'_>) -> Result<Whoami, Failure> {
     let identity = match operation.access {
         AccessLevel::Administrator => app.administrator(&caller).await?,
         AccessLevel::Manager => app.manager(&caller).await?,
+        AccessLevel::KeyManager => app.key_manager(&caller).await?,
+        AccessLevel::Provisioner => app.provisioner(&caller).await?,
         _ => app.whoami(&caller).await?,
     };
     if operation.needs_api_key {

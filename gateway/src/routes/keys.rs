@@ -1,5 +1,5 @@
-//! Routes for API keys and temporary tokens. Administrators manage all keys; managers manage their users'
-//! keys.
+//! Routes for API keys and temporary tokens. Administrators manage all keys, provisioners those of their
+//! tenants, and managers those of their users.
 
 use std::collections::{HashMap, HashSet};
 
@@ -52,7 +52,7 @@ pub(super) fn operations() -> Vec<Operation> {
 async fn list(call: Call<'_>) -> Result<api::KeyPage, HttpError> {
     let Call { app, caller, .. } = call;
     let limit = call.query.number(api::LIMIT);
-    let identity = app.manager(&caller).await?;
+    let identity = app.key_manager(&caller).await?;
     let tenant = selected_tenant(call, &identity).await?;
     let after = call.query.text(api::AFTER).to_owned();
     let (keys, more) = app.deps.filer.call(token(&caller), KeyQuery { tenant, after, limit }).await?;
@@ -68,7 +68,7 @@ async fn list(call: Call<'_>) -> Result<api::KeyPage, HttpError> {
 
 async fn get_policy(call: Call<'_>) -> Result<api::KeyPolicy, HttpError> {
     let Call { app, caller, .. } = call;
-    let identity = app.manager(&caller).await?;
+    let identity = app.key_manager(&caller).await?;
     let name = call.name.to_owned();
     let tenant = selected_tenant(call, &identity).await?;
     let query = KeyPolicyText { tenant, name };
@@ -241,7 +241,7 @@ async fn issue(call: Call<'_>, identity: Whoami) -> Result<api::IssuedToken, Htt
 /// Disables or enables a key of `tenant=`.
 async fn set_disabled(call: Call<'_>, is_disabled: bool) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
-    let identity = app.manager(&caller).await?;
+    let identity = app.key_manager(&caller).await?;
     let name = call.name.to_owned();
     let tenant = selected_tenant(call, &identity).await?;
     tracing::info!(by = %identity.principal.id, %tenant, name, is_disabled, "key state change requested");
@@ -256,7 +256,7 @@ async fn set_disabled(call: Call<'_>, is_disabled: bool) -> Result<(), HttpError
 /// Revokes a key of `tenant=`.
 async fn revoke(call: Call<'_>) -> Result<(), HttpError> {
     let Call { app, caller, .. } = call;
-    let identity = app.manager(&caller).await?;
+    let identity = app.key_manager(&caller).await?;
     let name = call.name.to_owned();
     let tenant = selected_tenant(call, &identity).await?;
     tracing::info!(by = %identity.principal.id, %tenant, name, "key revocation requested");

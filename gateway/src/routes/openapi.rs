@@ -17,8 +17,8 @@ use crate::routes::table::{Handler, Operation};
 
 const DESCRIPTION: &str = "A distributed, content-addressed, multi-tenant file store. See docs/http-api.md for \
     examples and docs/users.md for access control. Every GET route also supports HEAD. The \
-    `x-haystore-access` field states who may call each operation. The server measures lengths in UTF-8 \
-    bytes.";
+    `x-haystore-access` field states who may call each operation, and `x-haystore-narrow-access` which \
+    narrow tokens may. The server measures lengths in UTF-8 bytes.";
 
 static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
     let mut text = format!("{:#}", document());
@@ -130,6 +130,14 @@ fn simplify_schemas(value: &mut Value) {
             if fields.get("format").is_some_and(|format| format == "uuid") {
                 fields.remove("format");
             }
+            // openapi-typescript makes a field with a `default` required, also in a request.
+            if let Some(Value::Object(properties)) = fields.get_mut("properties") {
+                for property in properties.values_mut().filter_map(Value::as_object_mut) {
+                    if let Some(default) = property.remove("default") {
+                        property.insert("x-haystore-default".into(), default);
+                    }
+                }
+            }
             fields.values_mut().for_each(simplify_schemas);
         }
         Value::Array(items) => items.iter_mut().for_each(simplify_schemas),
@@ -171,6 +179,9 @@ fn operation_json(operation: &Operation, schemas: &mut Schemas) -> Value {
             matches!(operation.handler, Handler::Public(_)) && operation.access == AccessLevel::Public;
         if is_public || operation.access == AccessLevel::Presigned {
             fields.insert("security".into(), json!([]));
+        }
+        if !operation.narrow_access.is_empty() {
+            fields.insert("x-haystore-narrow-access".into(), json!(operation.narrow_access));
         }
         if let Some(content) = content(operation.body_type, &mut schemas.requests) {
             // An overridden HEAD or DELETE has no body.
@@ -283,6 +294,8 @@ fn codes(operation: &Operation) -> Vec<ErrorCode> {
         | AccessLevel::Tenant
         | AccessLevel::TenantWriter
         | AccessLevel::Manager
+        | AccessLevel::KeyManager
+        | AccessLevel::Provisioner
         | AccessLevel::Administrator => &[ErrorCode::Unauthenticated, ErrorCode::Forbidden],
     };
     let mut codes = implied.to_vec();

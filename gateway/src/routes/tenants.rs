@@ -20,7 +20,14 @@ use crate::operations::fingerprint::Fingerprint;
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         serve!(LIST_TENANTS, list(call)),
-        serve!(CREATE_TENANT, create(call, identity, body)),
+        serve!(CREATE_TENANT, |call, identity, body| create(call, identity, body, TenantKind::Ordinary)),
+        serve!(CREATE_PROVISIONER, |call, identity, body| create(
+            call,
+            identity,
+            body,
+            TenantKind::Provisioner
+        )),
+        serve!(SET_PROVISIONER, set_provisioner(call, identity, body)),
         serve!(GET_TENANT, show(call)),
         serve_custom!(DELETE_TENANT, |call| delete(call)),
         serve!(SET_QUOTA, set_quota(call, identity, body)),
@@ -53,30 +60,58 @@ async fn show(call: Call<'_>) -> Result<api::Tenant, HttpError> {
     Ok(tenant_json(&tenant))
 }
 
+enum TenantKind {
+    Ordinary,
+    Provisioner,
+}
+
 async fn create(
     call: Call<'_>,
     identity: Whoami,
     body: api::CreateTenantRequest,
+    kind: TenantKind,
 ) -> Result<api::Tenant, HttpError> {
     let Call { app, caller, .. } = call;
     let api::CreateTenantRequest { name } = body;
     let random = app.deps.random.as_ref();
     let tenant = TenantId::from_random(random.u128());
-    let fingerprint = Fingerprint::new("create tenant").with(name.as_bytes()).finish();
-    let change =
-        Change::CreateTenant { name: name.clone(), tenant, root: EntryId::from_random(random.u128()) };
-    tracing::info!(by = %identity.principal.id, name, "tenant creation requested");
+    let root = EntryId::from_random(random.u128());
+    let (action, change) = match kind {
+        TenantKind::Ordinary => ("create tenant", Change::CreateTenant { name: name.clone(), tenant, root }),
+        TenantKind::Provisioner => {
+            ("create provisioner", Change::CreateProvisioner { name: name.clone(), tenant, root })
+        }
+    };
+    let fingerprint = Fingerprint::new(action).with(name.as_bytes()).finish();
+    tracing::info!(by = %identity.principal.id, name, action, "tenant creation requested");
     let idempotency_key = call.idempotency(fingerprint);
     app.deps.filer.administer(token(&caller), change, idempotency_key).await?;
     let created = find_tenant(app, &caller, &name).await?;
     Ok(tenant_json(&created))
 }
 
+async fn set_provisioner(
+    call: Call<'_>,
+    identity: Whoami,
+    body: api::SetProvisionerRequest,
+) -> Result<api::Tenant, HttpError> {
+    let Call { app, caller, .. } = call;
+    let tenant = find_tenant(app, &caller, call.name).await?.usage.tenant;
+    let provisioner = match &body.provisioner {
+        Some(name) => Some(find_tenant(app, &caller, name).await?.usage.tenant),
+        None => None,
+    };
+    app.deps.filer.administer(token(&caller), Change::SetProvisioner { tenant, provisioner }, None).await?;
+    tracing::info!(by = %identity.principal.id, %tenant, provisioner = body.provisioner, "provisioner set");
+    let tenant = find_tenant(app, &caller, &tenant.to_string()).await?;
+    Ok(tenant_json(&tenant))
+}
+
 /// Deletes a tenant and all its data. `dry_run=true` only checks that this is possible, and returns the
 /// tenant.
 async fn delete(call: Call<'_>) -> Result<Reply, HttpError> {
     let Call { app, caller, name, .. } = call;
-    let admin_id = app.administrator(&caller).await?.principal.id;
+    let caller_id = app.provisioner(&caller).await?.principal.id;
     let dry_run = call.query.flag(api::DRY_RUN);
     if dry_run {
         let tenant = find_tenant(app, &caller, name).await?;
@@ -96,7 +131,7 @@ async fn delete(call: Call<'_>) -> Result<Reply, HttpError> {
     }
     let fingerprint = Fingerprint::new("delete tenant").with(name.as_bytes());
     let tenant = change_by_name(call, fingerprint, |tenant| Change::DeleteTenant { tenant }).await?;
-    tracing::info!(by = %admin_id, name, %tenant, "tenant deleted");
+    tracing::info!(by = %caller_id, name, %tenant, "tenant deleted");
     Ok(reply::json(StatusCode::ACCEPTED, &api::DeletedTenant { id: tenant }))
 }
 
@@ -208,7 +243,7 @@ async fn set_quota_count(
 }
 
 async fn show_rate_limits(call: Call<'_>) -> Result<api::RateLimits, HttpError> {
-    // The lookup by name requires an administrator. The query of the state checks no access.
+    // The lookup by name checks access. The query of the state checks no access.
     let tenant = find_tenant(call.app, &call.caller, call.name).await?.usage.tenant;
     let states = call.app.deps.filer.tenant_states(&[tenant]).await?;
     let limits = states.first().map(|state| state.limits).unwrap_or_default();
@@ -229,8 +264,8 @@ async fn set_rate_limits(
     Ok(rate_limits_json(limits))
 }
 
-/// Returns the ID of the named tenant, or by default the caller's. Only administrators may name another
-/// tenant. Checks no other right.
+/// Returns the ID of the named tenant, or by default the caller's. Only administrators and provisioners
+/// may name another tenant. Checks no other right.
 pub(super) async fn managed_tenant(
     app: &App,
     caller: &Authenticated,

@@ -3,12 +3,15 @@
 use std::collections::HashMap;
 
 use hay_cluster_client::filer::requests::{FollowMount, OpenTree};
+use hay_cluster_client::filer::scope::Scope;
 use hay_cluster_client::filer::{Intent, Tenant, TenantSelector};
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::TenantId;
 use parking_lot::Mutex;
 
 use crate::app::App;
 use crate::identity::auth::{Authenticated, token};
+use crate::identity::narrow::{Narrowing, PrefixHash};
 use crate::message::request::path::TreePath;
 use crate::operations::read::Lookup;
 
@@ -37,7 +40,10 @@ pub(super) async fn parse_lookup(app: &App, caller: Authenticated, raw: &str) ->
 
 /// Like [`parse_lookup`], for a path that is already parsed.
 pub(super) async fn lookup(app: &App, caller: Authenticated, path: TreePath) -> Result<Lookup, Failure> {
-    if path.is_address() || path.depth_below_mounts().is_some() || (path.is_root() && path.tenant().is_some())
+    if path.is_address()
+        || path.depth_below_mounts().is_some()
+        || (path.is_root() && path.tenant().is_some())
+        || caller.narrowing().is_some()
     {
         // Boxed, so that these rare calls do not enlarge the future of every read.
         let (path, caller) = Box::pin(open(app, caller, path)).await?;
@@ -70,6 +76,9 @@ pub(super) async fn open_for(
     intent: Intent,
 ) -> Result<(TreePath, Authenticated), Failure> {
     let is_change = matches!(intent, Intent::Write | Intent::Delete);
+    if let Some((narrowing, tree)) = caller.narrowing().zip(caller.tree()) {
+        return Ok((in_signed_tree(narrowing, tree, path, intent)?, caller));
+    }
     if path.is_address() && is_change {
         let message =
             "snapshots, versions and the trash are read-only; restore or copy the file to change it";
@@ -91,6 +100,28 @@ pub(super) async fn open_for(
         Some((tree, below)) => Ok((path.rebase_on_mount(below).in_source(source), caller.in_tree(tree))),
         None => Ok((path.in_source(source), caller)),
     }
+}
+
+/// Returns a path within the tree of a narrow token. No name is looked up, so the token's holder learns nothing about
+/// other tenants and mounts. The filer checks the rest of the path, and audits a denial.
+fn in_signed_tree(
+    narrowing: &Narrowing,
+    tree: TenantId,
+    path: TreePath,
+    intent: Intent,
+) -> Result<TreePath, Failure> {
+    let Narrowing { scope, tree_prefix } = narrowing;
+    let has_prefix = |path: &TreePath| PrefixHash::of(&path.tree_prefix()) == *tree_prefix;
+    let path =
+        [path.clone().assuming_mount(), path].into_iter().find(has_prefix).ok_or_else(Scope::outside)?;
+    if path.is_root() {
+        // The gateway answers some requests for a root itself.
+        scope.check_path(tree, "")?;
+    }
+    // A reader may name the token's directory without its slash.
+    let directory = path.clone().into_directory();
+    let is_own_directory = !scope.covers(tree, path.as_str()) && scope.covers(tree, directory.as_str());
+    Ok(if is_own_directory && intent == Intent::Read { directory } else { path })
 }
 
 /// Opens the paths of one batch, and asks the filer only once for each tenant and mount. This grants nothing, because
@@ -172,7 +203,8 @@ async fn select_tenant(
 /// Looks up a tenant by name or ID.
 ///
 /// # Errors
-/// Returns `not_found`, or `forbidden` if the caller is not an administrator.
+/// Returns `not_found`, or `forbidden` unless the caller is an administrator or a provisioner. Success therefore
+/// does not show that the caller is an administrator.
 pub(super) async fn find_tenant(app: &App, caller: &Authenticated, name: &str) -> Result<Tenant, Failure> {
     fetch_tenant(app, caller, TenantSelector::Named(name.to_owned())).await
 }

@@ -51,7 +51,11 @@ async fn token_hash(request: &S3Request) -> Result<[u8; 32], Failure> {
     let token = request.header(TOKEN_HEADER)?.filter(|_| !request.is_anonymous).ok_or_else(denied)?;
     let bearer = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| denied())?;
     match request.app.authenticate(&HeaderMap::from_iter([(AUTHORIZATION, bearer)])).await {
-        Ok(caller) => Ok(caller.token_hash()),
+        Ok(caller) => {
+            // Only the request's signer has passed the admission.
+            request.app.admission.check_unprivileged(&caller).await?;
+            Ok(caller.token_hash())
+        }
         Err(failure) if failure.code == ErrorCode::Unauthenticated => Err(denied()),
         Err(failure) => Err(failure),
     }

@@ -24,7 +24,7 @@ pub(super) fn tenant_of(token_hash: &[u8]) -> Option<TenantId> {
 
 /// Answers the requests of admission control.
 pub(super) fn answer(fake_state: &mut FakeState, caller: Caller, request: AnyRequest) -> Option<Bytes> {
-    let active = TenantState { is_suspended: false, limits: RateLimits::default() };
+    let active = TenantState { is_suspended: false, limits: RateLimits::default(), weight: None };
     let state_of = |tenant| fake_state.tenant_states.get(&tenant).copied().unwrap_or(active);
     Some(match request {
         AnyRequest::TenantStates(query) => {
@@ -35,6 +35,7 @@ pub(super) fn answer(fake_state: &mut FakeState, caller: Caller, request: AnyReq
             let tenant = tenant_of(&caller.token.0).map(|id| CallerTenant {
                 id,
                 is_administrator,
+                is_provisioner: false,
                 state: state_of(id),
             });
             fake_state.calls.push("caller_tenant");
@@ -75,7 +76,7 @@ impl TestServer {
             .0
             .lock()
             .tenant_states
-            .insert(TenantId::from_random(tenant), TenantState { is_suspended, limits });
+            .insert(TenantId::from_random(tenant), TenantState { is_suspended, limits, weight: None });
     }
 }
 
@@ -101,6 +102,21 @@ async fn slow_uploads_and_long_polls_of_two_tenants_leave_a_third_its_share() {
             );
         }
         assert_eq!(server.status(&put(4, 3), b"abc").await, 201);
+    }
+}
+
+#[tokio::test]
+async fn stored_weight_overrides_the_settings_unless_it_is_ignored() {
+    for (uses_stored_weights, expected) in [(true, 4), (false, 0)] {
+        let config = GatewayConfig { default_weight: 0, uses_stored_weights, ..GatewayConfig::default() };
+        let server = server(config).await;
+        let state = TenantState { is_suspended: false, limits: RateLimits::default(), weight: Some(4) };
+        server.services.0.lock().tenant_states.insert(TenantId::from_random(1), state);
+        assert_eq!(server.status(&head("GET /api/nfs/whoami", 1), b"").await, 200);
+        let mut headers = http::HeaderMap::new();
+        headers.insert("authorization", "Bearer t1".parse().unwrap());
+        let caller = server.app.authenticate(&headers).await.unwrap();
+        assert_eq!(server.app.reads.read_weight(&caller).await, expected);
     }
 }
 

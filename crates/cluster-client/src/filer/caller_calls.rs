@@ -21,18 +21,20 @@ pub struct Signer {
 impl FilerClient {
     /// Returns the principal that the caller's token authenticates.
     pub async fn whoami(&self, caller: Caller) -> Result<Whoami, Failure> {
-        self.call(caller, Identify { action: None, allow_managers: false }).await
+        self.call(caller, Identify { action: None, allow_managers: false, allow_provisioners: false }).await
     }
 
     /// Like `whoami`, but requires an administrator. Other callers are denied, and the denial is audited as
     /// `action`.
     pub async fn administrator(&self, caller: Caller, action: &str) -> Result<Whoami, Failure> {
-        self.call(caller, Identify { action: Some(action.to_owned()), allow_managers: false }).await
+        let action = Some(action.to_owned());
+        self.call(caller, Identify { action, allow_managers: false, allow_provisioners: false }).await
     }
 
     /// Like `administrator`, but also accepts users who manage their tenant.
     pub async fn manager(&self, caller: Caller) -> Result<Whoami, Failure> {
-        self.call(caller, Identify { action: Some(String::new()), allow_managers: true }).await
+        let action = Some(String::new());
+        self.call(caller, Identify { action, allow_managers: true, allow_provisioners: false }).await
     }
 
     /// Like [`Self::whoami`], which refuses a key with a policy because it guards the native API.

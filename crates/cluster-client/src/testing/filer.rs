@@ -86,6 +86,7 @@ impl FakeFiler {
                     tenant_name: "default".into(),
                     user: None,
                     is_manager: false,
+                    is_provisioner: false,
                     access: None,
                 })
             }

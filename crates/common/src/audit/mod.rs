@@ -192,6 +192,8 @@ pub enum Action {
     Restore,
     /// Defined, changed or removed a webhook target or an event rule.
     ConfigureEvents,
+    /// Assigned a tenant to a provisioner, or to none.
+    SetProvisioner,
 }
 
 /// The result of the request.

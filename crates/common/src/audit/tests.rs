@@ -118,6 +118,7 @@ fn enum_names_and_numbers_are_stable() {
         (Action::DeleteSnapshot, "delete_snapshot"),
         (Action::Restore, "restore"),
         (Action::ConfigureEvents, "configure_events"),
+        (Action::SetProvisioner, "set_provisioner"),
     ];
     for (number, (action, _)) in actions.into_iter().enumerate() {
         assert_eq!(postcard::to_vec(&action), Ok(vec![number as u8]));

@@ -25,12 +25,7 @@ pub fn authenticate(rows: &dyn Rows, token: &TokenHash) -> OpResult<TokenRow> {
 
 /// Like [`authenticate`], but admits a key that has a policy. The caller must apply that policy, or grant nothing.
 pub(crate) fn authenticate_signer(rows: &dyn Rows, token: &TokenHash) -> OpResult<TokenRow> {
-    let Some(auth) = token_row(rows, token)? else {
-        return refuse(
-            ErrorCode::Unauthenticated,
-            "the bearer token is invalid; it is unknown or was revoked",
-        );
-    };
+    let auth = known_token(rows, token)?;
     if let Some(end) = auth.ends_ms
         && end <= log_time(rows)?.max(rows.clock_ms())
     {
@@ -49,6 +44,30 @@ pub(crate) fn authenticate_signer(rows: &dyn Rows, token: &TokenHash) -> OpResul
         return refuse(ErrorCode::Forbidden, text);
     }
     Ok(auth)
+}
+
+/// Checks a token for a gateway that refuses privileged credentials. The key's state does not count, because it
+/// may change before the request is served.
+///
+/// # Errors
+/// `unauthenticated` if the token is unknown; `forbidden` if it is an administrator's or a provisioner's.
+pub fn refuse_privileged(rows: &dyn Rows, token: &TokenHash) -> OpResult<()> {
+    let auth = known_token(rows, token)?;
+    if auth.administrator || auth.provisioner {
+        let text = "this gateway refuses the credentials of administrators and provisioners; use a tenant's key, \
+                    or a gateway without --refuse-privileged";
+        return refuse(ErrorCode::Forbidden, text);
+    }
+    Ok(())
+}
+
+fn known_token(rows: &dyn Rows, token: &TokenHash) -> OpResult<TokenRow> {
+    match token_row(rows, token)? {
+        Some(auth) => Ok(auth),
+        None => {
+            refuse(ErrorCode::Unauthenticated, "the bearer token is invalid; it is unknown or was revoked")
+        }
+    }
 }
 
 /// A credential has the present state of its identity.

@@ -11,4 +11,6 @@ pub(crate) mod link_policy;
 pub(crate) mod membership;
 pub mod permission_query;
 pub mod permissions;
+pub(crate) mod provisioning;
 pub(crate) mod rule_owners;
+pub mod scope;

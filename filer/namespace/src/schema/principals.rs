@@ -134,6 +134,9 @@ pub struct TokenRow {
     /// Set if the key has a policy: see [`super::key_policies`].
     #[serde(skip)]
     pub policy: Option<KeyId>,
+    /// Whether this is one of a provisioner's own keys. Like `administrator`, it never changes.
+    #[serde(skip)]
+    pub provisioner: bool,
 }
 
 impl TokenRow {
@@ -151,6 +154,7 @@ impl TokenRow {
             credential: None,
             is_key_disabled: false,
             policy: None,
+            provisioner: false,
         }
     }
 
@@ -168,7 +172,7 @@ impl TokenRow {
 
 impl Row for TokenRow {
     const NAME: &'static str = "token";
-    const VERSION: u8 = 5;
+    const VERSION: u8 = 6;
     hot_row!(Token);
 
     /// A row without the newer fields is still encoded as version 1, so that old logs
@@ -178,7 +182,10 @@ impl Row for TokenRow {
         if *self == (Self { administrator, ..Self::new(principal, tenant, access) }) {
             return encode_fields(1, &(principal, tenant, administrator, access), 0);
         }
-        if self.policy.is_some() {
+        if self.provisioner {
+            let v5_fields = (self, is_disabled, credential, self.is_key_disabled, self.policy);
+            encode_fields(6, &(v5_fields, self.provisioner), 0)
+        } else if self.policy.is_some() {
             encode_fields(5, &(self, is_disabled, credential, self.is_key_disabled, self.policy), 0)
         } else if self.is_key_disabled {
             encode_fields(4, &(self, is_disabled, credential, self.is_key_disabled), 0)
@@ -210,6 +217,11 @@ impl Row for TokenRow {
                 let (row, is_disabled, credential, is_key_disabled, policy) =
                     decode_fields(Self::NAME, rest)?;
                 Ok(Self { is_disabled, credential, is_key_disabled, policy, ..row })
+            }
+            Some((6, rest)) => {
+                let (row, is_disabled, credential, is_key_disabled, policy, provisioner) =
+                    decode_fields(Self::NAME, rest)?;
+                Ok(Self { is_disabled, credential, is_key_disabled, policy, provisioner, ..row })
             }
             _ => decode_current(bytes),
         }

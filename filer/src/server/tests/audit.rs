@@ -126,7 +126,7 @@ async fn denied_lookup_in_another_tree_is_audited() {
         recorded.iter().map(|record| (&*record.event.object, record.event.outcome)).collect();
     assert_eq!(recorded, [("tenant:default/secret", Outcome::Forbidden)]);
     // The administrator's tenant sees only the attempt on its own tree.
-    let own_tenant = filer.core.whoami(TOKEN, None, false).await.unwrap().principal.tenant;
+    let own_tenant = filer.core.whoami(TOKEN, &WHOAMI).await.unwrap().principal.tenant;
     let recorded = records(&filer, Chain { tenant: own_tenant, stream: Stream::Denials }).await;
     let recorded: Vec<_> =
         recorded.iter().map(|record| (&*record.event.object, record.event.other)).collect();

@@ -169,7 +169,7 @@ pub(super) async fn act(filer: &Filer, sequence: u64, action: Action) {
 /// Creates a non-administrator key in the administrators' tenant.
 async fn new_key(filer: &Filer, ends_ms: Option<u64>) -> (TenantId, crate::TokenHash) {
     open_session(filer).await;
-    let tenant = filer.core.whoami(TOKEN, None, false).await.unwrap().principal.tenant;
+    let tenant = filer.core.whoami(TOKEN, &WHOAMI).await.unwrap().principal.tenant;
     let key = NewKey { tenant, ends_ms, ..principal_suite::key(9, None, Access::Read) };
     let token = key.secret.token;
     administer(filer, 1, Change::MakeKey(key)).await;

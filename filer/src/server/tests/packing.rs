@@ -217,7 +217,7 @@ async fn rejected_put_writes_no_bytes_to_the_log() {
     pack(&filer, &Volume::with_replicas(1));
     wait_for_staging(&filer, "staging is enabled", |staging| staging.bytes_max > 0).await;
     assert_eq!(stage(&filer, 1, staged("d/existing", 1, StagedData::new(bytes(1)))).await.0, None);
-    let tenant = filer.core.whoami(TOKEN, None, false).await.unwrap().principal.tenant;
+    let tenant = filer.core.whoami(TOKEN, &WHOAMI).await.unwrap().principal.tenant;
     let quota = Quota { hard_bytes: Some(310), ..Quota::default() };
     let limit = Administer { change: Change::SetQuota { tenant, quota }, idempotency: None };
     let (session, action) = (SessionId::from_random(9), Action::Administer(limit));
@@ -230,6 +230,7 @@ async fn rejected_put_writes_no_bytes_to_the_log() {
             details: Default::default(),
             options: None,
             is_link: false,
+            scope: None,
         })
         .await
         .unwrap();

@@ -1,7 +1,7 @@
 //! Converts tenants and their usage to the API's types.
 
 use hay_api as api;
-use hay_cluster_client::filer::{RateLimits, Tenant, Usage};
+use hay_cluster_client::filer::{Provisioning, RateLimits, Tenant, Usage};
 
 pub(crate) fn tree_usage_json(usage: &Usage) -> api::TreeUsage {
     api::TreeUsage {
@@ -32,6 +32,11 @@ pub(crate) fn tenant_json(tenant: &Tenant) -> api::Tenant {
         created: api::Timestamp::from_unix_ms(tenant.created_ms),
         deleted: tenant.deleted_ms.map(api::Timestamp::from_unix_ms),
         suspended: tenant.suspended_ms.map(api::Timestamp::from_unix_ms),
+        is_provisioner: tenant.provisioning == Some(Provisioning::Provisioner),
+        provisioner: match tenant.provisioning {
+            Some(Provisioning::ProvisionedBy(provisioner)) => Some(provisioner),
+            Some(Provisioning::Provisioner) | None => None,
+        },
         distinct_bytes: tenant.usage.distinct_bytes,
     }
 }

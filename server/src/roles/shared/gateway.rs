@@ -28,6 +28,9 @@ pub struct GatewayFlags {
     /// The certificate for HTTPS.
     #[command(flatten)]
     pub https: HttpsFlags,
+    /// Refuse the credentials of administrators and provisioners on every port. They then need another gateway
+    #[arg(long, env = "HAY_REFUSE_PRIVILEGED")]
+    pub refuse_privileged: bool,
     /// Cross-origin access.
     #[command(flatten)]
     pub cors: CorsFlags,
@@ -75,6 +78,7 @@ impl GatewayFlags {
             lost_master_keys: self.lost_master_keys.clone(),
             certificate: self.https.certificate(clock)?,
             allow_plain_http: self.https.allow_plain_http,
+            refuse_privileged: self.refuse_privileged,
             cors_origins: self.cors.cors_origins.clone(),
             trusted_proxies: self.proxies.trusted_proxies.clone(),
             records: self.records.config(),

@@ -94,8 +94,10 @@ impl Requester {
     /// The principal of `auth` as it addresses a tree.
     pub(crate) fn in_tree(auth: TokenRow, tree: TenantId) -> Self {
         let is_restricted = if tree == auth.tenant { auth.is_ordinary_user() } else { !auth.administrator };
+        // With another `tenant`, the role would cover that tenant's tenants.
+        let provisioner = auth.provisioner && tree == auth.tenant;
         Self {
-            auth: TokenRow { tenant: tree, ..auth },
+            auth: TokenRow { tenant: tree, provisioner, ..auth },
             restricted_home: is_restricted.then_some(auth.tenant),
             connection: None,
         }

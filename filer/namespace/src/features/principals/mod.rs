@@ -15,6 +15,7 @@ use crate::access::accounts::{
 use crate::access::audit::former_names;
 use crate::access::authentication::require_write;
 use crate::access::permissions::{self, subject_of};
+use crate::access::provisioning;
 use crate::command::{Change, Context};
 use crate::features::tenants::{declarations, retire_key};
 use crate::limits::GROUPS_PER_TENANT_MAX;
@@ -35,13 +36,13 @@ pub mod sign_in;
 /// First state-machine version with users and groups.
 pub const SINCE: u8 = 3;
 
-/// Authorises an administrative change. Administrators may make any change, and managers those that concern
-/// their tenant's users.
+/// Authorises an administrative change. Administrators may make any change, provisioners some to their tenants,
+/// and managers those that concern their tenant's users.
 ///
 /// # Errors
 /// `forbidden`.
 pub(crate) fn authorize_change(rows: &dyn Rows, auth: &TokenRow, change: &Change) -> OpResult<()> {
-    if auth.administrator {
+    if auth.administrator || provisioning::allows(rows, auth, change)? {
         return Ok(());
     }
     match change {

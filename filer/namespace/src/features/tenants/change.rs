@@ -9,7 +9,9 @@ use hay_metadata::policies::{SetChunking, SetEncryption};
 use hay_metadata::principals::{PrincipalChange, PrincipalKind, PrincipalRef, Role};
 use hay_metadata::tenants::Quota;
 
-use super::{create, declarations, delete_tenant, imported, key_state, lifecycle, rate_limits, secrets};
+use super::{
+    declarations, delete_tenant, imported, key_state, lifecycle, provisioners, rate_limits, secrets, weights,
+};
 use crate::access::accounts::{existing_tenant, is_user_key, tenant_not_found};
 use crate::access::audit::{self, INACTIVE_MOUNTS_SINCE, attribute_to, in_permissions_stream, new_event};
 use crate::command::{Context, TokenHash};
@@ -64,7 +66,15 @@ fn apply(
             Ok(answer)
         }
         Change::Namespace(request) => shared_namespaces::change(context, auth, request),
-        Change::CreateTenant { name, tenant, root } => create(context, name, *tenant, *root),
+        Change::CreateTenant { name, tenant, root } => {
+            provisioners::create_tenant(context, auth, name, *tenant, *root)
+        }
+        Change::CreateProvisioner { name, tenant, root } => {
+            provisioners::create_provisioner(context, name, *tenant, *root)
+        }
+        Change::SetProvisioner { tenant, provisioner } => {
+            provisioners::assign(context, token, *tenant, *provisioner)
+        }
         Change::DeleteTenant { tenant } => delete_tenant(context, token, *tenant),
         Change::SuspendTenant { tenant } => lifecycle::set_suspended(context, token, *tenant, true),
         Change::ResumeTenant { tenant } => lifecycle::set_suspended(context, token, *tenant, false),
@@ -111,6 +121,7 @@ fn apply(
             Ok(Answer::Done)
         }
         Change::SetRateLimits { tenant, limits } => rate_limits::set(context, *tenant, *limits),
+        Change::SetWeight { tenant, weight } => weights::set(context, *tenant, *weight),
         Change::AuditDirectory { tenant, path, is_on } => audited::set(context, auth, *tenant, path, *is_on),
         Change::SetLinkPolicy { tenant, creators, lifetime_s_max } => {
             public_links::policy::set(context, auth, *tenant, *creators, *lifetime_s_max)
@@ -147,6 +158,14 @@ fn change_event(
     let namespace: Option<TenantId>;
     let (tenant, event) = match change {
         Change::CreateTenant { name, tenant, .. } => (tenant, new_event(Action::CreateTenant, name.clone())),
+        Change::CreateProvisioner { name, tenant, .. } => {
+            let detail = "provisioner".to_owned();
+            (tenant, Event { detail, ..new_event(Action::CreateTenant, name.clone()) })
+        }
+        Change::SetProvisioner { tenant, provisioner } => {
+            let detail = provisioner.map_or_else(|| "none".to_owned(), |id| format!("tenant {id}"));
+            (tenant, Event { detail, ..new_event(Action::SetProvisioner, name_of(tenant)?) })
+        }
         Change::DeleteTenant { tenant } => (tenant, new_event(Action::DeleteTenant, name_of(tenant)?)),
         Change::SuspendTenant { tenant } => (tenant, new_event(Action::SuspendTenant, name_of(tenant)?)),
         Change::ResumeTenant { tenant } => (tenant, new_event(Action::ResumeTenant, name_of(tenant)?)),
@@ -269,6 +288,10 @@ fn change_event(
         Change::SetCharging { mode } => (&CLUSTER, new_event(Action::SetCharging, mode.to_string())),
         Change::SetQuotaCount { tenant, is_distinct } => {
             let detail = format!("count {}", if *is_distinct { "distinct" } else { "logical" });
+            (tenant, Event { detail, ..new_event(Action::SetQuota, name_of(tenant)?) })
+        }
+        Change::SetWeight { tenant, weight } => {
+            let detail = weights::describe(*weight);
             (tenant, Event { detail, ..new_event(Action::SetQuota, name_of(tenant)?) })
         }
         Change::SetRateLimits { tenant, limits } => {

@@ -4,7 +4,8 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{KeyId, TenantId};
 use hay_metadata::keys::KeyPolicy;
 
-use crate::access::authentication::{authenticate, require_manager};
+use crate::access::authentication::authenticate;
+use crate::access::provisioning::require_key_manager;
 use crate::command::{Context, TokenHash};
 use crate::limits::KEY_POLICY_BYTES_MAX;
 use crate::rows::{OpResult, Order, Rows, Walk, read, refuse};
@@ -32,9 +33,9 @@ pub(super) fn store(context: &mut Context<'_, '_>, id: KeyId, policy: &KeyPolicy
 /// Returns the names of a tenant's keys that have a policy.
 ///
 /// # Errors
-/// `forbidden` unless the caller is an administrator or manages the tenant.
+/// `forbidden` unless the caller is an administrator, or manages or provisions the tenant.
 pub fn names(rows: &dyn Rows, token: &TokenHash, tenant: TenantId) -> OpResult<Vec<String>> {
-    require_manager(&authenticate(rows, token)?, tenant)?;
+    require_key_manager(rows, &authenticate(rows, token)?, tenant)?;
     let mut names = Vec::new();
     rows.walk(&keys::tenant_keys(tenant), Order::Forward, &mut |key, value| {
         if KeyRow::decode(value)?.policy.is_some() {
@@ -50,7 +51,7 @@ pub fn names(rows: &dyn Rows, token: &TokenHash, tenant: TenantId) -> OpResult<V
 /// # Errors
 /// As [`names`]; `not_found`.
 pub fn text(rows: &dyn Rows, token: &TokenHash, tenant: TenantId, name: &str) -> OpResult<Option<String>> {
-    require_manager(&authenticate(rows, token)?, tenant)?;
+    require_key_manager(rows, &authenticate(rows, token)?, tenant)?;
     let Some(key) = read::<KeyRow>(rows, &keys::tenant_key(tenant, name))? else {
         return refuse(ErrorCode::NotFound, format!("the tenant has no key {name:?}; see `hay key list`"));
     };

@@ -7,7 +7,8 @@ use hay_metadata::keys::{KeyState, KeyUse, is_key_use_due};
 
 use super::declarations;
 use crate::access::accounts::{change_tokens, existing_tenant};
-use crate::access::authentication::{authenticate, require_manager};
+use crate::access::authentication::authenticate;
+use crate::access::provisioning::require_key_manager;
 use crate::command::{Context, Reply, TokenHash};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, refuse};
 use crate::schema::keys;
@@ -90,9 +91,9 @@ pub(super) fn find(
 /// Returns the states of all keys of a tenant.
 ///
 /// # Errors
-/// `forbidden` unless the caller is an administrator or manages the tenant.
+/// `forbidden` unless the caller is an administrator, or manages or provisions the tenant.
 pub fn list(rows: &dyn Rows, token: &TokenHash, tenant: TenantId) -> OpResult<Vec<KeyState>> {
-    require_manager(&authenticate(rows, token)?, tenant)?;
+    require_key_manager(rows, &authenticate(rows, token)?, tenant)?;
     let mut states = Vec::new();
     rows.walk(&keys::tenant_keys(tenant), Order::Forward, &mut |key, value| {
         states.push(state(key, &KeyRow::decode(value)?));

@@ -3,7 +3,7 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 
-use super::non_admin_tenant;
+use super::{non_admin_tenant, provisioners};
 use crate::access::accounts::{change_tokens, check_name};
 use crate::command::{Context, TokenHash};
 use crate::rows::{OpResult, refuse};
@@ -45,6 +45,7 @@ pub(super) fn rename(
         if context.exists(&by_name)? {
             return refuse(ErrorCode::AlreadyExists, format!("tenant {name:?} already exists"));
         }
+        provisioners::on_tenant_renamed(context, tenant, &row.name, name)?;
         context.batch.remove(keys::tenant_name(&row.name));
         context.batch.put(by_name, &TenantNameRow { tenant });
         context.batch.put(keys::tenant(tenant), &TenantRow { name: name.to_owned(), ..row });

@@ -24,11 +24,13 @@ mod imported;
 pub mod key_policy;
 pub mod key_state;
 mod lifecycle;
+pub(crate) mod provisioners;
 pub mod query;
 pub mod rate_limits;
 mod reencryption;
 mod secrets;
 pub mod senders;
+pub mod weights;
 
 pub(crate) use change::administer;
 pub use change::{Administer, Change};
@@ -90,7 +92,7 @@ fn non_admin_tenant(
 ) -> OpResult<(TenantRow, Vec<(Key, KeyRow)>)> {
     let tenant_row = existing_tenant(context.batch, tenant)?;
     let mut key_rows = Vec::new();
-    // The caller is an administrator, so its tenant has such a token even if no key row names it.
+    // An administrator's tenant has such a token even if no key row names it. A provisioner cannot name its own.
     let mut has_admin_key = authenticate(context.batch, caller_token)?.tenant == tenant;
     context.batch.walk(&keys::tenant_keys(tenant), Order::Forward, &mut |key, value| {
         let row = KeyRow::decode(value)?;
@@ -131,6 +133,7 @@ fn delete_tenant(
 ) -> OpResult<Answer> {
     let (existing, key_rows) = non_admin_tenant(context, caller_token, tenant, "deleted")?;
     check_tenant_deletable(context.batch, tenant, &existing)?;
+    provisioners::on_tenant_deleted(context, tenant, &existing.name)?;
     encryption::on_tenant_deleted(context, tenant, &existing)?;
     chunking::on_tenant_deleted(context, tenant);
     audited::on_tenant_deleted(context, tenant, &existing);

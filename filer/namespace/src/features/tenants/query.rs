@@ -4,15 +4,15 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 
-use crate::access::accounts::existing_tenant;
-use crate::access::authentication::{
-    authenticate, require_administrator, require_manager, require_tenant_access,
-};
+use crate::access::accounts::{existing_tenant, find_tenant};
+use crate::access::authentication::{authenticate, require_tenant_access};
+use crate::access::provisioning::{oversees, require_key_manager, require_provisioner};
 use crate::command::TokenHash;
 use crate::limits::TENANTS_REPORTED_MAX;
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, first, read, refuse};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::principals::principal;
+use crate::schema::provisioning::{Provisioning, provisioned_name, provisioned_names, provisioning};
 use crate::schema::tenants::{UsedNameRow, imported_access_key};
 use crate::schema::values::{
     DeletedTenantRow, KeyRow, PrincipalRow, Row, TenantNameRow, TenantRow, UsageRow,
@@ -33,13 +33,14 @@ pub struct TenantInfo {
     /// When the tenant was suspended, in ms.
     pub suspended_ms: Option<u64>,
     pub usage: UsageRow,
+    pub provisioning: Option<Provisioning>,
 }
 
 /// Returns tenants, and whether there are more.
 ///
 /// # Errors
-/// `forbidden` for other tenants, unless the caller is an administrator; `not_found` if no tenant has the
-/// name.
+/// `forbidden` for other tenants, unless the caller is an administrator or a provisioner; `not_found` if no
+/// tenant has the name. A provisioner sees only its own tenants.
 pub fn tenants(
     rows: &dyn Rows,
     token: &TokenHash,
@@ -50,32 +51,33 @@ pub fn tenants(
         require_tenant_access(&auth)?;
         return Ok((vec![tenant(rows, auth.tenant)?], false));
     }
-    require_administrator(&auth)?;
+    require_provisioner(&auth)?;
     match selector {
         TenantSelector::Own => Ok((vec![tenant(rows, auth.tenant)?], false)),
-        TenantSelector::Named(name) => {
-            let id = match name.parse::<TenantId>() {
-                Ok(id) => read(rows, &keys::tenant(id))?
-                    .filter(|row: &TenantRow| !row.is_shared_namespace())
-                    .map(|_| id),
-                Err(_) => read::<TenantNameRow>(rows, &keys::tenant_name(name))?.map(|row| row.tenant),
-            };
-            match id {
-                Some(id) => Ok((vec![tenant(rows, id)?], false)),
-                None => refuse(ErrorCode::NotFound, format!("tenant {name:?} not found")),
-            }
-        }
+        TenantSelector::Named(name) => match find_tenant(rows, name)? {
+            Some(id) if oversees(rows, &auth, id)? => Ok((vec![tenant(rows, id)?], false)),
+            _ => refuse(ErrorCode::NotFound, format!("tenant {name:?} not found")),
+        },
         TenantSelector::All { after, limit } => {
-            let mut range = keys::all(Family::TenantName);
-            range.start = start_after(keys::tenant_name(after), after);
+            let (mut range, cursor) = match auth.administrator {
+                true => (keys::all(Family::TenantName), keys::tenant_name(after)),
+                false => (provisioned_names(auth.tenant), provisioned_name(auth.tenant, after)),
+            };
+            range.start = start_after(cursor, after);
             let (ids, more) = page::<TenantNameRow>(rows, range, *limit)?;
             let tenants = ids.into_iter().map(|(_, row)| tenant(rows, row.tenant));
             Ok((tenants.collect::<Result<_, _>>()?, more))
         }
         TenantSelector::Deleted => {
             let (deleted_rows, more) = page(rows, keys::all(Family::DeletedTenant), TENANTS_REPORTED_MAX)?;
-            let tenants = deleted_rows.into_iter().map(|(key, row)| deleted(rows, &key, row));
-            Ok((tenants.collect::<Result<_, _>>()?, more))
+            let mut tenants = Vec::new();
+            for (key, row) in deleted_rows {
+                let info = deleted(rows, &key, row)?;
+                if oversees(rows, &auth, info.id)? {
+                    tenants.push(info);
+                }
+            }
+            Ok((tenants, more))
         }
     }
 }
@@ -84,14 +86,24 @@ fn tenant(rows: &dyn Rows, id: TenantId) -> Result<TenantInfo, RowsError> {
     let TenantRow { name, created_ms, suspended_ms, .. } = read(rows, &keys::tenant(id))?
         .ok_or_else(|| RowsError::Contradiction(format!("name index refers to missing tenant {id}")))?;
     let usage = read(rows, &keys::usage(id))?.unwrap_or_default();
-    Ok(TenantInfo { id, name, created_ms, deleted_ms: None, suspended_ms, usage })
+    let provisioning = read(rows, &provisioning(id))?;
+    Ok(TenantInfo { id, name, created_ms, deleted_ms: None, suspended_ms, usage, provisioning })
 }
 
 fn deleted(rows: &dyn Rows, key: &[u8], row: DeletedTenantRow) -> Result<TenantInfo, RowsError> {
     let id = keys::tenant_in(key).ok_or_else(|| RowsError::truncated_key(Family::DeletedTenant))?;
     let DeletedTenantRow { name, created_ms, deleted_ms } = row;
     let usage = read(rows, &keys::usage(id))?.unwrap_or_default();
-    Ok(TenantInfo { id, name, created_ms, deleted_ms: Some(deleted_ms), suspended_ms: None, usage })
+    let provisioning = read(rows, &provisioning(id))?;
+    Ok(TenantInfo {
+        id,
+        name,
+        created_ms,
+        deleted_ms: Some(deleted_ms),
+        suspended_ms: None,
+        usage,
+        provisioning,
+    })
 }
 
 /// Whether any deleted tenant still has data.
@@ -102,8 +114,8 @@ pub fn is_any_deleted(rows: &dyn Rows) -> Result<bool, RowsError> {
 /// Returns a page of a tenant's keys after the name `after`, in name order, and whether there are more.
 ///
 /// # Errors
-/// `forbidden` unless the caller is an administrator or manages the tenant; `not_found` if the tenant does
-/// not exist.
+/// `forbidden` unless the caller is an administrator, or manages or provisions the tenant; `not_found` if
+/// the tenant does not exist.
 pub fn tenant_keys(
     rows: &dyn Rows,
     token: &TokenHash,
@@ -111,7 +123,7 @@ pub fn tenant_keys(
     after: &str,
     limit: usize,
 ) -> OpResult<(Vec<KeyInfo>, bool)> {
-    require_manager(&authenticate(rows, token)?, tenant)?;
+    require_key_manager(rows, &authenticate(rows, token)?, tenant)?;
     existing_tenant(rows, tenant)?;
     let mut range = keys::tenant_keys(tenant);
     range.start = start_after(keys::tenant_key(tenant, after), after);

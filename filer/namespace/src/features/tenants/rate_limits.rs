@@ -78,16 +78,25 @@ pub fn caller_tenant(rows: &dyn Rows, token: &TokenHash) -> OpResult<Option<Call
         row => row?,
     };
     let state = state_of(rows, row.tenant)?;
-    Ok(Some(CallerTenant { id: row.tenant, is_administrator: row.administrator, state }))
+    Ok(Some(CallerTenant {
+        id: row.tenant,
+        is_administrator: row.administrator,
+        is_provisioner: row.provisioner,
+        state,
+    }))
 }
 
 pub(super) fn state_of(rows: &dyn Rows, tenant: TenantId) -> Result<TenantState, RowsError> {
     if let Some(row) = read::<TenantRow>(rows, &keys::tenant(tenant))? {
-        return Ok(TenantState { is_suspended: row.suspended_ms.is_some(), limits: row.limits });
+        return Ok(TenantState {
+            is_suspended: row.suspended_ms.is_some(),
+            limits: row.limits,
+            weight: row.weight,
+        });
     }
     let deleted: Option<DeletedTenantRow> = read(rows, &keys::deleted_tenant(tenant))?;
     let is_suspended = deleted.is_none_or(|row| !row.is_shared_namespace());
-    Ok(TenantState { is_suspended, limits: RateLimits::default() })
+    Ok(TenantState { is_suspended, limits: RateLimits::default(), weight: None })
 }
 
 /// Returns the tenant whose bucket an unsigned request for `name` reaches, even if that tenant is suspended.

@@ -15,6 +15,7 @@ use super::{key_policy, retire_key};
 use crate::access::accounts::{check_name, existing_tenant, find_principal, is_disabled, remove_secret};
 use crate::access::audit::{attribute_to, in_permissions_stream, new_event, record_bounded};
 use crate::access::confinement;
+use crate::access::provisioning::is_provisioner;
 use crate::command::{Context, TokenHash};
 use crate::limits::{AUDIT_PERMISSIONS_KEPT_MAX, KEY_PREVIOUS_SECRETS_MAX};
 use crate::rows::{OpResult, Order, Rows, Walk, collect_keys, refuse};
@@ -62,7 +63,9 @@ pub(super) fn create(
 ) -> OpResult<()> {
     check_name("key", name)?;
     let tenant = existing_tenant(context.batch, row.tenant)?;
-    let row = &TokenRow { is_suspended: tenant.suspended_ms.is_some(), ..*row };
+    // A manager can create users and their keys, so users never hold the role.
+    let provisioner = row.user.is_none() && is_provisioner(context.batch, row.tenant)?;
+    let row = &TokenRow { is_suspended: tenant.suspended_ms.is_some(), provisioner, ..*row };
     if context.exists(&keys::tenant_key(row.tenant, name))? {
         return refuse(
             ErrorCode::AlreadyExists,

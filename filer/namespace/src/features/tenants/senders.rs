@@ -41,7 +41,8 @@ pub fn anonymous_caller(rows: &dyn Rows, bucket: &str) -> OpResult<Option<(Calle
     if state.is_suspended {
         return Ok(None);
     }
-    Ok(Some((CallerTenant { id, is_administrator: false, state }, sender(rows, id, "anonymous".to_owned())?)))
+    let tenant = CallerTenant { id, is_administrator: false, is_provisioner: false, state };
+    Ok(Some((tenant, sender(rows, id, "anonymous".to_owned())?)))
 }
 
 fn sender(rows: &dyn Rows, tenant: TenantId, caller: String) -> OpResult<Sender> {
