@@ -135,6 +135,7 @@ class Server:
             if match := re.search(r'^token *= *"(.+)"', file.read_text(), re.MULTILINE):
                 headers = {"Authorization": f"Bearer {match[1]}"}
                 url = f"{self.native_url}/api/nfs/tenants"
-                if requests.get(url, headers=headers, verify=self.verify, timeout=10).ok:
+                response = requests.get(url, headers=headers, verify=self.verify, timeout=10)
+                if response.ok or "--refuse-privileged" in response.text:
                     return match[1]
         raise BenchError("the server has written no valid credentials.toml")
