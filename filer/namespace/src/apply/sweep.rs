@@ -14,7 +14,9 @@ use crate::schema::keys::{self, Family, Key};
 use crate::schema::leaves::Part;
 use crate::schema::refused::refused_uploads_key;
 use crate::schema::values::{ManifestRow, ManifestState, Row};
-use crate::tree::{delete, event_rules, feed, mirror_fences, pending_encryption, saved};
+use crate::tree::{
+    delete, event_cursors, event_rules, feed, former_paths, mirror_fences, pending_encryption, saved,
+};
 
 /// Releases a batch of the chunk references of manifests that no file uses any more.
 pub(crate) fn drain(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
@@ -177,6 +179,7 @@ pub(crate) fn clear_tenants(context: &mut Context<'_, '_>) -> Result<Reply, Rows
     };
     let tenant = keys::tenant_in(&key).ok_or_else(|| RowsError::truncated_key(Family::DeletedTenant))?;
     event_rules::discard(context, tenant, |_| true)?;
+    event_cursors::clear(context, tenant)?;
     let mut done = saved::sweep::clear(context, tenant, DELETE_BATCH_MAX)?;
     if done == 0 {
         let tree = keys::under(keys::entry(tenant, b""));
@@ -192,6 +195,9 @@ pub(crate) fn clear_tenants(context: &mut Context<'_, '_>) -> Result<Reply, Rows
     }
     if done == 0 {
         done = pending_encryption::clear(context, tenant, DELETE_BATCH_MAX)?;
+    }
+    if done == 0 {
+        done = former_paths::clear(context, tenant, DELETE_BATCH_MAX)?;
     }
     if done == 0 {
         done = uploads::clear(context, tenant, DELETE_BATCH_MAX)?;

@@ -17,12 +17,13 @@ use crate::access::grant_list::{Grants, StoredGrant};
 use crate::access::membership::is_shared_namespace;
 use crate::access::permissions::path_tuples::entries_on_path;
 use crate::access::permissions::{
-    RequiredAccess, apply_set_permission, identify, lookup_entry, tenant_has_access,
+    Requester, RequiredAccess, apply_set_permission, identify, lookup_entry, tenant_has_access,
 };
 use crate::command::description::Needs;
 use crate::command::{Caller, Condition, Context, NewContent, PutFile, TokenHash};
 use crate::contents::quota;
-use crate::rows::{OpResult, Refusal, RenameOverlay, entry_at, refuse};
+use crate::rows::renamed_target::{rename_budget, renamed_target};
+use crate::rows::{OpResult, Refusal, RenameOverlay, TreeView, entry_at, refuse, unless_refused};
 use crate::schema::keys;
 use crate::schema::links::StoredTarget;
 use crate::schema::path::EntryPath;
@@ -144,10 +145,11 @@ pub(crate) fn accept(
     target_path: &str,
 ) -> OpResult<()> {
     let (path, mut link) = lookup_entry(context.batch, auth.tenant, path.trim_end_matches('/'))?;
-    let is_named = |target: &StoredTarget| {
-        target.tenant == target_tree && target.path.trim_end_matches('/') == target_path.trim_end_matches('/')
+    let is_named = match link.link_target().filter(|target| target.tenant == target_tree) {
+        Some(target) => names_target(context, auth, target, target_path)?,
+        None => false,
     };
-    if !link.link_target().is_some_and(is_named) {
+    if !is_named {
         let text =
             format!("{path:?} is not a link to this source; `hay ls -l` on its directory shows what it is");
         return refuse(ErrorCode::PreconditionFailed, text);
@@ -161,6 +163,27 @@ pub(crate) fn accept(
     let detail = format!("accepted for writes to {target_path:?} of tenant {target_tree}");
     let event = Event { entry: Some(link.id), detail, ..audit::new_event(AuditAction::CreateLink, path) };
     Ok(audit::record_share(context, auth, auth.tenant, Some(target_tree), event)?)
+}
+
+/// Whether `path` is the original path of a link's target, or its present one. A caller who may not read the renamed
+/// directory cannot use this to confirm a guess of its name.
+fn names_target(
+    context: &Context<'_, '_>,
+    auth: &TokenRow,
+    target: &StoredTarget,
+    path: &str,
+) -> OpResult<bool> {
+    let is_named = |candidate: &str| candidate.trim_end_matches('/') == path.trim_end_matches('/');
+    if is_named(&target.path) {
+        return Ok(true);
+    }
+    let renamed = renamed_target(context.batch, target, &rename_budget())?;
+    let Some(renamed) = renamed.filter(|renamed| is_named(renamed)) else { return Ok(false) };
+    let tree = TreeView::new(context.batch, target.tenant)?;
+    let now_ms = context.wall_ms.max(context.log_ms);
+    let access =
+        Requester::in_tree(*auth, target.tenant).authorize(&tree, RequiredAccess::Read(&renamed), now_ms);
+    Ok(unless_refused(access)?.is_some())
 }
 
 /// Resolves the link's target, and grants the receiving tenant the requested access if it lacks it. A caller

@@ -8,6 +8,7 @@ pub mod meter;
 pub(crate) mod origin;
 mod overlay;
 pub mod refusal;
+pub(crate) mod renamed_target;
 pub(crate) mod saved;
 pub(crate) mod scan;
 

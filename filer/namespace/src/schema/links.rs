@@ -12,8 +12,8 @@ pub struct StoredTarget {
     pub tenant: TenantId,
     /// A directory's path ends in a slash, and the root's is empty.
     pub path: String,
-    /// The entry at `path` when the link was created. Reads follow `path` regardless; this id only selects
-    /// the error when they fail.
+    /// The entry at `path` when the link was created. Reads follow `path` while anything has it. Otherwise
+    /// this id identifies a directory that was renamed. It also selects the error when reads fail.
     pub entry: EntryId,
 }
 

@@ -24,6 +24,8 @@ use crate::model::multi_tenant::{MultiTenant, code as with_error_code, share_of,
 use crate::model::principal_suite::{create, create_user_key, permit, principal_id, user, user_token};
 use crate::tree::follow::resolve_write_target;
 
+mod renames;
+
 const VIEWER: Relation = Relation::VIEWER;
 const EDITOR: Relation = Relation::EDITOR;
 
@@ -186,7 +188,7 @@ fn only_link_owner_learns_why_it_is_broken() {
     driver.act(1, grant("dir", 2, VIEWER)).unwrap();
     assert_eq!(link_results(&driver), [Ok(107), Ok(102)]);
     driver.act(1, rename("dir/", "moved/", 1)).unwrap();
-    assert_eq!(link_results(&driver), [dangling, dangling]);
+    assert_eq!(link_results(&driver), [dangling, Ok(102)], "only a link to a directory follows a rename");
     for _ in 0..5 {
         driver.op(Op::MoveEntries { tenant: tenant_id(1), entries: 1 });
     }

@@ -9,8 +9,11 @@ use crate::access::authentication::authenticate;
 use crate::access::invitation::{invited_at, not_joined};
 use crate::access::membership::is_shared_namespace;
 use crate::access::permissions::{Requester, RequiredAccess, identify};
+use crate::access::scope::check_may_follow;
 use crate::command::Caller;
-use crate::rows::{OpResult, Refusal, Rows, RowsError, TreeView, entry_at, refuse};
+use crate::rows::renamed_target::{rename_budget, renamed_target};
+use crate::rows::scan::Budget;
+use crate::rows::{OpResult, Refusal, Rows, RowsError, TreeView, entry_at, refuse, unless_refused};
 use crate::schema::keys;
 use crate::schema::links::StoredTarget;
 use crate::schema::path::EntryPath;
@@ -24,7 +27,7 @@ pub struct ResolvedLink {
     pub requester: Requester,
     /// The path in the target's tree.
     pub path: String,
-    /// The link's own path and its target.
+    /// The link's own path, and its target after any rename.
     link: (String, StoredTarget),
 }
 
@@ -90,17 +93,19 @@ pub(crate) fn follow(
     let Some((link_path, link_target)) = find_link(&TreeView::new(rows, tenant)?, tenant, path)? else {
         return Ok(None);
     };
+    check_may_follow(&caller, &link_path)?;
     let relative_path = path.as_str().get(link_path.len()..).unwrap_or_default();
     let relative_path = relative_path.strip_prefix('/').unwrap_or(relative_path);
     let is_directory = link_target.path.is_empty() || link_target.path.ends_with('/');
-    let target_path =
-        if is_directory { format!("{}{relative_path}", link_target.path) } else { link_target.path.clone() };
     let authorized = identify(rows, Caller { tree: Some(link_target.tenant), ..caller });
     let authorized = authorized.and_then(|target_requester| {
-        target_requester.authorize_now(rows, RequiredAccess::Read(&target_path)).map(|()| target_requester)
+        let present = present_path(rows, &target_requester, &link_target, &rename_budget())?;
+        let target_path = if is_directory { format!("{present}{relative_path}") } else { present.clone() };
+        target_requester.authorize_now(rows, RequiredAccess::Read(&target_path))?;
+        Ok((target_requester, present, target_path))
     });
-    let target_requester = match authorized {
-        Ok(target_requester) => target_requester,
+    let (target_requester, present, target_path) = match authorized {
+        Ok(authorized) => authorized,
         Err(Refusal::Failure(refused)) => {
             return inaccessible_target(rows, requester, &link_path, &link_target, refused);
         }
@@ -113,7 +118,24 @@ pub(crate) fn follow(
         );
     }
     EntryPath::stored(&target_path)?;
-    Ok(Some(ResolvedLink { requester: target_requester, path: target_path, link: (link_path, link_target) }))
+    let link = (link_path, StoredTarget { path: present, ..link_target });
+    Ok(Some(ResolvedLink { requester: target_requester, path: target_path, link }))
+}
+
+/// Returns the path to which a link leads now. `requester` addresses the target's tree.
+///
+/// # Errors
+/// `not_found` if the link's directory was renamed, and the caller may not read it. The old path is no fallback,
+/// because a write would create that directory again.
+pub(crate) fn present_path(
+    rows: &dyn Rows,
+    requester: &Requester,
+    link_target: &StoredTarget,
+    budget: &Budget,
+) -> OpResult<String> {
+    let Some(path) = renamed_target(rows, link_target, budget)? else { return Ok(link_target.path.clone()) };
+    requester.authorize_now(rows, RequiredAccess::Read(&path))?;
+    Ok(path)
 }
 
 /// Builds the error for a link whose target the caller may not see. It reveals whether the link's original
@@ -167,7 +189,7 @@ fn inaccessible_target<T>(
 fn dangling<T>(link: &str) -> OpResult<T> {
     refuse(
         ErrorCode::LinkDangling,
-        format!("{link:?} is a dangling link: its target was deleted, renamed or replaced"),
+        format!("{link:?} is a dangling link: its target was deleted, replaced, or moved out of reach"),
     )
 }
 
@@ -235,13 +257,19 @@ fn target(rows: &dyn Rows, tenant: TenantId, path: &str) -> Result<LinkTarget, R
     Ok(LinkTarget { tenant, tenant_name: name_of(rows, tenant)?, path: path.to_owned() })
 }
 
-/// Returns a link's target, for callers who may see it.
-pub(crate) fn target_of(rows: &dyn Rows, row: &EntryRow) -> Result<Option<LinkTarget>, RowsError> {
+/// Returns a link's target, for a caller with full access to the link's tree. It shows a new name only if the caller
+/// may read the renamed directory.
+pub(crate) fn target_of(
+    rows: &dyn Rows,
+    requester: &Requester,
+    row: &EntryRow,
+    budget: &Budget,
+) -> Result<Option<LinkTarget>, RowsError> {
     // The mount of a shared namespace is not shown as a link.
-    row.link_target()
-        .filter(|_| !row.is_mount())
-        .map(|link_target| target(rows, link_target.tenant, &link_target.path))
-        .transpose()
+    let Some(link_target) = row.link_target().filter(|_| !row.is_mount()) else { return Ok(None) };
+    let target_requester = Requester::in_tree(requester.auth, link_target.tenant);
+    let present = unless_refused(present_path(rows, &target_requester, link_target, budget))?;
+    target(rows, link_target.tenant, present.as_ref().unwrap_or(&link_target.path)).map(Some)
 }
 
 /// Resolves the path of a write through a link, and returns the target's tree and path. The target need not

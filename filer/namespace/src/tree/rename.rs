@@ -25,6 +25,7 @@ use crate::tree::directory::{
 };
 use crate::tree::feed::append_events;
 use crate::tree::follow::check_no_link;
+use crate::tree::former_paths;
 use crate::tree::pending_encryption;
 use crate::tree::pending_renames::{check_name_available, check_subtree_available, pending};
 use crate::tree::save_by_rename::save_by_rename;
@@ -105,6 +106,7 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
     buckets::on_rename(context, tenant, from, to, existing.id)?;
     if from.is_directory() {
         pending_encryption::add_directory(context, tenant, from.as_str(), to.as_str())?;
+        former_paths::on_rename(context, tenant, from.as_str(), to.as_str())?;
     }
     moves::on_rename(context, tenant, existing.id, to.as_str())?;
     let batch_size = (request.batch_size as usize).clamp(1, RENAME_BATCH_ENTRIES_MAX);

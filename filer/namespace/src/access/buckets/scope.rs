@@ -22,6 +22,7 @@ use crate::access::permissions::{Requester, RequiredAccess};
 use crate::command::{Context, TokenHash};
 use crate::limits::RESTRICTED_PRESIGNED_TTL_MAX;
 use crate::rows::log_state::log_time;
+use crate::rows::renamed_target::{rename_budget, renamed_target};
 use crate::rows::saved::{SavedView, check_captured, find_set, has_lost_policy};
 use crate::rows::{OpResult, Refusal, RenameOverlay, Rows, RowsError, TreeView, entry_at, read};
 use crate::schema::grants::NO_TENANT;
@@ -291,7 +292,8 @@ impl Bucket {
         let is_writable = link.is_writable_link(&self.name);
         self.route = if link.is_mount() { Route::Mount } else { Route::Link { is_writable } };
         self.tenant = target.tenant;
-        self.directory.clone_from(&target.path);
+        self.directory =
+            renamed_target(rows, target, &rename_budget())?.unwrap_or_else(|| target.path.clone());
         let tree = TreeView::new(rows, self.tenant)?;
         // A caller without access must not learn whether the target still exists.
         let need = RequiredAccess::Read(&self.directory);
@@ -302,7 +304,7 @@ impl Bucket {
             return no_such_bucket(&self.name);
         };
         self.id = directory.id;
-        if let Some(top) = target.path.split_inclusive('/').next()
+        if let Some(top) = self.directory.split_inclusive('/').next()
             && let Some(top) = entry_at(&tree, self.tenant, top)?
         {
             self.load_settings(rows, &top)?;

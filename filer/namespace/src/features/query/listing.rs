@@ -13,10 +13,13 @@ use hay_metadata::undo::{Address, Source};
 use super::{not_saved, other_form, redact_entry};
 use crate::access::buckets::Denials;
 use crate::access::permissions::{Requester, RequiredAccess, identify};
+use crate::access::scope;
 use crate::command::Caller;
 use crate::contents::imports::is_share_revoked;
 use crate::limits::LIST_PAGE_BYTES_MAX;
+use crate::rows::renamed_target::rename_budget;
 use crate::rows::saved::SavedView;
+use crate::rows::scan::Budget;
 use crate::rows::{OpResult, Order, Rows, RowsError, TreeView, Walk, entry_at, has_marker, refuse};
 use crate::schema::keys;
 use crate::schema::path::EntryPath;
@@ -35,7 +38,13 @@ pub fn list(
     caller: impl Into<Caller>,
     query: &ListQuery,
 ) -> OpResult<(Vec<EntryInfo>, bool)> {
-    read_directory(rows, caller.into(), query, page)
+    let caller: Caller = caller.into();
+    let (mut entries, more) = read_directory(rows, caller, query, page)?;
+    if caller.scope.is_some() {
+        // A link's target is outside the scope.
+        entries.iter_mut().for_each(|entry| entry.link = None);
+    }
+    Ok((entries, more))
 }
 
 /// Checks the caller's access to the query's directory, and calls `read` where that directory is stored: in the
@@ -57,6 +66,7 @@ fn read_exact_directory<T>(
     read: impl FnOnce(&dyn Rows, &Requester, &ListQuery) -> OpResult<(Vec<EntryInfo>, T)>,
 ) -> OpResult<(Vec<EntryInfo>, T)> {
     let requester = identify(rows, caller)?;
+    scope::check_read(&caller, requester.auth.tenant, &query.directory)?;
     requester.authorize_now(rows, RequiredAccess::Read(&query.directory))?;
     let (tenant, directory) = (
         requester.auth.tenant,
@@ -105,6 +115,8 @@ pub(super) struct PageBuilder<'r> {
     limit: usize,
     bytes: usize,
     is_revoked_by_share: HashMap<ShareId, bool>,
+    /// For all links of the page. Once it is spent, they show their original targets.
+    rename_budget: Budget,
     pub denials: Denials<'r>,
     pub entries: Vec<EntryInfo>,
 }
@@ -117,6 +129,7 @@ impl<'r> PageBuilder<'r> {
             limit: if limit == 0 { LIST_PAGE_DEFAULT } else { limit.min(LIST_PAGE_MAX) },
             bytes: 0,
             is_revoked_by_share: HashMap::new(),
+            rename_budget: rename_budget(),
             denials: Denials::new(rows, requester),
             entries: Vec::new(),
         }
@@ -141,7 +154,10 @@ impl<'r> PageBuilder<'r> {
             },
         };
         // Restricted callers may not see a link's target.
-        let link = if requester.restricted_home.is_none() { target_of(rows, &entry)? } else { None };
+        let link = match requester.restricted_home {
+            None => target_of(rows, &requester, &entry, &self.rename_budget)?,
+            Some(_) => None,
+        };
         let is_denied = (entry.content.hash().is_some() || has_marker(&entry))
             && self.denials.denies(S3Action::GetObject, &path, Some(&entry))?;
         let mut info = EntryInfo { link: link.map(Box::new), ..entry.into_info(path) };

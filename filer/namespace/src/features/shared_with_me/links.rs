@@ -5,6 +5,8 @@ use hay_permissions::Relation;
 
 use super::{Listing, kind_at};
 use crate::access::permissions::{Requester, RequiredAccess};
+use crate::limits::LINK_RENAME_LOOKUPS_MAX;
+use crate::rows::renamed_target::{rename_budget, renamed_target};
 use crate::rows::scan::{Scan, successor};
 use crate::rows::{OpResult, RowsError, TreeView, entry_at, unless_refused};
 use crate::schema::keys::{self, Key};
@@ -42,20 +44,26 @@ impl Listing<'_> {
             .authorize_now(self.rows, RequiredAccess::Read(path))?;
         let Some(link) = row.link_target() else { return Ok(None) };
         let Some(tree) = self.active_tree(link.tenant)? else { return Ok(None) };
+        let target_tree = TreeView::new(self.rows, link.tenant)?;
+        let mut target_path = link.path.clone();
+        if entry_at(&target_tree, link.tenant, &target_path)?.is_none() {
+            self.budget.charge(LINK_RENAME_LOOKUPS_MAX);
+            let Some(renamed) = renamed_target(self.rows, link, &rename_budget())? else { return Ok(None) };
+            target_path = renamed;
+        }
         Requester::in_tree(self.auth, link.tenant)
-            .authorize_now(self.rows, RequiredAccess::Read(&link.path))?;
-        let target = entry_at(&TreeView::new(self.rows, link.tenant)?, link.tenant, &link.path)?;
-        if target.is_none_or(|target| target.is_link()) {
+            .authorize_now(self.rows, RequiredAccess::Read(&target_path))?;
+        if entry_at(&target_tree, link.tenant, &target_path)?.is_none_or(|target| target.is_link()) {
             return Ok(None);
         }
         let relation =
-            if row.is_writable_link(path) { self.strongest_access(link.tenant, &link.path)? } else { None };
-        let slash = if link.path.is_empty() || link.path.ends_with('/') { "/" } else { "" };
+            if row.is_writable_link(path) { self.strongest_access(link.tenant, &target_path)? } else { None };
+        let slash = if target_path.is_empty() || target_path.ends_with('/') { "/" } else { "" };
         Ok(Some(SharedItem {
             path: Some(format!("/{path}{slash}")),
-            target: Some(format!("{}{}", tree.root, link.path)),
+            target: Some(format!("{}{target_path}", tree.root)),
             owner: tree.owner,
-            ..self.item(SharedKind::Link, path, kind_at(&link.path), relation.unwrap_or(Relation::VIEWER))
+            ..self.item(SharedKind::Link, path, kind_at(&target_path), relation.unwrap_or(Relation::VIEWER))
         }))
     }
 }
