@@ -47,4 +47,5 @@ pub mod users;
 pub mod volume;
 pub mod wait;
 pub mod webhooks;
+mod weights;
 pub mod whoami;

@@ -126,10 +126,8 @@ export const Tenants = () => {
       ${
         weights.length > 0 &&
         html`<small>
-          A higher tier weight keeps more of a tenant's data on the hot tier. To change it, restart the gateways
-          with${' '}
-          <code>--tenant-weight NAME=WEIGHT</code> (0 to 64), or with <code>tiering.tenant_weights</code> in their
-          configuration.
+          A higher tier weight keeps more of a tenant's data on the hot tier. To change it, run${' '}
+          <code>hay tenant weight NAME WEIGHT</code> (0 to 64).
         </small>`
       }
     <//>

@@ -163,8 +163,8 @@ const Weights = ({ status: { tenant_weights: weights, default_weight: others } }
       { title: 'Weight', width: '7rem', kind: 'number', cell: ([, weight]) => weight },
     ],
   });
-  const description = html`A higher weight gives a tenant more of the hot tier. Set it with the
-  gateway’s${' '}<code>--tenant-weight</code>.`;
+  const description = html`A higher weight gives a tenant more of the hot tier. Set it
+  with${' '}<code>hay tenant weight</code>.`;
   return html`<${Card} title="Tenant weights" description=${description} flush>${content}<//>`;
 };
 

@@ -1,4 +1,4 @@
-//! What a gateway knows about one active tenant: its rate limits, and whether it has been suspended.
+//! What a gateway knows about one active tenant: its rate limits, its weight, and whether it has been suspended.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -63,17 +63,26 @@ pub(super) struct Account {
     /// Spares a tenant without limits the lock.
     has_limits: AtomicBool,
     schedules: Mutex<Schedules>,
+    pub(super) weight: Mutex<Option<u32>>,
     clock: SharedClock,
 }
 
 impl Account {
     pub(super) fn new(tenant: TenantId, clock: SharedClock) -> Self {
         let (is_suspended, has_limits) = (AtomicBool::new(false), AtomicBool::new(false));
-        Self { tenant, is_suspended, has_limits, schedules: Mutex::default(), clock }
+        Self {
+            tenant,
+            is_suspended,
+            has_limits,
+            schedules: Mutex::default(),
+            weight: Mutex::default(),
+            clock,
+        }
     }
 
     /// Applies the filer's current state. A limit that has not changed keeps its schedule.
-    pub(super) fn update(&self, TenantState { is_suspended, limits }: TenantState) {
+    pub(super) fn update(&self, TenantState { is_suspended, limits, weight }: TenantState) {
+        *self.weight.lock() = weight;
         let apply = |schedule: &mut Option<RateSchedule>, per_s: Option<u64>, burst| {
             if schedule.map(|schedule| schedule.per_s) != per_s {
                 *schedule = per_s.map(|per_s| RateSchedule::new(per_s, burst));
@@ -194,7 +203,7 @@ mod tests {
     use super::*;
 
     fn state(limits: RateLimits) -> TenantState {
-        TenantState { is_suspended: false, limits }
+        TenantState { is_suspended: false, limits, weight: None }
     }
 
     #[test]

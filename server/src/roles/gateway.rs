@@ -206,6 +206,7 @@ pub(crate) async fn start(
     if restored.is_some() {
         // Reads with a weight would move data between tiers.
         (config.tenant_weights, config.default_weight, config.backups) = (Default::default(), 0, None);
+        config.uses_stored_weights = false;
     }
     let gateway = Gateway::start(config, deps, listeners, CancellationToken::new())
         .await

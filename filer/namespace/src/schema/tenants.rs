@@ -45,6 +45,9 @@ pub struct TenantRow {
     /// Whether its row of [`super::mirror_fences::mirror_fences`] has a fence.
     #[serde(skip)]
     pub has_mirror_fences: bool,
+    /// How many times each of its reads counts in tiering decisions, unless the gateways' settings decide.
+    #[serde(skip)]
+    pub weight: Option<u32>,
 }
 
 impl TenantRow {
@@ -65,6 +68,7 @@ impl TenantRow {
             is_audited: false,
             quota_depth_max: 0,
             has_mirror_fences: false,
+            weight: None,
         }
     }
 }
@@ -98,13 +102,14 @@ impl TenantRow {
             is_audited: false,
             quota_depth_max: 0,
             has_mirror_fences: false,
+            weight: None,
         }
     }
 }
 
 impl Row for TenantRow {
     const NAME: &'static str = "tenant";
-    const VERSION: u8 = 10;
+    const VERSION: u8 = 11;
     hot_row!(Tenant);
 
     /// Uses the oldest version that can hold the row, so that old logs replay to the same bytes.
@@ -124,9 +129,13 @@ impl Row for TenantRow {
             is_audited,
             quota_depth_max,
             has_mirror_fences,
+            weight,
         } = self;
         let v2_fields = (name, created_ms, has_pending_renames, path_bytes_max, path_depth_max);
         let encoded = match (suspended_ms, is_encrypted, has_bucket_settings) {
+            _ if weight.is_some() => {
+                return encode_fields(11, &(self, is_audited, quota_depth_max, has_mirror_fences, weight), 0);
+            }
             _ if *has_mirror_fences => {
                 return encode_fields(10, &(self, is_audited, quota_depth_max, has_mirror_fences), 0);
             }
@@ -204,6 +213,11 @@ impl Row for TenantRow {
             Some((10, rest)) => {
                 let (row, is_audited, quota_depth_max, has_mirror_fences) = decode_fields(Self::NAME, rest)?;
                 Ok(Self { is_audited, quota_depth_max, has_mirror_fences, ..row })
+            }
+            Some((11, rest)) => {
+                let (row, is_audited, quota_depth_max, has_mirror_fences, weight) =
+                    decode_fields(Self::NAME, rest)?;
+                Ok(Self { is_audited, quota_depth_max, has_mirror_fences, weight, ..row })
             }
             _ => decode_current(bytes),
         }

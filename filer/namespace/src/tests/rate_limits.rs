@@ -5,6 +5,7 @@ use hay_metadata::tenants::{RateLimits, TENANT_STATES_MAX, TenantState};
 use super::tenants::{change, delete_tenant, tenant_id, token, with_error_code};
 use super::*;
 use crate::features::tenants::rate_limits::{SINCE, bucket_owner, tenant_states};
+use crate::features::tenants::weights;
 use crate::schema::s3::buckets::{PublicNameRow, public_name};
 
 const NONE: RateLimits = RateLimits { requests_per_s: None, read_bytes_per_s: None, write_bytes_per_s: None };
@@ -23,7 +24,7 @@ fn two_tenants() -> World {
 /// The suspension and the limits of the tenants 1 and 2.
 fn states(world: &World) -> Vec<(bool, RateLimits)> {
     let states = tenant_states(&world.rows, &[tenant_id(1), tenant_id(2)]).unwrap();
-    states.into_iter().map(|TenantState { is_suspended, limits }| (is_suspended, limits)).collect()
+    states.into_iter().map(|TenantState { is_suspended, limits, .. }| (is_suspended, limits)).collect()
 }
 
 #[test]
@@ -64,6 +65,23 @@ fn only_administrators_set_limits_and_only_sensible_ones() {
     assert_eq!(states(&world)[0], (false, LIMITS));
     world.act(set(1, NONE)).unwrap();
     assert_eq!(states(&world)[0], (false, NONE));
+}
+
+#[test]
+fn only_administrators_set_and_list_weights() {
+    let mut world = two_tenants();
+    let weigh = |weight| change(Change::SetWeight { tenant: tenant_id(1), weight });
+    let stored = |world: &World| tenant_states(&world.rows, &[tenant_id(1)]).unwrap()[0].weight;
+    world.act(weigh(Some(0))).unwrap();
+    world.act(set(1, LIMITS)).unwrap();
+    assert_eq!(world.act(weigh(Some(65))), Err(ErrorCode::InvalidArgument));
+    assert_eq!(world.act_as(token(1), weigh(Some(64))), Err(ErrorCode::Forbidden));
+    assert_eq!(stored(&world), Some(0));
+    let listed = weights::list(&world.rows, &TOKEN).unwrap();
+    assert_eq!(Vec::from_iter(listed.iter().map(|row| (row.tenant, row.weight))), [(tenant_id(1), 0)]);
+    assert_eq!(with_error_code(weights::list(&world.rows, &token(1))), Err(ErrorCode::Forbidden));
+    world.act(weigh(None)).unwrap();
+    assert_eq!((stored(&world), states(&world)[0]), (None, (false, LIMITS)));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use hay_cluster_client::filer::{Caller, TokenHash};
 use super::cache::ReadCache;
 use super::cold::ColdReads;
 use super::weights::Weights;
+use crate::admission::StoredWeights;
 use crate::config::GatewayDeps;
 use crate::encryption::Secrets;
 use crate::identity::auth::Authenticated;
@@ -24,6 +25,8 @@ pub(crate) struct ReadPath {
     pub(crate) secrets: Arc<Secrets>,
     /// How much each tenant's reads count towards promoting a content to a faster tier.
     pub(crate) weights: Weights,
+    /// These override `weights`.
+    pub(crate) stored_weights: Option<StoredWeights>,
 }
 
 impl ReadPath {
@@ -31,6 +34,9 @@ impl ReadPath {
     /// whichever tree it reads. A failed lookup yields 0, because the operator may have set 0 so that this
     /// tenant's reads leave no trace.
     pub(crate) async fn read_weight(&self, caller: &Authenticated) -> u32 {
+        if let Some(weight) = self.stored_weights.as_ref().and_then(|stored| stored.of(caller)) {
+            return weight;
+        }
         let weights = &self.weights;
         if let Some(weight) = weights.uniform() {
             return weight;

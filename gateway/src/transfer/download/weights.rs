@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
+use hay_cluster_client::filer::StoredWeight;
 use hay_common::ids::TenantId;
 use hay_common::limits::TENANT_WEIGHT_MAX;
 use parking_lot::RwLock;
@@ -44,9 +45,14 @@ impl Weights {
         self.default
     }
 
-    /// Returns the configured weights, by tenant name or ID.
-    pub(crate) fn configured(&self) -> BTreeMap<String, u32> {
-        self.by_name.clone().into_iter().collect()
+    /// Returns the weights in force, by tenant name or ID: those of `stored`, and the other configured ones.
+    pub(crate) fn in_force(&self, stored: Vec<StoredWeight>) -> BTreeMap<String, u32> {
+        let mut weights: BTreeMap<_, _> = self.by_name.clone().into_iter().collect();
+        for StoredWeight { tenant, name, weight } in stored {
+            weights.remove(&tenant.to_string());
+            weights.insert(name, weight);
+        }
+        weights
     }
 
     pub(crate) fn for_tenant(&self, id: TenantId, name: &str) -> u32 {
@@ -82,6 +88,9 @@ mod tests {
         assert_eq!(weights.for_tenant(other, "acme"), 4);
         assert_eq!(weights.for_tenant(other, "huge"), TENANT_WEIGHT_MAX);
         assert_eq!(weights.for_tenant(other, "globex"), 2);
+        let stored = StoredWeight { tenant: configured_by_id, name: "acme".to_owned(), weight: 9 };
+        let expected = [("acme".to_owned(), 9), ("huge".to_owned(), TENANT_WEIGHT_MAX)];
+        assert_eq!(weights.in_force(vec![stored]), expected.into());
     }
 
     #[test]

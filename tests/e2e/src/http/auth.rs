@@ -26,6 +26,8 @@ const PROTECTED_ROUTES: &[(&str, &str)] = &[
     ("DELETE", "/api/nfs/tenants/default"),
     ("GET", "/api/nfs/tenants/default/limits"),
     ("PUT", "/api/nfs/tenants/default/limits"),
+    ("GET", "/api/nfs/tiers/weights/default"),
+    ("PUT", "/api/nfs/tiers/weights/default"),
     ("POST", "/api/nfs/tenants/default/suspend"),
     ("POST", "/api/nfs/tenants/default/rename"),
     ("GET", "/api/nfs/keys"),
