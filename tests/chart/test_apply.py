@@ -53,7 +53,7 @@ class Rendering(unittest.TestCase):
         self.assertEqual(pod(job)["securityContext"], backup["securityContext"])
         self.assertEqual(pod(job)["volumes"][:-1], backup["volumes"])
         self.assertEqual(pod(job)["containers"][0]["env"], backup["containers"][0]["env"])
-        peer = {"podSelector": {"matchLabels": job["spec"]["template"]["metadata"]["labels"]}}
+        peer = {"podSelector": {"matchLabels": {"app": job["spec"]["template"]["metadata"]["labels"]["app"]}}}
         rules = objects["NetworkPolicy/haystore"]["spec"]["ingress"]
         self.assertEqual([rule["ports"] for rule in rules if peer in rule.get("from", [])], [[{"port": 8080}]])
 

@@ -45,15 +45,15 @@ def pod_templates(objects: dict[str, Object]) -> dict[str, Object]:
 
 
 class Subchart(unittest.TestCase):
-    def render_parent(self, dependency: Object, *flags: str, helpers: str = "") -> dict[str, Object]:
+    def render_parent(self, dependency: Object, *flags: str, helpers: str = "", name: str = "app") -> dict[str, Object]:
         parent = Path(self.enterContext(tempfile.TemporaryDirectory()))
         shutil.copytree(CHART, parent / "charts/haystore")
         dependencies = [{"name": "haystore", "version": "*", **dependency}]
-        chart = {"apiVersion": "v2", "name": "app", "version": "1.0.0", "appVersion": "9", "dependencies": dependencies}
+        chart = {"apiVersion": "v2", "name": name, "version": "1.0.0", "appVersion": "9", "dependencies": dependencies}
         (parent / "Chart.yaml").write_text(json.dumps(chart))
         (parent / "templates").mkdir()
         (parent / "templates/_helpers.tpl").write_text(helpers)
-        result = run("helm", "template", "app", str(parent), f"--namespace={NAMESPACE}", *flags)
+        result = run("helm", "template", "haystore", str(parent), f"--namespace={NAMESPACE}", *flags)
         if result.returncode:
             raise Refused(result.stderr)
         return parse(result.stdout)
@@ -64,6 +64,11 @@ class Subchart(unittest.TestCase):
         dependency = {"alias": "files", "condition": "files.enabled"}
         flag = "--set=files.enabled=true,files.monitoring.rules.enabled=true,global.imageRegistry=mirror.example"
         self.assertEqual(self.render_parent(dependency, flag, helpers=helpers), render("monitoring.rules.enabled=true"))
+
+    def test_the_service_of_a_parent_of_the_same_name_selects_no_pod(self) -> None:
+        templates = pod_templates(self.render_parent({}, name="haystore")).values()
+        names = {each["metadata"]["labels"]["app.kubernetes.io/name"] for each in templates}
+        self.assertEqual(names, {"haystore-store"})
 
     def test_a_condition_or_a_tag_disables_it(self) -> None:
         dependency = {"condition": "haystore.enabled", "tags": ["storage"]}

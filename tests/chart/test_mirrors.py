@@ -75,7 +75,8 @@ class Rendering(unittest.TestCase):
         service = objects["Service/mirror-metrics"]
         monitor = objects["ServiceMonitor/haystore"]["spec"]
         self.assertEqual(service["spec"]["selector"], labels)
-        self.assertEqual(service["metadata"]["labels"], monitor["selector"]["matchLabels"])
+        self.assertEqual(monitor["selector"]["matchLabels"], {"app": "haystore", "role": "metrics"})
+        self.assertLessEqual(monitor["selector"]["matchLabels"].items(), service["metadata"]["labels"].items())
         jobs = {endpoint["port"]: endpoint["relabelings"][0]["replacement"] for endpoint in monitor["endpoints"]}
         self.assertEqual(jobs[service["spec"]["ports"][0]["name"]], "haystore-mirror")
 

@@ -10,6 +10,8 @@ image:
   repository: haystore
   # Defaults to the chart's appVersion.
   tag: ""
+  # Such as sha256:0123…. If set, it selects the image, and the tag only names its version.
+  digest: ""
   pullPolicy: IfNotPresent
   # Names of Secrets.
   pullSecrets: []
@@ -53,8 +55,14 @@ updateStrategy: RollingUpdate
 # encryption.vault.kubernetesRole mount its token.
 serviceAccountName: ""
 priorityClassName: ""
-# Labels of all pods, including jobs, mirrors and the CSI driver. `app`, `role`, `mirror` and `driver` are taken.
+# Gives all objects and pods the labels app.kubernetes.io/name, instance, version, component and managed-by.
+recommendedLabels: true
+# Labels of all objects and pods, which override those. `app`, `role`, `mirror` and `driver` are taken.
+commonLabels: {}
+# Likewise for pods only, including jobs, mirrors and the CSI driver.
 podLabels: {}
+# Further objects of the release. An object is installed as it is, and a string is rendered as a template.
+extraObjects: []
 
 master:
   replicas: 3
@@ -270,7 +278,8 @@ tiers:
   # Disks of each volume server, or of each `server` pod, for the hot tier. With 0, that tier is on `storage`.
   hot: {disks: 0, size: 100Gi, className: ""}
   # Further disks for the warm tier. In both tiers, `size` is that of one disk.
-  warm: {enabled: false, disks: 1, size: 1Ti, className: ""}
+  # `after` is the idle time after which a volume leaves the hot tier, such as 3d. Empty for 7d.
+  warm: {enabled: false, disks: 1, size: 1Ti, className: "", after: ""}
   erasure:
     # "off", auto, or K+M such as 4+2, which needs K+M volume servers or machines, or as many disks in single mode.
     scheme: "off"
@@ -279,6 +288,8 @@ tiers:
   cold:
     # s3://BUCKET/PREFIX or gs://BUCKET/PREFIX.
     url: ""
+    # The idle time after which a volume goes to the bucket, such as 90d, and at least warm.after. Empty for 30d.
+    after: ""
     endpoint: ""
     region: ""
     # For S3, `virtual` puts the bucket into the host name. Empty for `path`.

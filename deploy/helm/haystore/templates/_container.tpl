@@ -138,6 +138,15 @@ CONTAINER is a dict with the role and the lists command, env, envFrom, mounts an
 {{- end }}
 {{- end }}
 
+{{/* The idle times after which the masters move a volume to a slower tier. */}}
+{{- define "_haystore.withTierPeriods" -}}
+{{- range $tier := list "warm" "cold" }}
+{{- with (get (first $).Values.tiers $tier).after }}
+{{- include "_haystore.add" (list (last $) "command" (printf "--%s-after=%s" $tier .)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "_haystore.withTiers" -}}
 {{- $tiers := (first .).Values.tiers }}
 {{- $c := last . }}

@@ -9,7 +9,7 @@ names that start with `haystore.`, so those of this chart start with `_haystore.
 {{- end }}
 
 {{- define "_haystore.image" -}}
-image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+image: {{ list (printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion)) .Values.image.digest | compact | join "@" | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 {{- end }}
@@ -60,6 +60,15 @@ http://gateway:{{ .service.port }}
 {{- define "_haystore.bytes" -}}
 {{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x400 "Mi" 0x100000 "Gi" 0x40000000 "Ti" 0x10000000000 "Pi" 0x4000000000000 }}
 {{- mulf (regexFind "^[0-9.]+" .) (get $units (regexFind "[A-Za-z]*$" .)) | int64 }}
+{{- end }}
+
+{{/* Converts a time such as 1d12h to seconds. */}}
+{{- define "_haystore.seconds" -}}
+{{- $seconds := 0 }}
+{{- range regexFindAll "[0-9]+[smhd]" . -1 }}
+{{- $seconds = mul (regexFind "[0-9]+" . | atoi) (get (dict "s" 1 "m" 60 "h" 3600 "d" 86400) (trunc -1 .)) | add $seconds }}
+{{- end }}
+{{- $seconds }}
 {{- end }}
 
 {{/* The free space that compaction needs: 1/40 of the disk, from 256 MiB to 50 GiB. Takes the disk's size. */}}

@@ -1,14 +1,44 @@
-{{/* What a platform adds to pods: labels, affinity and containers. */}}
+{{/* What a platform adds to objects and pods: labels, affinity and containers. */}}
 
-{{/* A pod's labels as YAML. Takes (list $ OWN SETTINGS), where OWN has the chart's labels as YAML. */}}
+{{/* The `app.kubernetes.io` labels as JSON. Takes (list $ OWN), where OWN has the chart's labels as YAML. */}}
+{{- define "_haystore.recommendedLabels" -}}
+{{- $root := first . }}
+{{- $own := last . | fromYaml }}
+{{- /* A parent chart's Service selects its own name and the instance, and must not get these pods. */}}
+{{- $name := hasPrefix "haystore/charts/" $root.Template.BasePath | ternary "haystore-store" "haystore" }}
+{{- $version := $root.Values.image.tag | default $root.Chart.AppVersion | splitList "@" | first | trunc 63 | trimAll "-_." }}
+{{- $component := without (list (get $own "app" | trimPrefix "haystore" | trimPrefix "-") (get $own "role")) "" | join "-" }}
+{{- $labels := dict }}
+{{- if ne (toString $root.Values.recommendedLabels) "false" }}
+{{- range $key, $value := dict "name" $name "instance" $root.Release.Name "version" $version "component" $component "managed-by" $root.Release.Service }}
+{{- if $value }}{{ $_ := set $labels (print "app.kubernetes.io/" $key) $value }}{{ end }}
+{{- end }}
+{{- end }}
+{{- toJson $labels }}
+{{- end }}
+
+{{/*
+An object's labels as YAML. Takes (list $ OWN), and for a pod its podLabels. Never use this in a selector or in
+volumeClaimTemplates, which are immutable.
+*/}}
+{{- define "_haystore.labels" -}}
+{{- $own := index . 1 }}
+{{- $added := include "_haystore.recommendedLabels" (slice . 0 2) | fromJson }}
+{{- range $field, $labels := dict "commonLabels" (first .).Values.commonLabels "podLabels" (slice . 2 | first) }}
+{{- range $key, $value := $labels }}
+{{- if has $key (list "app" "role" "mirror" "driver") }}
+{{- fail (printf "%s: the chart selects pods by the label %q; choose another name, such as app.kubernetes.io/name" $field $key) }}
+{{- end }}
+{{- $_ := set $added $key $value }}
+{{- end }}
+{{- end }}
+{{- if $added }}{{ mergeOverwrite $added (fromYaml $own) | toJson }}{{ else }}{{ $own }}{{ end }}
+{{- end }}
+
+{{/* A pod's labels as YAML. Takes (list $ OWN SETTINGS). */}}
 {{- define "_haystore.podLabels" -}}
 {{- $added := mergeOverwrite (dict) ((first .).Values.podLabels | default dict) ((last .).podLabels | default dict) }}
-{{- range list "app" "role" "mirror" "driver" }}
-{{- if hasKey $added . }}
-{{- fail (printf "podLabels: the chart selects pods by the label %q; choose another name, such as app.kubernetes.io/name" .) }}
-{{- end }}
-{{- end }}
-{{- if $added }}{{ merge $added (index . 1 | fromYaml) | toJson }}{{ else }}{{ index . 1 }}{{ end }}
+{{- include "_haystore.labels" (list (first .) (index . 1) $added) }}
 {{- end }}
 
 {{/*

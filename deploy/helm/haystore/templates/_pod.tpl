@@ -145,7 +145,7 @@ spec:
 {{- end -}}
 apiVersion: v1
 kind: Service
-metadata: {name: {{ $c.role }}, namespace: {{ quote $root.Release.Namespace }}, labels: {{ $selector }}}
+metadata: {name: {{ $c.role }}, namespace: {{ quote $root.Release.Namespace }}, labels: {{ include "_haystore.labels" (list $root $selector) }}}
 spec:
   clusterIP: None
   {{- /* Members must find each other before they can become ready. */}}
@@ -158,7 +158,7 @@ spec:
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: {{ $c.role }}, namespace: {{ quote $root.Release.Namespace }}, labels: {{ $selector }}}
+metadata: {name: {{ $c.role }}, namespace: {{ quote $root.Release.Namespace }}, labels: {{ include "_haystore.labels" (list $root $selector) }}}
 spec:
   serviceName: {{ $c.role }}
   replicas: {{ $settings.replicas | default 1 }}

@@ -21,7 +21,7 @@
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
-metadata: {name: zones, namespace: {{ quote $root.Release.Namespace }}, labels: {app: haystore}}
+metadata: {name: zones, namespace: {{ quote $root.Release.Namespace }}, labels: {{ include "_haystore.labels" (list $root "{app: haystore}") }}}
 {{- with mergeOverwrite $zones ($settings.zones.nodes | default dict) }}
 data: {{ toJson . }}
 {{- end }}

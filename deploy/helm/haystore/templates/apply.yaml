@@ -28,7 +28,7 @@
 {{- $template := include "_haystore.jobPod" (list . $c) -}}
 apiVersion: v1
 kind: ConfigMap
-metadata: {name: {{ $configMap }}, namespace: {{ quote .Release.Namespace }}, labels: {app: haystore-apply}}
+metadata: {name: {{ $configMap }}, namespace: {{ quote .Release.Namespace }}, labels: {{ include "_haystore.labels" (list $ "{app: haystore-apply}") }}}
 data: {{ $data }}
 ---
 {{- /*
@@ -38,7 +38,7 @@ An upgrade deletes the old Job, so a rollback creates and runs it again.
 */}}
 apiVersion: batch/v1
 kind: Job
-metadata: {name: apply-{{ sha256sum $template | trunc 12 }}, namespace: {{ quote .Release.Namespace }}, labels: {app: haystore-apply}}
+metadata: {name: apply-{{ sha256sum $template | trunc 12 }}, namespace: {{ quote .Release.Namespace }}, labels: {{ include "_haystore.labels" (list $ "{app: haystore-apply}") }}}
 spec:
   template:
     {{- $template | nindent 4 }}

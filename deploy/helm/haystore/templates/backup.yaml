@@ -5,7 +5,7 @@
 {{- include "_haystore.add" (list $c "command" "hay" "filer" "backup" "--into-volumes" (print "--keep=" $settings.keep)) -}}
 apiVersion: batch/v1
 kind: CronJob
-metadata: {name: backup, namespace: {{ quote .Release.Namespace }}, labels: {app: haystore}}
+metadata: {name: backup, namespace: {{ quote .Release.Namespace }}, labels: {{ include "_haystore.labels" (list $ "{app: haystore}") }}}
 spec:
   schedule: {{ quote $settings.schedule }}
   concurrencyPolicy: Forbid

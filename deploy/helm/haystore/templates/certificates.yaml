@@ -5,7 +5,7 @@
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
-metadata: {name: {{ quote $name }}, namespace: {{ quote $.Release.Namespace }}, labels: {app: haystore}}
+metadata: {name: {{ quote $name }}, namespace: {{ quote $.Release.Namespace }}, labels: {{ include "_haystore.labels" (list $ "{app: haystore}") }}}
 spec:
   secretName: {{ quote $name }}
   dnsNames: [{{ eq . "server" | ternary $roles (list .) | join ".haystore.internal, " }}.haystore.internal]

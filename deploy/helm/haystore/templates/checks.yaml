@@ -109,12 +109,18 @@
 {{- if and (eq $caStage 3) (eq $v.internalTls.mode "off") }}
   {{- fail "internalTls.mode: cannot be off with your own CA, whose pods refuse plaintext; use required" }}
 {{- end }}
+{{- if and $v.image.digest (contains "@" $v.image.tag) }}
+  {{- fail "image.digest: image.tag has a digest too; remove one of them" }}
+{{- end }}
 {{- if and $v.ingress.enabled (not $v.ingress.host) }}
   {{- fail "ingress.host: must be set if ingress.enabled is true" }}
 {{- end }}
 {{- with $v.tiers.cold }}
-  {{- if and (not .url) (or .existingSecret .endpoint .region .addressing .storageClass .credentialsKey) }}
+  {{- if and (not .url) (or .existingSecret .endpoint .region .addressing .storageClass .credentialsKey .after) }}
     {{- fail "tiers.cold.url: must be set if other fields of tiers.cold are" }}
+  {{- end }}
+  {{- if and .after $v.tiers.warm.after (lt (include "_haystore.seconds" .after | int) (include "_haystore.seconds" $v.tiers.warm.after | int)) }}
+    {{- fail "tiers.cold.after: is shorter than tiers.warm.after, but both count from the last use; raise it" }}
   {{- end }}
   {{- if and .url (eq .credentials "env") (not .existingSecret) }}
     {{- fail "tiers.cold.existingSecret: must name the bucket's Secret, unless tiers.cold.credentials is instance" }}

@@ -32,7 +32,7 @@ kind: Secret
 metadata:
   name: cluster-key
   namespace: {{ quote $.Release.Namespace }}
-  labels: {app: haystore}
+  labels: {{ include "_haystore.labels" (list $ "{app: haystore}") }}
   annotations: {helm.sh/resource-policy: keep}
 immutable: true
 data: {{ toJson . }}

@@ -10,7 +10,7 @@
 {{- $secrets = append $secrets .secretName }}
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
-metadata: {name: {{ quote .name }}}
+metadata: {name: {{ quote .name }}, labels: {{ include "_haystore.labels" (list $ "{}") }}}
 provisioner: {{ quote $csi.driverName }}
 reclaimPolicy: {{ .reclaimPolicy | default "Delete" }}
 {{- with .mountOptions }}
@@ -29,23 +29,23 @@ parameters:
 {{- end }}
 apiVersion: v1
 kind: ServiceAccount
-metadata: {name: csi-controller, namespace: {{ $namespace }}}
+metadata: {name: csi-controller, namespace: {{ $namespace }}, labels: {{ include "_haystore.labels" (list $ "{}") }}}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata: {name: csi-controller, namespace: {{ $namespace }}}
+metadata: {name: csi-controller, namespace: {{ $namespace }}, labels: {{ include "_haystore.labels" (list $ "{}") }}}
 rules:
   - {apiGroups: [""], resources: [secrets], resourceNames: {{ uniq $secrets | toJson }}, verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata: {name: csi-controller, namespace: {{ $namespace }}}
+metadata: {name: csi-controller, namespace: {{ $namespace }}, labels: {{ include "_haystore.labels" (list $ "{}") }}}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: csi-controller}
 subjects: [{kind: ServiceAccount, name: csi-controller, namespace: {{ $namespace }}}]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
-metadata: {name: {{ quote $csi.driverName }}}
+metadata: {name: {{ quote $csi.driverName }}, labels: {{ include "_haystore.labels" (list $ "{}") }}}
 rules:
   - {apiGroups: [""], resources: [persistentvolumes], verbs: [get, list, watch, create, patch, delete]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch, update]}
@@ -54,13 +54,13 @@ rules:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
-metadata: {name: {{ quote $csi.driverName }}}
+metadata: {name: {{ quote $csi.driverName }}, labels: {{ include "_haystore.labels" (list $ "{}") }}}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ quote $csi.driverName }}}
 subjects: [{kind: ServiceAccount, name: csi-controller, namespace: {{ $namespace }}}]
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: csi-controller, namespace: {{ $namespace }}}
+metadata: {name: csi-controller, namespace: {{ $namespace }}, labels: {{ include "_haystore.labels" (list $ "{}") }}}
 spec:
   replicas: 1
   strategy: {type: Recreate}

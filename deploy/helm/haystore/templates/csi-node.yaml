@@ -11,7 +11,7 @@
 {{- $sockets := printf "{name: mounter, hostPath: {path: /run/haystore-csi/%s, type: DirectoryOrCreate}}" $csi.driverName -}}
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
-metadata: {name: {{ quote $csi.driverName }}}
+metadata: {name: {{ quote $csi.driverName }}, labels: {{ include "_haystore.labels" (list $ "{}") }}}
 spec:
   attachRequired: false
   fsGroupPolicy: None
@@ -23,7 +23,7 @@ spec:
 ---
 apiVersion: apps/v1
 kind: DaemonSet
-metadata: {name: {{ .Release.Namespace }}-csi-node, namespace: {{ quote $csi.namespace }}}
+metadata: {name: {{ .Release.Namespace }}-csi-node, namespace: {{ quote $csi.namespace }}, labels: {{ include "_haystore.labels" (list $ "{}") }}}
 spec:
   {{- include "_haystore.csiPod" (list . "node") | nindent 2 }}
       # A mount can tell threads apart only if the process that mounted it can see them.
@@ -52,7 +52,7 @@ spec:
 ---
 apiVersion: apps/v1
 kind: DaemonSet
-metadata: {name: {{ .Release.Namespace }}-csi-mounter, namespace: {{ quote $csi.namespace }}}
+metadata: {name: {{ .Release.Namespace }}-csi-mounter, namespace: {{ quote $csi.namespace }}, labels: {{ include "_haystore.labels" (list $ "{}") }}}
 spec:
   {{- /* A node's mounts end with this pod, so neither an upgrade nor a probe may restart it. */}}
   updateStrategy: {type: OnDelete}

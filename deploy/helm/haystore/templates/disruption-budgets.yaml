@@ -3,7 +3,7 @@
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata: {name: {{ . }}, namespace: {{ quote $.Release.Namespace }}, labels: {{ include "_haystore.selector" . }}}
+metadata: {name: {{ . }}, namespace: {{ quote $.Release.Namespace }}, labels: {{ include "_haystore.labels" (list $ (include "_haystore.selector" .)) }}}
 spec: {maxUnavailable: 1, selector: {matchLabels: {{ include "_haystore.selector" . }}}}
 {{- end }}
 {{- end }}

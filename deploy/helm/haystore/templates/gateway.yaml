@@ -6,7 +6,7 @@ kind: Service
 metadata:
   name: gateway
   namespace: {{ quote .Release.Namespace }}
-  labels: {{ $selector }}
+  labels: {{ include "_haystore.labels" (list $ $selector) }}
   {{- with $settings.service.annotations }}
   annotations: {{ toJson . }}
   {{- end }}
@@ -36,7 +36,7 @@ spec:
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: gateway, namespace: {{ quote .Release.Namespace }}, labels: {{ $selector }}}
+metadata: {name: gateway, namespace: {{ quote .Release.Namespace }}, labels: {{ include "_haystore.labels" (list $ $selector) }}}
 spec:
   {{- if not $settings.autoscaling.enabled }}
   replicas: {{ $settings.replicas }}
@@ -50,7 +50,7 @@ spec:
 ---
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
-metadata: {name: gateway, namespace: {{ quote .Release.Namespace }}, labels: {{ $selector }}}
+metadata: {name: gateway, namespace: {{ quote .Release.Namespace }}, labels: {{ include "_haystore.labels" (list $ $selector) }}}
 spec:
   scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: gateway}
   minReplicas: {{ $settings.autoscaling.minReplicas }}

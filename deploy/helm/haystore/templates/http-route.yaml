@@ -20,7 +20,7 @@ kind: HTTPRoute
 metadata:
   name: {{ $service }}
   namespace: {{ quote $.Release.Namespace }}
-  labels: {{ include "_haystore.selector" "gateway" }}
+  labels: {{ include "_haystore.labels" (list $ (include "_haystore.selector" "gateway")) }}
   {{- with $route.annotations }}
   annotations: {{ toJson . }}
   {{- end }}
@@ -40,7 +40,7 @@ spec:
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: BackendTLSPolicy
-metadata: {name: {{ $service }}, namespace: {{ quote $.Release.Namespace }}, labels: {{ include "_haystore.selector" "gateway" }}}
+metadata: {name: {{ $service }}, namespace: {{ quote $.Release.Namespace }}, labels: {{ include "_haystore.labels" (list $ (include "_haystore.selector" "gateway")) }}}
 spec:
   targetRefs: [{group: "", kind: Service, name: {{ $service }}}]
   validation:

@@ -15,7 +15,7 @@ kind: Ingress
 metadata:
   name: gateway
   namespace: {{ quote .Release.Namespace }}
-  labels: {{ include "_haystore.selector" "gateway" }}
+  labels: {{ include "_haystore.labels" (list $ (include "_haystore.selector" "gateway")) }}
   annotations:
     {{- mergeOverwrite $annotations $ingress.annotations | toYaml | nindent 4 }}
 spec:

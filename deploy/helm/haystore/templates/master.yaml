@@ -6,5 +6,6 @@
   {{- include "_haystore.add" (list $c "command" (print "--replicas-min=" .)) }}
 {{- end }}
 {{- include "_haystore.withErasure" (list . $c) }}
+{{- include "_haystore.withTierPeriods" (list . $c) }}
 {{- include "_haystore.statefulSet" (list . .Values.master $c) }}
 {{- end }}

@@ -24,7 +24,7 @@ kind: PersistentVolumeClaim
 metadata:
   name: mirror-{{ .name }}
   namespace: {{ quote $.Release.Namespace }}
-  labels: {{ $labels }}
+  labels: {{ include "_haystore.labels" (list $ $labels) }}
   {{- /* Without its state, a reinstalled mirror would not notice a restored source. */}}
   annotations:
     helm.sh/resource-policy: keep
@@ -40,7 +40,7 @@ spec:
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: mirror-{{ .name }}, namespace: {{ quote $.Release.Namespace }}, labels: {{ $labels }}}
+metadata: {name: mirror-{{ .name }}, namespace: {{ quote $.Release.Namespace }}, labels: {{ include "_haystore.labels" (list $ $labels) }}}
 spec:
   replicas: 1
   strategy: {type: Recreate}

@@ -7,7 +7,7 @@ kind: Service
 metadata:
   name: metrics
   namespace: {{ $.Release.Namespace | quote }}
-  labels: {app: haystore, role: metrics}
+  labels: {{ include "_haystore.labels" (list $ "{app: haystore, role: metrics}") }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -19,7 +19,7 @@ kind: ServiceMonitor
 metadata:
   name: haystore
   namespace: {{ $.Release.Namespace | quote }}
-  labels: {{ merge (dict) (.labels | default dict) (dict "app" "haystore") | toJson }}
+  labels: {{ include "_haystore.labels" (list $ (merge (dict) (.labels | default dict) (dict "app" "haystore") | toJson)) }}
 spec:
   selector:
     matchLabels: {app: haystore, role: metrics}
@@ -40,7 +40,7 @@ kind: Service
 metadata:
   name: mirror-metrics
   namespace: {{ $.Release.Namespace | quote }}
-  labels: {app: haystore, role: metrics}
+  labels: {{ include "_haystore.labels" (list $ "{app: haystore, role: metrics}") }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -73,7 +73,7 @@ kind: PrometheusRule
 metadata:
   name: haystore
   namespace: {{ $.Release.Namespace | quote }}
-  labels: {{ merge (dict) (.labels | default dict) (dict "app" "haystore") | toJson }}
+  labels: {{ include "_haystore.labels" (list $ (merge (dict) (.labels | default dict) (dict "app" "haystore") | toJson)) }}
 spec:
   {{- toYaml $rules | nindent 2 }}
 {{- end }}
@@ -86,7 +86,7 @@ kind: ConfigMap
 metadata:
   name: dashboard
   namespace: {{ $.Release.Namespace | quote }}
-  labels: {{ merge (dict) (.labels | default dict) (dict "app" "haystore" "grafana_dashboard" "1") | toJson }}
+  labels: {{ include "_haystore.labels" (list $ (merge (dict) (.labels | default dict) (dict "app" "haystore" "grafana_dashboard" "1") | toJson)) }}
 data:
   haystore.json: |
     {{- $.Files.Get "files/dashboard.json" | trim | nindent 4 }}

@@ -1,7 +1,7 @@
 {{- if .Values.networkPolicy.enabled -}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {name: haystore, namespace: {{ quote .Release.Namespace }}, labels: {app: haystore}}
+metadata: {name: haystore, namespace: {{ quote .Release.Namespace }}, labels: {{ include "_haystore.labels" (list $ "{app: haystore}") }}}
 spec:
   podSelector: {matchLabels: {app: haystore}}
   policyTypes: [Ingress]
@@ -34,7 +34,7 @@ spec:
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {name: mirrors, namespace: {{ quote .Release.Namespace }}, labels: {app: haystore-mirror}}
+metadata: {name: mirrors, namespace: {{ quote .Release.Namespace }}, labels: {{ include "_haystore.labels" (list $ "{app: haystore-mirror}") }}}
 spec:
   podSelector: {matchLabels: {app: haystore-mirror}}
   policyTypes: [Ingress]

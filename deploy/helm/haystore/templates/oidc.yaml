@@ -51,7 +51,7 @@
 {{- if or (.Values.oidc).rules (.Values.sso).rules }}
 apiVersion: v1
 kind: ConfigMap
-metadata: {name: oidc-rules, namespace: {{ quote .Release.Namespace }}}
+metadata: {name: oidc-rules, namespace: {{ quote .Release.Namespace }}, labels: {{ include "_haystore.labels" (list $ "{}") }}}
 data:
   rules.toml: {{ include "_haystore.oidcRules" . | toRawJson }}
 {{- end }}

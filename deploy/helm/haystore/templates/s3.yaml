@@ -5,7 +5,7 @@ kind: Service
 metadata:
   name: s3
   namespace: {{ quote .Release.Namespace }}
-  labels: {{ include "_haystore.selector" "gateway" }}
+  labels: {{ include "_haystore.labels" (list $ (include "_haystore.selector" "gateway")) }}
   {{- with $service.annotations }}
   annotations: {{ toJson . }}
   {{- end }}

@@ -77,6 +77,7 @@ mv /data/format.new /data/format
 {{- include "_haystore.withOidc" (list . $c) }}
 {{- include "_haystore.withMasterKey" (list . $c) }}
 {{- include "_haystore.withTiers" (list . $c) }}
+{{- include "_haystore.withTierPeriods" (list . $c) }}
 {{- if $hasPeers }}
 {{- include "_haystore.withPeers" (list . $c) }}
 {{- else if and .Values.server.volumeReplicas (gt (int (.Values.tiers.hot).disks) 1) }}
